@@ -52,6 +52,8 @@ pub(crate) async fn loses_nothing_that_is_on_drives(flags: &[&str]) {
     let backup = backup.to_str().unwrap();
     let made = cluster.admin(&["meta", "backup", backup]).await.unwrap();
     assert_eq!(made["cluster"], id);
+    let longest = logs(&cluster.data()).into_iter().max_by_key(|log| log.1);
+    let fullest = volume_of(&longest.unwrap().0);
     let again = cluster.admin(&["meta", "backup", backup]).await;
     assert!(again.unwrap_err().contains("is not empty"));
 
@@ -100,12 +102,7 @@ pub(crate) async fn loses_nothing_that_is_on_drives(flags: &[&str]) {
         refused(delete.send().await),
         answer(503, "ServiceUnavailable")
     );
-    until(|| async {
-        let told = cluster.admin(&["meta", "restore", "status"]).await.unwrap();
-        assert_eq!(told["state"], "recovering");
-        told["drives_told"] == told["drives"]
-    })
-    .await;
+    until_told(&cluster).await;
     // All of the backup, also what was deleted and replaced after it.
     check(&client, &objects).await;
     assert_eq!(keys(&report(&cluster, "--newer").await), newer);
@@ -127,6 +124,42 @@ pub(crate) async fn loses_nothing_that_is_on_drives(flags: &[&str]) {
     cluster.up().await;
     check(&cluster.client(), &objects).await;
     cluster.stop().await;
+
+    // Once more, without a volume: just what cannot be read is said to be gone.
+    for log in logs(&cluster.data()).into_keys() {
+        if volume_of(&log) == fullest {
+            std::fs::remove_file(log).unwrap();
+        }
+    }
+    restore(&cluster.data(), backup, &id).await;
+    cluster.up().await;
+    until_told(&cluster).await;
+    let (gone, client) = (report(&cluster, "--gone").await, cluster.client());
+    assert!(!gone.is_empty());
+    objects.remove("after");
+    for key in keys(&gone) {
+        objects.remove(key).unwrap();
+        if let Ok(got) = client.get_object().bucket(BUCKET).key(key).send().await {
+            assert!(got.body.collect().await.is_err(), "{key} is there");
+        }
+    }
+    check(&client, &objects).await;
+    cluster.stop().await;
+}
+
+/// Waits until all drives have told what they hold.
+async fn until_told(cluster: &Cluster) {
+    until(|| async {
+        let told = cluster.admin(&["meta", "restore", "status"]).await.unwrap();
+        assert_eq!(told["state"], "recovering");
+        told["drives_told"] == told["drives"]
+    })
+    .await;
+}
+
+fn volume_of(log: &Path) -> String {
+    let name = log.file_name().unwrap().to_str().unwrap();
+    name.split_once('-').unwrap().0.to_owned()
 }
 
 /// `enfilade meta restore`, which gives metadata up only by the name of its cluster.

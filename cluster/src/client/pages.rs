@@ -98,14 +98,14 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// What a bucket holds, summed over its partitions.
+    /// What a bucket holds, summed over its partitions and all before them: counts stay with the
+    /// parent of a split, also when it gives all of the bucket away.
     pub(super) async fn usages(&self, bucket: BucketId) -> Result<Usage> {
-        let first = RowPrefix::of_bucket(bucket);
-        let (mut effort, end) = (self.effort(), first.after());
+        let (mut effort, end) = (self.effort(), RowPrefix::of_bucket(bucket).after());
         'routes: loop {
             let view = self.view(&mut effort).await?;
             let mut sum = Usage::default();
-            for partition in covering(&view, first.as_bytes(), end.as_deref()) {
+            for partition in covering(&view, &[], end.as_deref()) {
                 let call = Call::Usage {
                     partition: partition.id,
                     epoch: partition.epoch,

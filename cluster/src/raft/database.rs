@@ -70,6 +70,12 @@ impl Database {
         }
     }
 
+    /// Has all fail until it is opened again, as after a write that failed. Blocks.
+    #[cfg(test)]
+    pub(crate) fn fail(&self) {
+        *self.rocks.write().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
     /// Closes the database once nobody uses it, and opens it again. Blocks. What was submitted
     /// before is done by then, or has failed.
     ///

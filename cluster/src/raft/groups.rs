@@ -3,6 +3,7 @@
 mod export;
 mod restart;
 mod standing;
+mod timers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -38,6 +39,7 @@ use crate::settings::RaftSettings;
 use crate::wire::Peers;
 
 use standing::Standing;
+use timers::Rest;
 
 /// The partition that a cluster is born with: it covers the whole key space.
 pub const FIRST_PARTITION: PartitionId = PartitionId::new(1);
@@ -96,6 +98,7 @@ pub struct Group {
     standing: Standing,
     /// Whether a leader has spoken to it since it was opened.
     heard: AtomicBool,
+    rest: Rest,
     env: Env,
     heartbeat: Duration,
     /// How long a leader answers reads by a lease.
@@ -216,12 +219,13 @@ impl Groups {
     async fn start(&self, group: PartitionId) -> io::Result<Group> {
         let parts = &self.parts;
         let rows = Arc::clone(&parts.rows);
+        // First: it may find that the replica has to begin empty.
+        let (mut log, state) = self.storage_of(group)?;
         if rows.position(group)?.is_none() {
             rows.set_young(group, true)?;
             rows.commit(group, Vec::new(), &encode(&Position::default()))?;
         }
         let young = self.was_young(group)?;
-        let (mut log, state) = self.storage_of(group)?;
         if group != PartitionId::ROOT && state.has_applied() {
             log.begin_behind_first().await?;
         }
@@ -263,6 +267,7 @@ impl Groups {
             rows,
             standing,
             heard: AtomicBool::new(false),
+            rest: Rest::default(),
             env: parts.env.clone(),
             heartbeat: parts.settings.heartbeat,
             trusted_lease: parts.settings.election_max * LEASE_TRUSTED.0 / LEASE_TRUSTED.1,
@@ -366,7 +371,10 @@ impl Group {
         let heard = self.is_young().then(|| Heard::of(&request));
         let answer = self.raft.append_entries(request).await?;
         let refused = matches!(answer, AppendEntriesResponse::HigherVote(_));
-        self.heard.fetch_or(!refused, Ordering::Relaxed);
+        if !refused {
+            self.heard.store(true, Ordering::Relaxed);
+            self.rest.renew();
+        }
         if let Some(heard) = heard.filter(|_| !refused) {
             let applied = *self.state.applied().borrow();
             let (now, reached) = (self.env.clock.now(), self.log.reached(applied));

@@ -4,7 +4,8 @@
 //! A sender reads rows from one RocksDB snapshot, in a thread of its own, as fast as the receiver
 //! takes them. A receiver stages them in a file; only when that is complete and synced, it is
 //! renamed to what a restart finds and finishes. So a broken stream changes nothing, and a crash
-//! while rows are replaced is repaired by replacing them again.
+//! while rows are replaced is repaired by replacing them again. Where that cannot work either, the
+//! replica is given up, and begins empty as one that lost its folder.
 //!
 //! A staged file is a series of frames: length (4 bytes, big endian), CRC-32C (4), an encoded
 //! [`Part`].
@@ -105,6 +106,20 @@ impl Staged {
     }
 }
 
+impl Drop for Staged {
+    /// One that was to be installed has another name by now.
+    fn drop(&mut self) {
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+/// The side rows of a partition.
+fn side(group: PartitionId) -> RowRange {
+    let next = group.get().checked_add(1);
+    let end = next.map(|next| next.to_be_bytes().to_vec());
+    RowRange::new(Table::Side, group.get().to_be_bytes().to_vec(), end)
+}
+
 /// The ranges that a group's rows are in.
 pub(crate) fn ranges_of(group: PartitionId, rows: &dyn Rows) -> io::Result<Vec<RowRange>> {
     if group == PartitionId::ROOT {
@@ -112,11 +127,6 @@ pub(crate) fn ranges_of(group: PartitionId, rows: &dyn Rows) -> io::Result<Vec<R
     }
     let info = partition::read::info(rows, group).map_err(io::Error::other)?;
     let info = info.ok_or_else(|| io::Error::other("the partition has no range"))?;
-    let side = |group: PartitionId| {
-        let next = group.get().checked_add(1);
-        let end = next.map(|next| next.to_be_bytes().to_vec());
-        RowRange::new(Table::Side, group.get().to_be_bytes().to_vec(), end)
-    };
     let mut ranges = vec![side(group)];
     // What was copied for a child belongs to the parent until it is given away.
     let division = partition::read::division(rows, group).map_err(io::Error::other)?;
@@ -209,12 +219,7 @@ impl Staging {
         self.bytes += part.len() as u64;
         if self.bytes >= self.look_at {
             self.look_at = self.bytes + LOOK_BYTES;
-            let free = device::free(&self.path)?;
-            if !has_room(free, self.bytes) {
-                let text =
-                    format!("a snapshot needs more than the {free} bytes that are free here");
-                return Err(io::Error::new(io::ErrorKind::StorageFull, text));
-            }
+            self.check_room()?;
         }
         let len = u32::try_from(part.len()).map_err(io::Error::other)?;
         self.file.write_all(&len.to_be_bytes())?;
@@ -222,6 +227,15 @@ impl Staging {
         self.file.write_all(part)?;
         self.parts += 1;
         Ok(())
+    }
+
+    fn check_room(&self) -> io::Result<()> {
+        let free = device::free(&self.path)?;
+        if has_room(free, self.bytes) {
+            return Ok(());
+        }
+        let text = format!("a snapshot needs more than the {free} bytes that are free here");
+        Err(io::Error::new(io::ErrorKind::StorageFull, text))
     }
 
     /// Ends the file, when all parts have come.
@@ -234,6 +248,7 @@ impl Staging {
         }
         self.file.flush()?;
         self.file.get_ref().sync_all()?;
+        self.check_room()?;
         Ok(Staged {
             path: std::mem::take(&mut self.path),
             claim: None,
@@ -314,7 +329,43 @@ pub(super) fn install(
     finish(dir, group, store)?.ok_or_else(|| io::Error::other("the file of a snapshot went away"))
 }
 
-/// Finishes what [`install`] began before a crash; none when there is nothing to finish. Blocks.
+/// Finishes what [`install`] began before a crash or a failure. When the file is damaged, or its
+/// rows have no room, the replica is emptied and young (PROTOCOLS 1): to try for ever would stop
+/// all others of the process, too. Blocks.
+pub(super) fn resume(dir: &Path, group: PartitionId, store: &dyn StateStore) -> io::Result<()> {
+    let error = match finish(dir, group, store) {
+        Err(error) if is_hopeless(&error) => error,
+        finished => return finished.map(drop),
+    };
+    tracing::error!(%group, %error, "a snapshot cannot be installed: the replica begins empty");
+    // First, since it makes room; and an empty file leads here again after a crash.
+    File::create(import_path(dir, group))?.sync_all()?;
+    store.set_young(group, true)?;
+    // Side rows come first: where they name no range yet, no others have come.
+    let mut ranges = held_ranges(group, store)?;
+    ranges.push(side(group));
+    store.forget(group, &ranges)?;
+    remove_import(dir, group)
+}
+
+/// Whether to import the same file again would fail again.
+fn is_hopeless(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidData, StorageFull, UnexpectedEof};
+    // RocksDB says it in words only.
+    matches!(error.kind(), InvalidData | StorageFull | UnexpectedEof)
+        || error.to_string().contains("No space left on device")
+}
+
+/// Durably: a file that came back after a power cut would take the rows back to its time.
+fn remove_import(dir: &Path, group: PartitionId) -> io::Result<()> {
+    match fs::remove_file(import_path(dir, group)) {
+        Ok(()) => File::open(dir)?.sync_all(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Imports the file that is to be; none when there is no such file. Blocks.
 pub(super) fn finish(
     dir: &Path,
     group: PartitionId,
@@ -354,17 +405,13 @@ pub(super) fn finish(
     let mut cleared = held_ranges(group, store)?;
     cleared.extend(ranges);
     store.import(group, &cleared, &mut source, &encode(&position))?;
-    fs::remove_file(&path)?;
+    remove_import(dir, group)?;
     Ok(Some(position))
 }
 
 /// Removes all that a replica holds but its vote (PROTOCOLS 5). Blocks.
 pub(super) fn forget(dir: &Path, group: PartitionId, store: &dyn StateStore) -> io::Result<()> {
-    match fs::remove_file(import_path(dir, group)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        Err(_) => {}
-        Ok(()) => File::open(dir)?.sync_all()?,
-    }
+    remove_import(dir, group)?;
     store.forget(group, &held_ranges(group, store)?)
 }
 
@@ -386,17 +433,18 @@ fn held_ranges(group: PartitionId, store: &dyn StateStore) -> io::Result<Vec<Row
 
 /// Reads the next frame.
 fn next(file: &mut impl Read) -> io::Result<Part> {
+    let damaged = |text| io::Error::new(io::ErrorKind::InvalidData, text);
     let mut word = [0; 4];
     file.read_exact(&mut word)?;
     let len = usize::try_from(u32::from_be_bytes(word)).map_err(io::Error::other)?;
     file.read_exact(&mut word)?;
     if len > FRAME_BYTES_MAX {
-        return Err(io::Error::other("a frame of a snapshot is too long"));
+        return Err(damaged("a frame of a snapshot is too long"));
     }
     let mut bytes = vec![0; len];
     file.read_exact(&mut bytes)?;
     if checksum(&bytes) != u32::from_be_bytes(word) {
-        return Err(io::Error::other("a frame of a snapshot is corrupt"));
+        return Err(damaged("a frame of a snapshot is corrupt"));
     }
     decode(&bytes).map_err(io::Error::other)
 }

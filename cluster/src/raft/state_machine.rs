@@ -63,16 +63,10 @@ impl GroupState {
         store: Arc<dyn StateStore>,
         staging: PathBuf,
     ) -> io::Result<Self> {
-        let position = match snapshot::finish(&staging, group, &*store)? {
-            Some(position) => position,
-            None => {
-                let position = store
-                    .position(group)?
-                    .map(|p| decode::<Position>(&p))
-                    .transpose();
-                position.map_err(io::Error::other)?.unwrap_or_default()
-            }
-        };
+        snapshot::resume(&staging, group, &*store)?;
+        let position = store.position(group)?.map(|p| decode::<Position>(&p));
+        let position = position.transpose().map_err(io::Error::other)?;
+        let position = position.unwrap_or_default();
         let applied = watch::Sender::new(index(&position));
         let position = Mutex::new(position);
         Ok(Self(Arc::new(Shared {
@@ -313,11 +307,15 @@ impl RaftStateMachine<TypeConfig> for GroupState {
         };
         let shared = Arc::clone(&self.0);
         let install = move || {
-            let own = shared.own.write().unwrap_or_else(PoisonError::into_inner);
+            let mut own = shared.own.write().unwrap_or_else(PoisonError::into_inner);
             if !*own {
                 return Err(gone());
             }
-            snapshot::install(&shared.staging, shared.group, &*shared.store, &staged)
+            let installed =
+                snapshot::install(&shared.staging, shared.group, &*shared.store, &staged);
+            // Half of the rows are nobody's.
+            *own = installed.is_ok();
+            installed
         };
         let position = env::spawn_blocking(install)
             .await

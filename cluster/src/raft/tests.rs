@@ -437,3 +437,11 @@ fn removed_rows_are_not_there_show_in_surveys_and_are_forgotten() {
         std::thread::yield_now();
     }
 }
+
+#[test]
+fn a_snapshot_that_is_not_installed_leaves_no_file() {
+    let dir = TempDir::new().unwrap();
+    let staging = snapshot::Staging::begin(dir.path(), GROUP, 1).unwrap();
+    drop(staging.end(0).unwrap());
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+}

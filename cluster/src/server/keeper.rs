@@ -25,6 +25,7 @@ use crate::api::error::MetadataError;
 use crate::api::root::{Bucket, RootCommand, RootEnvelope, RootView};
 use crate::client::in_process;
 use crate::metrics::metrics;
+use crate::partition;
 use crate::raft::groups::Group;
 use crate::root::{self, DEADLINE_MS};
 
@@ -41,6 +42,17 @@ struct Lead {
     told: Duration,
     /// The last entry when it was told.
     applied: u64,
+    /// Whether more was due by then than one tick takes.
+    behind: bool,
+}
+
+impl Lead {
+    /// Whether the group is to be told the time, which a busy one is once a `period`.
+    fn is_due(&self, now: Duration, applied: u64, period: Duration) -> bool {
+        let elapsed = now.saturating_sub(self.told);
+        let idle = applied <= self.applied;
+        self.behind || (elapsed >= period && (!idle || elapsed >= TICK_MAX))
+    }
 }
 
 #[derive(Default)]
@@ -143,6 +155,7 @@ impl Keeper {
                     since: now,
                     told: now,
                     applied,
+                    behind: false,
                 },
             );
             if group.id == PartitionId::ROOT {
@@ -219,11 +232,11 @@ impl Keeper {
             return;
         };
         let now = service.0.env.clock.now();
-        let elapsed = now.saturating_sub(lead.told);
-        let idle = *group.applied().borrow() <= lead.applied;
-        if elapsed < service.0.settings.keeper.tick || (idle && elapsed < TICK_MAX) {
+        let applied = *group.applied().borrow();
+        if !lead.is_due(now, applied, service.0.settings.keeper.tick) {
             return;
         }
+        let elapsed = now.saturating_sub(lead.told);
         let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
         let request = RequestId::new(service.0.env.random.next_u128());
         let deadline = GroupTime(u64::MAX);
@@ -246,9 +259,11 @@ impl Keeper {
         // Told once, whatever comes of it: the group's time may stand still, but never runs ahead.
         lead.told = now;
         let told = tokio::time::timeout(PROPOSE_MAX, group.propose(Bytes::from(command))).await;
-        if !matches!(told, Ok(Ok(_))) {
+        let committed = matches!(told, Ok(Ok(_)));
+        if !committed {
             tracing::debug!(group = %group.id, "a tick was not committed");
         }
+        lead.behind = committed && is_behind(group);
         lead.applied = *group.applied().borrow();
     }
 
@@ -494,5 +509,32 @@ impl MetadataService {
             Ok(Err(MetadataError::NotLeader { .. })) | Err(_) => {}
             Ok(Err(error)) => tracing::warn!(?command, %error, "not committed"),
         }
+    }
+}
+
+/// Whether a partition has rows whose time is over.
+fn is_behind(group: &Group) -> bool {
+    let info = group.with_rows(|rows| partition::read::info(rows, group.id).map_err(read::failed));
+    matches!(info, Ok(Some(info)) if info.behind)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_that_is_behind_is_told_the_time_at_once_and_an_idle_one_rarely() {
+        let period = Duration::from_secs(5);
+        let mut lead = Lead {
+            term: 1,
+            since: Duration::ZERO,
+            told: Duration::ZERO,
+            applied: 7,
+            behind: false,
+        };
+        assert!(!lead.is_due(period / 2, 8, period) && lead.is_due(period, 8, period));
+        assert!(!lead.is_due(period, 7, period) && lead.is_due(TICK_MAX, 7, period));
+        lead.behind = true;
+        assert!(lead.is_due(period / 20, 7, period));
     }
 }

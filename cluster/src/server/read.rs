@@ -6,6 +6,7 @@ use crate::api::error::MetadataError;
 use crate::api::key::{ObjectKey, RowPrefix};
 use crate::api::query::PAGE_MAX;
 use crate::call::{Answer, Call};
+use crate::partition::read::PartitionInfo;
 use crate::rows::{Rows, RowsError};
 use crate::{partition, root};
 
@@ -155,7 +156,8 @@ fn answer_bucket(rows: &dyn Rows, call: &Call) -> Result<Option<Answer>, Metadat
             epoch,
             bucket,
         } => {
-            check_bucket(rows, (*partition, *epoch), *bucket)?;
+            // It may have counted keys that it has given away since.
+            at_epoch(rows, *partition, *epoch)?;
             Answer::Usage(partition::read::usage(rows, *partition, *bucket).map_err(failed)?)
         }
         Call::Uploads {
@@ -214,6 +216,21 @@ fn check(rows: &dyn Rows, group: PartitionId, at: &ObjectKey) -> Result<(), Meta
     checked.map_err(|stale| MetadataError::StaleRoute(stale.to_string()))
 }
 
+/// The partition, when it is what the caller knows.
+fn at_epoch(
+    rows: &dyn Rows,
+    group: PartitionId,
+    epoch: Epoch,
+) -> Result<PartitionInfo, MetadataError> {
+    let info = partition::read::info(rows, group).map_err(failed)?;
+    let info = info.ok_or_else(|| absent(group))?;
+    if info.epoch != epoch {
+        let text = format!("partition {group} is at {}", info.epoch);
+        return Err(MetadataError::StaleRoute(text));
+    }
+    Ok(info)
+}
+
 /// Whether the partition's range touches the bucket at all, and is what the caller knows: else a
 /// part of the bucket would be passed over without a word (PROTOCOLS 5).
 fn check_bucket(
@@ -221,9 +238,7 @@ fn check_bucket(
     (group, epoch): (PartitionId, Epoch),
     bucket: BucketId,
 ) -> Result<(), MetadataError> {
-    let info = partition::read::info(rows, group)
-        .map_err(failed)?
-        .ok_or_else(|| absent(group))?;
+    let info = at_epoch(rows, group, epoch)?;
     let first = RowPrefix::of_bucket(bucket);
     let begins_after = first
         .after()
@@ -232,11 +247,9 @@ fn check_bucket(
         .end
         .as_ref()
         .is_some_and(|end| end.as_bytes() <= first.as_bytes());
-    if begins_after || ends_before || info.epoch != epoch {
-        return Err(MetadataError::StaleRoute(format!(
-            "partition {group} is at {}",
-            info.epoch
-        )));
+    if begins_after || ends_before {
+        let text = format!("partition {group} holds nothing of bucket {bucket}");
+        return Err(MetadataError::StaleRoute(text));
     }
     Ok(())
 }

@@ -200,6 +200,7 @@ impl MetadataService {
             }
         }
         service.0.tasks.spawn(keeper::run(service.clone()));
+        service.0.tasks.spawn(service.clone().keep_time());
         service.0.tasks.spawn(service.clone().follow());
         service.0.tasks.spawn(service.clone().tell_roles());
         if let Some((database, device)) = storage.rocks {
@@ -207,6 +208,14 @@ impl MetadataService {
             service.0.tasks.spawn(keep);
         }
         Ok(service)
+    }
+
+    /// Is the timer of the groups until the service stops. Apart from the keeper, which waits for
+    /// commits.
+    async fn keep_time(self) {
+        while self.pause(self.0.settings.raft.heartbeat).await {
+            self.0.groups.keep_time();
+        }
     }
 }
 

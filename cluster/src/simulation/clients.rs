@@ -1,4 +1,4 @@
-//! Clients that write, delete and read a few keys at random, and note what they are told.
+//! Clients that write, delete, read and list a few keys at random, and note what they are told.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -18,6 +18,7 @@ use crate::api::command::{
 };
 use crate::api::error::MetadataError;
 use crate::api::key::ObjectKey;
+use crate::api::query::{ListEntry, ListQuery};
 use crate::api::record::{Attributes, Blob, Place};
 use crate::api::{MetadataClient, Result};
 use crate::client::{ClientSettings, Remote, remote};
@@ -84,6 +85,9 @@ impl Client {
             if self.dice.random_ratio(1, 15) {
                 self.repeat().await;
             }
+            if self.dice.random_ratio(1, 15) {
+                self.list().await;
+            }
             let key = self.dice.random_range(0..KEYS.len());
             // The number of a request makes a value that no other writes.
             let value = self.history.borrow().requests.len() as Value + 1;
@@ -123,6 +127,36 @@ impl Client {
             _ => {}
         }
         !matches!(told, None | Some(Told::Nothing))
+    }
+
+    /// Lists the bucket, which counts as one read of each key.
+    async fn list(&self) {
+        let begin = |key| self.history.borrow_mut().begin(self.number, key, Ask::Get);
+        let reads: Vec<usize> = (0..KEYS.len()).map(begin).collect();
+        let query = ListQuery {
+            limit: 100,
+            ..ListQuery::default()
+        };
+        let page = match self.remote.list(self.bucket, query).await {
+            Ok(page) => page,
+            Err(MetadataError::Unavailable(_)) => return,
+            Err(error) => panic!("a listing came to {error}"),
+        };
+        assert_eq!(page.next, None, "one page holds all");
+        let value = |key: &str| {
+            page.entries.iter().find_map(|entry| match entry {
+                ListEntry::Object(object) if object.key == key => {
+                    object.etag.strip_prefix("etag-")?.parse().ok()
+                }
+                _ => None,
+            })
+        };
+        let values = KEYS.map(value);
+        self.trace
+            .note(|| format!("client {} lists {values:?}", self.number));
+        for (number, value) in reads.into_iter().zip(values) {
+            self.history.borrow_mut().end(number, Told::Read(value));
+        }
     }
 
     async fn get(&self, key: usize) -> Option<Told> {

@@ -1,5 +1,6 @@
 //! Runs of many seeds, and what shows that they would find something.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::operator::Orders;
@@ -170,4 +171,39 @@ fn a_split_is_carried_out_whatever_write_the_power_goes_at() {
 #[test]
 fn a_replica_moves_whatever_write_the_power_goes_at() {
     cut_at_each_write(Orders::OneMove, calm(5));
+}
+
+/// In simulated time, which no busy machine makes longer.
+#[test]
+fn no_request_waits_a_second_for_a_split() {
+    let plan = Plan {
+        orders: Orders::OneSplit,
+        clients: 8,
+        ..calm(3)
+    };
+    for seed in 0..10 {
+        let mut ordered = None;
+        let trace = run_with(plan, seed, &mut |world| {
+            ordered = ordered.or(world.is_ordered().then(|| world.sim.elapsed()));
+        });
+        let (mut asked, mut waits) = (BTreeMap::new(), Vec::new());
+        for line in &trace {
+            let words: Vec<&str> = line.split_whitespace().collect();
+            let [micros, "client", client, "key", ..] = words[..] else {
+                continue;
+            };
+            let now = Duration::from_micros(micros.parse().unwrap());
+            if !words.contains(&"->") {
+                asked.insert(client, now);
+            } else if asked[client] >= ordered.unwrap() {
+                waits.push(now - asked[client]);
+            }
+        }
+        let longest = waits.iter().max().unwrap();
+        assert!(waits.len() > 50, "seed {seed}: the clients had ended");
+        assert!(
+            *longest < Duration::from_secs(1),
+            "seed {seed}: {longest:?}"
+        );
+    }
 }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use enfilade_cluster::api::command::{KeyOp, KeyReply, WriteRequest};
 use enfilade_cluster::api::record::Extent;
 use enfilade_placement::{Volume, VolumeId};
+use futures::stream::{self, StreamExt};
 
 use super::{Context, faults};
 use crate::engine::{Engine, EngineError, Orphan, ShardKey};
@@ -53,6 +54,9 @@ async fn condemn_on(context: &Context, engine: &Arc<Engine>) {
     }
 }
 
+/// Blobs that are asked about at once, so that their commands share commits (PROTOCOLS 19).
+const ASKED_AT_ONCE: usize = 32;
+
 async fn condemn_shard(
     context: &Context,
     engine: &Arc<Engine>,
@@ -69,8 +73,10 @@ async fn condemn_shard(
     let mut after = None;
     loop {
         let (orphans, next) = engine.orphans(key, age, after).await?;
-        for orphan in orphans {
-            if !judge(context, engine, key, orphan).await? {
+        let asked = stream::iter(orphans).map(|orphan| judge(context, engine, key, orphan));
+        let mut answered = asked.buffered(ASKED_AT_ONCE);
+        while let Some(answered) = answered.next().await {
+            if !answered? {
                 return Ok(());
             }
         }

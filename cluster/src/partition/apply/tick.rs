@@ -8,8 +8,9 @@ use crate::typed;
 
 use super::bucket::go_on_aborting;
 
-/// How many rows expire in one tick, more by at most those of one version. With a tick a second,
-/// more than the commands that a group can commit meanwhile, each of which leaves one.
+/// How many rows expire in one tick, more by at most those of one version. While more are due the
+/// leader ticks in each turn of its keeper, some times a second: that takes more than the commands
+/// that a group can commit meanwhile, each of which leaves one.
 pub(in crate::partition) const EXPIRED_MAX: usize = 20_000;
 
 pub(in crate::partition) fn apply(

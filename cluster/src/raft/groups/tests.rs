@@ -222,3 +222,43 @@ async fn a_loss_that_could_not_be_written_down_is_known_when_the_storage_is_open
     assert!(process.store.is_young(ROOT).unwrap());
     groups.shutdown().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_has_no_timer_while_it_is_led_and_stands_when_its_leader_falls_silent() {
+    let process = Process::new();
+    let groups = process.open().await;
+    let group = groups.hold(ROOT).await.unwrap();
+    groups.beat(&group, word(0..3, 2)).await.unwrap();
+    group.grow().unwrap();
+    group.raft.runtime_config().pre_vote(false);
+    let many_elections = || tokio::time::sleep(Duration::from_secs(5));
+    for _ in 0..2 {
+        groups.keep_time();
+        many_elections().await;
+        assert_eq!(term(&group), 1, "it looked at the time by itself");
+    }
+    groups.keep_time();
+    many_elections().await;
+    assert!(term(&group) > 1, "it did not stand");
+    groups.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_replica_whose_snapshot_cannot_be_installed_begins_empty_and_stops_no_other() {
+    // A frame that has rotted; and what a crash leaves while it is given up.
+    for file in [&[0, 0, 0, 1, 9, 9, 9, 9, 9][..], &[]] {
+        let (process, id) = (Process::new(), PartitionId::new(8));
+        process.create(id);
+        process.raise(&[ROOT, id]).await;
+        let path = process.dir.path().join("import-8");
+        std::fs::write(&path, file).unwrap();
+        let groups = process.open().await;
+        let emptied = groups.get(id).unwrap();
+        assert!(emptied.is_young() && !emptied.state.has_applied());
+        assert!(emptied.log.has_voted() && emptied.log.reached(0).last.is_none());
+        let range = emptied.with_rows(|rows| Ok(partition::read::info(rows, id).unwrap()));
+        assert!(range.unwrap().is_none() && !path.exists());
+        assert!(!groups.get(ROOT).unwrap().is_young());
+        groups.shutdown().await;
+    }
+}

@@ -1,4 +1,4 @@
-//! A leader that was cut off, and does not know yet that another one leads.
+//! A leader that was cut off or paused, and does not know yet that another one leads.
 
 use std::time::Duration;
 
@@ -82,4 +82,45 @@ async fn a_leader_that_was_cut_off_answers_nothing_that_is_old() {
     );
     drop(deposed);
     cluster.stop().await;
+}
+
+#[test]
+fn a_leader_that_was_paused_answers_nothing_that_is_old() {
+    let runtime = || {
+        let mut builder = tokio::runtime::Builder::new_multi_thread();
+        builder.worker_threads(1).enable_all().build().unwrap()
+    };
+    // All of process 1 runs on one thread: who blocks that, pauses it.
+    let (own, others) = (runtime(), runtime());
+    let mut cluster = others.block_on(Cluster::start(3));
+    others.block_on(cluster.kill(1));
+    own.block_on(cluster.revive(1));
+    others.block_on(async {
+        let client = cluster.client();
+        let bucket = bucket(&*client, "bucket").await;
+        let (old, new) = (Bytes::from_static(b"old"), Bytes::from_static(b"new"));
+        let first = put(&*client, bucket, "key", 1, old.clone()).await;
+        first.unwrap().unwrap();
+        let paused = cluster.service(1).clone();
+        while read(&paused, bucket).await.is_none() {
+            let leader = cluster.service(cluster.leader(FIRST).await);
+            let group = leader.groups().get(FIRST).unwrap();
+            leader.give_away(&group, EnclosureId::new(1)).await;
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        let (stopped, stands) = tokio::sync::oneshot::channel();
+        let (resume, resumed) = std::sync::mpsc::sync_channel(1);
+        let answer = own.spawn(async move {
+            stopped.send(()).unwrap();
+            resumed.recv().unwrap();
+            // Before it hears of anybody.
+            read(&paused, bucket).await
+        });
+        stands.await.unwrap();
+        let second = put(&*cluster.client_without(1), bucket, "key", 2, new).await;
+        second.unwrap().unwrap();
+        resume.send(()).unwrap();
+        assert_ne!(answer.await.unwrap(), Some(old));
+        cluster.stop().await;
+    });
 }

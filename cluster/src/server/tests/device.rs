@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt as _;
 
-use super::harness::{Cluster, bucket, delete, put};
+use super::harness::{Cluster, bucket, delete, get, put};
 use crate::api::MetadataClient as _;
 use crate::api::device::{DeviceStatus, Room};
 use crate::api::error::MetadataError;
@@ -95,5 +95,21 @@ async fn puts_are_refused_when_the_device_is_full_and_deletes_make_room() {
         .unwrap()
         .unwrap();
     tight(false).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replicas_whose_storage_failed_come_back_by_themselves_with_all_that_was_acked() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    let bucket = bucket(&*client, "bucket").await;
+    let before = put(&*client, bucket, "before", 1, object(1)).await;
+    before.unwrap().unwrap();
+    cluster.service(1).0.rocks.as_ref().unwrap().fail();
+    // The client tries again until they are back.
+    let after = put(&*client, bucket, "after", 2, object(2)).await;
+    after.unwrap().unwrap();
+    assert_eq!(get(&*client, bucket, "before").await, Some(object(1)));
+    assert_eq!(get(&*client, bucket, "after").await, Some(object(2)));
     cluster.stop().await;
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use enfilade_placement::{BucketId, IntentId, PartitionId, RequestId};
 
-use super::harness::{Cluster, FIRST, bucket, get, put};
+use super::harness::{Cluster, FIRST, bucket, delete, get, put};
 use super::replicas::{WAIT_MAX, Writer, started, view};
 use crate::api::MetadataClient;
 use crate::api::command::{KeyReply, PartitionCommand};
@@ -358,5 +358,21 @@ async fn a_busy_partition_is_split_until_every_process_can_lead_one() {
     until_partitions(&client, 3).await;
     writer.end(&client, bucket).await;
     assert_eq!(view(&client).await.partitions.len(), 3);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bucket_that_a_split_gives_away_as_a_whole_keeps_its_counts() {
+    let (cluster, client, first) = started(1).await;
+    let second = bucket(&*client, "second").await;
+    for (id, (bucket, key)) in (1..).zip([(first, "z"), (second, "a"), (second, "b")]) {
+        let put = put(&*client, bucket, key, id, Bytes::new()).await;
+        put.unwrap().unwrap();
+    }
+    split(&cluster, &client, first, "m").await;
+    assert_eq!(client.usage(second).await.unwrap().objects, 2);
+    delete(&*client, second, "a").await.unwrap().unwrap();
+    assert_eq!(client.usage(second).await.unwrap().objects, 1);
+    assert_eq!(client.usage(first).await.unwrap().objects, 1);
     cluster.stop().await;
 }
