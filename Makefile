@@ -21,7 +21,8 @@ test: setup
 
 # The same tests with the long sequences and many seeds that do not fit into `make test`, then real
 # processes: every pair of replica holders is killed once, all processes ten times, and the power is
-# cut fifty times on a file system that forgets what was not synced; then 512 clients at once.
+# cut fifty times on a file system that forgets what was not synced; then 512 clients at once; then
+# a cluster grows and shrinks under load, and what that costs clients is measured.
 soak: setup
 	ENFILADE_SOAK=1 cargo test $(CARGO_FLAGS) --workspace --no-fail-fast $(ARGS)
 	cargo build $(CARGO_FLAGS)
@@ -29,6 +30,8 @@ soak: setup
 	cargo run $(CARGO_FLAGS) -p chaos -- run power-loss --rounds 10
 	cargo run $(CARGO_FLAGS) -p chaos -- run power-cut --cuts 50
 	cargo run $(CARGO_FLAGS) -p chaos -- run memory
+	cargo run $(CARGO_FLAGS) -p chaos -- run growth
+	cargo run $(CARGO_FLAGS) -p chaos -- run pace
 
 # Everything that the gate checks.
 check:

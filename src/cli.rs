@@ -41,6 +41,9 @@ pub(crate) enum Command {
     /// Lists, adds, starts and stops enclosures.
     #[command(subcommand)]
     Enclosure(EnclosureCommand),
+    /// Says how chains of enclosures are cabled.
+    #[command(subcommand)]
+    Chain(moves::ChainCommand),
     /// Shows volumes.
     #[command(subcommand)]
     Volume(VolumeCommand),

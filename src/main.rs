@@ -62,6 +62,7 @@ async fn dispatch(command: Command) -> Result<()> {
         Command::Drive(command) => admin::drive::run(&command).await,
         Command::Status(args) => admin::commands::status(&args).await,
         Command::Enclosure(command) => admin::commands::enclosure(&command).await,
+        Command::Chain(command) => admin::upkeep::chain(&command).await,
         Command::Volume(command) => admin::commands::volume(&command).await,
         Command::Rebalance(command) => admin::moves::rebalance(&command).await,
         Command::Plan(command) => admin::moves::plan(&command).await,

@@ -55,6 +55,7 @@ fn measure(what: &str, topology: &Topology, leaving: &[DriveId], profile: Profil
         topology,
         leaving: &leaving.iter().copied().collect::<BTreeSet<_>>(),
         waiting: &BTreeMap::new(),
+        damaged: &BTreeSet::new(),
         other: &BTreeMap::new(),
         seed: 1,
     };

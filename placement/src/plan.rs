@@ -61,6 +61,9 @@ pub struct Input<'a> {
     /// Failing or gone drives that are not given up yet. Drives in enclosures that are suspect or
     /// down are not given up anyhow; they may be named to say more.
     pub waiting: &'a BTreeMap<DriveId, Wait>,
+    /// Members that the ledger lists as a whole (PROTOCOLS 22). They are repaired where they are,
+    /// and until then no redundancy: what their volumes have lost besides is the more urgent.
+    pub damaged: &'a BTreeSet<(VolumeId, u8)>,
     /// Bytes in use on drives that are not shards of volumes.
     pub other: &'a BTreeMap<DriveId, u64>,
     /// Decides between equals.

@@ -157,6 +157,7 @@ impl World {
             topology: &self.topology,
             leaving: &self.leaving,
             waiting: &BTreeMap::new(),
+            damaged: &BTreeSet::new(),
             other: &BTreeMap::new(),
             seed: 7,
         };

@@ -1,11 +1,10 @@
 //! Orders of operators: drains, removals, maintenance, pauses; and plans of what they would do.
 
-use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::moves::{Reason, Stage, Subject};
 use enfilade_cluster::api::root::{RootCommand, RootRefusal, RootReply};
 use enfilade_cluster::api::tuning::Tuning;
+use enfilade_cluster::api::{MetadataClient, damage};
 use enfilade_cluster::env::Env;
-use enfilade_placement::health::survival;
 use enfilade_placement::{
     ChainId, DriveId, DriveState, EnclosureId, EnclosureState, RequestId, VolumeState,
 };
@@ -32,6 +31,8 @@ pub(crate) enum Asked {
     Maintain(EnclosureId),
     Fail(DriveId),
     Remove(Subject),
+    Close(ChainId),
+    Open(ChainId),
 }
 
 impl Asked {
@@ -53,6 +54,8 @@ impl Asked {
             ["enclosures", id, "out"] => Self::Out(id.parse().ok()?),
             ["enclosures", id, "maintenance"] => Self::Maintain(id.parse().ok()?),
             ["enclosures", id, "remove"] => Self::Remove(Subject::Enclosure(id.parse().ok()?)),
+            ["chains", id, "close"] => Self::Close(id.parse().ok()?),
+            ["chains", id, "open"] => Self::Open(id.parse().ok()?),
             _ => return None,
         })
     }
@@ -122,6 +125,10 @@ pub(crate) async fn answer(
                 seconds.saturating_mul(1000)
             };
             order(metadata, RootCommand::Maintain { id, for_ms }).await?;
+        }
+        Asked::Close(id) | Asked::Open(id) => {
+            let closed = asked == Asked::Close(id);
+            order(metadata, RootCommand::SetChain { id, closed }).await?;
         }
         Asked::Fail(id) => answer.plan = Some(fail(metadata, facts, id, how.force).await?),
         Asked::Remove(subject) => {
@@ -195,8 +202,11 @@ async fn fail(
     let live = facts.volumes.iter();
     let live = live.filter(|one| one.state != VolumeState::Retired && one.member_of(id).is_some());
     let (mut unreadable, mut bare) = (0usize, 0usize);
-    for volume in live.filter(|_| present) {
-        match survival(&topology, volume).spare {
+    let live: Vec<_> = live.filter(|_| present).collect();
+    let ledger = damage::rows_of(metadata, &live).await;
+    let ledger = ledger.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
+    for volume in live {
+        match damage::spare(&topology, volume, &ledger) {
             None => unreadable += 1,
             Some(0) => bare += 1,
             Some(_) => {}

@@ -168,6 +168,7 @@ pub(crate) async fn what_if(facts: &Facts, change: &Change) -> Result<WhatIf, Fa
             topology: &topology,
             leaving: &leaving,
             waiting: &waiting,
+            damaged: &BTreeSet::new(),
             other: &outlook.other(&shards),
             seed: 1,
         };

@@ -8,7 +8,8 @@ use crate::admin::model::{MoveAnswer, MoveAsk, Tuning};
 use crate::admin::moves;
 use crate::cli::AdminArgs;
 use crate::cli::moves::{
-    FailDriveArgs, MaintenanceArgs, RemoveDriveArgs, RemoveEnclosureArgs, SettingsCommand,
+    ChainCommand, FailDriveArgs, MaintenanceArgs, RemoveDriveArgs, RemoveEnclosureArgs,
+    SettingsCommand,
 };
 
 /// `enfilade enclosure maintenance`.
@@ -27,6 +28,19 @@ pub(crate) async fn maintenance(args: &MaintenanceArgs) -> Result<()> {
             seconds.div_ceil(60)
         ),
         None => format!("maintenance of enclosure {} has ended\n", args.id),
+    })
+}
+
+/// `enfilade chain ...`.
+pub(crate) async fn chain(command: &ChainCommand) -> Result<()> {
+    let (args, verb, now) = match command {
+        ChainCommand::Close(args) => (args, "close", "a ring"),
+        ChainCommand::Open(args) => (args, "open", "open"),
+    };
+    let (path, ask) = (format!("chains/{}/{verb}", args.id), MoveAsk::default());
+    let answer: MoveAnswer = client(&args.admin)?.post(&path, &ask).await?;
+    print(&args.admin, &answer, || {
+        format!("chain {} is {now}\n", args.id)
     })
 }
 

@@ -160,6 +160,25 @@ pub(crate) struct RemoveEnclosureArgs {
     pub(crate) admin: AdminArgs,
 }
 
+/// `enfilade chain ...`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ChainCommand {
+    /// The chain is cabled as a ring: one cut strands nothing of it.
+    Close(ChainArgs),
+    /// The chain is no ring any more: volumes are spread so that they survive its cut.
+    Open(ChainArgs),
+}
+
+/// Flags of `chain close` and `chain open`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ChainArgs {
+    /// The chain.
+    pub(crate) id: ChainId,
+    /// Where to ask.
+    #[command(flatten)]
+    pub(crate) admin: AdminArgs,
+}
+
 /// Flags of `enclosure maintenance`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct MaintenanceArgs {

@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use aws_sdk_s3::Client;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, bytes, until};
+use crate::cluster::{Cluster, bytes, run, until};
+use crate::drives::drive_in;
 use crate::objects::{get, put};
 
 const BUCKET: &str = "growth";
@@ -58,11 +59,16 @@ pub(crate) async fn and_shrinkage_and_repair(flags: &[&str]) {
         "{status}"
     );
 
-    // Grows: the new enclosure gets its share, and then nothing moves any more.
+    // Grows: the new enclosure gets its share, once it may, and then nothing moves any more.
+    cluster.admin(&["rebalance", "cancel"]).await.unwrap();
     cluster
         .admin(&["enclosure", "add", "--drives", "4"])
         .await
         .unwrap();
+    until(|| async { number(&moves(&cluster).await, "backlog_bytes") > 0 }).await;
+    assert_eq!(total(&moves(&cluster).await), before, "moves are held");
+    cluster.admin(&["rebalance", "resume"]).await.unwrap();
+    watch(&cluster).await;
     until(|| async { total(&moves(&cluster).await) > before }).await;
     settle(&cluster).await;
     assert!(shards_in(&cluster, 5).await > 0);
@@ -111,6 +117,7 @@ pub(crate) async fn and_shrinkage_and_repair(flags: &[&str]) {
     cluster.await_health(true).await;
 
     maintenance(&cluster).await;
+    ring(&cluster).await;
     removal(&mut cluster, &id).await;
     check(&cluster.client(), &objects).await;
 
@@ -120,7 +127,48 @@ pub(crate) async fn and_shrinkage_and_repair(flags: &[&str]) {
     check(&cluster.client(), &objects).await;
     cluster.await_health(true).await;
     assert_eq!(shards_in(&cluster, 2).await, 0);
+    failure(&cluster).await;
+    check(&cluster.client(), &objects).await;
     cluster.stop().await;
+}
+
+/// Progress is shown until nothing is left.
+async fn watch(cluster: &Cluster) {
+    let url = format!("http://{}", cluster.admin);
+    let shown = run(&["rebalance", "status", "--watch", "--admin", &url]).await;
+    assert!(
+        shown.status.success() && !shown.stdout.is_empty(),
+        "{shown:?}"
+    );
+}
+
+/// A chain is closed to a ring, and opened again.
+async fn ring(cluster: &Cluster) {
+    for (verb, closed) in [("close", true), ("open", false)] {
+        cluster.admin(&["chain", verb, "1"]).await.unwrap();
+        assert_eq!(cluster.status().await["chains"][0]["closed"], closed);
+    }
+    let unknown = cluster.admin(&["chain", "close", "9"]).await;
+    assert!(unknown.unwrap_err().contains("chain 9"));
+}
+
+/// A drive that works is given up only by force where that takes the last redundancy.
+async fn failure(cluster: &Cluster) {
+    let drive = drive_in(cluster, 4, 0).await.unwrap();
+    let id = drive["id"].as_str().unwrap().to_owned();
+    let refused = cluster.admin(&["drive", "fail", &id]).await;
+    assert!(refused.unwrap_err().contains("--force"));
+    cluster
+        .admin(&["drive", "fail", "--force", &id])
+        .await
+        .unwrap();
+    until(|| async {
+        drive_in(cluster, 4, 0)
+            .await
+            .is_none_or(|drive| drive["shards"] == 0)
+    })
+    .await;
+    until(|| async { cluster.status().await["missing"]["shards"] == 0 }).await;
 }
 
 /// An enclosure is under maintenance until that is ended.

@@ -7,6 +7,7 @@
 pub mod command;
 #[cfg(any(test, feature = "test-util"))]
 pub mod conformance;
+pub mod damage;
 pub mod device;
 pub mod encoding;
 pub mod error;

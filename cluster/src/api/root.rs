@@ -343,6 +343,13 @@ pub enum RootCommand {
     /// Forgets what was noted for a restore, a bounded number of rows at a time, once the time is
     /// over for which what no record names is kept; nothing before.
     ForgetRecovery,
+    /// Says how a chain is cabled.
+    SetChain {
+        /// The chain.
+        id: ChainId,
+        /// Whether it is closed to a ring, of which one cut strands nothing.
+        closed: bool,
+    },
 }
 
 impl RootCommand {

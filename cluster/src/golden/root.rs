@@ -270,6 +270,10 @@ fn replica_commands() -> Vec<RootCommand> {
             without: vec![DRIVE],
         },
         RootCommand::ForgetRecovery,
+        RootCommand::SetChain {
+            id: ChainId::new(2),
+            closed: true,
+        },
     ]
 }
 
@@ -372,6 +376,7 @@ const fn command_name(command: &RootCommand) -> &'static str {
         RootCommand::ReportShards(_) => "report-shards",
         RootCommand::EndRecovery { .. } => "end-recovery",
         RootCommand::ForgetRecovery => "forget-recovery",
+        RootCommand::SetChain { .. } => "set-chain",
     }
 }
 

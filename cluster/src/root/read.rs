@@ -1,6 +1,6 @@
 //! Questions to the root state: pure reads of its rows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use enfilade_placement::{
     Chain, DriveId, Enclosure, EnclosureId, IntentId, Topology, Volume, VolumeId,
@@ -11,7 +11,7 @@ use crate::api::command::GroupTime;
 use crate::api::moves::{Intent, Moves};
 use crate::api::replicas::{ReplicaChange, Replicas};
 use crate::api::restore::{FoundQuery, FoundShard};
-use crate::api::root::{Bucket, LedgerQuery, LedgerRow, Partition, RootView};
+use crate::api::root::{Bucket, LedgerQuery, LedgerRange, LedgerRow, Partition, RootView};
 use crate::api::split::Split;
 use crate::root::keys::{self, Kind};
 use crate::root::state::{self, DriveRow, Found, Head};
@@ -173,6 +173,22 @@ pub fn all_volumes(
 pub fn ledger(rows: &dyn Rows, limit: usize) -> Result<Vec<LedgerRow>, RowsError> {
     let page = typed::collect(rows, Table::Root, &keys::all(Kind::Ledger), limit)?;
     Ok(page.into_iter().map(|(_, row)| row).collect())
+}
+
+/// The members that the ledger lists as a whole.
+///
+/// # Errors
+/// When rows cannot be read or decoded.
+pub fn damaged(rows: &dyn Rows) -> Result<BTreeSet<(VolumeId, u8)>, RowsError> {
+    let (span, mut found) = (keys::all(Kind::Ledger), BTreeSet::new());
+    typed::scan(rows, Table::Root, &span, &mut |key, value| {
+        let row: LedgerRow = typed::decode(Table::Root, key, value)?;
+        if row.what == LedgerRange::Whole {
+            found.insert((row.volume, row.member));
+        }
+        Ok(typed::go_on_while(true))
+    })?;
+    Ok(found)
 }
 
 /// As [`crate::api::MetadataClient::ledger_of`].

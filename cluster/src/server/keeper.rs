@@ -325,10 +325,16 @@ impl Keeper {
         };
         let replicas_leave = self.replicas_leave(service, &view, now);
         let beats = service.0.beats.all();
+        let ledger = Arc::clone(&group);
+        let damaged = move || {
+            let found = ledger.with_rows(|rows| root::read::damaged(rows).map_err(read::failed));
+            found.map_err(|error| error.to_string())
+        };
         let scene = Scene {
             settings: &service.0.settings.keeper,
             view: &view,
             beats: &beats,
+            damaged: Arc::new(damaged),
             braked: &self.braked,
             replicas_leave: &replicas_leave,
             now,

@@ -14,14 +14,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_placement::plan::{self, Move, Plan};
+use enfilade_placement::plan::{self, MOVE_LIMIT_PERCENT, Move, Plan};
 use enfilade_placement::{
     DriveId, DriveState, EnclosureId, EnclosureState, IntentId, Volume, VolumeId,
 };
 use tokio::task::JoinHandle;
 
 use self::basis::{Absent, Basis};
-use self::survey::{Ground, Survey};
+use self::survey::{Damaged, Ground, Survey};
 pub(super) use self::survey::{PAGE, Pages};
 
 use super::planner::HeardBeats;
@@ -61,6 +61,7 @@ pub(super) struct Scene<'a> {
     pub(super) settings: &'a KeeperSettings,
     pub(super) view: &'a Arc<RootView>,
     pub(super) beats: &'a HeardBeats,
+    pub(super) damaged: Damaged,
     /// Enclosures that would be out, were it no avalanche.
     pub(super) braked: &'a BTreeSet<EnclosureId>,
     /// Enclosures that replicas have yet to leave: only what is lost is made elsewhere before
@@ -74,7 +75,7 @@ pub(super) struct Scene<'a> {
 
 impl Scene<'_> {
     /// Whether a move cannot begin yet. One of a volume that was open when it was planned is moved
-    /// when that is sealed (PROTOCOLS 12); what is lost waits for nothing else.
+    /// when that is sealed (PROTOCOLS 12); what is lost waits for nothing else but room.
     fn holds(&self, step: &Move) -> bool {
         let unsealed = self.view.volumes.contains_key(&step.volume);
         let of = |drive: DriveId| {
@@ -82,7 +83,19 @@ impl Scene<'_> {
             enclosure.is_some_and(|one| self.replicas_leave.contains(&one.id))
         };
         let waits = self.view.moves.paused || step.from.is_some_and(of);
-        unsealed || (waits && !step.is_rebuild())
+        unsealed || (waits && !step.is_rebuild()) || step.bytes > self.room(step.to)
+    }
+
+    /// Bytes that may be moved onto a drive, as last heard (PROTOCOLS 15). A plan counts on room
+    /// that its other moves, and compaction, have yet to make.
+    fn room(&self, id: DriveId) -> u64 {
+        let Some(drive) = self.view.topology.drives.get(&id) else {
+            return 0;
+        };
+        let heard = self.beats.get(&drive.enclosure);
+        let heard = heard.and_then(|(_, beat)| beat.drives.iter().find(|one| one.drive == id));
+        let limit = drive.capacity / 100 * MOVE_LIMIT_PERCENT;
+        limit.saturating_sub(heard.map_or(0, |heard| heard.used))
     }
 }
 
@@ -272,7 +285,10 @@ impl MoveKeeper {
     ) -> Result<Option<RootCommand>, E> {
         let (settings, moves) = (scene.settings, &scene.view.moves);
         let (mut repairs, mut others) = (Slots::default(), Slots::default());
+        let mut coming: BTreeMap<DriveId, u64> = BTreeMap::new();
         for intent in moves.intents.iter().filter(|one| one.stage == Stage::Make) {
+            let bytes = volume(intent.volume)?.map_or(0, |volume| volume.bytes);
+            *coming.entry(intent.to).or_default() += bytes;
             match intent.reason {
                 Reason::Repair => repairs.take(&[intent.to]),
                 _ => others.take(&ends(intent.from, intent.to)),
@@ -289,7 +305,9 @@ impl MoveKeeper {
             } else {
                 (&mut others, ends(step.from, step.to))
             };
-            if scene.holds(&step) || !slots.have_room(&drives, settings) {
+            let coming = coming.entry(step.to).or_default();
+            let fits = || *coming + step.bytes <= scene.room(step.to);
+            if !slots.have_room(&drives, settings) || scene.holds(&step) || !fits() {
                 left.push_back(step);
                 continue;
             }
@@ -297,6 +315,7 @@ impl MoveKeeper {
                 continue;
             }
             slots.take(&drives);
+            *coming += step.bytes;
             orders.push(MoveOrder {
                 volume: step.volume,
                 member: step.member,

@@ -24,7 +24,8 @@ pub(crate) fn of(sites: &Sites, table: &Table) -> Vec<Move> {
             .origins(volume)
             .iter()
             .filter(|d| sites.role(**d) == Role::Lost);
-        let spare = table.profile_of(volume).m().saturating_sub(lost.count());
+        let lost = lost.count() + sites.damaged(table.ids[volume], table.origins(volume));
+        let spare = table.profile_of(volume).m().saturating_sub(lost);
         for (member, to) in pairs {
             let reason = reason(sites, table, volume, member, to);
             let turns = &mut turn[to as usize];

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Input, Wait};
-use crate::ids::{ChainId, DriveId, EnclosureId};
+use crate::ids::{ChainId, DriveId, EnclosureId, VolumeId};
 use crate::topology::{Drive, DriveState, EnclosureState, Topology};
 
 /// No drive holds this member.
@@ -53,6 +53,7 @@ pub(crate) struct Sites {
     pub(crate) enclosures_in: Vec<Vec<u32>>,
     /// Whether a chain is closed to a ring: one cut strands nothing of it.
     pub(crate) closed: Vec<bool>,
+    damaged: BTreeSet<(VolumeId, u8)>,
     lookup: Lookup,
 }
 
@@ -79,6 +80,7 @@ impl Sites {
             drives_in: vec![Vec::new(); enclosures.len()],
             enclosures_in: vec![Vec::new(); chains.len()],
             closed: chains.keys().map(closed).collect(),
+            damaged: input.damaged.clone(),
             lookup: Lookup::default(),
         };
         for (enclosure, chain) in (0..).zip(&sites.chain_of) {
@@ -130,11 +132,20 @@ impl Sites {
         u32::try_from(lost).unwrap_or(VACANT)
     }
 
+    /// How many members of a volume can be reached, and are in the ledger as a whole.
+    pub(crate) fn damaged(&self, volume: VolumeId, members: &[u32]) -> usize {
+        let listed = self.damaged.range((volume, 0)..=(volume, u8::MAX));
+        let drives = listed.filter_map(|(_, member)| members.get(usize::from(*member)));
+        drives.filter(|drive| self.is_readable(**drive)).count()
+    }
+
     /// Takes what a volume has on drives that are waited for as lost, when it cannot wait: it has
     /// no redundant shard left, and more than one fault took them or the wait is over.
-    pub(crate) fn count_urgent(&self, members: &mut [u32], k: usize) {
+    pub(crate) fn count_urgent(&self, volume: VolumeId, members: &mut [u32], k: usize) {
         let away = |drive: &u32| !self.is_readable(*drive);
-        if members.iter().filter(|drive| !away(drive)).count() != k {
+        let there = members.iter().filter(|drive| !away(drive)).count();
+        let damaged = self.damaged(volume, members);
+        if !(k..=k + damaged).contains(&there) {
             return;
         }
         let fault = |(place, drive): (usize, &u32)| match self.fault.get(*drive as usize) {
@@ -147,7 +158,7 @@ impl Sites {
             let Some(lost_as) = self.lost_as.get(*drive as usize).filter(|d| **d != VACANT) else {
                 continue;
             };
-            if faults.len() > 1 || self.over[*drive as usize] {
+            if faults.len() + damaged > 1 || self.over[*drive as usize] {
                 *drive = *lost_as;
             }
         }

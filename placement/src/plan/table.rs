@@ -59,7 +59,7 @@ impl Table {
             self.members.push(drive.unwrap_or(VACANT));
             self.volume_of.push(number(self.ids.len()));
         }
-        sites.count_urgent(&mut self.members[first..], volume.profile.k());
+        sites.count_urgent(volume.id, &mut self.members[first..], volume.profile.k());
         self.ids.push(volume.id);
         self.bytes.push(volume.bytes);
         self.state.push(volume.state);

@@ -505,6 +505,7 @@ fn a_gone_drive_waits_when_it_is_said_to() {
         topology: &world.topology,
         leaving: &BTreeSet::new(),
         waiting: &waiting,
+        damaged: &BTreeSet::new(),
         other: &BTreeMap::new(),
         seed: 7,
     };

@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use enfilade_cluster::api::damage;
 use enfilade_cluster::api::error::MetadataError;
-use enfilade_cluster::api::root::{LedgerQuery, LedgerRange, LedgerRow, RootCommand};
+use enfilade_cluster::api::root::{LedgerRange, LedgerRow, RootCommand};
 use enfilade_placement::{BlobId, DriveId, VolumeId};
 
 use super::Context;
@@ -16,8 +17,6 @@ use crate::engine::{Engine, Fault, ShardKey};
 const FRAGMENTS_PER_SHARD: usize = 1000;
 /// Rows of one report.
 const ROWS_PER_REPORT: usize = 500;
-/// Rows of one page of the ledger.
-const ROWS_PER_PAGE: u32 = 2000;
 /// A blob of which no fragment can be blamed is not read again before this.
 const UNCLEAR: Duration = Duration::from_secs(3600);
 
@@ -118,27 +117,8 @@ pub(super) async fn rows_of(
 ) -> Result<Vec<LedgerRow>, MetadataError> {
     let volumes: Vec<VolumeId> = ids.iter().copied().collect();
     let volumes = context.metadata.volumes(&volumes).await?;
-    let drives: BTreeSet<DriveId> = volumes
-        .iter()
-        .flat_map(|volume| volume.present().map(|(_, drive)| drive))
-        .collect();
-    let before = ids.first().and_then(|first| first.get().checked_sub(1));
-    let mut after = before.map(|before| (VolumeId::new(before), u8::MAX));
-    let mut found = Vec::new();
-    loop {
-        let query = LedgerQuery {
-            drives: drives.iter().copied().collect(),
-            after,
-            limit: ROWS_PER_PAGE,
-        };
-        let rows = context.metadata.ledger_of(query).await?;
-        let last = rows.last().map(|row| (row.volume, row.member));
-        found.extend(rows.into_iter().filter(|row| ids.contains(&row.volume)));
-        match last {
-            Some((volume, _)) if ids.last().is_some_and(|end| volume <= *end) => after = last,
-            _ => return Ok(found),
-        }
-    }
+    let volumes: Vec<_> = volumes.iter().collect();
+    damage::rows_of(context.metadata.as_ref(), &volumes).await
 }
 
 /// Asks, now and then, whether blobs that nothing referenced were committed after all.

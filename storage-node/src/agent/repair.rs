@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_cluster::api::damage;
 use enfilade_cluster::api::error::MetadataError;
 use enfilade_cluster::api::root::{LedgerQuery, LedgerRange, LedgerRow, RootCommand};
 use enfilade_placement::{BlobId, Volume, VolumeId, VolumeState};
@@ -146,19 +147,23 @@ async fn repair_rows(
             shards.entry(key).or_default().push(what);
         }
     }
+    if shards.is_empty() {
+        return;
+    }
     let ids = shards.keys().map(|key| key.volume).collect();
     let Some(volumes) = context.volumes(&ids).await else {
         return;
     };
-    let sources = |key| Some(patient(context, key, &volumes)?.sources.count());
-    let mut patients: Vec<(usize, ShardKey, Vec<LedgerRange>)> = shards
-        .into_iter()
-        .filter_map(|(key, ranges)| Some((sources(key)?, key, ranges)))
-        .collect();
-    // What can lose the fewest more comes first.
-    patients.sort_by_key(|(sources, ..)| *sources);
+    // What can lose the fewest more comes first. Without the ledger the order is only worse.
+    let all: Vec<_> = volumes.values().collect();
+    let listed = damage::rows_of(context.metadata.as_ref(), &all).await;
+    let (view, listed) = (context.view(), listed.unwrap_or_default());
+    let mut patients: Vec<_> = shards.into_iter().collect();
+    patients.sort_by_cached_key(|(key, _)| {
+        damage::spare(&view.topology, volumes.get(&key.volume)?, &listed)
+    });
     let volumes = &volumes;
-    let repairs = patients.into_iter().map(|(_, key, ranges)| async move {
+    let repairs = patients.into_iter().map(|(key, ranges)| async move {
         // Not before its turn: drives that fail meanwhile are not to be held.
         let patient = patient(context, key, volumes)?;
         let work = patient.repair(context, rebuild, ranges);

@@ -199,11 +199,6 @@ impl Sources {
         avoided.any(|(member, run)| *member == source.member && (run.0..=run.1).contains(&stripe))
     }
 
-    /// How many members can be asked.
-    pub(crate) fn count(&self) -> usize {
-        self.members.len()
-    }
-
     /// Exactly as many fragments of each stripe as decoding needs, verified. A fragment that cannot
     /// be had is replaced by another, for its stripe only.
     pub(super) async fn gather(

@@ -96,7 +96,7 @@ pub(super) fn apply(
     }
     state.set(keys::drive(offer.drive), &row)?;
     if known.is_some_and(|known| known.drive.enclosure != offer.enclosure) {
-        members::respread(state, offer.drive)?;
+        members::respread(state, |volume| volume.member_of(offer.drive).is_some())?;
     }
     if left {
         members::doubt(state, &[offer.drive].into())?;

@@ -35,16 +35,25 @@ fn of_drives(
     Ok(found)
 }
 
-/// A drive is in another enclosure now: its volumes may be spread less than they should be, or as
-/// they should be again.
-pub(super) fn respread(state: &mut State<'_, '_>, drive: DriveId) -> Result<(), RowsError> {
+/// Drives are linked otherwise now: the volumes that this `concerns` may be spread less than they
+/// should be, or as they should be again.
+pub(super) fn respread(
+    state: &mut State<'_, '_>,
+    concerns: impl Fn(&Volume) -> bool,
+) -> Result<(), RowsError> {
     let topology = read::topology(state.rows())?;
-    for (mut volume, _) in of_drives(state, &[drive].into())? {
-        let violation = !violations(&topology, volume.profile, &volume.members).is_empty();
-        if volume.violation != violation {
-            volume.violation = violation;
-            state.set_volume(&volume)?;
+    let violated = |one: &Volume| !violations(&topology, one.profile, &one.members).is_empty();
+    let (span, mut changed) = (keys::all(Kind::Volume), Vec::new());
+    typed::scan(state.rows(), Table::Root, &span, &mut |key, value| {
+        let volume: Volume = typed::decode(Table::Root, key, value)?;
+        if concerns(&volume) && volume.violation != violated(&volume) {
+            changed.push(volume);
         }
+        Ok(typed::go_on_while(true))
+    })?;
+    for mut volume in changed {
+        volume.violation = !volume.violation;
+        state.set_volume(&volume)?;
     }
     Ok(())
 }

@@ -25,6 +25,7 @@ mod report_faults;
 mod restore;
 mod resume_volume;
 mod seal_volume;
+mod set_chain;
 mod set_drive;
 mod set_enclosure;
 mod set_etag;
@@ -168,5 +169,6 @@ pub(super) fn command(
         RootCommand::ReportShards(report) => restore::report(state, report),
         RootCommand::EndRecovery { without } => restore::end(state, without),
         RootCommand::ForgetRecovery => restore::forget(state),
+        RootCommand::SetChain { id, closed } => set_chain::apply(state, *id, *closed),
     }
 }

@@ -205,6 +205,8 @@ fn moves() -> impl Strategy<Value = RootCommand> {
         1 => vec((1u64..9).prop_map(IntentId::new), 0..3).prop_map(RootCommand::CancelMoves),
         2 => vec((1u64..9).prop_map(IntentId::new), 0..5).prop_map(RootCommand::EndMoves),
         1 => any::<bool>().prop_map(RootCommand::PauseMoves),
+        1 => ((1u32..4).prop_map(ChainId::new), any::<bool>())
+            .prop_map(|(id, closed)| RootCommand::SetChain { id, closed }),
         1 => subject.clone().prop_map(RootCommand::Remove),
         1 => (1u32..8, 0u64..2).prop_map(|(id, for_ms)| {
             let id = EnclosureId::new(id);

@@ -27,10 +27,15 @@ const UNDERFILLED_MAX: usize = 64;
 pub(in crate::server) type Pages =
     Arc<dyn Fn(Option<VolumeId>) -> Result<Vec<Volume>, String> + Send + Sync>;
 
+/// Finds the members that the ledger lists as a whole.
+pub(in crate::server) type Damaged =
+    Arc<dyn Fn() -> Result<BTreeSet<(VolumeId, u8)>, String> + Send + Sync>;
+
 /// What a survey starts from.
 pub(super) struct Ground {
     pub(super) basis: Basis,
     outlook: Outlook,
+    damaged: Damaged,
     /// Bytes of the shards of volumes that are not sealed, as last heard.
     heard: BTreeMap<VolumeId, u64>,
     /// Hours from a loss to its rebuild.
@@ -70,6 +75,7 @@ impl Ground {
         Self {
             basis,
             outlook: Outlook::new(view, goes_on, drives),
+            damaged: Arc::clone(&scene.damaged),
             heard: open
                 .map(|one| (one.id, super::super::planner::bytes(one, scene.beats)))
                 .collect(),
@@ -112,6 +118,7 @@ impl Ground {
             topology,
             leaving: &self.basis.leaving,
             waiting: &self.basis.waiting,
+            damaged: &(self.damaged)()?,
             other: &other,
             seed: self.seed,
         };

@@ -154,6 +154,7 @@ impl Leader {
             settings: &self.settings,
             view: &view,
             beats: &self.beats,
+            damaged: Arc::new(|| Ok(BTreeSet::new())),
             braked: &self.braked,
             replicas_leave: &self.replicas_leave,
             now: self.now,

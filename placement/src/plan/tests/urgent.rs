@@ -15,10 +15,19 @@ fn world() -> World {
 }
 
 fn planned(world: &World, waiting: &BTreeMap<DriveId, Wait>) -> Plan {
+    planned_with(world, waiting, &BTreeSet::new())
+}
+
+fn planned_with(
+    world: &World,
+    waiting: &BTreeMap<DriveId, Wait>,
+    damaged: &BTreeSet<(VolumeId, u8)>,
+) -> Plan {
     let input = Input {
         topology: &world.topology,
         leaving: &BTreeSet::new(),
         waiting,
+        damaged,
         other: &BTreeMap::new(),
         seed: 7,
     };
@@ -126,4 +135,22 @@ fn a_vacant_member_and_a_lost_one_are_two_faults() {
         "{moved:?}"
     );
     assert!(moved.iter().all(|(volume, _)| *volume == id), "{moved:?}");
+}
+
+#[test]
+fn a_member_that_is_in_the_ledger_as_a_whole_is_no_redundancy() {
+    let mut world = world();
+    let volume = world.volumes.values().last().unwrap();
+    let (id, lost) = (volume.id, volume.members[1].unwrap());
+    world.topology.drives.get_mut(&lost).unwrap().state = DriveState::Gone;
+    let rebuilt = |waiting: &BTreeMap<DriveId, Wait>, member| -> Vec<VolumeId> {
+        let plan = planned_with(&world, waiting, &[(id, member)].into());
+        let rebuilds = plan.moves.into_iter().filter(Move::is_rebuild);
+        rebuilds.map(|step| step.volume).collect()
+    };
+    let waiting = BTreeMap::from([(lost, Wait::Usual)]);
+    assert_eq!(rebuilt(&waiting, 0), [id], "it cannot wait");
+    assert_eq!(rebuilt(&waiting, 1), [], "the same member");
+    let all = rebuilt(&BTreeMap::new(), 0);
+    assert!(all.len() > 1 && all[0] == id, "it comes first");
 }

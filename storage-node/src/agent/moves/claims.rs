@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use enfilade_cluster::api::damage;
 use enfilade_placement::{DriveId, Volume, VolumeState};
 
 use crate::agent::Context;
@@ -94,6 +95,11 @@ pub(in crate::agent) async fn drop_left(
     let elsewhere = matches!(member, Some(Some(drive)) if *drive != engine.id());
     let there = matches!(member, Some(Some(drive)) if view.topology.is_present(*drive));
     if volume.state != VolumeState::Sealed || !elsewhere || !there {
+        return;
+    }
+    // What the new one lacks may be nowhere else.
+    let listed = damage::rows_of(context.metadata.as_ref(), &[&volume]).await;
+    if !listed.is_ok_and(|rows| rows.iter().all(|row| row.member != key.member)) {
         return;
     }
     // Who reads here by an old epoch is told so, not that fragments are missing.

@@ -119,10 +119,16 @@ impl Patient {
             return Ok(Reference::Held(Box::new(blob), owner));
         }
         // A mark is set by who knows of the commit: what has one was referenced.
-        let marked = here.is_some_and(|here| here.committed) || self.is_marked(id).await;
-        Ok(match marked {
-            true => Reference::Dead,
-            false => Reference::Not(Box::new(owner)),
+        if here.is_some_and(|here| here.committed) {
+            return Ok(Reference::Dead);
+        }
+        if !self.is_marked(id).await {
+            return Ok(Reference::Not(Box::new(owner)));
+        }
+        // That commit may have come after the owner was asked.
+        Ok(match context.metadata.blob(&owner.at, id).await? {
+            Some(blob) => Reference::Held(Box::new(blob), owner),
+            None => Reference::Dead,
         })
     }
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use enfilade_cluster::api::root::{LedgerRange, RootCommand};
-use enfilade_placement::BlobId;
+use enfilade_placement::{BlobId, DriveState};
 use futures::stream::{self, StreamExt};
 
 use super::{Left, Patient, tell};
@@ -120,18 +120,50 @@ impl Patient {
     }
 
     /// Makes what the other members hold whole in this shard, and what the ledger lists of it; what
-    /// it goes on to lack, since nothing references it yet, or nothing is left of it: at most one
-    /// range more than the ledger takes of a shard.
+    /// it goes on to lack, since nothing references it yet, or too little is left of it. With more
+    /// ranges than the ledger takes of a shard these are not all.
+    ///
+    /// A stripe that cannot be rebuilt must not keep all others thin. But it is done without only
+    /// where the member's drive cannot give it either: else that drive is its last hope.
     pub(in crate::agent) async fn make_whole(
         &self,
         context: &Context,
         rebuild: &Rebuild,
     ) -> Result<Vec<LedgerRange>, Left> {
-        let Walk { waits, lost, .. } = self.walk(context, rebuild).await?;
-        match lost {
-            Some(lost) => Err(lost),
-            None => self.still(context, waits).await,
+        let walk = self.walk(context, rebuild).await?;
+        let mut lacks = self.still(context, walk.waits).await?;
+        let Some(lost) = walk.lost else {
+            return Ok(lacks);
+        };
+        // So many are rather of members that did not answer.
+        if walk.lacks.count > WAITING_MAX {
+            return Err(lost);
         }
+        let mut listed = self.listed(context).await?;
+        for (blob, _, runs) in walk.lacks.list {
+            let runs = self.lacking_now(blob, runs.into_iter().collect()).await?;
+            let faulty = listed.remove(&blob).unwrap_or_default();
+            // What was copied, and is only distrusted, can be read where it came from.
+            let copied = self
+                .here(blob)
+                .await?
+                .is_some_and(|here| !here.bad.is_empty());
+            let hope = copied || !without(runs.clone(), faulty).is_empty();
+            if hope && !self.is_given_up(context) {
+                return Err(lost);
+            }
+            let range = |run: (u32, u32)| LedgerRange::stripes(blob, run.0..=run.1);
+            lacks.extend(runs.into_iter().map(range));
+        }
+        Ok(lacks)
+    }
+
+    /// Whether the member is vacant, or an operator has failed or replaced its drive.
+    fn is_given_up(&self, context: &Context) -> bool {
+        let (view, member) = (context.view(), usize::from(self.target.key.member));
+        let drive = self.volume.members.get(member).copied().flatten();
+        let state = |drive| view.topology.drives.get(&drive).map(|drive| drive.state);
+        drive.is_none_or(|drive| state(drive) == Some(DriveState::Replaced))
     }
 
     /// Goes over all that the shard should hold and makes it whole where it can.
@@ -246,13 +278,19 @@ impl Patient {
         blob: BlobId,
         runs: BTreeSet<(u32, u32)>,
     ) -> Result<Vec<(u32, u32)>, Left> {
-        let mut whole = union(runs.clone());
+        let lacking = self.lacking_now(blob, runs.clone()).await?;
+        Ok(without(union(runs), lacking))
+    }
+
+    /// As [`Patient::lacking`], by what the shard holds at this moment.
+    async fn lacking_now(
+        &self,
+        blob: BlobId,
+        runs: BTreeSet<(u32, u32)>,
+    ) -> Result<Vec<(u32, u32)>, Left> {
         let before = blob.get().checked_sub(1).map(BlobId::new);
         let here = self.here_after(before, 1).await?;
-        for run in self.lacking(&here, blob, runs).await? {
-            whole = whole.into_iter().flat_map(|left| cut(left, run)).collect();
-        }
-        Ok(whole)
+        self.lacking(&here, blob, runs).await
     }
 
     /// What this shard holds of the blobs after one, of so many at most.
@@ -281,22 +319,16 @@ impl Patient {
             _ => here.blobs.get(&blob).cloned(),
         };
         let (held, bad) = here.map_or((Vec::new(), Vec::new()), |here| (here.stripes, here.bad));
-        let mut whole = held;
-        for stripe in bad {
-            whole = whole
-                .into_iter()
-                .flat_map(|run| cut(run, (stripe, stripe)))
-                .collect();
-        }
-        let mut lacking = union(runs);
-        for run in whole {
-            lacking = lacking
-                .into_iter()
-                .flat_map(|left| cut(left, run))
-                .collect();
-        }
-        Ok(lacking)
+        let whole = without(held, bad.into_iter().map(|stripe| (stripe, stripe)));
+        Ok(without(union(runs), whole))
     }
+}
+
+/// What is left of runs without others.
+fn without(runs: Vec<(u32, u32)>, gone: impl IntoIterator<Item = (u32, u32)>) -> Vec<(u32, u32)> {
+    gone.into_iter().fold(runs, |runs, gone| {
+        runs.into_iter().flat_map(|run| cut(run, gone)).collect()
+    })
 }
 
 /// Runs (first and last) that overlap or touch as one, in order.

@@ -101,6 +101,15 @@ pub(super) async fn until_moved(ward: &Ward, member: u8) {
     .await;
 }
 
+/// The drive of a station is gone.
+async fn lose(ward: &mut Ward, number: u32) {
+    let station = ward.stations.remove(&number).unwrap();
+    station.agent.shutdown().await;
+    ward.nodes.remove(EnclosureId::new(number));
+    let (drive, state) = (DriveId::new(number.into()), DriveState::Gone);
+    root(&ward.metadata, RootCommand::SetDrive { drive, state }).await;
+}
+
 fn engine_of(ward: &Ward, number: u32) -> Arc<Engine> {
     ward.stations[&number].node.engines().remove(0)
 }
@@ -253,11 +262,7 @@ async fn small_blobs_are_copied_and_rebuilt_several_at_once() {
         let others = Together::new(&ward.nodes);
         let mut ward = seal_and_add_among(ward, others).await;
         if reason == Reason::Repair {
-            let station = ward.stations.remove(&2).unwrap();
-            station.agent.shutdown().await;
-            ward.nodes.remove(EnclosureId::new(2));
-            let (drive, state) = (DriveId::new(2), DriveState::Gone);
-            root(&ward.metadata, RootCommand::SetDrive { drive, state }).await;
+            lose(&mut ward, 2).await;
         }
         begin(&ward, 1, reason).await;
         until_moved(&ward, 1).await;
@@ -270,11 +275,7 @@ async fn small_blobs_are_copied_and_rebuilt_several_at_once() {
 #[tokio::test]
 async fn a_lost_shard_is_rebuilt_from_exactly_k_others() {
     let (mut ward, written) = sealed().await;
-    let station = ward.stations.remove(&2).unwrap();
-    station.agent.shutdown().await;
-    ward.nodes.remove(EnclosureId::new(2));
-    let (drive, state) = (DriveId::new(2), DriveState::Gone);
-    root(&ward.metadata, RootCommand::SetDrive { drive, state }).await;
+    lose(&mut ward, 2).await;
     begin(&ward, 1, Reason::Repair).await;
     until_moved(&ward, 1).await;
     // What is not committed may yet be: it is rebuilt, too.
@@ -441,5 +442,50 @@ async fn a_dead_blob_whose_garbage_was_lost_is_dropped_within_the_period() {
     let what = (0, written[3].0.id, 0, UNIT as usize);
     let volume = now(&ward).await;
     assert!(read_at(&ward, 1, &volume, what).await.is_ok());
+    ward.stop().await;
+}
+
+#[tokio::test]
+async fn a_stripe_that_cannot_be_rebuilt_holds_its_shard_up_only_while_its_drive_may_come_back() {
+    let (mut ward, written) = sealed().await;
+    let blob = written[0].0.id;
+    lose(&mut ward, 2).await;
+    ward.rot(0, blob, 4);
+    ward.rot(2, blob, 4);
+    begin(&ward, 1, Reason::Repair).await;
+    let metrics = ward.stations[&SPARE].node.host().metrics();
+    until("it was tried", || async {
+        metrics.repair.put_off.get() > 0
+    })
+    .await;
+    let (drive, state) = (DriveId::new(2), DriveState::Replaced);
+    assert_eq!(now(&ward).await.members[1], Some(drive));
+    root(&ward.metadata, RootCommand::SetDrive { drive, state }).await;
+    until_moved(&ward, 1).await;
+    assert_whole(&ward, 1, &written[1..]).await;
+    let mut rows = ward.ledger().await;
+    rows.retain(|row| row.member == 1);
+    // All that was to be rebuilt in one step with it.
+    assert_eq!(rows, [ward.row(1, LedgerRange::stripes(blob, 0..=4))]);
+    ward.stop().await;
+}
+
+#[tokio::test]
+async fn a_stripe_that_is_lost_everywhere_holds_up_no_drain_and_the_old_shard_is_kept() {
+    let (ward, written) = sealed().await;
+    let blob = written[0].0.id;
+    (0..3).for_each(|member| ward.rot(member, blob, 4));
+    begin(&ward, 1, Reason::Drain).await;
+    until_moved(&ward, 1).await;
+    assert_whole(&ward, 1, &written[1..]).await;
+    let lacks = ward.row(1, LedgerRange::stripes(blob, 4..=4));
+    assert!(ward.ledger().await.contains(&lacks));
+    let (context, old) = (&ward.stations[&2].agent.context, engine_of(&ward, 2));
+    until("its node knows", || async {
+        context.view().moves.intents.is_empty()
+    })
+    .await;
+    crate::agent::moves::drop_left(context, &old, ward.key(1), &now(&ward).await).await;
+    assert!(old.shard_stats(ward.key(1)).is_some());
     ward.stop().await;
 }

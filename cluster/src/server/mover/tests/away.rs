@@ -90,21 +90,7 @@ async fn what_is_dead_in_logs_or_waits_to_be_dropped_moves_nothing() {
     leader.settle().await;
     let before = leader.flipped;
     for logs in [40 * SHARD, 0] {
-        let (drive, used) = (DriveId::new(100), 40 * SHARD);
-        let beat = DriveBeat {
-            logs,
-            ..DriveBeat::new(drive, DriveState::Healthy, 1 << 40, used)
-        };
-        let heard = Heartbeat {
-            cluster: ClusterId::new(1),
-            incarnation: Incarnation::new(1),
-            enclosure: EnclosureId::new(1),
-            drives: vec![beat],
-            shards: Vec::new(),
-            leaves: false,
-        };
-        let heard = (leader.now, heard);
-        leader.beats.insert(EnclosureId::new(1), heard);
+        hear(&mut leader, 1, 40 * SHARD, logs);
         leader.add_volume(logs).await;
         leader.settle().await;
         assert_eq!(leader.flipped == before, logs > 0);
@@ -130,4 +116,44 @@ async fn drives_are_made_evenly_full_only_now_and_then_while_others_are_written_
     leader.now += leader.settings.evenings;
     leader.settle().await;
     assert!(leader.flipped > before);
+}
+
+/// An enclosure says how full its first drive is.
+fn hear(leader: &mut Leader, enclosure: u32, used: u64, logs: u64) {
+    let drive = DriveId::new(u128::from(enclosure) * 100);
+    let beat = DriveBeat {
+        logs,
+        ..DriveBeat::new(drive, DriveState::Healthy, 1 << 40, used)
+    };
+    let enclosure = EnclosureId::new(enclosure);
+    let heard = Heartbeat {
+        cluster: ClusterId::new(1),
+        incarnation: Incarnation::new(1),
+        enclosure,
+        drives: vec![beat],
+        shards: Vec::new(),
+        leaves: false,
+    };
+    leader.beats.insert(enclosure, (leader.now, heard));
+}
+
+/// PROTOCOLS 15.
+#[tokio::test]
+async fn moves_wait_while_they_would_fill_their_target_over_the_limit() {
+    let mut leader = Leader::new(6, 60).await;
+    leader.settle().await;
+    leader.add_enclosure().await;
+    // Of 1,024 shards 942 are the limit. What is in logs goes by itself: plans count on that.
+    hear(&mut leader, 7, 941 * SHARD, 941 * SHARD);
+    leader.stuck = true;
+    for _ in 0..4 {
+        leader.turn().await;
+    }
+    let intents = leader.view().await.moves.intents;
+    let onto = |drive| intents.iter().filter(|one| one.to.get() == drive).count();
+    assert_eq!((onto(700), onto(701)), (1, 2));
+    hear(&mut leader, 7, 0, 0);
+    leader.stuck = false;
+    leader.settle().await;
+    assert!(leader.shards().await[&DriveId::new(700)] > 8);
 }

@@ -106,6 +106,7 @@ fn a_million_volumes_are_planned_for_in_half_a_gibibyte() {
         settings: &settings,
         view: &view,
         beats: &beats,
+        damaged: Arc::new(|| Ok(BTreeSet::new())),
         braked: &braked,
         replicas_leave: &replicas_leave,
         now: Duration::from_secs(100),

@@ -1,0 +1,23 @@
+//! Notes that a chain was closed to a ring, or opened again.
+
+use enfilade_placement::{Chain, ChainId};
+
+use super::members;
+use crate::api::root::{RootRefusal, RootReply};
+use crate::root::keys;
+use crate::root::state::{State, Stop};
+
+/// A ring is no failure domain: so volumes may be spread well now, or no longer.
+pub(super) fn apply(
+    state: &mut State<'_, '_>,
+    id: ChainId,
+    closed: bool,
+) -> Result<RootReply, Stop> {
+    let known = state.load::<Chain>(&keys::chain(id))?;
+    let known = known.ok_or_else(|| RootRefusal::NotFound(format!("chain {id}")))?;
+    if known.closed != closed {
+        state.set(keys::chain(id), &Chain { id, closed })?;
+        members::respread(state, |_| true)?;
+    }
+    Ok(RootReply::Done)
+}
