@@ -96,6 +96,9 @@ pub(crate) struct UpArgs {
     /// Bytes of a shard at which its volume is sealed, for a new cluster [default: 1 GiB].
     #[arg(long, value_name = "SIZE")]
     pub(crate) volume_target: Option<ByteSize>,
+    /// What each drive of a new cluster may hold [default: an equal share of the file system].
+    #[arg(long, value_name = "SIZE")]
+    pub(crate) drive_capacity: Option<ByteSize>,
     /// Where S3 is served; port 0 takes a free one.
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9000")]
     pub(crate) s3: SocketAddr,

@@ -43,6 +43,8 @@ pub(crate) struct Shape {
     pub(crate) files: Option<u64>,
     /// Bytes of a shard at which its volume is sealed, unless as many as by default.
     pub(crate) volume_target: Option<String>,
+    /// What each drive may hold; none: a share of the file system.
+    pub(crate) drive_capacity: Option<String>,
 }
 
 /// A cluster that this process started. Dropping it kills the parent; children end with it.
@@ -101,8 +103,11 @@ impl Cluster {
         };
         let target = self.shape.volume_target.as_deref();
         let target = target.map(|target| ["--volume-target", target]);
+        let capacity = self.shape.drive_capacity.as_deref();
+        let capacity = capacity.map(|capacity| ["--drive-capacity", capacity]);
         command
             .arg("up")
+            .args(capacity.into_iter().flatten())
             .arg("--data")
             .arg(&self.data)
             .args(["--enclosures", &self.shape.enclosures.to_string()])

@@ -62,6 +62,13 @@ pub async fn make_groups(
     Ok(())
 }
 
+/// How many of those groups have a leader that a majority has answered of late.
+pub fn led_groups(services: &[MetadataService]) -> usize {
+    let all = services.iter().flat_map(|service| service.groups().all());
+    all.filter(|group| group.id > FIRST_PARTITION && group.is_followed())
+        .count()
+}
+
 /// Writes the rows that a partition begins with.
 fn create(
     rows: &dyn StateStore,

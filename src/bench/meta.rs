@@ -16,7 +16,7 @@ use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::query::{ListQuery, PAGE_MAX};
 use enfilade_cluster::api::restore::FIRST_LIFE;
 use enfilade_cluster::api::root::{Birth, Bucket, RootCommand, RootReply};
-use enfilade_cluster::bench::{key, make_groups, object};
+use enfilade_cluster::bench::{key, led_groups, make_groups, object};
 use enfilade_cluster::env::Env;
 use enfilade_cluster::metrics::metrics;
 use enfilade_cluster::server::Replica;
@@ -132,7 +132,10 @@ async fn idle(args: &BenchMetaArgs, groups: u32) -> Result<()> {
     tokio::time::sleep(Duration::from_secs(args.seconds)).await;
     let cpu = os::process_cpu_time()?.saturating_sub(cpu);
     let core = cpu.as_secs_f64() / begin.elapsed().as_secs_f64() / f64::from(replicas);
+    let led = led_groups(&services);
     cluster.stop().await;
+    // Groups without a leader would cost little, too.
+    ensure!(led == groups as usize, "{led} of {groups} groups are led");
     let idle = Idle {
         groups,
         replicas,

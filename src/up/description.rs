@@ -3,6 +3,7 @@
 
 use anyhow::{Context as _, Result, bail, ensure};
 use enfilade_cluster::env::Env;
+use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ChainId, ClusterId, DriveId, EnclosureId, Incarnation, Profile};
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +17,8 @@ const ENCLOSURES_DEFAULT: u32 = 6;
 const DRIVES_DEFAULT: u32 = 4;
 const CHAINS_DEFAULT: u32 = 1;
 const PROFILE_DEFAULT: (u8, u8) = (4, 2);
+/// Less would hardly hold the appends that are under way at once.
+const DRIVE_CAPACITY_MIN: ByteSize = ByteSize::mib(64);
 
 /// The cluster of a folder.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,6 +84,8 @@ pub(crate) struct Wish {
     pub(crate) chains: Option<u32>,
     /// Erasure code.
     pub(crate) profile: Option<Profile>,
+    /// What each drive may hold.
+    pub(crate) drive_capacity: Option<ByteSize>,
     /// A process for each enclosure.
     pub(crate) processes: bool,
 }
@@ -92,6 +97,7 @@ impl From<&UpArgs> for Wish {
             drives: args.drives,
             chains: args.chains,
             profile: args.profile,
+            drive_capacity: args.drive_capacity,
             processes: args.processes,
         }
     }
@@ -136,6 +142,11 @@ impl Description {
     pub(crate) fn new(wish: Wish, cluster: ClusterId, env: &Env) -> Result<Self> {
         let (k, m) = PROFILE_DEFAULT;
         let profile = wish.profile.map_or_else(|| Profile::new(k, m), Ok)?;
+        ensure!(
+            wish.drive_capacity
+                .is_none_or(|size| size >= DRIVE_CAPACITY_MIN),
+            "--drive-capacity must be {DRIVE_CAPACITY_MIN} at least"
+        );
         let mut new = Self {
             format: FORMAT,
             cluster,
@@ -146,7 +157,7 @@ impl Description {
             drives: wish.drives.unwrap_or(DRIVES_DEFAULT),
             chains: wish.chains.unwrap_or(CHAINS_DEFAULT),
             born: false,
-            drive_bytes: None,
+            drive_bytes: wish.drive_capacity.map(ByteSize::get),
             removed: Vec::new(),
             members: Vec::new(),
         };
@@ -186,6 +197,11 @@ impl Description {
         }
         if let Some(profile) = wish.profile.filter(|profile| *profile != self.profile) {
             conflicts.push(format!("--profile {profile} (it has {})", self.profile));
+        }
+        if let Some(size) = wish.drive_capacity
+            && Some(size.get()) != self.drive_bytes
+        {
+            conflicts.push(format!("--drive-capacity {size} (its drives have another)"));
         }
         if wish.processes && !self.processes {
             conflicts.push("--processes (it was created to run in one process)".to_owned());

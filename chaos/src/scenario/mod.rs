@@ -157,6 +157,7 @@ impl Options {
             profile: self.profile.clone(),
             processes: !matches!(self.scenario, Scenario::PowerCut | Scenario::Memory),
             files: (self.scenario == Scenario::Memory).then_some(memory::FILES),
+            drive_capacity: None,
             volume_target: None,
         }
     }

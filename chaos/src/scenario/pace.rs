@@ -55,6 +55,7 @@ pub(super) fn shape(profile: &str) -> Shape {
         profile: profile.to_owned(),
         processes: true,
         files: None,
+        drive_capacity: None,
         volume_target: Some("32MiB".to_owned()),
     }
 }

@@ -198,6 +198,7 @@ async fn stopped() -> Stopped {
         profile: "4+2".to_owned(),
         processes: false,
         files: None,
+        drive_capacity: None,
         volume_target: None,
     };
     let program = cluster::find(None).unwrap();

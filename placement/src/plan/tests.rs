@@ -385,12 +385,36 @@ fn growth(profile: Profile, steps: u32, chains: u32, seed: u64, shard: u64) {
             continue;
         }
         settle(&mut world, &what);
+        // Then spread keeps no drive from its share.
+        if chains == 1 && world.topology.enclosures.len() > 8 * profile.width() {
+            each_has_its_share(&world, shard, &what);
+        }
         world.fill_to(55);
         settle(&mut world, &format!("{what}, filled"));
         if random.below(3) == 0 {
             world.fail_drive();
             settle(&mut world, &format!("{what}, a drive lost"));
         }
+    }
+}
+
+/// Every drive is within 3 %, or one shard, of equal fill: counted without the planner.
+fn each_has_its_share(world: &World, shard: u64, what: &str) {
+    let mut held: BTreeMap<DriveId, u64> = BTreeMap::new();
+    for volume in world.volumes.values() {
+        for (_, drive) in volume.present() {
+            *held.entry(drive).or_default() += volume.bytes;
+        }
+    }
+    let fill = held.values().sum::<u64>() as f64 / world.capacity() as f64;
+    let drives = world.topology.drives.values();
+    for drive in drives.filter(|drive| world.topology.is_present(drive.id)) {
+        let share = drive.capacity as f64 * fill;
+        let off = (held.get(&drive.id).copied().unwrap_or(0) as f64 - share).abs();
+        assert!(
+            off <= (share * 0.03).max(shard as f64),
+            "{what}: {off} of {share}"
+        );
     }
 }
 

@@ -83,7 +83,19 @@ impl Flags {
             processes: true,
             files: None,
             volume_target: Some(self.volume_target.clone()),
+            drive_capacity: Some(format!("{}GiB", self.drive_gib())),
         }
+    }
+
+    /// Bytes that the objects take on drives, at 4+2.
+    fn raw_bytes(&self) -> u64 {
+        bulk::expected_bytes(self.objects) / 2 * 3
+    }
+
+    /// Room for the objects, on six drives if need be, and for what the load leaves. With shares of
+    /// the file system all drives would seem equally full as soon as that has less room than one.
+    fn drive_gib(&self) -> u64 {
+        ((self.raw_bytes() / 6) >> 30) + 3
     }
 }
 
@@ -142,7 +154,7 @@ pub(super) struct Growth {
 /// Runs all steps on one cluster.
 pub(crate) async fn run(options: &Options) -> anyhow::Result<Verdict> {
     let flags = &options.growth;
-    let raw = bulk::expected_bytes(flags.objects) / 2 * 3;
+    let raw = flags.raw_bytes();
     anyhow::ensure!(
         raw <= RAW_MAX,
         "{} objects take about {} GiB on drives, {} are allowed",

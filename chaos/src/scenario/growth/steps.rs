@@ -1,6 +1,6 @@
 //! The steps, in their order.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use rand::seq::IndexedRandom;
@@ -114,6 +114,17 @@ impl Growth {
         data.join(format!("enclosures/{enclosure}/drives/{slot}"))
     }
 
+    /// Takes a folder away at once, and then gives its room back.
+    async fn destroy(&self, folder: &Path) -> anyhow::Result<()> {
+        let name = format!("lost-{}", self.stage.history.now());
+        let away = self.stage.cluster.data().with_file_name(name);
+        std::fs::rename(folder, &away)
+            .with_context(|| format!("moving {} away", folder.display()))?;
+        // A node that has not noticed yet may make files there: they go with the run's folder.
+        let _ = tokio::fs::remove_dir_all(away).await;
+        Ok(())
+    }
+
     async fn fail_drive(&mut self) -> anyhow::Result<()> {
         let name = "a drive fails";
         let mut drives = self.drives().await?;
@@ -123,10 +134,7 @@ impl Growth {
         let (from, watch) = self.begin(name).await?;
         self.foretell(&["plan", "fail", "--drive", &drive.id])
             .await?;
-        let (folder, away) = (self.folder(&drive), self.stage.cluster.data());
-        let away = away.with_file_name(format!("failed-{}", drive.id));
-        std::fs::rename(&folder, &away)
-            .with_context(|| format!("moving {} away", folder.display()))?;
+        self.destroy(&self.folder(&drive)).await?;
         let (id, enclosure) = (&drive.id, drive.enclosure);
         self.stage
             .fault(&format!("drive {id} of enclosure {enclosure} is gone"));
@@ -165,9 +173,7 @@ impl Growth {
             .await?;
         self.stage.cluster.kill(id).await?;
         let data = self.stage.cluster.data();
-        let folder = data.join(format!("enclosures/{id}"));
-        std::fs::rename(&folder, data.with_file_name(format!("lost-{id}")))
-            .with_context(|| format!("moving {} away", folder.display()))?;
+        self.destroy(&data.join(format!("enclosures/{id}"))).await?;
         self.stage
             .fault(&format!("killed enclosure {id}, for good"));
         self.stage.expect_health(false).await;
