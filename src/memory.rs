@@ -7,6 +7,7 @@
 use anyhow::Result;
 use enfilade_placement::units::ByteSize;
 use enfilade_storage_node::drive::{READ_MEMORY_KEPT, READ_RINGS, WRITE_MEMORY};
+use enfilade_storage_node::engine::RECENT_MEMORY;
 use serde::Serialize;
 
 use crate::admin::commands::say;
@@ -25,8 +26,9 @@ const GROUPS: u64 = 2;
 /// A batch of log entries on its way into RocksDB: our copy and its own.
 const LOG_BATCHES: u64 = 2 * (8 << 20);
 
-/// What a drive has beside what all drives share: the engine's rows, RocksDB's versions and files.
-const DRIVE: u64 = 1 << 20;
+/// What a drive has beside what all drives share: the engine's rows, RocksDB's versions and files;
+/// and the checksums of what was read of late.
+const DRIVE: u64 = (1 << 20) + RECENT_MEMORY as u64;
 
 /// What compaction of a drive copies at once, with its overlay of the index.
 const COMPACTION: u64 = 8 << 20;

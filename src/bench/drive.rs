@@ -266,6 +266,8 @@ fn read_lines(
         let job = fio::Job::read(&drive.log(), in_order, pattern, bytes);
         let past = fio::Job::read_direct(&drive.log(), pattern, bytes);
         for round in 0..rounds {
+            // A record more, so that the engine knows no checksums of the round before.
+            drive.prove(runtime)?;
             load::forget_cached(&drive.log())?;
             let rate = drive.read(runtime, in_order, pattern, (bytes, round))?;
             ours.push(rate);

@@ -12,11 +12,14 @@ use super::{DriveFile, Result};
 /// Steps up to this are served from a window that is read at once.
 const NEAR: u64 = 64 * 1024;
 /// Bytes of a window.
-const WINDOW: usize = 512 * 1024;
+const WINDOW: usize = 1024 * 1024;
+/// The last bytes of a window are in the next one, too: else the header that lies on the border
+/// would be read by itself, behind all that the device was asked for.
+const OVERLAP: usize = 4096;
 /// In strides, so many places ahead are asked for before they are read.
 const STRIDES: u64 = 8;
 /// After so many windows in small steps, a thread of its own reads the next ones, so many ahead.
-const WINDOWS_BEFORE: u32 = 4;
+const WINDOWS_BEFORE: u32 = 2;
 const WINDOWS_AHEAD: usize = 2;
 
 /// Reads ahead of its readers. For walks by one thread, while nobody writes what it has passed.
@@ -46,18 +49,12 @@ impl State {
         self.window.get(from..from.checked_add(len)?)
     }
 
-    /// Whether the window ends amid so many bytes from an offset.
-    fn ends_in(&self, offset: u64, len: usize) -> bool {
-        let end = self.start + self.window.len() as u64;
-        (self.start..end).contains(&offset) && end < offset + len as u64
-    }
-
-    /// Takes the windows of the thread up to the one that holds a place.
-    fn take_window(&mut self, offset: u64) {
+    /// Takes the windows of the thread up to the one that reaches as far as a place.
+    fn take_window(&mut self, place: u64) {
         while let Some((start, window)) = self.next.as_ref().and_then(|next| next.recv().ok()) {
             let end = start + window.len() as u64;
             (self.start, self.window) = (start, window);
-            if offset < end {
+            if place <= end {
                 return;
             }
         }
@@ -92,11 +89,11 @@ impl<'scope, 'env> ReadAhead<'scope, 'env> {
             let mut at = from;
             // What fails here is read again by the walk, and told there.
             while let Ok(window) = file.read_bytes(at, WINDOW) {
-                let (start, len) = (at, window.len());
-                at += len as u64;
-                if len == 0 || sender.send((start, window)).is_err() {
+                let last = window.len() < WINDOW;
+                if sender.send((at, window)).is_err() || last {
                     break;
                 }
+                at += (WINDOW - OVERLAP) as u64;
             }
         };
         let started = Builder::new()
@@ -105,11 +102,11 @@ impl<'scope, 'env> ReadAhead<'scope, 'env> {
         started.ok().map(|_| receiver)
     }
 
-    /// Gets the window that begins or lies at an offset.
-    fn window(&self, state: &mut State, offset: u64) -> Result<()> {
+    /// Gets the window that has so many bytes from an offset on, as far as the file has them.
+    fn window(&self, state: &mut State, offset: u64, len: usize) -> Result<()> {
         if state.next.is_some() {
-            state.take_window(offset);
-            if state.held(offset, 1).is_some() {
+            state.take_window(offset + len as u64);
+            if state.held(offset, len).is_some() {
                 return Ok(());
             }
         }
@@ -117,7 +114,7 @@ impl<'scope, 'env> ReadAhead<'scope, 'env> {
         state.start = offset;
         state.windows += 1;
         if state.windows >= WINDOWS_BEFORE && state.next.is_none() {
-            state.next = self.start(offset + state.window.len() as u64);
+            state.next = self.start(offset + (WINDOW - OVERLAP) as u64);
         }
         Ok(())
     }
@@ -144,18 +141,14 @@ impl DriveFile for ReadAhead<'_, '_> {
             drop(state);
             return self.file.read_at(offset, buffer);
         }
-        if state.next.is_some() && state.ends_in(offset, buffer.len()) {
-            // The rest is in the next window, which the next step begins with.
+        if state.next.is_some() && buffer.len() > OVERLAP {
+            // No window may have all of it.
             drop(state);
             return self.file.read_at(offset, buffer);
         }
-        self.window(&mut state, offset)?;
+        self.window(&mut state, offset, buffer.len())?;
         let from = usize::try_from(offset - state.start).unwrap_or(usize::MAX);
         let there = state.window.get(from..).unwrap_or_default();
-        if there.len() < buffer.len() && state.next.is_some() {
-            drop(state);
-            return self.file.read_at(offset, buffer);
-        }
         let count = buffer.len().min(there.len());
         buffer[..count].copy_from_slice(&there[..count]);
         Ok(count)

@@ -26,6 +26,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use io_uring::{IoUring, Probe, opcode, types};
@@ -46,8 +47,10 @@ const READS_MAX: u32 = 256;
 
 /// For so long a thread that has nothing else to do waits for its only read: some times what a
 /// quick drive takes. Then it goes on, and so many reads are not waited for.
-const PATIENCE: types::Timespec = types::Timespec::new().nsec(200_000);
-const HASTY_READS: u32 = 64;
+const PATIENCE: Duration = Duration::from_micros(200);
+const HASTY_READS: u32 = 16;
+/// For reads up to this it does not go to sleep: that and to be woken take a tenth of their time.
+const AWAKE_BYTES_MAX: usize = 8 * 1024;
 /// Longer reads are not waited for.
 const ALONE_BYTES_MAX: usize = 256 * 1024;
 
@@ -257,11 +260,20 @@ impl Ring {
         }
     }
 
-    /// Waits for a read, not for long.
-    fn wait(&self) {
-        let args = types::SubmitArgs::new().timespec(&PATIENCE);
-        // That it took too long, or was interrupted, is told by what is still flying.
-        let _ = self.uring.submitter().submit_with_args(1, &args);
+    /// Waits for a read of so many bytes, not for long.
+    fn wait(&self, len: usize) {
+        if len <= AWAKE_BYTES_MAX {
+            // tidy: allow clock: the time of a real device, which no simulation has
+            let began = Instant::now();
+            while self.flying.load(Ordering::Relaxed) > 0 && began.elapsed() < PATIENCE {
+                self.drain();
+            }
+        } else {
+            let patience = PATIENCE.into();
+            let args = types::SubmitArgs::new().timespec(&patience);
+            // That it took too long, or was interrupted, is told by what is still flying.
+            let _ = self.uring.submitter().submit_with_args(1, &args);
+        }
         self.drain();
         if self.flying.load(Ordering::Relaxed) > 0 {
             self.hasty.store(HASTY_READS, Ordering::Relaxed);
@@ -468,7 +480,7 @@ impl Future for Reading {
         let ring = self.ring;
         // Else somebody has taken the completion already, and no other one comes.
         if std::mem::take(&mut self.waits) && ring.flying.load(Ordering::Relaxed) > 0 {
-            ring.wait();
+            ring.wait(self.part.len());
         }
         let mut table = ring.table();
         match &mut table.slots[key] {

@@ -54,7 +54,7 @@ pub use self::lost::Gone;
 pub use self::open::EngineOpenError;
 pub(crate) use self::pace::{Paced, Throttle};
 pub(crate) use self::probe::Probe;
-pub use self::read::Blocks;
+pub use self::read::{Blocks, RECENT_MEMORY};
 pub use self::rebuild::Rebuilt;
 pub use self::rows::ShardKey;
 pub use self::scrub::{ScrubError, ScrubState, Scrubbed};
@@ -180,6 +180,7 @@ pub struct Engine {
     reads: Arc<Semaphore>,
     /// Whether somebody reads where nobody may wait.
     trying: AtomicBool,
+    recent: read::Recent,
     shards: Mutex<BTreeMap<ShardKey, Arc<Shard>>>,
     /// Shards without a log that may have had one.
     suspects: lost::Suspects,

@@ -142,6 +142,7 @@ impl Engine {
             committer,
             appends: Budget::new(settings.drive_queue.get()),
             reads: Arc::new(Semaphore::new(settings.drive_reads as usize)),
+            recent: super::read::Recent::default(),
             trying: AtomicBool::new(false),
             files: Files::new(settings.open_logs),
             shards: Mutex::new(shards),

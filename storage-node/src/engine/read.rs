@@ -2,6 +2,7 @@
 
 mod fetch;
 mod plan;
+mod recent;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,15 +10,17 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use enfilade_placement::BlobId;
 
-use self::fetch::Fetch;
-use self::plan::Reader;
+use self::fetch::{Answers, Fetch};
+use self::plan::Planner;
+pub use self::recent::RECENT_MEMORY;
+pub(super) use self::recent::Recent;
 use super::commit::Work;
 use super::rows::{LogId, Rows, ShardKey};
 use super::{Engine, EngineError};
 use crate::api::read::{FragmentFault, FragmentRange};
-use crate::drive::{DriveError, DriveFile, Hold};
+use crate::drive::{DriveError, DriveFile, Hold, Way};
 use crate::erasure::checksum::CHECKSUM_BLOCK_BYTES;
-use crate::sync;
+use crate::sync::{self, lock};
 
 /// So often a reader looks whether another one is done with its attempt, and lets others go on
 /// meanwhile. Mostly one is enough, and much less than a change of threads.
@@ -45,6 +48,7 @@ impl Blocks {
 }
 
 /// A fault of one range, and where the bytes were that it was found in.
+#[derive(Clone)]
 enum Fault {
     Plain(FragmentFault),
     /// Found now, and not in the log yet.
@@ -52,12 +56,31 @@ enum Fault {
         stripe: u32,
         payload: u64,
     },
-    /// Not known without waiting for the device.
-    Waits,
 }
 
 /// The log that was read, if there is one, and what came of each range.
-type Read = (Option<LogId>, Vec<Result<Blocks, Fault>>);
+type Read = (Option<LogId>, Answers);
+
+/// A shard as a read finds it.
+#[derive(Clone, Copy)]
+struct Found {
+    log: LogId,
+    /// How far the log goes; the index knows no less.
+    position: u64,
+    /// Whether any fragment may be known to be corrupt.
+    spoilt: bool,
+}
+
+impl Found {
+    const fn planner(self, rows: Rows<'_>, blob: BlobId) -> Planner<'_> {
+        Planner {
+            rows,
+            log: self.log,
+            blob,
+            spoilt: self.spoilt,
+        }
+    }
+}
 
 impl From<FragmentFault> for Fault {
     fn from(fault: FragmentFault) -> Self {
@@ -81,7 +104,6 @@ impl Engine {
         blob: BlobId,
         ranges: Vec<FragmentRange>,
     ) -> Vec<Result<Blocks, FragmentFault>> {
-        let ranges: Arc<[FragmentRange]> = ranges.into();
         loop {
             let (log, answers) = match self.attempt(key, blob, &ranges).await {
                 Ok(read) => read,
@@ -105,98 +127,107 @@ impl Engine {
         }
     }
 
+    fn find(&self, key: ShardKey) -> Option<Found> {
+        let shard = self.shard(key, false)?;
+        let log = lock(&shard.log);
+        log.exists.then(|| Found {
+            log: key.log(log.row.incarnation),
+            position: log.row.position,
+            spoilt: shard.spoilt.load(Ordering::Acquire),
+        })
+    }
+
     /// Reads once, from the log that the shard has then.
     async fn attempt(
         self: &Arc<Self>,
         key: ShardKey,
         blob: BlobId,
-        ranges: &Arc<[FragmentRange]>,
+        ranges: &[FragmentRange],
     ) -> Result<Read, FragmentFault> {
-        let mut attempt = self.attempt_held(key, blob, ranges);
-        for _ in 0..TURNS_MAX {
-            if !matches!(attempt, Attempt::Busy) {
-                break;
-            }
-            tokio::task::yield_now().await;
-            attempt = self.attempt_held(key, blob, ranges);
-        }
-        if let Attempt::Read(read) = attempt {
+        if let Some(read) = self.read_here(key, blob, ranges).await {
             return Ok(read);
         }
         let permit = Arc::clone(&self.reads).acquire_owned().await;
-        let permit: Hold = Arc::new(permit);
-        let planned = match attempt {
-            Attempt::Planned(log, file, fetch) => {
-                let began = self.host.env.clock.now();
-                match fetch.read_queued(file.as_ref(), &permit).await {
-                    Ok(answers) => {
-                        let took = self.host.env.clock.now().saturating_sub(began);
-                        self.pulse.note(took);
-                        return Ok((Some(log), answers));
-                    }
-                    Err(fetch) => Some((log, file, fetch)),
-                }
-            }
-            _ => None,
-        };
-        let (engine, ranges) = (Arc::clone(self), Arc::clone(ranges));
+        let (engine, ranges) = (Arc::clone(self), ranges.to_vec());
         let read = sync::blocking(move || {
             let _permit = permit;
             let clock = &engine.host.env.clock;
             let began = clock.now();
-            let answers = match planned {
-                Some((log, file, fetch)) => {
-                    let file = engine.lenient(key, file.as_ref());
-                    (Some(log), fetch.read(&file))
-                }
-                None => engine.read_now(key, blob, &ranges),
-            };
+            let read = engine.read_now(key, blob, &ranges);
             engine.pulse.note(clock.now().saturating_sub(began));
-            answers
+            read
         });
         let stopped = || FragmentFault::Drive("the reader stopped".to_owned());
         read.await.ok_or_else(stopped)
     }
 
-    /// Reads from memory, where nobody may wait, or finds out what is to be read. One at a time: if
-    /// a drive hangs and the system makes us wait all the same, it is not for all callers.
-    fn attempt_held(&self, key: ShardKey, blob: BlobId, ranges: &[FragmentRange]) -> Attempt {
-        let Some(index) = self.index.held() else {
-            return Attempt::Waits;
-        };
-        if self.trying.swap(true, Ordering::Acquire) {
-            return Attempt::Busy;
-        }
-        let attempt = self.try_held(key, blob, (ranges, Rows(index.as_ref())));
-        self.trying.store(false, Ordering::Release);
-        attempt
-    }
-
-    fn try_held(
+    /// Reads on the caller's thread, which may not block; none where that does not do.
+    async fn read_here(
         &self,
         key: ShardKey,
         blob: BlobId,
-        (ranges, rows): (&[FragmentRange], Rows<'_>),
-    ) -> Attempt {
-        let log = self.log_id(key);
-        let Some((log, file)) = log.and_then(|log| Some((log, self.files.held(log)?))) else {
-            return Attempt::Waits;
+        ranges: &[FragmentRange],
+    ) -> Option<Read> {
+        let found = self.find(key)?;
+        let Found { log, position, .. } = found;
+        let file = self.files.held(log)?;
+        // What is corrupt of a run only the index knows.
+        if !found.spoilt
+            && let Some(fetch) = self.recent.plan((log, position), blob, ranges)
+        {
+            return Some((Some(log), self.queue(&fetch, file.as_ref()).await?));
+        }
+        let attempt = || {
+            let index = self.index.held()?;
+            let fetch = Fetch(
+                found
+                    .planner(Rows(index.as_ref()), blob)
+                    .plan(ranges)
+                    .ok()?,
+            );
+            Some((fetch.read_held(file.as_ref()), fetch))
         };
-        let fetch = Reader::new(self, file.as_ref(), log, blob)
-            .held(rows)
-            .plan_all(ranges);
-        if fetch.would_wait() {
-            return Attempt::Waits;
+        let (held, fetch) = self.one_at_a_time(attempt).await?;
+        if let Some(answers) = held {
+            return Some((Some(log), answers));
         }
-        match fetch.read_held(file.as_ref()) {
-            Ok(answers) => Attempt::Read((Some(log), answers)),
-            Err(fetch) => Attempt::Planned(log, file, fetch),
+        let answers = self.queue(&fetch, file.as_ref()).await?;
+        if fetch.way() == Way::Past {
+            let parts = fetch
+                .runs()
+                .filter(|(run, read)| (*read as u64) < run.run.bytes());
+            parts.for_each(|(run, _)| self.recent.keep(position, run));
         }
+        Some((Some(log), answers))
+    }
+
+    /// Tries what is in memory, one reader at a time: if a drive hangs and the system makes us wait
+    /// all the same, it is not for all callers.
+    async fn one_at_a_time<T>(&self, attempt: impl FnOnce() -> Option<T>) -> Option<T> {
+        for _ in 0..TURNS_MAX {
+            if !self.trying.swap(true, Ordering::Acquire) {
+                let outcome = attempt();
+                self.trying.store(false, Ordering::Release);
+                return outcome;
+            }
+            tokio::task::yield_now().await;
+        }
+        None
+    }
+
+    /// Has the device read, in the drive's turn.
+    async fn queue(&self, fetch: &Fetch, file: &dyn DriveFile) -> Option<Answers> {
+        let permit: Hold = Arc::new(Arc::clone(&self.reads).acquire_owned().await);
+        let clock = &self.host.env.clock;
+        let began = clock.now();
+        let answers = fetch.read_queued(file, &permit).await?;
+        self.pulse.note(clock.now().saturating_sub(began));
+        Some(answers)
     }
 
     fn told_readers(
         &self,
-        answers: Vec<Result<Blocks, Fault>>,
+        answers: Answers,
         entered: &Result<usize, EngineError>,
     ) -> Vec<Result<Blocks, FragmentFault>> {
         let tell = |fault| match (fault, entered) {
@@ -204,7 +235,6 @@ impl Engine {
             (Fault::Rot { .. }, Ok(0)) => FragmentFault::Missing,
             (Fault::Rot { .. }, Ok(_)) => FragmentFault::Corrupt,
             (Fault::Rot { .. }, Err(error)) => FragmentFault::Drive(error.to_string()),
-            (Fault::Waits, _) => FragmentFault::Drive("not read".to_owned()),
         };
         let metrics = &self.host.metrics;
         for blocks in answers.iter().filter_map(|answer| answer.as_ref().ok()) {
@@ -251,33 +281,20 @@ impl Engine {
     }
 
     fn read_now(&self, key: ShardKey, blob: BlobId, ranges: &[FragmentRange]) -> Read {
-        let Some(log) = self.log_id(key) else {
-            let missing = |_| Err(FragmentFault::Missing.into());
-            return (None, ranges.iter().map(missing).collect());
+        let all = |fault: Fault| vec![Err(fault); ranges.len()];
+        let Some(found) = self.find(key) else {
+            return (None, all(FragmentFault::Missing.into()));
         };
-        let file = match self.log_file(log) {
-            Ok(file) => file,
-            Err(error) => {
-                let failed = |_| Err(error.clone().into());
-                return (Some(log), ranges.iter().map(failed).collect());
-            }
+        let read = || {
+            let file = self.log_file(found.log)?;
+            let planned = found.planner(self.rows(), blob).plan(ranges);
+            let planned = planned.map_err(|error| {
+                FragmentFault::Drive(self.fail_with(error.to_string()).to_string())
+            })?;
+            Ok(Fetch(planned).read(&self.lenient(key, file.as_ref())))
         };
-        let file = self.lenient(key, file.as_ref());
-        let fetch = Reader::new(self, &file, log, blob).plan_all(ranges);
-        (Some(log), fetch.read(&file))
+        (Some(found.log), read().unwrap_or_else(all))
     }
-}
-
-/// What can be done about a read without waiting for the device.
-enum Attempt {
-    /// All of it.
-    Read(Read),
-    /// It is known where the bytes are.
-    Planned(LogId, Arc<dyn DriveFile>, Fetch),
-    /// Another reader is trying.
-    Busy,
-    /// Nothing.
-    Waits,
 }
 
 fn rot(answer: &Result<Blocks, Fault>) -> Option<(u32, u64)> {

@@ -13,6 +13,9 @@ pub(crate) struct Overlay<'a> {
     base: &'a dyn Index,
     /// New values by key; none: deleted.
     changes: Mutex<Changes>,
+    /// Rows that were put after those while it is alone, by the first byte of their keys. They are
+    /// sorted in when somebody asks for their kind: for most, nobody does.
+    heaps: Mutex<BTreeMap<Option<u8>, Packed>>,
     /// Whether the base has no rows of those that are asked for, so that it need not be asked.
     alone: AtomicBool,
     /// Of the changes, those that were not written yet, in order, while they are kept.
@@ -52,6 +55,7 @@ impl<'a> Overlay<'a> {
         Self {
             base,
             changes: Mutex::default(),
+            heaps: Mutex::default(),
             alone: AtomicBool::new(false),
             unwritten: Mutex::default(),
             fresh: AtomicBool::new(false),
@@ -86,20 +90,43 @@ impl<'a> Overlay<'a> {
         self.base.write(unwritten.batch)
     }
 
-    /// How many rows differ.
+    /// How many rows are held.
     pub(crate) fn len(&self) -> usize {
-        self.changes().len()
+        let heaped: usize = lock(&self.heaps).values().map(Packed::len).sum();
+        lock(&self.changes).len() + heaped
     }
 
-    fn changes(&self) -> MutexGuard<'_, Changes> {
-        lock(&self.changes)
+    /// The changes, with all of keys from one to another.
+    fn changes(&self, from: &[u8], to: &[u8]) -> MutexGuard<'_, Changes> {
+        let mut changes = lock(&self.changes);
+        let kinds = from.first().copied()..=to.first().copied();
+        for (_, heap) in lock(&self.heaps).extract_if(.., |kind, _| kinds.contains(kind)) {
+            changes.extend(
+                heap.rows()
+                    .map(|(key, value)| (key.to_vec(), Some(value.to_vec()))),
+            );
+        }
+        changes
+    }
+
+    fn put(&self, key: Vec<u8>, value: Vec<u8>) {
+        let kind = key.first().copied();
+        if !(self.is_alone()
+            && lock(&self.heaps)
+                .entry(kind)
+                .or_default()
+                .push(&key, &value))
+        {
+            self.changes(&key, &key).insert(key, Some(value));
+        }
     }
 
     /// Writes the changes, in one batch.
     pub(crate) fn commit(&self) -> Result<(), IndexError> {
         let kept = self.alone.swap(false, Ordering::Relaxed);
-        let changes = std::mem::take(&mut *self.changes());
+        let changes = std::mem::take(&mut *lock(&self.changes));
         if kept {
+            lock(&self.heaps).clear();
             return match self.unwritten() {
                 0 => Ok(()),
                 _ => self.write_kept(),
@@ -134,7 +161,7 @@ fn within<'c>(
 
 impl Index for Overlay<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, IndexError> {
-        let changed = self.changes().get(key).cloned();
+        let changed = self.changes(key, key).get(key).cloned();
         match changed {
             Some(value) => Ok(value),
             None if self.is_alone() => Ok(None),
@@ -143,7 +170,7 @@ impl Index for Overlay<'_> {
     }
 
     fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<Row>, IndexError> {
-        let changes = self.changes();
+        let changes = self.changes(from, to);
         let ours = within(&changes, from, Bound::Included(to))
             .rev()
             .find_map(|(key, value)| Some((key.clone(), value.clone()?)));
@@ -165,7 +192,7 @@ impl Index for Overlay<'_> {
     }
 
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, IndexError> {
-        let changes = self.changes();
+        let changes = self.changes(from, to);
         let ours: Changes = within(&changes, from, Bound::Excluded(to))
             .map(|(key, value)| (key.clone(), value.clone()))
             .collect();
@@ -192,20 +219,18 @@ impl Index for Overlay<'_> {
         }
         for change in batch.changes {
             match change {
-                Change::Put(key, value) => {
-                    self.changes().insert(key, Some(value));
-                }
+                Change::Put(key, value) => self.put(key, value),
                 Change::PutAll(all) => {
-                    let rows = all.rows();
-                    let rows = rows.map(|(key, value)| (key.to_vec(), Some(value.to_vec())));
-                    self.changes().extend(rows);
+                    for (key, value) in all.rows() {
+                        self.put(key.to_vec(), value.to_vec());
+                    }
                 }
                 Change::Delete(key) => {
-                    self.changes().insert(key, None);
+                    self.changes(&key, &key).insert(key, None);
                 }
                 Change::DeleteRange(from, to) => {
                     for (key, _) in self.scan(&from, &to, usize::MAX)? {
-                        self.changes().insert(key, None);
+                        self.changes(&key, &key).insert(key, None);
                     }
                 }
             }

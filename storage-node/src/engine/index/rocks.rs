@@ -183,7 +183,13 @@ impl Index for RocksIndex {
         for change in &batch.changes {
             match change {
                 Change::Put(key, value) => writes.put(key, value),
-                Change::PutAll(all) => all.rows().for_each(|(key, value)| writes.put(key, value)),
+                Change::PutAll(all) => {
+                    // RocksDB looks for the place of a row from that of the one before. Of two with
+                    // one key the later stays the later.
+                    let mut rows: Vec<_> = all.rows().collect();
+                    rows.sort_by_key(|(key, _)| *key);
+                    rows.iter().for_each(|(key, value)| writes.put(key, value));
+                }
                 Change::Delete(key) => writes.delete(key),
                 Change::DeleteRange(from, to) => writes.delete_range(from, to),
             }

@@ -1,20 +1,19 @@
-//! Where the blocks are that a read asks for, by the index and the headers of the log.
+//! Where the blocks are that a read asks for, by the index; and what their checksums are, by the
+//! headers of the log. The first is known without the second, so that both can be read at once.
 
-use std::sync::atomic::Ordering;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use enfilade_placement::BlobId;
 
-use super::Fault;
-use super::fetch::{Fetch, Planned};
+use super::{Blocks, Fault};
 use crate::api::read::{FragmentFault, FragmentRange};
-use crate::drive::DriveFile;
-use crate::drive::read_up_to;
-use crate::engine::Engine;
 use crate::engine::index::IndexError;
 use crate::engine::log::header_by;
 use crate::engine::record::{Lookup, Run};
 use crate::engine::rows::{LogId, Rows, RunRow};
-use crate::erasure::checksum::{CHECKSUM_BLOCK_BYTES, FragmentSeed};
+use crate::erasure::checksum::{CHECKSUM_BLOCK_BYTES, FragmentSeed, verify_blocks};
 
 /// Bytes that are read for a header at most before it has told its length.
 const HEADER_BYTES: usize = 8 * 1024;
@@ -22,182 +21,177 @@ const HEADER_BYTES: usize = 8 * 1024;
 /// Stripes after the one that is asked for that the index is asked about as well.
 const LOOK_AHEAD: u32 = 1023;
 
-/// The record that was read last: consecutive stripes mostly share one.
-struct Seen {
-    first: u32,
-    run: RunRow,
-    header: Option<Lookup>,
+/// A run of fragments in its log.
+pub(super) struct Located {
+    pub(super) log: LogId,
+    pub(super) blob: BlobId,
+    /// Its first stripe.
+    pub(super) first: u32,
+    pub(super) run: RunRow,
+    /// The header of its record, once that was read and has proven itself.
+    pub(super) header: OnceLock<Lookup>,
 }
 
-/// Finds out what is to be read for ranges of the fragments of one blob.
-pub(super) struct Reader<'a> {
-    engine: &'a Engine,
-    rows: Rows<'a>,
+impl Located {
+    pub(super) fn holds(&self, stripe: u32) -> bool {
+        let index = stripe.checked_sub(self.first);
+        index.is_some_and(|index| index < self.run.count())
+    }
+
+    /// Offset and length of what is read for the header at first. It ends where the fragments
+    /// begin, or before the first that is left.
+    pub(super) fn header_place(&self) -> (u64, usize) {
+        let most = self.run.payload.saturating_sub(self.run.record);
+        let most = usize::try_from(most).unwrap_or(usize::MAX);
+        (self.run.record, most.min(HEADER_BYTES))
+    }
+
+    /// Keeps the header that these bytes begin with, if it proves itself.
+    pub(super) fn take_header(&self, bytes: &[u8]) {
+        let place = (self.log.incarnation, self.run.record);
+        if let Some(header) = Lookup::new(bytes, place, self.log.key) {
+            self.header.get_or_init(|| header);
+        }
+    }
+
+    /// Reads the header, unless it is known.
+    pub(super) fn read_header<E>(
+        &self,
+        read: impl Fn(u64, usize) -> Result<Vec<u8>, E>,
+    ) -> Result<(), E> {
+        let (offset, len) = self.header_place();
+        if self.header.get().is_none()
+            && let Some(bytes) = header_by(|len| read(offset, len), len)?
+        {
+            self.take_header(&bytes);
+        }
+        Ok(())
+    }
+}
+
+/// Blocks of one fragment that are to be read and verified.
+pub(super) struct Planned {
+    pub(super) of: Arc<Located>,
+    /// Where they are in the log, and their bytes.
+    pub(super) at: u64,
+    pub(super) count: usize,
+    stripe: u32,
+    /// Where the fragment begins, and its bytes.
+    payload: u64,
+    len: u32,
+    blocks: Range<u32>,
+}
+
+impl Planned {
+    /// The blocks of a range, of a run that holds its stripe.
+    pub(super) fn new(of: Arc<Located>, range: &FragmentRange) -> Result<Self, Fault> {
+        let fragment = of.run.fragment(range.stripe - of.first);
+        let (payload, len) = fragment.ok_or(FragmentFault::Missing)?;
+        let end = range
+            .offset
+            .checked_add(range.len)
+            .filter(|end| *end <= len);
+        let end = end.ok_or(FragmentFault::Missing)?;
+        let block = u32::try_from(CHECKSUM_BLOCK_BYTES).expect("4096");
+        let blocks = range.offset / block..end.div_ceil(block);
+        let from = u64::from(blocks.start) * u64::from(block);
+        let to = (u64::from(blocks.end) * u64::from(block)).min(u64::from(len));
+        Ok(Self {
+            of,
+            at: payload + from,
+            count: usize::try_from(to.saturating_sub(from)).expect("a fragment fits in memory"),
+            stripe: range.stripe,
+            payload,
+            len,
+            blocks,
+        })
+    }
+
+    /// The fault of the fragment, when it or its header is not what was written.
+    pub(super) const fn rot(&self) -> Fault {
+        let (stripe, payload) = (self.stripe, self.payload);
+        Fault::Rot { stripe, payload }
+    }
+
+    /// The blocks, when their bytes are what the header says. One that did not prove itself says
+    /// nothing about its fragments.
+    pub(super) fn verify(&self, bytes: Bytes) -> Option<Blocks> {
+        let (of, stripe, first) = (&self.of, self.stripe, self.blocks.start);
+        let place = of.run.skip.checked_add(stripe - of.first)?;
+        let fragment = of.header.get()?.fragment(place, (of.blob, stripe))?;
+        let checksums = fragment.checksums(first, self.blocks.end)?;
+        let seed = FragmentSeed {
+            volume: of.log.key.volume.get(),
+            blob: of.blob.get(),
+            stripe,
+            index: of.log.key.member,
+        };
+        let whole = fragment.len == self.len && bytes.len() == self.count;
+        let holds = whole && verify_blocks(seed, first, &bytes, &checksums).is_ok();
+        holds.then_some(Blocks {
+            first,
+            bytes,
+            checksums,
+        })
+    }
+}
+
+/// Asks the index where ranges of the fragments of one blob are.
+pub(super) struct Planner<'a> {
+    pub(super) rows: Rows<'a>,
+    pub(super) log: LogId,
+    pub(super) blob: BlobId,
     /// Whether any fragment of the shard may be known to be corrupt.
-    spoilt: bool,
-    /// Whether it may wait for the device.
-    waits: bool,
-    file: &'a dyn DriveFile,
-    log: LogId,
-    blob: BlobId,
-    seen: Option<Seen>,
-    known: Option<Known>,
-    /// The last stripe that is asked for.
-    last: u32,
+    pub(super) spoilt: bool,
 }
 
 /// What the index says of some stripes.
 struct Known {
     stripes: Run,
     bad: Vec<u32>,
-    runs: Vec<(u32, RunRow)>,
+    runs: Vec<Arc<Located>>,
 }
 
-impl<'a> Reader<'a> {
-    pub(super) fn new(
-        engine: &'a Engine,
-        file: &'a dyn DriveFile,
-        log: LogId,
-        blob: BlobId,
-    ) -> Self {
-        Self {
-            engine,
-            rows: engine.rows(),
-            spoilt: engine
-                .shard(log.key, false)
-                .is_none_or(|shard| shard.spoilt.load(Ordering::Acquire)),
-            waits: true,
-            file,
+impl Planner<'_> {
+    /// One plan, or fault, a range.
+    pub(super) fn plan(
+        &self,
+        ranges: &[FragmentRange],
+    ) -> Result<Vec<Result<Planned, Fault>>, IndexError> {
+        let last = ranges.iter().map(|range| range.stripe).max().unwrap_or(0);
+        let (mut kept, mut planned) = (None, Vec::with_capacity(ranges.len()));
+        for range in ranges {
+            let stripe = range.stripe;
+            let within = |known: &Known| (known.stripes.0..=known.stripes.1).contains(&stripe);
+            let known = match kept.take().filter(within) {
+                Some(known) => known,
+                None => self.look((stripe, last.min(stripe.saturating_add(LOOK_AHEAD))))?,
+            };
+            planned.push(match known.runs.iter().find(|run| run.holds(stripe)) {
+                _ if known.bad.contains(&stripe) => Err(FragmentFault::Corrupt.into()),
+                Some(run) => Planned::new(Arc::clone(run), range),
+                None => Err(FragmentFault::Missing.into()),
+            });
+            kept = Some(known);
+        }
+        Ok(planned)
+    }
+
+    fn look(&self, stripes: Run) -> Result<Known, IndexError> {
+        let (log, blob) = (self.log, self.blob);
+        let bad = match self.spoilt {
+            true => self.rows.bad(log, blob, stripes)?,
+            false => Vec::new(),
+        };
+        let located = |(first, run)| Located {
             log,
             blob,
-            seen: None,
-            known: None,
-            last: 0,
-        }
-    }
-
-    /// One that does not wait, with rows of the same kind.
-    pub(super) fn held(self, rows: Rows<'a>) -> Self {
-        Self {
-            rows,
-            waits: false,
-            ..self
-        }
-    }
-
-    pub(super) fn plan_all(mut self, ranges: &[FragmentRange]) -> Fetch {
-        self.last = ranges.iter().map(|range| range.stripe).max().unwrap_or(0);
-        Fetch::new(ranges.iter().map(|range| self.plan(range)))
-    }
-
-    fn plan(&mut self, range: &FragmentRange) -> Result<Planned, Fault> {
-        let stripe = range.stripe;
-        self.find(stripe)?;
-        let Some(seen) = &self.seen else {
-            return Err(FragmentFault::Missing.into());
-        };
-        let index = stripe - seen.first;
-        let (payload, len) = seen.run.fragment(index).ok_or(FragmentFault::Missing)?;
-        let end = range
-            .offset
-            .checked_add(range.len)
-            .filter(|end| *end <= len);
-        let end = end.ok_or(FragmentFault::Missing)?;
-        let rot = || Fault::Rot { stripe, payload };
-        // A header that does not prove itself says nothing about its fragments.
-        let header = seen.header.as_ref().ok_or_else(rot)?;
-        let place = seen.run.skip.checked_add(index).ok_or_else(rot)?;
-        let fragment = header.fragment(place, (self.blob, stripe));
-        let fragment = fragment.filter(|fragment| fragment.len == len);
-        let fragment = fragment.ok_or_else(rot)?;
-
-        let block = u32::try_from(CHECKSUM_BLOCK_BYTES).expect("4096");
-        let (first, last) = (range.offset / block, end.div_ceil(block));
-        let from = u64::from(first) * u64::from(block);
-        let to = (u64::from(last) * u64::from(block)).min(u64::from(len));
-        let count = usize::try_from(to.saturating_sub(from)).expect("a fragment fits in memory");
-        let checksums = fragment.checksums(first, last.max(first)).ok_or_else(rot)?;
-        let seed = FragmentSeed {
-            volume: self.log.key.volume.get(),
-            blob: self.blob.get(),
-            stripe,
-            index: self.log.key.member,
-        };
-        Ok(Planned {
-            at: payload + from,
-            count,
-            payload,
             first,
-            seed,
-            checksums,
-            record_bytes: header.payload_len(),
-        })
-    }
-
-    /// Asks the index about a stripe, and those after it that are asked for too.
-    fn look(&self, stripe: u32) -> Result<Known, IndexError> {
-        let rows = &self.rows;
-        let last = self.last.min(stripe.saturating_add(LOOK_AHEAD)).max(stripe);
-        let stripes = (stripe, last);
-        Ok(Known {
-            stripes,
-            bad: match self.spoilt {
-                true => rows.bad(self.log, self.blob, stripes)?,
-                false => Vec::new(),
-            },
-            runs: rows.runs(self.log, self.blob, stripes)?,
-        })
-    }
-
-    /// Finds the run that holds a stripe, and its header.
-    fn find(&mut self, stripe: u32) -> Result<(), Fault> {
-        let within = |known: &Known| (known.stripes.0..=known.stripes.1).contains(&stripe);
-        let known = match self.known.take().filter(within) {
-            Some(known) => known,
-            None => self.look(stripe).map_err(|error| {
-                if !self.waits {
-                    return Fault::Waits;
-                }
-                let error = self.engine.fail_with(error.to_string());
-                Fault::Plain(FragmentFault::Drive(error.to_string()))
-            })?,
+            run,
+            header: OnceLock::new(),
         };
-        let known = self.known.insert(known);
-        if known.bad.contains(&stripe) {
-            return Err(FragmentFault::Corrupt.into());
-        }
-        let holds = |first: u32, run: &RunRow| {
-            let index = stripe.checked_sub(first);
-            index.is_some_and(|index| index < run.count())
-        };
-        if (self.seen.as_ref()).is_some_and(|seen| holds(seen.first, &seen.run)) {
-            return Ok(());
-        }
-        self.seen = None;
-        let run = known.runs.iter().find(|(first, run)| holds(*first, run));
-        let Some((first, run)) = run.cloned() else {
-            return Ok(());
-        };
-        let header = self.header(&run)?;
-        self.seen = Some(Seen { first, run, header });
-        Ok(())
-    }
-
-    /// The header of a run's record, when it proves itself. It is read each time, mostly from the
-    /// page cache: whoever held it in memory would not see it rot, and act on it as nobody else
-    /// does.
-    fn header(&self, run: &RunRow) -> Result<Option<Lookup>, Fault> {
-        let (offset, incarnation) = (run.record, self.log.incarnation);
-        // It ends where the fragments begin, or before the first that is left.
-        let most = usize::try_from(run.payload.saturating_sub(offset)).unwrap_or(0);
-        let most = most.min(HEADER_BYTES);
-        let read = match self.waits {
-            true => header_by(|len| read_up_to(self.file, offset, len), most)?,
-            false => {
-                let held = |len| self.file.read_held(offset, len).ok_or(Fault::Waits);
-                header_by(held, most)?
-            }
-        };
-        Ok(read.and_then(|bytes| Lookup::new(bytes, (incarnation, offset), self.log.key)))
+        let runs = self.rows.runs(log, blob, stripes)?.into_iter();
+        let runs = runs.map(located).map(Arc::new).collect();
+        Ok(Known { stripes, bad, runs })
     }
 }

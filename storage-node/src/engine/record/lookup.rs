@@ -3,7 +3,7 @@
 
 use enfilade_placement::BlobId;
 
-use super::{FIXED_LEN, HEADER_LEN_MAX, MAGIC, VERSION, header_crc, header_len};
+use super::{FIXED_LEN, HEADER_LEN_MAX, VERSION, header_crc, header_len};
 use crate::api::append::APPEND_BYTES_MAX;
 use crate::engine::rows::ShardKey;
 use crate::erasure::checksum::checksum_count;
@@ -13,7 +13,7 @@ const APPEND: u8 = 1;
 
 /// A header that its checksum proves to be that of an append, at its place in the log of a shard.
 pub(crate) struct Lookup {
-    /// The header, without its checksum.
+    /// The header, up to the checksums of its last fragment.
     bytes: Vec<u8>,
 }
 
@@ -40,64 +40,57 @@ impl Lookup {
     /// Takes what a log of that incarnation holds from an offset on; none unless that begins with a
     /// whole, valid append of this version, to that shard.
     pub(crate) fn new(
-        mut bytes: Vec<u8>,
+        bytes: &[u8],
         (incarnation, offset): (u64, u64),
         key: ShardKey,
     ) -> Option<Self> {
-        let len = header_len(&bytes).filter(|len| *len <= bytes.len().min(HEADER_LEN_MAX))?;
+        let len = header_len(bytes).filter(|len| *len <= bytes.len().min(HEADER_LEN_MAX))?;
         let crc = u32::from_le_bytes(bytes.get(len - 4..len)?.try_into().ok()?);
-        bytes.truncate(len - 4);
-        let found = Self { bytes };
-        let ours = found.bytes.starts_with(&MAGIC)
-            && found.u16(4)? == VERSION
-            && found.bytes.get(6..8)? == [APPEND, key.member]
-            && found.u64(16)? == incarnation
-            && found.u64(40)? == key.volume.get();
-        (ours && header_crc(incarnation, offset, &found.bytes) == crc).then_some(found)
+        let bytes = &bytes[..len - 4];
+        let ours = bytes.get(4..6)? == VERSION.to_le_bytes()
+            && bytes.get(6..8)? == [APPEND, key.member]
+            && bytes.get(16..24)? == incarnation.to_le_bytes()
+            && bytes.get(40..48)? == key.volume.get().to_le_bytes();
+        if !ours || header_crc(incarnation, offset, bytes) != crc {
+            return None;
+        }
+        let bytes = bytes.get(..after(bytes, number(bytes, 76)?)?)?.to_vec();
+        Some(Self { bytes })
     }
 
-    fn u16(&self, at: usize) -> Option<u16> {
-        let bytes = self.bytes.get(at..at + 2)?;
-        Some(u16::from_le_bytes(bytes.try_into().ok()?))
-    }
-
-    fn u32(&self, at: usize) -> Option<u32> {
-        let bytes = self.bytes.get(at..at + 4)?;
-        Some(u32::from_le_bytes(bytes.try_into().ok()?))
-    }
-
-    fn u64(&self, at: usize) -> Option<u64> {
-        let bytes = self.bytes.get(at..at + 8)?;
-        Some(u64::from_le_bytes(bytes.try_into().ok()?))
-    }
-
-    /// Bytes of all fragments.
-    pub(crate) fn payload_len(&self) -> u64 {
-        self.u32(12).map_or(0, u64::from)
+    /// Bytes that it takes in memory.
+    pub(crate) fn len(&self) -> usize {
+        self.bytes.len()
     }
 
     /// The fragment at a place among those of the record, when it is of that blob and stripe.
     pub(crate) fn fragment(&self, place: u32, (blob, stripe): (BlobId, u32)) -> Option<Found<'_>> {
         let named = self.bytes.get(56..72)? == blob.to_bytes()
-            && self.u32(72)?.checked_add(place)? == stripe
-            && place < self.u32(76)?;
+            && number(&self.bytes, 72)?.checked_add(place)? == stripe
+            && place < number(&self.bytes, 76)?;
         if !named {
             return None;
         }
-        let mut at = FIXED_LEN;
-        for before in 0..=place {
-            let len = self
-                .u32(at)
-                .filter(|len| *len as usize <= APPEND_BYTES_MAX)?;
-            let end = at + 4 + 4 * checksum_count(len as usize);
-            if before == place {
-                let sums = self.bytes.get(at + 4..end)?;
-                return Some(Found { len, sums });
-            }
-            at = end;
-        }
-        None
+        let at = after(&self.bytes, place)?;
+        let len = number(&self.bytes, at)?;
+        let sums = self
+            .bytes
+            .get(at + 4..)?
+            .get(..4 * checksum_count(len as usize))?;
+        Some(Found { len, sums })
     }
+}
+
+fn number(header: &[u8], at: usize) -> Option<u32> {
+    Some(u32::from_le_bytes(*header.get(at..)?.first_chunk()?))
+}
+
+/// Where the lengths and checksums of the first so many fragments end in a header.
+fn after(header: &[u8], fragments: u32) -> Option<usize> {
+    (0..fragments).try_fold(FIXED_LEN, |at, _| {
+        let len = number(header, at).filter(|len| *len as usize <= APPEND_BYTES_MAX)?;
+        Some(at + 4 + 4 * checksum_count(len as usize))
+    })
 }
 
 #[cfg(test)]
@@ -143,9 +136,7 @@ mod tests {
     fn every_fragment_is_found_as_the_record_has_it_and_no_other() {
         let (fragments, mut bytes) = header(8192);
         bytes.extend([7; 100]);
-        let lookup = Lookup::new(bytes, (11, 8192), KEY).unwrap();
-        let payload: u32 = fragments.iter().map(|one| one.len).sum();
-        assert_eq!(lookup.payload_len(), u64::from(payload));
+        let lookup = Lookup::new(&bytes, (11, 8192), KEY).unwrap();
         for (place, fragment) in (0..).zip(&fragments) {
             let found = lookup
                 .fragment(place, (BlobId::new(9), 100 + place))
@@ -167,15 +158,15 @@ mod tests {
     #[test]
     fn a_header_that_is_changed_cut_or_of_another_place_is_none() {
         let (_, bytes) = header(8192);
-        assert!(Lookup::new(bytes.clone(), (12, 8192), KEY).is_none());
-        assert!(Lookup::new(bytes.clone(), (11, 4096), KEY).is_none());
+        assert!(Lookup::new(&bytes, (12, 8192), KEY).is_none());
+        assert!(Lookup::new(&bytes, (11, 4096), KEY).is_none());
         let other = ShardKey { member: 4, ..KEY };
-        assert!(Lookup::new(bytes.clone(), (11, 8192), other).is_none());
+        assert!(Lookup::new(&bytes, (11, 8192), other).is_none());
         for at in 0..bytes.len() {
             let mut changed = bytes.clone();
             changed[at] ^= 0x10;
-            assert!(Lookup::new(changed, (11, 8192), KEY).is_none(), "{at}");
-            assert!(Lookup::new(bytes[..at].to_vec(), (11, 8192), KEY).is_none());
+            assert!(Lookup::new(&changed, (11, 8192), KEY).is_none(), "{at}");
+            assert!(Lookup::new(&bytes[..at], (11, 8192), KEY).is_none());
         }
     }
 }
