@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use enfilade_placement::plan::MOVE_LIMIT_PERCENT;
 use enfilade_placement::{DriveId, Volume, VolumeId};
 
 use super::heartbeat::DriveBeat;
@@ -15,8 +16,9 @@ use super::root::RootView;
 pub struct Outlook {
     /// Where members are on their way to.
     targets: BTreeMap<(VolumeId, u8), DriveId>,
-    /// Bytes in use on drives, and those of shard logs among them, as last heard.
-    used: BTreeMap<DriveId, (u64, u64)>,
+    /// Bytes in use on drives, as last heard, and those of shard logs among them; none of these
+    /// where a drive is so full that moves onto it may have to wait.
+    used: BTreeMap<DriveId, (u64, Option<u64>)>,
     /// Bytes of a shard of a full volume.
     grain: u64,
 }
@@ -30,12 +32,18 @@ impl Outlook {
     ) -> Self {
         let intents = view.moves.intents.iter().filter(|one| goes_on(one));
         let drives = drives.into_iter();
+        let logs = |drive: &DriveBeat| {
+            let percent = drive.capacity / 100;
+            let shard = view.volume_target.clamp(2 * percent, 10 * percent);
+            let fits = drive.used.saturating_add(shard) <= percent * MOVE_LIMIT_PERCENT;
+            fits.then_some(drive.logs)
+        };
         Self {
             targets: intents
                 .map(|one| ((one.volume, one.member), one.to))
                 .collect(),
             used: drives
-                .map(|drive| (drive.drive, (drive.used, drive.logs)))
+                .map(|drive| (drive.drive, (drive.used, logs(drive))))
                 .collect(),
             grain: view.volume_target.max(1),
         }
@@ -59,10 +67,13 @@ impl Outlook {
     /// Bytes in use that are no shards, beside the bytes of shards on each drive, in whole shards:
     /// what is less says nothing. Dead fragments in logs and shards that were moved away count as
     /// shards: both go by themselves, and a plan that made room for them would be undone by the
-    /// next.
+    /// next. But not on a drive that is nearly full: nothing is to wait until they have gone.
     pub fn other(&self, shards: &BTreeMap<DriveId, u64>) -> BTreeMap<DriveId, u64> {
-        let more = |(drive, (used, logs)): (&DriveId, &(u64, u64))| {
+        let more = |(drive, (used, logs)): (&DriveId, &(u64, Option<u64>))| {
             let own = shards.get(drive).copied().unwrap_or(0);
+            let Some(logs) = logs else {
+                return (*drive, used.saturating_sub(own));
+            };
             let more = used.saturating_sub(own.max(*logs));
             (*drive, more - more % self.grain)
         };

@@ -263,7 +263,7 @@ impl Ring {
     /// Waits for a read of so many bytes, not for long.
     fn wait(&self, len: usize) {
         if len <= AWAKE_BYTES_MAX {
-            // tidy: allow clock: the time of a real device, which no simulation has
+            // tidy: allow environment: the time of a real device, which no simulation has
             let began = Instant::now();
             while self.flying.load(Ordering::Relaxed) > 0 && began.elapsed() < PATIENCE {
                 self.drain();

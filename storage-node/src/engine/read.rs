@@ -217,6 +217,9 @@ impl Engine {
 
     /// Has the device read, in the drive's turn.
     async fn queue(&self, fetch: &Fetch, file: &dyn DriveFile) -> Option<Answers> {
+        if fetch.is_long() {
+            return None;
+        }
         let permit: Hold = Arc::new(Arc::clone(&self.reads).acquire_owned().await);
         let clock = &self.host.env.clock;
         let began = clock.now();

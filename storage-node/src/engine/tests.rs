@@ -7,6 +7,7 @@ mod lost;
 mod model;
 mod mutated;
 mod rebuild;
+mod recent;
 mod schedules;
 mod scrub;
 mod space;

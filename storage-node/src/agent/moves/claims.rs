@@ -4,9 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use enfilade_cluster::api::damage;
-use enfilade_placement::{DriveId, Volume, VolumeState};
+use enfilade_cluster::api::root::LedgerRange;
+use enfilade_placement::{BlobId, DriveId, Volume, VolumeState};
 
 use crate::agent::Context;
+use crate::agent::repair::Left;
+use crate::api::read::InventoryBlob;
 use crate::engine::{Engine, ShardKey};
 
 /// The shards of this node that are not, or not yet, their drives' members.
@@ -97,9 +100,10 @@ pub(in crate::agent) async fn drop_left(
     if volume.state != VolumeState::Sealed || !elsewhere || !there {
         return;
     }
-    // What the new one lacks may be nowhere else.
-    let listed = damage::rows_of(context.metadata.as_ref(), &[&volume]).await;
-    if !listed.is_ok_and(|rows| rows.iter().all(|row| row.member != key.member)) {
+    if is_needed(context, engine, key, &volume)
+        .await
+        .unwrap_or(true)
+    {
         return;
     }
     // Who reads here by an old epoch is told so, not that fragments are missing.
@@ -110,6 +114,34 @@ pub(in crate::agent) async fn drop_left(
             tracing::warn!(drive = %engine.id(), ?key, %error, "a shard is not dropped");
         }
     }
+}
+
+/// Whether a shard that was left behind may hold what the member lacks by the ledger: that may be
+/// nowhere else.
+async fn is_needed(
+    context: &Context,
+    engine: &Arc<Engine>,
+    key: ShardKey,
+    volume: &Volume,
+) -> Result<bool, Left> {
+    let rows = damage::rows_of(context.metadata.as_ref(), &[volume]).await?;
+    for row in rows.iter().filter(|row| row.member == key.member) {
+        let LedgerRange::Stripes { blob, first, last } = row.what else {
+            return Ok(true);
+        };
+        let before = blob.get().checked_sub(1).map(BlobId::new);
+        let (held, _) = engine.inventory(key, before, 1).await?;
+        let has = |held: &InventoryBlob| {
+            let mut stripes = held.fragments().map(|(stripe, _)| stripe);
+            stripes.any(|stripe| (first..=last).contains(&stripe) && !held.bad.contains(&stripe))
+        };
+        if held.iter().any(|held| held.blob == blob && has(held)) {
+            return Ok(true);
+        }
+    }
+    // Rows are found by the drives of members: a flip meanwhile would have hidden some.
+    let now = context.metadata.volumes(&[volume.id]).await?;
+    Ok(now.iter().all(|now| now.epoch != volume.epoch))
 }
 
 /// Drops a shard of a volume that is retired (PROTOCOLS 19), unless somebody is at work on it;

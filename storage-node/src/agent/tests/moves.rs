@@ -471,7 +471,7 @@ async fn a_stripe_that_cannot_be_rebuilt_holds_its_shard_up_only_while_its_drive
 }
 
 #[tokio::test]
-async fn a_stripe_that_is_lost_everywhere_holds_up_no_drain_and_the_old_shard_is_kept() {
+async fn a_stripe_that_is_lost_everywhere_holds_up_no_drain() {
     let (ward, written) = sealed().await;
     let blob = written[0].0.id;
     (0..3).for_each(|member| ward.rot(member, blob, 4));
@@ -480,9 +480,34 @@ async fn a_stripe_that_is_lost_everywhere_holds_up_no_drain_and_the_old_shard_is
     assert_whole(&ward, 1, &written[1..]).await;
     let lacks = ward.row(1, LedgerRange::stripes(blob, 4..=4));
     assert!(ward.ledger().await.contains(&lacks));
+    until("the old shard, which lacks it too, is dropped", || async {
+        engine_of(&ward, 2).shard_stats(ward.key(1)).is_none()
+    })
+    .await;
+    ward.stop().await;
+}
+
+#[tokio::test]
+async fn a_shard_that_was_left_behind_is_kept_while_it_holds_what_the_member_lacks() {
+    let (ward, written) = sealed().await;
+    // The new member's node does not come to repair it.
+    ward.stations[&SPARE].agent.context.stop.cancel();
+    let intent = begin(&ward, 1, Reason::Drain).await;
+    let flip = Flip {
+        intent: intent.id,
+        volume: intent.volume,
+        epoch: ward.volume.epoch,
+        member: 1,
+        bytes: 1,
+        lacks: vec![LedgerRange::stripes(written[0].0.id, 4..=4)],
+        suspects: 0,
+    };
+    root(&ward.metadata, RootCommand::FlipMember(flip)).await;
+    root(&ward.metadata, RootCommand::EndMoves(vec![intent.id])).await;
+    let ended = ward.metadata.watch(0, Duration::ZERO).await.unwrap();
     let (context, old) = (&ward.stations[&2].agent.context, engine_of(&ward, 2));
     until("its node knows", || async {
-        context.view().moves.intents.is_empty()
+        context.view().revision >= ended.revision
     })
     .await;
     crate::agent::moves::drop_left(context, &old, ward.key(1), &now(&ward).await).await;

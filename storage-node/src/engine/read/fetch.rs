@@ -72,6 +72,11 @@ impl Fetch {
         self.planned().map(|planned| planned.count).sum()
     }
 
+    /// Whether it takes too long to be verified where nobody may wait.
+    pub(super) fn is_long(&self) -> bool {
+        self.bytes() > QUEUED_BYTES_MAX
+    }
+
     pub(super) fn way(&self) -> Way {
         let large = |planned: &Planned| planned.of.run.bytes() >= PAST_BYTES_MIN;
         match self.planned().all(large) {
@@ -146,9 +151,6 @@ impl Fetch {
     /// be done, or did not work. What does not hold is to be read again before anybody calls it
     /// rot: it may have been read ahead, before the log was cut and went on otherwise.
     pub(super) async fn read_queued(&self, file: &dyn DriveFile, hold: &Hold) -> Option<Answers> {
-        if self.bytes() > QUEUED_BYTES_MAX {
-            return None;
-        }
         let unread = || self.runs().filter(|(run, _)| run.header.get().is_none());
         let mut places: Vec<_> = self.places().collect();
         places.extend(unread().map(|(run, _)| run.header_place()));

@@ -15,7 +15,7 @@ use crate::engine::record::{Lookup, Run};
 use crate::engine::rows::{LogId, Rows, RunRow};
 use crate::erasure::checksum::{CHECKSUM_BLOCK_BYTES, FragmentSeed, verify_blocks};
 
-/// Bytes that are read for a header at most before it has told its length.
+/// Bytes that are read for a header at most, unless the index knows it to be longer.
 const HEADER_BYTES: usize = 8 * 1024;
 
 /// Stripes after the one that is asked for that the index is asked about as well.
@@ -43,7 +43,10 @@ impl Located {
     pub(super) fn header_place(&self) -> (u64, usize) {
         let most = self.run.payload.saturating_sub(self.run.record);
         let most = usize::try_from(most).unwrap_or(usize::MAX);
-        (self.run.record, most.min(HEADER_BYTES))
+        (
+            self.run.record,
+            most.min(HEADER_BYTES.max(self.run.header_len as usize)),
+        )
     }
 
     /// Keeps the header that these bytes begin with, if it proves itself.

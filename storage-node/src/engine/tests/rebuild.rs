@@ -165,14 +165,14 @@ proptest! {
     }
 }
 
-struct Folder {
+pub(super) struct Folder {
     _temporary: tempfile::TempDir,
-    path: std::path::PathBuf,
-    host: Host,
+    pub(super) path: std::path::PathBuf,
+    pub(super) host: Host,
 }
 
 impl Folder {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let temporary = tempfile::tempdir().unwrap();
         let path = temporary.path().join("drive");
         let superblock = Superblock {
@@ -193,7 +193,7 @@ impl Folder {
     }
 
     /// The drive; the committer may still be about to let go of the last one.
-    fn drive(&self) -> Arc<dyn Drive> {
+    pub(super) fn drive(&self) -> Arc<dyn Drive> {
         loop {
             match FileDrive::open_any(&self.path) {
                 Err(crate::drive::file::OpenError::Locked(_)) => std::thread::yield_now(),

@@ -143,7 +143,8 @@ async fn moves_wait_while_they_would_fill_their_target_over_the_limit() {
     let mut leader = Leader::new(6, 60).await;
     leader.settle().await;
     leader.add_enclosure().await;
-    // Of 1,024 shards 942 are the limit. What is in logs goes by itself: plans count on that.
+    leader.turn().await;
+    // After the plan was made. Of 1,024 shards 942 are the limit.
     hear(&mut leader, 7, 941 * SHARD, 941 * SHARD);
     leader.stuck = true;
     for _ in 0..4 {
@@ -156,4 +157,14 @@ async fn moves_wait_while_they_would_fill_their_target_over_the_limit() {
     leader.stuck = false;
     leader.settle().await;
     assert!(leader.shards().await[&DriveId::new(700)] > 8);
+}
+
+#[tokio::test]
+async fn no_rebuild_is_planned_onto_a_drive_that_dead_bytes_fill() {
+    let mut leader = Leader::new(6, 60).await;
+    leader.settle().await;
+    hear(&mut leader, 1, 945 * SHARD, 945 * SHARD);
+    leader.set_drive(101, DriveState::Replaced).await;
+    leader.settle().await;
+    assert!(!leader.shards().await.contains_key(&DriveId::new(101)));
 }
