@@ -25,7 +25,7 @@ const BUCKET: &str = "chaos";
 const KEPT: usize = 64;
 
 /// Objects that an audit reads at a time.
-const READERS: usize = 8;
+const READERS: usize = 24;
 
 /// What is there before a cluster is: a folder, a login, a program.
 pub(crate) struct Ground {

@@ -2,6 +2,9 @@
 //! that it names.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read as _;
+use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
@@ -36,13 +39,18 @@ impl Drives {
         self.folders.contains_key(&drive)
     }
 
-    /// The log of a shard; none when there is no such file.
-    pub(crate) fn log(&self, drive: u128, shard: Shard) -> anyhow::Result<Option<Vec<u8>>> {
+    /// The log of a shard; none when there is no such file. It is read into the memory of `bytes`.
+    pub(crate) fn log(
+        &self,
+        drive: u128,
+        shard: Shard,
+        bytes: Vec<u8>,
+    ) -> anyhow::Result<Option<Vec<u8>>> {
         let Some(folder) = self.folders.get(&drive) else {
             return Ok(None);
         };
         let name = format!("shards/{}-{}.log", shard.volume, shard.member);
-        read(&folder.join(name))
+        read(&folder.join(name), bytes)
     }
 
     /// Every shard with a log, and its bytes.
@@ -89,7 +97,7 @@ fn of_name(name: &str) -> Option<Shard> {
 fn superblock(folder: &Path) -> Option<u128> {
     let copies = ["superblock", "superblock.copy"];
     let copies = copies.into_iter().filter_map(|name| {
-        let bytes = read(&folder.join(name)).ok()??;
+        let bytes = read(&folder.join(name), Vec::new()).ok()??;
         format::superblock(&bytes)
     });
     copies.max().map(|(_, drive)| drive)
@@ -109,9 +117,20 @@ fn folders(of: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-fn read(path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
-    match std::fs::read(path) {
-        Ok(bytes) => Ok(Some(bytes)),
+/// Takes a file out of the page cache: a walk reads more than fits there, and nothing twice.
+fn forget_cached(file: &File) {
+    // SAFETY: no memory is passed; the descriptor is open as long as `file` is.
+    #[expect(unsafe_code, reason = "the standard library gives no advice")]
+    unsafe {
+        libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED);
+    }
+}
+
+fn read(path: &Path, mut bytes: Vec<u8>) -> anyhow::Result<Option<Vec<u8>>> {
+    bytes.clear();
+    let whole = |mut file: File| file.read_to_end(&mut bytes).map(|_| forget_cached(&file));
+    match File::open(path).and_then(whole) {
+        Ok(()) => Ok(Some(bytes)),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error).with_context(|| format!("reading {}", path.display())),
     }

@@ -159,12 +159,14 @@ pub(crate) struct Judged {
     pub(crate) contradictions: Vec<Contradiction>,
 }
 
-/// Compares a volume's logs with what they should hold and with the ledger.
+/// Compares a volume's logs with what they should hold and with the ledger. `memory` is kept from
+/// volume to volume: to get it anew takes longer than to read into it.
 pub(crate) fn judge(
     drives: &Drives,
     volume: &Volume,
     ledger: &Ledger,
     wanted: &[Wanted],
+    memory: &mut Vec<Vec<u8>>,
 ) -> anyhow::Result<Judged> {
     let mut judged = Judged::default();
     let mut logs: BTreeMap<usize, Log> = BTreeMap::new();
@@ -184,7 +186,9 @@ pub(crate) fn judge(
             continue;
         }
         // A shard that nothing was written to has no log.
-        let read = drives.log(drive, shard)?.unwrap_or_default();
+        let read = drives
+            .log(drive, shard, memory.pop().unwrap_or_default())?
+            .unwrap_or_default();
         let log = Log::of(read, drive, shard);
         judged.shard(shard, &log, ledger, &mine);
         bytes += log.len();
@@ -196,6 +200,7 @@ pub(crate) fn judge(
     if bytes <= PARITY_BYTES_MAX {
         judged.parity(volume, &logs, wanted)?;
     }
+    memory.extend(logs.into_values().map(Log::into_bytes));
     Ok(judged)
 }
 
@@ -263,6 +268,8 @@ impl Judged {
         wanted: &[Wanted],
     ) -> anyhow::Result<()> {
         let mut code = Parity::default();
+        // Then all were found whole already.
+        let sound = self.counts.faulty == 0 && self.contradictions.is_empty();
         for Wanted {
             code: shape,
             extent,
@@ -273,7 +280,7 @@ impl Judged {
                 let len = shape.fragment_bytes(stripe);
                 let at = |member: usize| {
                     let log = logs.get(&member)?;
-                    let good = log.state(blob, stripe, len) == State::Good;
+                    let good = sound || log.state(blob, stripe, len) == State::Good;
                     log.bytes(blob, stripe).filter(|_| good)
                 };
                 let stored = (0..k + shape.m).filter(|member| shape.stores(*member));

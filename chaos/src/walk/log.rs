@@ -156,6 +156,11 @@ impl Log {
         Some(self.held.get(&blob)?.get(&stripe)?.at)
     }
 
+    /// Its memory, for another one.
+    pub(crate) fn into_bytes(self) -> Vec<u8> {
+        self.bytes
+    }
+
     /// Bytes of the file.
     pub(crate) fn len(&self) -> usize {
         self.bytes.len()

@@ -34,6 +34,9 @@ use said::{Blob, Table};
 /// How often a volume is looked at that contradicts itself.
 const TURNS: u32 = 6;
 
+/// Volumes that are in memory, and judged, at once.
+const THREADS: usize = 3;
+
 /// Between two such looks.
 const PAUSE: Duration = Duration::from_secs(3);
 
@@ -60,7 +63,7 @@ impl fmt::Display for Walked {
         let (volumes, blobs, mib) = (self.volumes, self.blobs, counts.bytes >> 20);
         write!(
             f,
-            "{} fragments of {blobs} blobs in {volumes} volumes ({mib} MiB), {} faulty in {} rows \
+            "{blobs} blobs; {} fragments in {volumes} volumes ({mib} MiB), {} faulty in {} rows \
              of the ledger",
             counts.fragments, counts.faulty, self.rows
         )?;
@@ -143,12 +146,28 @@ fn turn(
     let drives = Drives::find(data)?;
     let chosen = |id: &u64| only.is_none_or(|only| only.contains(id));
     let mut turn = Turn::default();
-    for volume in table.volumes.values().filter(|one| chosen(&one.id)) {
-        let wanted = demand.volumes.get(&volume.id);
-        let wanted = wanted.map_or(&[][..], Vec::as_slice);
-        let judged = judge::judge(&drives, volume, &table.ledger, wanted)?;
-        turn.judged.insert(volume.id, judged);
-    }
+    let share = |first: usize| {
+        let (volumes, mut memory) = (table.volumes.values(), Vec::new());
+        let ours = volumes
+            .filter(|one| chosen(&one.id))
+            .skip(first)
+            .step_by(THREADS);
+        let judged = ours.map(|volume| {
+            let wanted = demand.volumes.get(&volume.id);
+            let wanted = wanted.map_or(&[][..], Vec::as_slice);
+            let judged = judge::judge(&drives, volume, &table.ledger, wanted, &mut memory)?;
+            Ok((volume.id, judged))
+        });
+        judged.collect::<anyhow::Result<Vec<_>>>()
+    };
+    std::thread::scope(|scope| {
+        let threads: [_; THREADS] = std::array::from_fn(|first| scope.spawn(move || share(first)));
+        for thread in threads {
+            turn.judged
+                .extend(thread.join().ok().context("a walker stopped")??);
+        }
+        anyhow::Ok(())
+    })?;
     for (volume, wanted) in demand.volumes.iter().filter(|(id, _)| chosen(id)) {
         if !table.volumes.contains_key(volume) {
             let stripes = wanted.iter().map(|one| u64::from(one.extent.stripes));
@@ -179,7 +198,19 @@ fn elsewhere(data: &Path, table: &Table) -> anyhow::Result<(usize, u64)> {
 /// # Errors
 /// When the cluster or a drive cannot be asked: then there is no result.
 pub(crate) async fn walk(data: &Path, ask: &Ask) -> anyhow::Result<Walked> {
-    let (mut walked, mut only) = (Walked::default(), None::<BTreeSet<u64>>);
+    walk_volumes(data, ask, None).await
+}
+
+/// As [`walk`], through these volumes, or all.
+///
+/// # Errors
+/// As there.
+pub(crate) async fn walk_volumes(
+    data: &Path,
+    ask: &Ask,
+    mut only: Option<BTreeSet<u64>>,
+) -> anyhow::Result<Walked> {
+    let mut walked = Walked::default();
     let mut all: BTreeMap<u64, Counts> = BTreeMap::new();
     for number in 1..=TURNS {
         let table = said::table(ask).await?;
@@ -195,7 +226,6 @@ pub(crate) async fn walk(data: &Path, ask: &Ask) -> anyhow::Result<Walked> {
             .await
             .context("the walk")??;
         let after = said::table(ask).await?;
-        walked.volumes = table.volumes.len();
         walked.blobs = demand.blobs;
         walked.rows = table.ledger.rows();
         (walked.elsewhere, walked.elsewhere_bytes) = elsewhere;
@@ -203,7 +233,7 @@ pub(crate) async fn walk(data: &Path, ask: &Ask) -> anyhow::Result<Walked> {
             let (before, after) = (table.volumes.get(id), after.volumes.get(id));
             before.map(|one| &one.members) != after.map(|one| &one.members)
         };
-        let mut again: BTreeSet<u64> = table.volumes.keys().copied().filter(changed).collect();
+        let mut again: BTreeSet<u64> = turn.judged.keys().copied().filter(changed).collect();
         walked.contradictions = demand.contradictions;
         for (id, judged) in turn.judged {
             if !judged.contradictions.is_empty() {
@@ -234,6 +264,7 @@ pub(crate) async fn walk(data: &Path, ask: &Ask) -> anyhow::Result<Walked> {
         only = Some(again);
         tokio::time::sleep(PAUSE).await;
     }
+    walked.volumes = all.len();
     for counts in all.values() {
         walked.counts.add(counts);
     }

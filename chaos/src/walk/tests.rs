@@ -156,7 +156,11 @@ impl Stopped {
         let member = (0..one.code.k).find(|member| one.code.stores(*member));
         let member = member.unwrap();
         let (shard, drive) = (volume.shard(member), volume.drive(member).unwrap());
-        let log = Log::of(drives.log(drive, shard).unwrap().unwrap(), drive, shard);
+        let log = Log::of(
+            drives.log(drive, shard, Vec::new()).unwrap().unwrap(),
+            drive,
+            shard,
+        );
         let (blob, stripe) = (one.code.blob, one.extent.first_stripe);
         let len = one.code.fragment_bytes(stripe);
         assert_eq!(log.state(blob, stripe, len), State::Good);
@@ -169,7 +173,7 @@ impl Stopped {
         let drives = Drives::find(&self.data()).unwrap();
         let volume = &self.table.volumes[&shard.volume];
         let drive = volume.drive(usize::from(shard.member)).unwrap();
-        let log = drives.log(drive, shard).unwrap().unwrap();
+        let log = drives.log(drive, shard, Vec::new()).unwrap().unwrap();
         records(&log, drive, shard)
             .find_map(|(at, record)| match record.act {
                 Act::Append {

@@ -1,5 +1,5 @@
 //! Reading everything while the load rests: each object that was ever written, whole, some bytes
-//! from its middle again, and the listing of the bucket.
+//! from the middle of many again, and the listing of the bucket.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,6 +16,9 @@ use crate::history::{AUDITOR, Action, History, Outcome, Value};
 
 /// Bytes that are read again from the middle of an object.
 const RANGE_BYTES: u64 = 100_000;
+
+/// Of so many objects, about, a range is read as well.
+const RANGES_MAX: usize = 20_000;
 
 /// Between two attempts to read one object.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -74,6 +77,8 @@ impl Audit {
         }
         let mut keys: Vec<String> = keys.into_keys().collect();
         keys.sort();
+        let every = keys.len().div_ceil(RANGES_MAX).max(1) as u64;
+        writes.retain(|_, number| number.is_multiple_of(every));
         let writes = &writes;
         let mut results = stream::iter(keys)
             .map(|key| async move { self.object(store, history, writes, &key).await })

@@ -41,6 +41,9 @@ pub(super) const LARGEST: usize = 1 << 20;
 /// Raw bytes that the objects may take.
 const RAW_MAX: u64 = 40 << 30;
 
+/// Volumes that are walked through while their shards move.
+const MOVING_MAX: usize = 8;
+
 /// Between two looks at a cluster that is awaited.
 const LOOK: Duration = Duration::from_millis(700);
 
@@ -241,7 +244,11 @@ impl Growth {
     /// Kills, waits until all is well, and looks at everything.
     async fn after(&mut self, name: &str, from: u64, watch: Watch) -> anyhow::Result<()> {
         self.kills().await?;
-        let live = self.walk().await?;
+        // Not all volumes: clients would be measured beside the walk, not beside the moves.
+        let moving = watch.seen().last.under_way;
+        let moving = moving.iter().map(|one| one.volume).take(MOVING_MAX);
+        let (data, ask) = (self.stage.cluster.data(), self.ask()?);
+        let live = walk::walk_volumes(data, &ask, Some(moving.collect())).await?;
         self.stage.say(&format!("walk during '{name}': {live}"));
         self.judge(&live);
         let settled = self.settle().await?;

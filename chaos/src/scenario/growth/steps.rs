@@ -21,7 +21,6 @@ impl Growth {
         self.stage.hold().await;
         let operations = self.stage.history.operations()?;
         self.before = Foreground::measure(&operations, from, self.stage.history.now());
-        self.look("loading").await?;
         for step in 0..6 {
             if self.stop {
                 self.stage.say("something is wrong: no further steps");

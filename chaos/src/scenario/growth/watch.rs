@@ -31,6 +31,7 @@ pub(crate) struct Moves {
 
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Move {
+    pub(crate) volume: u64,
     pub(crate) stage: String,
 }
 
