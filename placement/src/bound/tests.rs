@@ -182,7 +182,7 @@ fn least_of_all(world: &World, plan: &Plan) -> u64 {
         topology: &world.topology,
         leaving: &world.leaving,
         waiting: &nothing.0,
-        damaged: &BTreeSet::new(),
+        damaged: &[].into(),
         other: &nothing.1,
         seed: 7,
     };
@@ -238,7 +238,7 @@ fn any_prices_give_a_lower_bound() {
             topology: &world.topology,
             leaving: &world.leaving,
             waiting: &nothing.0,
-            damaged: &BTreeSet::new(),
+            damaged: &[].into(),
             other: &nothing.1,
             seed: 7,
         };

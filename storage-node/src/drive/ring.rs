@@ -89,8 +89,9 @@ fn ring(of: Use) -> Option<&'static Ring> {
     }
 }
 
-/// The ring for a read that the calling thread may wait for, when it has nothing else to do.
-fn ring_alone() -> Option<&'static Ring> {
+/// The ring for a read that the calling thread may wait for, when it has nothing else to do. A
+/// small one may come with another: that of its header.
+fn ring_alone(len: usize) -> Option<&'static Ring> {
     let runtime = Handle::try_current().ok()?;
     let worker = tokio::runtime::worker_index()?;
     let metrics = runtime.metrics();
@@ -102,7 +103,7 @@ fn ring_alone() -> Option<&'static Ring> {
         return None;
     }
     let alone = ring(Use::Alone)?;
-    if flying(alone) > 0 {
+    if flying(alone) > u32::from(len <= AWAKE_BYTES_MAX) {
         // Of a reader that went away, perhaps, which nobody watches for.
         alone.drain();
         return None;
@@ -404,7 +405,7 @@ pub(super) fn read(
 ) -> Option<Reading> {
     let buffer = |len| Some((Buffer::take(len), Arc::clone(hold)));
     let alone = if place.1 <= ALONE_BYTES_MAX {
-        ring_alone()
+        ring_alone(place.1)
     } else {
         None
     };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use enfilade_cluster::api::record::{Blob, Place};
-use enfilade_placement::{BlobId, Profile, Volume};
+use enfilade_placement::{BlobId, DriveId, EnclosureState, Profile, Volume};
 
 use crate::agent::Context;
 use crate::agent::repair::Left;
@@ -131,7 +131,27 @@ impl<'a> Hearing<'a> {
     }
 
     fn is_enough(&self, heard: &Heard) -> bool {
-        is_enough(self.volume.profile, usize::from(self.key.member), heard)
+        let profile = self.volume.profile;
+        is_enough(profile, usize::from(self.key.member), heard)
+            || is_all_that_is_left(profile, heard, &self.given_up())
+    }
+
+    /// Other members that are not waited for: vacant, out, or on a drive that is rebuilt.
+    fn given_up(&self) -> BTreeSet<usize> {
+        let view = self.context.view();
+        let gone = |member: u8, id: DriveId| {
+            let (drive, enclosure) = (
+                view.topology.drives.get(&id),
+                view.topology.enclosure_of(id),
+            );
+            let rebuilt = view.moves.intent(self.volume.id, member).is_some();
+            enclosure.is_some_and(|one| one.state == EnclosureState::Out)
+                || (rebuilt && drive.is_some_and(|drive| !drive.state.is_served()))
+        };
+        let members = (0..=u8::MAX).zip(&self.volume.members);
+        let others = members.filter(|(member, _)| *member != self.key.member);
+        let gone = others.filter(|(member, drive)| drive.is_none_or(|id| gone(*member, id)));
+        gone.map(|(member, _)| usize::from(member)).collect()
     }
 
     /// Whether the shard lacks something of a blob that others hold.
@@ -189,6 +209,14 @@ fn is_enough(profile: Profile, member: usize, heard: &Heard) -> bool {
         || all.len() >= profile.m() && know_all(profile, member, &all)
 }
 
+/// Whether all other members have answered but at most m that are given up. Of small blobs that
+/// only those shared with this one nobody will ever tell; and while this one is in doubt, those
+/// cannot be rebuilt.
+fn is_all_that_is_left(profile: Profile, heard: &Heard, given_up: &BTreeSet<usize>) -> bool {
+    let others = &(&heard.complete | &heard.doubtful) | given_up;
+    given_up.len() <= profile.m() && others.len() + 1 == profile.width()
+}
+
 /// Whether runs of stripes that do not touch hold all of another.
 fn covers(held: &[(u32, u32)], (first, last): (u32, u32)) -> bool {
     held.iter().any(|run| run.0 <= first && last <= run.1)
@@ -213,6 +241,28 @@ mod tests {
         assert!(enough(&[5], &[]));
         assert!(!enough(&[], &[5]) && !enough(&[1], &[2]));
         assert!(enough(&[], &[1, 5]) && enough(&[1], &[5]));
+    }
+
+    #[test]
+    fn the_last_parity_member_does_not_wait_for_members_that_are_given_up() {
+        let profile = Profile::new(4, 2).unwrap();
+        let mut heard = Heard {
+            blobs: Vec::new(),
+            end: None,
+            complete: [1, 2].into(),
+            doubtful: [3].into(),
+        };
+        assert!(!is_enough(profile, 5, &heard));
+        assert!(is_all_that_is_left(profile, &heard, &[0, 4].into()));
+        assert!(
+            !is_all_that_is_left(profile, &heard, &[0].into()),
+            "4 may come back"
+        );
+        heard.doubtful.clear();
+        assert!(
+            !is_all_that_is_left(profile, &heard, &[0, 3, 4].into()),
+            "more than m"
+        );
     }
 
     #[test]

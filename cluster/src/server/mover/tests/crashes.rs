@@ -136,6 +136,7 @@ impl Leader {
 async fn plan_of(leader: &Leader) -> Plan {
     let view = leader.view().await;
     let input = plan::Input {
+        damaged: &BTreeSet::new(),
         topology: &view.topology,
         leaving: &view.moves.leaving(&view.topology),
         waiting: &BTreeMap::new(),

@@ -98,8 +98,9 @@ async fn an_entry_of_a_right_fragment_does_not_keep_others_from_being_rebuilt() 
         ward.rot(member, blob.id, 1);
         assert!(ward.read(member, blob.id, 1).await.is_err());
     }
-    let right = ward.row(0, LedgerRange::stripes(blob.id, 1..=1));
-    root(&ward.metadata, RootCommand::ReportFaults(vec![right])).await;
+    // Together: the right one's entry could be closed before the others' nodes have told.
+    let rows = [0, 2, 3].map(|member| ward.row(member, LedgerRange::stripes(blob.id, 1..=1)));
+    root(&ward.metadata, RootCommand::ReportFaults(rows.into())).await;
     ward.until_clear().await;
     assert_right(&ward, &blob, &members).await;
     ward.stop().await;
