@@ -113,10 +113,7 @@ impl Engine {
         }
         for log in rows.logs()? {
             let held = shards.get(&log.key).map(|shard: &Arc<Shard>| shard.log());
-            if held
-                .as_ref()
-                .is_some_and(|held| held.row.incarnation == log.incarnation)
-            {
+            if held.as_ref().map(|held| held.row.incarnation) == Some(log.incarnation) {
                 continue;
             }
             let known = rows.shard(log)?.unwrap_or_default();
