@@ -92,16 +92,18 @@ async fn what_is_under_way_counts_as_done_and_what_takes_room_otherwise_is_seen(
     };
     facts.view.moves.intents.push(intent);
     assert_eq!(drain(&facts, 2).await.shown.bytes, all - SHARD);
-    // Somebody else filled the only enclosure that has room; what is dead in logs goes by itself.
+    // Somebody else filled the only enclosure that has room; what is dead in logs goes by itself,
+    // but no move is planned that would have to wait for that.
     facts.view.volume_target = SHARD;
-    for (logs, fits) in [(1 << 40, true), (0, false)] {
+    let (most, full) = (900 * SHARD, 1 << 40);
+    for (used, logs, fits) in [(most, most, true), (full, full, false), (full, 0, false)] {
         let seventh = (0..4).map(|slot| drive_of(&facts, 7, slot));
         let said = seventh.map(|drive| DriveReport {
             enclosure: EnclosureId::new(7),
             age: Duration::ZERO,
             beat: DriveBeat {
                 logs,
-                ..DriveBeat::new(drive, DriveState::Healthy, 1 << 40, 1 << 40)
+                ..DriveBeat::new(drive, DriveState::Healthy, full, used)
             },
         });
         let facts = Facts {
