@@ -17,9 +17,10 @@
 //! drive that still fits finds the cheapest set. Prices of one on drives that hold too much count
 //! what must leave, of minus one on drives that hold too little what must enter, none what is lost
 //! or crowded; prices from a finished plan ([`crate::plan`]) account for all of it at once. The
-//! largest of these is told, and that of whole shards ([`whole`]). Tests compare it with an
-//! exhaustive search.
+//! largest of these is told, and that of whole shards ([`whole`], and [`contest`] where a plan is
+//! still far from it). Tests compare it with an exhaustive search.
 
+mod contest;
 mod whole;
 
 use crate::plan::level::Goal;

@@ -38,6 +38,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use self::finish::Prices;
 use self::passes::Undone;
+use self::shrink::Aim;
 use self::sites::{Role, Sites};
 use self::state::State;
 use self::table::Table;
@@ -49,6 +50,12 @@ use crate::volume::Volume;
 pub use self::level::EVEN_PERCENT;
 pub use self::refuse::Refusal;
 pub use self::state::MOVE_LIMIT_PERCENT;
+
+/// A plan that is so near to its bound, in percent, is not worth a search for a better one.
+const NEAR_PERCENT: u64 = 1;
+
+/// How far above its bound a plan may be by promise P6.
+const PROMISED_PERCENT: u64 = 5;
 
 /// What a plan is made for, besides the volumes.
 #[derive(Debug, Clone)]
@@ -188,11 +195,10 @@ pub fn plan<V: Borrow<Volume>>(input: &Input<'_>, volumes: impl IntoIterator<Ite
     let undone = passes::must_go(&mut state);
     passes::spread(&mut state);
     passes::even(&mut state, input.seed);
-    let mut bound_bytes = least(&state, &used, None);
+    let mut bound_bytes = bound::least(case(&state, &used), None);
     if state.moved() > bound_bytes || !state.uneven().is_empty() || !state.crowded().is_empty() {
         let prices = finish::finish(&mut state, input.seed);
-        shrink::shrink(&mut state);
-        bound_bytes = least(&state, &used, Some(&prices));
+        bound_bytes = narrow(&mut state, &used, &prices, input.seed);
     }
 
     let unmet_bytes = state.unmet();
@@ -228,16 +234,34 @@ pub fn plan<V: Borrow<Volume>>(input: &Input<'_>, volumes: impl IntoIterator<Ite
     }
 }
 
-fn least(state: &State<'_>, before: &[u64], prices: Option<&Prices>) -> u64 {
-    let case = Case {
+/// Brings a plan and its bound together, from both sides; returns the bound.
+fn narrow(state: &mut State<'_>, before: &[u64], prices: &Prices, seed: u64) -> u64 {
+    let aim = |bound: u64, percent: u64, seals| Aim {
+        enough: bound.saturating_add(bound / 100 * percent),
+        seals,
+    };
+    // Holds for a smaller plan, too: that gets no less far.
+    let mut bound = bound::least(case(state, before), Some(prices));
+    shrink::shrink(state, aim(bound, NEAR_PERCENT, false), seed);
+    let moved = state.moved();
+    let enough = moved - moved / 100 * NEAR_PERCENT;
+    if bound < enough {
+        bound = bound.max(case(state, before).contest(moved, enough));
+    }
+    // More volumes are sealed only to keep the promise (PROTOCOLS 14).
+    shrink::shrink(state, aim(bound, PROMISED_PERCENT, true), !seed);
+    bound
+}
+
+fn case<'a>(state: &'a State<'_>, before: &'a [u64]) -> Case<'a> {
+    Case {
         sites: state.sites,
         goal: state.goal,
         table: &state.table,
         before,
         after: &state.used,
         can_stay: Vec::new(),
-    };
-    bound::least(case, prices)
+    }
 }
 
 fn seals(table: &Table) -> Vec<VolumeId> {

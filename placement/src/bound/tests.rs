@@ -228,10 +228,13 @@ fn the_bound_is_what_an_exhaustive_search_finds_and_the_plan_moves_no_more() {
 }
 
 #[test]
-fn any_prices_give_a_lower_bound() {
+fn any_prices_and_tolls_give_a_lower_bound() {
     let mut random = SplitMix64::new(3);
     for case in 0..500 {
-        let small = Small::draw(&mut random);
+        let mut small = Small::draw(&mut random);
+        for volume in small.world.volumes.values_mut().filter(|_| case % 2 == 0) {
+            volume.bytes = random.index(1000) as u64;
+        }
         let world = &small.world;
         let nothing = (BTreeMap::new(), BTreeMap::new());
         let input = Input {
@@ -253,20 +256,28 @@ fn any_prices_give_a_lower_bound() {
             table.put(place, sites.index(step.to).unwrap());
         }
         let (after, _) = table.used(&sites);
+        let case_of = || super::Case {
+            sites: &sites,
+            goal: &goal,
+            table: &table,
+            before: &before,
+            after: &after,
+            can_stay: Vec::new(),
+        };
+        let least = least_of_all(world, &plan);
         for _ in 0..20 {
-            let case_of = super::Case {
-                sites: &sites,
-                goal: &goal,
-                table: &table,
-                before: &before,
-                after: &after,
-                can_stay: Vec::new(),
-            };
             let price = |_| i64::try_from(random.index(7)).unwrap() - 3;
             let prices = sites.all().map(price).collect();
-            let bound = super::least(case_of, Some(&prices));
-            assert!(bound <= plan.summary.moved_bytes, "case {case}");
+            assert!(
+                super::least(case_of(), Some(&prices)) <= least,
+                "case {case}"
+            );
         }
+        // Tolls that aim above the least, and do not stop when they are there.
+        assert!(
+            case_of().contest(least + SHARD, u64::MAX) <= least,
+            "case {case}"
+        );
     }
 }
 
@@ -318,6 +329,6 @@ fn with_shards_of_any_sizes_plan_and_bound_are_near_the_least() {
     }
     let all = format!("{moved} moved, {least_of} at least, {bound} by the bound, {far} of {count}");
     assert!(moved * 1000 <= least_of * 1003, "{all}");
-    assert!(bound * 1000 >= least_of * 985, "{all}");
+    assert!(bound * 1000 >= least_of * 995, "{all}");
     assert!(far * 100 <= count, "{all}");
 }

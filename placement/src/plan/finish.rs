@@ -314,9 +314,7 @@ fn volume_for(state: &mut State<'_>, arc: Arc, from: u32, to: u32) -> Option<usi
                 .is_some_and(|crowding| new(to) - new(from) + crowding * CROWDED <= arc.cost)
     };
     let volume = arc.volume as usize;
-    let members = state.table.members(volume);
-    let known = members.iter().position(|drive| *drive == from);
-    let known = known.map(|member| state.table.place(volume, member));
+    let known = state.table.place_on(volume, from);
     if known.is_some_and(|place| fits(state, place)) {
         return Some(volume);
     }
@@ -326,10 +324,9 @@ fn volume_for(state: &mut State<'_>, arc: Arc, from: u32, to: u32) -> Option<usi
 }
 
 /// Moves a member of a volume from one drive to another.
-fn change(state: &mut State<'_>, volume: usize, from: u32, to: u32) {
-    let member = state.table.members(volume).iter().position(|d| *d == from);
-    if let Some(member) = member {
-        state.put(state.table.place(volume, member), to);
+pub(super) fn change(state: &mut State<'_>, volume: usize, from: u32, to: u32) {
+    if let Some(place) = state.table.place_on(volume, from) {
+        state.put(place, to);
     }
 }
 

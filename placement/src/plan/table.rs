@@ -93,6 +93,12 @@ impl Table {
         self.start[volume] + number(member)
     }
 
+    /// The place of the member of a volume that is on a drive now.
+    pub(crate) fn place_on(&self, volume: usize, drive: u32) -> Option<u32> {
+        let member = self.members(volume).iter().position(|one| *one == drive)?;
+        Some(self.place(volume, member))
+    }
+
     /// The volume and member at a place.
     pub(crate) fn at(&self, place: u32) -> (usize, usize) {
         let volume = self.volume_of[place as usize] as usize;

@@ -80,3 +80,69 @@ fn with_few_volumes_of_any_sizes_plans_are_near_the_bound_and_made_once() {
     }
     assert!(moved / 103 * 100 <= bound, "{moved}, {bound}");
 }
+
+/// Full volumes, some a little more than full, beside those that were sealed early: six new drives
+/// of one enclosure all want the same small ones.
+#[test]
+fn p6_each_plan_for_full_and_small_volumes_is_within_five_percent_or_half_a_shard() {
+    for (seed, full) in (0..12).zip([8, 30].into_iter().cycle()) {
+        let mut random = SplitMix64::new(seed);
+        let mut world = World::new(profile(4, 2), SHARD, seed);
+        for drives in [3, 3, 3, 5] {
+            world.add(1, drives, DRIVE);
+        }
+        world.fill_to(50);
+        world.volumes.retain(|id, _| id.get() <= full + 14);
+        for (id, volume) in &mut world.volumes {
+            let some = SHARD / 1000 * random.index(1000) as u64;
+            volume.bytes = match id.get() <= full {
+                true => SHARD + some / 8,
+                false => some >> (2 * random.index(3)),
+            };
+        }
+        for number in 0..9 {
+            step(&mut world, number);
+            let plan = world.plan();
+            let (moved, bound) = (plan.summary.moved_bytes, plan.summary.bound_bytes);
+            let what = format!("seed {seed}, step {number}: {:?}", plan.summary);
+            let most = bound + (bound / 20).max(SHARD / 2);
+            assert!((bound..=most).contains(&moved), "{what}");
+            assert_eq!(plan.summary.unmet_bytes, 0, "{what}");
+            redundancy_never_falls(&world, &plan);
+            world.apply(&plan);
+            assert_eq!(world.plan().moves, [], "{what}");
+        }
+    }
+}
+
+#[test]
+fn rule_15_smaller_shards_go_only_where_there_is_room_before_any_has_left() {
+    let mut changed = 0;
+    for seed in 0..30 {
+        let mut random = SplitMix64::new(seed);
+        let mut world = World::new(profile(2, 1), SHARD, seed);
+        for _ in 0..4 {
+            world.add(1, 2, SHARD * 8);
+        }
+        world.fill_to(80);
+        let mut held: BTreeMap<DriveId, u64> = BTreeMap::new();
+        for volume in world.volumes.values_mut() {
+            volume.bytes = SHARD / 100 * (5 + random.index(95) as u64);
+            for (_, drive) in volume.present() {
+                *held.entry(drive).or_default() += volume.bytes;
+            }
+        }
+        // All are too full to take anything.
+        for drive in world.topology.drives.values_mut() {
+            drive.capacity = held[&drive.id] / 93 * 100;
+        }
+        for _ in 0..3 {
+            world.add(1, 2, SHARD * 4);
+        }
+        let plan = world.plan();
+        changed += plan.moves.len();
+        let waits = plan.moves.iter().find(|step| held.contains_key(&step.to));
+        assert_eq!(waits, None, "seed {seed}");
+    }
+    assert!(changed > 100, "{changed}");
+}
