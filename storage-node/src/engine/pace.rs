@@ -58,8 +58,9 @@ impl Throttle {
 
 impl Engine {
     /// Waits until so many bytes of moves may go onto or from this drive, but not longer than
-    /// `most`, and not when the drive has failed.
-    pub(crate) async fn spend(&self, bytes: u64, paced: Paced, most: Duration) {
+    /// `most`, and not when the drive has failed. Returns whether they take of the time that moves
+    /// have.
+    pub(crate) async fn spend(&self, bytes: u64, paced: Paced, most: Duration) -> bool {
         let (clock, bounds) = (&self.host.env.clock, &self.host.pace);
         let begun = clock.now();
         let ticket = self.pacer.ask(begun, bytes, paced, bounds);
@@ -74,7 +75,7 @@ impl Engine {
             };
             tokio::select! {
                 () = clock.sleep(pause.min(rest)) => {}
-                () = self.ended() => return,
+                () = self.ended() => return false,
             }
         }
     }

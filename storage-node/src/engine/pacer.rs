@@ -155,17 +155,20 @@ impl Pacer {
         lane.is_below(second, ticket.bytes, floor)
     }
 
-    /// Bytes go, in a second.
-    pub(crate) fn go(&self, second: u64, ticket: &Ticket, bounds: &PaceBounds) {
+    /// Bytes go, in a second. Returns whether they take of the time that moves have: all do but
+    /// those of repair within its floor, which are taken from clients.
+    pub(crate) fn go(&self, second: u64, ticket: &Ticket, bounds: &PaceBounds) -> bool {
         let (floor, _) = bounds.get(ticket.paced);
         let mut pacing = self.lock();
         pacing.turn_to(second);
         let lane = pacing.lane(ticket.paced);
+        let shares = ticket.paced == Paced::Moves || !lane.is_below(second, ticket.bytes, floor);
         lane.went += ticket.bytes;
         if ticket.bytes > floor {
             lane.even = second.saturating_add(ticket.bytes.div_ceil(floor));
         }
         pacing.went += ticket.bytes;
+        shares
     }
 
     /// Bytes that went in the last whole second.
@@ -277,6 +280,18 @@ mod tests {
         assert!(pacer.is_below(7, &ask(Paced::Repair(64 << 20)), &bounds));
         assert!(pacer.is_below(8, &ask(Paced::Moves), &bounds));
         assert_eq!((pacer.rate(8), pacer.rate(10)), (600 << 10, 0));
+    }
+
+    #[test]
+    fn repair_beyond_its_floor_takes_of_the_time_that_moves_have() {
+        let (pacer, bounds) = (Pacer::default(), fixed(1 << 20));
+        let shares = |second, paced| {
+            let ticket = pacer.ask(Duration::ZERO, 1 << 20, paced, &bounds);
+            pacer.go(second, &ticket, &bounds)
+        };
+        let repairs = [7, 7, 7, 8].map(|second| shares(second, Paced::Repair(2 << 20)));
+        assert_eq!(repairs, [false, false, true, false]);
+        assert!(shares(8, Paced::Moves));
     }
 
     #[test]

@@ -8,6 +8,8 @@
 //! If clients stood still whenever moves go, moves would still have the rest: they never starve.
 //! Where clients hardly notice them they have nearly all of the time, without clients all of it.
 //!
+//! Repair has a floor of its own, which is taken from clients; what goes beyond it is a move here.
+//!
 //! Seconds are those of the wall clock, so that nodes that share a machine, a device or a client
 //! hold still together. Nothing depends on it: where clocks disagree, each node finds out what its
 //! own moves cost.

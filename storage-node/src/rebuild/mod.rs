@@ -374,12 +374,16 @@ impl Rebuild {
         run: &[(u32, u32)],
         fragments: &[Bytes],
     ) -> Result<(), RebuildError> {
-        if let Some(paced) = target.pace {
-            let bytes = bytes_of(run);
-            target.engine.spend(bytes, paced, Duration::MAX).await;
-        }
-        let moves = target.pace == Some(Paced::Moves);
-        let _step = moves.then(|| self.host.share.begin());
+        let shares = match target.pace {
+            Some(paced) => {
+                target
+                    .engine
+                    .spend(bytes_of(run), paced, Duration::MAX)
+                    .await
+            }
+            None => false,
+        };
+        let _step = shares.then(|| self.host.share.begin());
         self.append(target, label, run, fragments).await?;
         let back = self.held(target, label.blob, run).await?;
         for (((stripe, _), made), back) in run.iter().zip(fragments).zip(back) {

@@ -100,11 +100,13 @@ pub(in crate::agent) async fn drop_left(
     if volume.state != VolumeState::Sealed || !elsewhere || !there {
         return;
     }
-    if is_needed(context, engine, key, &volume)
-        .await
-        .unwrap_or(true)
-    {
-        return;
+    match is_needed(context, engine, key, &volume).await {
+        Ok(false) => {}
+        Ok(true) => return,
+        Err(error) => {
+            let drive = engine.id();
+            return tracing::warn!(%drive, ?key, %error, "a shard that moved away is kept for now");
+        }
     }
     // Who reads here by an old epoch is told so, not that fragments are missing.
     context.node.learn_volume(volume);
