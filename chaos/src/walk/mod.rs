@@ -213,8 +213,9 @@ pub(crate) async fn walk_volumes(
     let mut walked = Walked::default();
     let mut all: BTreeMap<u64, Counts> = BTreeMap::new();
     for number in 1..=TURNS {
-        let table = said::table(ask).await?;
+        // The records first: they take long, and members move meanwhile.
         let demand = Demand::of(&said::blobs(ask).await?)?;
+        let table = said::table(ask).await?;
         let status = ask.status().await?;
         let folder = data.to_owned();
         let asked = (table.clone(), only.clone());

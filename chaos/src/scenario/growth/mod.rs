@@ -375,8 +375,9 @@ impl Growth {
         ));
         if rebuilt > 0 {
             let drives = self.drives().await?;
-            let healthy = drives.iter().filter(|drive| drive.state == "healthy");
-            let (count, seconds) = (healthy.count(), seen.rebuilding().max(0.001));
+            // Not those that were drained or lost: they had no part in it.
+            let holding = drives.iter().filter(|drive| drive.shards > 0);
+            let (count, seconds) = (holding.count(), seen.rebuilding().max(0.001));
             let rate = mib(rebuilt) / seconds;
             let each = rate / count.max(1) as f64;
             self.stage.say(&format!(

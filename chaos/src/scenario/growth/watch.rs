@@ -33,6 +33,7 @@ pub(crate) struct Moves {
 pub(crate) struct Move {
     pub(crate) volume: u64,
     pub(crate) stage: String,
+    reason: String,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -62,7 +63,7 @@ pub(crate) struct Seen {
     /// The largest plan, and its bound.
     pub(crate) plan_bytes: u64,
     pub(crate) bound_bytes: u64,
-    /// When bytes were rebuilt first and last, and how many drives there were.
+    /// When the first rebuild was seen under way, and the last one done.
     rebuilt: Option<(Instant, Instant)>,
 }
 
@@ -71,7 +72,10 @@ impl Seen {
         if moves.plan_bytes > self.plan_bytes {
             (self.plan_bytes, self.bound_bytes) = (moves.plan_bytes, moves.bound_bytes);
         }
-        if self.first.is_some() && moves.rebuilt_bytes_total > self.last.rebuilt_bytes_total {
+        // Bytes are counted when their shard is done: it has taken its time before.
+        let rebuilds = |one: &Move| one.reason == "repair" && one.stage == "make";
+        let done = moves.rebuilt_bytes_total > self.last.rebuilt_bytes_total;
+        if self.first.is_some() && (done || moves.under_way.iter().any(rebuilds)) {
             let now = Instant::now();
             let began = self.rebuilt.map_or(now - PERIOD, |(began, _)| began);
             self.rebuilt = Some((began, now));
@@ -90,7 +94,7 @@ impl Seen {
         (moved, rebuilt)
     }
 
-    /// Seconds from the first rebuilt bytes to the last.
+    /// Seconds from the begin of the first rebuild to the end of the last.
     pub(crate) fn rebuilding(&self) -> f64 {
         self.rebuilt.map_or(0.0, |(began, ended)| {
             ended.duration_since(began).as_secs_f64()
