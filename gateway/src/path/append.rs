@@ -47,7 +47,7 @@ pub(super) async fn append_run(
     inner: Arc<Inner>,
     run: Arc<Run>,
     volume: Arc<Volume>,
-    owner: Option<Owner>,
+    owner: Owner,
 ) -> Result<(), AppendFailure> {
     let marks = inner.marks.take(volume.id);
     let _load = inner.volumes.begin(&volume, run.member_bytes());
@@ -94,7 +94,7 @@ pub(super) async fn append_run(
 /// What goes into the header of a member's append.
 struct Header<'a> {
     run: &'a Run,
-    owner: Option<Owner>,
+    owner: Owner,
     marks: CommitMarks,
     headers: Vec<FragmentHeader>,
 }
@@ -113,7 +113,7 @@ async fn append_member(
         blob: header.run.shape.blob,
         first_stripe: header.run.first_stripe(),
         fragments: header.headers,
-        owner: header.owner,
+        owner: Some(header.owner),
         committed: header.marks,
     };
     let request = AppendRequest { header, fragments };

@@ -1,14 +1,14 @@
 //! The runs of one body that are being appended, and the extents that came of those that are done.
 //!
-//! Runs are settled in order. When one fails, it and all after it go to another volume: so every
-//! extent begins with the append that names its owner, and no stripe is acked thinner than its
-//! profile (promise P3).
+//! Runs are settled in order. When one fails, it and all after it go to another volume: so no
+//! stripe is acked thinner than its profile (promise P3). Every run names the owner: a later one
+//! may be all that reaches a member, and what has no owner can never be condemned (PROTOCOLS 19).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use enfilade_cluster::api::record::Extent;
-use enfilade_placement::{Profile, Volume, VolumeId};
+use enfilade_placement::{Profile, Volume};
 use enfilade_storage_node::api::Owner;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -29,8 +29,6 @@ pub(super) struct Window {
     profile: Profile,
     /// Where the next run goes.
     target: Option<Arc<Volume>>,
-    /// Where the run before went.
-    last: Option<VolumeId>,
     runs: VecDeque<InFlight>,
     extents: Vec<Extent>,
 }
@@ -48,7 +46,6 @@ impl Window {
             owner,
             profile,
             target: None,
-            last: None,
             runs: VecDeque::new(),
             extents: Vec::new(),
         }
@@ -116,8 +113,7 @@ impl Window {
             let reseed = self.inner.coding.run(move || run.for_volume(id)).await;
             Arc::new(reseed.await.map_err(|_| ended_early())?)
         };
-        let owner = (self.last != Some(volume.id)).then(|| self.owner.clone());
-        self.last = Some(volume.id);
+        let owner = self.owner.clone();
         let (inner, task_run, task_volume) = (&self.inner, Arc::clone(&run), Arc::clone(&volume));
         let append = append_run(Arc::clone(inner), task_run, task_volume, owner);
         let append = AbortOnDropHandle::new(tokio::spawn(append));
@@ -166,7 +162,7 @@ impl Window {
             .into_iter()
             .map(|in_flight| in_flight.run);
         let runs: Vec<Arc<Run>> = std::iter::once(failed).chain(later).collect();
-        (self.target, self.last) = (None, None);
+        self.target = None;
         let volume = self.target().await?;
         for run in runs {
             self.submit(run, Arc::clone(&volume)).await?;

@@ -29,7 +29,7 @@ pub struct AppendHeader {
     pub first_stripe: u32,
     /// One entry a fragment, of consecutive stripes.
     pub fragments: Vec<FragmentHeader>,
-    /// Whom the blob is for; on the first append of every extent.
+    /// Whom the blob is for; gateways say so with every append (PROTOCOLS 19).
     pub owner: Option<Owner>,
     /// Blobs in this volume that are committed.
     pub committed: CommitMarks,

@@ -43,7 +43,7 @@ pub struct ShardAddress {
     pub member: u8,
 }
 
-/// Whom a blob was written for; kept in the first record of every extent (PROTOCOLS 19).
+/// Whom a blob was written for; kept in the records of its appends (PROTOCOLS 19).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owner {
     /// The key.

@@ -4,6 +4,7 @@ mod failures;
 mod memory;
 mod missing;
 mod objects;
+mod owners;
 mod random;
 mod speed;
 pub(crate) mod switched;
