@@ -201,6 +201,15 @@ pub(crate) async fn walk(data: &Path, ask: &Ask) -> anyhow::Result<Walked> {
     walk_volumes(data, ask, None).await
 }
 
+/// As [`walk`], through the volumes that the ledger names.
+///
+/// # Errors
+/// As there.
+pub(crate) async fn walk_listed(data: &Path, ask: &Ask) -> anyhow::Result<Walked> {
+    let listed = said::table(ask).await?.ledger.volumes();
+    walk_volumes(data, ask, Some(listed)).await
+}
+
 /// As [`walk`], through these volumes, or all.
 ///
 /// # Errors

@@ -93,6 +93,12 @@ impl Ledger {
         self.runs.remove(&(shard, blob));
     }
 
+    /// The volumes of which anything is entered.
+    pub(crate) fn volumes(&self) -> BTreeSet<u64> {
+        let shards = self.runs.keys().map(|(shard, _)| shard).chain(&self.whole);
+        shards.map(|shard| shard.volume).collect()
+    }
+
     /// Whether a shard is entered as a whole.
     pub(crate) fn is_whole(&self, shard: Shard) -> bool {
         self.whole.contains(&shard)

@@ -264,17 +264,13 @@ impl Growth {
     /// Walks and audits while the load rests.
     async fn look(&mut self, name: &str) -> anyhow::Result<()> {
         let rest = self.load.rest().await;
-        let walked = self.walk().await?;
+        let walked = walk::walk(self.stage.cluster.data(), &self.ask()?).await?;
         self.stage.say(&format!("walk after '{name}': {walked}"));
         self.judge(&walked);
         let name = format!("after '{name}'");
         self.stop |= !self.stage.audit_at_rest(&name, "").await?;
         drop(rest);
         Ok(())
-    }
-
-    async fn walk(&self) -> anyhow::Result<Walked> {
-        walk::walk(self.stage.cluster.data(), &self.ask()?).await
     }
 
     fn judge(&mut self, walked: &Walked) {
@@ -345,7 +341,7 @@ impl Growth {
         if now.duration_since(*since.get_or_insert(now)) < ROWS_STAY {
             return Ok(false);
         }
-        let walked = self.walk().await?;
+        let walked = walk::walk_listed(self.stage.cluster.data(), &self.ask()?).await?;
         // Rows come and go amid a walk.
         Ok(walked.counts.dead_rows >= walked.rows as u64)
     }
