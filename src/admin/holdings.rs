@@ -312,8 +312,7 @@ mod tests {
         InventoryPage {
             blobs: blobs.iter().map(|blob| held(*blob, (0, 1), &[])).collect(),
             more,
-            complete: true,
-            doubtful: false,
+            ..InventoryPage::default()
         }
     }
 

@@ -12,8 +12,12 @@
 //! An append may make a new log before that is known. Therefore the shards without a log are noted
 //! before a drive is served, and a log that is made of one of them says, durably, that it may have
 //! taken another one's place. Others are asked about it like about a shard without a log.
+//!
+//! A blob that nothing references may keep the doubt up for a day or two, until it is condemned;
+//! a process that is killed amid writes leaves just such blobs. Rebuilds do not wait for that: a
+//! shard that lacks nothing else says so ([`crate::api::read::Knows::Referenced`]).
 
-mod hear;
+pub(super) mod hear;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -77,6 +81,8 @@ async fn look_once(context: &Context, drives: &mut BTreeMap<DriveId, Opened>) {
         if let Some(engine) = opened.engine.upgrade() {
             let work = judge(context, &engine, &mut opened.asked);
             context.while_served(&engine, work).await;
+            let narrowed = opened.asked.iter().filter(|(_, asked)| asked.is_narrowed());
+            engine.set_narrowed(narrowed.map(|(key, _)| *key).collect());
         }
     }
 }

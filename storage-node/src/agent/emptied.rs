@@ -123,7 +123,7 @@ async fn tell_one(
     }
     let (view, nodes) = (context.view(), context.nodes.as_ref());
     let others = Sources::of(&view, nodes, volume, key.member, Cause::Repair);
-    let (held, ..) = others.inventory(None, 1).await;
+    let held = others.hear(None, 1).await.blobs;
     if !held.is_empty() {
         return Ok(false);
     }

@@ -25,6 +25,7 @@ pub(super) use self::partial::{Here, WAITING_MAX};
 pub(super) use self::prove::Listed;
 use super::Context;
 use crate::api::error::ShardError;
+use crate::api::read::Knows;
 use crate::api::{Cause, Owner};
 use crate::engine::{EngineError, ShardKey};
 use crate::rebuild::{BLOBS_AT_ONCE, Rebuild, RebuildError, Sources, Target, window};
@@ -54,8 +55,8 @@ pub(super) enum Left {
     NotYetReferenced(BlobId, Box<Owner>),
     #[error("no member has anything of blob {0}, and nobody said that it is dead")]
     Nowhere(BlobId),
-    #[error("too few other members answer to know what is missing")]
-    TooFewAnswer,
+    #[error("too few other members answer to know what is missing; they know: {0:?}")]
+    TooFewAnswer(BTreeMap<usize, Knows>),
     #[error("too many blobs of the shard are not referenced yet to enter each")]
     MuchWaits,
     #[error("root refuses: {0}")]

@@ -1,5 +1,7 @@
 //! The agent against a metadata service that is scripted.
 
+mod doubt;
+mod dropped;
 mod full;
 mod moves;
 mod places;

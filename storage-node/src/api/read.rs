@@ -80,11 +80,24 @@ pub struct InventoryPage {
     pub blobs: Vec<InventoryBlob>,
     /// Whether there are more.
     pub more: bool,
-    /// Whether the shard knows all that it was given: no place of its log is damaged, and the log
-    /// is not one that took a lost one's place. Else, that it does not name a blob says nothing.
-    pub complete: bool,
-    /// Whether it would be complete, were it known that no earlier log of the shard is gone.
-    pub doubtful: bool,
+    /// What it means when the shard does not name a blob.
+    pub knows: Knows,
+}
+
+/// How much a shard knows of what it was given (PROTOCOLS 22), from least to most.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+pub enum Knows {
+    /// A place of its log is damaged, or the log took a lost one's place: that it does not name a
+    /// blob says nothing.
+    #[default]
+    Part,
+    /// All, unless an earlier log of the shard is gone, which is not known.
+    InDoubt,
+    /// It is in doubt only for blobs that nothing references: it was compared with the other
+    /// members, and lacks nothing else.
+    Referenced,
+    /// All: what it does not name, it was never given or has dropped.
+    All,
 }
 
 impl InventoryBlob {

@@ -21,7 +21,8 @@ use super::log::{HEAD_LEN, Log, encode_head, write_record};
 use super::record::{Body, Record};
 use super::recover::RecoverError;
 use super::rows::{LogId, Placed, Rows, ShardKey, ShardRow};
-use super::{Engine, EngineError, SHARDS, lock};
+use super::{Engine, EngineError, SHARDS, ShardStats, lock};
+use crate::api::read::Knows;
 use crate::drive::{Drive, DriveError, DriveFile, Open};
 
 /// Makes the log of a shard whose earlier one is gone; durable when this returns. Epochs below that
@@ -102,6 +103,8 @@ pub(super) fn in_doubt(id: DriveId, log: LogId) -> (Vec<u8>, Log) {
 #[derive(Default)]
 pub(super) struct Suspects {
     pub(super) shards: Mutex<BTreeSet<ShardKey>>,
+    /// Shards in doubt that lack nothing that is referenced. Found out again after a restart.
+    narrowed: Mutex<BTreeSet<ShardKey>>,
     /// Whether the logs were compared with all volumes since the drive was opened.
     compared: AtomicBool,
 }
@@ -184,6 +187,24 @@ impl Engine {
         let doubtful = doubtful.map(|shard| shard.key);
         let suspects = suspects.into_iter().filter(holds_nothing);
         suspects.chain(doubtful).collect()
+    }
+
+    /// These shards, and no others, are in doubt only for blobs that nothing references.
+    pub(crate) fn set_narrowed(&self, shards: BTreeSet<ShardKey>) {
+        *lock(&self.suspects.narrowed) = shards;
+    }
+
+    /// How much a shard of this drive knows of what it was given.
+    pub(crate) fn knows(&self, shard: &ShardStats) -> Knows {
+        if shard.damaged > 0 {
+            Knows::Part
+        } else if !shard.doubtful {
+            Knows::All
+        } else if lock(&self.suspects.narrowed).contains(&shard.key) {
+            Knows::Referenced
+        } else {
+            Knows::InDoubt
+        }
     }
 
     /// No log of a shard is gone, as all know who could. An index that is built anew doubts again.

@@ -6,6 +6,7 @@
 //! is whole already is found so, and not made a second time.
 
 mod examine;
+mod heard;
 mod sources;
 mod stripe;
 
@@ -28,7 +29,8 @@ use crate::erasure::{Codec, ErasureError};
 use crate::host::{Budget, Host, Lease};
 
 pub(crate) use self::examine::{About, Examination, Finding, Wrong};
-pub(crate) use self::sources::{Heard, Holding, Known, Original, Sources, know_all};
+pub(crate) use self::heard::{Heard, know_all};
+pub(crate) use self::sources::{Holding, Known, Original, Sources};
 
 /// Bytes of rebuilt fragments in one step, unless a single one is longer.
 const STEP_BYTES: u64 = 1024 * 1024;

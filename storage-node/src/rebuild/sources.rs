@@ -1,18 +1,17 @@
 //! The other members of a volume, as sources of what one of them lost.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use enfilade_cluster::api::record::Layout;
 use enfilade_cluster::api::root::RootView;
-use enfilade_placement::{BlobId, DriveId, Profile, Volume};
+use enfilade_placement::{BlobId, DriveId, Volume};
 use futures::future::join_all;
 
-use super::RebuildError;
+use super::{Heard, RebuildError};
 use crate::api::error::ShardError;
 use crate::api::read::{
-    FragmentRange, FragmentRead, InventoryBlob, InventoryPage, InventoryRequest, ReadRequest,
+    FragmentRange, FragmentRead, InventoryBlob, InventoryPage, InventoryRequest, Knows, ReadRequest,
 };
 use crate::api::shape::Shape;
 use crate::api::{Cause, Nodes, Owner, ShardAddress, ShardClient};
@@ -45,17 +44,6 @@ pub(crate) struct Holding {
     pub(crate) held: Option<InventoryBlob>,
     /// Whether it knows all that it was given.
     pub(crate) complete: bool,
-}
-
-/// What members hold of some blobs.
-pub(crate) struct Heard {
-    pub(crate) blobs: Vec<InventoryBlob>,
-    /// The last blob that this tells of all; none: there are no more.
-    pub(crate) end: Option<BlobId>,
-    /// Those that know all that they were given.
-    pub(crate) complete: BTreeSet<usize>,
-    /// Those that do if no earlier log of theirs is gone, which is not known.
-    pub(crate) doubtful: BTreeSet<usize>,
 }
 
 /// Whom a blob was written for, as far as the other members can tell.
@@ -351,24 +339,13 @@ impl Sources {
             Some(Holding {
                 member: source.member,
                 held: page.blobs.into_iter().find(|held| held.blob == blob),
-                complete: page.complete,
+                complete: page.knows == Knows::All,
             })
         });
         join_all(pages).await.into_iter().flatten().collect()
     }
 
-    /// What the members hold of the next blobs after one, the last blob that this tells of all (no
-    /// blob when there are no more), and which of them know all that they were given.
-    pub(crate) async fn inventory(
-        &self,
-        after: Option<BlobId>,
-        limit: u32,
-    ) -> (Vec<InventoryBlob>, Option<BlobId>, BTreeSet<usize>) {
-        let heard = self.hear(after, limit).await;
-        (heard.blobs, heard.end, heard.complete)
-    }
-
-    /// As [`Sources::inventory`], and who is in doubt.
+    /// What the members hold of the next blobs after one.
     pub(crate) async fn hear(&self, after: Option<BlobId>, limit: u32) -> Heard {
         let pages = self.members.iter().map(|source| page(source, after, limit));
         let pages = join_all(pages).await.into_iter();
@@ -377,11 +354,8 @@ impl Sources {
         let told: Vec<(usize, InventoryPage)> = members
             .filter_map(|(member, page)| Some((member, page?)))
             .collect();
-        let those = |which: fn(&InventoryPage) -> bool| -> BTreeSet<usize> {
-            let told = told.iter().filter(move |(_, page)| which(page));
-            told.map(|(member, _)| *member).collect()
-        };
-        let (complete, doubtful) = (those(|page| page.complete), those(|page| page.doubtful));
+        let knows = told.iter().map(|(member, page)| (*member, page.knows));
+        let knows = knows.collect();
         let pages: Vec<InventoryPage> = told.into_iter().map(|(_, page)| page).collect();
         let ends = pages.iter().filter(|page| page.more);
         let end = ends
@@ -393,25 +367,9 @@ impl Sources {
         Heard {
             blobs: told.collect(),
             end,
-            complete,
-            doubtful,
+            knows,
         }
     }
-}
-
-/// Whether members that know all that they were given would know of every blob that stores anything
-/// in another one. A small blob has one of the data fragments, and all parity: one member may know
-/// enough, where big blobs need k.
-pub(crate) fn know_all(profile: Profile, member: usize, complete: &BTreeSet<usize>) -> bool {
-    (0..profile.k()).all(|index| {
-        let small = Shape {
-            blob: BlobId::new(index as u128),
-            profile,
-            layout: Layout::Shortened,
-        };
-        let mut stored = small.stored();
-        !small.stores(member) || stored.any(|other| complete.contains(&other))
-    })
 }
 
 async fn page(
@@ -422,30 +380,4 @@ async fn page(
     let at = source.at;
     let request = InventoryRequest { at, after, limit };
     source.client.inventory(request).await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn k_others_know_every_blob_and_one_does_that_has_parity() {
-        let profile = Profile::new(4, 2).unwrap();
-        let know = |member, complete: &[usize]| {
-            know_all(profile, member, &complete.iter().copied().collect())
-        };
-        for member in 0..6 {
-            let others: Vec<usize> = (0..6).filter(|other| *other != member).collect();
-            for left_out in &others {
-                let k: Vec<usize> = others.iter().copied().filter(|o| o != left_out).collect();
-                assert!(know(member, &k), "{member} {k:?}");
-            }
-            let parity = if member == 5 { 4 } else { 5 };
-            assert!(know(member, &[parity]), "{member}");
-            assert!(!know(member, &[]), "{member}");
-        }
-        // Small blobs of 0 may be on 0, 4 and 5 only; those of 1 store nothing in 0.
-        assert!(!know(0, &[1, 2, 3]) && !know(4, &[1, 2, 3]));
-        assert!(know(4, &[0, 1, 2, 3]));
-    }
 }

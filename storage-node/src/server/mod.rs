@@ -21,7 +21,7 @@ use enfilade_placement::{
 use self::volumes::Volumes;
 use crate::api::append::{AppendAck, AppendHeader, AppendRequest};
 use crate::api::error::ShardError;
-use crate::api::read::{FragmentFault, InventoryPage, InventoryRequest, ReadRequest};
+use crate::api::read::{FragmentFault, InventoryPage, InventoryRequest, Knows, ReadRequest};
 use crate::api::{Cause, ShardAddress};
 use crate::engine::{Admission, Append, Blocks, Engine, EngineError, Paced, ShardKey};
 use crate::host::{Host, Lease};
@@ -336,19 +336,14 @@ impl StorageNode {
         let page = engine.inventory(key, request.after, limit).await;
         let (blobs, more) = page.map_err(|error| shard_error(request.at.volume, error))?;
         // Looked at last: a shard may be dropped at any time.
-        let (whole, doubtful) = match engine.shard_stats(key) {
-            Some(shard) => (shard.damaged == 0, shard.doubtful),
+        let knows = match engine.shard_stats(key) {
+            Some(shard) => engine.knows(&shard),
             None => {
                 self.volumes.check_member(&request.at).await?;
-                (true, false)
+                Knows::All
             }
         };
-        Ok(InventoryPage {
-            blobs,
-            more,
-            complete: whole && !doubtful,
-            doubtful: whole && doubtful,
-        })
+        Ok(InventoryPage { blobs, more, knows })
     }
 }
 

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use enfilade_cluster::api::record::{Blob, Place};
-use enfilade_placement::{BlobId, DriveId, EnclosureState, Profile, Volume};
+use enfilade_placement::{BlobId, DriveId, DriveState, EnclosureState, Profile, Volume};
 
 use crate::agent::Context;
 use crate::agent::repair::Left;
 use crate::api::Cause;
-use crate::api::read::InventoryBlob;
+use crate::api::read::{InventoryBlob, Knows};
 use crate::api::shape::Shape;
 use crate::engine::{Engine, ShardKey};
 use crate::rebuild::{Heard, Sources, know_all};
@@ -18,7 +18,7 @@ use crate::rebuild::{Heard, Sources, know_all};
 const BLOBS: u32 = 256;
 const BLOB_PAGES: usize = 8;
 /// Blobs that are remembered because nothing references them yet.
-const OPEN_MAX: usize = 1000;
+pub(in crate::agent) const OPEN_MAX: usize = 1000;
 
 /// How far the blobs of a volume were looked at.
 #[derive(Clone, Default)]
@@ -30,6 +30,34 @@ pub(super) struct Asked {
     /// Those that nothing references yet, and of which others hold what the shard does not: it may
     /// have been written here before the log was lost.
     open: BTreeSet<BlobId>,
+    /// Whether there were more of those than are remembered: then all are looked at again.
+    overflowed: bool,
+    /// Whether all were looked at once.
+    narrowed: bool,
+}
+
+impl Asked {
+    /// Whether the shard lacked nothing that was referenced when it was looked at.
+    pub(super) const fn is_narrowed(&self) -> bool {
+        self.narrowed
+    }
+
+    /// Notes a blob that nothing references yet.
+    fn keep_open(&mut self, blob: BlobId) {
+        if self.open.len() < OPEN_MAX {
+            self.open.insert(blob);
+        }
+        self.overflowed |= !self.open.contains(&blob);
+    }
+
+    /// Notes that blobs were looked at up to this one; none: to the last.
+    fn advance(&mut self, end: Option<BlobId>) {
+        self.after = end;
+        if end.is_none() {
+            self.narrowed = true;
+            self.all = !std::mem::take(&mut self.overflowed);
+        }
+    }
 }
 
 /// What is known of the shard now.
@@ -82,7 +110,7 @@ impl<'a> Hearing<'a> {
             Ok(false) if asked.all && asked.open.is_empty() => Verdict::Fine,
             Ok(false) => Verdict::Open(asked),
             Err(left) => {
-                tracing::debug!(key = ?self.key, %left, "it is not known whether a log is gone");
+                tracing::info!(key = ?self.key, %left, "it is not known whether a log is gone");
                 Verdict::Open(asked)
             }
         }
@@ -104,7 +132,7 @@ impl<'a> Hearing<'a> {
             }
         }
         for _ in 0..BLOB_PAGES {
-            if asked.all || asked.open.len() >= OPEN_MAX {
+            if asked.all {
                 break;
             }
             let heard = self.sources.hear(asked.after, BLOBS).await;
@@ -117,15 +145,13 @@ impl<'a> Hearing<'a> {
                 match self.weigh(blob, held).await? {
                     Finding::Lost => return Ok(true),
                     Finding::Fine => {}
-                    Finding::Open => {
-                        asked.open.insert(blob);
-                    }
+                    Finding::Open => asked.keep_open(blob),
                 }
             }
             if !enough {
                 break;
             }
-            (asked.after, asked.all) = (end, end.is_none());
+            asked.advance(end);
         }
         Ok(false)
     }
@@ -136,7 +162,7 @@ impl<'a> Hearing<'a> {
             || is_all_that_is_left(profile, heard, &self.given_up())
     }
 
-    /// Other members that are not waited for: vacant, out, or on a drive that is rebuilt.
+    /// Other members that are not waited for: vacant, out, replaced, or being rebuilt.
     fn given_up(&self) -> BTreeSet<usize> {
         let view = self.context.view();
         let gone = |member: u8, id: DriveId| {
@@ -146,6 +172,7 @@ impl<'a> Hearing<'a> {
             );
             let rebuilt = view.moves.intent(self.volume.id, member).is_some();
             enclosure.is_some_and(|one| one.state == EnclosureState::Out)
+                || drive.is_some_and(|drive| drive.state == DriveState::Replaced)
                 || (rebuilt && drive.is_some_and(|drive| !drive.state.is_served()))
         };
         let members = (0..=u8::MAX).zip(&self.volume.members);
@@ -204,8 +231,8 @@ impl<'a> Hearing<'a> {
 /// lost what could still be restored. Else members that were all made anew, as after the first
 /// start of a cluster, would be in doubt for ever.
 fn is_enough(profile: Profile, member: usize, heard: &Heard) -> bool {
-    let all = &heard.complete | &heard.doubtful;
-    know_all(profile, member, &heard.complete)
+    let all = heard.at_least(Knows::InDoubt);
+    know_all(profile, member, &heard.at_least(Knows::All))
         || all.len() >= profile.m() && know_all(profile, member, &all)
 }
 
@@ -213,7 +240,7 @@ fn is_enough(profile: Profile, member: usize, heard: &Heard) -> bool {
 /// only those shared with this one nobody will ever tell; and while this one is in doubt, those
 /// cannot be rebuilt.
 fn is_all_that_is_left(profile: Profile, heard: &Heard, given_up: &BTreeSet<usize>) -> bool {
-    let others = &(&heard.complete | &heard.doubtful) | given_up;
+    let others = &heard.at_least(Knows::InDoubt) | given_up;
     given_up.len() <= profile.m() && others.len() + 1 == profile.width()
 }
 
@@ -230,13 +257,7 @@ mod tests {
     fn members_in_doubt_are_enough_when_they_are_as_many_as_may_be_lost() {
         let profile = Profile::new(4, 2).unwrap();
         let enough = |complete: &[usize], doubtful: &[usize]| {
-            let heard = Heard {
-                blobs: Vec::new(),
-                end: None,
-                complete: complete.iter().copied().collect(),
-                doubtful: doubtful.iter().copied().collect(),
-            };
-            is_enough(profile, 0, &heard)
+            is_enough(profile, 0, &Heard::of(complete, Knows::InDoubt, doubtful))
         };
         assert!(enough(&[5], &[]));
         assert!(!enough(&[], &[5]) && !enough(&[1], &[2]));
@@ -246,19 +267,14 @@ mod tests {
     #[test]
     fn the_last_parity_member_does_not_wait_for_members_that_are_given_up() {
         let profile = Profile::new(4, 2).unwrap();
-        let mut heard = Heard {
-            blobs: Vec::new(),
-            end: None,
-            complete: [1, 2].into(),
-            doubtful: [3].into(),
-        };
+        let mut heard = Heard::of(&[1, 2], Knows::InDoubt, &[3]);
         assert!(!is_enough(profile, 5, &heard));
         assert!(is_all_that_is_left(profile, &heard, &[0, 4].into()));
         assert!(
             !is_all_that_is_left(profile, &heard, &[0].into()),
             "4 may come back"
         );
-        heard.doubtful.clear();
+        heard.knows.remove(&3);
         assert!(
             !is_all_that_is_left(profile, &heard, &[0, 3, 4].into()),
             "more than m"

@@ -135,7 +135,7 @@ impl Patient {
     /// Whether another member knows that a blob was committed.
     async fn is_marked(&self, id: BlobId) -> bool {
         let after = id.get().checked_sub(1).map(BlobId::new);
-        let (others, ..) = self.sources.inventory(after, 1).await;
+        let others = self.sources.hear(after, 1).await.blobs;
         others.iter().any(|held| held.blob == id && held.committed)
     }
 

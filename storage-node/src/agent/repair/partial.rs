@@ -12,7 +12,7 @@ use crate::agent::{Context, faults};
 use crate::api::Owner;
 use crate::api::read::InventoryBlob;
 use crate::engine::Paced;
-use crate::rebuild::{BLOBS_AT_ONCE, Rebuild, RebuildError, Target, know_all};
+use crate::rebuild::{BLOBS_AT_ONCE, Rebuild, RebuildError, Target};
 
 /// Blobs of one page of an inventory, and of what this shard holds beside it: the pages of several
 /// members begin at one blob, and have more of them together.
@@ -45,12 +45,13 @@ struct Walk {
 }
 
 impl Walk {
-    /// Notes what came of stripes that the shard lacked.
-    fn note(&mut self, blob: BlobId, lacking: Vec<(u32, u32)>, outcome: Result<(), Left>) {
+    /// Notes what came of stripes that the shard lacked. The owner is the one that others named
+    /// before: they may have dropped the blob since, and nobody else would say that it is dead.
+    fn note(&mut self, (blob, owner, lacking): Waiting, outcome: Result<(), Left>) {
         match outcome {
             Ok(()) => {}
             Err(Left::NotYetReferenced(_, owner)) => self.waits.push(blob, Some(owner), lacking),
-            Err(Left::Nowhere(_)) => self.waits.push(blob, None, lacking),
+            Err(Left::Nowhere(_)) => self.waits.push(blob, owner, lacking),
             Err(lost @ Left::Rebuild(RebuildError::TooFew { .. })) => {
                 self.lacks.push(blob, None, lacking);
                 self.lost = Some(lost);
@@ -173,18 +174,21 @@ impl Patient {
     async fn walk(&self, context: &Context, rebuild: &Rebuild) -> Result<Walk, Left> {
         let (mut after, mut walk) = (None, Walk::default());
         let mut listed = self.listed(context).await?;
-        let mut know: Option<BTreeSet<usize>> = None;
+        let (profile, member) = (self.volume.profile, usize::from(self.target.key.member));
+        let mut unsure = None;
         loop {
             if self.target.pace == Some(Paced::Moves) {
                 drop(rebuild.host.share.turn().await);
             }
-            let (others, end, complete) = self.sources.inventory(after, PAGE).await;
-            know = Some(match know {
-                Some(know) => &know & &complete,
-                None => complete,
-            });
+            let heard = self.sources.hear(after, PAGE).await;
+            if !heard.names_all(profile, member) {
+                unsure = Some(Left::TooFewAnswer(heard.knows));
+            }
+            let end = heard.end;
             let mut stripes: BTreeMap<BlobId, BTreeSet<(u32, u32)>> = BTreeMap::new();
-            for held in others {
+            let mut owners = BTreeMap::new();
+            for held in heard.blobs {
+                owners.extend(held.owner.map(|owner| (held.blob, Box::new(owner))));
                 stripes.entry(held.blob).or_default().extend(held.stripes);
             }
             // What none of the others knows is listed all the same.
@@ -205,20 +209,14 @@ impl Patient {
             let mut repairs = stream::iter(repairs).buffered(BLOBS_AT_ONCE);
             while let Some(done) = repairs.next().await {
                 let (blob, lacking, outcome) = done?;
-                walk.note(blob, lacking, outcome);
+                walk.note((blob, owners.remove(&blob), lacking), outcome);
             }
             match end {
                 Some(_) => after = end,
                 None => break,
             }
         }
-        let (profile, member) = (self.volume.profile, usize::from(self.target.key.member));
-        let all = know.is_some_and(|know| know_all(profile, member, &know));
-        match walk.left.take() {
-            Some(left) => Err(left),
-            None if all => Ok(walk),
-            None => Err(Left::TooFewAnswer),
-        }
+        walk.left.take().or(unsure).map_or(Ok(walk), Err)
     }
 
     /// Has fragments made anew that were copied, and may hold wrong bytes under right checksums

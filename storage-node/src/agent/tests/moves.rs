@@ -45,13 +45,13 @@ pub(super) async fn sealed() -> (Ward, Written) {
 }
 
 /// Seals the volume, and adds the drive that is no member.
-async fn seal_and_add(ward: Ward) -> Ward {
+pub(super) async fn seal_and_add(ward: Ward) -> Ward {
     let others = Arc::new(ward.nodes.clone());
     seal_and_add_among(ward, others).await
 }
 
 /// As [`seal_and_add`]; the node of the drive that is no member finds the others so.
-async fn seal_and_add_among(mut ward: Ward, others: Arc<dyn Nodes>) -> Ward {
+pub(super) async fn seal_and_add_among(mut ward: Ward, others: Arc<dyn Nodes>) -> Ward {
     let (volume, epoch) = (ward.volume.id, ward.volume.epoch);
     root(&ward.metadata, RootCommand::SealVolume { volume, epoch }).await;
     until("it is sealed", || async {
@@ -102,7 +102,7 @@ pub(super) async fn until_moved(ward: &Ward, member: u8) {
 }
 
 /// The drive of a station is gone.
-async fn lose(ward: &mut Ward, number: u32) {
+pub(super) async fn lose(ward: &mut Ward, number: u32) {
     let station = ward.stations.remove(&number).unwrap();
     station.agent.shutdown().await;
     ward.nodes.remove(EnclosureId::new(number));
@@ -148,7 +148,11 @@ async fn read_at(
 }
 
 /// All fragments that a member is to have are on the spare drive.
-async fn assert_whole(ward: &Ward, member: u8, written: &[(Blob, Vec<Vec<bytes::Bytes>>)]) {
+pub(super) async fn assert_whole(
+    ward: &Ward,
+    member: u8,
+    written: &[(Blob, Vec<Vec<bytes::Bytes>>)],
+) {
     let volume = now(ward).await;
     for (blob, members) in written {
         let shape = crate::api::shape::Shape::of(blob).unwrap();

@@ -1,0 +1,107 @@
+//! A log that is in doubt for blobs that nothing references holds up no rebuild, and hides no loss
+//! (PROTOCOLS 22).
+
+use bytes::Bytes;
+use enfilade_cluster::api::moves::Reason;
+use enfilade_cluster::api::record::Layout;
+use enfilade_cluster::api::root::{LedgerRange, RootCommand};
+
+use super::moves::{Written, assert_whole, begin, lose, seal_and_add, until_moved};
+use super::ward::{NODES, UNIT, Ward, profile, root, until};
+use super::*;
+use crate::agent::absent::hear::OPEN_MAX;
+use crate::api::read::Knows;
+use crate::api::shape::Shape;
+
+impl Ward {
+    /// Starts a member without a log and writes to it before the others can be asked: its new log
+    /// is in doubt. What was written, and committed.
+    async fn doubt(&mut self, member: u8) -> Written {
+        for number in 1..=NODES {
+            self.nodes.remove(EnclosureId::new(number));
+        }
+        let station = &self.stations[&(u32::from(member) + 1)];
+        station.agent.context.stop.cancel();
+        station.drive.take_away(&self.key(member).file());
+        self.restart(member).await;
+        let mut written = Vec::new();
+        for (id, len, layout) in [
+            (50, 2 * 8192, Layout::Full),
+            (51, 4096, Layout::Shortened),
+            (52, 4096, Layout::Shortened),
+        ] {
+            let new = self.write(id, len, layout).await;
+            self.commit(&new.0).await;
+            written.push(new);
+        }
+        assert_eq!(self.knows(member), Knows::InDoubt);
+        for station in self.stations.values() {
+            self.nodes.insert(&station.node);
+        }
+        written
+    }
+
+    fn knows(&self, member: u8) -> Knows {
+        let engine = self.engine(member);
+        engine.knows(&engine.shard_stats(self.key(member)).unwrap())
+    }
+}
+
+/// As in `chaos run growth --objects 60000 --seed 1`: a data member was left with no parity, and a
+/// parity member with no other.
+#[tokio::test]
+async fn m_members_are_rebuilt_beside_one_that_was_killed_amid_the_first_write() {
+    for (killed, rebuilt, other) in [(1u8, 2u8, 3u8), (2, 1, 3)] {
+        let mut ward = Ward::new().await;
+        let shape = Shape {
+            blob: BlobId::new(100),
+            profile: profile(),
+            layout: Layout::Full,
+        };
+        for member in shape.stored().filter(|one| *one != usize::from(killed)) {
+            let fragment = Bytes::from(vec![7; UNIT as usize]);
+            ward.append(member, shape, &[fragment]).await;
+        }
+        let written = ward.doubt(killed).await;
+        let mut ward = seal_and_add(ward).await;
+        for number in [rebuilt, other].map(|member| u32::from(member) + 1) {
+            lose(&mut ward, number).await;
+            let (drive, state) = (DriveId::new(number.into()), DriveState::Replaced);
+            root(&ward.metadata, RootCommand::SetDrive { drive, state }).await;
+        }
+        // What it has heard is forgotten, and those two tell it no more.
+        ward.restart(killed).await;
+        begin(&ward, rebuilt, Reason::Repair).await;
+        until_moved(&ward, rebuilt).await;
+        assert_whole(&ward, rebuilt, &written).await;
+        // That it lacks the blob is still no proof that the blob was never acked.
+        let waits = ward.row(rebuilt, LedgerRange::stripes(shape.blob, 0..=0));
+        assert_eq!(ward.ledger().await, [waits]);
+        ward.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn what_a_lost_log_held_is_rebuilt_when_it_is_committed_late() {
+    // Also one beyond those that are remembered.
+    for count in [1, OPEN_MAX as u128 + 1] {
+        let mut ward = Ward::new().await;
+        let mut last = None;
+        for id in 100..100 + count {
+            last = Some(ward.write(id, 8192, Layout::Full).await);
+        }
+        let (blob, members) = last.unwrap();
+        ward.doubt(1).await;
+        until("it lacks nothing that is referenced", || async {
+            ward.knows(1) == Knows::Referenced
+        })
+        .await;
+        assert_eq!(ward.ledger().await, []);
+        ward.commit(&blob).await;
+        until("it is rebuilt", || async {
+            ward.read(1, blob.id, 0).await.as_ref() == Ok(&members[1][0])
+        })
+        .await;
+        ward.stop().await;
+    }
+}
