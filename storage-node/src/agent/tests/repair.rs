@@ -122,14 +122,21 @@ async fn an_entry_of_a_blob_that_nobody_has_stays_until_it_is_known_to_be_dead()
     let ward = Ward::new().await;
     let (blob, _) = ward.write(70, 2 * 8192, Layout::Full).await;
     ward.commit(&blob).await;
-    // A shard that may have lost a log would be given back what the others still hold.
+    // A shard that may have lost a log would be given back what the others still hold. That
+    // nobody is in doubt does not rule it out: a drive may not have been compared yet.
     let doubtful = |member| !ward.engine(member).in_doubt().is_empty();
     until("nobody is in doubt", || async { !(0..4).any(doubtful) }).await;
+    for number in 1..=4 {
+        ward.nodes.remove(EnclosureId::new(number));
+    }
     // As when all drives forgot what they had synced, and a reader met that.
     for member in 0..4 {
         let engine = ward.engine(member);
         let gone = engine.delete(ward.key(member), blob.id, Vec::new());
         gone.await.unwrap();
+    }
+    for station in ward.stations.values() {
+        ward.nodes.insert(&station.node);
     }
     let row = ward.row(0, LedgerRange::stripes(blob.id, 0..=1));
     root(&ward.metadata, RootCommand::ReportFaults(vec![row.clone()])).await;
