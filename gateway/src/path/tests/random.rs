@@ -1,5 +1,7 @@
 //! Random bodies, ranges and failures against the plain bytes.
 
+use std::time::Duration;
+
 use enfilade_cluster::api::record::Layout;
 use enfilade_placement::Profile;
 use proptest::prelude::{
@@ -102,7 +104,15 @@ proptest! {
             }
             let read = cluster.read(&content(&written), 0..u64::MAX).await.unwrap();
             prop_assert_eq!(read, bytes);
-            prop_assert_eq!(cluster.path.inner.write_budget.used(), 0);
+            // An append that was given up holds its bytes until its node is done with it.
+            let budget = &cluster.path.inner.write_budget;
+            let free = async {
+                while budget.used() > 0 {
+                    tokio::time::sleep(Duration::from_millis(1)).await;
+                }
+            };
+            let freed = tokio::time::timeout(Duration::from_secs(30), free).await;
+            prop_assert!(freed.is_ok(), "{} bytes stay leased", budget.used());
             Ok(())
         })?;
     }
