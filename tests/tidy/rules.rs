@@ -61,12 +61,12 @@ const DOORS: [(&str, &str, &[&str]); 3] = [
     (
         "storage-node/src/",
         "enfilade_cluster",
-        &["api", "client", "env"],
+        &["api", "client", "connections", "descriptors", "env"],
     ),
     (
         "gateway/src/",
         "enfilade_cluster",
-        &["api", "client", "env"],
+        &["api", "client", "connections", "descriptors", "env"],
     ),
     (
         "gateway/src/",
