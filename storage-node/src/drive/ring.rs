@@ -92,14 +92,8 @@ fn ring(of: Use) -> Option<&'static Ring> {
 /// The ring for a read that the calling thread may wait for, when it has nothing else to do. A
 /// small one may come with another: that of its header.
 fn ring_alone(len: usize) -> Option<&'static Ring> {
-    let runtime = Handle::try_current().ok()?;
-    let worker = tokio::runtime::worker_index()?;
-    let metrics = runtime.metrics();
-    let idle = runtime.runtime_flavor() == RuntimeFlavor::MultiThread
-        && metrics.worker_local_queue_depth(worker) == 0
-        && metrics.global_queue_depth() == 0;
     let flying = |ring: &Ring| ring.flying.load(Ordering::Relaxed);
-    if !idle || ring(Use::Many).is_none_or(|many| flying(many) > 0) {
+    if !runtime_is_idle() || ring(Use::Many).is_none_or(|many| flying(many) > 0) {
         return None;
     }
     let alone = ring(Use::Alone)?;
@@ -113,6 +107,22 @@ fn ring_alone(len: usize) -> Option<&'static Ring> {
         .hasty
         .fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
     hasty.is_err().then_some(alone)
+}
+
+/// Whether no task waits for this thread. Stable tokio does not show the local run queues, but it
+/// wakes a parked worker when one of them fills, so a parked worker means that there is no backlog.
+fn runtime_is_idle() -> bool {
+    let Ok(runtime) = Handle::try_current() else {
+        return false;
+    };
+    #[expect(clippy::disallowed_methods, reason = "only stable metrics are read")]
+    let metrics = runtime.metrics();
+    let workers = metrics.num_workers();
+    let is_parked = |worker| metrics.worker_park_unpark_count(worker) % 2 == 1;
+    runtime.runtime_flavor() == RuntimeFlavor::MultiThread
+        && tokio::task::try_id().is_some()
+        && metrics.global_queue_depth() == 0
+        && (workers == 1 || (0..workers).any(is_parked))
 }
 
 struct Ring {
