@@ -5,6 +5,8 @@ pub mod backup;
 pub mod bench;
 pub mod call;
 pub mod client;
+pub mod connections;
+pub mod descriptors;
 mod device;
 pub mod env;
 #[cfg(test)]

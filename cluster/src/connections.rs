@@ -1,0 +1,244 @@
+//! Accepts TCP connections within a limit, for every port of a process.
+//!
+//! When a port is full, new connections wait in the listen backlog and idle connections are closed
+//! to make room for them. A connection with an authenticated request in flight is closed only as a
+//! last resort, when its client has stopped reading.
+
+mod connection;
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use hyper_util::server::graceful::{GracefulShutdown, Watcher};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+
+use self::connection::Idle;
+pub use self::connection::{Activity, Call, Connection};
+use crate::descriptors::{self, Port, Reservation};
+use crate::env::Clock;
+
+/// How long a connection is safe from eviction, by the reason that it is idle.
+const ANONYMOUS_GRACE: Duration = Duration::from_millis(100);
+const KEEP_ALIVE_GRACE: Duration = Duration::from_secs(1);
+const STALLED_GRACE: Duration = Duration::from_secs(10);
+
+/// How often a full port looks for a connection to evict.
+const EVICTION_INTERVAL: Duration = Duration::from_millis(20);
+
+/// How often unauthenticated connections are checked for their timeout.
+const TIMEOUT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pause after `accept` fails, usually for lack of descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// A listener with a connection limit.
+pub struct Acceptor {
+    listener: TcpListener,
+    port: Port,
+    max: usize,
+    anonymous_timeout: Duration,
+    clock: Arc<dyn Clock>,
+    table: Arc<Table>,
+    _share: Reservation,
+}
+
+/// The open connections of a port.
+#[derive(Default)]
+struct Table {
+    entries: Mutex<Entries>,
+    closed: Notify,
+}
+
+#[derive(Default)]
+struct Entries {
+    /// By order of arrival.
+    open: BTreeMap<u64, Activity>,
+    next_id: u64,
+    next_timeout_check: Duration,
+}
+
+impl Table {
+    fn entries(&self) -> MutexGuard<'_, Entries> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn remove(&self, id: u64) {
+        self.entries().open.remove(&id);
+        self.closed.notify_one();
+    }
+
+    /// Closes the unauthenticated connections that have had no request for `timeout`.
+    fn close_anonymous(&self, now: Duration, timeout: Duration) {
+        for activity in self.entries().open.values() {
+            if activity.is_anonymous_for(now, timeout) {
+                activity.evict();
+            }
+        }
+    }
+}
+
+impl Acceptor {
+    /// Limits `listener` to `max` connections, or to the port's share of the descriptors if that
+    /// is lower. A connection that never authenticated is closed `anonymous_timeout` after it was
+    /// accepted or its last request ended.
+    pub fn new(
+        listener: TcpListener,
+        port: Port,
+        max: usize,
+        anonymous_timeout: Duration,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        Self {
+            listener,
+            port,
+            max,
+            anonymous_timeout,
+            clock,
+            table: Arc::default(),
+            _share: Reservation::for_port(port),
+        }
+    }
+
+    /// Waits for the next connection and for room for it. Timeouts are enforced only while this
+    /// future is polled. Dropping it may close one connection that was waiting for room.
+    pub async fn accept(&self) -> Connection {
+        let admit = async {
+            let stream = self.next_stream().await;
+            self.make_room().await;
+            stream
+        };
+        let stream = tokio::select! {
+            stream = admit => stream,
+            never = self.enforce_timeout() => match never {},
+        };
+        let activity = Activity::new(Arc::clone(&self.clock));
+        let mut entries = self.table.entries();
+        let id = entries.next_id;
+        entries.next_id += 1;
+        entries.open.insert(id, activity.clone());
+        Connection::new(stream, activity, (Arc::clone(&self.table), id))
+    }
+
+    /// Runs `handler` in a task for each connection until `shutdown` completes. Requests in flight
+    /// then have `drain_time` to finish, after which their tasks are aborted.
+    pub async fn serve<F>(
+        self,
+        shutdown: impl Future<Output = ()>,
+        drain_time: Duration,
+        handler: impl Fn(Connection, Watcher) -> F,
+    ) where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let (graceful, mut tasks) = (GracefulShutdown::new(), JoinSet::new());
+        let mut shutdown = pin!(shutdown);
+        loop {
+            let connection = tokio::select! {
+                () = &mut shutdown => break,
+                connection = self.accept() => connection,
+            };
+            while tasks.try_join_next().is_some() {}
+            tasks.spawn(handler(connection, graceful.watcher()));
+        }
+        drop(self.listener);
+        self.table.close_anonymous(self.clock.now(), Duration::ZERO);
+        tokio::select! {
+            () = graceful.shutdown() => {}
+            () = self.clock.sleep(drain_time) => {
+                tracing::warn!(port = ?self.port, "closing connections that delay the shutdown");
+            }
+        }
+        tasks.shutdown().await;
+    }
+
+    async fn next_stream(&self) -> TcpStream {
+        loop {
+            match self.listener.accept().await {
+                Ok((stream, _)) => return stream,
+                Err(error) => {
+                    tracing::warn!(port = ?self.port, %error, "cannot accept a connection");
+                    self.evict_one(0);
+                    self.clock.sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    async fn make_room(&self) {
+        loop {
+            let limit = descriptors::port_limit(self.port).min(self.max);
+            if self.table.entries().open.len() < limit {
+                return;
+            }
+            self.evict_one(limit);
+            tokio::select! {
+                () = self.table.closed.notified() => {}
+                () = self.clock.sleep(EVICTION_INTERVAL) => {}
+            }
+        }
+    }
+
+    fn evict_one(&self, limit: usize) {
+        let (entries, now) = (self.table.entries(), self.clock.now());
+        let idle = entries.open.values().filter_map(|activity| {
+            let (kind, since) = activity.idle()?;
+            Some((kind, now.saturating_sub(since), activity))
+        });
+        if let Some(victim) = choose_victim(idle.collect(), limit) {
+            victim.evict();
+        }
+    }
+
+    async fn enforce_timeout(&self) -> std::convert::Infallible {
+        loop {
+            let (due, now) = (self.table.entries().next_timeout_check, self.clock.now());
+            if due > now {
+                self.clock.sleep(due - now).await;
+                continue;
+            }
+            self.table.close_anonymous(now, self.anonymous_timeout);
+            let interval = self
+                .anonymous_timeout
+                .clamp(EVICTION_INTERVAL, TIMEOUT_INTERVAL);
+            self.table.entries().next_timeout_check = now + interval;
+        }
+    }
+}
+
+/// Chooses which idle connection to close, given the kind and duration of each one's idleness.
+///
+/// Within a kind the choice is the median. The newer half has not had time to send a request. The
+/// older half was there before the flood, and its clients expect their connections to work.
+fn choose_victim<T>(mut idle: Vec<(Idle, Duration, T)>, limit: usize) -> Option<T> {
+    idle.sort_by_key(|(kind, time, _)| (*kind, std::cmp::Reverse(*time)));
+    for (kind, grace) in [
+        (Idle::Anonymous, ANONYMOUS_GRACE),
+        (Idle::KeepAlive, KEEP_ALIVE_GRACE),
+        (Idle::Stalled, STALLED_GRACE),
+    ] {
+        let first = idle.partition_point(|entry| entry.0 < kind);
+        let count = idle.partition_point(|entry| entry.0 <= kind) - first;
+        if count == 0 {
+            continue;
+        }
+        if idle[first + count / 2].1 >= grace {
+            return Some(idle.swap_remove(first + count / 2).2);
+        }
+        // Enough connections of this kind will soon be old enough: spare the other kinds.
+        if kind == Idle::Anonymous && count > limit / 4 {
+            return None;
+        }
+        // Active keep-alive clients keep the median young for ever.
+        if kind != Idle::Anonymous && idle[first].1 >= grace {
+            return Some(idle.swap_remove(first).2);
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,273 @@
+//! One accepted connection, and the record of its activity that decides whether it may be closed.
+
+use std::io::{self, IoSlice};
+use std::os::fd::AsRawFd;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tonic::transport::server::Connected;
+
+use super::Table;
+use crate::env::Clock;
+
+/// The kernel queues this many unsent bytes for a connection. Its default lets each paused client
+/// hold several MiB of socket memory. Bytes in flight do not count, so throughput is not limited.
+const UNSENT_MAX: libc::c_int = 256 << 10;
+
+/// Why a connection may be closed, in order of preference.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Idle {
+    /// It has never authenticated.
+    Anonymous,
+    /// It waits for its next request.
+    KeepAlive,
+    /// Its client does not read the response.
+    Stalled,
+}
+
+/// What is happening on a connection. Clones share their state.
+#[derive(Clone)]
+pub struct Activity(Arc<Shared>);
+
+struct Shared {
+    clock: Arc<dyn Clock>,
+    accepted: Duration,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    authenticated: bool,
+    /// Protected requests in flight.
+    calls: usize,
+    /// When the last request ended or, once authenticated, the last write succeeded.
+    last_active: Duration,
+    write_blocked: bool,
+    evicted: bool,
+    /// The tasks that wait to read and to write.
+    wakers: [Option<Waker>; 2],
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Direction {
+    Read,
+    Write,
+}
+
+impl Activity {
+    pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
+        let accepted = clock.now();
+        let state = Mutex::new(State {
+            last_active: accepted,
+            ..State::default()
+        });
+        Self(Arc::new(Shared {
+            clock,
+            accepted,
+            state,
+        }))
+    }
+
+    /// Records the start of a request, which ends when the last clone of the result is dropped.
+    pub fn begin(&self) -> Call {
+        Call(Arc::new(CallState {
+            activity: self.clone(),
+            protected: AtomicBool::new(false),
+        }))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Why the connection is idle, and since when. `None` if it is busy or about to close.
+    pub(super) fn idle(&self) -> Option<(Idle, Duration)> {
+        let state = self.state();
+        match (state.authenticated, state.write_blocked, state.calls) {
+            _ if state.evicted => None,
+            (false, _, 0) => Some((Idle::Anonymous, self.0.accepted)),
+            (_, true, _) => Some((Idle::Stalled, state.last_active)),
+            (true, false, 0) => Some((Idle::KeepAlive, state.last_active)),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_anonymous_for(&self, now: Duration, time: Duration) -> bool {
+        let state = self.state();
+        !state.authenticated && state.calls == 0 && now.saturating_sub(state.last_active) >= time
+    }
+
+    /// Makes the connection fail the next time that it waits for its client. Any progress before
+    /// then cancels the eviction, so a request that has already arrived is not lost.
+    pub(super) fn evict(&self) {
+        let mut state = self.state();
+        state.evicted = true;
+        let wakers = std::mem::take(&mut state.wakers);
+        drop(state);
+        wakers.into_iter().flatten().for_each(Waker::wake);
+    }
+
+    /// Records the outcome of a read or write, and turns a wait into an error after an eviction.
+    fn observe<T>(
+        &self,
+        direction: Direction,
+        cx: &Context<'_>,
+        outcome: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        let mut state = self.state();
+        if direction == Direction::Write {
+            state.write_blocked = outcome.is_pending();
+            if outcome.is_ready() && state.authenticated {
+                state.last_active = self.0.clock.now();
+            }
+        }
+        if outcome.is_ready() {
+            state.evicted = false;
+        } else if state.evicted {
+            let error = io::Error::new(io::ErrorKind::TimedOut, "the connection was idle");
+            return Poll::Ready(Err(error));
+        } else {
+            state.wakers[direction as usize] = Some(cx.waker().clone());
+        }
+        outcome
+    }
+}
+
+/// A request in flight. It does not keep its connection open until it is protected.
+#[derive(Clone)]
+pub struct Call(Arc<CallState>);
+
+struct CallState {
+    activity: Activity,
+    protected: AtomicBool,
+}
+
+impl Call {
+    /// Keeps the connection open until this request ends. The request must not wait for data from
+    /// an unauthenticated client afterwards.
+    pub fn protect(&self) {
+        if !self.0.protected.swap(true, Ordering::Relaxed) {
+            let mut state = self.0.activity.state();
+            state.calls += 1;
+            state.evicted = false;
+        }
+    }
+
+    /// Protects this request, and records that the client has valid credentials.
+    pub fn authenticated(&self) {
+        self.protect();
+        self.0.activity.state().authenticated = true;
+    }
+}
+
+impl Drop for CallState {
+    fn drop(&mut self) {
+        let mut state = self.activity.state();
+        state.calls -= usize::from(*self.protected.get_mut());
+        state.last_active = self.activity.0.clock.now();
+    }
+}
+
+/// A TCP connection that counts against the limit of its port until it is dropped.
+pub struct Connection {
+    stream: TcpStream,
+    activity: Activity,
+    entry: (Arc<Table>, u64),
+}
+
+impl Connection {
+    pub(super) fn new(stream: TcpStream, activity: Activity, entry: (Arc<Table>, u64)) -> Self {
+        if let Err(error) = stream
+            .set_nodelay(true)
+            .and_then(|()| limit_unsent(&stream))
+        {
+            tracing::debug!(%error, "cannot set the options of a connection");
+        }
+        Self {
+            stream,
+            activity,
+            entry,
+        }
+    }
+
+    /// The record in which the server enters the requests of this connection.
+    pub fn activity(&self) -> Activity {
+        self.activity.clone()
+    }
+}
+
+#[expect(unsafe_code, reason = "tokio cannot set TCP_NOTSENT_LOWAT")]
+fn limit_unsent(stream: &TcpStream) -> io::Result<()> {
+    let value = UNSENT_MAX;
+    let len = libc::socklen_t::try_from(size_of_val(&value)).map_err(io::Error::other)?;
+    let (level, name) = (libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT);
+    let pointer = (&raw const value).cast();
+    // SAFETY: the pointer refers to `len` live bytes that the call only reads, and the descriptor
+    // is open as long as `stream` is.
+    match unsafe { libc::setsockopt(stream.as_raw_fd(), level, name, pointer, len) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.entry.0.remove(self.entry.1);
+    }
+}
+
+impl Connected for Connection {
+    type ConnectInfo = Activity;
+
+    fn connect_info(&self) -> Activity {
+        self.activity()
+    }
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let outcome = Pin::new(&mut self.stream).poll_read(cx, buffer);
+        self.activity.observe(Direction::Read, cx, outcome)
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let outcome = Pin::new(&mut self.stream).poll_write(cx, bytes);
+        self.activity.observe(Direction::Write, cx, outcome)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let outcome = Pin::new(&mut self.stream).poll_write_vectored(cx, slices);
+        self.activity.observe(Direction::Write, cx, outcome)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
