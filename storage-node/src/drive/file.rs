@@ -8,7 +8,7 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use enfilade_placement::DriveId;
 
@@ -137,6 +137,9 @@ pub struct FileDrive {
     /// what takes its place at `path`.
     root: PathBuf,
     folder: File,
+    /// The subfolder that was synced last. A sync follows a write and cannot be refused, so it
+    /// must not depend on a free descriptor.
+    synced_folder: Mutex<Option<Arc<File>>>,
     file_system: FileSystemId,
     _lock: File,
 }
@@ -336,6 +339,7 @@ impl FileDrive {
             path: path.to_owned(),
             root,
             folder,
+            synced_folder: Mutex::default(),
             file_system,
             _lock: lock,
         })
@@ -346,6 +350,21 @@ impl FileDrive {
             self.root.clone()
         } else {
             self.root.join(name)
+        }
+    }
+
+    /// Opens a subfolder, unless the one that is kept open is the same directory.
+    fn subfolder(&self, name: &str) -> io::Result<Arc<File>> {
+        let identity = |found: fs::Metadata| (found.dev(), found.ino());
+        let path = self.at(name);
+        let wanted = identity(fs::metadata(&path)?);
+        let mut kept = self
+            .synced_folder
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        match &*kept {
+            Some(folder) if identity(folder.metadata()?) == wanted => Ok(Arc::clone(folder)),
+            _ => Ok(Arc::clone(kept.insert(Arc::new(File::open(path)?)))),
         }
     }
 }
@@ -425,7 +444,7 @@ impl Drive for FileDrive {
         if folder.is_empty() {
             return Ok(self.folder.sync_all()?);
         }
-        Ok(File::open(self.at(folder))?.sync_all()?)
+        Ok(self.subfolder(folder)?.sync_all()?)
     }
 
     fn sync_file_system(&self) -> Result<bool> {

@@ -48,7 +48,19 @@ pub enum DriveError {
     Io(String),
 }
 
+/// Whether an error message reports `EMFILE` or `ENFILE`. Errors of drives and of RocksDB carry
+/// only their text.
+pub(crate) fn lacks_descriptors(message: &str) -> bool {
+    message.contains("Too many open files")
+}
+
 impl DriveError {
+    /// Whether a file could not be opened for lack of descriptors. That changes nothing on the
+    /// drive and says nothing about its health.
+    pub(crate) fn lacks_descriptors(&self) -> bool {
+        matches!(self, Self::Io(message) if lacks_descriptors(message))
+    }
+
     /// The error of a read.
     fn of_read(error: io::Error) -> Self {
         match error.raw_os_error() {
@@ -163,6 +175,9 @@ pub trait Drive: Send + Sync + 'static {
 
     /// Makes everything durable that was written to any file of the file system, names included.
     /// `false`: not done, because it could not be told whether it worked; sync file by file.
+    ///
+    /// A file system that has turned read-only reports success here. The caller must confirm
+    /// `true` with [`DriveFile::sync`] on a file that it wrote.
     ///
     /// # Errors
     /// Those of the device, of any file since the last time; as for [`DriveFile::sync`].

@@ -144,7 +144,7 @@ const SYNCFS_HOLDS: [libc::c_long; 5] = [
 ];
 
 /// Syncs the file system that a file is on. `false`, with nothing done: where that would not hold,
-/// and on kernels before 5.8, which do not report errors.
+/// and on kernels before 5.17, which drop errors.
 pub(super) fn sync_file_system(file: &File) -> io::Result<bool> {
     static REPORTS: LazyLock<bool> = LazyLock::new(syncfs_reports);
     if !*REPORTS || !SYNCFS_HOLDS.contains(&kind(file)?) {
@@ -178,11 +178,16 @@ fn kind(file: &File) -> io::Result<libc::c_long> {
 
 fn syncfs_reports() -> bool {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+    release_reports_syncfs_errors(&release)
+}
+
+/// Before Linux 5.17, `syncfs` ignores errors from the journal commit and the device flush.
+fn release_reports_syncfs_errors(release: &str) -> bool {
     let mut numbers = release
         .split(['.', '-'])
         .map_while(|part| part.trim().parse::<u32>().ok());
     let version = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
-    version >= (5, 8)
+    version >= (5, 17)
 }
 
 /// Frees the blocks of a range, keeping the length; `false` where the file system cannot.
@@ -237,4 +242,25 @@ fn retry_interrupted() -> io::Result<()> {
 
 fn signed(number: u64) -> io::Result<i64> {
     i64::try_from(number).map_err(|_| io::ErrorKind::InvalidInput.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn syncfs_is_used_from_linux_5_17() {
+        for old in [
+            "",
+            "4.18.0-553.el8",
+            "5.8.0",
+            "5.15.0-91-generic",
+            "5.16.20",
+        ] {
+            assert!(!release_reports_syncfs_errors(old), "{old}");
+        }
+        for new in ["5.17.0", "6.1.0-18-amd64\n"] {
+            assert!(release_reports_syncfs_errors(new), "{new}");
+        }
+    }
 }

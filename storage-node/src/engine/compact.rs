@@ -298,7 +298,7 @@ impl Compaction {
             .drive()
             .rename(&key.successor(), &key.file())
             .and_then(|()| engine.drive().sync_folder(SHARDS));
-        renamed.map_err(|error| engine.fail(&error))?;
+        renamed.map_err(|error| engine.fail_at("switch to a compacted log", &error))?;
         let (next, freed) = self.next.done()?;
         let after = next.tail;
         let bad = engine.told(engine.rows().all_bad(self.next.id, 1))?;

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use enfilade_cluster::descriptors;
+
 use super::lock;
 use super::rows::{LogId, ShardKey};
 use crate::drive::{DriveFile, Result};
@@ -88,7 +90,8 @@ impl Cached {
             file: Arc::clone(file),
         };
         self.files.insert(log.key, held);
-        if self.files.len() > most {
+        let most = descriptors::cache_limit(most);
+        while self.files.len() > most {
             let oldest = self.files.iter().min_by_key(|(_, held)| held.used);
             if let Some(key) = oldest.map(|(key, _)| *key) {
                 self.files.remove(&key);

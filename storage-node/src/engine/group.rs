@@ -274,13 +274,19 @@ impl Group {
         let mut alive = self
             .logs
             .iter()
-            .filter(|open| open.engine.check_alive().is_ok());
+            .filter(|open| open.is_dirty() && open.engine.check_alive().is_ok());
         let Some(first) = alive.next() else {
             return Some(Synced::Apart);
         };
         let clock = &first.engine.host().env.clock;
         let began = clock.now();
-        match first.engine.drive().sync_file_system() {
+        // `syncfs` succeeds without writing anything once an error has made the file system
+        // read-only. The sync of a written log reports that.
+        let confirm = |done| match done {
+            true => first.file.sync().map(|()| true),
+            false => Ok(false),
+        };
+        match first.engine.drive().sync_file_system().and_then(confirm) {
             Ok(done) => {
                 let took = clock.now().saturating_sub(began);
                 // The file system is that of all; if it could not, each log tells for itself.
@@ -389,6 +395,7 @@ fn create(
     };
     let file = make().map_err(|error| match error {
         DriveError::NoSpace => EngineError::Full,
+        error if error.lacks_descriptors() => engine.fail(&error),
         error => engine.fail_at("making a log", &error),
     })?;
     *log = new;

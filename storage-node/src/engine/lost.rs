@@ -303,6 +303,9 @@ impl Engine {
             RecoverError::Log(super::log::LogError::Drive(DriveError::NoSpace)) => {
                 EngineError::Full
             }
+            RecoverError::Log(super::log::LogError::Drive(error)) if error.lacks_descriptors() => {
+                self.fail(&error)
+            }
             error => self.fail_with(error.to_string()),
         })?;
         tracing::error!(drive = %self.id, ?key, "a log is gone; what it held is to be rebuilt");

@@ -33,6 +33,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use enfilade_cluster::descriptors::Reservation;
 use enfilade_placement::{BlobId, DriveId, Epoch};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -84,7 +85,7 @@ pub enum EngineError {
     /// No room.
     #[error("the drive is full")]
     Full,
-    /// The queue is full: nothing was begun.
+    /// The queue is full, or the process is out of descriptors: nothing was begun.
     #[error("the drive's queue is full")]
     Busy,
     /// The drive failed: it takes nothing until it is opened again (PROTOCOLS 25).
@@ -173,6 +174,7 @@ pub struct Engine {
     // Fields are dropped in order: the index lets go of its files before the drive is unlocked.
     index: Arc<dyn Index>,
     files: Files,
+    _descriptors: Reservation,
     drive: Arc<dyn Drive>,
     host: Host,
     committer: Arc<Committer>,
@@ -282,12 +284,17 @@ impl Engine {
     }
 
     /// The drive failed: nothing is written to it until it is opened and verified again
-    /// (PROTOCOLS 25).
+    /// (PROTOCOLS 25). A lack of descriptors only refuses the operation, so a caller that has
+    /// already changed the drive must use [`Engine::fail_at`].
     fn fail(&self, error: &DriveError) -> EngineError {
+        if error.lacks_descriptors() {
+            tracing::warn!(drive = %self.id, %error, "cannot open a file; raise `ulimit -n`");
+            return EngineError::Busy;
+        }
         self.fail_with(error.to_string())
     }
 
-    /// As [`Engine::fail`]; tells what was being done.
+    /// Fails the drive whatever the error is, and names the operation.
     fn fail_at(&self, what: &str, error: &DriveError) -> EngineError {
         self.fail_with(format!("{what}: {error}"))
     }
@@ -473,7 +480,10 @@ impl Engine {
         self.files.forget(key);
         // Cut first: whoever still reads the file would hold its room. An empty log is none.
         let cut = |name: &str| {
-            self.drive.open(name, Open::Existing)?.set_len(0)?;
+            match self.drive.open(name, Open::Existing) {
+                Err(error) if error.lacks_descriptors() => {}
+                opened => opened?.set_len(0)?,
+            }
             self.drive.remove(name)
         };
         for name in [key.successor(), key.file()] {
@@ -485,7 +495,7 @@ impl Engine {
         *lock(&self.space) = None;
         self.drive
             .sync_folder(SHARDS)
-            .map_err(|error| self.fail(&error))?;
+            .map_err(|error| self.fail_at("removal of a log", &error))?;
         Ok(Done::default())
     }
 

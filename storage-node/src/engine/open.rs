@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
+use enfilade_cluster::descriptors::Reservation;
 use enfilade_placement::DriveId;
 use tokio::sync::Semaphore;
 
@@ -22,6 +23,9 @@ use crate::host::{Budget, Host};
 
 /// Where logs go that hold nothing which proves itself.
 const SET_ASIDE: &str = "set-aside";
+
+/// Descriptors that a drive always holds: its lock and folders, and those of its index.
+const FIXED_FILES: usize = 10;
 
 /// Why a drive's engine could not be opened.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -132,6 +136,8 @@ impl Engine {
         let committer = host.committers.of(drive.file_system());
         let committer = committer.map_err(|error| EngineOpenError::Failed(error.to_string()))?;
         let settings = &host.settings;
+        // A log is open twice: with and without the page cache.
+        let cached_files = 2 * settings.open_logs as usize + usize::from(settings.open_index_files);
         Ok(Arc::new(Self {
             id,
             drive,
@@ -142,6 +148,7 @@ impl Engine {
             recent: super::read::Recent::default(),
             trying: AtomicBool::new(false),
             files: Files::new(settings.open_logs),
+            _descriptors: Reservation::new(FIXED_FILES, cached_files),
             shards: Mutex::new(shards),
             suspects: Suspects::default(),
             compacting: Mutex::default(),

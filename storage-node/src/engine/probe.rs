@@ -47,6 +47,7 @@ impl Engine {
             Err(SuperblockError::Missing) => {
                 return Probe::Gone("the superblock is not there any more".to_owned());
             }
+            Err(SuperblockError::Drive(error)) if error.lacks_descriptors() => return Probe::There,
             Err(error) => {
                 self.fail_with(format!("read of the superblock: {error}"));
                 return Probe::There;
@@ -55,6 +56,7 @@ impl Engine {
         if writes && self.check_alive().is_ok() {
             match self.write_probe() {
                 Ok(()) | Err(DriveError::NoSpace) => {}
+                Err(error) if error.lacks_descriptors() => {}
                 Err(error) => {
                     self.fail_with(format!("write to try the drive: {error}"));
                     return Probe::There;

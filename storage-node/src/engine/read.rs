@@ -18,7 +18,7 @@ use super::commit::Work;
 use super::rows::{LogId, Rows, ShardKey};
 use super::{Engine, EngineError};
 use crate::api::read::{FragmentFault, FragmentRange};
-use crate::drive::{DriveError, DriveFile, Hold, Way};
+use crate::drive::{DriveError, DriveFile, Hold, Way, lacks_descriptors};
 use crate::erasure::checksum::CHECKSUM_BLOCK_BYTES;
 use crate::sync::{self, lock};
 
@@ -119,7 +119,9 @@ impl Engine {
                 continue;
             }
             for (answer, range) in answers.iter().zip(ranges.iter()) {
-                if let Err(Fault::Plain(FragmentFault::Drive(error))) = answer {
+                if let Err(Fault::Plain(FragmentFault::Drive(error))) = answer
+                    && !lacks_descriptors(error)
+                {
                     self.pulse.read_failed((key, blob, range.stripe), error);
                 }
             }
@@ -292,7 +294,11 @@ impl Engine {
             let file = self.log_file(found.log)?;
             let planned = found.planner(self.rows(), blob).plan(ranges);
             let planned = planned.map_err(|error| {
-                FragmentFault::Drive(self.fail_with(error.to_string()).to_string())
+                let reason = error.to_string();
+                if !lacks_descriptors(&reason) {
+                    self.fail_with(reason.clone());
+                }
+                FragmentFault::Drive(reason)
             })?;
             Ok(Fetch(planned).read(&self.lenient(key, file.as_ref())))
         };

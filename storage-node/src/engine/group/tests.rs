@@ -285,3 +285,16 @@ async fn what_the_index_does_not_know_yet_is_waited_for() {
     assert!(!concerns(append(&rig, shard, 5, 0..4)));
     assert!(!concerns(delete(&rig, shard, 6)));
 }
+
+#[tokio::test]
+async fn a_file_system_sync_is_not_trusted_when_the_log_sync_fails() {
+    let rig = Rig::new();
+    let read_only = DriveError::Io("Read-only file system".to_owned());
+    rig.drive.fail(Action::Sync, 1, 1, read_only);
+    let orders = [1, 2].map(|volume| append(&rig, key(volume, 0), 1, 0..1));
+    let (answers, _) = commit(&rig, orders.into());
+    assert_eq!(answers.len(), 2);
+    for answer in answers {
+        assert!(matches!(answer, Err(EngineError::Failed(_))), "{answer:?}");
+    }
+}

@@ -359,3 +359,29 @@ async fn a_place_that_cannot_be_read_takes_nothing_of_what_is_read_with_it() {
     }
     assert_eq!(rig.engine.read_errors(), 1);
 }
+
+#[tokio::test]
+async fn a_lack_of_descriptors_refuses_requests_and_does_not_fail_the_drive() {
+    for code in [libc::EMFILE, libc::ENFILE] {
+        let rig = Rig::new();
+        let (closed, new) = (key(1, 0), key(2, 0));
+        rig.append(closed, 1, 1, 0..4).await.unwrap();
+        rig.engine.files.forget(closed);
+        let error = std::io::Error::from_raw_os_error(code);
+        rig.drive.fail(Action::Open, 0, u32::MAX, error.into());
+        for shard in [closed, new] {
+            assert_eq!(rig.append(shard, 1, 2, 0..1).await, Err(EngineError::Busy));
+        }
+        for stripe in 0..4 {
+            assert!(rig.read(closed, 1, stripe).await.is_err());
+        }
+        let cluster = enfilade_placement::ClusterId::new(1);
+        assert_eq!(rig.engine.probe(cluster, true), Probe::There);
+        assert_eq!((rig.engine.failure(), rig.engine.read_errors()), (None, 0));
+        rig.drive.mend();
+        for shard in [closed, new] {
+            rig.append(shard, 1, 2, 0..1).await.unwrap();
+            assert_eq!(rig.read(shard, 2, 0).await, Ok(fragment(2, 0)));
+        }
+    }
+}
