@@ -7,16 +7,17 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
+use enfilade_cluster::connections::{Acceptor, Connection};
+use enfilade_cluster::descriptors::Port;
+use enfilade_cluster::env::Env;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
-use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use hyper_util::rt::TokioIo;
+use hyper_util::server::graceful::Watcher;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use crate::admin::routes::Admin;
 
@@ -29,6 +30,9 @@ const BACKLOG: u32 = 4096;
 
 /// A client that has not sent its request by then is cut off.
 const HEADER_TIME: Duration = Duration::from_secs(10);
+
+/// The most that is buffered of a request before its credentials are checked.
+const HEADER_BYTES_MAX: usize = 16 << 10;
 
 /// Requests that still run when the process ends have so long.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
@@ -62,7 +66,11 @@ impl AdminServer {
     /// Begins to serve.
     pub(crate) fn start(listener: TcpListener, admin: Arc<Admin>) -> Self {
         let stop = CancellationToken::new();
-        let task = tokio::spawn(accept(listener, admin, stop.clone()));
+        let clock = Env::real().clock;
+        let acceptor = Acceptor::new(listener, Port::Admin, CONNECTIONS_MAX, HEADER_TIME, clock);
+        let handler = move |connection, watcher| serve(connection, watcher, Arc::clone(&admin));
+        let task =
+            tokio::spawn(acceptor.serve(stop.clone().cancelled_owned(), DRAIN_TIME, handler));
         Self { stop, task }
     }
 
@@ -75,56 +83,20 @@ impl AdminServer {
     }
 }
 
-async fn accept(listener: TcpListener, admin: Arc<Admin>, stop: CancellationToken) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let connections = TaskTracker::new();
-    loop {
-        let place = tokio::select! {
-            () = stop.cancelled() => break,
-            place = Arc::clone(&places).acquire_owned() => place,
-        };
-        let accepted = tokio::select! {
-            () = stop.cancelled() => break,
-            accepted = listener.accept() => accepted,
-        };
-        match accepted {
-            Ok((stream, _)) => {
-                let serve = serve(stream, Arc::clone(&admin), stop.clone());
-                connections.spawn(async move {
-                    serve.await;
-                    drop(place);
-                });
-            }
-            Err(error) => {
-                // Out of descriptors, most likely: wait for some to come back.
-                tracing::warn!(%error, "cannot accept an admin connection");
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-        }
-    }
-    drop(listener);
-    connections.close();
-    let _ = timeout(DRAIN_TIME, connections.wait()).await;
-}
-
-async fn serve(stream: TcpStream, admin: Arc<Admin>, stop: CancellationToken) {
+async fn serve(connection: Connection, watcher: Watcher, admin: Arc<Admin>) {
+    let activity = connection.activity();
     let service = service_fn(move |request: Request<Incoming>| {
-        let admin = Arc::clone(&admin);
-        async move { Ok::<Response<Full<Bytes>>, Infallible>(admin.answer(request).await) }
-    });
-    let mut builder = hyper::server::conn::http1::Builder::new();
-    builder
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEADER_TIME);
-    let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
-    let result = tokio::select! {
-        result = connection.as_mut() => result,
-        () = stop.cancelled() => {
-            connection.as_mut().graceful_shutdown();
-            connection.await
+        let (admin, call) = (Arc::clone(&admin), activity.begin());
+        async move {
+            // No route reads a body before it has checked the credentials.
+            call.protect();
+            Ok::<Response<Full<Bytes>>, Infallible>(admin.answer(request).await)
         }
-    };
-    if let Err(error) = result {
+    });
+    let connection = hyper::server::conn::http1::Builder::new()
+        .max_header_size(HEADER_BYTES_MAX)
+        .serve_connection(TokioIo::new(connection), service);
+    if let Err(error) = watcher.watch(connection).await {
         tracing::debug!(%error, "an admin connection broke off");
     }
 }

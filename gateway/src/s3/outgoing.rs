@@ -1,9 +1,9 @@
 //! An object's bytes on their way to a client.
 //!
-//! What was read ahead takes room that other reads wait for, and keeps garbage from being dropped.
-//! So a client that takes nothing for long, though it keeps its connection, loses its read: the
-//! answer breaks off where it was.
+//! An open read holds a connection and delays garbage collection. If the client reads nothing for
+//! a long time, the response is therefore aborted.
 
+use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
@@ -87,7 +87,10 @@ impl Stream for Outgoing {
             let mut read = lock(&self.read);
             read.given = None;
             let Some(bytes) = &mut read.bytes else {
-                return Poll::Ready(Some(Err("its client took nothing for too long".into())));
+                let text = "the client stopped reading the response";
+                return Poll::Ready(Some(Err(
+                    io::Error::new(io::ErrorKind::TimedOut, text).into()
+                )));
             };
             let piece = ready!(bytes.poll_next_unpin(cx));
             read.given = Some(self.env.clock.now());

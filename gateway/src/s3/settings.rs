@@ -19,7 +19,7 @@ pub struct S3Settings {
     pub body: BodyTimes,
     /// How long the head of a request may take.
     pub head_time: Duration,
-    /// Connections at the same time; more wait to be accepted.
+    /// Connections at the same time; more wait to be accepted. A low `RLIMIT_NOFILE` lowers it.
     pub connections_max: usize,
     /// How long requests under way may go on at a shutdown.
     pub drain_time: Duration,
@@ -42,7 +42,7 @@ impl S3Settings {
                 untaken: Duration::from_secs(180),
             },
             head_time: Duration::from_secs(30),
-            // Half of the 4,096 descriptors that a process may have without being told so.
+            // Each may hold 256 KiB of HTTP buffers: 512 MiB in all.
             connections_max: 2048,
             drain_time: Duration::from_secs(10),
             deletes_in_flight: 32,

@@ -6,26 +6,19 @@ mod chunked;
 mod host;
 mod layer;
 mod metrics;
+mod server;
 
 use std::future::Future;
-use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use enfilade_cluster::api::MetadataClient;
+use enfilade_cluster::connections::Acceptor;
+use enfilade_cluster::descriptors::Port;
 use enfilade_cluster::env::Env;
 use enfilade_storage_node::api::Nodes;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
-use hyper_util::server::graceful::GracefulShutdown;
 use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::service::S3ServiceBuilder;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::JoinSet;
+use tokio::net::TcpListener;
 
 use crate::auth::{Guard, RootUser};
 use crate::path::DataPath;
@@ -35,18 +28,10 @@ use crate::view::View;
 use host::Hosts;
 use layer::Layer;
 use metrics::Metrics;
+use server::Server;
 
 /// The longest XML body. 1,000 keys of 1,024 bytes, each byte escaped in five, are 6 MB.
 const XML_LEN_MAX: usize = 8 << 20;
-
-/// Requests at the same time on one HTTP/2 connection.
-const STREAMS_MAX: u32 = 128;
-
-/// How often a silent HTTP/2 connection is asked whether it lives, and how long it has to answer.
-const PING: Duration = Duration::from_secs(30);
-
-/// The pause after a connection could not be accepted: out of descriptors, most likely.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Everything that an operator may set.
 #[derive(Debug, Clone)]
@@ -160,94 +145,16 @@ impl Gateway {
     /// their time, and closes.
     pub async fn serve(&self, listener: TcpListener, shutdown: impl Future<Output = ()>) {
         let settings = &self.front.settings;
-        let connections = Arc::new(Semaphore::new(settings.connections_max));
-        let graceful = GracefulShutdown::new();
-        let http = self.protocol();
-        let mut tasks = JoinSet::new();
-        let mut shutdown = pin!(shutdown);
-        loop {
-            let (stream, permit) = tokio::select! {
-                () = &mut shutdown => break,
-                Some(_) = tasks.join_next(), if !tasks.is_empty() => continue,
-                accepted = self.accept(&listener, &connections) => accepted,
-            };
-            let layer = self.layer.clone();
-            let asked = Arc::new(AtomicBool::new(false));
-            let asks = Arc::clone(&asked);
-            let service = service_fn(move |request| {
-                asks.store(true, Ordering::Relaxed);
-                let layer = layer.clone();
-                async move { layer.call(request).await }
-            });
-            let connection = http.serve_connection(TokioIo::new(stream), service);
-            let connection = graceful.watch(connection.into_owned());
-            let open = self.metrics.connection();
-            let (clock, head_time) = (Arc::clone(&self.front.env.clock), settings.head_time);
-            // Until it is known which HTTP it speaks, hyper waits for a connection for ever.
-            let silent = async move {
-                clock.sleep(head_time).await;
-                if asked.load(Ordering::Relaxed) {
-                    std::future::pending::<()>().await;
-                }
-            };
-            tasks.spawn(async move {
-                tokio::select! {
-                    ended = connection => if let Err(error) = ended {
-                        tracing::debug!(error, "a connection broke off");
-                    },
-                    () = silent => tracing::debug!("a connection that asks nothing is closed"),
-                }
-                drop((open, permit));
-            });
-        }
-        drop(listener);
-        tokio::select! {
-            () = graceful.shutdown() => {}
-            () = self.front.env.clock.sleep(settings.drain_time) => {}
-        }
-        tasks.shutdown().await;
-    }
-
-    fn protocol(&self) -> auto::Builder<TokioExecutor> {
-        let mut http = auto::Builder::new(TokioExecutor::new());
-        http.http1()
-            .timer(TokioTimer::new())
-            .header_read_timeout(self.front.settings.head_time)
-            // A client that has sent less than it announced still hears why.
-            .half_close(true);
-        http.http2()
-            .timer(TokioTimer::new())
-            .max_concurrent_streams(STREAMS_MAX)
-            .keep_alive_interval(PING)
-            .keep_alive_timeout(PING);
-        http
-    }
-
-    /// The next connection, when there is room for one.
-    async fn accept(
-        &self,
-        listener: &TcpListener,
-        connections: &Arc<Semaphore>,
-    ) -> (TcpStream, OwnedSemaphorePermit) {
-        loop {
-            let permit = Arc::clone(connections).acquire_owned().await;
-            let permit = permit.expect("the semaphore is never closed");
-            match listener.accept().await {
-                Ok((stream, peer)) => {
-                    settle(&stream, peer);
-                    return (stream, permit);
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "a connection could not be accepted");
-                    self.front.env.clock.sleep(ACCEPT_PAUSE).await;
-                }
+        let (max, clock) = (settings.connections_max, Arc::clone(&self.front.env.clock));
+        let acceptor = Acceptor::new(listener, Port::S3, max, settings.head_time, clock);
+        let server = Server::new(self.layer.clone(), settings);
+        let handler = |connection, watcher| {
+            let (server, open) = (server.clone(), self.metrics.connection());
+            async move {
+                server.serve(connection, watcher).await;
+                drop(open);
             }
-        }
-    }
-}
-
-fn settle(stream: &TcpStream, peer: SocketAddr) {
-    if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(%error, %peer, "no TCP_NODELAY");
+        };
+        acceptor.serve(shutdown, settings.drain_time, handler).await;
     }
 }

@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_cluster::connections::{Acceptor, Call, Connection};
+use enfilade_cluster::descriptors::Port;
 use enfilade_cluster::env::Clock;
 use http::header::AUTHORIZATION;
 use http::{Method, Request, Response, StatusCode};
@@ -14,10 +16,9 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::graceful::GracefulShutdown;
+use hyper_util::server::graceful::Watcher;
 use serde::Serialize;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -40,8 +41,10 @@ const IDLE_DEADLINE: Duration = Duration::from_secs(90);
 const ANSWER_DEADLINE: Duration = Duration::from_secs(60);
 /// How long a request that runs at shutdown may take to end.
 const DRAIN_DEADLINE: Duration = Duration::from_secs(10);
-/// Connections at once; more wait to be accepted. Well under the descriptors of a process.
+/// Connections at once; more wait to be accepted.
 const CONNECTIONS_MAX: usize = 1024;
+/// The most that is buffered of a request before its credential is checked.
+const HEADER_BYTES_MAX: usize = 16 << 10;
 
 /// A running server.
 pub struct HttpServer {
@@ -62,11 +65,15 @@ impl HttpServer {
     ) -> std::io::Result<Self> {
         let address = listener.local_addr()?;
         let stop = CancellationToken::new();
+        let clock = Arc::clone(&node.host().env.clock);
+        let acceptor = Acceptor::new(listener, Port::Shard, CONNECTIONS_MAX, IDLE_DEADLINE, clock);
         let service = Service {
             node,
             expected: format!("Bearer {credential}").into(),
         };
-        let task = tokio::spawn(accept(listener, service, stop.clone()));
+        let handler = move |connection, watcher| serve(connection, watcher, service.clone());
+        let stopped = stop.clone().cancelled_owned();
+        let task = tokio::spawn(acceptor.serve(stopped, DRAIN_DEADLINE, handler));
         Ok(Self {
             address,
             stop,
@@ -93,63 +100,30 @@ struct Service {
     expected: Arc<str>,
 }
 
-async fn accept(listener: TcpListener, service: Service, stop: CancellationToken) {
-    let graceful = GracefulShutdown::new();
-    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    loop {
-        let slot = Arc::clone(&slots).acquire_owned();
-        let accepted = async { (slot.await, listener.accept().await) };
-        let (slot, stream) = tokio::select! {
-            () = stop.cancelled() => break,
-            accepted = accepted => accepted,
-        };
-        let stream: TcpStream = match stream {
-            Ok((stream, _)) => stream,
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection");
-                service
-                    .node
-                    .host()
-                    .env
-                    .clock
-                    .sleep(Duration::from_millis(50))
-                    .await;
-                continue;
-            }
-        };
-        // Without it, small answers wait for the client's delayed acknowledgement.
-        let _ = stream.set_nodelay(true);
-        let (service, sending) = (service.clone(), Sending::default());
-        let (clock, watched) = (Arc::clone(&service.node.host().env.clock), sending.clone());
-        let handler = service_fn(move |request| {
-            let (service, sending) = (service.clone(), sending.clone());
-            async move {
-                let answer = service.answer(request).await;
-                let now = service.node.host().env.clock.now();
-                Ok::<_, Infallible>(answer.map(|chunks| chunks.watched(sending.begin(now))))
-            }
-        });
-        let connection = http1::Builder::new()
-            .timer(TokioTimer::new())
-            .header_read_timeout(IDLE_DEADLINE)
-            .serve_connection(TokioIo::new(stream), handler);
-        let connection = graceful.watch(connection);
-        tokio::spawn(async move {
-            tokio::select! {
-                ended = connection => if let Err(error) = ended {
-                    tracing::debug!(%error, "a connection ended");
-                },
-                () = watched.stalled(clock.as_ref()) => {
-                    tracing::warn!("a client does not take its answer; the connection is cut");
-                }
-            }
-            drop(slot);
-        });
-    }
-    drop(listener);
-    let drained = tokio::time::timeout(DRAIN_DEADLINE, graceful.shutdown()).await;
-    if drained.is_err() {
-        tracing::warn!("requests were still running at shutdown");
+/// Serves one connection.
+async fn serve(connection: Connection, watcher: Watcher, service: Service) {
+    let (activity, sending) = (connection.activity(), Sending::default());
+    let (clock, watched) = (Arc::clone(&service.node.host().env.clock), sending.clone());
+    let handler = service_fn(move |request| {
+        let (service, sending, call) = (service.clone(), sending.clone(), activity.begin());
+        async move {
+            let answer = service.answer(request, &call).await;
+            let now = service.node.host().env.clock.now();
+            Ok::<_, Infallible>(answer.map(|chunks| chunks.watched(sending.begin(now))))
+        }
+    });
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(IDLE_DEADLINE)
+        .max_header_size(HEADER_BYTES_MAX)
+        .serve_connection(TokioIo::new(connection), handler);
+    tokio::select! {
+        ended = watcher.watch(connection) => if let Err(error) = ended {
+            tracing::debug!(%error, "a connection ended");
+        },
+        () = watched.stalled(clock.as_ref()) => {
+            tracing::warn!("a client does not take its answer; the connection is cut");
+        }
     }
 }
 
@@ -188,7 +162,7 @@ fn same(given: &[u8], expected: &[u8]) -> bool {
 }
 
 impl Service {
-    async fn answer(&self, request: Request<Incoming>) -> Response<Chunks> {
+    async fn answer(&self, request: Request<Incoming>, call: &Call) -> Response<Chunks> {
         let given = request
             .headers()
             .get(AUTHORIZATION)
@@ -198,6 +172,7 @@ impl Service {
                 "wrong cluster credential".to_owned(),
             ));
         }
+        call.authenticated();
         if request.method() != Method::POST {
             return plain(StatusCode::METHOD_NOT_ALLOWED);
         }

@@ -1,0 +1,115 @@
+//! HTTP on one S3 connection, with bounds on what the HTTP library buffers for it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use enfilade_cluster::connections::{Activity, Connection};
+use http::{Request, Response, StatusCode, Version};
+use http_body_util::{BodyExt, Either, Empty};
+use hyper::body::{Body, Incoming};
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use hyper_util::server::graceful::Watcher;
+use s3s::StdError;
+use tokio::sync::Semaphore;
+
+use crate::s3::S3Settings;
+use crate::service::layer::Layer;
+
+/// The size of an HTTP/1.1 connection's read buffer and of its write buffer, and therefore the
+/// largest request head. A paused transfer holds about twice this much.
+const BUFFER_BYTES: usize = 128 << 10;
+
+/// Header fields of one request. 8 KiB of headers are at most this many.
+const HEADERS_MAX: usize = 1024;
+
+/// Requests at the same time on one HTTP/2 connection.
+const STREAMS_MAX: u32 = 128;
+
+/// What HTTP/2 buffers: of one request's headers, of one response, and of the request bodies of
+/// one connection.
+const HEADER_LIST_BYTES: u32 = 32 << 10;
+const SEND_BUFFER_BYTES: usize = 64 << 10;
+const WINDOW_BYTES: u32 = 256 << 10;
+
+/// How often a silent HTTP/2 connection is pinged, and how long it has to respond.
+const PING: Duration = Duration::from_secs(30);
+
+/// Serves the connections of one listener. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Server {
+    layer: Layer,
+    http: Arc<auto::Builder<TokioExecutor>>,
+    /// HTTP/2 requests in flight, which the connection limit alone would not bound.
+    streams: Arc<Semaphore>,
+}
+
+impl Server {
+    pub(super) fn new(layer: Layer, settings: &S3Settings) -> Self {
+        let mut http = auto::Builder::new(TokioExecutor::new());
+        http.http1()
+            .timer(TokioTimer::new())
+            .header_read_timeout(settings.head_time)
+            .max_buf_size(BUFFER_BYTES)
+            .max_headers(HEADERS_MAX)
+            // A client that has sent less than it announced still receives the error.
+            .half_close(true);
+        http.http2()
+            .timer(TokioTimer::new())
+            .max_concurrent_streams(STREAMS_MAX)
+            .max_header_list_size(HEADER_LIST_BYTES)
+            .max_send_buf_size(SEND_BUFFER_BYTES)
+            .initial_connection_window_size(WINDOW_BYTES)
+            .initial_stream_window_size(WINDOW_BYTES / 2)
+            .keep_alive_interval(PING)
+            .keep_alive_timeout(PING);
+        let streams = settings.connections_max.min(Semaphore::MAX_PERMITS);
+        Self {
+            layer,
+            http: Arc::new(http),
+            streams: Arc::new(Semaphore::new(streams)),
+        }
+    }
+
+    /// Serves a connection until it closes.
+    pub(super) async fn serve(self, connection: Connection, watcher: Watcher) {
+        let (http, activity) = (Arc::clone(&self.http), connection.activity());
+        let service = service_fn(move |request| self.clone().respond(request, activity.clone()));
+        let connection = http.serve_connection(TokioIo::new(connection), service);
+        if let Err(error) = watcher.watch(connection.into_owned()).await {
+            tracing::debug!(error, "a connection broke off");
+        }
+    }
+
+    async fn respond(
+        self,
+        mut request: Request<Incoming>,
+        activity: Activity,
+    ) -> Result<Response<impl Body<Data = bytes::Bytes, Error = StdError>>, s3s::HttpError> {
+        let stream = match request.version() {
+            Version::HTTP_2 => match self.streams.try_acquire_owned() {
+                Ok(permit) => Some(permit),
+                Err(_) => {
+                    // Without a body, so that flow control cannot keep the response in memory.
+                    let mut response = Response::new(Either::Left(Empty::new()));
+                    *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+                    return Ok(response);
+                }
+            },
+            _ => None,
+        };
+        // The layer marks the call as authenticated when it has verified the signature.
+        let call = activity.begin();
+        request.extensions_mut().insert(call.clone());
+        let response = self.layer.call(request).await?;
+        // The request is in flight until its response body is dropped.
+        let in_flight = (call, stream);
+        Ok(response.map(|body| {
+            Either::Right(body.map_err(move |error| {
+                let _held = &in_flight;
+                error
+            }))
+        }))
+    }
+}
