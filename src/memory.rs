@@ -5,6 +5,7 @@
 //! in memory.
 
 use anyhow::Result;
+use enfilade_gateway::path::{SHARED_CHUNKS, SLOW_UPLOAD_MEMORY};
 use enfilade_placement::units::ByteSize;
 use enfilade_storage_node::drive::{READ_MEMORY_KEPT, READ_RINGS, WRITE_MEMORY};
 use enfilade_storage_node::engine::RECENT_MEMORY;
@@ -33,14 +34,15 @@ const DRIVE: u64 = (1 << 20) + RECENT_MEMORY as u64;
 /// What compaction of a drive copies at once, with its overlay of the index.
 const COMPACTION: u64 = 8 << 20;
 
-/// A connection of a client with its request: buffers of HTTP, signature, an inline body, a record.
-const CLIENT: u64 = 64 << 10;
+/// A connection of a client with its request: two HTTP buffers of 128 KiB, and 64 KiB for the
+/// signature, an inline body and a record.
+const CLIENT: u64 = 320 << 10;
 
 /// A volume in the view of a gateway.
 const VIEWED_VOLUME: u64 = 256;
 
 /// Files of a drive beside its logs and the tables of its index: log, manifest, lock, folders.
-const DRIVE_FILES: u64 = 8;
+const DRIVE_FILES: u64 = 10;
 
 /// Files of the process beside those: sockets, logs, the description of the cluster.
 const PROCESS_FILES: u64 = 64;
@@ -170,7 +172,13 @@ fn gateway_parts(basis: &Limits, clients: u64) -> Vec<Part> {
     let volumes = view.volumes_max as u64 * VIEWED_VOLUME;
     vec![
         part("bodies being written", path.write_budget, "write_budget"),
+        part("slow uploads", SLOW_UPLOAD_MEMORY, "fixed"),
         part("bodies being read", path.read_budget, "read_budget"),
+        part(
+            "responses being sent",
+            SHARED_CHUNKS as u64 * path.read_bytes,
+            "fixed",
+        ),
         part("volumes in view", volumes, "viewed_volumes x 256 B"),
         part(
             "clients",
@@ -191,8 +199,8 @@ fn files_parts(basis: &Limits, drives: u64, clients: u64) -> Vec<Part> {
         ),
         part(
             "drives",
-            drives * (logs + tables + DRIVE_FILES),
-            format!("{drives} x (open_logs + index_open_files + {DRIVE_FILES})"),
+            drives * (2 * logs + tables + DRIVE_FILES),
+            format!("{drives} x (2 x open_logs + index_open_files + {DRIVE_FILES})"),
         ),
         part("rings of reads", READ_RINGS as u64, "fixed"),
         part("clients", clients, "one connection each"),
@@ -248,7 +256,7 @@ mod tests {
         more.node.open_logs += 1;
         let after = sum(&more, 24, 512);
         assert_eq!(after.memory - before.memory, 7 << 20);
-        assert_eq!(after.files - before.files, 24);
+        assert_eq!(after.files - before.files, 48);
     }
 
     #[test]

@@ -4,17 +4,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
 use enfilade_cluster::env::Clock;
 use prometheus::IntGauge;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::within;
 
+/// How long a request may hold a lease while it waits for its client and others wait for budget.
+pub(super) const CONTENDED_PATIENCE: Duration = Duration::from_millis(50);
+
 /// A number of bytes that leases are taken from.
 pub(super) struct Budget {
     free: Arc<Semaphore>,
     total: u32,
     peak: AtomicU64,
+    waiters: AtomicU64,
     gauge: IntGauge,
 }
 
@@ -33,6 +38,7 @@ impl Budget {
             free,
             total,
             peak: AtomicU64::new(0),
+            waiters: AtomicU64::new(0),
             gauge,
         }
     }
@@ -52,6 +58,11 @@ impl Budget {
     /// All bytes.
     pub(super) fn total(&self) -> u64 {
         u64::from(self.total)
+    }
+
+    /// Whether a request is waiting for a lease.
+    pub(super) fn is_contended(&self) -> bool {
+        self.waiters.load(Ordering::Relaxed) > 0
     }
 
     /// A lease, when that leaves a quarter of the budget to others: for more than the least.
@@ -75,6 +86,7 @@ impl Budget {
         bytes: u64,
         wait: Duration,
     ) -> Option<Lease> {
+        let _waiter = Waiter::new(&self.waiters);
         let acquire = Arc::clone(&self.free).acquire_many_owned(self.clamp(bytes));
         let permit = within(clock, wait, acquire).await?.ok()?;
         Some(self.leased(permit))
@@ -89,6 +101,39 @@ impl Budget {
         self.peak.fetch_max(self.used(), Ordering::Relaxed);
         Lease::new(permit, self.gauge.clone())
     }
+}
+
+/// Counts a request as waiting until it is dropped.
+struct Waiter<'a>(&'a AtomicU64);
+
+impl<'a> Waiter<'a> {
+    fn new(count: &'a AtomicU64) -> Self {
+        count.fetch_add(1, Ordering::Relaxed);
+        Self(count)
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Attaches `guard` to `bytes`: it is dropped with the last slice of the result.
+pub(super) fn guarded(bytes: Bytes, guard: impl Send + 'static) -> Bytes {
+    struct Guarded<G> {
+        bytes: Bytes,
+        _guard: G,
+    }
+    impl<G> AsRef<[u8]> for Guarded<G> {
+        fn as_ref(&self) -> &[u8] {
+            &self.bytes
+        }
+    }
+    Bytes::from_owner(Guarded {
+        bytes,
+        _guard: guard,
+    })
 }
 
 impl Lease {

@@ -5,13 +5,14 @@
 //!
 //! Reading: [`pieces`] goes over an object's blobs, [`plan`] finds the stripes and fragments of a
 //! range, [`hedge`] fetches a group of stripes and decodes around what is absent or late, [`get`]
-//! makes a stream of it.
+//! reads ahead and verifies, [`download`] makes a stream of it.
 
 mod append;
 mod budget;
 mod codecs;
 mod compute;
 mod digests;
+mod download;
 mod get;
 mod hedge;
 mod latency;
@@ -41,6 +42,7 @@ use enfilade_cluster::env::{Clock, Env};
 use enfilade_placement::{DriveId, Generation, Volume, VolumeId};
 use enfilade_storage_node::api::error::ShardError;
 use enfilade_storage_node::api::{Nodes, ShardAddress, ShardClient};
+use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::metrics::PathMetrics;
@@ -55,6 +57,13 @@ use marks::Marks;
 use missing::Reporter;
 use reads::Reads;
 use types::{ReadContent, ReadError, ReadStream, WriteBody, WriteError, Written};
+
+/// Bytes that slow uploads may hold outside the write budget: 1,000 incomplete stripes at 4+2.
+pub const SLOW_UPLOAD_MEMORY: u64 = 256 << 20;
+
+/// Chunks of downloads that are handed to clients without a copy. Each keeps one member's response
+/// in memory, which is [`PathSettings::read_bytes`] long.
+pub const SHARED_CHUNKS: usize = 64;
 
 /// Writes and reads the bytes of objects. One a process; shared by all its requests.
 pub struct DataPath {
@@ -87,6 +96,10 @@ struct Inner {
     appends: Latency,
     write_budget: Budget,
     read_budget: Budget,
+    /// For the incomplete stripes of slow uploads.
+    slow_budget: Budget,
+    /// Chunks that clients may hold without a copy; see [`download`].
+    shared_chunks: Arc<Semaphore>,
     metrics: PathMetrics,
 }
 
@@ -120,6 +133,8 @@ impl DataPath {
             appends: Latency::default(),
             write_budget: Budget::new(settings.write_budget, metrics.write_budget.clone()),
             read_budget: Budget::new(settings.read_budget, metrics.read_budget.clone()),
+            slow_budget: Budget::new(SLOW_UPLOAD_MEMORY, metrics.write_budget.clone()),
+            shared_chunks: Arc::new(Semaphore::new(SHARED_CHUNKS)),
             metrics,
             settings,
             env,
@@ -157,7 +172,7 @@ impl DataPath {
         content: ReadContent,
         range: Range<u64>,
     ) -> Result<ReadStream, ReadError> {
-        get::read(Arc::clone(&self.inner), at, content, range).await
+        download::open(Arc::clone(&self.inner), at, content, range).await
     }
 
     /// Notes that a record names the blob, so that the nodes which hold it are told with later

@@ -42,6 +42,43 @@ pub(super) struct Check {
     pub(super) last: Option<u64>,
 }
 
+impl Piece {
+    /// Drops the first `bytes`, which must be fewer than the piece has.
+    pub(super) fn skip(&mut self, bytes: u64) {
+        match &mut self.what {
+            What::Group(group) => group.skip(bytes),
+            What::Inline { range, .. } => range.start += bytes,
+        }
+        if let Some(check) = &mut self.check {
+            check.first &= bytes == 0;
+        }
+    }
+
+    /// Keeps at most `max` bytes of each fragment, but one stripe at least, and returns the rest.
+    fn split_off(&mut self, max: u64) -> Option<Self> {
+        let What::Group(group) = &mut self.what else {
+            return None;
+        };
+        let keep = max / u64::from(group.shape.profile.unit());
+        let keep = usize::try_from(keep).unwrap_or(usize::MAX).max(1);
+        if group.stripes.len() <= keep {
+            return None;
+        }
+        let rest = Group {
+            stripes: group.stripes.split_off(keep),
+            ..*group
+        };
+        Some(Self {
+            blob: self.blob,
+            what: What::Group(rest),
+            check: self.check.as_mut().map(|check| Check {
+                first: false,
+                last: check.last.take(),
+            }),
+        })
+    }
+}
+
 /// Goes over the blobs of an object.
 pub(super) struct Pieces {
     metadata: Arc<dyn MetadataClient>,
@@ -53,6 +90,8 @@ pub(super) struct Pieces {
     /// Whether more blobs are in rows.
     rows: bool,
     current: Option<Current>,
+    /// Pieces that were put back. They come first.
+    returned: VecDeque<Piece>,
 }
 
 /// The blob under way.
@@ -93,6 +132,7 @@ impl Pieces {
             blobs,
             rows,
             current: None,
+            returned: VecDeque::new(),
         }
     }
 
@@ -101,11 +141,22 @@ impl Pieces {
         (&self.at, self.stamp)
     }
 
+    /// Makes `piece` the next one again.
+    pub(super) fn put_back(&mut self, piece: Piece) {
+        self.returned.push_front(piece);
+    }
+
     /// The next piece: at most `max` bytes of each fragment.
     ///
     /// # Errors
     /// When a page of blobs cannot be had, or the record names no place for a stripe.
     pub(super) async fn next(&mut self, max: u64) -> Result<Option<Piece>, ReadError> {
+        if let Some(mut piece) = self.returned.pop_front() {
+            if let Some(rest) = piece.split_off(max) {
+                self.put_back(rest);
+            }
+            return Ok(Some(piece));
+        }
         loop {
             if let Some(current) = &mut self.current {
                 if let Some(piece) = current.next(max)? {

@@ -112,6 +112,20 @@ impl Striped {
 }
 
 impl Group {
+    /// Drops the first `bytes` of what is wanted.
+    pub(super) fn skip(&mut self, mut bytes: u64) {
+        for stripe in &mut self.stripes {
+            for (_, range) in &mut stripe.wanted {
+                let skipped = u32::try_from(bytes).unwrap_or(u32::MAX);
+                let skipped = skipped.min(range.end - range.start);
+                range.start += skipped;
+                bytes -= u64::from(skipped);
+            }
+            stripe.wanted.retain(|(_, range)| !range.is_empty());
+        }
+        self.stripes.retain(|stripe| !stripe.wanted.is_empty());
+    }
+
     /// Bytes that are wanted.
     #[cfg(test)]
     pub(super) fn wanted_bytes(&self) -> u64 {

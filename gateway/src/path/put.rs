@@ -1,8 +1,9 @@
 //! Writing: a body becomes a blob, inline or in volumes, while it arrives.
 //!
-//! Memory is leased before the body is read for it, for a whole run; a body that is slow, or a
-//! process that is short of budget, makes do with runs of one stripe (PROTOCOLS 16). Encoding and
-//! digests run on other threads, beside one another and beside the reading of the next stripe.
+//! Memory is leased for a whole run before the body is read for it, or for one stripe when the
+//! budget is short. A slow body gives its lease back and is buffered stripe by stripe under a
+//! separate budget (PROTOCOLS 16). Encoding and digests run on other threads, in parallel with each
+//! other and with the reading of the next stripe.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use enfilade_storage_node::erasure::{Codec, ErasureError};
 use tokio::task::JoinHandle;
 
 use super::Inner;
-use super::budget::Lease;
+use super::budget::{CONTENDED_PATIENCE, Lease};
 use super::digests::{DigestChain, Wanted};
 use super::run::{Run, Stripe, pad};
 use super::shape::Shape;
@@ -55,12 +56,13 @@ pub(super) async fn write(inner: Arc<Inner>, body: WriteBody) -> Result<Written,
         inline_limit,
         next_stripe: 0,
         partial: BytesMut::new(),
-        carried: None,
+        slow: false,
     };
     let mut window = Window::new(inner, body.owner, profile);
     loop {
         match assembler.next(&mut window).await? {
             Assembled::Run(run) => window.push(run).await?,
+            Assembled::Stalled => {}
             Assembled::Inline(bytes) => return assembler.finish(window, bytes).await,
             Assembled::End => return assembler.finish(window, Bytes::new()).await,
         }
@@ -85,8 +87,8 @@ struct Assembler {
     next_stripe: u32,
     /// The stripe that is being filled.
     partial: BytesMut,
-    /// The lease of `partial`, when it was begun in the run before.
-    carried: Option<Lease>,
+    /// Whether the body is too slow to be read under a lease of the write budget.
+    slow: bool,
 }
 
 enum Assembled {
@@ -94,6 +96,8 @@ enum Assembled {
     Inline(Bytes),
     /// The next stripes.
     Run(Run),
+    /// The body became slow before it filled a stripe.
+    Stalled,
     /// The body ended before.
     End,
 }
@@ -113,6 +117,9 @@ impl Assembler {
         if self.source.is_ended() && self.next_stripe > 0 && self.partial.is_empty() {
             return Ok(Assembled::End);
         }
+        if self.slow {
+            self.await_stripe(window).await?;
+        }
         let (lease, capacity) = self.lease(window).await?;
         let stripes = Vec::with_capacity(capacity);
         let mut open = Open {
@@ -122,21 +129,24 @@ impl Assembler {
             stripes,
         };
         let clock = Arc::clone(&self.inner.env.clock);
-        let mut slow_at = clock.now() + self.inner.settings.run_fill_time;
+        let slow_at = clock.now() + self.inner.settings.run_fill_time;
         while open.stripes.len() < open.capacity && !self.source.is_ended() {
             let want = self.want(&open);
-            let until = slow_at.min(self.until);
+            let until = slow_at
+                .min(clock.now() + CONTENDED_PATIENCE)
+                .min(self.until);
             let filled = self
                 .source
                 .fill(&mut self.partial, want, &*clock, until)
                 .await?;
             if filled == Filled::Slow {
                 if clock.now() >= self.until {
-                    let text = "the body took too long".to_owned();
-                    return Err(BodyError::Incomplete(text).into());
+                    return Err(took_too_long());
                 }
-                slow_at = self.until;
-                self.slow_down(&mut open);
+                if clock.now() >= slow_at || self.inner.write_budget.is_contended() {
+                    self.slow_down(&open).await?;
+                    break;
+                }
                 continue;
             }
             if filled == Filled::Full {
@@ -166,12 +176,9 @@ impl Assembler {
     /// Leases memory for the next run: as much as there is left of the body, at most a full run,
     /// one stripe when the budget is short. Waits only while this body holds nothing.
     async fn lease(&mut self, window: &mut Window) -> Result<(Lease, usize), WriteError> {
-        if let Some(lease) = self.carried.take() {
-            return Ok((lease, 1));
-        }
         let budget = &self.inner.write_budget;
         let stripe = self.stripe_bytes();
-        let stripes = self.stripes_wanted();
+        let stripes = if self.slow { 1 } else { self.stripes_wanted() };
         let one = self
             .source
             .left()
@@ -262,18 +269,35 @@ impl Assembler {
         }
     }
 
-    /// The run took too long: what is full is to be appended, and the rest goes on with the lease
-    /// of one stripe.
-    fn slow_down(&mut self, open: &mut Open) {
-        let stripe = self.stripe_bytes();
-        if open.stripes.is_empty() {
-            open.lease.shrink_to(stripe);
-            open.capacity = 1;
-            return;
+    /// Ends a run that takes too long. Its complete stripes will be appended, and the incomplete
+    /// one moves from the write budget to the slow budget.
+    async fn slow_down(&mut self, open: &Open) -> Result<(), WriteError> {
+        self.slow = true;
+        let partial = std::mem::take(&mut self.partial);
+        let budget = (&self.inner.slow_budget, self.inner.settings.run_fill_time);
+        let clock = &*self.inner.env.clock;
+        self.source.put_back(&partial, budget, clock).await?;
+        open.lease
+            .shrink_to(self.stripe_bytes() * open.stripes.len() as u64);
+        Ok(())
+    }
+
+    /// Waits, without any write budget, until the next stripe of a slow body has arrived.
+    async fn await_stripe(&mut self, window: &mut Window) -> Result<(), WriteError> {
+        let clock = &*self.inner.env.clock;
+        window.settle().await?;
+        self.digests.settle().await?;
+        let settled = clock.now();
+        let len = self.profile.stripe_len();
+        let want = self.source.left().map_or(len, |left| left.min(len));
+        let want = usize::try_from(want).expect("a stripe is at most 100 MiB");
+        let budget = (&self.inner.slow_budget, self.inner.settings.budget_wait);
+        if self.source.buffer(want, budget, clock, self.until).await? == Filled::Slow {
+            return Err(took_too_long());
         }
-        self.carried = open.lease.split(stripe);
-        open.lease.shrink_to(stripe * open.stripes.len() as u64);
-        open.capacity = open.stripes.len();
+        self.source.end_if_complete().await?;
+        self.slow = clock.now().saturating_sub(settled) >= CONTENDED_PATIENCE;
+        Ok(())
     }
 
     /// The whole body, when it ended and is small enough to travel with its record.
@@ -330,7 +354,10 @@ impl Assembler {
     /// Ends a run: all its stripes are encoded when this returns.
     async fn close_run(&mut self, open: Open) -> Result<Assembled, WriteError> {
         let Some(volume) = open.volume else {
-            return Ok(Assembled::End);
+            return Ok(match self.source.is_ended() {
+                true => Assembled::End,
+                false => Assembled::Stalled,
+            });
         };
         let mut stripes = Vec::with_capacity(open.stripes.len());
         for stripe in open.stripes {
@@ -383,6 +410,10 @@ impl Assembler {
             digest: digests.asked,
         })
     }
+}
+
+fn took_too_long() -> WriteError {
+    BodyError::Incomplete("the body took too long".to_owned()).into()
 }
 
 /// The codec refused what this module gave it: a defect, but no reason to stop the process.

@@ -1,19 +1,26 @@
 //! The body of a write, cut into stripes as it arrives.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use enfilade_cluster::env::Clock;
 use futures::StreamExt;
 
+use super::budget::{Budget, guarded};
 use super::types::{Body, BodyError, WriteError};
 use super::within;
+
+/// The step in which the buffer of a slow body grows.
+const BLOCK_BYTES: usize = 16 << 10;
 
 /// A body that is being read.
 pub(super) struct Source {
     body: Body,
     /// What came and found no room yet.
     rest: Bytes,
+    /// Bytes that were set aside under a lease of the slow budget. They come before `rest`.
+    buffered: VecDeque<Bytes>,
     announced: Option<u64>,
     len_max: u64,
     received: u64,
@@ -45,6 +52,7 @@ impl Source {
         Ok(Self {
             body,
             rest: Bytes::new(),
+            buffered: VecDeque::new(),
             announced,
             len_max,
             received: 0,
@@ -59,22 +67,89 @@ impl Source {
 
     /// Whether the body ended, as announced, and all of it was given out.
     pub(super) fn is_ended(&self) -> bool {
-        self.ended && self.rest.is_empty()
+        self.ended && self.rest.is_empty() && self.buffered.is_empty()
     }
 
     /// Bytes that are still to be given out, when the length was announced.
     pub(super) fn left(&self) -> Option<u64> {
-        let given = self.received - self.rest.len() as u64;
+        let given = self.received - (self.rest.len() + self.buffered_len()) as u64;
         self.announced
             .map(|announced| announced.saturating_sub(given))
     }
 
     /// Appends to `into` until it holds `want` bytes, the body ends, or the clock shows `until`.
-    /// This is the one copy of the body's bytes.
+    /// This is the only copy of the body's bytes, unless the body is slow.
     ///
     /// # Errors
     /// When the body breaks off, or is longer or shorter than announced or accepted.
     pub(super) async fn fill(
+        &mut self,
+        into: &mut BytesMut,
+        want: usize,
+        clock: &dyn Clock,
+        until: Duration,
+    ) -> Result<Filled, WriteError> {
+        while into.len() < want
+            && let Some(mut block) = self.buffered.pop_front()
+        {
+            into.extend_from_slice(&block.split_to(block.len().min(want - into.len())));
+            if !block.is_empty() {
+                self.buffered.push_front(block);
+            }
+        }
+        self.receive(into, want, clock, until).await
+    }
+
+    /// Takes back the last bytes that [`Source::fill`] returned, and buffers them under `budget`.
+    ///
+    /// # Errors
+    /// [`WriteError::Busy`] when the budget has no room within `wait`.
+    pub(super) async fn put_back(
+        &mut self,
+        bytes: &[u8],
+        (budget, wait): (&Budget, Duration),
+        clock: &dyn Clock,
+    ) -> Result<(), WriteError> {
+        let lease = budget.lease(clock, bytes.len() as u64, wait).await;
+        let lease = lease.ok_or(WriteError::Busy)?;
+        if !bytes.is_empty() {
+            let block = guarded(Bytes::copy_from_slice(bytes), lease);
+            self.buffered.push_front(block);
+        }
+        Ok(())
+    }
+
+    /// As [`Source::fill`], but keeps the bytes here and leases `budget` for them as they arrive.
+    ///
+    /// # Errors
+    /// As [`Source::fill`] and [`Source::put_back`].
+    pub(super) async fn buffer(
+        &mut self,
+        want: usize,
+        (budget, wait): (&Budget, Duration),
+        clock: &dyn Clock,
+        until: Duration,
+    ) -> Result<Filled, WriteError> {
+        let mut filled = Filled::Full;
+        while filled == Filled::Full && self.buffered_len() < want {
+            let len = (want - self.buffered_len()).min(BLOCK_BYTES);
+            let lease = budget.lease(clock, len as u64, wait).await;
+            let lease = lease.ok_or(WriteError::Busy)?;
+            let mut block = BytesMut::with_capacity(len);
+            filled = self.receive(&mut block, len, clock, until).await?;
+            if !block.is_empty() {
+                self.buffered.push_back(guarded(block.freeze(), lease));
+            }
+        }
+        Ok(filled)
+    }
+
+    fn buffered_len(&self) -> usize {
+        self.buffered.iter().map(Bytes::len).sum()
+    }
+
+    /// As [`Source::fill`], for the bytes that follow the buffered ones.
+    async fn receive(
         &mut self,
         into: &mut BytesMut,
         want: usize,

@@ -1,12 +1,14 @@
 //! What requests hold in memory, and that they let go of it.
 
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_storage_node::api::ShardClient;
 use enfilade_storage_node::api::read::InventoryRequest;
 use futures::{StreamExt, future, stream};
+use tokio_util::sync::CancellationToken;
 
 use super::{Cluster, content, noise, pieces, profile, until};
 use crate::path::types::{ReadError, WriteError};
@@ -63,21 +65,96 @@ async fn a_body_that_finds_no_budget_in_time_is_refused() {
     let error = cluster.write(&bytes, 10_000).await.unwrap_err();
     assert!(matches!(error, WriteError::Busy), "{error}");
 
-    let held = cluster
-        .path
-        .read(cluster.key("key"), content(&written), 0..u64::MAX)
-        .await;
-    let held = held.unwrap();
-    let other = cluster
-        .path
-        .read(cluster.key("key"), content(&written), 0..u64::MAX)
-        .await;
+    let held = cluster.path.inner.read_budget.lease_now(6 * 4096).unwrap();
+    let other = cluster.read(&content(&written), 0..u64::MAX).await;
     assert!(matches!(other.err(), Some(ReadError::Busy)));
     drop(held);
     assert_eq!(
         cluster.read(&content(&written), 0..u64::MAX).await.unwrap(),
         bytes
     );
+}
+
+#[tokio::test]
+async fn paused_reads_give_their_budget_back_and_resume_with_the_right_bytes() {
+    let change = |s: &mut crate::settings::PathSettings| {
+        (s.read_budget, s.read_bytes) = (16 * 6 * 4096, 3 * 4096);
+    };
+    let cluster = Cluster::start(profile("4+2"), 6, change).await;
+    let bytes = noise(200_001, 1);
+    let object = content(&cluster.write(&bytes, 10_000).await.unwrap());
+    let mut paused = Vec::new();
+    for index in 0..60 {
+        // Every other read is of the whole object, whose CRC is checked at its end.
+        let start = index % 2 * index * 1_001;
+        let range = start as u64..u64::MAX;
+        let read = cluster.path.read(cluster.key("key"), object.clone(), range);
+        let (mut stream, mut received) = (read.await.unwrap(), Vec::new());
+        for _ in 0..index.min(47 - start / 4096) {
+            received.extend_from_slice(&stream.next().await.unwrap().unwrap());
+        }
+        paused.push((stream, received, start));
+    }
+    assert_eq!(cluster.read(&object, 0..u64::MAX).await.unwrap(), bytes);
+    until(|| cluster.path.inner.read_budget.used() == 0).await;
+    // The second fetch may have to decode.
+    cluster.nodes.at(1).stop();
+    for (mut stream, mut received, start) in paused {
+        while let Some(chunk) = stream.next().await {
+            received.extend_from_slice(&chunk.unwrap());
+        }
+        assert!(received == bytes[start..], "from {start}");
+    }
+}
+
+#[tokio::test]
+async fn a_read_that_pauses_still_detects_a_wrong_crc() {
+    let change = |s: &mut crate::settings::PathSettings| s.read_bytes = 2 * 4096;
+    let cluster = Cluster::start(profile("4+2"), 6, change).await;
+    let mut written = cluster.write(&noise(60_000, 1), 10_000).await.unwrap();
+    written.blob.crc64 ^= 1;
+    let read = cluster
+        .path
+        .read(cluster.key("key"), content(&written), 0..u64::MAX);
+    let stream = read.await.unwrap();
+    until(|| cluster.path.inner.read_budget.used() == 0).await;
+    let last = stream.collect::<Vec<_>>().await.pop().unwrap();
+    assert!(matches!(last, Err(ReadError::Mismatch(_))), "{last:?}");
+}
+
+#[tokio::test]
+async fn paused_bodies_hold_no_write_budget_and_are_stored_when_they_resume() {
+    let change = |s: &mut crate::settings::PathSettings| s.write_budget = 8 * 6 * 4096;
+    let cluster = Cluster::start(profile("4+2"), 6, change).await;
+    let (resume, inner) = (CancellationToken::new(), &cluster.path.inner);
+    let stalled = Arc::new(AtomicUsize::new(0));
+    let (cluster, bytes) = (&cluster, &noise(70_000, 1));
+    let uploads = (0..40).map(|index| {
+        let len = [500, 16_384, 20_000, 70_000][index % 4];
+        let sent = len * (index / 4) / 9;
+        let (resumed, stalled) = (resume.clone().cancelled_owned(), Arc::clone(&stalled));
+        let pause = stream::once(async move {
+            stalled.fetch_add(1, Ordering::SeqCst);
+            resumed.await;
+            Ok(Bytes::new())
+        });
+        let body = pieces(&bytes[..sent], 3_000).chain(pause);
+        let mut body = cluster.body("key", body.chain(pieces(&bytes[sent..len], 3_000)).boxed());
+        body.len = (index % 3 > 0 && sent < len).then_some(len as u64);
+        async move {
+            let written = cluster.path.write(body).await.unwrap();
+            let read = cluster.read(&content(&written), 0..u64::MAX).await;
+            assert!(read.unwrap() == bytes[..len], "upload {index}");
+        }
+    });
+    let other = async {
+        until(|| stalled.load(Ordering::SeqCst) == 40 && inner.write_budget.used() == 0).await;
+        assert!(inner.slow_budget.used() > 0);
+        cluster.write(bytes, 10_000).await.unwrap();
+        resume.cancel();
+    };
+    future::join(future::join_all(uploads), other).await;
+    assert_eq!(inner.slow_budget.used(), 0);
 }
 
 #[tokio::test]
