@@ -3,6 +3,7 @@
 //! One task asks the metadata service for changes all the time. Each answer confirms the view from
 //! the moment at which the question was sent; a view that was not confirmed within the lease must
 //! not be acted on, since a bucket, policy or volume may have changed meanwhile (PROTOCOLS 6).
+//! Requests then wait for the next confirmation, so that an election only delays them.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,6 +18,9 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::settings::ViewSettings;
+
+/// How many leases a request waits for a stale view to be confirmed: longer than an election.
+const WAIT_LEASES: u32 = 4;
 
 /// The view was not confirmed in time: refuse the request (S3: 503).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -35,7 +39,7 @@ struct Shared {
     metadata: Arc<dyn MetadataClient>,
     root: watch::Sender<Arc<RootView>>,
     /// When the question was sent whose answer was the last.
-    confirmed: Mutex<Option<Duration>>,
+    confirmed: watch::Sender<Option<Duration>>,
     volumes: Mutex<Remembered>,
 }
 
@@ -50,7 +54,7 @@ impl View {
             env,
             metadata,
             root: watch::Sender::new(Arc::default()),
-            confirmed: Mutex::default(),
+            confirmed: watch::Sender::new(None),
         });
         let task = tokio::spawn(follow(Arc::clone(&shared)));
         Arc::new(Self {
@@ -69,7 +73,7 @@ impl View {
     /// # Errors
     /// When it was not: nothing may be decided by it (PROTOCOLS 6).
     pub fn fresh(&self) -> Result<Arc<RootView>, StaleView> {
-        let confirmed = *lock(&self.shared.confirmed);
+        let confirmed = *self.shared.confirmed.borrow();
         let now = self.shared.env.clock.now();
         let age = confirmed.map_or(Duration::MAX, |at| now.saturating_sub(at));
         if age > self.shared.settings.lease {
@@ -77,6 +81,24 @@ impl View {
         } else {
             Ok(self.root())
         }
+    }
+
+    /// As [`View::fresh`], but waits for a confirmation, by default up to 20 seconds.
+    ///
+    /// # Errors
+    /// When none arrives in that time.
+    pub async fn wait_fresh(&self) -> Result<Arc<RootView>, StaleView> {
+        if let Ok(root) = self.fresh() {
+            return Ok(root);
+        }
+        let mut confirmations = self.shared.confirmed.subscribe();
+        let confirmed =
+            async { while self.fresh().is_err() && confirmations.changed().await.is_ok() {} };
+        tokio::select! {
+            () = confirmed => {}
+            () = self.shared.env.clock.sleep(self.shared.settings.lease * WAIT_LEASES) => {}
+        }
+        self.fresh()
     }
 
     /// Changes of the root state, as they are heard.
@@ -158,8 +180,8 @@ impl Shared {
             change.is_gt()
         });
         if current {
-            let mut confirmed = lock(&self.confirmed);
-            *confirmed = (*confirmed).max(Some(asked));
+            self.confirmed
+                .send_modify(|confirmed| *confirmed = (*confirmed).max(Some(asked)));
         }
         Ok(())
     }
@@ -167,9 +189,17 @@ impl Shared {
 
 /// Follows the root state until the task is aborted.
 async fn follow(shared: Arc<Shared>) {
+    let mut wait = shared.settings.poll;
     loop {
-        let since = shared.root.borrow().revision;
-        if let Err(error) = shared.ask(since, shared.settings.poll).await {
+        let (since, asked) = (shared.root.borrow().revision, shared.env.clock.now());
+        let answer = shared.ask(since, wait).await;
+        // A late answer confirms only the past, and requests may be waiting: do not poll next.
+        let late = shared.env.clock.now().saturating_sub(asked) > shared.settings.lease / 2;
+        wait = match late {
+            true => Duration::ZERO,
+            false => shared.settings.poll,
+        };
+        if let Err(error) = answer {
             tracing::warn!(%error, "the metadata service does not confirm the cluster's state");
             shared.env.clock.sleep(shared.settings.retry).await;
         }
@@ -281,6 +311,28 @@ mod tests {
         assert!(view.root().revision > 0);
         cluster.metadata.silent.store(false, Ordering::SeqCst);
         until(|| view.fresh().is_ok()).await;
+    }
+
+    /// PROTOCOLS 6.
+    #[tokio::test]
+    async fn a_request_waits_through_an_election_and_not_for_ever() {
+        let cluster = Cluster::bare(profile("2+1"), 3, |_| {}).await;
+        cluster.metadata.silent.store(true, Ordering::SeqCst);
+        let view = |lease| {
+            let settings = ViewSettings {
+                lease,
+                ..ViewSettings::default()
+            };
+            View::start(settings, Env::real(), cluster.metadata.clone())
+        };
+        assert!(view(Duration::from_millis(10)).wait_fresh().await.is_err());
+        let patient = view(Duration::from_secs(60));
+        let election = async {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            cluster.metadata.silent.store(false, Ordering::SeqCst);
+        };
+        let (root, ()) = tokio::join!(patient.wait_fresh(), election);
+        assert!(root.unwrap().revision > 0);
     }
 
     #[tokio::test]

@@ -3,23 +3,24 @@
 //! Two volumes are drawn at random and the one with the less loaded members wins (power of two
 //! choices): almost as even as the best of all, and gateways need not know of one another. A volume
 //! or member that failed is passed over for a while, and its volume reported, so that the root
-//! group takes it out of service for all (PROTOCOLS 14).
+//! group takes it out of service for all (PROTOCOLS 14). Reports are rate-limited: the fault may be
+//! in this gateway's own network, and the other gateways need volumes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::root::{RootCommand, RootView};
+use enfilade_cluster::api::{MetadataClient, space};
 use enfilade_cluster::env::Env;
 use enfilade_placement::{DriveId, Generation, Profile, RequestId, Volume, VolumeId, VolumeState};
 use tokio::task::JoinSet;
 
 use crate::view::View;
 
-/// Reports of failed volumes that are under way at the same time.
-const REPORTS_MAX: usize = 64;
+/// How long the answer to whether the cluster is full is cached, and how long it is waited for.
+const FULL_CACHE: Duration = Duration::from_secs(1);
 
 /// What an append that failed says about the volume and the member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +42,19 @@ pub struct Volumes {
     /// As they were attached: one that was attached anew since is another matter.
     drives: Shunned<(DriveId, Generation)>,
     load: Mutex<HashMap<DriveId, u64>>,
-    reports: Mutex<JoinSet<()>>,
+    /// The least time between two reports.
+    report_interval: Duration,
+    reports: Mutex<Reports>,
+    /// Whether the cluster is full, and until when that answer is used.
+    full: tokio::sync::Mutex<(bool, Duration)>,
+}
+
+/// Reports of failed volumes.
+#[derive(Default)]
+struct Reports {
+    in_flight: JoinSet<()>,
+    /// When the next one may be sent.
+    next: Duration,
 }
 
 /// Bytes under way to the members of a volume; ends when dropped.
@@ -63,7 +76,10 @@ impl Volumes {
             volumes: Shunned::new(shun_time),
             drives: Shunned::new(shun_time),
             load: Mutex::default(),
+            // Shorter than the pause before the next attempt, whose failure must be reported.
+            report_interval: shun_time / 2,
             reports: Mutex::default(),
+            full: tokio::sync::Mutex::default(),
             env,
             metadata,
             view,
@@ -71,7 +87,7 @@ impl Volumes {
     }
 
     /// An open volume of a profile whose members are all well as far as is known here; waits for
-    /// one. `None` when there is none within `wait`.
+    /// one. `None` when there is none within `wait`, and at once when the cluster is full.
     pub async fn choose(&self, profile: Profile, wait: Duration) -> Option<Arc<Volume>> {
         let mut changes = self.view.changes();
         let until = self.env.clock.now() + wait;
@@ -80,21 +96,36 @@ impl Volumes {
             if let Some(volume) = self.pick(&root, profile) {
                 return Some(Arc::new(volume.clone()));
             }
-            let now = self.env.clock.now();
-            if now >= until {
+            if self.env.clock.now() >= until || self.is_full().await {
                 return None;
             }
-            // What is shunned may be all that there is: look again when that ends.
-            let retry = self
-                .next_end()
-                .unwrap_or(until)
-                .min(until)
-                .saturating_sub(now);
+            // What is shunned may be all that there is: look again when that ends. Drives also fill
+            // up without a change of the view.
+            let retry = self.next_end().unwrap_or(until).min(until);
+            let retry = retry.saturating_sub(self.env.clock.now()).min(FULL_CACHE);
             tokio::select! {
                 changed = changes.changed() => changed.ok()?,
                 () = self.env.clock.sleep(retry.max(Duration::from_millis(1))) => {}
             }
         }
+    }
+
+    /// Whether the cluster is full (PROTOCOLS 15). Asks the root leader only when no volume accepts
+    /// appends; without its answer, only drives in the state `full` count.
+    pub(crate) async fn is_full(&self) -> bool {
+        if !space::lacks_volumes(&self.view.root()) {
+            return false;
+        }
+        let mut cached = self.full.lock().await;
+        if self.env.clock.now() >= cached.1 {
+            let reports = tokio::select! {
+                reports = self.metadata.drive_reports() => reports.unwrap_or_default(),
+                () = self.env.clock.sleep(FULL_CACHE) => Vec::new(),
+            };
+            let full = space::is_full(&self.view.root(), &reports);
+            *cached = (full, self.env.clock.now() + FULL_CACHE);
+        }
+        cached.0
     }
 
     /// Whether a volume may take more: it is still open under that epoch, and did not fail.
@@ -133,21 +164,29 @@ impl Volumes {
             self.drives.add(attached, now);
         }
         if fault == Fault::Member && !known {
-            self.report(volume);
+            self.report(volume, drive, now);
         }
     }
 
-    /// Asks the root group to suspend a volume. Best effort: the next failure asks again.
-    fn report(&self, volume: &Volume) {
+    /// Asks the root group to suspend a volume. Best effort: a later failure asks again. One report
+    /// is enough for a dead node, because the root leader then suspends its other volumes.
+    fn report(&self, volume: &Volume, drive: Option<DriveId>, now: Duration) {
         let mut reports = lock(&self.reports);
-        while reports.try_join_next().is_some() {}
-        if reports.len() >= REPORTS_MAX {
+        while reports.in_flight.try_join_next().is_some() {}
+        if now < reports.next || !reports.in_flight.is_empty() {
             return;
+        }
+        reports.next = now + self.report_interval;
+        let root = self.view.root();
+        if let Some(enclosure) = drive.and_then(|drive| root.topology.enclosure_of(drive)) {
+            tracing::warn!(volume = %volume.id, enclosure = %enclosure.id,
+                data_port = enclosure.shard_address,
+                "an append to a node failed or timed out; retrying on another volume");
         }
         let metadata = Arc::clone(&self.metadata);
         let request = RequestId::new(self.env.random.next_u128());
         let (volume, epoch) = (volume.id, volume.epoch);
-        reports.spawn(async move {
+        reports.in_flight.spawn(async move {
             let command = RootCommand::SuspendVolume { volume, epoch };
             match metadata.root(request, command).await {
                 Ok(Ok(_)) => tracing::info!(%volume, %epoch, "suspended a volume"),

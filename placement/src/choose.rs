@@ -24,6 +24,11 @@ pub const DRAWS: usize = 3;
 /// volumes that open before any of them grows still spread their load.
 const OPEN_VOLUME_PERCENT: u128 = 1;
 
+/// Whether a drive with so many bytes in use has space for a new volume.
+pub fn is_below_fill_limit(used: u64, capacity: u64) -> bool {
+    u128::from(used) <= u128::from(capacity) * u128::from(FILL_LIMIT_PERCENT) / 100
+}
+
 /// How full and how busy drives are. A drive that is not named is empty and idle.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Fill {
@@ -125,11 +130,10 @@ pub fn choose(
 
 /// The drives that may take a member, in the order of their ids.
 fn candidates(topology: &Topology, fill: &Fill) -> Vec<Candidate> {
-    let limit = |capacity: u64| u128::from(capacity) * u128::from(FILL_LIMIT_PERCENT) / 100;
     let drives = topology.drives.values();
     let mut candidates: Vec<Candidate> = drives
         .filter(|drive| drive.capacity > 0 && topology.takes_volumes(drive.id))
-        .filter(|drive| u128::from(fill.used_on(drive.id)) <= limit(drive.capacity))
+        .filter(|drive| is_below_fill_limit(fill.used_on(drive.id), drive.capacity))
         .filter_map(|drive| {
             let enclosure = topology.enclosure_of(drive.id)?;
             Some(Candidate {

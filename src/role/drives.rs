@@ -134,17 +134,21 @@ impl Node {
         remote: Option<(TcpListener, &Token)>,
     ) -> Result<Self> {
         let service = StorageNode::new(host.clone(), identity, Arc::clone(metadata));
-        let server = match remote {
-            None => None,
+        let (server, transport) = match remote {
+            None => (None, None),
             Some((listener, token)) => {
+                let transport = transport(token)?;
                 let server = HttpServer::start(listener, Arc::clone(&service), &token.credential);
-                Some(server.context("serving fragments")?)
+                (Some(server.context("serving fragments")?), Some(transport))
             }
         };
         let Bays { specs, shelf } = bays;
         let count = specs.len();
         let (node, metadata) = (Arc::clone(&service), Arc::clone(metadata));
         let mut agent = Agent::start_with_shelf(node, metadata, nodes, specs, shelf);
+        if let Some(transport) = transport {
+            agent.monitor_data_port(transport);
+        }
         agent.ready().await;
         for (drive, condition) in agent.conditions() {
             if let Some(reason) = condition.reason {
@@ -199,11 +203,14 @@ impl DistantNodes {
     /// # Errors
     /// When the credential cannot be sent.
     pub(crate) fn follow(&self, view: watch::Receiver<Arc<RootView>>, token: &Token) -> Result<()> {
-        let transport = Transport::new(&token.credential, &Settings::default());
-        let transport = transport.context("the token's credential")?;
-        let _ = self.0.set(RemoteNodes::new(transport, view));
+        let _ = self.0.set(RemoteNodes::new(transport(token)?, view));
         Ok(())
     }
+}
+
+/// A new connection pool for the data ports of other nodes.
+fn transport(token: &Token) -> Result<Transport> {
+    Transport::new(&token.credential, &Settings::default()).context("the token's credential")
 }
 
 impl Nodes for DistantNodes {

@@ -8,8 +8,9 @@
 //! | `POST /shard/v1/append` | `AppendHeader`, fragments | `AppendAck` |
 //! | `POST /shard/v1/read` | `ReadRequest` | one [`RangeHead`] a range, blocks |
 //! | `POST /shard/v1/inventory` | `InventoryRequest` | `InventoryPage` |
+//! | `POST /shard/v1/probe` | [`PortProbe`] | status 204; 404 from the first release |
 //!
-//! An error is a status other than 200 with a `ShardError` as the head. Every request carries the
+//! An error is a status of 400 or more with a `ShardError` as the head. Every request carries the
 //! cluster's credential as a bearer token.
 
 use std::collections::VecDeque;
@@ -22,6 +23,7 @@ use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
 use enfilade_cluster::api::encoding;
+use enfilade_placement::EnclosureId;
 use http::StatusCode;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
@@ -34,11 +36,21 @@ use crate::host::Lease;
 pub(crate) const APPEND: &str = "/shard/v1/append";
 pub(crate) const READ: &str = "/shard/v1/read";
 pub(crate) const INVENTORY: &str = "/shard/v1/inventory";
+pub(crate) const PROBE: &str = "/shard/v1/probe";
 
 /// No head is longer: a page of an inventory with 10,000 blobs and their owners' keys.
 pub(crate) const HEAD_MAX: usize = 32 * 1024 * 1024;
 /// No head of a request is longer: 1,024 fragments, 4,096 marks, an owner.
 pub(crate) const REQUEST_HEAD_MAX: usize = 256 * 1024;
+
+/// Tells a node that another node can reach its data port.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PortProbe {
+    /// The sender.
+    pub(crate) from: EnclosureId,
+    /// The node that the sender expects at this address.
+    pub(crate) to: EnclosureId,
+}
 
 /// What a node answers to one range; its blocks follow the heads of all ranges.
 pub(crate) type RangeHead = Result<BlocksHead, FragmentFault>;

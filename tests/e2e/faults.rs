@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use tokio::process::Command;
 
-use crate::cluster::{Cluster, files_in, until};
+use crate::cluster::{Cluster, bytes, eventually, files_in, until};
 use crate::drives::{await_state, drive_in, folder};
-use crate::kept;
 use crate::losses::{self, Writer};
+use crate::{kept, refused};
 
 /// A file system of its own for one drive, in a file that can be cut short: what was in the part
 /// that is gone cannot be read any more, as on a device with bad sectors.
@@ -229,5 +229,35 @@ pub(crate) async fn of_drives_are_told_and_lose_nothing() {
     writer.await_more(10).await;
     let acked = writer.stop().await;
     losses::check(&client, "faults", acked).await;
+    cluster.stop().await;
+}
+
+/// PROTOCOLS 15 and 20.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_cluster_says_so_and_accepts_writes_again_soon_after_deletes() {
+    let mut cluster = Cluster::start(&["--drives", "1", "--drive-capacity", "64MiB"]).await;
+    let (client, body) = (cluster.client(), bytes(1, 1 << 20));
+    client.create_bucket().bucket("full").send().await.unwrap();
+    let put = |key: usize| {
+        let put = client.put_object().bucket("full").key(key.to_string());
+        put.body(body.clone().into()).send()
+    };
+    let mut stored = 0;
+    while put(stored).await.is_ok() {
+        stored += 1;
+    }
+    assert!(stored > 64, "{stored}");
+    let copy = client.copy_object().bucket("full").key("copy");
+    let refusal = refused(copy.copy_source("full/0").send().await);
+    assert_eq!(refusal, (507, "InsufficientStorage".to_owned()));
+
+    for key in 1..stored {
+        let delete = client.delete_object().bucket("full").key(key.to_string());
+        delete.send().await.unwrap();
+    }
+    // This gives up long before the normal grace period of ten minutes ends.
+    eventually(|| put(1)).await;
+    let kept = client.get_object().bucket("full").key("0").send().await;
+    assert!(kept.unwrap().body.collect().await.unwrap().to_vec() == body);
     cluster.stop().await;
 }

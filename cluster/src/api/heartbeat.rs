@@ -20,8 +20,8 @@ pub struct Heartbeat {
     pub drives: Vec<DriveBeat>,
     /// Its shards of volumes that are not yet sealed.
     pub shards: Vec<ShardBeat>,
-    /// Whether it is about to stop: its volumes are to be taken out of service first
-    /// (PROTOCOLS 14).
+    /// Whether it is about to stop, or its data port is unreachable: its volumes are to be taken
+    /// out of service (PROTOCOLS 14).
     pub leaves: bool,
 }
 

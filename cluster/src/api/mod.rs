@@ -26,6 +26,7 @@ pub mod replicas;
 pub mod restore;
 pub mod roles;
 pub mod root;
+pub mod space;
 pub mod split;
 pub mod tuning;
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_placement::liveness::{Observed, judge};
-use enfilade_placement::{BucketId, EnclosureId, PartitionId, RequestId};
+use enfilade_placement::liveness::{Change, Observed, judge};
+use enfilade_placement::{BucketId, EnclosureId, EnclosureState, PartitionId, RequestId};
 
 use tokio::task::JoinHandle;
 
@@ -23,6 +23,7 @@ use crate::api::command::{GroupTime, PartitionCommand, PartitionEnvelope};
 use crate::api::encoding::encode;
 use crate::api::error::MetadataError;
 use crate::api::root::{Bucket, RootCommand, RootEnvelope, RootView};
+use crate::api::space;
 use crate::client::in_process;
 use crate::metrics::metrics;
 use crate::partition;
@@ -74,6 +75,8 @@ struct Keeper {
     replicas_leave: Option<Duration>,
     /// When a group was given away last.
     gave_away: Duration,
+    /// Whether garbage has the short grace period, so that idle groups need their time too.
+    short_of_space: bool,
     growth: GrowthKeeper,
     garbage: GarbageKeeper,
     evenness: EvenKeeper,
@@ -104,6 +107,14 @@ pub(super) async fn run(service: MetadataService) {
             for enclosure in view.topology.enclosures.values() {
                 service.0.peers.learn(enclosure.id, &enclosure.meta_address);
             }
+            let (grace, now) = (
+                service.0.settings.keeper.garbage_grace,
+                service.0.env.clock.now(),
+            );
+            keeper.short_of_space = service
+                .0
+                .reads
+                .note_space(space::is_short(view), grace, now);
         }
         let held = |id: &PartitionId| service.0.groups.get(*id).is_some();
         keeper.leads.retain(|id, _| held(id));
@@ -233,7 +244,9 @@ impl Keeper {
         };
         let now = service.0.env.clock.now();
         let applied = *group.applied().borrow();
-        if !lead.is_due(now, applied, service.0.settings.keeper.tick) {
+        let period = service.0.settings.keeper.tick;
+        let frees_space = self.short_of_space && now.saturating_sub(lead.told) >= period;
+        if !frees_space && !lead.is_due(now, applied, period) {
             return;
         }
         let elapsed = now.saturating_sub(lead.told);
@@ -422,8 +435,7 @@ impl Keeper {
         let mut commands = super::planner::drive_changes(view, &beats);
         commands.extend(ended_maintenance(service, view));
         for change in verdict.changes {
-            tracing::info!(enclosure = %change.enclosure, from = ?change.from, to = ?change.to,
-                "an enclosure changes its state");
+            log_change(view, &change);
             commands.push(RootCommand::JudgeEnclosure {
                 id: change.enclosure,
                 from: change.from,
@@ -473,6 +485,23 @@ impl Keeper {
                 }
             });
         }
+    }
+}
+
+/// Logs the new state of an enclosure, as a warning when it is out of service.
+fn log_change(view: &RootView, change: &Change) {
+    let Change {
+        enclosure,
+        from,
+        to,
+    } = *change;
+    if to >= EnclosureState::Down {
+        let known = view.topology.enclosures.get(&enclosure);
+        let data_port = known.map_or("", |known| &known.shard_address);
+        tracing::warn!(%enclosure, ?from, ?to, data_port,
+            "an enclosure is out of service: check its process, its network and its data port");
+    } else {
+        tracing::info!(%enclosure, ?from, ?to, "an enclosure changes its state");
     }
 }
 

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use enfilade_placement::choose::{Choice, FILL_LIMIT_PERCENT, Fill, choose};
+use enfilade_placement::choose::{Choice, Fill, choose, is_below_fill_limit};
 use enfilade_placement::{
     Drive, DriveId, DriveState, EnclosureId, EnclosureState, Profile, Topology, Volume, VolumeId,
     VolumeState,
@@ -349,8 +349,7 @@ fn openings(
 fn reopens(view: &RootView, topology: &Topology, fill: &Fill, volume: &Volume) -> bool {
     let has_room = |drive: DriveId| {
         let capacity = topology.drives.get(&drive).map_or(0, |one| one.capacity);
-        let limit = u128::from(capacity) * u128::from(FILL_LIMIT_PERCENT) / 100;
-        topology.takes_volumes(drive) && u128::from(fill.used_on(drive)) <= limit
+        topology.takes_volumes(drive) && is_below_fill_limit(fill.used_on(drive), capacity)
     };
     let moves = (0..volume.members.len())
         .filter_map(|member| u8::try_from(member).ok())

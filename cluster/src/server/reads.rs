@@ -1,5 +1,6 @@
 //! The oldest reads that gateways run, in the memory of the root leader: what died after they began
-//! is kept for them (PROTOCOLS 20).
+//! is kept for them (PROTOCOLS 20). Also the grace period, which covers the reads that no gateway
+//! has reported yet.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -7,6 +8,7 @@ use std::time::Duration;
 
 use enfilade_placement::GatewayId;
 
+use super::MetadataService;
 use crate::api::heartbeat::GatewayBeat;
 
 /// A gateway that reads reports every few seconds. One that was silent for so long is gone, or
@@ -23,22 +25,39 @@ const SETTLE: Duration = Duration::from_secs(60);
 /// when it is idle. And a read begins a while after its record was looked up.
 const MARGIN: Duration = Duration::from_secs(120);
 
-/// What gateways said last.
+/// The grace period while space is short. It covers a tick of the partition (5 s), the time until a
+/// gateway is [`OVERDUE`], and the heartbeat that tells the nodes.
+const SHORT_GRACE: Duration = Duration::from_secs(30);
+
+/// A gateway that has not reported for so long may have begun a read after its last report.
+const OVERDUE: Duration = Duration::from_secs(15);
+
+/// What gateways said last, and whether space is short.
 #[derive(Default)]
-pub(super) struct Reads(Mutex<Heard>);
+pub(super) struct Reads {
+    heard: Mutex<Heard>,
+    shortage: Mutex<Option<Shortage>>,
+}
+
+/// A period in which the cluster was short of space.
+#[derive(Clone, Copy)]
+struct Shortage {
+    began: Duration,
+    last_seen: Duration,
+}
 
 #[derive(Default)]
 struct Heard {
     /// The term in which this was heard, and when it began.
     lead: Option<(u64, Duration)>,
-    /// How old the oldest read of each gateway that reads was, and when that was heard.
-    gateways: BTreeMap<GatewayId, (Duration, Duration)>,
+    /// How old the oldest read of each gateway was, if it had one, and when that was heard.
+    gateways: BTreeMap<GatewayId, (Option<Duration>, Duration)>,
 }
 
 impl Reads {
     /// What was heard in this term: a leader that comes back knows nothing of what was between.
     fn heard(&self, term: u64, now: Duration) -> MutexGuard<'_, Heard> {
-        let mut heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
         if heard.lead.is_none_or(|(of, _)| of != term) {
             *heard = Heard {
                 lead: Some((term, now)),
@@ -51,10 +70,7 @@ impl Reads {
     /// Notes what a gateway says.
     pub(super) fn hear(&self, beat: &GatewayBeat, term: u64, now: Duration) {
         let mut heard = self.heard(term, now);
-        match beat.oldest_read {
-            Some(age) => heard.gateways.insert(beat.gateway, (age, now)),
-            None => heard.gateways.remove(&beat.gateway),
-        };
+        heard.gateways.insert(beat.gateway, (beat.oldest_read, now));
     }
 
     /// Dead blobs that are younger may still be read.
@@ -67,13 +83,51 @@ impl Reads {
         let silence = |last: &Duration| now.saturating_sub(*last);
         let gateways = &mut heard.gateways;
         gateways.retain(|_, (_, last)| silence(last) < SILENCE_MAX);
-        let ages = gateways
-            .values()
-            .map(|(age, last)| age.saturating_add(silence(last)));
+        let ages = gateways.values().filter_map(|(age, last)| {
+            let unreported = (silence(last) >= OVERDUE).then_some(Duration::ZERO);
+            Some(age.or(unreported)?.saturating_add(silence(last)))
+        });
         let oldest = ages.max();
         oldest.map_or(Duration::ZERO, |age| {
             age.saturating_add(MARGIN).min(WAIT_MAX)
         })
+    }
+
+    fn shortage(&self) -> MutexGuard<'_, Option<Shortage>> {
+        self.shortage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records whether space is short now, and returns whether a shortage is in effect. Partitions
+    /// must then tick even when idle, so that their time measures the short grace period.
+    ///
+    /// A shortage stays in effect for the normal `grace` after it was last seen: the first space
+    /// that is freed ends it, and the remaining garbage must not wait because of that.
+    pub(super) fn note_space(&self, short: bool, grace: Duration, now: Duration) -> bool {
+        let mut shortage = self.shortage();
+        if short {
+            let began = shortage.map_or(now, |shortage| shortage.began);
+            let last_seen = now;
+            *shortage = Some(Shortage { began, last_seen });
+        }
+        *shortage = shortage.filter(|one| now.saturating_sub(one.last_seen) <= grace);
+        shortage.is_some()
+    }
+
+    /// How long a dead blob waits at least. The short period applies only once the shortage is that
+    /// old, because a blob that died in an idle partition before it seems up to a minute older.
+    fn grace(&self, normal: Duration, now: Duration) -> Duration {
+        match *self.shortage() {
+            Some(one) if now.saturating_sub(one.began) >= SHORT_GRACE => normal.min(SHORT_GRACE),
+            _ => normal,
+        }
+    }
+}
+
+impl MetadataService {
+    /// How long a dead blob waits at least before nodes may drop it (PROTOCOLS 20).
+    pub fn garbage_grace(&self) -> Duration {
+        let normal = self.0.settings.keeper.garbage_grace;
+        self.0.reads.grace(normal, self.0.env.clock.now())
     }
 }
 
@@ -121,6 +175,35 @@ mod tests {
         let later = now + SILENCE_MAX - seconds(1);
         assert_eq!(reads.spare(1, later), seconds(649) + MARGIN);
         assert_eq!(reads.spare(1, now + SILENCE_MAX), Duration::ZERO);
+    }
+
+    /// PROTOCOLS 20.
+    #[test]
+    fn an_overdue_gateway_may_have_begun_a_read_after_its_last_report() {
+        let (reads, start) = (Reads::default(), seconds(1_000_000));
+        assert_eq!(reads.spare(1, start), WAIT_MAX);
+        let now = start + SETTLE;
+        reads.hear(&beat(1, None), 1, now);
+        assert_eq!(reads.spare(1, now + seconds(14)), Duration::ZERO);
+        assert_eq!(reads.spare(1, now + seconds(20)), seconds(20) + MARGIN);
+        reads.hear(&beat(1, None), 1, now + seconds(21));
+        assert_eq!(reads.spare(1, now + seconds(21)), Duration::ZERO);
+    }
+
+    /// PROTOCOLS 20.
+    #[test]
+    fn the_grace_period_is_short_during_a_shortage_and_until_its_garbage_is_due() {
+        let (reads, normal) = (Reads::default(), seconds(600));
+        let at = |now, short| {
+            let in_effect = reads.note_space(short, normal, seconds(now));
+            (in_effect, reads.grace(normal, seconds(now)).as_secs())
+        };
+        assert_eq!(at(0, false), (false, 600));
+        assert_eq!(at(100, true), (true, 600));
+        assert_eq!(at(130, true), (true, 30));
+        assert_eq!(at(730, false), (true, 30));
+        assert_eq!(at(731, false), (false, 600));
+        assert_eq!(at(732, true), (true, 600));
     }
 
     /// PROTOCOLS 20.

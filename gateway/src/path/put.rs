@@ -28,6 +28,19 @@ use crate::settings::PathSettings;
 
 /// Writes a body; see [`super::DataPath::write`].
 pub(super) async fn write(inner: Arc<Inner>, body: WriteBody) -> Result<Written, WriteError> {
+    // Checked before the body is read, so that a client that waits for `100 Continue` sends none.
+    let accepted = inner.settings.inline_limit + 1..=body.len_max;
+    let needs_volume = body.len.is_some_and(|len| accepted.contains(&len));
+    if needs_volume && inner.volumes.is_full().await {
+        return Err(WriteError::Full);
+    }
+    match write_blob(Arc::clone(&inner), body).await {
+        Err(WriteError::NoVolume(_)) if inner.volumes.is_full().await => Err(WriteError::Full),
+        result => result,
+    }
+}
+
+async fn write_blob(inner: Arc<Inner>, body: WriteBody) -> Result<Written, WriteError> {
     let no_profile = || WriteError::NoVolume("the cluster has no profile yet".to_owned());
     let profile = inner.view.root().profile.ok_or_else(no_profile)?;
     let codec = inner.codecs.get(profile).map_err(|error| refused(&error))?;

@@ -69,6 +69,12 @@ pub enum WriteError {
     /// The metadata service does not answer.
     #[error("metadata")]
     Metadata(#[source] MetadataError),
+    /// Too few drives have space for a volume (S3: 507).
+    #[error(
+        "The storage is full. Delete objects or add drives; writes resume when the drives are \
+         less than 90 % full. Deleted data is freed within about a minute; see `enfilade status`."
+    )]
+    Full,
 }
 
 /// What a record says about an object's bytes.

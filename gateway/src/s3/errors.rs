@@ -152,6 +152,12 @@ pub(crate) fn write(cause: WriteError) -> S3Error {
         }
         WriteError::Busy => slow_down("too many bytes are under way, try again"),
         WriteError::Metadata(cause) => metadata(cause),
+        WriteError::Full => {
+            let code = S3ErrorCode::Custom("InsufficientStorage".into());
+            let mut full = error(code, cause.to_string());
+            full.set_status_code(http::StatusCode::INSUFFICIENT_STORAGE);
+            full
+        }
     }
 }
 

@@ -69,7 +69,7 @@ impl Front {
     /// `NoSuchBucket`; `AccessDenied` when the client expects another owner; 503 when the state of
     /// the cluster is not known for sure.
     pub(crate) async fn bucket(&self, name: &str, expected: Option<&str>) -> S3Result<Bucket> {
-        let root = self.view.fresh().map_err(errors::stale_view)?;
+        let root = self.view.wait_fresh().await.map_err(errors::stale_view)?;
         let bucket = match root.buckets.get(name) {
             Some(bucket) => bucket.clone(),
             // It may be newer than what was heard.

@@ -14,25 +14,30 @@ use crate::metrics::gauge;
 /// leader looks after them every second.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
 
-/// Sends heartbeats until the agent stops.
+/// Sends heartbeats until the agent stops. An isolated node sends one that says why, and then none
+/// until it is reachable again.
 pub(super) async fn beat(context: Arc<Context>) {
     let interval = context.node.host().settings.heartbeat;
+    let mut was_isolated = false;
     loop {
         measure(&context);
-        let asked = context.now();
-        let beat = compose(&context);
-        let sent = tokio::time::timeout(interval * 3, context.metadata.heartbeat(beat));
-        let send = async {
-            match sent.await {
-                Ok(Ok(reply)) => context.set_spare(asked, reply.spare),
-                Ok(Err(error)) => tracing::debug!(%error, "no heartbeat"),
-                Err(_) => tracing::debug!("no heartbeat in time"),
-            }
-        };
-        context.unless_stopped(send).await;
+        let isolated = context.isolation().is_some();
+        if !(isolated && was_isolated) {
+            context.unless_stopped(send(&context, interval * 3)).await;
+        }
+        was_isolated = isolated;
         if !context.pause(interval).await {
             return;
         }
+    }
+}
+
+async fn send(context: &Context, timeout: Duration) {
+    let asked = context.now();
+    match tokio::time::timeout(timeout, context.metadata.heartbeat(compose(context))).await {
+        Ok(Ok(reply)) => context.set_spare(asked, reply.spare),
+        Ok(Err(error)) => tracing::debug!(%error, "no heartbeat"),
+        Err(_) => tracing::debug!("no heartbeat in time"),
     }
 }
 
@@ -40,6 +45,10 @@ pub(super) async fn beat(context: Arc<Context>) {
 /// 14). When nobody does that in time it stops all the same.
 pub(super) async fn leave(context: &Context) {
     context.leaves.store(true, Relaxed);
+    if context.isolation().is_some() {
+        // A heartbeat would put it back in service.
+        return;
+    }
     let mut views = context.view.subscribe();
     let taken_out = async {
         if let Err(error) = context.metadata.heartbeat(compose(context)).await {
@@ -63,7 +72,7 @@ pub(super) async fn leave(context: &Context) {
 fn compose(context: &Context) -> Heartbeat {
     let identity = context.node.identity();
     let (twins, scrubs) = (context.twins(), context.scrubs());
-    let engines = context.engines();
+    let (engines, isolation) = (context.engines(), context.isolation());
     let logs = |drive: DriveId| {
         let fill = engines.get(&drive).and_then(|engine| engine.fill().ok());
         fill.map_or(0, |fill| fill.logs)
@@ -79,7 +88,12 @@ fn compose(context: &Context) -> Heartbeat {
             None if condition.twice => short(condition.reason.as_deref().unwrap_or_default()),
             None => String::new(),
         },
-        reason: short(condition.reason.as_deref().unwrap_or_default()),
+        reason: short(
+            &condition
+                .reason
+                .or_else(|| isolation.clone())
+                .unwrap_or_default(),
+        ),
         scrub: scrubs.get(&drive).copied(),
     };
     let shards = context
@@ -100,7 +114,7 @@ fn compose(context: &Context) -> Heartbeat {
         enclosure: identity.enclosure,
         drives: context.conditions().into_iter().map(drive).collect(),
         shards: shards.collect(),
-        leaves: context.leaves.load(Relaxed),
+        leaves: context.leaves.load(Relaxed) || isolation.is_some(),
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use enfilade_cluster::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
 use enfilade_placement::{BlobId, PartitionId, Volume, VolumeId, VolumeState};
@@ -33,15 +32,15 @@ async fn collect_once(context: &Context) {
         return;
     }
     // Nobody said yet what may still be read.
-    let Some(spare) = context.spare() else {
+    if context.spare().is_none() {
         return;
-    };
+    }
     let view = context.view();
     let shards = shards(context);
     for partition in view.partitions.keys() {
         for shards in shards.chunks(SHARDS_PER_QUERY) {
             // Entries that cannot be dropped now are told again and again: not in this round.
-            while collect_page(context, *partition, shards, spare).await {}
+            while collect_page(context, *partition, shards).await {}
         }
     }
     for drive in context.drives() {
@@ -75,8 +74,11 @@ async fn collect_page(
     context: &Context,
     partition: PartitionId,
     shards: &[(VolumeId, u8)],
-    spare: Duration,
 ) -> bool {
+    // Read for each page: a round may take longer than the grace period.
+    let Some(spare) = context.spare() else {
+        return false;
+    };
     let query = GarbageQuery {
         partition,
         shards: shards.to_vec(),

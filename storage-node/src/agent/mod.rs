@@ -12,6 +12,7 @@ mod garbage;
 mod health;
 mod moves;
 mod orphans;
+mod reach;
 mod recovery;
 mod references;
 mod repair;
@@ -39,6 +40,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::Nodes;
+use crate::client::remote::Transport;
 use crate::drive::Drive;
 use crate::drive::file::{FileDrive, OpenError};
 use crate::drive::superblock::Superblock;
@@ -156,6 +158,8 @@ struct Context {
     spare: Mutex<Option<Spare>>,
     /// Whether this node is about to stop.
     leaves: AtomicBool,
+    /// Why the other nodes cannot use this one, while they cannot reach its data port.
+    isolation: Mutex<Option<String>>,
     view: watch::Sender<Arc<RootView>>,
     stop: CancellationToken,
 }
@@ -193,6 +197,7 @@ impl Agent {
             sampled: sampled::Sampled::default(),
             spare: Mutex::default(),
             leaves: AtomicBool::new(false),
+            isolation: Mutex::default(),
             view: watch::Sender::new(Arc::default()),
             stop: CancellationToken::new(),
         });
@@ -212,6 +217,7 @@ impl Agent {
         tasks.spawn(emptied::tell(Arc::clone(&context)));
         tasks.spawn(garbage::collect(Arc::clone(&context)));
         tasks.spawn(orphans::condemn(Arc::clone(&context)));
+        tasks.spawn(orphans::condemn_when_full(Arc::clone(&context)));
         tasks.spawn(faults::report(Arc::clone(&context)));
         tasks.spawn(repair::repair(Arc::clone(&context)));
         tasks.spawn(moves::carry_out(Arc::clone(&context)));
@@ -230,6 +236,15 @@ impl Agent {
             drives: count,
             tasks,
         }
+    }
+
+    /// Probes the data ports of other nodes, and takes this node out of service while they cannot
+    /// reach its own. Call it once for a node that serves other processes.
+    pub fn monitor_data_port(&mut self, transport: Transport) {
+        let context = || Arc::clone(&self.context);
+        let (sender, released) = watch::channel(BTreeSet::new());
+        self.tasks.spawn(reach::probe(context(), transport, sender));
+        self.tasks.spawn(reach::listen(context(), released));
     }
 
     /// Waits until every drive is served, or was found not to work.

@@ -2,13 +2,15 @@
 //!
 //! Their owner's partition is asked to condemn them; only what it condemned is dropped. The lowest
 //! present member of a volume asks at the orphan age. It has no way to tell the other members, so
-//! they ask too, at twice that age, and get the same answer.
+//! they ask too, at twice that age, and get the same answer. In a full cluster all ask sooner.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use enfilade_cluster::api::command::{KeyOp, KeyReply, WriteRequest};
 use enfilade_cluster::api::record::Extent;
+use enfilade_cluster::api::space;
 use enfilade_placement::{Volume, VolumeId};
 use futures::stream::{self, StreamExt};
 
@@ -21,23 +23,60 @@ pub(super) async fn condemn(context: Arc<Context>) {
         .pause(context.node.host().settings.orphan_interval)
         .await
     {
-        context.unless_stopped(condemn_all(&context)).await;
+        context.unless_stopped(condemn_all(&context, None)).await;
     }
 }
 
-async fn condemn_all(context: &Context) {
+/// How often a node checks whether the cluster is full, and how long the writes that were in
+/// flight then have to commit; in garbage intervals.
+const FULL_CHECK: u32 = 3;
+const FULL_GRACE: u32 = 9;
+
+/// Drops the fragments of the uploads that a full cluster refused midway, until the agent stops.
+/// No client can delete them, and one oversized upload would keep the cluster full for a day.
+pub(super) async fn condemn_when_full(context: Arc<Context>) {
+    let settings = &context.node.host().settings;
+    let clock = &context.node.host().env.clock;
+    while context.pause(settings.garbage_interval * FULL_CHECK).await {
+        let sweep = async {
+            if !is_full(&context).await {
+                return;
+            }
+            let full_at = context.now();
+            clock.sleep(settings.garbage_interval * FULL_GRACE).await;
+            let began = context.now();
+            condemn_all(&context, Some(full_at)).await;
+            // A sweep reads the index of every shard: spend a tenth of the time on it at most.
+            let took = context.now().saturating_sub(began);
+            clock.sleep((took * 10).min(settings.orphan_interval)).await;
+        };
+        context.unless_stopped(sweep).await;
+    }
+}
+
+async fn is_full(context: &Context) -> bool {
+    let view = context.view();
+    if !space::lacks_volumes(&view) {
+        return false;
+    }
+    let reports = context.metadata.drive_reports().await;
+    reports.is_ok_and(|reports| space::is_full(&view, &reports))
+}
+
+/// Asks about the blobs that arrived before `full_at`, or else about those of the orphan age.
+async fn condemn_all(context: &Context, full_at: Option<Duration>) {
     if context.keeps_unnamed() {
         return;
     }
     for drive in context.drives() {
         if let Some(engine) = context.engine(drive) {
-            let work = condemn_on(context, &engine);
+            let work = condemn_on(context, &engine, full_at);
             context.while_served(&engine, work).await;
         }
     }
 }
 
-async fn condemn_on(context: &Context, engine: &Arc<Engine>) {
+async fn condemn_on(context: &Context, engine: &Arc<Engine>, full_at: Option<Duration>) {
     let shards = engine.shards();
     let ids: BTreeSet<VolumeId> = shards.iter().map(|shard| shard.key.volume).collect();
     let Some(volumes) = context.volumes(&ids).await else {
@@ -48,7 +87,10 @@ async fn condemn_on(context: &Context, engine: &Arc<Engine>) {
             continue;
         };
         let ours = volume.members.get(usize::from(shard.key.member)) == Some(&Some(engine.id()));
-        if ours && let Err(error) = condemn_shard(context, engine, shard.key, volume).await {
+        if !ours {
+            continue;
+        }
+        if let Err(error) = condemn_shard(context, engine, shard.key, volume, full_at).await {
             tracing::warn!(drive = %engine.id(), ?shard.key, %error, "orphans are not dropped");
         }
     }
@@ -62,6 +104,7 @@ async fn condemn_shard(
     engine: &Arc<Engine>,
     key: ShardKey,
     volume: &Volume,
+    full_at: Option<Duration>,
 ) -> Result<(), EngineError> {
     let lowest = volume.present().next().map(|(index, _)| index);
     let turns = if lowest == Some(usize::from(key.member)) {
@@ -69,9 +112,10 @@ async fn condemn_shard(
     } else {
         2
     };
-    let age = context.node.host().settings.orphan_age * turns;
+    let orphan_age = context.node.host().settings.orphan_age * turns;
     let mut after = None;
     loop {
+        let age = full_at.map_or(orphan_age, |at| context.now().saturating_sub(at));
         let (orphans, next) = engine.orphans(key, age, after).await?;
         let asked = stream::iter(orphans).map(|orphan| judge(context, engine, key, orphan));
         let mut answered = asked.buffered(ASKED_AT_ONCE);

@@ -5,6 +5,8 @@ mod dropped;
 mod full;
 mod moves;
 mod places;
+mod reach;
+mod refused;
 mod repair;
 mod retired;
 mod root;

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use enfilade_cluster::api::root::RootView;
 use enfilade_placement::EnclosureId;
 use http::header::AUTHORIZATION;
-use http::{HeaderValue, Method, Request, StatusCode, Uri};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -30,12 +30,16 @@ use crate::engine::Blocks;
 use crate::erasure::checksum::{FragmentSeed, verify_blocks};
 use crate::settings::Settings;
 use crate::wire::{
-    APPEND, BodyError, BodyReader, Chunks, HEAD_MAX, INVENTORY, READ, RangeHead, head,
+    APPEND, BodyError, BodyReader, Chunks, HEAD_MAX, INVENTORY, PROBE, PortProbe, READ, RangeHead,
+    head,
 };
 
 /// Idle connections that are kept to one node, and for how long.
 const IDLE_MAX: usize = 64;
 const IDLE_TIME: Duration = Duration::from_secs(60);
+
+/// How long a probe waits for its answer.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Reply = BodyReader<Incoming>;
 
@@ -95,6 +99,13 @@ pub struct RemoteNode {
 }
 
 impl RemoteNode {
+    /// Sends a probe to the node's data port. Returns whether its release knows probes.
+    pub(crate) async fn probe(&self, probe: PortProbe) -> Result<bool, ShardError> {
+        let sent = self.post(PROBE, Chunks::new([head(&probe)]));
+        let response = self.within(PROBE_TIMEOUT, sent).await?;
+        Ok(response.status() != StatusCode::NOT_FOUND)
+    }
+
     fn unreachable(&self, what: &dyn std::fmt::Display) -> ShardError {
         ShardError::Unreachable(format!("{}: {what}", self.address))
     }
@@ -108,8 +119,11 @@ impl RemoteNode {
         tokio::time::timeout(deadline, call).await.map_err(late)?
     }
 
-    /// Sends a request; the answer is ready to be read.
-    async fn send(&self, path: &'static str, body: Chunks) -> Result<Reply, ShardError> {
+    async fn post(
+        &self,
+        path: &'static str,
+        body: Chunks,
+    ) -> Result<Response<Incoming>, ShardError> {
         let uri = Uri::builder()
             .scheme("http")
             .authority(self.address.as_str());
@@ -124,7 +138,12 @@ impl RemoteNode {
             .headers_mut()
             .insert(AUTHORIZATION, self.transport.credential.clone());
         let sent = self.transport.http.request(request).await;
-        let response = sent.map_err(|error| self.unreachable(&describe(&error)))?;
+        sent.map_err(|error| self.unreachable(&describe(&error)))
+    }
+
+    /// Sends a request; the answer is ready to be read.
+    async fn send(&self, path: &'static str, body: Chunks) -> Result<Reply, ShardError> {
+        let response = self.post(path, body).await?;
         let status = response.status();
         let mut reply = BodyReader::new(response.into_body());
         if status == StatusCode::OK {

@@ -28,7 +28,7 @@ use crate::api::error::ShardError;
 use crate::api::read::{FragmentFault, InventoryRequest, ReadRequest};
 use crate::engine::Blocks;
 use crate::wire::{
-    APPEND, BlocksHead, BodyError, BodyReader, Chunks, INVENTORY, READ, REQUEST_HEAD_MAX,
+    APPEND, BlocksHead, BodyError, BodyReader, Chunks, INVENTORY, PROBE, READ, REQUEST_HEAD_MAX,
     RangeHead, SendingGuard, head, status,
 };
 
@@ -183,6 +183,7 @@ impl Service {
                 APPEND => self.append(&mut body).await,
                 READ => self.read(&mut body).await,
                 INVENTORY => self.inventory(&mut body).await,
+                PROBE => self.probe(&mut body).await,
                 _ => Ok(plain(StatusCode::NOT_FOUND)),
             }
         };
@@ -250,6 +251,12 @@ impl Service {
     ) -> Result<Response<Chunks>, ShardError> {
         let request: InventoryRequest = body.head(REQUEST_HEAD_MAX).await.map_err(malformed)?;
         Ok(whole(&self.node.inventory(request).await?))
+    }
+
+    async fn probe(&self, body: &mut BodyReader<Incoming>) -> Result<Response<Chunks>, ShardError> {
+        let probe = body.head(REQUEST_HEAD_MAX).await.map_err(malformed)?;
+        self.node.note_probe(probe);
+        Ok(plain(StatusCode::NO_CONTENT))
     }
 }
 

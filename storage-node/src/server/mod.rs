@@ -7,8 +7,8 @@ mod check;
 pub mod http;
 mod volumes;
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +25,7 @@ use crate::api::read::{FragmentFault, InventoryPage, InventoryRequest, Knows, Re
 use crate::api::{Cause, ShardAddress};
 use crate::engine::{Admission, Append, Blocks, Engine, EngineError, Paced, ShardKey};
 use crate::host::{Host, Lease};
+use crate::wire::PortProbe;
 
 /// The longest that a read of a move waits for the pace of the drive that gives: whoever asks has a
 /// deadline.
@@ -47,6 +48,8 @@ pub struct StorageNode {
     identity: Identity,
     drives: RwLock<BTreeMap<DriveId, Served>>,
     volumes: Volumes,
+    /// The nodes whose probes have arrived since [`Self::take_probes`].
+    probed_by: Mutex<BTreeSet<EnclosureId>>,
 }
 
 /// A drive that is served.
@@ -81,7 +84,28 @@ impl StorageNode {
             identity,
             drives: RwLock::default(),
             volumes,
+            probed_by: Mutex::default(),
         })
+    }
+
+    /// Records a probe, unless it was meant for another node.
+    pub(crate) fn note_probe(&self, probe: PortProbe) {
+        if probe.to == self.identity.enclosure {
+            let mut probed_by = self
+                .probed_by
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            probed_by.insert(probe.from);
+        }
+    }
+
+    /// The nodes whose probes have arrived since the previous call.
+    pub(crate) fn take_probes(&self) -> BTreeSet<EnclosureId> {
+        let mut probed_by = self
+            .probed_by
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        std::mem::take(&mut *probed_by)
     }
 
     /// What it shares with the process's other nodes.

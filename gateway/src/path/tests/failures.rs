@@ -5,13 +5,14 @@ use std::time::{Duration, Instant};
 
 use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::command::{Conditions, KeyOp, WriteRequest};
+use enfilade_cluster::api::heartbeat::{DriveBeat, Heartbeat};
 use enfilade_cluster::api::record::{Content, Extent, Place};
 use enfilade_cluster::api::root::RootCommand;
 use enfilade_placement::{EnclosureId, EnclosureState, Epoch, RequestId, VolumeState};
 use enfilade_storage_node::api::error::ShardError;
 use futures::StreamExt;
 
-use super::{Cluster, content, noise, profile, until};
+use super::{Cluster, content, noise, pieces, profile, until};
 use crate::path::types::{ReadError, WriteError};
 use crate::settings::PathSettings;
 
@@ -153,6 +154,83 @@ async fn without_a_usable_volume_a_write_is_refused_and_with_one_it_goes_on() {
             .unwrap(),
         bytes
     );
+}
+
+/// PROTOCOLS 14.
+#[tokio::test]
+async fn a_gateway_that_reaches_no_node_leaves_volumes_for_the_others() {
+    let change = |s: &mut PathSettings| {
+        s.volume_wait = Duration::from_millis(50);
+        s.shun_time = Duration::from_secs(3600);
+    };
+    let cluster = Cluster::start(profile("2+1"), 12, change).await;
+    (1..=12).for_each(|enclosure| cluster.nodes.at(enclosure).stop());
+    let error = cluster.write(&noise(100_000, 1), 50_000).await.unwrap_err();
+    assert!(matches!(error, WriteError::NoVolume(_)), "{error}");
+    assert!(cluster.path.metrics().extents_ended.get() > 1);
+    let suspended = || {
+        let root = cluster.view.root();
+        let states = root.volumes.values().map(|volume| volume.state);
+        states
+            .filter(|state| *state == VolumeState::Suspended)
+            .count()
+    };
+    until(|| suspended() > 0).await;
+    cluster.view.refresh().await.unwrap();
+    assert_eq!(suspended(), 1);
+}
+
+/// Reports how full the drive of every enclosure is, in percent.
+async fn report_fill(cluster: &Cluster, percents: &[u64]) {
+    let root = cluster.view.root();
+    for (drive, percent) in root.topology.drives.values().zip(percents) {
+        let used = drive.capacity / 100 * percent;
+        let beat = Heartbeat {
+            cluster: root.cluster,
+            incarnation: root.incarnation,
+            enclosure: drive.enclosure,
+            drives: vec![DriveBeat::new(drive.id, drive.state, drive.capacity, used)],
+            shards: Vec::new(),
+            leaves: false,
+        };
+        cluster.metadata.heartbeat(beat).await.unwrap();
+    }
+}
+
+/// PROTOCOLS 15.
+#[tokio::test]
+async fn a_full_cluster_refuses_a_write_without_waiting_and_accepts_it_when_space_is_back() {
+    let patient = |s: &mut PathSettings| s.volume_wait = Duration::from_secs(3600);
+    let cluster = Cluster::bare(profile("2+1"), 4, patient).await;
+    // No drive is in the state `full`, but only two can take a new volume.
+    report_fill(&cluster, &[91, 91, 10, 10]).await;
+    let mut unread = cluster.body("key", futures::stream::pending().boxed());
+    unread.len = Some(100_000);
+    let bytes = noise(100_000, 1);
+    let without_length = cluster.body("key", pieces(&bytes, 50_000));
+    for body in [unread, without_length] {
+        let error = cluster.path.write(body).await.unwrap_err();
+        assert!(matches!(error, WriteError::Full), "{error}");
+    }
+    let inline = cluster.write(&bytes[..100], 100).await.unwrap();
+    assert_eq!(inline.blob.place, Place::Inline);
+
+    cluster.open(0, &[]).await;
+    cluster.view.refresh().await.unwrap();
+    cluster.write(&bytes, 50_000).await.unwrap();
+}
+
+/// PROTOCOLS 15.
+#[tokio::test]
+async fn a_cluster_is_not_full_while_a_drive_with_space_is_only_down() {
+    let impatient = |s: &mut PathSettings| s.volume_wait = Duration::from_millis(50);
+    let cluster = Cluster::bare(profile("2+1"), 4, impatient).await;
+    report_fill(&cluster, &[91, 10, 10, 10]).await;
+    let (id, state) = (EnclosureId::new(4), EnclosureState::Down);
+    cluster.root(RootCommand::SetEnclosure { id, state }).await;
+    cluster.view.refresh().await.unwrap();
+    let error = cluster.write(&noise(100_000, 1), 50_000).await.unwrap_err();
+    assert!(matches!(error, WriteError::NoVolume(_)), "{error}");
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! A metadata service that says what a test wants it to, and remembers what it was told.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -11,18 +12,21 @@ use enfilade_cluster::api::error::MetadataError;
 use enfilade_cluster::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
 use enfilade_cluster::api::heartbeat::{DriveReport, GatewayBeat, Heartbeat, HeartbeatReply};
 use enfilade_cluster::api::key::{ObjectKey, RowPrefix};
+use enfilade_cluster::api::level::Level;
 use enfilade_cluster::api::query::{
     BlobAt, Found, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
     UploadsQuery, Usage, VersionsPage, VersionsQuery,
 };
 use enfilade_cluster::api::record::{Blob, VersionId};
+use enfilade_cluster::api::roles::{Role, RoleReport};
 use enfilade_cluster::api::root::{
     LedgerQuery, LedgerRow, Partition, RootCommand, RootOutcome, RootRefusal, RootReply, RootView,
 };
 use enfilade_cluster::api::{MetadataClient, Result};
 use enfilade_placement::{
-    BlobId, BucketId, Drive, DriveId, DriveState, Epoch, Generation, IntentId, PartitionId,
-    RequestId, Stamp, Topology, Volume, VolumeId, VolumeState,
+    BlobId, BucketId, ChainId, Drive, DriveId, DriveState, Enclosure, EnclosureId, EnclosureState,
+    Epoch, Generation, IntentId, PartitionId, RequestId, Stamp, Topology, Volume, VolumeId,
+    VolumeState,
 };
 use tokio::sync::Notify;
 
@@ -50,6 +54,7 @@ struct State {
     reported: Vec<LedgerRow>,
     spare: Duration,
     spared: Duration,
+    enclosures: BTreeMap<EnclosureId, Enclosure>,
 }
 
 impl FakeRoot {
@@ -113,6 +118,21 @@ impl FakeRoot {
 
     pub(super) fn set_state(&self, drive: DriveId, new: DriveState) {
         self.change(|state| state.drives.get_mut(&drive).unwrap().state = new);
+    }
+
+    /// Enters an enclosure, or changes the address of its data port. Its node counts as live.
+    pub(super) fn set_address(&self, number: u32, address: SocketAddr) {
+        let id = EnclosureId::new(number);
+        let enclosure = Enclosure {
+            id,
+            chain: ChainId::new(1),
+            position: number,
+            state: EnclosureState::Up,
+            shard_address: address.to_string(),
+            meta_address: String::new(),
+            admin_address: String::new(),
+        };
+        self.change(|state| drop(state.enclosures.insert(id, enclosure)));
     }
 
     pub(super) fn beats(&self) -> Vec<Heartbeat> {
@@ -197,6 +217,7 @@ impl FakeRoot {
             partitions: BTreeMap::from([(id, partition)]),
             topology: Topology {
                 drives: state.drives.clone(),
+                enclosures: state.enclosures.clone(),
                 ..Topology::default()
             },
             ..RootView::default()
@@ -293,6 +314,16 @@ impl MetadataClient for FakeRoot {
             .iter()
             .filter_map(|id| state.volumes.get(id).cloned())
             .collect())
+    }
+
+    async fn roles(&self) -> Result<Vec<RoleReport>> {
+        let report = |id: &EnclosureId| RoleReport {
+            role: Role::Node(*id),
+            age: Duration::ZERO,
+            newest: Level::NEWEST,
+            device: None,
+        };
+        Ok(self.state().enclosures.keys().map(report).collect())
     }
 
     async fn gateway_beat(&self, _: GatewayBeat) -> Result<()> {

@@ -1,0 +1,115 @@
+//! Nodes that probe each other's data ports over loopback connections.
+
+use enfilade_cluster::api::heartbeat::Heartbeat;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
+
+use super::*;
+use crate::client::in_process::LocalNodes;
+use crate::client::remote::Transport;
+use crate::server::http::HttpServer;
+
+const CREDENTIAL: &str = "between us";
+
+struct Peer {
+    server: HttpServer,
+    agent: Agent,
+}
+
+impl Peer {
+    /// Starts a node without drives. Unless it `probes`, it reaches no other node.
+    async fn start(root: &Arc<FakeRoot>, number: u32, probes: bool) -> Self {
+        let settings = Settings {
+            heartbeat: Duration::from_millis(100),
+            ..Settings::default()
+        };
+        let transport = Transport::new(CREDENTIAL, &settings).unwrap();
+        let identity = Identity {
+            enclosure: EnclosureId::new(number),
+            ..identity()
+        };
+        let metadata = Arc::clone(root) as Arc<dyn MetadataClient>;
+        let host = Host::new(Env::seeded(number.into()), settings);
+        let node = StorageNode::new(host, identity, Arc::clone(&metadata));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let server = HttpServer::start(listener, Arc::clone(&node), CREDENTIAL).unwrap();
+        root.set_address(number, server.address());
+        let mut agent = Agent::start(node, metadata, Arc::new(LocalNodes::default()), Vec::new());
+        if probes {
+            agent.monitor_data_port(transport);
+        }
+        Self { server, agent }
+    }
+}
+
+fn beats(root: &FakeRoot, number: u32) -> Vec<Heartbeat> {
+    let mut beats = root.beats();
+    beats.retain(|beat| beat.enclosure.get() == number);
+    beats
+}
+
+/// Waits until a node has sent ten more heartbeats: twice the time that isolation takes.
+async fn ten_beats(root: &FakeRoot, number: u32) {
+    let before = beats(root, number).len();
+    until(async || beats(root, number).len() >= before + 10).await;
+}
+
+/// PROTOCOLS 23.
+#[tokio::test]
+async fn a_node_withholds_its_heartbeats_while_its_data_port_is_blocked() {
+    let root = Arc::new(FakeRoot::default());
+    let mut peers = Vec::new();
+    for number in 1..=5 {
+        peers.push(Peer::start(&root, number, number != 5).await);
+    }
+    // Connections to this address are never answered.
+    let blocked = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = blocked.local_addr().unwrap();
+    root.set_address(1, address);
+    until(async || beats(&root, 1).last().is_some_and(|beat| beat.leaves)).await;
+    let reason = peers[0].agent.context.isolation().unwrap();
+    let named = format!("the data port of enclosure 1 at {address} is unreachable");
+    assert!(reason.starts_with(&named), "{reason}");
+    ten_beats(&root, 2).await;
+    let sent = beats(&root, 1).len();
+    ten_beats(&root, 2).await;
+    assert_eq!(beats(&root, 1).len(), sent);
+
+    root.set_address(1, peers[0].server.address());
+    until(async || beats(&root, 1).last().is_some_and(|beat| !beat.leaves)).await;
+    // The fifth node reached nobody, and evicted nobody.
+    for number in 2..=5 {
+        assert!(beats(&root, number).iter().all(|beat| !beat.leaves));
+    }
+}
+
+/// Answers like a node of the first release, which has no route for probes.
+async fn answer_not_found(listener: TcpListener) {
+    let mut connections = JoinSet::new();
+    while let Ok((mut stream, _)) = listener.accept().await {
+        connections.spawn(async move {
+            let answer = b"HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n";
+            let mut request = [0; 1024];
+            while let Ok(len @ 1..) = stream.read(&mut request).await {
+                if request[..len].starts_with(b"POST") && stream.write_all(answer).await.is_err() {
+                    return;
+                }
+            }
+        });
+    }
+}
+
+/// PROTOCOLS 10.
+#[tokio::test]
+async fn a_node_expects_no_probes_from_the_first_release() {
+    let root = Arc::new(FakeRoot::default());
+    let mut released = JoinSet::new();
+    for number in 2..=4 {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        root.set_address(number, listener.local_addr().unwrap());
+        released.spawn(answer_not_found(listener));
+    }
+    let _peer = Peer::start(&root, 1, true).await;
+    ten_beats(&root, 1).await;
+    assert!(beats(&root, 1).iter().all(|beat| !beat.leaves));
+}

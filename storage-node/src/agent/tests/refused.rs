@@ -1,0 +1,30 @@
+//! Fragments of uploads that a full cluster refused.
+
+use enfilade_cluster::api::record::Layout;
+use enfilade_cluster::api::root::RootCommand;
+
+use super::ward::{NODES, Ward, root, until};
+use super::*;
+
+/// PROTOCOLS 15 and 19.
+#[tokio::test]
+async fn a_full_cluster_drops_uncommitted_blobs_long_before_the_orphan_age() {
+    let ward = Ward::new().await;
+    let (committed, fragments) = ward.write(1, 20_000, Layout::Full).await;
+    ward.commit(&committed).await;
+    let (refused, _) = ward.write(2, 20_000, Layout::Full).await;
+    tokio::time::sleep(fast().garbage_interval * 30).await;
+    assert!(ward.read(0, refused.id, 0).await.is_ok());
+
+    for drive in (1..=NODES).map(|number| DriveId::new(number.into())) {
+        let state = DriveState::Full;
+        root(&ward.metadata, RootCommand::SetDrive { drive, state }).await;
+    }
+    for member in 0..4 {
+        let dropped = || async { ward.read(member, refused.id, 0).await.is_err() };
+        until("the refused blob is dropped", dropped).await;
+        let kept = ward.read(member, committed.id, 0).await.unwrap();
+        assert_eq!(kept, fragments[usize::from(member)][0]);
+    }
+    ward.stop().await;
+}
