@@ -2,7 +2,9 @@
 
 mod ask;
 mod binary;
+mod nodes;
 mod process;
+mod relay;
 mod run_file;
 
 use std::fs::{File, OpenOptions};
@@ -16,7 +18,9 @@ use tokio::process::{Child, Command};
 
 pub(crate) use ask::{Ask, Status};
 pub(crate) use binary::find;
+pub(crate) use nodes::Nodes;
 use process::Process;
+pub(crate) use relay::Block;
 pub(crate) use run_file::Enclosure;
 use run_file::RunFile;
 
@@ -45,6 +49,32 @@ pub(crate) struct Shape {
     pub(crate) volume_target: Option<String>,
     /// What each drive may hold; none: a share of the file system.
     pub(crate) drive_capacity: Option<String>,
+}
+
+/// A running cluster in either form: `enfilade up`, or `enfilade node` processes.
+pub(crate) trait Deployment {
+    /// The address of a gateway.
+    fn s3(&self) -> anyhow::Result<SocketAddr>;
+
+    /// A client for admin commands.
+    fn ask(&self) -> anyhow::Result<Ask>;
+
+    /// Stops every process with SIGTERM. Fails unless each exits cleanly within `patience`.
+    async fn stop(self, patience: Duration) -> anyhow::Result<()>;
+}
+
+impl Deployment for Cluster {
+    fn s3(&self) -> anyhow::Result<SocketAddr> {
+        Cluster::s3(self)
+    }
+
+    fn ask(&self) -> anyhow::Result<Ask> {
+        Cluster::ask(self)
+    }
+
+    async fn stop(self, patience: Duration) -> anyhow::Result<()> {
+        Cluster::stop(self, patience).await
+    }
 }
 
 /// A cluster that this process started. Dropping it kills the parent; children end with it.
@@ -249,26 +279,6 @@ impl Cluster {
     /// What the cluster says about itself.
     pub(crate) async fn status(&self) -> anyhow::Result<Status> {
         self.ask()?.status().await
-    }
-
-    /// Waits until the status says what is expected; how long that took, or what it said last.
-    pub(crate) async fn await_health(
-        &self,
-        healthy: bool,
-        patience: Duration,
-    ) -> Result<Duration, String> {
-        let began = Instant::now();
-        loop {
-            let last = match self.status().await {
-                Ok(status) if status.healthy == healthy => return Ok(began.elapsed()),
-                Ok(status) => format!("healthy: {}, {:?}", status.healthy, status.reasons),
-                Err(error) => format!("{error:#}"),
-            };
-            if began.elapsed() > patience {
-                return Err(last);
-            }
-            tokio::time::sleep(LOOK).await;
-        }
     }
 
     /// Ends the cluster as an operator does (SIGTERM), or says why that did not work.

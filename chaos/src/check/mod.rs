@@ -5,6 +5,7 @@ pub(crate) mod durable;
 pub(crate) mod linearizable;
 pub(crate) mod listing;
 pub(crate) mod register;
+pub(crate) mod stall;
 
 use std::fmt;
 

@@ -61,7 +61,8 @@ pub(crate) async fn text(server: SocketAddr, target: &str) -> anyhow::Result<Str
     Ok(text)
 }
 
-async fn open(
+/// Connects and sends the head of a request.
+pub(crate) async fn open(
     server: SocketAddr,
     method: &str,
     target: &str,

@@ -59,6 +59,11 @@ impl S3 {
         }
     }
 
+    /// The same bucket through another gateway.
+    pub(crate) fn at(&self, gateway: SocketAddr) -> S3 {
+        S3::new(&self.bucket, self.login.clone(), gateway, self.deadline)
+    }
+
     /// From now on the cluster is found elsewhere; running operations go on where they are.
     pub(crate) fn retarget(&self, s3: SocketAddr) {
         let client = connect(&self.login, s3);

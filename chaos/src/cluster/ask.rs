@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use serde::Deserialize;
@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use tokio::process::Command;
 
 use super::run_file::RunFile;
-use super::{Login, binary};
+use super::{LOOK, Login, binary};
 
 /// For a command that asks for little.
 const COMMAND: Duration = Duration::from_secs(60);
@@ -37,6 +37,24 @@ pub(crate) struct Status {
     pub(crate) reasons: Vec<String>,
     #[serde(default)]
     pub(crate) missing: Missing,
+    #[serde(default)]
+    pub(crate) enclosures: Vec<EnclosureStatus>,
+    #[serde(default)]
+    pub(crate) groups: Vec<GroupStatus>,
+}
+
+/// An enclosure in the status.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct EnclosureStatus {
+    pub(crate) id: u32,
+    pub(crate) state: String,
+}
+
+/// A metadata group in the status. Group 0 is the root group.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct GroupStatus {
+    pub(crate) id: u64,
+    pub(crate) leader: Option<u32>,
 }
 
 /// What is missing, in numbers.
@@ -116,6 +134,26 @@ impl Ask {
         let text = self.text(arguments).await?;
         let what = || format!("`enfilade {}`", arguments.join(" "));
         serde_json::from_slice(&text).with_context(what)
+    }
+
+    /// Waits until the status says what is expected; how long that took, or what it said last.
+    pub(crate) async fn await_health(
+        &self,
+        healthy: bool,
+        patience: Duration,
+    ) -> Result<Duration, String> {
+        let began = Instant::now();
+        loop {
+            let last = match self.status().await {
+                Ok(status) if status.healthy == healthy => return Ok(began.elapsed()),
+                Ok(status) => format!("healthy: {}, {:?}", status.healthy, status.reasons),
+                Err(error) => format!("{error:#}"),
+            };
+            if began.elapsed() > patience {
+                return Err(last);
+            }
+            tokio::time::sleep(LOOK).await;
+        }
     }
 
     /// What the cluster says about itself.

@@ -1,12 +1,15 @@
 //! Scenarios: what is done to a cluster under load, and the verdict.
 
 mod enclosure_loss;
+mod gray;
 mod growth;
 mod memory;
 mod pace;
 mod pairs;
 mod power_cut;
 mod power_loss;
+mod production;
+mod rolling_upgrade;
 mod stage;
 mod verdict;
 
@@ -36,9 +39,37 @@ pub(crate) enum Scenario {
     Growth,
     /// Has the same clients work without and with shards on their way: what moves cost them.
     Pace,
+    /// Blocks the data port of one node, whose heartbeats continue.
+    BlockedDataPort,
+    /// Blocks the metadata port of a leader, which can still reach its followers.
+    UnreachableLeader,
+    /// Blocks one node from the data ports of all others.
+    IsolatedGateway,
+    /// Kills a metadata leader: clients of the other nodes must see no error.
+    KilledLeader,
+    /// Sends SIGTERM to a node whose clients are stalled and whose peers do not answer.
+    StalledShutdown,
+    /// Kills a leader, deletes its metadata folder, and starts it again.
+    LostMetadata,
+    /// Upgrades a cluster of the program `--from` node by node, then runs `upgrade finish`.
+    RollingUpgrade,
 }
 
 impl Scenario {
+    /// Whether the scenario runs `enfilade node` processes instead of `enfilade up`.
+    fn is_production_form(self) -> bool {
+        matches!(
+            self,
+            Scenario::BlockedDataPort
+                | Scenario::UnreachableLeader
+                | Scenario::IsolatedGateway
+                | Scenario::KilledLeader
+                | Scenario::StalledShutdown
+                | Scenario::LostMetadata
+                | Scenario::RollingUpgrade
+        )
+    }
+
     fn name(self) -> &'static str {
         match self {
             Scenario::EnclosureLoss => "enclosure-loss",
@@ -47,6 +78,13 @@ impl Scenario {
             Scenario::Memory => "memory",
             Scenario::Growth => "growth",
             Scenario::Pace => "pace",
+            Scenario::BlockedDataPort => "blocked-data-port",
+            Scenario::UnreachableLeader => "unreachable-leader",
+            Scenario::IsolatedGateway => "isolated-gateway",
+            Scenario::KilledLeader => "killed-leader",
+            Scenario::StalledShutdown => "stalled-shutdown",
+            Scenario::LostMetadata => "lost-metadata",
+            Scenario::RollingUpgrade => "rolling-upgrade",
         }
     }
 }
@@ -106,6 +144,16 @@ pub(crate) struct Options {
     /// Seconds that writes, or reads, may stand still under load.
     #[arg(long, default_value_t = 20)]
     max_gap: u64,
+    /// Seconds that the failure of one node may stall a client of another node.
+    #[arg(long, default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..))]
+    max_stall: u64,
+    /// Rolling upgrade: the program of the older release.
+    #[arg(
+        long,
+        value_name = "FILE",
+        required_if_eq("scenario", "rolling-upgrade")
+    )]
+    from: Option<PathBuf>,
     /// Seconds after which a client gives an operation up.
     #[arg(long, default_value_t = 60)]
     deadline: u64,
@@ -140,6 +188,7 @@ impl Options {
             },
             pause: match self.scenario {
                 Scenario::Growth => Duration::from_millis(self.growth.pause),
+                _ if self.scenario.is_production_form() => production::PAUSE,
                 _ => Duration::ZERO,
             },
         }
@@ -201,5 +250,12 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<Vec<Verdict>> {
         Scenario::Memory => Ok(vec![memory::run(options).await?]),
         Scenario::Growth => Ok(vec![growth::run(options).await?]),
         Scenario::Pace => Ok(vec![pace::run(options).await?]),
+        Scenario::BlockedDataPort => Ok(vec![gray::run(options, gray::block_data_port).await?]),
+        Scenario::UnreachableLeader => Ok(vec![gray::run(options, gray::block_meta_port).await?]),
+        Scenario::IsolatedGateway => Ok(vec![gray::run(options, gray::isolate_gateway).await?]),
+        Scenario::KilledLeader => Ok(vec![gray::run(options, gray::kill_leader).await?]),
+        Scenario::StalledShutdown => Ok(vec![gray::run(options, gray::stall_shutdown).await?]),
+        Scenario::LostMetadata => Ok(vec![gray::run(options, gray::lose_metadata).await?]),
+        Scenario::RollingUpgrade => Ok(vec![rolling_upgrade::run(options).await?]),
     }
 }

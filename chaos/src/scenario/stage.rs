@@ -13,7 +13,7 @@ use super::verdict::Verdict;
 use crate::check::available::{measure, seconds};
 use crate::check::{self, Finding, Kind, durable, listing, register};
 use crate::client::{Failure, S3, Store};
-use crate::cluster::{self, Cluster, Login, Shape};
+use crate::cluster::{self, Cluster, Deployment, Login, Shape};
 use crate::history::History;
 use crate::volatile::Volatile;
 use crate::workload::audit::Audit;
@@ -33,7 +33,7 @@ pub(crate) struct Ground {
     name: String,
     seed: u64,
     binary: PathBuf,
-    login: Login,
+    pub(super) login: Login,
     began: Instant,
 }
 
@@ -86,8 +86,8 @@ fn say(began: Instant, what: &str) {
 }
 
 /// A cluster under test.
-pub(crate) struct Stage {
-    pub(crate) cluster: Cluster,
+pub(crate) struct Stage<C = Cluster> {
+    pub(crate) cluster: C,
     /// What the cluster lives on, if that forgets; it outlives the cluster.
     pub(crate) volatile: Option<Volatile>,
     pub(crate) s3: Arc<S3>,
@@ -107,14 +107,16 @@ impl Stage {
         cluster.up(options.patience()).await?;
         Stage::on(ground, options, cluster, None).await
     }
+}
 
+impl<C: Deployment> Stage<C> {
     /// Makes an empty bucket in a cluster that is healthy.
     pub(crate) async fn on(
         ground: Ground,
         options: &Options,
-        cluster: Cluster,
+        cluster: C,
         volatile: Option<Volatile>,
-    ) -> anyhow::Result<Stage> {
+    ) -> anyhow::Result<Self> {
         let Ground { login, folder, .. } = ground;
         let s3 = S3::new(BUCKET, login, cluster.s3()?, options.deadline());
         let s3 = Arc::new(s3);
@@ -179,7 +181,11 @@ impl Stage {
     /// Expects the status to change, as promised, within the patience.
     pub(crate) async fn expect_health(&mut self, healthy: bool) {
         let patience = self.options.patience();
-        match self.cluster.await_health(healthy, patience).await {
+        let awaited = match self.cluster.ask() {
+            Ok(ask) => ask.await_health(healthy, patience).await,
+            Err(error) => Err(format!("{error:#}")),
+        };
+        match awaited {
             Ok(took) => {
                 let state = if healthy { "healthy" } else { "not healthy" };
                 self.say(&format!(

@@ -50,12 +50,17 @@ impl Drop for Rest {
 
 impl Load {
     pub(crate) fn start(store: &Arc<dyn Store>, history: &Arc<History>, plan: Plan) -> Load {
+        Load::across(std::slice::from_ref(store), history, plan)
+    }
+
+    /// Starts a load whose writers are dealt out to `stores` in turn.
+    pub(crate) fn across(stores: &[Arc<dyn Store>], history: &Arc<History>, plan: Plan) -> Load {
         let gate = Arc::new(RwLock::new(()));
         let stop = Arc::new(AtomicBool::new(false));
         let windows = Windows::default();
         open_window(&windows, history.now());
         let mut writers = JoinSet::new();
-        for number in 0..plan.writers {
+        for (number, store) in (0..plan.writers).zip(stores.iter().cycle()) {
             let writer = Writer {
                 number,
                 seed: plan.seed,
