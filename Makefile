@@ -7,7 +7,7 @@ SHELL := /bin/bash
 export PATH := $(or $(CARGO_HOME),$(HOME)/.cargo)/bin:$(PATH)
 CARGO_FLAGS := --release --locked
 
-.PHONY: up test soak check setup
+.PHONY: up test test-clients soak check setup
 .DEFAULT_GOAL := up
 
 # ARGS go to `enfilade up`: make up ARGS="--processes --s3 0.0.0.0:9000"
@@ -19,10 +19,17 @@ up: setup
 test: setup
 	cargo test $(CARGO_FLAGS) --workspace --no-fail-fast $(ARGS)
 
+# Installs pyarrow, s3cmd, boto3 and mc outside the checkout, and tests them against `enfilade up`.
+# ARGS go to pytest: make test-clients ARGS="-k parquet"
+test-clients: setup
+	cargo build $(CARGO_FLAGS)
+	scripts/test-clients.sh "$${CARGO_TARGET_DIR:-target}/release/enfilade" $(ARGS)
+
 # The same tests with the long sequences and many seeds that do not fit into `make test`, then real
 # processes: every pair of replica holders is killed once, all processes ten times, and the power is
 # cut fifty times on a file system that forgets what was not synced; then 512 clients at once; then
-# a cluster grows and shrinks under load, and what that costs clients is measured.
+# a cluster grows and shrinks under load, and what that costs clients is measured. The gray failures
+# follow. FROM adds a rolling upgrade from an older program: make soak FROM=/path/to/enfilade
 soak: setup
 	ENFILADE_SOAK=1 cargo test $(CARGO_FLAGS) --workspace --no-fail-fast $(ARGS)
 	cargo build $(CARGO_FLAGS)
@@ -32,6 +39,13 @@ soak: setup
 	cargo run $(CARGO_FLAGS) -p chaos -- run memory
 	cargo run $(CARGO_FLAGS) -p chaos -- run growth
 	cargo run $(CARGO_FLAGS) -p chaos -- run pace
+	cargo run $(CARGO_FLAGS) -p chaos -- run blocked-data-port
+	cargo run $(CARGO_FLAGS) -p chaos -- run unreachable-leader
+	cargo run $(CARGO_FLAGS) -p chaos -- run isolated-gateway
+	cargo run $(CARGO_FLAGS) -p chaos -- run killed-leader
+	cargo run $(CARGO_FLAGS) -p chaos -- run stalled-shutdown
+	cargo run $(CARGO_FLAGS) -p chaos -- run lost-metadata
+	$(if $(FROM),cargo run $(CARGO_FLAGS) -p chaos -- run rolling-upgrade --from "$(FROM)")
 
 # Everything that the gate checks.
 check:

@@ -4,6 +4,7 @@
 #
 #   scripts/setup.sh            what building and testing need
 #   scripts/setup.sh --checks   also rustfmt and clippy
+#   scripts/setup.sh --packages NAME...   only the named Debian packages
 #
 # Where installing is not permitted it prints the one line to run, changes nothing and fails. With
 # nothing lacking it prints nothing. tests/setup.rs runs it with every tool below replaced.
@@ -99,6 +100,12 @@ install_rust() {
 
 main() {
   local packages
+  if [ "${1:-}" = --packages ]; then
+    shift
+    has apt-get || die "no apt-get here; install $* with the package manager of $(os_name) and run again"
+    install_packages "$@"
+    return
+  fi
   mapfile -t packages < <(lacking_packages)
   if [ "${#packages[@]}" -gt 0 ]; then
     install_packages "${packages[@]}"

@@ -1,0 +1,14 @@
+#!/usr/bin/env bash
+# Lints the shell scripts listed below and all Python, after installing the linters.
+set -euo pipefail
+# shellcheck source=scripts/tools.sh
+source "$(dirname "${BASH_SOURCE[0]}")/tools.sh"
+cd "$root"
+
+command -v shellcheck >/dev/null || scripts/setup.sh --packages shellcheck
+python_environment lint scripts/lint-requirements.txt
+
+shellcheck scripts/lint.sh scripts/test-clients.sh scripts/tools.sh
+ruff check --no-cache --line-length 100 scripts tests
+ruff format --no-cache --line-length 100 --check scripts/*.py tests/clients/*.py
+mypy --strict --ignore-missing-imports --cache-dir=/dev/null scripts/*.py
