@@ -1,13 +1,18 @@
 //! What goes over the wire: envelopes, the credential in front of them, and channels to carry them.
 //! The only place that names generated types.
 
+mod addresses;
+mod link;
+
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, Once, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_placement::{ClusterId, EnclosureId, Incarnation, PartitionId};
+use enfilade_placement::{ClusterId, EnclosureId, Incarnation, PartitionId, Topology};
+use http::HeaderValue;
 use serde::{Serialize, de::DeserializeOwned};
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
@@ -27,6 +32,9 @@ pub(crate) mod pb {
     tonic::include_proto!("enfilade.cluster.v1");
 }
 
+use addresses::{Addresses, Source};
+
+pub(crate) use link::Link;
 pub(crate) use pb::Envelope;
 pub(crate) use pb::metadata_client::MetadataClient as GrpcClient;
 pub(crate) use pb::metadata_server::{Metadata as GrpcService, MetadataServer as GrpcServer};
@@ -244,7 +252,13 @@ pub fn dial_tcp() -> Dial {
 pub struct Peers {
     identity: Identity,
     dial: Dial,
-    addresses: Mutex<BTreeMap<EnclosureId, String>>,
+    addresses: Arc<Mutex<Addresses>>,
+    /// The enclosure and address of this process, if it runs a metadata service.
+    own: OnceLock<(EnclosureId, String)>,
+    /// The same as a header, once it is to be sent.
+    announcement: OnceLock<HeaderValue>,
+    first_topology: Once,
+    renumbered: AtomicBool,
     channels: Mutex<BTreeMap<(EnclosureId, Lane), (String, Channel)>>,
 }
 
@@ -255,42 +269,89 @@ impl Peers {
         addresses: BTreeMap<EnclosureId, String>,
         dial: Dial,
     ) -> Arc<Self> {
-        let (addresses, channels) = (Mutex::new(addresses), Mutex::default());
+        let mut configured = Addresses::default();
+        for (peer, address) in &addresses {
+            configured.add(*peer, Source::Configured, address);
+        }
         Arc::new(Self {
             identity,
             dial,
-            addresses,
-            channels,
+            addresses: Arc::new(Mutex::new(configured)),
+            own: OnceLock::new(),
+            announcement: OnceLock::new(),
+            first_topology: Once::new(),
+            renumbered: AtomicBool::new(false),
+            channels: Mutex::default(),
         })
+    }
+
+    /// Records the enclosure and address of this process.
+    pub(crate) fn set_own(&self, id: EnclosureId, address: &str) {
+        let _ = self.own.set((id, address.to_owned()));
+    }
+
+    /// Sends the own address with every request from now on. A process does so only once it holds
+    /// replicas: a second claimant of its enclosure number must not attract their messages.
+    pub(crate) fn announce(&self) {
+        let own = self.own.get().filter(|_| self.announcement.get().is_none());
+        if let Some(Ok(header)) = own.map(|(id, at)| link::entry(*id, at).parse()) {
+            let _ = self.announcement.set(header);
+        }
+    }
+
+    /// Declares that the configuration is newer than the addresses that are stored now.
+    pub fn prefer_configured(&self) {
+        self.renumbered.store(true, Ordering::Relaxed);
+    }
+
+    /// Records the stored addresses of all enclosures.
+    ///
+    /// If the first topology has another address for this process, the cluster was renumbered or
+    /// this process runs on a copy of its folder. The stored addresses may then lead to the
+    /// original, and only the configured ones are used.
+    pub(crate) fn learn_topology(&self, topology: &Topology) {
+        let enclosures = &topology.enclosures;
+        self.first_topology.call_once(|| {
+            let moved = self.own.get().is_some_and(|(id, address)| {
+                let stored = enclosures.get(id);
+                stored.is_some_and(|stored| stored.meta_address != *address)
+            });
+            let moved = moved || self.renumbered.load(Ordering::Relaxed);
+            for enclosure in enclosures.values().filter(|_| moved) {
+                lock(&self.addresses).rule_out(enclosure.id, &enclosure.meta_address);
+            }
+        });
+        for enclosure in enclosures.values() {
+            self.learn_stored(enclosure.id, &enclosure.meta_address);
+        }
     }
 
     pub(crate) const fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// Notes an address.
+    /// Sets the address of a peer. No other is tried until its stored address changes.
     pub fn learn(&self, peer: EnclosureId, address: &str) {
-        if !address.is_empty() {
-            lock(&self.addresses).insert(peer, address.to_owned());
-        }
+        lock(&self.addresses).pin(peer, address);
+    }
+
+    /// Records a stored address. After a failure the peer's other addresses are tried.
+    pub(crate) fn learn_stored(&self, peer: EnclosureId, address: &str) {
+        lock(&self.addresses).add(peer, Source::Stored, address);
     }
 
     /// The peers whose addresses are known.
     pub fn known(&self) -> Vec<EnclosureId> {
-        lock(&self.addresses).keys().copied().collect()
+        lock(&self.addresses).peers()
     }
 
     /// The address of a peer, if it is known.
     pub fn address(&self, peer: EnclosureId) -> Option<String> {
-        lock(&self.addresses).get(&peer).cloned()
+        lock(&self.addresses).current(peer).map(str::to_owned)
     }
 
     /// A client for a peer.
-    pub(crate) fn client(
-        &self,
-        peer: EnclosureId,
-        lane: Lane,
-    ) -> Result<GrpcClient<Channel>, String> {
+    pub(crate) fn client(&self, peer: EnclosureId, lane: Lane) -> Result<GrpcClient<Link>, String> {
         let address = self
             .address(peer)
             .ok_or_else(|| format!("no address of {peer} is known"))?;
@@ -299,11 +360,17 @@ impl Peers {
             Some((at, channel)) if *at == address => channel.clone(),
             _ => {
                 let channel = (self.dial)(&address).map_err(|error| error.to_string())?;
-                channels.insert((peer, lane), (address, channel.clone()));
+                channels.insert((peer, lane), (address.clone(), channel.clone()));
                 channel
             }
         };
-        let client = GrpcClient::new(channel);
+        let client = GrpcClient::new(Link {
+            channel,
+            peer,
+            address,
+            from: self.announcement.get().cloned(),
+            addresses: Arc::clone(&self.addresses),
+        });
         let client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
         Ok(client.max_encoding_message_size(MESSAGE_BYTES_MAX))
     }

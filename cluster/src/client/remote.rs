@@ -102,9 +102,7 @@ pub async fn lives(peers: &Peers, limit: Duration) -> BTreeMap<EnclosureId, Inca
 /// Notes where replicas are, and the cluster's level.
 pub(super) fn learn(peers: &Peers, view: &RootView) {
     peers.identity().levels().learn(Level::new(view.level));
-    for enclosure in view.topology.enclosures.values() {
-        peers.learn(enclosure.id, &enclosure.meta_address);
-    }
+    peers.learn_topology(&view.topology);
 }
 
 /// What a failed call means.

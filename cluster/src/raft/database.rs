@@ -12,6 +12,7 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard, TryLockError};
 use bytes::Bytes;
 use enfilade_placement::PartitionId;
 
+use super::integrity;
 use super::rocks::Rocks;
 use super::store::{
     Born, Done, ExportBegin, LogStore, LogWrite, RowRange, RowSink, RowSource, StateStore, WithRows,
@@ -25,6 +26,17 @@ pub struct Database {
     settings: StorageSettings,
     /// None: it was closed, and could not be opened again yet.
     rocks: RwLock<Option<Rocks>>,
+}
+
+/// How a database is opened again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reopen {
+    /// As at the start of a process.
+    Normally,
+    /// After verifying the checksums of all rows.
+    Scanning,
+    /// Empty, after moving the corrupt one to quarantine.
+    Empty,
 }
 
 /// The database, as long as it is used.
@@ -81,7 +93,7 @@ impl Database {
     ///
     /// # Errors
     /// Those of [`Rocks::open`]; it stays closed then, and this can be tried again.
-    pub(crate) fn reopen(&self) -> io::Result<()> {
+    pub(crate) fn reopen(&self, how: Reopen) -> io::Result<()> {
         if let Ok(Ok(rocks)) = self.hold().as_ref().map(Held::rocks) {
             // Whoever waits for tables to be merged would keep it open for long.
             rocks.abort_work();
@@ -89,8 +101,22 @@ impl Database {
         let mut rocks = self.rocks.write().unwrap_or_else(PoisonError::into_inner);
         // Two of one folder cannot be open.
         *rocks = None;
-        *rocks = Some(Rocks::open(&self.folder, &self.settings)?);
+        let scan_bytes = match how {
+            Reopen::Normally => integrity::SCAN_AT_START,
+            Reopen::Scanning | Reopen::Empty => u64::MAX,
+        };
+        if how == Reopen::Empty {
+            integrity::quarantine(&self.folder)?;
+        }
+        let opened = Rocks::open_scanning(&self.folder, &self.settings, scan_bytes);
+        *rocks = Some(opened?);
         Ok(())
+    }
+
+    /// Whether a read of rows has failed a checksum since the database was opened.
+    pub(crate) fn is_damaged(&self) -> bool {
+        let held = self.hold();
+        held.is_ok_and(|held| held.rocks().is_ok_and(Rocks::is_damaged))
     }
 }
 

@@ -4,6 +4,7 @@ mod export;
 mod restart;
 mod standing;
 mod timers;
+mod transfer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -40,6 +41,7 @@ use crate::wire::Peers;
 
 use standing::Standing;
 use timers::Rest;
+use transfer::Transfer;
 
 /// The partition that a cluster is born with: it covers the whole key space.
 pub const FIRST_PARTITION: PartitionId = PartitionId::new(1);
@@ -76,7 +78,7 @@ pub struct Parts {
 pub struct Groups {
     pub(crate) parts: Parts,
     config: Arc<Config>,
-    heartbeats: Arc<Heartbeats>,
+    pub(crate) heartbeats: Arc<Heartbeats>,
     /// Ranges that snapshots fill just now.
     pub(super) claims: Arc<Claims>,
     groups: RwLock<BTreeMap<PartitionId, Arc<Group>>>,
@@ -99,6 +101,9 @@ pub struct Group {
     /// Whether a leader has spoken to it since it was opened.
     heard: AtomicBool,
     rest: Rest,
+    transfer: Transfer,
+    /// Locked while a young replica checks that a leader is current.
+    pub(crate) leader_check: Arc<tokio::sync::Mutex<()>>,
     env: Env,
     heartbeat: Duration,
     /// How long a leader answers reads by a lease.
@@ -268,6 +273,8 @@ impl Groups {
             standing,
             heard: AtomicBool::new(false),
             rest: Rest::default(),
+            transfer: Transfer::default(),
+            leader_check: Arc::default(),
             env: parts.env.clone(),
             heartbeat: parts.settings.heartbeat,
             trusted_lease: parts.settings.election_max * LEASE_TRUSTED.0 / LEASE_TRUSTED.1,
@@ -369,7 +376,10 @@ impl Group {
         request: AppendEntriesRequest<TypeConfig>,
     ) -> std::result::Result<AppendEntriesResponse<TypeConfig>, RaftError<TypeConfig>> {
         let heard = self.is_young().then(|| Heard::of(&request));
-        let answer = self.raft.append_entries(request).await?;
+        let answer = {
+            let _lease = self.may_grant_lease().await;
+            self.raft.append_entries(request).await?
+        };
         let refused = matches!(answer, AppendEntriesResponse::HigherVote(_));
         if !refused {
             self.heard.store(true, Ordering::Relaxed);

@@ -24,6 +24,12 @@ pub(crate) type BeatAnswers = Vec<Option<AppendEntriesResponse<TypeConfig>>>;
 /// Heartbeats that wait for one process; more would mean that none are sent.
 const QUEUE_MAX: usize = 4096;
 
+/// Response header: the follower cannot connect to the sender of the heartbeats.
+pub(crate) const UNREACHABLE: &str = "enfilade-unreachable";
+
+/// When each follower answered last, and whether it reported this process as unreachable.
+type Reports = Arc<Mutex<BTreeMap<EnclosureId, (Duration, bool)>>>;
+
 /// What becomes of one heartbeat.
 pub(crate) type Answer = Result<AppendEntriesResponse<TypeConfig>, Status>;
 
@@ -40,6 +46,7 @@ pub(crate) struct Heartbeats {
     window: Duration,
     env: Env,
     queues: Mutex<BTreeMap<EnclosureId, mpsc::Sender<Beat>>>,
+    reports: Reports,
 }
 
 impl Heartbeats {
@@ -49,7 +56,18 @@ impl Heartbeats {
             window,
             env,
             queues: Mutex::default(),
+            reports: Reports::default(),
         })
+    }
+
+    /// The followers that answered within `recent`, and whether each cannot connect to this
+    /// process.
+    pub(crate) fn reports(&self, recent: Duration) -> Vec<(EnclosureId, bool)> {
+        let now = self.env.clock.now();
+        let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        reports.retain(|_, (at, _)| now.saturating_sub(*at) < recent);
+        let reports = reports.iter();
+        reports.map(|(id, (_, failed))| (*id, *failed)).collect()
     }
 
     /// Sends a heartbeat with others, and waits for its answer.
@@ -80,7 +98,8 @@ impl Heartbeats {
         let (queue, beats) = mpsc::channel(QUEUE_MAX);
         queues.insert(target, queue.clone());
         let (peers, window, env) = (Arc::clone(&self.peers), self.window, self.env.clone());
-        tokio::spawn(gather(peers, target, window, env, beats));
+        let reports = Arc::clone(&self.reports);
+        tokio::spawn(gather(peers, target, window, env, reports, beats));
         queue
     }
 }
@@ -91,6 +110,7 @@ async fn gather(
     target: EnclosureId,
     window: Duration,
     env: Env,
+    reports: Reports,
     mut beats: mpsc::Receiver<Beat>,
 ) {
     while let Some(first) = beats.recv().await {
@@ -100,11 +120,19 @@ async fn gather(
             batch.push(beat);
         }
         // The next ones do not wait for the answer to these.
-        tokio::spawn(exchange(Arc::clone(&peers), target, batch));
+        let exchange = exchange(Arc::clone(&peers), target, batch);
+        let (clock, reports) = (Arc::clone(&env.clock), Arc::clone(&reports));
+        tokio::spawn(async move {
+            if let Some(unreachable) = exchange.await {
+                let mut reports = reports.lock().unwrap_or_else(PoisonError::into_inner);
+                reports.insert(target, (clock.now(), unreachable));
+            }
+        });
     }
 }
 
-async fn exchange(peers: Arc<Peers>, target: EnclosureId, batch: Vec<Beat>) {
+/// Sends a batch; whether the follower cannot connect to this process, if it answers.
+async fn exchange(peers: Arc<Peers>, target: EnclosureId, batch: Vec<Beat>) -> Option<bool> {
     let (mut beats, mut waiting) = (Beats::new(), Vec::new());
     for beat in batch {
         beats.push((beat.group, beat.request));
@@ -112,25 +140,33 @@ async fn exchange(peers: Arc<Peers>, target: EnclosureId, batch: Vec<Beat>) {
     }
     let told = ask(&peers, target, &beats).await;
     match told {
-        Ok(answers) => {
+        Ok((answers, unreachable)) => {
             for (waiting, answer) in waiting.into_iter().zip(answers) {
                 let silent = || Status::unavailable("the group does not answer");
                 let _ = waiting.send(answer.ok_or_else(silent));
             }
+            Some(unreachable)
         }
         Err(status) => {
             for waiting in waiting {
                 let _ = waiting.send(Err(status.clone()));
             }
+            None
         }
     }
 }
 
-async fn ask(peers: &Peers, target: EnclosureId, beats: &Beats) -> Result<BeatAnswers, Status> {
+/// The answers to heartbeats, and whether the follower cannot connect to this process.
+pub(crate) async fn ask(
+    peers: &Peers,
+    target: EnclosureId,
+    beats: &Beats,
+) -> Result<(BeatAnswers, bool), Status> {
     let client = peers.client(target, Lane::Heartbeats);
     let mut client = client.map_err(|error| Status::unavailable(error.to_string()))?;
     // Whoever waits stops waiting by its own time.
     let envelope = peers.identity().seal(PartitionId::ROOT, beats);
     let answer = client.beats(peers.identity().request(envelope)).await?;
-    open(answer.get_ref())
+    let unreachable = answer.metadata().contains_key(UNREACHABLE);
+    Ok((open(answer.get_ref())?, unreachable))
 }

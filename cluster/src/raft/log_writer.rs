@@ -9,10 +9,11 @@ use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::thread;
 
 use enfilade_placement::PartitionId;
-use rocksdb::{DB, WriteBatch, WriteOptions};
+use rocksdb::{DB, WriteBatch};
 
 use super::rocks::{Kept, LOG, RAFT, family, kept_key, log_key};
 use super::store::{Done, LogWrite};
+use super::watermark::Watermark;
 use crate::metrics::metrics;
 
 /// A batch is closed when it holds so many bytes: about what a device takes in one go.
@@ -34,7 +35,8 @@ pub(super) struct LogWriter {
 }
 
 impl LogWriter {
-    pub(super) fn start(db: Arc<DB>, sync: bool) -> io::Result<Self> {
+    /// Without a watermark nothing is synced, which only tests may ask for.
+    pub(super) fn start(db: Arc<DB>, sync: Option<Arc<Watermark>>) -> io::Result<Self> {
         let (queue, submissions) = mpsc::sync_channel(QUEUE_MAX);
         let run = move || {
             Writer {
@@ -82,7 +84,7 @@ impl Drop for LogWriter {
 
 struct Writer {
     db: Arc<DB>,
-    sync: bool,
+    sync: Option<Arc<Watermark>>,
     submissions: Receiver<Submission>,
     /// Set by the first failure: nothing is written after it, as what it left is not known
     /// (PROTOCOLS 25).
@@ -119,13 +121,12 @@ impl Writer {
         if let Some(failed) = &self.failed {
             return Err(format!("the log failed before: {failed}"));
         }
-        let mut options = WriteOptions::default();
-        options.set_sync(self.sync);
         let timer = metrics().log_sync_seconds.start_timer();
-        let written = self
-            .db
-            .write_opt(batch, &options)
-            .map_err(|error| error.to_string());
+        let written = match &self.sync {
+            Some(watermark) => watermark.write(&self.db, batch),
+            None => self.db.write(batch).map_err(io::Error::other),
+        };
+        let written = written.map_err(|error| error.to_string());
         timer.observe_duration();
         if let Err(error) = &written {
             tracing::error!(error, "writing the raft log failed");

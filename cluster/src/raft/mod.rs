@@ -6,6 +6,7 @@ pub(crate) mod births;
 pub mod database;
 pub mod groups;
 pub(crate) mod heartbeats;
+pub(crate) mod integrity;
 mod log;
 mod log_writer;
 pub mod memory;
@@ -18,6 +19,7 @@ pub(crate) mod snapshot;
 mod state_machine;
 pub mod store;
 pub mod types;
+mod watermark;
 mod young;
 
 #[cfg(test)]

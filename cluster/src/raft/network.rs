@@ -21,14 +21,13 @@ use openraft::{BasicNode, OptionalSend};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use super::heartbeats::Heartbeats;
 use super::log::command_len;
 use super::snapshot::{Export, Part, SnapshotData};
 use super::types::{LogId, Position, TypeConfig, Vote};
-use crate::wire::{APPEND_BYTES_MAX, Envelope, GrpcClient, Lane, Peers, open};
+use crate::wire::{APPEND_BYTES_MAX, Envelope, GrpcClient, Lane, Link, Peers, open};
 
 /// The longest that sending a snapshot may stand still.
 const SNAPSHOT_STALL: Duration = Duration::from_secs(30);
@@ -132,12 +131,12 @@ impl Connection {
             .map(EnclosureId::new)
             .map_err(unreachable)?;
         if self.peers.address(target).is_none() {
-            self.peers.learn(target, &self.address);
+            self.peers.learn_stored(target, &self.address);
         }
         Ok(target)
     }
 
-    fn client(&self) -> Result<GrpcClient<Channel>, Unreachable<TypeConfig>> {
+    fn client(&self) -> Result<GrpcClient<Link>, Unreachable<TypeConfig>> {
         let target = self.reach()?;
         self.peers.client(target, self.lane).map_err(unreachable)
     }
@@ -180,20 +179,24 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends one message and waits for its answer, within the time that openraft allows.
+    /// Sends one message and waits for its answer, within the time that openraft allows. For entries
+    /// it allows less than a heartbeat interval, too little for a large batch and its sync.
     async fn send<Q, A, F>(
         &self,
         action: RPCTypes,
         message: &Q,
         option: &RPCOption,
-        send: impl FnOnce(GrpcClient<Channel>, tonic::Request<Envelope>) -> F,
+        send: impl FnOnce(GrpcClient<Link>, tonic::Request<Envelope>) -> F,
     ) -> Result<A, RPCError<TypeConfig>>
     where
         Q: Serialize,
         A: DeserializeOwned,
         F: Future<Output = Result<Response<Envelope>, Status>>,
     {
-        let limit = option.soft_ttl().min(self.rpc);
+        let limit = match action {
+            RPCTypes::AppendEntries => self.rpc,
+            _ => option.soft_ttl().min(self.rpc),
+        };
         let envelope = self.peers.identity().seal(self.group, message);
         let request = self.peers.identity().request(envelope);
         let Ok(answer) = tokio::time::timeout(limit, send(self.client()?, request)).await else {
@@ -278,7 +281,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let send =
-            |mut client: GrpcClient<Channel>, request| async move { client.vote(request).await };
+            |mut client: GrpcClient<Link>, request| async move { client.vote(request).await };
         self.send(RPCTypes::Vote, &request, &option, send).await
     }
 
@@ -287,9 +290,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let send = |mut client: GrpcClient<Channel>, request| async move {
-            client.pre_vote(request).await
-        };
+        let send =
+            |mut client: GrpcClient<Link>, request| async move { client.pre_vote(request).await };
         self.send(RPCTypes::Vote, &request, &option, send).await
     }
 
@@ -298,7 +300,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let send = |mut client: GrpcClient<Channel>, request| async move {
+        let send = |mut client: GrpcClient<Link>, request| async move {
             client.transfer_leader(request).await
         };
         self.send(RPCTypes::TransferLeader, &request, &option, send)

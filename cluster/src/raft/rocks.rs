@@ -6,25 +6,30 @@
 //! relies on are durable before the purge is (PROTOCOLS 7). Flushing one column family syncs the
 //! closed write-ahead logs first, which keeps that true for flushed data.
 
+use std::fs::{File, TryLockError};
 use std::io;
 use std::ops::{ControlFlow, Range};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use enfilade_placement::PartitionId;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor,
     CompactOptions, DB, DBCompressionType, DBRecoveryMode, FlushOptions, Options, ReadOptions,
-    WriteBatch, WriteBufferManager, WriteOptions,
+    WriteBatch, WriteBufferManager,
 };
 
+use super::integrity;
 use super::log_writer::LogWriter;
 use super::rocks_forget::{Forgetter, forgets_removed};
 use super::rocks_rows::RocksRows;
 use super::store::{
     Born, Done, ExportBegin, LogStore, LogWrite, RowRange, RowSink, RowSource, StateStore, WithRows,
 };
+use super::watermark::Watermark;
+use crate::descriptors::Reservation;
 use crate::rows::{RowWrite, Table};
 use crate::settings::StorageSettings;
 
@@ -44,22 +49,56 @@ pub(super) enum Kept {
     Position = 3,
     /// No value: the replica was made empty, and has not caught up since.
     Young = 4,
+    /// The number of the last synced write; stored once, under the root group.
+    SyncedWrites = 5,
 }
 
 /// The database of a process.
 pub struct Rocks {
-    db: Arc<DB>,
+    pub(super) db: Arc<DB>,
     writer: LogWriter,
-    forgetter: Forgetter,
+    pub(super) forgetter: Forgetter,
+    watermark: Arc<Watermark>,
+    /// Set when a read of rows has failed a checksum.
+    pub(super) damaged: AtomicBool,
+    _descriptors: Reservation,
+    /// Dropped last. RocksDB's own lock does not cover the read-only verification.
+    _lock: File,
+}
+
+/// Descriptors of a database besides its tables: logs, manifest and locks.
+const OTHER_FILES: usize = 16;
+
+fn lock(dir: &Path) -> io::Result<File> {
+    let folder = File::open(dir)?;
+    match folder.try_lock() {
+        Ok(()) => Ok(folder),
+        Err(TryLockError::Error(error)) => Err(error),
+        Err(TryLockError::WouldBlock) => Err(io::Error::new(
+            io::ErrorKind::ResourceBusy,
+            "the metadata store is in use: stop the process that has it open",
+        )),
+    }
 }
 
 impl Rocks {
-    /// Opens the database in a folder, or makes it. RocksDB locks the folder against a second one.
+    /// Opens the database in a folder, or makes it, after verifying it. The folder stays locked.
     ///
     /// # Errors
     /// When it cannot be opened: another process has it, the device fails, or files are corrupt.
     pub fn open(dir: &Path, settings: &StorageSettings) -> io::Result<Self> {
+        Self::open_scanning(dir, settings, integrity::SCAN_AT_START)
+    }
+
+    /// As [`Rocks::open`]; verifies the checksums of so many bytes of rows.
+    pub(super) fn open_scanning(
+        dir: &Path,
+        settings: &StorageSettings,
+        scan_bytes: u64,
+    ) -> io::Result<Self> {
         std::fs::create_dir_all(dir)?;
+        let lock = lock(dir)?;
+        integrity::verify(dir, settings.open_files_max, scan_bytes)?;
         let cache = Cache::new_lru_cache(settings.block_cache);
         let buffers = WriteBufferManager::new_write_buffer_manager_with_cache(
             settings.write_buffers,
@@ -84,11 +123,31 @@ impl Rocks {
             .map(|name| ColumnFamilyDescriptor::new(name, family_options(name, &cache, settings)));
         let db = DB::open_cf_descriptors(&options, dir, families).map_err(io::Error::other)?;
         let db = Arc::new(db);
+        let watermark = Arc::new(Watermark::open(dir, &db)?);
+        let synced = settings.sync.then(|| Arc::clone(&watermark));
+        let tables = usize::try_from(settings.open_files_max).unwrap_or(0);
         Ok(Self {
-            writer: LogWriter::start(Arc::clone(&db), settings.sync)?,
+            writer: LogWriter::start(Arc::clone(&db), synced)?,
             forgetter: Forgetter::start(Arc::clone(&db))?,
             db,
+            watermark,
+            damaged: AtomicBool::new(false),
+            _descriptors: Reservation::new(OTHER_FILES, tables),
+            _lock: lock,
         })
+    }
+
+    /// Makes all writes durable and records a clean shutdown. Blocks.
+    ///
+    /// # Errors
+    /// When the device fails.
+    pub(crate) fn close(&self) -> io::Result<()> {
+        self.watermark.close(&self.db)
+    }
+
+    /// Whether a read of rows has failed a checksum since the database was opened.
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.damaged.load(Ordering::Relaxed)
     }
 
     fn kept(&self, group: PartitionId, kept: Kept) -> io::Result<Option<Bytes>> {
@@ -260,7 +319,7 @@ fn log_index(key: &[u8]) -> io::Result<u64> {
 
 impl StateStore for Rocks {
     fn read(&self, act: &mut WithRows<'_>) -> io::Result<()> {
-        act(&RocksRows::now(&self.db, &self.forgetter))
+        act(&RocksRows::now(self))
     }
 
     fn position(&self, group: PartitionId) -> io::Result<Option<Bytes>> {
@@ -336,7 +395,7 @@ impl StateStore for Rocks {
         begin: &mut ExportBegin<'_>,
         sink: &mut RowSink<'_>,
     ) -> io::Result<()> {
-        let rows = RocksRows::now(&self.db, &self.forgetter);
+        let rows = RocksRows::now(self);
         let position = rows.kept(&kept_key(group, Kept::Position))?;
         let ranges = begin(&rows, position)?;
         for (index, range) in ranges.iter().enumerate() {
@@ -391,9 +450,7 @@ impl StateStore for Rocks {
 
 impl Rocks {
     fn write_synced(&self, batch: WriteBatch) -> io::Result<()> {
-        let mut sync = WriteOptions::default();
-        sync.set_sync(true);
-        self.db.write_opt(batch, &sync).map_err(io::Error::other)
+        self.watermark.write(&self.db, batch)
     }
 
     /// Removes all rows of a range.

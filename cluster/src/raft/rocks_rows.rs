@@ -6,11 +6,12 @@
 
 use std::io;
 use std::ops::ControlFlow;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use rocksdb::{DB, ReadOptions, Snapshot};
+use rocksdb::{DB, ErrorKind, ReadOptions, Snapshot};
 
-use super::rocks::{Flow, RAFT, family};
+use super::rocks::{Flow, RAFT, Rocks, family};
 use super::rocks_forget::Forgetter;
 use super::store::RowRange;
 use crate::rows::{Row, Rows, RowsError, Survey, Table, Visit};
@@ -19,6 +20,7 @@ use crate::rows::{Row, Rows, RowsError, Survey, Table, Visit};
 pub(super) struct RocksRows<'a> {
     db: &'a DB,
     forgetter: &'a Forgetter,
+    damaged: &'a AtomicBool,
     snapshot: Snapshot<'a>,
 }
 
@@ -29,11 +31,22 @@ pub(super) const fn is_removed(table: Table, value: &[u8]) -> bool {
 
 impl<'a> RocksRows<'a> {
     /// The rows as they are now.
-    pub(super) fn now(db: &'a DB, forgetter: &'a Forgetter) -> Self {
+    pub(super) fn now(rocks: &'a Rocks) -> Self {
         Self {
-            db,
-            forgetter,
-            snapshot: db.snapshot(),
+            db: &rocks.db,
+            forgetter: &rocks.forgetter,
+            damaged: &rocks.damaged,
+            snapshot: rocks.db.snapshot(),
+        }
+    }
+
+    fn failed(&self, table: Table, error: rocksdb::Error) -> RowsError {
+        if error.kind() == ErrorKind::Corruption {
+            self.damaged.store(true, Ordering::Relaxed);
+        }
+        RowsError::Storage {
+            table: table.name(),
+            source: Box::new(error),
         }
     }
 
@@ -79,17 +92,10 @@ impl<'a> RocksRows<'a> {
     }
 }
 
-fn failed(table: Table, error: rocksdb::Error) -> RowsError {
-    RowsError::Storage {
-        table: table.name(),
-        source: Box::new(error),
-    }
-}
-
 impl Rows for RocksRows<'_> {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
         let value = self.snapshot.get_cf(family(self.db, table.name()), key);
-        let value = value.map_err(|error| failed(table, error))?;
+        let value = value.map_err(|error| self.failed(table, error))?;
         Ok(value.filter(|value| !is_removed(table, value)))
     }
 
@@ -132,7 +138,7 @@ impl Rows for RocksRows<'_> {
             }
             rows.next();
         }
-        rows.status().map_err(|error| failed(table, error))?;
+        rows.status().map_err(|error| self.failed(table, error))?;
         self.forgetter.met(table, from, removed);
         Ok(())
     }
@@ -150,7 +156,7 @@ impl Rows for RocksRows<'_> {
         while rows.value().is_some_and(|value| is_removed(table, value)) {
             rows.prev();
         }
-        rows.status().map_err(|error| failed(table, error))?;
+        rows.status().map_err(|error| self.failed(table, error))?;
         Ok(rows
             .item()
             .map(|(key, value)| (key.to_vec(), value.to_vec())))

@@ -60,13 +60,22 @@ pub(super) struct Young(Mutex<State>);
 #[derive(Debug)]
 enum State {
     Grown,
-    Young(Option<Watch>),
+    Young {
+        /// The vote of a leader that a quorum without this replica has confirmed.
+        confirmed: Option<Vote>,
+        watch: Option<Watch>,
+    },
 }
+
+const EMPTY: State = State::Young {
+    confirmed: None,
+    watch: None,
+};
 
 impl Young {
     pub(super) const fn new(young: bool) -> Self {
         Self(Mutex::new(match young {
-            true => State::Young(None),
+            true => EMPTY,
             false => State::Grown,
         }))
     }
@@ -76,13 +85,13 @@ impl Young {
     }
 
     pub(super) fn is(&self) -> bool {
-        matches!(*self.state(), State::Young(_))
+        matches!(*self.state(), State::Young { .. })
     }
 
     /// Tells whether it is young, which does not change meanwhile.
     pub(super) fn tell(&self, act: impl FnOnce(bool)) {
         let state = self.state();
-        act(matches!(*state, State::Young(_)));
+        act(matches!(*state, State::Young { .. }));
     }
 
     /// It has caught up, and that is durable.
@@ -92,7 +101,22 @@ impl Young {
 
     /// It has lost what it held.
     pub(super) fn lose(&self) {
-        *self.state() = State::Young(None);
+        *self.state() = EMPTY;
+    }
+
+    /// Whether the replica may follow the leader with this vote.
+    pub(super) fn accepts(&self, vote: Vote) -> bool {
+        match *self.state() {
+            State::Grown => true,
+            State::Young { confirmed, .. } => confirmed.is_some_and(|current| vote >= current),
+        }
+    }
+
+    /// Records that the leader with this vote is current.
+    pub(super) fn confirm(&self, vote: Vote) {
+        if let State::Young { confirmed, .. } = &mut *self.state() {
+            *confirmed = Some(vote);
+        }
     }
 
     /// Notes an append that was not refused; whether the replica has caught up by now.
@@ -104,7 +128,7 @@ impl Young {
         heartbeat: Duration,
     ) -> bool {
         let mut state = self.state();
-        let State::Young(watch) = &mut *state else {
+        let State::Young { watch, .. } = &mut *state else {
             return false;
         };
         let new = Watch {

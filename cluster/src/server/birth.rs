@@ -37,7 +37,7 @@ impl MetadataService {
     ) -> Result<()> {
         self.check_birth(&birth, members)?;
         for (member, address) in members {
-            self.0.peers.learn(*member, address);
+            self.0.peers.learn_stored(*member, address);
         }
         let end = self.0.env.clock.now().saturating_add(BIRTH_MAX);
         let storage = |error: std::io::Error| MetadataError::Unavailable(error.to_string());
@@ -51,6 +51,7 @@ impl MetadataService {
             .hold(PartitionId::ROOT)
             .await
             .map_err(storage)?;
+        self.0.peers.announce();
         root.begin(&self.0.address).await?;
         let voters = birth.replicas.clone();
         self.enter(birth, end).await?;

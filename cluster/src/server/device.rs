@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
-use super::MetadataService;
+use super::{MetadataService, rebuild};
 use crate::api::Result;
 use crate::api::command::{KeyOp, PartitionCommand};
 use crate::api::device::{DeviceStatus, Room};
@@ -15,7 +15,8 @@ use crate::api::error::MetadataError;
 use crate::device::{Device, Fill};
 use crate::env::spawn_blocking;
 use crate::metrics::metrics;
-use crate::raft::database::Database;
+use crate::raft::database::{Database, Reopen};
+use crate::raft::integrity::is_corruption;
 
 /// How often the device is looked at.
 const LOOK: Duration = Duration::from_secs(1);
@@ -81,6 +82,7 @@ impl MetadataService {
             device,
             database,
             closed: false,
+            corrupt: false,
             pause: PAUSE,
             mend_at: Duration::ZERO,
             mended: Duration::ZERO,
@@ -102,6 +104,8 @@ struct Keeper {
     database: Arc<Database>,
     /// The replicas were stopped, and could not be brought back yet.
     closed: bool,
+    /// The last attempt to open the database found it corrupt.
+    corrupt: bool,
     pause: Duration,
     mend_at: Duration,
     mended: Duration,
@@ -114,6 +118,7 @@ impl Keeper {
     /// Brings the replicas back when the storage has failed.
     async fn mend(&mut self, service: &MetadataService) {
         let (now, failure) = (service.0.env.clock.now(), service.0.groups.failure());
+        let failure = failure.or_else(|| self.damage(service));
         let (why, may_go_on) = failure.unwrap_or_default();
         if !self.closed {
             service
@@ -131,6 +136,7 @@ impl Keeper {
         self.pause = self.pause.saturating_mul(2).min(PAUSE_MAX);
         tracing::warn!(why, "metadata replicas have stopped: they are opened again");
         self.closed = true;
+        let how = self.how_to_reopen(service, &why).await;
         let (device, database) = (self.device.clone(), Arc::clone(&self.database));
         let reopen = move || {
             // To open it takes room. The reserve is for this.
@@ -139,10 +145,12 @@ impl Keeper {
                 tracing::warn!("the metadata device is full: its reserve is given away");
                 device.release()?;
             }
-            database.reopen()
+            database.reopen(how)
         };
         service.0.exports.break_off();
-        match service.0.groups.restart(reopen).await {
+        let restarted = service.0.groups.restart(reopen).await;
+        self.corrupt = restarted.as_ref().is_err_and(is_corruption);
+        match restarted {
             Ok(()) => {
                 self.closed = false;
                 self.mended = service.0.env.clock.now();
@@ -154,6 +162,30 @@ impl Keeper {
                 tracing::error!(why, "metadata replicas cannot be opened again yet");
                 service.0.device.change(|known| known.failure = why);
             }
+        }
+    }
+
+    /// The failure to report after a read found corrupt rows, and whether to close the database
+    /// for it. A lone replica keeps serving the rows that are intact.
+    fn damage(&self, service: &MetadataService) -> Option<(String, bool)> {
+        self.database.is_damaged().then(|| {
+            let groups = service.0.groups.all();
+            let replicated = groups.iter().all(|one| one.raft.voter_ids().count() > 1);
+            let text = "Corruption: a table of the metadata store fails its checksum; without \
+                other replicas, restore the newest backup with `enfilade meta restore`";
+            (text.to_owned(), replicated)
+        })
+    }
+
+    /// A corrupt database is replaced only while other replicas can refill it.
+    async fn how_to_reopen(&self, service: &MetadataService, failure: &str) -> Reopen {
+        let (peers, own) = (&service.0.peers, service.0.replica);
+        if self.corrupt && rebuild::peers_have_quorum(peers, own).await {
+            Reopen::Empty
+        } else if self.corrupt || failure.contains("Corruption") {
+            Reopen::Scanning
+        } else {
+            Reopen::Normally
         }
     }
 

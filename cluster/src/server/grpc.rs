@@ -4,24 +4,29 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_placement::PartitionId;
+use enfilade_placement::{EnclosureId, PartitionId};
 use futures::{Stream, StreamExt};
 use openraft::alias::SnapshotOf;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use serde::Serialize;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
+use tonic::metadata::MetadataValue;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
-use tonic::transport::server::{Connected, TcpIncoming};
+use tonic::transport::server::Connected;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::MetadataService;
+use crate::api::error::MetadataError;
 use crate::api::level::Level;
 use crate::call::Call;
+use crate::connections::{Acceptor, Activity};
+use crate::descriptors::Port;
 use crate::env;
 use crate::raft::births::range_of;
 use crate::raft::groups::Group;
-use crate::raft::heartbeats::{BeatAnswers, Beats};
+use crate::raft::heartbeats::{BeatAnswers, Beats, UNREACHABLE};
 use crate::raft::snapshot::{Part, SnapshotData, Staging};
 use crate::raft::types::{SnapshotMeta, TypeConfig, Vote};
 use crate::wire::{Envelope, GrpcServer, GrpcService, MESSAGE_BYTES_MAX, open};
@@ -29,14 +34,33 @@ use crate::wire::{Envelope, GrpcServer, GrpcService, MESSAGE_BYTES_MAX, open};
 /// How often a connection that is silent is probed.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
+/// Connections at once: every other process opens up to four.
+const CONNECTIONS_MAX: usize = 4096;
+
+/// A connection without an authenticated request is closed after this time.
+const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a stop waits for calls in flight. A peer behind a dead link never closes its end.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
 impl MetadataService {
     /// Serves on a TCP listener until the service is shut down.
     ///
     /// # Errors
     /// When the listener fails.
     pub async fn serve(&self, listener: TcpListener) -> io::Result<()> {
-        self.serve_on(TcpIncoming::from(listener).with_nodelay(Some(true)))
-            .await
+        let (port, clock) = (Port::Metadata, Arc::clone(&self.0.env.clock));
+        let acceptor = Acceptor::new(
+            listener,
+            port,
+            CONNECTIONS_MAX,
+            AUTHENTICATION_TIMEOUT,
+            clock,
+        );
+        let connections = futures::stream::unfold(acceptor, |acceptor| async {
+            Some((Ok::<_, io::Error>(acceptor.accept().await), acceptor))
+        });
+        self.serve_on(connections).await
     }
 
     /// Serves on connections of any kind until the service is shut down.
@@ -55,19 +79,48 @@ impl MetadataService {
         })
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        let service = self.clone();
+        let server = InterceptedService::new(server, move |head| service.authenticate(head));
         let stop = self.0.stop.clone();
         // More than there is room for calls: who finds none is refused, and holds up nobody. Those
         // beyond this wait, whatever group they are for.
         let calls_max = self.0.settings.calls_max.saturating_mul(2);
-        Server::builder()
+        let serve = Server::builder()
+            .max_concurrent_streams(u32::try_from(calls_max).ok())
             .concurrency_limit_per_connection(calls_max)
             .initial_stream_window_size(2 << 20)
             .initial_connection_window_size(4 << 20)
             .http2_keepalive_interval(Some(KEEP_ALIVE))
             .add_service(server)
-            .serve_with_incoming_shutdown(connections, async move { stop.cancelled().await })
-            .await
-            .map_err(io::Error::other)
+            .serve_with_incoming_shutdown(connections, async move { stop.cancelled().await });
+        let drained = async {
+            self.0.stop.cancelled().await;
+            self.0.env.clock.sleep(DRAIN_TIMEOUT).await;
+        };
+        tokio::select! {
+            biased;
+            served = serve => served.map_err(io::Error::other),
+            () = drained => Ok(()),
+        }
+    }
+
+    /// Checks the headers of a request, before any of its message is read.
+    fn authenticate(&self, mut head: Request<()>) -> Result<Request<()>, Status> {
+        self.peers().identity().admit(head.metadata())?;
+        if let Some(activity) = head.extensions().get::<Activity>() {
+            let call = activity.begin();
+            call.authenticated();
+            head.extensions_mut().insert(call);
+        }
+        self.peers().receive(self.0.replica, head.metadata())?;
+        Ok(head)
+    }
+
+    /// The replica that a message of the leader with this vote is for.
+    async fn follower(&self, group: PartitionId, vote: Vote) -> Result<Arc<Group>, Status> {
+        let replica = self.replica_for(group).await?;
+        self.check_leader(&replica, vote).await?;
+        Ok(replica)
     }
 
     /// The replica that a message of a leader is for; made when root placed it here and it is not
@@ -116,15 +169,17 @@ struct Door {
 impl Door {
     /// Checks a message and tells its group.
     fn admit(&self, request: &Request<Envelope>) -> Result<PartitionId, Status> {
-        let identity = self.service.peers().identity();
-        identity.admit(request.metadata())?;
-        identity.check(request.get_ref())?;
+        self.service.peers().identity().check(request.get_ref())?;
         Ok(PartitionId::new(request.get_ref().group))
     }
 
     fn seal<T: Serialize>(&self, group: PartitionId, value: &T) -> Response<Envelope> {
         Response::new(self.service.peers().identity().seal(group, value))
     }
+}
+
+fn enclosure(raft_id: u64) -> Option<EnclosureId> {
+    u32::try_from(raft_id).ok().map(EnclosureId::new)
 }
 
 fn stopped(error: impl std::error::Error) -> Status {
@@ -138,13 +193,18 @@ impl GrpcService for Door {
         let call: Call = open(request.get_ref())?;
         let newest = Level::new(request.get_ref().newest);
         let answer = self.service.call_of(&call, newest).await;
-        Ok(self.seal(group, &answer))
+        let mut response = self.seal(group, &answer);
+        if let Err(MetadataError::NotLeader { leader }) = answer {
+            let leader = leader.and_then(enclosure);
+            self.service.peers().relay(leader, response.metadata_mut());
+        }
+        Ok(response)
     }
 
     async fn append(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         let group = self.admit(&request)?;
         let entries: AppendEntriesRequest<TypeConfig> = open(request.get_ref())?;
-        let replica = self.service.replica_for(group).await?;
+        let replica = self.service.follower(group, entries.vote).await?;
         let answer = replica.append(entries).await.map_err(stopped)?;
         Ok(self.seal(group, &answer))
     }
@@ -152,17 +212,26 @@ impl GrpcService for Door {
     async fn beats(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         let group = self.admit(&request)?;
         let beats: Beats = open(request.get_ref())?;
-        // One group that is stuck holds up no other.
-        let limit = self.service.0.settings.raft.heartbeat;
+        let leader = beats.first().map(|(_, beat)| beat.vote.leader_id.node_id);
+        let leader = leader.and_then(enclosure);
+        let unreachable = leader.is_some_and(|leader| self.service.0.probes.hear(leader));
+        // A stuck group must not fail the others: the sender waits 3/4 of a heartbeat interval, of
+        // which it spends 1/8 gathering the batch.
+        let limit = self.service.0.settings.raft.heartbeat / 2;
         let answers = beats.into_iter().map(async |(group, beat)| {
             let answer = async {
-                let replica = self.service.replica_for(group).await.ok()?;
+                let replica = self.service.follower(group, beat.vote).await.ok()?;
                 self.service.groups().beat(&replica, beat).await.ok()
             };
             tokio::time::timeout(limit, answer).await.ok().flatten()
         });
         let answers: BeatAnswers = futures::future::join_all(answers).await;
-        Ok(self.seal(group, &answers))
+        let mut response = self.seal(group, &answers);
+        if unreachable {
+            let headers = response.metadata_mut();
+            headers.insert(UNREACHABLE, MetadataValue::from_static("1"));
+        }
+        Ok(response)
     }
 
     async fn vote(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
@@ -172,7 +241,6 @@ impl GrpcService for Door {
             .service
             .voter(group)
             .await?
-            .raft
             .vote(ask)
             .await
             .map_err(stopped)?;
@@ -200,11 +268,7 @@ impl GrpcService for Door {
         let group = self.admit(&request)?;
         let ask: TransferLeaderRequest<TypeConfig> = open(request.get_ref())?;
         let replica = self.service.voter(group).await?;
-        let answer = replica
-            .raft
-            .handle_transfer_leader(ask)
-            .await
-            .map_err(stopped)?;
+        let answer = replica.accept_transfer(ask).await.map_err(stopped)?;
         Ok(self.seal(group, &answer))
     }
 
@@ -213,8 +277,8 @@ impl GrpcService for Door {
         request: Request<Streaming<Envelope>>,
     ) -> Result<Response<Envelope>, Status> {
         let identity = self.service.peers().identity();
-        identity.admit(request.metadata())?;
-        let mut parts = request.into_inner();
+        // The extensions mark the connection as busy.
+        let (_, _busy, mut parts) = request.into_parts();
         let first = parts
             .message()
             .await?
@@ -223,6 +287,8 @@ impl GrpcService for Door {
         let group = PartitionId::new(first.group);
         let replica = self.service.replica_for(group).await?;
         let (vote, meta, staged) = self.stage(group, first, parts).await?;
+        self.service.check_leader(&replica, vote).await?;
+        let _lease = replica.may_grant_lease().await;
         let snapshot = SnapshotOf::<TypeConfig, SnapshotData> {
             meta,
             snapshot: staged,

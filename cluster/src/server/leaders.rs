@@ -107,7 +107,7 @@ impl MetadataService {
             return false;
         }
         tracing::info!(group = %group.id, to, "another replica is to lead");
-        group.raft.trigger().transfer_leader(to).await.is_ok()
+        group.transfer_to(to).await
     }
 
     /// Gives all groups away that this replica leads, as far as others can take them at once: else

@@ -12,12 +12,15 @@ mod exports;
 mod growth;
 pub mod grpc;
 mod keeper;
+mod leader_check;
 mod leaders;
 mod members;
 mod mover;
 mod planner;
+mod reachability;
 pub mod read;
 mod reads;
+mod rebuild;
 mod replicas;
 mod retired;
 mod roles;
@@ -59,6 +62,7 @@ use beats::Beats;
 use evenness::Weights;
 use exports::Exports;
 use growth::Samples;
+use reachability::Probes;
 use read::ReadSettings;
 use reads::Reads;
 use roles::Roles;
@@ -80,6 +84,7 @@ pub(crate) struct Inner {
     peers: Arc<Peers>,
     groups: Arc<Groups>,
     beats: Beats,
+    probes: Probes,
     reads: Reads,
     roles: Roles,
     /// For the bytes of commands.
@@ -128,6 +133,13 @@ impl MetadataService {
     pub async fn shutdown(&self) {
         self.resign().await;
         self.halt().await;
+        let Some(database) = self.0.rocks.clone() else {
+            return;
+        };
+        let closed = env::spawn_blocking(move || database.hold()?.rocks()?.close()).await;
+        if let Ok(Err(error)) = closed {
+            tracing::warn!(%error, "cannot record the clean shutdown of the metadata store");
+        }
     }
 
     /// Stops the loops and the replicas, whatever they lead.
@@ -304,7 +316,7 @@ impl MetadataService {
     async fn question(&self, call: &Call) -> Result<Answer> {
         let group = self.group(call.group().unwrap_or(PartitionId::ROOT))?;
         group.linearize().await?;
-        let grace = self.0.settings.keeper.garbage_grace.as_millis();
+        let grace = self.garbage_grace().as_millis();
         let settings = ReadSettings {
             garbage_grace_ms: u64::try_from(grace).unwrap_or(u64::MAX),
         };
@@ -367,7 +379,8 @@ impl MetadataService {
     /// Only the leader hears heartbeats; its term.
     fn check_root_leader(&self) -> Result<u64> {
         let group = self.group(PartitionId::ROOT)?;
-        if group.leads() {
+        // One that was deposed and cannot be told so would keep its own node's heartbeats.
+        if group.is_followed() {
             return Ok(group.metrics().current_term);
         }
         let leader = group.metrics().current_leader;

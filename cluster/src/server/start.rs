@@ -14,16 +14,18 @@ use super::device::Known;
 use super::evenness::Weights;
 use super::exports::Exports;
 use super::growth::Samples;
+use super::reachability::Probes;
 use super::reads::Reads;
 use super::roles::Roles;
 use super::room::Room;
 use super::view::Views;
-use super::{Inner, MetadataService, keeper};
+use super::{Inner, MetadataService, keeper, rebuild};
 use crate::api::level::LevelError;
 use crate::device::Device;
 use crate::env::{self, Env};
 use crate::raft::database::Database;
 use crate::raft::groups::{Groups, Parts};
+use crate::raft::integrity::is_corruption;
 use crate::raft::store::{LogStore, StateStore};
 use crate::settings::{Settings, SettingsError};
 use crate::wire::Peers;
@@ -67,6 +69,13 @@ pub enum StartError {
     },
 }
 
+impl StartError {
+    /// Whether the metadata store is corrupt, and no other replicas could rebuild it.
+    pub fn is_corruption(&self) -> bool {
+        matches!(self, Self::Storage { source, .. } if is_corruption(source))
+    }
+}
+
 /// Where a service keeps what must survive it.
 pub struct Storage {
     /// Logs.
@@ -87,8 +96,14 @@ impl Storage {
         }
     }
 
-    /// Opens the database in the folder of the settings, and fits these to the device.
-    fn open(settings: &mut Settings) -> io::Result<Self> {
+    /// Opens the database in the folder of the settings; returns these fitted to the device.
+    async fn open(mut settings: Settings) -> io::Result<(Self, Settings)> {
+        let open = move || Self::open_blocking(&mut settings).map(|storage| (storage, settings));
+        let opened = env::spawn_blocking(open).await;
+        opened.map_err(io::Error::other).flatten()
+    }
+
+    fn open_blocking(settings: &mut Settings) -> io::Result<Self> {
         std::fs::create_dir_all(&settings.dir)?;
         let device = Device::new(&settings.dir, &settings.storage);
         let fill = device.measure()?;
@@ -110,21 +125,30 @@ impl Storage {
 
 impl MetadataService {
     /// Opens the folder, resumes the groups that it holds replicas of, and runs the loops. Creates
-    /// no cluster: see [`MetadataService::bootstrap`] (PROTOCOLS 10).
+    /// no cluster: see [`MetadataService::bootstrap`] (PROTOCOLS 10). A corrupt store is moved
+    /// aside and rebuilt, if a quorum of other replicas runs.
     ///
     /// # Errors
     /// When the settings cannot work or the folder cannot be used.
     pub async fn start(
-        mut settings: Settings,
+        settings: Settings,
         replica: Replica,
         peers: Arc<Peers>,
         env: Env,
     ) -> std::result::Result<Self, StartError> {
         settings.validate().map_err(StartError::Settings)?;
         let dir = settings.dir.display().to_string();
-        let open = move || Storage::open(&mut settings).map(|storage| (storage, settings));
-        let opened = env::spawn_blocking(open).await;
-        let opened = opened.map_err(io::Error::other).flatten();
+        let opened = async {
+            match Storage::open(settings.clone()).await {
+                Err(error) if is_corruption(&error) => {
+                    let db = settings.dir.join("db");
+                    rebuild::make_way(&db, error, (&peers, replica.id), &env).await?;
+                    Storage::open(settings).await
+                }
+                opened => opened,
+            }
+        };
+        let opened = opened.await;
         let (storage, settings) = opened.map_err(|source| StartError::Storage { dir, source })?;
         Self::start_on(storage, settings, replica, peers, env).await
     }
@@ -147,6 +171,7 @@ impl MetadataService {
             source,
         };
         let staging = staging_in(&settings.dir).map_err(failed)?;
+        peers.set_own(replica.id, &replica.address);
         let parts = Parts {
             replica: replica.id,
             logs: storage.logs,
@@ -168,6 +193,7 @@ impl MetadataService {
             peers,
             groups,
             beats: Beats::default(),
+            probes: Probes::default(),
             reads: Reads::default(),
             roles: Roles::default(),
             proposals,
@@ -182,26 +208,15 @@ impl MetadataService {
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
         }));
-        if let Ok(view) = service.local_view() {
-            let identity = service.0.peers.identity();
-            let (cluster, incarnation) = (view.cluster, view.incarnation);
-            let ours = cluster == identity.cluster && incarnation == identity.incarnation;
-            if view.revision > 0 && !ours {
-                service.shutdown().await;
-                return Err(StartError::Foreign {
-                    dir,
-                    cluster,
-                    incarnation,
-                });
-            }
-            if let Err(outdated) = service.levels().check() {
-                service.shutdown().await;
-                return Err(StartError::Outdated(outdated));
-            }
+        if let Err(error) = service.check_stored(dir) {
+            service.shutdown().await;
+            return Err(error);
         }
+        service.announce();
         service.0.tasks.spawn(keeper::run(service.clone()));
         service.0.tasks.spawn(service.clone().keep_time());
         service.0.tasks.spawn(service.clone().follow());
+        service.0.tasks.spawn(service.clone().watch_reachability());
         service.0.tasks.spawn(service.clone().tell_roles());
         if let Some((database, device)) = storage.rocks {
             let keep = service.clone().keep_device(device, database);
@@ -210,11 +225,37 @@ impl MetadataService {
         Ok(service)
     }
 
+    /// Checks the stored root state against this process, and reads the addresses in it.
+    fn check_stored(&self, dir: String) -> std::result::Result<(), StartError> {
+        let Ok(view) = self.local_view() else {
+            return Ok(());
+        };
+        let identity = self.0.peers.identity();
+        let (cluster, incarnation) = (view.cluster, view.incarnation);
+        let ours = cluster == identity.cluster && incarnation == identity.incarnation;
+        if view.revision > 0 && !ours {
+            return Err(StartError::Foreign {
+                dir,
+                cluster,
+                incarnation,
+            });
+        }
+        self.0.peers.learn_topology(&view.topology);
+        self.levels().check().map_err(StartError::Outdated)
+    }
+
+    fn announce(&self) {
+        if !self.0.groups.all().is_empty() {
+            self.0.peers.announce();
+        }
+    }
+
     /// Is the timer of the groups until the service stops. Apart from the keeper, which waits for
     /// commits.
     async fn keep_time(self) {
         while self.pause(self.0.settings.raft.heartbeat).await {
             self.0.groups.keep_time();
+            self.announce();
         }
     }
 }

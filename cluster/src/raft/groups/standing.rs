@@ -14,7 +14,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use super::{Group, Groups};
 use crate::env::Clock;
 use crate::raft::state_machine::GroupState;
-use crate::raft::types::TypeConfig;
+use crate::raft::types::{TypeConfig, Vote};
 use crate::raft::young::Young;
 
 /// Whether a replica may vote and stand. Both reasons why not come and go by themselves; openraft
@@ -84,6 +84,17 @@ impl Group {
     /// Whether the replica was made empty, or has lost something, and has not caught up since.
     pub(crate) fn is_young(&self) -> bool {
         self.standing.young.is()
+    }
+
+    /// Whether the replica may handle messages of the leader with this vote. A young one has
+    /// forgotten which leaders were deposed, and needs [`Group::accept_from`] first.
+    pub(crate) fn accepts(&self, vote: Vote) -> bool {
+        self.standing.young.accepts(vote)
+    }
+
+    /// Lets a young replica follow the leader with this vote, and later ones.
+    pub(crate) fn accept_from(&self, vote: Vote) {
+        self.standing.young.confirm(vote);
     }
 
     /// From now on it votes and stands, as far as leases let it.

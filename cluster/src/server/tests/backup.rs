@@ -58,7 +58,7 @@ async fn restored(backup: &Path, target: &Target) -> Restored {
     loop {
         match restore(backup, target) {
             Ok(restored) => return restored,
-            Err(error) if report(&error).contains("lock hold by current process") => {
+            Err(error) if report(&error).contains("is in use") => {
                 tokio::time::sleep(std::time::Duration::from_millis(20)).await;
             }
             Err(error) => panic!("{}", report(&error)),

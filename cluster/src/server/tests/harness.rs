@@ -148,7 +148,7 @@ impl Cluster {
             let env = Env::seeded(u64::from(id));
             match MetadataService::start(settings, replica, peers, env).await {
                 // Tasks of the one before it still let go of the folder.
-                Err(error) if read::report(&error).contains("lock hold by current process") => {
+                Err(error) if read::report(&error).contains("is in use") => {
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
                 started => return started,
@@ -209,9 +209,17 @@ impl Cluster {
         let _ = serving.await;
     }
 
+    /// Stops a replica as an operator does, and waits until its server has ended.
+    pub(super) async fn shut_down_and_drain(&mut self, id: u32) {
+        let Running { service, serving } = self.running.remove(&id).unwrap();
+        service.shutdown().await;
+        let drained = tokio::time::timeout(Duration::from_secs(120), serving).await;
+        drained.expect("the server does not end").unwrap();
+    }
+
     /// Waits until nothing of a replica that was stopped is open any more. Its database would
     /// remove files by their names, whoever has them by then.
-    async fn rest(&self, id: u32) -> PathBuf {
+    pub(super) async fn rest(&self, id: u32) -> PathBuf {
         let folder = self.dir.path().join(id.to_string());
         let is_open = || {
             let open = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
@@ -258,6 +266,30 @@ impl Cluster {
             address: self.addresses[&enclosure].clone(),
             incarnation: self.identity.incarnation,
         }
+    }
+
+    /// Lets processes that start from now on know all addresses, as from a configuration file.
+    pub(super) fn configure(&mut self) {
+        self.known = self.addresses.clone();
+    }
+
+    /// Starts stopped replicas at new addresses, with a new configuration.
+    pub(super) async fn renumber(&mut self) {
+        let mut listeners = Vec::new();
+        for (id, address) in &mut self.addresses {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            *address = listener.local_addr().unwrap().to_string();
+            listeners.push((id.get(), listener));
+        }
+        self.configure();
+        for (id, listener) in listeners {
+            self.run(id, listener).await;
+        }
+    }
+
+    /// The address that a replica listens on.
+    pub(super) fn address(&self, id: u32) -> &str {
+        &self.addresses[&EnclosureId::new(id)]
     }
 
     /// Starts a replica again, at its address.

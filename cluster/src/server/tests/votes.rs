@@ -19,7 +19,7 @@ use crate::partition;
 use crate::server::read;
 
 /// Until something holds.
-async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+pub(super) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let end = tokio::time::Instant::now() + WAIT_MAX;
     while !holds().await {
         assert!(tokio::time::Instant::now() < end, "{what}");

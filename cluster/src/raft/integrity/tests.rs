@@ -1,0 +1,161 @@
+use std::os::unix::fs::FileExt;
+
+use enfilade_placement::PartitionId;
+use tempfile::TempDir;
+
+use super::*;
+use crate::raft::rocks::Rocks;
+use crate::raft::store::StateStore;
+use crate::settings::StorageSettings;
+
+/// Acknowledged writes: each marks one group, and is synced.
+const WRITES: u32 = 60;
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Stop {
+    Clean,
+    Kill,
+}
+
+fn open_store(dir: &Path) -> io::Result<Rocks> {
+    loop {
+        match Rocks::open(dir, &StorageSettings::default()) {
+            // A process that another test forks holds the lock until it executes.
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {}
+            opened => return opened,
+        }
+    }
+}
+
+/// A database with half of its writes in tables and half in the write-ahead log.
+fn written(stop: Stop) -> TempDir {
+    let dir = TempDir::new().unwrap();
+    let rocks = open_store(dir.path()).unwrap();
+    for number in 1..=WRITES {
+        rocks.set_young(PartitionId::new(number), true).unwrap();
+        if number == WRITES / 2 {
+            rocks.relieve().unwrap();
+        }
+    }
+    if stop == Stop::Clean {
+        rocks.close().unwrap();
+    }
+    dir
+}
+
+fn assert_complete(rocks: &Rocks, what: &str) {
+    for number in 1..=WRITES {
+        let kept = rocks.is_young(PartitionId::new(number));
+        assert!(kept.unwrap(), "{what}: write {number} is lost silently");
+    }
+}
+
+fn log_of(dir: &Path) -> PathBuf {
+    files(dir, &["log"]).unwrap().into_iter().max().unwrap()
+}
+
+fn copy_of(dir: &Path) -> TempDir {
+    let copy = TempDir::new().unwrap();
+    for entry in fs::read_dir(dir).unwrap().flatten() {
+        fs::copy(entry.path(), copy.path().join(entry.file_name())).unwrap();
+    }
+    copy
+}
+
+/// The check refuses the damage, or a copy of the database still holds every write.
+fn refused_or_complete(dir: &Path, what: &str) -> bool {
+    match verify(dir, 64, u64::MAX) {
+        Ok(()) => {
+            assert_complete(&open_store(copy_of(dir).path()).unwrap(), what);
+            false
+        }
+        Err(error) => {
+            assert!(is_corruption(&error), "{what}: {error}");
+            true
+        }
+    }
+}
+
+#[test]
+fn no_flipped_bit_truncation_or_missing_file_loses_a_write_silently() {
+    for stop in [Stop::Clean, Stop::Kill] {
+        let dir = written(stop);
+        let mut refused = 0;
+        for entry in fs::read_dir(dir.path()).unwrap().flatten() {
+            let (path, name) = (entry.path(), entry.file_name().into_string().unwrap());
+            if name.starts_with("LOG") || name.starts_with("OPTIONS") {
+                continue;
+            }
+            let intact = fs::read(&path).unwrap();
+            for at in (0..intact.len()).step_by(intact.len() / 7 + 1) {
+                let mut flipped = intact.clone();
+                flipped[at] ^= 1 << (at % 8);
+                for (how, bytes) in [("flip", &flipped[..]), ("cut", &intact[..at])] {
+                    fs::write(&path, bytes).unwrap();
+                    let what = format!("{stop:?}, {name}, {how} at {at}");
+                    refused += u32::from(refused_or_complete(dir.path(), &what));
+                }
+            }
+            fs::write(&path, &intact).unwrap();
+            let away = dir.path().join("away");
+            fs::rename(&path, &away).unwrap();
+            refused_or_complete(dir.path(), &format!("{stop:?}, {name} removed"));
+            fs::rename(&away, &path).unwrap();
+        }
+        assert!(refused > 20, "{refused}");
+        assert_complete(&open_store(dir.path()).unwrap(), "undamaged");
+    }
+}
+
+#[test]
+fn a_torn_tail_with_holes_recovers_unattended() {
+    let dir = written(Stop::Kill);
+    let rocks = open_store(dir.path()).unwrap();
+    let synced = fs::metadata(log_of(dir.path())).unwrap().len();
+    for _ in 0..100 {
+        let group = PartitionId::new(WRITES + 1);
+        rocks.commit(group, Vec::new(), &[7; 500]).unwrap();
+    }
+    drop(rocks);
+    let log = File::options().write(true).open(log_of(dir.path()));
+    log.unwrap().write_all_at(&[0; 4096], synced + 700).unwrap();
+    assert_complete(&open_store(dir.path()).unwrap(), "torn tail");
+}
+
+#[test]
+fn a_store_without_a_watermark_is_checked_strictly() {
+    let dir = written(Stop::Kill);
+    fs::remove_file(dir.path().join(watermark::FILE)).unwrap();
+    assert!(!refused_or_complete(dir.path(), "intact"));
+    let log = File::options().write(true).open(log_of(dir.path()));
+    log.unwrap().write_all_at(&[0xff], 10).unwrap();
+    assert!(refused_or_complete(dir.path(), "flipped"));
+}
+
+#[test]
+fn a_copy_of_a_running_store_opens_unless_it_is_damaged() {
+    let dir = written(Stop::Kill);
+    let rocks = open_store(dir.path()).unwrap();
+    let copy = copy_of(dir.path());
+    rocks.set_young(PartitionId::new(WRITES + 1), true).unwrap();
+    let [from, to] = [&dir, &copy].map(|dir| dir.path().join(watermark::FILE));
+    fs::copy(from, to).unwrap();
+    assert!(!refused_or_complete(copy.path(), "copy"));
+    let log = File::options().write(true).open(log_of(copy.path()));
+    log.unwrap().write_all_at(&[0xff], 10).unwrap();
+    assert!(refused_or_complete(copy.path(), "damaged copy"));
+}
+
+#[test]
+fn a_refusal_changes_no_file() {
+    let dir = written(Stop::Clean);
+    fs::write(log_of(dir.path()), b"garbage").unwrap();
+    let content = || {
+        let files = fs::read_dir(dir.path()).unwrap().flatten();
+        let files = files.map(|file| (file.path(), fs::read(file.path()).unwrap()));
+        files.collect::<std::collections::BTreeMap<_, _>>()
+    };
+    let before = content();
+    assert!(is_corruption(&open_store(dir.path()).err().unwrap()));
+    assert!(before == content());
+}

@@ -1,0 +1,123 @@
+//! The count of synced writes, kept both inside the database and in a file beside it.
+//!
+//! RocksDB cannot tell a torn tail from corruption: point-in-time recovery stops at the first bad
+//! record of the write-ahead log and drops the rest. So every synced batch also stores its number,
+//! and the file gets that number after the sync and before the acknowledgement. A recovery that
+//! ends below the number in the file has dropped acknowledged writes.
+//!
+//! The file is not synced with each write. After a kill it is exact; after a power cut it may be
+//! behind, which never causes a false alarm. Its content fits in one sector, so it is never torn.
+//! Releases that do not know the file ignore it and the row, which leaves the two consistent.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::Path;
+use std::sync::{Mutex, PoisonError};
+
+use crc_fast::{CrcAlgorithm, checksum};
+use enfilade_placement::PartitionId;
+use rocksdb::{DB, WriteBatch, WriteOptions};
+
+use super::rocks::{Kept, RAFT, family, kept_key};
+
+/// The name of the file in the database folder.
+pub(super) const FILE: &str = "WATERMARK";
+
+/// Count, inode, clean-shutdown flag and checksum, as big-endian words.
+const WORDS: usize = 4;
+
+/// The content of the file.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Mark {
+    /// Writes that were synced.
+    pub(super) count: u64,
+    /// The file was copied from a database that was not shut down. If that one was running, its
+    /// write-ahead log may have been copied earlier than this file.
+    pub(super) live_copy: bool,
+}
+
+impl Mark {
+    /// Reads the file; none when it is missing or fails its checksum.
+    pub(super) fn read(dir: &Path) -> io::Result<Option<Self>> {
+        let path = dir.join(FILE);
+        let bytes = match std::fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read?,
+        };
+        let (&[count, inode, closed, _], []) = bytes.as_chunks::<8>() else {
+            return Ok(None);
+        };
+        let [count, inode, closed] = [count, inode, closed].map(u64::from_be_bytes);
+        let live_copy = closed == 0 && inode != std::fs::metadata(&path)?.ino();
+        let valid = encode([count, inode, closed]) == bytes;
+        Ok(valid.then_some(Self { count, live_copy }))
+    }
+}
+
+fn encode(words: [u64; WORDS - 1]) -> Vec<u8> {
+    let mut bytes = words.map(u64::to_be_bytes).concat();
+    let sum = checksum(CrcAlgorithm::Crc64Nvme, &bytes);
+    bytes.extend(sum.to_be_bytes());
+    bytes
+}
+
+/// The number of the last synced write that a database holds.
+pub(super) fn stored_count(db: &DB) -> Result<u64, rocksdb::Error> {
+    let Some(raft) = db.cf_handle(RAFT) else {
+        return Ok(0);
+    };
+    let value = db.get_cf(raft, kept_key(PartitionId::ROOT, Kept::SyncedWrites))?;
+    let value = value.and_then(|value| value.try_into().ok());
+    Ok(value.map_or(0, u64::from_be_bytes))
+}
+
+/// Performs all synced writes of a database.
+pub(super) struct Watermark {
+    file: File,
+    inode: u64,
+    /// Locked during a write, so that the numbers reach the log and the file in order.
+    count: Mutex<u64>,
+}
+
+impl Watermark {
+    /// Continues the count of a database that was verified and has just been opened.
+    pub(super) fn open(dir: &Path, db: &DB) -> io::Result<Self> {
+        let mut options = File::options();
+        let options = options.write(true).create(true).truncate(false);
+        let file = options.open(dir.join(FILE))?;
+        file.set_len(WORDS as u64 * 8)?;
+        let watermark = Self {
+            inode: file.metadata()?.ino(),
+            count: Mutex::new(stored_count(db).map_err(io::Error::other)?),
+            file,
+        };
+        watermark.write(db, WriteBatch::default())?;
+        watermark.file.sync_all()?;
+        File::open(dir)?.sync_all()?;
+        Ok(watermark)
+    }
+
+    /// Writes a batch; it and all earlier writes are durable when this returns.
+    pub(super) fn write(&self, db: &DB, batch: WriteBatch) -> io::Result<()> {
+        self.advance(db, batch, 0)
+    }
+
+    /// Makes all writes and the file durable, and records a clean shutdown.
+    pub(super) fn close(&self, db: &DB) -> io::Result<()> {
+        self.advance(db, WriteBatch::default(), 1)?;
+        self.file.sync_data()
+    }
+
+    fn advance(&self, db: &DB, mut batch: WriteBatch, closed: u64) -> io::Result<()> {
+        let mut count = self.count.lock().unwrap_or_else(PoisonError::into_inner);
+        *count += 1;
+        let key = kept_key(PartitionId::ROOT, Kept::SyncedWrites);
+        batch.put_cf(family(db, RAFT), key, count.to_be_bytes());
+        let mut options = WriteOptions::default();
+        options.set_sync(true);
+        db.write_opt(batch, &options).map_err(io::Error::other)?;
+        let content = encode([*count, self.inode, closed]);
+        self.file.write_all_at(&content, 0)
+    }
+}
