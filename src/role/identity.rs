@@ -20,7 +20,7 @@ pub(crate) struct Identity {
     /// Its id there; none before it has joined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) enclosure: Option<EnclosureId>,
-    /// Whether its metadata folder was made: an empty one is a loss from then on.
+    /// Whether it has joined with a metadata store: a missing one is a loss from then on.
     #[serde(default)]
     pub(crate) meta: bool,
     /// The life of the cluster that it takes part in.
@@ -98,18 +98,24 @@ impl Identity {
         Ok(new)
     }
 
-    /// Refuses to begin anew where replicas were: they have voted.
+    /// Checks that the metadata store still exists, or that other replicas can refill a new one.
     ///
     /// # Errors
-    /// When the folder is gone.
-    pub(crate) fn check_meta(&self, folder: &Path) -> Result<()> {
-        let there = std::fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some());
+    /// When the store is lost and `peers` is 0.
+    pub(crate) fn check_meta(&self, folder: &Path, peers: usize) -> Result<()> {
+        let files = std::fs::read_dir(folder.join("db"));
+        if !self.meta || files.is_ok_and(|mut files| files.next().is_some()) {
+            return Ok(());
+        }
         ensure!(
-            there || !self.meta,
-            "the metadata folder {} is gone or empty; an enclosure that has lost its replicas \
-             must not vote again",
+            peers > 0,
+            "cannot start the metadata service: its folder {} is gone or empty, and `metadata` in \
+             the configuration lists no other replica to rebuild it from. Mount its device, list \
+             the other replicas, or restore a backup with `enfilade meta restore`",
             folder.display()
         );
+        tracing::warn!(folder = %folder.display(), "the metadata folder is gone or empty; it is \
+            rebuilt from the other replicas, and does not vote until it has caught up");
         Ok(())
     }
 }
@@ -119,19 +125,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_metadata_folder_that_was_lost_is_not_begun_anew() {
+    fn a_lost_metadata_folder_is_begun_anew_only_with_peers() {
         let folder = tempfile::tempdir().unwrap();
         let meta = folder.path().join("meta");
         let new = Identity::default();
-        new.check_meta(&meta).unwrap();
+        new.check_meta(&meta, 0).unwrap();
         let used = Identity { meta: true, ..new };
-        assert!(
-            used.check_meta(&meta)
-                .unwrap_err()
-                .to_string()
-                .contains("is gone or empty")
-        );
-        std::fs::create_dir_all(meta.join("db")).unwrap();
-        used.check_meta(&meta).unwrap();
+        used.check_meta(&meta, 2).unwrap();
+        for remains in ["", "snapshots", "db"] {
+            std::fs::create_dir_all(meta.join(remains)).unwrap();
+            let error = used.check_meta(&meta, 0).unwrap_err().to_string();
+            assert!(error.contains("is gone or empty"), "{error}");
+        }
+        std::fs::write(meta.join("db/CURRENT"), "").unwrap();
+        used.check_meta(&meta, 0).unwrap();
     }
 }

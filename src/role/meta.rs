@@ -7,17 +7,19 @@ use anyhow::{Context as _, Result, ensure};
 use async_trait::async_trait;
 use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::root::Birth;
+use enfilade_cluster::call::{Answer, Call};
 use enfilade_cluster::client::{ClientSettings, in_process, remote};
 use enfilade_cluster::env::Env;
 use enfilade_cluster::server::{MetadataService, Replica};
 use enfilade_cluster::settings::Settings;
 use enfilade_cluster::wire::{Identity, Peers, dial_tcp};
-use enfilade_placement::{ClusterId, EnclosureId, Incarnation, Profile};
+use enfilade_placement::{ClusterId, EnclosureId, Incarnation, PartitionId, Profile};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 use crate::admin::{model, routes};
 use crate::credentials::Token;
+use crate::role::identity;
 
 /// How many volumes are kept open, unless said otherwise: two for each of two busy gateways.
 pub(crate) const OPEN_VOLUMES: u32 = 4;
@@ -82,6 +84,11 @@ impl Meta {
         Arc::new(in_process::client(&self.service))
     }
 
+    /// Whether this process holds a replica of the root group.
+    pub(crate) async fn holds_root(&self) -> bool {
+        holds_root(&self.service).await
+    }
+
     /// Stops the replicas and their server.
     pub(crate) async fn stop(self) {
         self.service.shutdown().await;
@@ -94,19 +101,30 @@ impl Meta {
     }
 }
 
+async fn holds_root(service: &MetadataService) -> bool {
+    let Ok(Answer::Groups(groups)) = service.call(&Call::Groups).await else {
+        return false;
+    };
+    let mut groups = groups.iter();
+    groups.any(|one| one.group == PartitionId::ROOT && one.applied > 0)
+}
+
 /// Begins a cluster at this process's replicas, when the process that was told to create one says
 /// so (PROTOCOLS 10).
 pub(crate) struct Begin {
     service: MetadataService,
     cluster: ClusterId,
+    /// Whether this process has been a member of the cluster.
+    member: bool,
 }
 
 impl Begin {
     /// For the replicas of a process.
-    pub(crate) fn new(service: &MetadataService, cluster: ClusterId) -> Self {
+    pub(crate) fn new(service: &MetadataService, identity: &identity::Identity) -> Self {
         Self {
             service: service.clone(),
-            cluster,
+            cluster: identity.cluster,
+            member: identity.meta,
         }
     }
 }
@@ -114,6 +132,12 @@ impl Begin {
 #[async_trait]
 impl routes::Birth for Begin {
     async fn begin(&self, birth: model::Birth) -> Result<()> {
+        // Empty metadata would disown every shard on the drives.
+        ensure!(
+            !self.member || holds_root(&self.service).await,
+            "cannot create the cluster: it exists already, and this node has lost its metadata. \
+             Start the other replicas, or restore a backup with `enfilade meta restore`"
+        );
         let profile: Profile = birth.profile.parse()?;
         let members: BTreeMap<EnclosureId, String> = birth
             .replicas

@@ -1,13 +1,16 @@
 //! The process of one enclosure: `enfilade node`. Runs the roles that its configuration names, in
 //! order, and stops them in the other order. Never creates a cluster (PROTOCOLS 10).
 
+mod claim;
+mod known_replicas;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
 use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::root::Addresses;
+use enfilade_cluster::api::root::{Addresses, RootView};
 use enfilade_cluster::client::remote;
 use enfilade_cluster::env::Env;
 use enfilade_cluster::server::Replica;
@@ -25,6 +28,7 @@ use crate::credentials::{RootCredentials, Token};
 use crate::files;
 use crate::limits::Limits;
 use crate::os;
+
 use crate::role::drives::{self, DistantNodes, Node};
 use crate::role::gateway::{self, S3Server};
 use crate::role::identity::Identity;
@@ -35,6 +39,8 @@ use crate::signals::{StopSignals, Why};
 use crate::telemetry;
 use crate::up::births::join;
 use crate::up::lock::FolderLock;
+
+use claim::{Claim, Decision};
 
 /// A port that another process is just leaving is tried again so long.
 const PORT_TIME: Duration = Duration::from_secs(5);
@@ -75,6 +81,7 @@ pub(crate) async fn run(args: NodeArgs) -> Result<()> {
                 tracing::info!(?why, "stopping");
             }
             life = process.outlived() => joined = Err(Outlived(life).into()),
+            error = process.follow_topology() => joined = Err(error),
         }
     }
     signals.lose_patience();
@@ -163,7 +170,7 @@ impl Process {
         if let Some(meta) = &meta {
             let _ = admin
                 .birth
-                .set(Arc::new(Begin::new(meta.service(), token.cluster)));
+                .set(Arc::new(Begin::new(meta.service(), &identity)));
         }
         let admin_server =
             admin_socket.map(|socket| AdminServer::start(socket, Arc::clone(&admin)));
@@ -192,21 +199,20 @@ impl Process {
     /// Waits for the cluster, enters the enclosure, and starts what needs it.
     async fn join(&mut self) -> Result<()> {
         self.await_cluster().await?;
-        let [shard, meta, admin] = self.config.addresses()?;
-        let addresses = Addresses { shard, meta, admin };
         if self.config.node.is_some() || self.config.meta.is_some() {
-            let (known, chain) = (self.identity.enclosure, self.config.chain);
+            let (number, chain) = (self.claim_number().await?, self.config.chain);
             let metadata = self.metadata.as_ref();
-            let id = join(metadata, &self.env, known, chain, addresses).await?;
-            if known != Some(id) {
-                self.identity.enclosure = Some(id);
-                self.identity.write(&self.config.folder)?;
-            }
+            let id = join(metadata, &self.env, number, chain, self.addresses()?).await?;
+            self.identity.enclosure = Some(id);
             if self.meta.is_none() {
                 // It holds no replica yet, and can be given one.
                 let (parts, peers) = ((&self.config, &self.limits), &self.peers);
                 let (env, socket) = (&self.env, &mut self.meta_socket);
                 self.meta = start_meta(parts, &self.identity, peers, env, socket).await?;
+            }
+            self.identity.meta |= self.meta.is_some();
+            if Identity::of(&self.config.folder)?.as_ref() != Some(&self.identity) {
+                self.identity.write(&self.config.folder)?;
             }
             self.start_node(id).await?;
         }
@@ -217,6 +223,79 @@ impl Process {
             "running"
         );
         Ok(())
+    }
+
+    fn addresses(&self) -> Result<Addresses> {
+        let [shard, meta, admin] = self.config.addresses()?;
+        Ok(Addresses { shard, meta, admin })
+    }
+
+    /// Whether this process holds a replica of the root group, and a client that reaches the root
+    /// leader. The local client would call this process if another with its number leads.
+    async fn root_client(&self) -> (bool, Arc<dyn MetadataClient>) {
+        match &self.meta {
+            Some(meta) if meta.holds_root().await => (true, Arc::clone(&self.metadata)),
+            _ => {
+                let peers = Arc::clone(&self.peers);
+                (false, meta::remote_client(peers, self.env.clone()))
+            }
+        }
+    }
+
+    /// The enclosure number to join with; none: the next free one.
+    async fn claim_number(&self) -> Result<Option<EnclosureId>> {
+        if self.supervised {
+            return Ok(self.identity.enclosure);
+        }
+        let mut logged = false;
+        loop {
+            let view = self.await_cluster().await?;
+            let (holds_root, metadata) = self.root_client().await;
+            let claim = Claim {
+                number: self.identity.enclosure,
+                joined_before: Identity::of(&self.config.folder)?.is_some(),
+                holds_root,
+                chain: self.config.chain,
+                addresses: self.addresses()?,
+            };
+            match claim.decide(&view) {
+                Decision::Join(number) => return Ok(number),
+                Decision::Refuse(holder) => return Err(claim::refusal(holder)),
+                Decision::JoinIfSilent(holder) => {
+                    claim::ensure_silent(holder, metadata.as_ref(), &self.env).await?;
+                    return Ok(Some(holder.id));
+                }
+                Decision::Wait if !std::mem::replace(&mut logged, true) => {
+                    tracing::info!("waiting for the first metadata replicas to join");
+                }
+                Decision::Wait => {}
+            }
+            self.env.clock.sleep(PAUSE).await;
+        }
+    }
+
+    /// Remembers the other replicas, and returns when another node has joined under this node's
+    /// number: two may claim a free one at once, or this one was replaced while it was cut off.
+    async fn follow_topology(&self) -> anyhow::Error {
+        let id = self.identity.enclosure.filter(|_| !self.supervised);
+        let (Some(id), Ok(own)) = (id, self.addresses()) else {
+            return std::future::pending().await;
+        };
+        let joined = self.config.node.is_some() || self.config.meta.is_some();
+        let mut revision = 0;
+        loop {
+            if let Ok(view) = self.metadata.watch(revision, LIFE_PERIOD).await {
+                revision = view.revision;
+                let holder = view.topology.enclosures.get(&id);
+                if let Some(holder) = holder.filter(|one| joined && !claim::is_at(one, &own)) {
+                    return claim::refusal(holder);
+                }
+                if let Err(error) = known_replicas::update(&self.config.folder, &view, id) {
+                    tracing::warn!(%error, "cannot remember the addresses of the replicas");
+                }
+            }
+            self.env.clock.sleep(PAUSE).await;
+        }
     }
 
     async fn start_node(&mut self, id: EnclosureId) -> Result<()> {
@@ -258,14 +337,14 @@ impl Process {
     }
 
     /// Waits until the cluster answers; it may not be born yet.
-    async fn await_cluster(&self) -> Result<()> {
+    async fn await_cluster(&self) -> Result<RootView> {
         let mut told = false;
         loop {
-            match self.metadata.watch(0, ASK).await {
+            match self.root_client().await.1.watch(0, ASK).await {
                 Ok(view) if view.cluster == self.token.cluster => {
                     let entered = |id| view.topology.enclosures.contains_key(&id);
                     if !self.supervised || self.identity.enclosure.is_some_and(entered) {
-                        return Ok(());
+                        return Ok(view);
                     }
                 }
                 Ok(view) if view.revision > 0 => {
@@ -342,12 +421,14 @@ async fn newest_life(
     supervised: bool,
 ) -> Result<(Identity, Arc<Peers>)> {
     let peers = |life| {
-        let replicas = config.metadata.iter();
-        let replicas = replicas.map(|r| (r.enclosure, r.address.clone()));
+        let mut replicas = known_replicas::read(&config.folder);
+        let configured = config.metadata.iter();
+        replicas.extend(configured.map(|r| (r.enclosure, r.address.clone())));
         meta::peers(token, life, replicas)
     };
     let ours = peers(identity.incarnation)?;
     if supervised {
+        ours.prefer_configured();
         return Ok((identity, ours));
     }
     match newer_life(&ours, &identity).await {
@@ -369,7 +450,8 @@ async fn start_meta(
     let (Some(meta), Some(id)) = (&config.meta, identity.enclosure) else {
         return Ok(None);
     };
-    identity.check_meta(&meta.folder)?;
+    let others = peers.known().into_iter().filter(|peer| *peer != id);
+    identity.check_meta(&meta.folder, others.count())?;
     files::make_folder(&meta.folder)?;
     let [_, address, _] = config.addresses()?;
     let replica = Replica { id, address };
@@ -379,13 +461,6 @@ async fn start_meta(
         ..limits.meta.clone()
     };
     let started = Meta::start(settings, replica, peers, env.clone(), socket).await?;
-    if !identity.meta {
-        Identity {
-            meta: true,
-            ..identity.clone()
-        }
-        .write(&config.folder)?;
-    }
     Ok(Some(started))
 }
 
