@@ -4,6 +4,7 @@ mod auth;
 pub mod digest;
 pub mod metrics;
 pub mod path;
+mod request;
 mod s3;
 mod service;
 pub mod settings;

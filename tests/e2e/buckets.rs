@@ -34,8 +34,8 @@ pub(crate) async fn come_and_go(client: &Client) {
         .await
         .unwrap();
 
-    let again = refused(client.create_bucket().bucket("films").send().await);
-    assert_eq!(again, answer(409, "BucketAlreadyOwnedByYou"));
+    let again = client.create_bucket().bucket("films").send().await;
+    assert_eq!(again.unwrap().location(), Some("/films"));
     let absent = refused(client.head_bucket().bucket("absent").send().await);
     assert_eq!(absent.0, 404);
     let unfit = refused(client.create_bucket().bucket("Unfit_Name").send().await);

@@ -1,22 +1,25 @@
-//! Who asks, and whether the request may be looked at at all.
+//! Authentication: verifies the signature of a request exactly as the client sent it.
 //!
-//! s3s verifies signatures. What it leaves open is closed here: which headers a signature must
-//! cover, forms of signature that can be replayed for ever, and requests whose meaning we do not
-//! provide.
+//! The gateway verifies signatures itself because s3s 0.14 does it in the same step as parsing, so
+//! a request could not be normalized in between, and because s3s rejects some valid signing
+//! regions. No byte of the body is read here: [`Payload`] verifies the body as it streams.
 
-mod admit;
-mod guard;
+mod chunked;
+mod payload;
+mod v2;
+mod v4;
 
-use async_trait::async_trait;
-use s3s::auth::{S3Auth, SecretKey};
-use s3s::{S3ErrorCode, S3Result};
+use http::header::AUTHORIZATION;
+use s3s::auth::SecretKey;
+use s3s::{S3Error, S3ErrorCode, S3Result};
 
+use crate::request::Head;
 use crate::s3::errors;
 
-pub(crate) use admit::{admit, query_pairs};
-pub(crate) use guard::{Guard, OperationName};
+pub(crate) use payload::{Payload, Trailers};
+pub(crate) use v2::is_presigned as is_presigned_v2;
 
-/// The one user that there is.
+/// The only user of a cluster.
 pub(crate) struct RootUser {
     access_key: String,
     secret_key: SecretKey,
@@ -29,17 +32,52 @@ impl RootUser {
             secret_key: SecretKey::from(secret_key),
         }
     }
-}
 
-#[async_trait]
-impl S3Auth for RootUser {
-    async fn get_secret_key(&self, access_key: &str) -> S3Result<SecretKey> {
-        match access_key == self.access_key {
-            true => Ok(self.secret_key.clone()),
-            false => {
-                let text = "The AWS access key Id you provided does not exist in our records";
-                Err(errors::error(S3ErrorCode::InvalidAccessKeyId, text))
-            }
+    /// Verifies the signature of a request at `now` (seconds of Unix time) and returns the verifier
+    /// for its body.
+    ///
+    /// # Errors
+    /// 403 when the signature is missing, wrong or expired; 400 when it is malformed, uses version
+    /// 2 in a header, or comes with a session token.
+    pub(crate) fn authenticate(&self, head: &Head, now: i64) -> S3Result<Payload> {
+        const TOKEN: &str = "x-amz-security-token";
+        let mut query = head.query.iter();
+        if query.any(|(name, value)| name.eq_ignore_ascii_case(TOKEN) && !value.is_empty())
+            || head
+                .headers
+                .get(TOKEN)
+                .is_some_and(|token| !token.is_empty())
+        {
+            let text = "The provided token is malformed or otherwise invalid";
+            return Err(errors::error(S3ErrorCode::InvalidToken, text));
+        }
+        if v4::is_presigned(head) {
+            return v4::verify_query(self, head, now);
+        }
+        if v2::is_presigned(head) {
+            return v2::verify(self, head, now);
+        }
+        match head.header(AUTHORIZATION.as_str()) {
+            None | Some("") => Err(denied("A signature is required")),
+            Some(authorization) => v4::verify_header(self, head, authorization, now),
         }
     }
+
+    fn secret_key(&self, access_key: &str) -> S3Result<&str> {
+        if access_key != self.access_key {
+            let text = "The AWS access key Id you provided does not exist in our records";
+            return Err(errors::error(S3ErrorCode::InvalidAccessKeyId, text));
+        }
+        Ok(self.secret_key.expose())
+    }
+}
+
+fn denied(message: impl Into<String>) -> S3Error {
+    errors::error(S3ErrorCode::AccessDenied, message)
+}
+
+fn mismatch() -> S3Error {
+    let text = "The request signature we calculated does not match the signature you provided. \
+                Check your key and signing method";
+    errors::error(S3ErrorCode::SignatureDoesNotMatch, text)
 }

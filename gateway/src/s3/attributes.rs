@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use enfilade_cluster::api::record::{Attributes, Checksum, ObjectRecord};
-use http::HeaderMap;
-use s3s::dto::{
-    GetObjectOutput, HeadObjectOutput, Metadata, StorageClass, Timestamp, TimestampFormat,
-};
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue};
+use s3s::dto::{GetObjectOutput, HeadObjectOutput, Metadata, StorageClass};
 use s3s::{S3ErrorCode, S3Result};
 
 use crate::s3::checksum::{scope_type, tell_checksum};
@@ -70,11 +69,11 @@ pub(crate) fn of_request(headers: &HeaderMap, metadata: Option<Metadata>) -> S3R
 
 /// `aws-chunked` is the framing of the request, not of the object.
 fn without_chunking(value: &str) -> String {
-    let codings = value.split(',').map(str::trim);
+    let codings = value.split(',');
     let kept: Vec<&str> = codings
-        .filter(|coding| !coding.is_empty() && !coding.eq_ignore_ascii_case("aws-chunked"))
+        .filter(|coding| !coding.trim().eq_ignore_ascii_case("aws-chunked"))
         .collect();
-    kept.join(",")
+    kept.join(",").trim().to_owned()
 }
 
 fn storage_class(headers: &HeaderMap) -> S3Result<()> {
@@ -89,24 +88,32 @@ fn storage_class(headers: &HeaderMap) -> S3Result<()> {
     }
 }
 
-/// An answer to a read of a whole object, without its body.
+/// The standard headers of an object, exactly as they were stored.
+pub(crate) fn headers(record: &ObjectRecord) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(TYPE_UNKNOWN));
+    for name in KEPT {
+        if let Some(Ok(value)) = record
+            .attributes
+            .headers
+            .get(name)
+            .map(HeaderValue::try_from)
+        {
+            headers.insert(name, value);
+        }
+    }
+    headers
+}
+
+/// An answer to a read of a whole object, without its body and its standard [`headers`].
 pub(crate) fn answer(record: &ObjectRecord) -> GetObjectOutput {
-    let header = |name: &str| record.attributes.headers.get(name).cloned();
-    let expires = header("expires");
     let metadata = &record.attributes.metadata;
     GetObjectOutput {
         accept_ranges: Some("bytes".to_owned()),
-        cache_control: header("cache-control"),
-        content_disposition: header("content-disposition"),
-        content_encoding: header("content-encoding"),
-        content_language: header("content-language"),
         content_length: Some(signed(record.len)),
-        content_type: Some(header("content-type").unwrap_or_else(|| TYPE_UNKNOWN.to_owned())),
         e_tag: Some(strong(&record.etag)),
-        expires: expires.and_then(|text| Timestamp::parse(TimestampFormat::HttpDate, &text).ok()),
         last_modified: Some(timestamp(record.modified_ms)),
         metadata: (!metadata.is_empty()).then(|| metadata.clone().into_iter().collect()),
-        website_redirect_location: header("x-amz-website-redirect-location"),
         ..GetObjectOutput::default()
     }
 }
@@ -121,26 +128,19 @@ pub(crate) fn tell(answer: &mut GetObjectOutput, checksum: &Checksum) {
 pub(crate) fn head(answer: GetObjectOutput) -> HeadObjectOutput {
     HeadObjectOutput {
         accept_ranges: answer.accept_ranges,
-        cache_control: answer.cache_control,
         checksum_crc32: answer.checksum_crc32,
         checksum_crc32c: answer.checksum_crc32c,
         checksum_crc64nvme: answer.checksum_crc64nvme,
         checksum_sha1: answer.checksum_sha1,
         checksum_sha256: answer.checksum_sha256,
         checksum_type: answer.checksum_type,
-        content_disposition: answer.content_disposition,
-        content_encoding: answer.content_encoding,
-        content_language: answer.content_language,
         content_length: answer.content_length,
         content_range: answer.content_range,
-        content_type: answer.content_type,
         e_tag: answer.e_tag,
-        expires: answer.expires,
         last_modified: answer.last_modified,
         metadata: answer.metadata,
         parts_count: answer.parts_count,
         version_id: answer.version_id,
-        website_redirect_location: answer.website_redirect_location,
         ..HeadObjectOutput::default()
     }
 }

@@ -10,7 +10,7 @@ use s3s::dto::StreamingBlob;
 use s3s::{S3Error, S3ErrorCode, S3Result, StdError};
 
 use crate::path::types::{Body, BodyError, ReadStream};
-use crate::s3::errors::{self, Fault};
+use crate::s3::errors::{self, Fault, incomplete, timed_out};
 
 /// How long a body may take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -131,7 +131,7 @@ impl Incoming {
             match piece {
                 Some(Ok(bytes)) if bytes.is_empty() => {}
                 Some(Ok(bytes)) => return Ok(Some(bytes)),
-                Some(Err(error)) => return Err(classify(&error)),
+                Some(Err(error)) => return Err(classify(error)),
                 None => return Ok(None),
             }
         }
@@ -152,33 +152,10 @@ impl Incoming {
 
 const LONGER: &str = "more bytes than announced";
 
-fn incomplete(text: &str) -> S3Error {
-    let text = format!("You did not provide the number of bytes announced: {text}");
-    errors::error(S3ErrorCode::IncompleteBody, text)
-}
-
-fn timed_out() -> S3Error {
-    let text = "Your socket connection to the server was not read from or written to in time";
-    errors::error(S3ErrorCode::RequestTimeout, text)
-}
-
-/// What s3s says about a body, whose error types are private to it: by their text.
-fn classify(error: &StdError) -> S3Error {
-    let text = error.to_string();
-    let says = |word: &str| text.contains(word);
-    if says("the body stalls") {
-        timed_out()
-    } else if says("Sha256Mismatch") {
-        let text = "The provided 'x-amz-content-sha256' header does not match what was computed";
-        errors::custom("XAmzContentSHA256Mismatch", text)
-    } else if says("SignatureMismatch") {
-        let text = "The signature of a chunk does not match";
-        errors::error(S3ErrorCode::SignatureDoesNotMatch, text)
-    } else if says("FormatError") || says("TooLarge") || says("TooMany") || says("chunk framing") {
-        errors::invalid_request("The aws-chunked framing of the body is malformed")
-    } else {
-        incomplete("the body broke off")
-    }
+/// Recovers the S3 error with which the service ended a body.
+fn classify(error: StdError) -> S3Error {
+    let error = error.downcast();
+    error.map_or_else(|_| incomplete("the body broke off"), |error| *error)
 }
 
 /// The bytes of a read as the body of a write: a copy.
@@ -206,12 +183,12 @@ mod tests {
     };
 
     async fn read(
-        pieces: Vec<Result<&'static str, &'static str>>,
+        pieces: Vec<Result<&'static str, S3ErrorCode>>,
         len: u64,
     ) -> Result<String, S3Error> {
         let pieces = pieces.into_iter().map(|piece| match piece {
             Ok(text) => Ok(Bytes::from_static(text.as_bytes())),
-            Err(text) => Err(std::io::Error::other(text)),
+            Err(code) => Err(S3Error::new(code)),
         });
         let fault = Fault::default();
         let blob = StreamingBlob::wrap(stream::iter(pieces));
@@ -249,27 +226,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_s3s_finds_wrong_at_the_very_end_is_told_before_the_last_piece() {
-        for (text, code) in [
-            (
-                "AwsChunkedStreamError: SignatureMismatch",
-                S3ErrorCode::SignatureDoesNotMatch,
-            ),
-            (
-                "UploadStreamError: Sha256Mismatch",
-                "XAmzContentSHA256Mismatch".parse().unwrap(),
-            ),
-            (
-                "AwsChunkedStreamError: FormatError",
-                S3ErrorCode::InvalidRequest,
-            ),
-            ("the body stalls", S3ErrorCode::RequestTimeout),
-            ("connection reset", S3ErrorCode::IncompleteBody),
+    async fn an_error_at_the_very_end_is_reported_before_the_last_piece() {
+        for code in [
+            S3ErrorCode::SignatureDoesNotMatch,
+            S3ErrorCode::RequestTimeout,
         ] {
-            let error = read(vec![Ok("ab"), Err(text)], 2).await.unwrap_err();
-            assert_eq!(error.code(), &code, "{text}");
-            let error = read(vec![Err(text)], 0).await.unwrap_err();
-            assert_eq!(error.code(), &code, "{text}");
+            let error = read(vec![Ok("ab"), Err(code.clone())], 2)
+                .await
+                .unwrap_err();
+            assert_eq!(error.code(), &code);
+            let error = read(vec![Err(code.clone())], 0).await.unwrap_err();
+            assert_eq!(error.code(), &code);
         }
     }
 

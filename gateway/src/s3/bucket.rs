@@ -5,16 +5,16 @@ use std::time::Duration;
 use enfilade_cluster::api::command::Versioning;
 use enfilade_cluster::api::root::{RootCommand, RootRefusal};
 use s3s::dto::{
-    self, BucketCannedACL, BucketLocationConstraint, BucketVersioningStatus, CreateBucketInput,
-    CreateBucketOutput, DeleteBucketInput, DeleteBucketOutput, GetBucketLocationInput,
-    GetBucketLocationOutput, GetBucketVersioningInput, GetBucketVersioningOutput, HeadBucketInput,
-    HeadBucketOutput, ListBucketsInput, ListBucketsOutput, MFADelete, ObjectOwnership,
-    PutBucketVersioningInput, PutBucketVersioningOutput,
+    self, BucketLocationConstraint, BucketVersioningStatus, CreateBucketInput, CreateBucketOutput,
+    DeleteBucketInput, DeleteBucketOutput, GetBucketLocationInput, GetBucketLocationOutput,
+    GetBucketVersioningInput, GetBucketVersioningOutput, HeadBucketInput, HeadBucketOutput,
+    ListBucketsInput, ListBucketsOutput, MFADelete, PutBucketVersioningInput,
+    PutBucketVersioningOutput,
 };
 use s3s::{S3ErrorCode, S3Request, S3Response, S3Result};
 
 use crate::s3::conditions::timestamp;
-use crate::s3::{Front, errors, text, whole};
+use crate::s3::{Front, errors, text};
 
 /// The region in which S3 has no location constraint.
 const CLASSIC: &str = "us-east-1";
@@ -32,13 +32,7 @@ pub(crate) async fn create(
     front: &Front,
     req: S3Request<CreateBucketInput>,
 ) -> S3Result<S3Response<CreateBucketOutput>> {
-    whole::verify_whole(&req)?;
     let input = req.input;
-    private(input.acl.as_ref().map(BucketCannedACL::as_str))?;
-    match input.object_ownership.as_ref().map(ObjectOwnership::as_str) {
-        None | Some(ObjectOwnership::BUCKET_OWNER_ENFORCED) => {}
-        Some(_) => return Err(errors::not_implemented("x-amz-object-ownership")),
-    }
     // Any location constraint is accepted: there is one location.
     let directory = input.create_bucket_configuration.as_ref();
     if directory.is_some_and(|made| made.bucket.is_some() || made.location.is_some()) {
@@ -49,16 +43,21 @@ pub(crate) async fn create(
         owner: front.settings.access_key.clone(),
         created_ms: front.env.clock.wall_ms(),
     };
-    propose(front, command).await?;
+    match propose(front, command).await {
+        // In its classic region, S3 lets the owner create a bucket again.
+        Err(error)
+            if *error.code() == S3ErrorCode::BucketAlreadyOwnedByYou
+                && front.settings.region == CLASSIC =>
+        {
+            let owner = Some(front.settings.access_key.as_str());
+            if front.bucket(&input.bucket, owner).await?.deleting {
+                return Err(errors::root_refusal(RootRefusal::BucketBusy));
+            }
+        }
+        created => created?,
+    }
     let location = Some(format!("/{}", input.bucket));
     Ok(S3Response::new(CreateBucketOutput { location }))
-}
-
-fn private(acl: Option<&str>) -> S3Result<()> {
-    match acl {
-        None | Some("private") => Ok(()),
-        Some(_) => Err(errors::not_implemented("x-amz-acl")),
-    }
 }
 
 /// Proposes a command to the root group, and hears of its effect.
@@ -159,7 +158,6 @@ pub(crate) async fn set_versioning(
     front: &Front,
     req: S3Request<PutBucketVersioningInput>,
 ) -> S3Result<S3Response<PutBucketVersioningOutput>> {
-    whole::verify_whole(&req)?;
     let input = req.input;
     let wanted = input.versioning_configuration;
     if wanted

@@ -6,10 +6,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use enfilade_cluster::api::record::{Checksum, ChecksumAlgorithm, ChecksumScope};
 use enfilade_cluster::api::root::EtagKind;
-use http::{HeaderMap, Method};
+use http::HeaderMap;
 use s3s::crypto::Checksum as _;
-use s3s::{S3ErrorCode, S3Request, S3Result, TrailingHeaders, crypto, dto};
+use s3s::{S3ErrorCode, S3Result, crypto, dto};
 
+use crate::auth::Trailers;
 use crate::digest::crc::Crc;
 use crate::digest::fast_etag;
 use crate::path::types::Written;
@@ -96,8 +97,8 @@ pub(crate) use named_checksums;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Claims {
     pub(super) md5: Option<[u8; 16]>,
-    pub(super) header: Option<(ChecksumAlgorithm, Vec<u8>)>,
-    pub(super) trailer: Option<ChecksumAlgorithm>,
+    header: Option<(ChecksumAlgorithm, Vec<u8>)>,
+    trailer: Option<ChecksumAlgorithm>,
 }
 
 impl Claims {
@@ -106,14 +107,7 @@ impl Claims {
     /// # Errors
     /// When a value is malformed, when several are given, or when one is announced that is missing.
     pub(crate) fn of(headers: &HeaderMap) -> S3Result<Self> {
-        let md5 = headers
-            .get("content-md5")
-            .map(|value| md5_value(value.as_bytes()))
-            .transpose()?;
-        let mut claims = Self {
-            md5,
-            ..Self::default()
-        };
+        let mut claims = Self::of_md5(headers)?;
         for (algorithm, header, _) in ALGORITHMS {
             let Some(value) = headers.get(header) else {
                 continue;
@@ -136,6 +130,18 @@ impl Claims {
         }
         claims.announced(headers)?;
         Ok(claims)
+    }
+
+    /// Reads only `Content-MD5`.
+    ///
+    /// # Errors
+    /// `InvalidDigest` when it is malformed.
+    pub(crate) fn of_md5(headers: &HeaderMap) -> S3Result<Self> {
+        let md5 = headers.get("content-md5");
+        Ok(Self {
+            md5: md5.map(|value| md5_value(value.as_bytes())).transpose()?,
+            ..Self::default()
+        })
     }
 
     /// `x-amz-sdk-checksum-algorithm` must agree with what is there.
@@ -168,12 +174,35 @@ impl Claims {
     ///
     /// # Errors
     /// `BadDigest` when one differs, `IncompleteBody` when an announced trailer is missing.
-    pub(crate) fn verify(
+    pub(crate) fn verify(&self, written: &Written, trailers: Option<&Trailers>) -> S3Result<()> {
+        self.compare(written.md5, |algorithm| found(written, algorithm), trailers)
+    }
+
+    /// Like [`Self::verify`], for a body in memory.
+    ///
+    /// # Errors
+    /// As for [`Self::verify`].
+    pub(crate) fn verify_bytes(&self, body: &[u8], trailers: Option<&Trailers>) -> S3Result<()> {
+        let digest = |algorithm| {
+            let mut hasher = hasher(Some(algorithm));
+            hasher.update(body);
+            let value = value_in(&hasher.finalize(), algorithm).unwrap_or_default();
+            checksum_value(algorithm, value.as_bytes())
+        };
+        self.compare(
+            self.md5.map(|_| crypto::Md5::checksum(body)),
+            digest,
+            trailers,
+        )
+    }
+
+    fn compare(
         &self,
-        written: &Written,
-        trailers: Option<&TrailingHeaders>,
+        md5: Option<[u8; 16]>,
+        digest: impl FnOnce(ChecksumAlgorithm) -> S3Result<Vec<u8>>,
+        trailers: Option<&Trailers>,
     ) -> S3Result<()> {
-        if self.md5.is_some_and(|claimed| written.md5 != Some(claimed)) {
+        if self.md5.is_some_and(|claimed| md5 != Some(claimed)) {
             return Err(bad_md5());
         }
         let claimed = match (&self.header, self.trailer) {
@@ -181,7 +210,7 @@ impl Claims {
             (None, Some(algorithm)) => (algorithm, trailing(algorithm, trailers)?),
             (None, None) => return Ok(()),
         };
-        match found(written, claimed.0)? == claimed.1 {
+        match digest(claimed.0)? == claimed.1 {
             true => Ok(()),
             false => Err(bad_checksum(claimed.0)),
         }
@@ -191,12 +220,12 @@ impl Claims {
 const ONE: &str =
     "Expecting a single x-amz-checksum- header. Multiple checksum types are not allowed";
 
-pub(super) fn bad_md5() -> s3s::S3Error {
+fn bad_md5() -> s3s::S3Error {
     let text = "The Content-MD5 you specified did not match what we received";
     errors::error(S3ErrorCode::BadDigest, text)
 }
 
-pub(super) fn bad_checksum(algorithm: ChecksumAlgorithm) -> s3s::S3Error {
+fn bad_checksum(algorithm: ChecksumAlgorithm) -> s3s::S3Error {
     let text = format!(
         "The {} you specified did not match what we received",
         name(algorithm)
@@ -204,7 +233,7 @@ pub(super) fn bad_checksum(algorithm: ChecksumAlgorithm) -> s3s::S3Error {
     errors::error(S3ErrorCode::BadDigest, text)
 }
 
-pub(super) fn md5_value(value: &[u8]) -> S3Result<[u8; 16]> {
+fn md5_value(value: &[u8]) -> S3Result<[u8; 16]> {
     let bytes = STANDARD
         .decode(value)
         .ok()
@@ -235,13 +264,13 @@ const fn digest_len(algorithm: ChecksumAlgorithm) -> usize {
     }
 }
 
-fn trailing(algorithm: ChecksumAlgorithm, trailers: Option<&TrailingHeaders>) -> S3Result<Vec<u8>> {
+fn trailing(algorithm: ChecksumAlgorithm, trailers: Option<&Trailers>) -> S3Result<Vec<u8>> {
     let header = ALGORITHMS
         .iter()
         .find(|row| row.0 == algorithm)
         .map_or("", |row| row.1);
-    let value = trailers.and_then(|trailers| trailers.read(|map| map.get(header).cloned()));
-    let Some(value) = value.flatten() else {
+    let value = trailers.and_then(|trailers| trailers.get()?.get(header));
+    let Some(value) = value else {
         let text = format!("The announced trailer {header} is missing");
         return Err(errors::error(S3ErrorCode::IncompleteBody, text));
     };
@@ -263,21 +292,6 @@ pub(crate) fn etag_of(written: &Written, kind: EtagKind) -> S3Result<String> {
         (EtagKind::Md5, Some(md5)) => Ok(hex::encode(md5)),
         (EtagKind::Md5, None) => Err(errors::internal("a digest was not computed", "MD5")),
     }
-}
-
-/// SHA-256 of a request's body, when s3s compares the body with it while it is read, as it does for
-/// signatures of version 4 that name one (`UploadStream` in its `ops/signature.rs`). It keeps what
-/// it computes to itself; but a body that ends without an error has just this digest.
-pub(crate) fn verified_sha256<T>(req: &S3Request<T>) -> Option<[u8; 32]> {
-    // Only signatures of version 4 name a service; forms, which s3s does not verify so, are posted.
-    let signed = req.service.as_deref() == Some("s3") && req.method == Method::PUT;
-    let mut values = req.headers.get_all("x-amz-content-sha256").iter();
-    let (Some(value), None) = (values.next(), values.next()) else {
-        return None;
-    };
-    let mut sha256 = [0; 32];
-    hex::decode_to_slice(value.as_bytes(), &mut sha256).ok()?;
-    signed.then_some(sha256)
 }
 
 fn found(written: &Written, algorithm: ChecksumAlgorithm) -> S3Result<Vec<u8>> {
@@ -339,7 +353,7 @@ pub(crate) fn combined(algorithm: ChecksumAlgorithm, parts: &[(Vec<u8>, u64)]) -
     })
 }
 
-pub(super) fn hasher(algorithm: Option<ChecksumAlgorithm>) -> s3s::checksum::ChecksumHasher {
+fn hasher(algorithm: Option<ChecksumAlgorithm>) -> s3s::checksum::ChecksumHasher {
     let mut hasher = s3s::checksum::ChecksumHasher::default();
     match algorithm {
         Some(ChecksumAlgorithm::Crc32) => hasher.crc32 = Some(crypto::Crc32::new()),
@@ -352,7 +366,7 @@ pub(super) fn hasher(algorithm: Option<ChecksumAlgorithm>) -> s3s::checksum::Che
     hasher
 }
 
-pub(super) fn value_in(digest: &dto::Checksum, algorithm: ChecksumAlgorithm) -> Option<String> {
+fn value_in(digest: &dto::Checksum, algorithm: ChecksumAlgorithm) -> Option<String> {
     let all = named_checksums!(digest);
     all.into_iter()
         .find(|(one, _)| *one == algorithm)

@@ -9,17 +9,17 @@ use md5::{Digest, Md5};
 use s3s::dto::{CompleteMultipartUploadInput, CompleteMultipartUploadOutput, CompletedPart};
 use s3s::{S3Error, S3ErrorCode, S3Request, S3Response, S3Result};
 
+use crate::request::Extras;
 use crate::s3::checksum::{self, named_checksums, scope_type, tell_checksum};
-use crate::s3::conditions::{on_write, strong};
+use crate::s3::conditions::{Preconditions, strong};
 use crate::s3::multipart::{PARTS_MAX, UploadChecksum, upload_id};
-use crate::s3::{Front, errors, object, whole};
+use crate::s3::{Front, errors, object};
 
 pub(crate) async fn upload(
     front: &Front,
-    req: S3Request<CompleteMultipartUploadInput>,
+    mut req: S3Request<CompleteMultipartUploadInput>,
 ) -> S3Result<S3Response<CompleteMultipartUploadOutput>> {
-    whole::verify_whole_md5(&req)?;
-    let input = req.input;
+    let (headers, input) = (Extras::take(&mut req).headers, req.input);
     let bucket = front
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
@@ -33,30 +33,45 @@ pub(crate) async fn upload(
     // Gone when the upload was completed already: then the state machine repeats its answer.
     let made = match parts_of(front, &at, upload).await? {
         Some((chosen, parts)) => Made::of(&named, &parts, chosen)?,
-        None => Made {
-            len: None,
-            checksum: None,
-        },
+        None => Made::default(),
     };
     made.check(&input)?;
+    let named_etag = etag_of_parts(named.iter().map(|part| part.chosen.etag.as_str()))?;
     let op = KeyOp::CompleteUpload {
         upload,
-        etag: etag_of_parts(named.iter().map(|part| part.chosen.etag.as_str()))?,
+        etag: named_etag.clone(),
         parts: named.into_iter().map(|part| part.chosen).collect(),
         checksum: made.checksum,
         modified_ms: front.env.clock.wall_ms(),
-        conditions: on_write(input.if_match, input.if_none_match),
+        conditions: Preconditions::of(&headers)
+            .on_write(front, &at, None)
+            .await?,
     };
     let reply = front
         .commit(&bucket, &input.key, front.request(), op)
         .await?;
     let version_id = object::put_version(&bucket, &reply);
-    let KeyReply::Completed { etag, checksum, .. } = reply else {
+    let KeyReply::Completed {
+        etag,
+        checksum,
+        len,
+        ..
+    } = reply
+    else {
         return Err(errors::internal(
             "a completion was answered as something else",
             upload,
         ));
     };
+    // Only a retry of the request that completed the upload succeeds again.
+    if etag != named_etag {
+        return Err(errors::no_such_upload());
+    }
+    let made = Made {
+        len: Some(len),
+        checksum,
+    };
+    made.check(&input)?;
     let mut answer = CompleteMultipartUploadOutput {
         bucket: Some(input.bucket.clone()),
         e_tag: Some(strong(etag)),
@@ -65,7 +80,7 @@ pub(crate) async fn upload(
         version_id,
         ..CompleteMultipartUploadOutput::default()
     };
-    if let Some(checksum) = checksum {
+    if let Some(checksum) = made.checksum {
         answer.checksum_type = Some(scope_type(checksum.scope));
         tell_checksum!(answer, checksum.algorithm, checksum.value);
     }
@@ -172,7 +187,7 @@ async fn parts_of(
 }
 
 /// What follows from the parts.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq)]
 struct Made {
     len: Option<u64>,
     checksum: Option<Checksum>,

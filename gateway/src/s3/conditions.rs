@@ -1,20 +1,25 @@
-//! Conditions of requests: those on reads are decided here, those on writes inside apply.
+//! Preconditions (RFC 9110, 13). Reads evaluate them here; writes evaluate ETags in the state
+//! machine, atomically with the change.
 
 use enfilade_cluster::api::command::{Conditions, ETags};
-use s3s::dto::{ETag, ETagCondition, Timestamp};
+use enfilade_cluster::api::key::ObjectKey;
+use enfilade_cluster::api::record::{ObjectRecord, VersionId, VersionKind};
+use http::HeaderMap;
+use http::header::IF_RANGE;
+use s3s::S3Result;
+use s3s::dto::{ETag, Timestamp};
 use time::OffsetDateTime;
 
-/// The conditions of a read, or on the source of a copy.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct ReadConditions {
-    /// The ETag must be this.
-    pub(crate) if_match: Option<ETagCondition>,
-    /// The ETag must not be this.
-    pub(crate) if_none_match: Option<ETagCondition>,
-    /// Changed after this.
-    pub(crate) if_modified_since: Option<Timestamp>,
-    /// Not changed after this.
-    pub(crate) if_unmodified_since: Option<Timestamp>,
+use crate::request::date;
+use crate::s3::{Front, errors};
+
+/// The preconditions of a request. Times are seconds of Unix time.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Preconditions {
+    if_match: Option<ETags>,
+    if_none_match: Option<ETags>,
+    if_modified_since: Option<i64>,
+    if_unmodified_since: Option<i64>,
 }
 
 /// What conditions come to.
@@ -28,72 +33,163 @@ pub(crate) enum Verdict {
     Failed,
 }
 
-impl ReadConditions {
+impl Preconditions {
+    /// The preconditions on the target of a request. Invalid dates are ignored.
+    pub(crate) fn of(headers: &HeaderMap) -> Self {
+        Self::named(
+            headers,
+            [
+                "if-match",
+                "if-none-match",
+                "if-modified-since",
+                "if-unmodified-since",
+            ],
+        )
+    }
+
+    /// The preconditions on the source of a copy.
+    pub(crate) fn of_copy_source(headers: &HeaderMap) -> Self {
+        let names = [
+            "x-amz-copy-source-if-match",
+            "x-amz-copy-source-if-none-match",
+            "x-amz-copy-source-if-modified-since",
+            "x-amz-copy-source-if-unmodified-since",
+        ];
+        Self::named(headers, names)
+    }
+
+    fn named(headers: &HeaderMap, names: [&str; 4]) -> Self {
+        let text = |name| Some(String::from_utf8_lossy(headers.get(name)?.as_bytes()));
+        let [matching, not_matching, modified, unmodified] = names.map(text);
+        Self {
+            if_match: matching.as_deref().map(etags),
+            if_none_match: not_matching.as_deref().map(etags),
+            if_modified_since: modified.as_deref().and_then(parse_seconds),
+            if_unmodified_since: unmodified.as_deref().and_then(parse_seconds),
+        }
+    }
+
     /// Decides, in the order of S3: `If-Match` that holds overrides `If-Unmodified-Since`, and
     /// `If-None-Match` overrides `If-Modified-Since`.
     pub(crate) fn decide(&self, etag: &str, modified_ms: u64) -> Verdict {
-        let modified = modified_ms / 1000;
-        match (&self.if_match, &self.if_unmodified_since) {
+        let modified = seconds(modified_ms);
+        match (&self.if_match, self.if_unmodified_since) {
             (Some(condition), _) if !names(condition, etag) => return Verdict::Failed,
-            (None, Some(since)) if seconds(since) < i128::from(modified) => return Verdict::Failed,
+            (None, Some(since)) if since < modified => return Verdict::Failed,
             _ => {}
         }
-        match (&self.if_none_match, &self.if_modified_since) {
+        match (&self.if_none_match, self.if_modified_since) {
             (Some(condition), _) if names(condition, etag) => Verdict::NotModified,
-            (None, Some(since)) if seconds(since) >= i128::from(modified) => Verdict::NotModified,
+            (None, Some(since)) if since >= modified => Verdict::NotModified,
             _ => Verdict::Pass,
         }
     }
-}
 
-/// The conditions of a write, for the state machine.
-pub(crate) fn on_write(
-    if_match: Option<ETagCondition>,
-    if_none_match: Option<ETagCondition>,
-) -> Conditions {
-    Conditions {
-        if_match: if_match.map(etags),
-        if_none_match: if_none_match.map(etags),
+    /// Evaluates the preconditions of a write against the current object, without writing.
+    ///
+    /// # Errors
+    /// `PreconditionFailed`; `NoSuchKey` for `If-Match` without an object.
+    pub(crate) async fn check_now(mut self, front: &Front, at: &ObjectKey) -> S3Result<()> {
+        self.if_modified_since = None;
+        if self == Self::default() {
+            return Ok(());
+        }
+        match object(front, at, None).await? {
+            None if self.if_match.is_some() => Err(errors::no_such_key()),
+            Some(record) if self.decide(&record.etag, record.modified_ms) != Verdict::Pass => {
+                Err(errors::precondition_failed())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The conditions of a write, for the state machine. It compares only ETags, so
+    /// `If-Unmodified-Since` is evaluated here and becomes a condition on the ETag that was read.
+    ///
+    /// # Errors
+    /// `PreconditionFailed` when the object, or the named version, is newer.
+    pub(crate) async fn on_write(
+        self,
+        front: &Front,
+        at: &ObjectKey,
+        version: Option<VersionId>,
+    ) -> S3Result<Conditions> {
+        let mut conditions = Conditions {
+            if_match: self.if_match,
+            if_none_match: self.if_none_match,
+        };
+        let (None, Some(since)) = (&conditions.if_match, self.if_unmodified_since) else {
+            return Ok(conditions);
+        };
+        match object(front, at, version).await? {
+            Some(record) if seconds(record.modified_ms) > since => {
+                return Err(errors::precondition_failed());
+            }
+            // A concurrent write changes no named version, and satisfies a date in the future.
+            _ if version.is_some() || since > seconds(front.env.clock.wall_ms()) => {}
+            Some(record) => conditions.if_match = Some(ETags::These(vec![record.etag])),
+            None => conditions.if_none_match = Some(ETags::Any),
+        }
+        Ok(conditions)
     }
 }
 
-fn etags(condition: ETagCondition) -> ETags {
-    match condition {
-        ETagCondition::Any => ETags::Any,
-        ETagCondition::ETag(tag) => ETags::These(split(tag.value())),
-    }
+/// The current object or the named version; none for a delete marker.
+async fn object(
+    front: &Front,
+    at: &ObjectKey,
+    version: Option<VersionId>,
+) -> S3Result<Option<ObjectRecord>> {
+    let found = front.metadata.object(at, version).await;
+    let record = found.map_err(errors::metadata)?.map(|found| found.record);
+    Ok(record.filter(|record| record.kind == VersionKind::Object))
 }
 
-fn names(condition: &ETagCondition, etag: &str) -> bool {
-    match condition {
-        ETagCondition::Any => true,
-        ETagCondition::ETag(tag) => split(tag.value()).iter().any(|one| one == etag),
-    }
-}
-
-/// A list of ETags arrives as one value, outer quotes removed: `a", "b`.
-fn split(value: &str) -> Vec<String> {
-    let clean = |one: &str| {
-        let one = one.trim();
-        one.strip_prefix("W/")
-            .unwrap_or(one)
-            .trim_matches('"')
-            .to_owned()
+/// Whether `If-Range` allows a range. Otherwise a client that resumes a download would join the
+/// bytes of two objects.
+pub(crate) fn if_range_holds(headers: &HeaderMap, record: &ObjectRecord) -> bool {
+    let Some(value) = headers.get(IF_RANGE) else {
+        return true;
     };
-    match value.contains('"') {
-        true => value.split(',').map(clean).collect(),
-        false => vec![value.to_owned()],
+    let text = value.to_str().unwrap_or_default();
+    match parse_seconds(text) {
+        Some(time) => time == seconds(record.modified_ms),
+        None => text.trim_matches('"') == record.etag,
     }
 }
 
-fn seconds(time: &Timestamp) -> i128 {
-    i128::from(OffsetDateTime::from(time.clone()).unix_timestamp())
+/// Parses `*` or a list of ETags, quoted or not. An empty list matches nothing.
+fn etags(value: &str) -> ETags {
+    if value.trim() == "*" {
+        return ETags::Any;
+    }
+    let tags = value.split(',').map(str::trim);
+    let tags = tags.map(|tag| tag.strip_prefix("W/").unwrap_or(tag).trim_matches('"'));
+    ETags::These(
+        tags.filter(|tag| !tag.is_empty())
+            .map(str::to_owned)
+            .collect(),
+    )
 }
 
-/// A moment in milliseconds of Unix time, as S3 tells it.
+fn names(condition: &ETags, etag: &str) -> bool {
+    match condition {
+        ETags::Any => true,
+        ETags::These(tags) => tags.iter().any(|tag| tag == etag),
+    }
+}
+
+fn parse_seconds(text: &str) -> Option<i64> {
+    date::parse(text).map(OffsetDateTime::unix_timestamp)
+}
+
+fn seconds(ms: u64) -> i64 {
+    i64::try_from(ms / 1000).unwrap_or(i64::MAX)
+}
+
+/// A time in milliseconds of Unix time, truncated to seconds so that listings and headers agree.
 pub(crate) fn timestamp(ms: u64) -> Timestamp {
-    let nanoseconds = i128::from(ms) * 1_000_000;
-    let moment = OffsetDateTime::from_unix_timestamp_nanos(nanoseconds);
+    let moment = OffsetDateTime::from_unix_timestamp(seconds(ms));
     moment.unwrap_or(OffsetDateTime::UNIX_EPOCH).into()
 }
 
@@ -109,29 +205,25 @@ mod tests {
     const ETAG: &str = "4fcec74691ff529f6d016ec3629ff11b";
     const MODIFIED_MS: u64 = 1_700_000_000_700;
 
-    fn tag(text: &str) -> Option<ETagCondition> {
-        Some(text.parse().unwrap())
+    fn tag(text: &str) -> Option<ETags> {
+        Some(etags(text))
     }
 
-    fn at(seconds: u64) -> Option<Timestamp> {
-        Some(timestamp(seconds * 1000))
-    }
-
-    fn decide(conditions: ReadConditions) -> Verdict {
+    fn decide(conditions: Preconditions) -> Verdict {
         conditions.decide(ETAG, MODIFIED_MS)
     }
 
     #[test]
     fn a_matching_etag_overrides_a_date_that_fails() {
-        let both = |text| ReadConditions {
+        let both = |text| Preconditions {
             if_match: tag(text),
-            if_unmodified_since: at(1),
+            if_unmodified_since: Some(1),
             ..Default::default()
         };
         assert_eq!(decide(both(ETAG)), Verdict::Pass);
         assert_eq!(decide(both("\"other\"")), Verdict::Failed);
-        let date = ReadConditions {
-            if_unmodified_since: at(1),
+        let date = Preconditions {
+            if_unmodified_since: Some(1),
             ..Default::default()
         };
         assert_eq!(decide(date), Verdict::Failed);
@@ -139,9 +231,9 @@ mod tests {
 
     #[test]
     fn a_known_etag_is_not_modified_whatever_the_date() {
-        let both = |text, since| ReadConditions {
+        let both = |text, since| Preconditions {
             if_none_match: tag(text),
-            if_modified_since: at(since),
+            if_modified_since: Some(since),
             ..Default::default()
         };
         assert_eq!(decide(both(ETAG, 1)), Verdict::NotModified);
@@ -151,14 +243,14 @@ mod tests {
 
     #[test]
     fn dates_compare_in_whole_seconds() {
-        let since = |seconds| ReadConditions {
-            if_modified_since: at(seconds),
+        let since = |seconds| Preconditions {
+            if_modified_since: Some(seconds),
             ..Default::default()
         };
         assert_eq!(decide(since(1_700_000_000)), Verdict::NotModified);
         assert_eq!(decide(since(1_699_999_999)), Verdict::Pass);
-        let until = ReadConditions {
-            if_unmodified_since: at(1_700_000_000),
+        let until = Preconditions {
+            if_unmodified_since: Some(1_700_000_000),
             ..Default::default()
         };
         assert_eq!(decide(until), Verdict::Pass);
@@ -167,12 +259,12 @@ mod tests {
     #[test]
     fn a_list_of_etags_matches_when_one_does() {
         let list = format!("\"other\", W/\"{ETAG}\"");
-        let conditions = ReadConditions {
+        let conditions = Preconditions {
             if_none_match: tag(&list),
             ..Default::default()
         };
         assert_eq!(decide(conditions), Verdict::NotModified);
-        let Some(ETags::These(tags)) = on_write(tag(&list), None).if_match else {
+        let Some(ETags::These(tags)) = tag(&list) else {
             panic!()
         };
         assert_eq!(tags, ["other", ETAG]);

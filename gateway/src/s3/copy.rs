@@ -10,22 +10,28 @@ use enfilade_cluster::api::query::Found;
 use enfilade_cluster::api::record::{ChecksumAlgorithm, ChecksumScope};
 use enfilade_cluster::api::root::EtagKind;
 use enfilade_storage_node::api::Owner;
-use http::HeaderMap;
 use s3s::dto::{
-    self, CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopyPartResult, CopySource,
+    CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopyPartResult, CopySource,
     MetadataDirective, UploadPartCopyInput, UploadPartCopyOutput,
 };
 use s3s::{S3ErrorCode, S3Request, S3Response, S3Result};
 
 use crate::path::types::{ReadContent, WriteBody, Written};
+use crate::request::Extras;
 use crate::s3::checksum::{self, of_body, scope_type, tell_checksum};
-use crate::s3::conditions::{ReadConditions, Verdict, on_write, strong, timestamp};
+use crate::s3::conditions::{Preconditions, Verdict, strong, timestamp};
 use crate::s3::errors::Fault;
 use crate::s3::front::{BODY_LEN_MAX, checked_key, told_version};
 use crate::s3::multipart::upload_id;
 use crate::s3::parts::{self, PartAt, part_number};
 use crate::s3::range::of_copy_source;
 use crate::s3::{Front, attributes, body, errors, object};
+
+const REDIRECT: &str = "x-amz-website-redirect-location";
+
+const ONTO_ITSELF: &str = "This copy request is illegal because it is trying to copy an object to \
+                           itself without changing the object's metadata, storage class, website \
+                           redirect location or encryption attributes";
 
 /// The source of a copy, found.
 struct Source {
@@ -43,7 +49,7 @@ impl Source {
         front: &Front,
         source: &CopySource,
         expected_owner: Option<&str>,
-        conditions: &ReadConditions,
+        conditions: &Preconditions,
     ) -> S3Result<Self> {
         let CopySource::Bucket {
             bucket,
@@ -115,44 +121,29 @@ impl Source {
     }
 }
 
-macro_rules! source_conditions {
-    ($input:expr) => {
-        ReadConditions {
-            if_match: $input.copy_source_if_match,
-            if_none_match: $input.copy_source_if_none_match,
-            if_modified_since: $input.copy_source_if_modified_since,
-            if_unmodified_since: $input.copy_source_if_unmodified_since,
-        }
-    };
-}
-
 pub(crate) async fn object(
     front: &Front,
-    req: S3Request<CopyObjectInput>,
+    mut req: S3Request<CopyObjectInput>,
 ) -> S3Result<S3Response<CopyObjectOutput>> {
-    let S3Request { input, headers, .. } = req;
+    let (headers, input) = (Extras::take(&mut req).headers, req.input);
     checked_key(&input.key)?;
     let bucket = front
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
     let replace = replaces(input.metadata_directive.as_ref())?;
-    let asked = input
-        .checksum_algorithm
-        .as_ref()
-        .map(dto::ChecksumAlgorithm::as_str);
-    let asked = asked.map(checksum::of_name).transpose()?;
-    let conditions = source_conditions!(input);
+    let asked = input.checksum_algorithm.as_ref();
+    let asked = asked
+        .map(|name| checksum::of_name(name.as_str()))
+        .transpose()?;
+    let conditions = Preconditions::of_copy_source(&headers);
     let owner = input.expected_source_bucket_owner.as_deref();
     let source = Source::find(front, &input.copy_source, owner, &conditions).await?;
     let at = ObjectKey::new(bucket.id, &input.key);
-    let redirect = input.website_redirect_location.is_some();
+    let redirect = headers.contains_key(REDIRECT);
     // To name a version is how an older one is brought back.
     let same = source.at == at && !source.named;
     if same && !replace && !redirect && asked.is_none() {
-        let text = "This copy request is illegal because it is trying to copy an object to itself \
-                    without changing the object's metadata, storage class, website redirect \
-                    location or encryption attributes";
-        return Err(errors::invalid_request(text));
+        return Err(errors::invalid_request(ONTO_ITSELF));
     }
     let record = &source.found.record;
     let from_request = attributes::of_request(&headers, input.metadata)?;
@@ -163,8 +154,11 @@ pub(crate) async fn object(
     // As in S3, a copy carries the algorithm of its source on.
     let carried = record.checksum.as_ref().map(|checksum| checksum.algorithm);
     let algorithm = asked.or(carried);
-    let whole = 0..record.len;
-    let (owner, digests) = (Owner { at, upload: None }, (algorithm, bucket.etag));
+    let (whole, digests) = (0..record.len, (algorithm, bucket.etag));
+    let owner = Owner {
+        at: at.clone(),
+        upload: None,
+    };
     let copy_source_version_id = source.version.clone();
     let written = source.rewrite(front, whole, owner, digests).await?;
     let checksum = of_body(&written, algorithm)?;
@@ -179,7 +173,8 @@ pub(crate) async fn object(
         blob: blob.clone(),
         inline: written.inline,
     };
-    let conditions = copy_conditions(&headers)?;
+    let preconditions = Preconditions::of(&headers);
+    let conditions = preconditions.on_write(front, &at, None).await?;
     let op = KeyOp::Put { object, conditions };
     let reply = front
         .commit(&bucket, &input.key, blob.id.into(), op)
@@ -205,7 +200,6 @@ fn kept(
     mut source: enfilade_cluster::api::record::Attributes,
     request: &enfilade_cluster::api::record::Attributes,
 ) -> enfilade_cluster::api::record::Attributes {
-    const REDIRECT: &str = "x-amz-website-redirect-location";
     source.headers.remove(REDIRECT);
     if let Some(value) = request.headers.get(REDIRECT) {
         source.headers.insert(REDIRECT.to_owned(), value.clone());
@@ -222,24 +216,11 @@ fn replaces(directive: Option<&MetadataDirective>) -> S3Result<bool> {
     }
 }
 
-/// `If-Match` and `If-None-Match` on the target, which s3s does not read for copies.
-fn copy_conditions(headers: &HeaderMap) -> S3Result<enfilade_cluster::api::command::Conditions> {
-    let read = |name: &str| {
-        let Some(value) = headers.get(name) else {
-            return Ok(None);
-        };
-        let condition = dto::ETagCondition::parse_http_header(value.as_bytes());
-        let malformed = |_| errors::invalid_argument(format!("invalid header: {name}"));
-        condition.map(Some).map_err(malformed)
-    };
-    Ok(on_write(read("if-match")?, read("if-none-match")?))
-}
-
 pub(crate) async fn part(
     front: &Front,
-    req: S3Request<UploadPartCopyInput>,
+    mut req: S3Request<UploadPartCopyInput>,
 ) -> S3Result<S3Response<UploadPartCopyOutput>> {
-    let input = req.input;
+    let (headers, input) = (Extras::take(&mut req).headers, req.input);
     let bucket = front
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
@@ -250,7 +231,7 @@ pub(crate) async fn part(
         number: part_number(input.part_number)?,
     };
     let algorithm = parts::algorithm_of(front, &part).await?;
-    let conditions = source_conditions!(input);
+    let conditions = Preconditions::of_copy_source(&headers);
     let owner = input.expected_source_bucket_owner.as_deref();
     let source = Source::find(front, &input.copy_source, owner, &conditions).await?;
     let copy_source_version_id = source.version.clone();

@@ -2,18 +2,20 @@
 
 use std::time::Duration;
 
-use enfilade_cluster::api::command::{Conditions, KeyOp, KeyReply, Versioning};
+use enfilade_cluster::api::command::{Conditions, ETags, KeyOp, KeyReply, Versioning};
+use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::root::Bucket;
 use futures::{StreamExt, stream};
 use s3s::dto::{
     self, DeleteObjectInput, DeleteObjectOutput, DeleteObjectsInput, DeleteObjectsOutput,
-    DeletedObject, ETagCondition, ObjectIdentifier,
+    DeletedObject, ObjectIdentifier,
 };
 use s3s::{S3Error, S3ErrorCode, S3Request, S3Response, S3Result};
 
-use crate::s3::conditions::on_write;
+use crate::request::Extras;
+use crate::s3::conditions::Preconditions;
 use crate::s3::front::{checked_key, version_of, version_text};
-use crate::s3::{Front, errors, whole};
+use crate::s3::{Front, errors};
 
 /// The most objects of one multi-delete, as in S3.
 const OBJECTS_MAX: usize = 1000;
@@ -29,19 +31,17 @@ struct Deleted {
 
 pub(crate) async fn one(
     front: &Front,
-    req: S3Request<DeleteObjectInput>,
+    mut req: S3Request<DeleteObjectInput>,
 ) -> S3Result<S3Response<DeleteObjectOutput>> {
-    let input = req.input;
-    if input.if_match_last_modified_time.is_some() || input.if_match_size.is_some() {
-        return Err(errors::not_implemented(
-            "a delete on condition of time or size",
-        ));
-    }
+    let (headers, input) = (Extras::take(&mut req).headers, req.input);
     let bucket = front
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
-    let conditions = on_write(input.if_match, None);
-    let version = input.version_id;
+    let (at, version) = (ObjectKey::new(bucket.id, &input.key), input.version_id);
+    let named = version.as_deref().map(version_of).transpose()?;
+    let conditions = Preconditions::of(&headers)
+        .on_write(front, &at, named)
+        .await?;
     let deleted = delete(front, &bucket, &input.key, version.as_deref(), conditions).await?;
     Ok(S3Response::new(DeleteObjectOutput {
         delete_marker: deleted.marker.as_ref().map(|_| true),
@@ -83,7 +83,6 @@ pub(crate) async fn many(
     front: &Front,
     req: S3Request<DeleteObjectsInput>,
 ) -> S3Result<S3Response<DeleteObjectsOutput>> {
-    whole::verify_whole(&req)?;
     let input = req.input;
     let objects = input.delete.objects;
     if objects.is_empty() || objects.len() > OBJECTS_MAX {
@@ -137,7 +136,13 @@ async fn delete_named(
             "a delete on condition of time or size",
         ));
     }
-    let conditions = on_write(object.e_tag.clone().map(ETagCondition::ETag), None);
+    let conditions = Conditions {
+        if_match: object.e_tag.as_ref().map(|etag| match etag.value() {
+            "*" => ETags::Any,
+            etag => ETags::These(vec![etag.to_owned()]),
+        }),
+        if_none_match: None,
+    };
     delete(
         front,
         bucket,

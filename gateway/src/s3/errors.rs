@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use enfilade_cluster::api::command::Refusal;
 use enfilade_cluster::api::error::MetadataError;
 use enfilade_cluster::api::root::RootRefusal;
-use http::{HeaderMap, HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderValue, header};
 use s3s::{S3Error, S3ErrorCode};
 
 use crate::path::types::{BodyError, ReadError, WriteError};
@@ -58,13 +58,6 @@ pub(crate) fn not_implemented(what: impl std::fmt::Display) -> S3Error {
     error(S3ErrorCode::NotImplemented, text)
 }
 
-/// A code that this version of s3s does not know.
-pub(crate) fn custom(code: &'static str, message: &'static str) -> S3Error {
-    let mut error = error(S3ErrorCode::Custom(code.into()), message);
-    error.set_status_code(StatusCode::BAD_REQUEST);
-    error
-}
-
 pub(crate) fn metadata(cause: MetadataError) -> S3Error {
     match cause {
         MetadataError::Unavailable(_)
@@ -100,10 +93,7 @@ pub(crate) fn stale_view(cause: StaleView) -> S3Error {
 pub(crate) fn refusal(cause: Refusal) -> S3Error {
     let text = cause.to_string();
     match cause {
-        Refusal::PreconditionFailed => {
-            let text = "At least one of the pre-conditions you specified did not hold";
-            error(S3ErrorCode::PreconditionFailed, text)
-        }
+        Refusal::PreconditionFailed => precondition_failed(),
         Refusal::NoSuchKey => no_such_key(),
         Refusal::NoSuchUpload => no_such_upload(),
         Refusal::InvalidPart(_) => error(S3ErrorCode::InvalidPart, text),
@@ -196,6 +186,25 @@ pub(crate) fn too_large() -> S3Error {
     error(S3ErrorCode::EntityTooLarge, text)
 }
 
+pub(crate) fn key_too_long() -> S3Error {
+    error(S3ErrorCode::KeyTooLongError, "Your key is too long")
+}
+
+pub(crate) fn precondition_failed() -> S3Error {
+    let text = "At least one of the pre-conditions you specified did not hold";
+    error(S3ErrorCode::PreconditionFailed, text)
+}
+
+pub(crate) fn incomplete(cause: &str) -> S3Error {
+    let text = format!("You did not provide the number of bytes announced: {cause}");
+    error(S3ErrorCode::IncompleteBody, text)
+}
+
+pub(crate) fn timed_out() -> S3Error {
+    let text = "Your socket connection to the server was not read from or written to in time";
+    error(S3ErrorCode::RequestTimeout, text)
+}
+
 pub(crate) fn invalid_argument(message: impl Into<String>) -> S3Error {
     error(S3ErrorCode::InvalidArgument, message)
 }
@@ -227,6 +236,8 @@ impl Fault {
 
 #[cfg(test)]
 mod tests {
+    use http::StatusCode;
+
     use super::*;
 
     #[test]

@@ -56,7 +56,7 @@ pub(crate) struct Receive<'a> {
     pub(crate) claims: &'a Claims,
     /// The checksum to compute.
     pub(crate) algorithm: Option<ChecksumAlgorithm>,
-    /// SHA-256 of the body, when s3s verifies it as the body is read.
+    /// SHA-256 of the body, when its signature is verified as the body is read.
     pub(crate) verified: Option<[u8; 32]>,
     /// What the ETag will be.
     pub(crate) etag: EtagKind,
@@ -125,7 +125,7 @@ impl Front {
             .open()
             .await
             .map_err(|error| fault.explain(error.into()))?;
-        // What s3s has verified when the body ends need not be computed again.
+        // The signature check computes the same digest.
         let known = what
             .verified
             .filter(|_| what.algorithm == Some(ChecksumAlgorithm::Sha256));
@@ -308,10 +308,7 @@ pub(crate) fn checked_key(key: &str) -> S3Result<()> {
         return Err(errors::error(S3ErrorCode::UserKeyMustBeSpecified, text));
     }
     if key.len() > KEY_LEN_MAX {
-        return Err(errors::error(
-            S3ErrorCode::KeyTooLongError,
-            "Your key is too long",
-        ));
+        return Err(errors::key_too_long());
     }
     Ok(())
 }

@@ -24,12 +24,9 @@ struct Listing {
     inside: bool,
 }
 
-/// How many pages one answer is gathered from: pages are short where much was deleted, and then the
-/// answer is too.
-pub(crate) const PAGES_MAX: usize = 50;
-
-/// For so long more pages are read while nothing was found: those of some million removed rows.
-pub(crate) const EMPTY_MAX: Duration = Duration::from_secs(20);
+/// How long a listing skips deleted keys to fill its page. Some clients take a short page for the
+/// end of the listing; others time out after 30 seconds.
+pub(crate) const FILL_TIME: Duration = Duration::from_secs(20);
 
 /// The number of entries that a request allows, at most [`PAGE_MAX`].
 ///
@@ -47,7 +44,7 @@ pub(crate) fn some(text: Option<String>) -> Option<String> {
 }
 
 /// Gathers pages, which may be short or empty, until the answer is full, the end is reached, or
-/// there were many. Without `tokens` it does not end inside a prefix: a key could not say so.
+/// time is up. Without `tokens` it does not end inside a prefix: a key could not say so.
 async fn gather(
     front: &Front,
     bucket: &Bucket,
@@ -64,7 +61,7 @@ async fn gather(
     }
     let clock = &front.env.clock;
     let began = clock.now();
-    for turn in 1.. {
+    loop {
         let left = query.limit;
         let page = front.metadata.list(bucket.id, query.clone()).await;
         let page = page.map_err(errors::metadata)?;
@@ -72,10 +69,8 @@ async fn gather(
         listing.entries.extend(page.entries);
         (listing.next, listing.inside) = (page.next, page.inside);
         query.limit = left.saturating_sub(got);
-        // An answer without entries is taken for an end by many, whatever else it says.
-        let late = clock.now().saturating_sub(began) >= EMPTY_MAX;
-        let some = !listing.entries.is_empty() || late;
-        let enough = turn >= PAGES_MAX && some && (tokens || !listing.inside);
+        let late = clock.now().saturating_sub(began) >= FILL_TIME;
+        let enough = late && (tokens || !listing.inside);
         if listing.next.is_none() || query.limit == 0 || enough {
             break;
         }
@@ -177,7 +172,7 @@ pub(crate) async fn objects_v2(
     let input = req.input;
     let encoding = Encoding::of(input.encoding_type.as_ref())?;
     let limit = limit(input.max_keys)?;
-    let token = some(input.continuation_token);
+    let token = some(input.continuation_token.clone());
     let (after, inside) = match &token {
         Some(token) => text::place_inside(token)?,
         None => (some(input.start_after.clone()), false),
@@ -206,7 +201,7 @@ pub(crate) async fn objects_v2(
         prefix: Some(encoding.write(&prefix)),
         max_keys: Some(input.max_keys.unwrap_or(1000)),
         key_count: Some(count),
-        continuation_token: token,
+        continuation_token: input.continuation_token,
         is_truncated: Some(next.is_some()),
         next_continuation_token: next.as_deref().map(|next| text::token_inside(next, inside)),
         contents: Some(contents),

@@ -11,6 +11,7 @@ mod complete;
 mod conditions;
 mod copy;
 mod delete;
+mod document;
 pub(crate) mod errors;
 mod front;
 mod list;
@@ -22,7 +23,6 @@ mod range;
 mod settings;
 mod text;
 mod versions;
-pub(crate) mod whole;
 
 use s3s::dto::{
     AbortMultipartUploadInput, AbortMultipartUploadOutput, CompleteMultipartUploadInput,
@@ -35,13 +35,15 @@ use s3s::dto::{
     HeadBucketOutput, HeadObjectInput, HeadObjectOutput, ListBucketsInput, ListBucketsOutput,
     ListMultipartUploadsInput, ListMultipartUploadsOutput, ListObjectVersionsInput,
     ListObjectVersionsOutput, ListObjectsInput, ListObjectsOutput, ListObjectsV2Input,
-    ListObjectsV2Output, ListPartsInput, ListPartsOutput, PostObjectInput, PostObjectOutput,
-    PutBucketVersioningInput, PutBucketVersioningOutput, PutObjectInput, PutObjectOutput,
-    UploadPartCopyInput, UploadPartCopyOutput, UploadPartInput, UploadPartOutput,
+    ListObjectsV2Output, ListPartsInput, ListPartsOutput, PutBucketVersioningInput,
+    PutBucketVersioningOutput, PutObjectInput, PutObjectOutput, UploadPartCopyInput,
+    UploadPartCopyOutput, UploadPartInput, UploadPartOutput,
 };
 use s3s::{S3, S3Request, S3Response, S3Result};
 
 pub use body::BodyTimes;
+pub(crate) use body::announced_len;
+pub(crate) use document::Document;
 pub(crate) use front::Front;
 pub use settings::S3Settings;
 
@@ -70,7 +72,6 @@ operations! {
     put_bucket_versioning, PutBucketVersioningInput, PutBucketVersioningOutput
         => bucket::set_versioning;
     put_object, PutObjectInput, PutObjectOutput => object::put;
-    post_object, PostObjectInput, PostObjectOutput => object::post;
     get_object, GetObjectInput, GetObjectOutput => object::get;
     head_object, HeadObjectInput, HeadObjectOutput => object::head;
     get_object_attributes, GetObjectAttributesInput, GetObjectAttributesOutput

@@ -1,6 +1,9 @@
 //! Multipart uploads: create, abort, list. What becomes of their parts is in `complete`.
 
+use std::sync::atomic::{AtomicU16, Ordering};
+
 use enfilade_cluster::api::command::KeyOp;
+use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::query::{UploadsPage, UploadsQuery};
 use enfilade_cluster::api::record::{ChecksumAlgorithm, ChecksumScope};
 use enfilade_placement::UploadId;
@@ -11,9 +14,10 @@ use s3s::dto::{
 };
 use s3s::{S3Request, S3Response, S3Result};
 
+use crate::request::Extras;
 use crate::s3::attributes::standard;
 use crate::s3::checksum::{self, scope_type};
-use crate::s3::conditions::timestamp;
+use crate::s3::conditions::{Preconditions, timestamp};
 use crate::s3::front::checked_key;
 use crate::s3::list::{limit, some};
 use crate::s3::text::Encoding;
@@ -27,9 +31,9 @@ pub(crate) type UploadChecksum = (ChecksumAlgorithm, ChecksumScope);
 
 pub(crate) async fn create(
     front: &Front,
-    req: S3Request<CreateMultipartUploadInput>,
+    mut req: S3Request<CreateMultipartUploadInput>,
 ) -> S3Result<S3Response<CreateMultipartUploadOutput>> {
-    let S3Request { input, headers, .. } = req;
+    let (headers, input) = (Extras::take(&mut req).headers, req.input);
     checked_key(&input.key)?;
     let chosen = upload_checksum(
         input
@@ -41,10 +45,13 @@ pub(crate) async fn create(
     let bucket = front
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
-    let upload = UploadId::new(front.env.random.next_u128());
+    let at = ObjectKey::new(bucket.id, &input.key);
+    Preconditions::of(&headers).check_now(front, &at).await?;
+    let created_ms = front.env.clock.wall_ms();
+    let upload = new_upload_id(created_ms, front.env.random.next_u64());
     let op = KeyOp::CreateUpload {
         upload,
-        created_ms: front.env.clock.wall_ms(),
+        created_ms,
         attributes: attributes::of_request(&headers, input.metadata)?,
         checksum: chosen,
     };
@@ -60,6 +67,14 @@ pub(crate) async fn create(
         upload_id: Some(upload.to_string()),
         ..CreateMultipartUploadOutput::default()
     }))
+}
+
+/// A key's uploads are listed in the order of their ids, so an id begins with the creation time (48
+/// bits) and a counter that orders uploads within a millisecond (16 bits).
+fn new_upload_id(created_ms: u64, random: u64) -> UploadId {
+    static COUNTER: AtomicU16 = AtomicU16::new(0);
+    let order = created_ms << 16 | u64::from(COUNTER.fetch_add(1, Ordering::Relaxed));
+    UploadId::new(u128::from(order) << 64 | u128::from(random))
 }
 
 /// What a client chose, with the defaults of S3: none stands for CRC-64/NVME over the object.
@@ -109,9 +124,6 @@ pub(crate) async fn abort(
     req: S3Request<AbortMultipartUploadInput>,
 ) -> S3Result<S3Response<AbortMultipartUploadOutput>> {
     let input = req.input;
-    if input.if_match_initiated_time.is_some() {
-        return Err(errors::not_implemented("x-amz-if-match-initiated-time"));
-    }
     let bucket = front
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;

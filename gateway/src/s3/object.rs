@@ -10,31 +10,33 @@ use http::{HeaderMap, HeaderValue, header};
 use s3s::dto::{
     ChecksumMode, GetObjectAttributesInput, GetObjectAttributesOutput, GetObjectAttributesParts,
     GetObjectInput, GetObjectOutput, GetObjectTaggingInput, GetObjectTaggingOutput,
-    HeadObjectInput, HeadObjectOutput, ObjectAttributes, ObjectPart, PostObjectInput,
-    PostObjectOutput, PutObjectInput, PutObjectOutput, Range, Tag, Timestamp, TimestampFormat,
+    HeadObjectInput, HeadObjectOutput, ObjectAttributes, ObjectPart, PutObjectInput,
+    PutObjectOutput, Tag, TimestampFormat,
 };
+use s3s::xml::SerializeContent;
 use s3s::{S3Error, S3ErrorCode, S3Request, S3Response, S3Result};
 
 use crate::path::types::ReadContent;
+use crate::request::Extras;
 use crate::s3::attributes::{self, signed, standard};
-use crate::s3::checksum::{Claims, etag_of, of_body, scope_type, tell_checksum, verified_sha256};
-use crate::s3::conditions::{ReadConditions, Verdict, on_write, strong, timestamp};
+use crate::s3::checksum::{Claims, etag_of, of_body, scope_type, tell_checksum};
+use crate::s3::conditions::{self, Preconditions, Verdict, strong, timestamp};
 use crate::s3::front::{NULL, Receive, checked_key, told_version};
 use crate::s3::outgoing::outgoing;
-use crate::s3::range::{Selection, select};
-use crate::s3::{Front, errors};
+use crate::s3::range::{self, Selection, select};
+use crate::s3::{Document, Front, errors};
 
 pub(crate) async fn put(
     front: &Front,
-    req: S3Request<PutObjectInput>,
+    mut req: S3Request<PutObjectInput>,
 ) -> S3Result<S3Response<PutObjectOutput>> {
-    let verified = verified_sha256(&req);
-    let S3Request {
-        input,
+    let Extras {
         headers,
-        trailing_headers,
+        trailers,
+        sha256,
         ..
-    } = req;
+    } = Extras::take(&mut req);
+    let input = req.input;
     checked_key(&input.key)?;
     let bucket = front
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
@@ -43,16 +45,19 @@ pub(crate) async fn put(
     let attributes = attributes::of_request(&headers, input.metadata)?;
     let at = ObjectKey::new(bucket.id, &input.key);
     let body = Receive {
-        owner: Owner { at, upload: None },
+        owner: Owner {
+            at: at.clone(),
+            upload: None,
+        },
         body: input.body,
         headers: &headers,
         claims: &claims,
         algorithm: claims.algorithm(),
-        verified,
+        verified: sha256,
         etag: bucket.etag,
     };
     let written = front.receive(body).await?;
-    claims.verify(&written, trailing_headers.as_ref())?;
+    claims.verify(&written, trailers.as_ref())?;
     let checksum = of_body(&written, claims.algorithm())?;
     let etag = etag_of(&written, bucket.etag)?;
     let object = NewObject {
@@ -63,7 +68,9 @@ pub(crate) async fn put(
         blob: written.blob.clone(),
         inline: written.inline,
     };
-    let conditions = on_write(input.if_match, input.if_none_match);
+    let conditions = Preconditions::of(&headers)
+        .on_write(front, &at, None)
+        .await?;
     let op = KeyOp::Put { object, conditions };
     let reply = front
         .commit(&bucket, &input.key, written.blob.id.into(), op)
@@ -101,85 +108,45 @@ pub(crate) fn put_version(bucket: &Bucket, reply: &KeyReply) -> Option<String> {
     }
 }
 
-/// Not offered; the default of s3s would take it for a put, with the file in memory.
-pub(crate) async fn post(
-    _: &Front,
-    _: S3Request<PostObjectInput>,
-) -> S3Result<S3Response<PostObjectOutput>> {
-    Err(errors::not_implemented("a POST of a form"))
-}
-
-/// What a read asks for: the fields that GET and HEAD share.
-struct Read {
-    conditions: ReadConditions,
-    range: Option<Range>,
+/// Evaluates the headers of a GET or HEAD, and decides what of the object to send.
+fn decide(
+    record: &ObjectRecord,
+    extras: Extras,
     part: Option<i32>,
     checksum: Option<ChecksumMode>,
-}
-
-macro_rules! read_of {
-    ($input:expr) => {
-        Read {
-            conditions: ReadConditions {
-                if_match: $input.if_match,
-                if_none_match: $input.if_none_match,
-                if_modified_since: $input.if_modified_since,
-                if_unmodified_since: $input.if_unmodified_since,
-            },
-            range: $input.range,
-            part: $input.part_number,
-            checksum: $input.checksum_mode,
-        }
-    };
-}
-
-impl Read {
-    /// Decides what of the object to send.
-    fn decide(self, record: &ObjectRecord) -> S3Result<(Selection, GetObjectOutput)> {
-        match self.conditions.decide(&record.etag, record.modified_ms) {
-            Verdict::Pass => {}
-            Verdict::NotModified => return Err(not_modified(record)),
-            Verdict::Failed => {
-                let text = "At least one of the pre-conditions you specified did not hold";
-                return Err(errors::error(S3ErrorCode::PreconditionFailed, text));
-            }
-        }
-        let selection = select(record.len, &record.parts, self.range, self.part)?;
-        let mut answer = attributes::answer(record);
-        answer.content_length = Some(signed(selection.bytes.end - selection.bytes.start));
-        answer.content_range.clone_from(&selection.content_range);
-        answer.parts_count = selection.parts;
-        let whole = selection.bytes == (0..record.len);
-        let wanted = self
-            .checksum
-            .is_some_and(|mode| mode.as_str() == ChecksumMode::ENABLED);
-        if let Some(checksum) = record.checksum.as_ref().filter(|_| wanted && whole) {
-            attributes::tell(&mut answer, checksum);
-        }
-        Ok((selection, answer))
+) -> S3Result<(Selection, S3Response<GetObjectOutput>)> {
+    let mut headers = attributes::headers(record);
+    headers.extend(extras.overrides);
+    match Preconditions::of(&extras.headers).decide(&record.etag, record.modified_ms) {
+        Verdict::Pass => {}
+        Verdict::NotModified => return Err(not_modified(record, &headers)),
+        Verdict::Failed => return Err(errors::precondition_failed()),
     }
-}
-
-/// Whether `If-Range`, which s3s does not read, allows a range: else a client that goes on with a
-/// download would join the bytes of two objects.
-fn same_still(headers: &HeaderMap, record: &ObjectRecord) -> bool {
-    let Some(value) = headers.get(header::IF_RANGE) else {
-        return true;
-    };
-    let Ok(text) = value.to_str() else {
-        return false;
-    };
-    match Timestamp::parse(TimestampFormat::HttpDate, text) {
-        // A strong comparison: another second is another object.
-        Ok(time) => time == timestamp(record.modified_ms / 1000 * 1000),
-        Err(_) => text.trim_matches('"') == record.etag,
+    let range = extras.headers.get(header::RANGE);
+    let range = range.and_then(|range| range::parse(range.to_str().ok()?));
+    let range = range.filter(|_| conditions::if_range_holds(&extras.headers, record));
+    let selection = select(record.len, &record.parts, range, part)?;
+    let mut answer = attributes::answer(record);
+    answer.content_length = Some(signed(selection.bytes.end - selection.bytes.start));
+    answer.content_range.clone_from(&selection.content_range);
+    answer.parts_count = selection.parts;
+    let whole = selection.bytes == (0..record.len);
+    let wanted = checksum.is_some_and(|mode| mode.as_str().eq_ignore_ascii_case("ENABLED"));
+    if let Some(checksum) = record.checksum.as_ref().filter(|_| wanted && whole) {
+        attributes::tell(&mut answer, checksum);
     }
+    Ok((selection, S3Response::with_headers(answer, headers)))
 }
 
 /// 304, with what a cache needs to keep its copy.
-fn not_modified(record: &ObjectRecord) -> S3Error {
+fn not_modified(record: &ObjectRecord, stored: &HeaderMap) -> S3Error {
     let mut error = S3Error::new(S3ErrorCode::NotModified);
     let mut headers = HeaderMap::new();
+    for name in [header::CACHE_CONTROL, header::EXPIRES] {
+        if let Some(value) = stored.get(&name) {
+            headers.insert(name, value.clone());
+        }
+    }
     if let Ok(etag) = HeaderValue::try_from(format!("\"{}\"", record.etag)) {
         headers.insert(header::ETAG, etag);
     }
@@ -198,20 +165,22 @@ fn not_modified(record: &ObjectRecord) -> S3Error {
 
 pub(crate) async fn get(
     front: &Front,
-    req: S3Request<GetObjectInput>,
+    mut req: S3Request<GetObjectInput>,
 ) -> S3Result<S3Response<GetObjectOutput>> {
-    let S3Request {
-        mut input, headers, ..
-    } = req;
+    let extras = Extras::take(&mut req);
+    let input = req.input;
     let bucket = front
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
     let at = ObjectKey::new(bucket.id, input.key);
     let found = front.found(&at, input.version_id.as_deref()).await?;
-    if !same_still(&headers, &found.record) {
-        input.range = None;
-    }
-    let (selection, mut answer) = read_of!(input).decide(&found.record)?;
+    let (selection, mut response) = decide(
+        &found.record,
+        extras,
+        input.part_number,
+        input.checksum_mode,
+    )?;
+    let answer = &mut response.output;
     answer.version_id = told_version(&bucket, &found.record);
     let len = selection.bytes.end - selection.bytes.start;
     let bytes = front
@@ -221,38 +190,28 @@ pub(crate) async fn get(
     let bytes = bytes.map_err(errors::read)?;
     let untaken = front.settings.body.untaken;
     answer.body = Some(outgoing(bytes, len, &front.env, untaken));
-    Ok(S3Response::new(answer))
+    Ok(response)
 }
 
 pub(crate) async fn head(
     front: &Front,
-    req: S3Request<HeadObjectInput>,
+    mut req: S3Request<HeadObjectInput>,
 ) -> S3Result<S3Response<HeadObjectOutput>> {
+    let extras = Extras::take(&mut req);
     let input = req.input;
     let bucket = front
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
     let at = ObjectKey::new(bucket.id, input.key);
     let found = front.found(&at, input.version_id.as_deref()).await?;
-    let overrides = (
-        input.response_cache_control,
-        input.response_content_disposition,
-        input.response_content_encoding,
-        input.response_content_language,
-        input.response_content_type,
-        input.response_expires,
-    );
-    let (_, answer) = read_of!(input).decide(&found.record)?;
-    let mut answer = attributes::head(answer);
-    answer.version_id = told_version(&bucket, &found.record);
-    // For a GET, s3s does this.
-    answer.cache_control = overrides.0.or(answer.cache_control);
-    answer.content_disposition = overrides.1.or(answer.content_disposition);
-    answer.content_encoding = overrides.2.or(answer.content_encoding);
-    answer.content_language = overrides.3.or(answer.content_language);
-    answer.content_type = overrides.4.or(answer.content_type);
-    answer.expires = overrides.5.or(answer.expires);
-    Ok(S3Response::new(answer))
+    let (_, mut response) = decide(
+        &found.record,
+        extras,
+        input.part_number,
+        input.checksum_mode,
+    )?;
+    response.output.version_id = told_version(&bucket, &found.record);
+    Ok(response.map_output(attributes::head))
 }
 
 pub(crate) async fn attributes(
@@ -270,6 +229,7 @@ pub(crate) async fn attributes(
         version_id: told_version(&bucket, &record),
         ..GetObjectAttributesOutput::default()
     };
+    let mut etag = None;
     // One header may name several, with commas between.
     let names = input
         .object_attributes
@@ -277,7 +237,7 @@ pub(crate) async fn attributes(
         .flat_map(|names| names.as_str().split(','));
     for name in names.map(str::trim) {
         match name {
-            ObjectAttributes::ETAG => answer.e_tag = Some(strong(&record.etag)),
+            ObjectAttributes::ETAG => etag = Some(&record.etag),
             ObjectAttributes::OBJECT_SIZE => answer.object_size = Some(signed(record.len)),
             ObjectAttributes::STORAGE_CLASS => answer.storage_class = Some(standard()),
             ObjectAttributes::CHECKSUM => {
@@ -290,7 +250,12 @@ pub(crate) async fn attributes(
             _ => return Err(errors::invalid_argument("Invalid attribute name specified")),
         }
     }
-    Ok(S3Response::new(answer))
+    // s3s would quote the ETag, which S3 does not do here.
+    let document = Document::new("GetObjectAttributesResponse", |xml| {
+        etag.map_or(Ok(()), |etag| xml.content("ETag", etag))?;
+        answer.serialize_content(xml)
+    })?;
+    Ok(document.replacing(answer))
 }
 
 fn told_checksum(checksum: &Checksum) -> s3s::dto::Checksum {

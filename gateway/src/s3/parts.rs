@@ -13,6 +13,7 @@ use s3s::dto::{
 use s3s::{S3Request, S3Response, S3Result};
 
 use crate::path::types::Written;
+use crate::request::Extras;
 use crate::s3::attributes::{signed, standard};
 use crate::s3::checksum::{self, Claims, of_body, scope_type, tell_checksum};
 use crate::s3::conditions::{strong, timestamp};
@@ -115,15 +116,15 @@ pub(crate) async fn commit(
 
 pub(crate) async fn put(
     front: &Front,
-    req: S3Request<UploadPartInput>,
+    mut req: S3Request<UploadPartInput>,
 ) -> S3Result<S3Response<UploadPartOutput>> {
-    let verified = checksum::verified_sha256(&req);
-    let S3Request {
-        input,
+    let Extras {
         headers,
-        trailing_headers,
+        trailers,
+        sha256,
         ..
-    } = req;
+    } = Extras::take(&mut req);
+    let input = req.input;
     let bucket = front
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
@@ -152,11 +153,11 @@ pub(crate) async fn put(
         headers: &headers,
         claims: &claims,
         algorithm,
-        verified,
+        verified: sha256,
         etag: bucket.etag,
     };
     let written = front.receive(body).await?;
-    claims.verify(&written, trailing_headers.as_ref())?;
+    claims.verify(&written, trailers.as_ref())?;
     let record = commit(front, &part, written, algorithm).await?;
     let mut answer = UploadPartOutput {
         e_tag: Some(strong(&record.etag)),

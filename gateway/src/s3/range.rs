@@ -18,6 +18,34 @@ pub(crate) struct Selection {
     pub(crate) parts: Option<i32>,
 }
 
+/// Parses a `Range` header. None for several ranges and for invalid syntax: such a header is
+/// ignored (RFC 9110, 14.2).
+pub(crate) fn parse(header: &str) -> Option<Range> {
+    let (unit, range) = header.split_once('=')?;
+    let (first, last) = range.trim().split_once('-')?;
+    let number = |digits: &str| {
+        let valid = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+        valid.then(|| digits.parse().unwrap_or(u64::MAX))
+    };
+    let range = match (first, last) {
+        ("", length) => Range::Suffix {
+            length: number(length)?,
+        },
+        (first, "") => Range::Int {
+            first: number(first)?,
+            last: None,
+        },
+        (first, last) => {
+            let (first, last) = (number(first)?, number(last)?);
+            (first <= last).then_some(Range::Int {
+                first,
+                last: Some(last),
+            })?
+        }
+    };
+    unit.eq_ignore_ascii_case("bytes").then_some(range)
+}
+
 /// What to send of an object of `len` bytes whose parts have the lengths `parts` (none when it did
 /// not come by multipart).
 ///
@@ -132,7 +160,7 @@ mod tests {
     use super::*;
 
     fn of(header: &str, len: u64) -> S3Result<Selection> {
-        select(len, &[], Some(Range::parse(header).unwrap()), None)
+        select(len, &[], Some(parse(header).unwrap()), None)
     }
 
     #[test]
@@ -141,6 +169,7 @@ mod tests {
             ("bytes=0-4", 0..5, "bytes 0-4/10"),
             ("bytes=4-", 4..10, "bytes 4-9/10"),
             ("bytes=4-9000000000000000000", 4..10, "bytes 4-9/10"),
+            ("Bytes=4-99999999999999999999999", 4..10, "bytes 4-9/10"),
             ("bytes=-3", 7..10, "bytes 7-9/10"),
             ("bytes=-300", 0..10, "bytes 0-9/10"),
         ] {

@@ -5,6 +5,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use s3s::S3Result;
 use s3s::dto::EncodingType;
 
+use crate::request::uri;
 use crate::s3::errors;
 
 /// What a token begins with, so that another form can be told from this one.
@@ -41,7 +42,7 @@ impl Encoding {
     pub(crate) fn write(self, text: &str) -> String {
         match self {
             Self::Plain => text.to_owned(),
-            Self::Url => url(text),
+            Self::Url => uri::encode(text, b"-_.~/*"),
         }
     }
 
@@ -49,22 +50,6 @@ impl Encoding {
     pub(crate) fn told(self) -> Option<EncodingType> {
         (self == Self::Url).then(|| EncodingType::from_static(EncodingType::URL))
     }
-}
-
-fn url(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' | b'/' | b'*' => {
-                out.push(char::from(byte));
-            }
-            _ => {
-                out.push('%');
-                out.push_str(&hex::encode_upper([byte]));
-            }
-        }
-    }
-    out
 }
 
 /// An opaque token for a place in a listing.

@@ -9,13 +9,14 @@ use s3s::dto::{
     CommonPrefix, DeleteMarkerEntry, ListObjectVersionsInput, ListObjectVersionsOutput,
     ObjectVersion, ObjectVersionStorageClass, Owner,
 };
+use s3s::xml::SerializeContent;
 use s3s::{S3Request, S3Response, S3Result};
 
 use crate::s3::conditions::timestamp;
 use crate::s3::front::{NULL, version_text};
-use crate::s3::list::{EMPTY_MAX, PAGES_MAX, limit, some, told_object};
+use crate::s3::list::{FILL_TIME, limit, some, told_object};
 use crate::s3::text::Encoding;
-use crate::s3::{Front, errors};
+use crate::s3::{Document, Front, errors};
 
 /// Where a listing begins: after a key, or after a version of it.
 type After = Option<(String, Option<Stamp>)>;
@@ -52,7 +53,7 @@ async fn after(
 }
 
 /// Gathers pages, which may be short or empty, until the answer is full, the end is reached, or
-/// there were many.
+/// time is up.
 async fn gather(
     front: &Front,
     bucket: &Bucket,
@@ -64,7 +65,7 @@ async fn gather(
     }
     let clock = &front.env.clock;
     let began = clock.now();
-    for turn in 1.. {
+    loop {
         let page = front.metadata.versions(bucket.id, query.clone()).await;
         let page = page.map_err(errors::metadata)?;
         let got = page.versions.len() + page.prefixes.len();
@@ -74,10 +75,8 @@ async fn gather(
         query.limit = query
             .limit
             .saturating_sub(u32::try_from(got).unwrap_or(u32::MAX));
-        let some = !gathered.versions.is_empty() || !gathered.prefixes.is_empty();
-        let late = clock.now().saturating_sub(began) >= EMPTY_MAX;
-        let enough = turn >= PAGES_MAX && (some || late);
-        if gathered.next.is_none() || query.limit == 0 || enough {
+        let late = clock.now().saturating_sub(began) >= FILL_TIME;
+        if gathered.next.is_none() || query.limit == 0 || late {
             break;
         }
         query.after.clone_from(&gathered.next);
@@ -135,20 +134,13 @@ pub(crate) async fn list(
     };
     let page = gather(front, &bucket, query).await?;
     let owner = front.owner();
-    let (mut versions, mut markers) = (Vec::new(), Vec::new());
-    for listed in page.versions {
-        match listed.kind {
-            VersionKind::Object => versions.push(told_version(listed, encoding, &owner)),
-            VersionKind::DeleteMarker => markers.push(told_marker(listed, encoding, &owner)),
-        }
-    }
     let prefixes = page.prefixes.iter().map(|prefix| CommonPrefix {
         prefix: Some(encoding.write(prefix)),
     });
     let (next_key, next_version) = page.next.clone().unzip();
-    Ok(S3Response::new(ListObjectVersionsOutput {
+    let summary = ListObjectVersionsOutput {
         common_prefixes: Some(prefixes.collect()),
-        delete_markers: Some(markers),
+        delete_markers: None,
         delimiter: delimiter.map(|text| encoding.write(&text)),
         encoding_type: encoding.told(),
         is_truncated: Some(page.next.is_some()),
@@ -160,6 +152,22 @@ pub(crate) async fn list(
         prefix: Some(encoding.write(&prefix)),
         request_charged: None,
         version_id_marker: Some(input.version_id_marker.unwrap_or_default()),
-        versions: Some(versions),
-    }))
+        versions: None,
+    };
+    // s3s would write all delete markers before all versions. Clients rely on one sequence, by key
+    // and then newest first.
+    let document = Document::new("ListVersionsResult", |xml| {
+        summary.serialize_content(xml)?;
+        page.versions
+            .into_iter()
+            .try_for_each(|listed| match listed.kind {
+                VersionKind::Object => {
+                    xml.content("Version", &told_version(listed, encoding, &owner))
+                }
+                VersionKind::DeleteMarker => {
+                    xml.content("DeleteMarker", &told_marker(listed, encoding, &owner))
+                }
+            })
+    })?;
+    Ok(document.replacing(ListObjectVersionsOutput::default()))
 }

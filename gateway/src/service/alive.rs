@@ -7,14 +7,14 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_cluster::env::Clock;
 use futures::{TryStreamExt, stream};
 use http::header::CONTENT_TYPE;
-use http::{HeaderValue, Method, Response};
+use http::{HeaderValue, Method, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use s3s::{HttpError, HttpRequest, HttpResponse, StdError};
@@ -30,6 +30,17 @@ type Work = Pin<Box<dyn Future<Output = Result<HttpResponse, HttpError>> + Send>
 /// Whether a request asks for a copy.
 pub(crate) fn is_copy(request: &HttpRequest) -> bool {
     request.method() == Method::PUT && request.headers().contains_key("x-amz-copy-source")
+}
+
+/// The real status of a response that began early with 200; carried in its extensions.
+#[derive(Clone, Default)]
+pub(crate) struct LateStatus(Arc<OnceLock<StatusCode>>);
+
+impl LateStatus {
+    /// None until the work is done.
+    pub(crate) fn get(&self) -> Option<StatusCode> {
+        self.0.get().copied()
+    }
 }
 
 enum Step {
@@ -48,8 +59,10 @@ pub(crate) async fn answer(
         done = &mut work => return done,
         () = clock.sleep(quiet) => {}
     }
+    let late_status = LateStatus::default();
+    let status = late_status.clone();
     let pieces = stream::unfold(Step::Declare(work), move |step| {
-        let clock = Arc::clone(&clock);
+        let (clock, status) = (Arc::clone(&clock), status.clone());
         async move {
             match step {
                 Step::Declare(work) => {
@@ -57,7 +70,7 @@ pub(crate) async fn answer(
                     Some((Ok(declared), Step::Wait(work)))
                 }
                 Step::Wait(mut work) => tokio::select! {
-                    done = &mut work => Some((rest(done).await, Step::End)),
+                    done = &mut work => Some((rest(done, &status).await, Step::End)),
                     () = clock.sleep(quiet) => {
                         Some((Ok(Bytes::from_static(b" ")), Step::Wait(work)))
                     }
@@ -70,12 +83,17 @@ pub(crate) async fn answer(
     let mut response = Response::new(s3s::Body::http_body_unsync(body));
     let xml = HeaderValue::from_static("application/xml");
     response.headers_mut().insert(CONTENT_TYPE, xml);
+    response.extensions_mut().insert(late_status);
     Ok(response)
 }
 
 /// What is left to be said when the work is done.
-async fn rest(done: Result<HttpResponse, HttpError>) -> Result<Bytes, StdError> {
+async fn rest(
+    done: Result<HttpResponse, HttpError>,
+    status: &LateStatus,
+) -> Result<Bytes, StdError> {
     let response = done.map_err(StdError::from)?;
+    status.0.get_or_init(|| response.status());
     let body = response.into_body().collect().await?.to_bytes();
     let declared = body.starts_with(b"<?xml");
     let end = body.windows(2).position(|two| two == b"?>");

@@ -1,5 +1,4 @@
-//! Bodies of requests on their way to s3s: counted, digested where s3s would only parse, with their
-//! chunks bounded, and given up when they stall.
+//! Request bodies: counted, verified against their signature, and abandoned when they stall.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -9,16 +8,25 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_cluster::env::Env;
-use futures::FutureExt;
+use enfilade_cluster::env::{Clock, Env};
 use futures::future::BoxFuture;
-use http_body::{Body, Frame, SizeHint};
+use futures::{FutureExt, Stream};
+use http_body::Body;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use s3s::StdError;
+use s3s::S3Result;
 
-use crate::s3::whole::BodyDigests;
-use crate::service::chunked::Chunks;
+use crate::auth::Payload;
+use crate::s3::errors;
+
+/// The most bytes of a refused body that are read and discarded.
+const DRAIN_MAX: u64 = 16 << 20;
+
+/// How long that may delay the response in total.
+const DRAIN_TIME: Duration = Duration::from_secs(2);
+
+/// A client that sends nothing for this long is waiting for the response.
+const DRAIN_IDLE: Duration = Duration::from_millis(500);
 
 /// What the service keeps of a request's body while s3s has the rest.
 #[derive(Clone, Default)]
@@ -38,36 +46,37 @@ impl Arrival {
         self.0.received.load(Ordering::Relaxed)
     }
 
-    /// Reads on, at most so many bytes, what nobody wants: a client that is still sending when the
-    /// connection is closed may never see its answer.
-    pub(crate) async fn drain(&self, max: u64) {
+    /// Discards the rest of a refused body: a client that is still sending when the connection
+    /// closes may never see the response.
+    pub(crate) async fn drain(&self, clock: &dyn Clock) {
         let leftover = &self.0.leftover;
         let body = leftover
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
-        let Some(mut body) = body else { return };
-        if body.size_hint().lower() > max {
+        let Some(mut body) = body.filter(|body| body.size_hint().lower() <= DRAIN_MAX) else {
             return;
-        }
-        let mut left = max;
-        while let Some(Ok(frame)) = body.frame().await {
-            let len = frame.data_ref().map_or(0, Bytes::len) as u64;
-            match left.checked_sub(len) {
-                Some(rest) => left = rest,
-                None => return,
-            }
+        };
+        let (began, mut drained) = (clock.now(), 0);
+        while drained <= DRAIN_MAX && clock.now().saturating_sub(began) < DRAIN_TIME {
+            let frame = tokio::select! {
+                biased;
+                frame = body.frame() => frame,
+                () = clock.sleep(DRAIN_IDLE) => None,
+            };
+            let Some(Ok(frame)) = frame else { return };
+            drained += frame.data_ref().map_or(0, Bytes::len) as u64;
         }
     }
 }
 
-/// The body of a request.
+/// The content of a request's body. The stream ends without an error only if the content is
+/// complete and authentic.
 pub(crate) struct Arriving {
     /// None after its end.
     body: Option<Incoming>,
     arrival: Arrival,
-    digests: Option<BodyDigests>,
-    chunks: Option<Chunks>,
+    payload: Payload,
     /// What is to be passed on before more is read.
     ready: VecDeque<Bytes>,
     idle: Idle,
@@ -102,49 +111,50 @@ impl Idle {
 }
 
 impl Arriving {
-    pub(crate) fn new(
-        body: Incoming,
-        arrival: Arrival,
-        digests: Option<BodyDigests>,
-        chunks: Option<Chunks>,
-        idle: Idle,
-    ) -> Self {
-        let (body, ready) = (Some(body), VecDeque::new());
+    pub(crate) fn new(body: Incoming, arrival: Arrival, idle: Idle) -> Self {
         Self {
-            body,
+            body: Some(body),
             arrival,
-            digests,
-            chunks,
-            ready,
+            payload: Payload::default(),
+            ready: VecDeque::new(),
             idle,
         }
     }
 
-    /// What the connection gives next.
-    fn poll_body(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, StdError>>> {
+    /// Sets the verifier, once the request is authenticated.
+    pub(crate) fn verified_by(mut self, payload: Payload) -> Self {
+        self.payload = payload;
+        self
+    }
+
+    /// Reads the next frame from the connection into `ready`.
+    fn poll_body(&mut self, cx: &mut Context<'_>) -> Poll<S3Result<()>> {
         let Some(body) = &mut self.body else {
-            return Poll::Ready(None);
+            return Poll::Ready(Ok(()));
         };
-        match Pin::new(body).poll_frame(cx) {
+        let end = match Pin::new(body).poll_frame(cx) {
             Poll::Ready(Some(Ok(frame))) => {
                 self.idle.timer = None;
-                Poll::Ready(Some(Ok(frame)))
+                // HTTP trailers mean nothing in S3.
+                let bytes = frame.into_data().unwrap_or_default();
+                let received = &self.arrival.0.received;
+                received.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+                return Poll::Ready(self.payload.push(bytes, &mut self.ready));
             }
-            Poll::Ready(end) => {
-                self.body = None;
-                Poll::Ready(end.map(|end| end.map_err(StdError::from)))
-            }
+            Poll::Ready(Some(Err(_))) => Err(errors::incomplete("the body broke off")),
+            Poll::Ready(None) => std::mem::take(&mut self.payload).finish(),
             Poll::Pending => {
                 ready!(self.idle.poll_over(cx));
-                self.body = None;
-                Poll::Ready(Some(Err("the body stalls".into())))
+                Err(errors::timed_out())
             }
-        }
+        };
+        self.body = None;
+        Poll::Ready(end)
     }
-}
 
-impl Drop for Arriving {
-    fn drop(&mut self) {
+    /// Leaves the unread part of the body to [`Arrival::drain`].
+    fn abandon(&mut self) {
+        self.ready.clear();
         if let Some(body) = self.body.take() {
             let leftover = &self.arrival.0.leftover;
             *leftover.lock().unwrap_or_else(PoisonError::into_inner) = Some(body);
@@ -152,53 +162,22 @@ impl Drop for Arriving {
     }
 }
 
-impl Body for Arriving {
-    type Data = Bytes;
-    type Error = StdError;
+impl Drop for Arriving {
+    fn drop(&mut self) {
+        self.abandon();
+    }
+}
 
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, StdError>>> {
-        let this = &mut *self;
-        loop {
-            if let Some(bytes) = this.ready.pop_front() {
-                return Poll::Ready(Some(Ok(Frame::data(bytes))));
-            }
-            let frame = match ready!(this.poll_body(cx)) {
-                Some(Ok(frame)) => frame,
-                end => return Poll::Ready(end),
-            };
-            // HTTP trailers mean nothing in S3.
-            let Ok(bytes) = frame.into_data() else {
-                continue;
-            };
-            let received = &this.arrival.0.received;
-            received.fetch_add(bytes.len() as u64, Ordering::Relaxed);
-            if let Some(digests) = &this.digests {
-                digests.update(&bytes);
-            }
-            match &mut this.chunks {
-                None => return Poll::Ready(Some(Ok(Frame::data(bytes)))),
-                Some(chunks) => {
-                    if let Err(error) = chunks.push(bytes, &mut this.ready) {
-                        this.ready.clear();
-                        return Poll::Ready(Some(Err(error.into())));
-                    }
-                }
+impl Stream for Arriving {
+    type Item = S3Result<Bytes>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        while self.ready.is_empty() && self.body.is_some() {
+            if let Err(error) = ready!(self.poll_body(cx)) {
+                self.abandon();
+                return Poll::Ready(Some(Err(error)));
             }
         }
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.ready.is_empty() && self.body.as_ref().is_none_or(Incoming::is_end_stream)
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match (&self.chunks, &self.body) {
-            (None, Some(body)) => body.size_hint(),
-            (None, None) => SizeHint::with_exact(0),
-            (Some(_), _) => SizeHint::default(),
-        }
+        Poll::Ready(self.ready.pop_front().map(Ok))
     }
 }

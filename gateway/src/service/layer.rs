@@ -1,36 +1,38 @@
-//! What surrounds s3s: admission, request ids, metrics.
+//! The layer in front of s3s: authenticates and normalizes requests, and completes responses.
 
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::Bytes;
+use enfilade_cluster::connections::Call;
 use enfilade_cluster::env::Env;
-use http::header::{CONTENT_LENGTH, CONTENT_TYPE, EXPECT, SERVER};
-use http::{HeaderValue, Method, Request, Response, StatusCode};
-use http_body::{Body, Frame, SizeHint};
+use futures::TryStreamExt;
+use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, SERVER};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
+use http_body::Frame;
+use http_body_util::StreamBody;
 use hyper::body::Incoming;
-use s3s::service::S3Service;
-use s3s::{HttpError, HttpRequest, HttpResponse, StdError};
+use s3s::service::{S3Service, S3ServiceBuilder};
+use s3s::{HttpError, HttpRequest, HttpResponse, S3Result};
 
-use crate::auth::{OperationName, admit};
-use crate::s3::whole::BodyDigests;
+use crate::auth::RootUser;
+use crate::request::budget::{Budget, Reservation};
+use crate::request::{Head, Hosts, Operation, xml};
+use crate::s3::{Document, Front};
 use crate::service::alive;
+use crate::service::answer::{Answer, Exchange};
 use crate::service::arriving::{Arrival, Arriving, Idle};
-use crate::service::chunked::Chunks;
-use crate::service::metrics::{Metrics, Served};
-
-/// The most bytes of a refused body that are read on, so that its client sees the answer.
-const DRAIN_MAX: u64 = 16 << 20;
-
-/// How long that may take.
-const DRAIN_TIME: Duration = Duration::from_secs(2);
+use crate::service::metrics::Metrics;
 
 /// The service of one connection; cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Layer {
+pub(crate) struct Layer(Arc<Shared>);
+
+struct Shared {
+    /// Has no authentication of its own, so only [`Layer::call`] may call it.
     s3: S3Service,
+    user: RootUser,
+    hosts: Hosts,
+    xml_budget: Budget,
     env: Env,
     metrics: Metrics,
     /// How long a body may stall.
@@ -38,13 +40,17 @@ pub(crate) struct Layer {
 }
 
 impl Layer {
-    pub(crate) fn new(s3: S3Service, env: Env, metrics: Metrics, idle: Duration) -> Self {
-        Self {
-            s3,
-            env,
+    pub(crate) fn new(front: &Front, metrics: Metrics) -> Self {
+        let settings = &front.settings;
+        Self(Arc::new(Shared {
+            s3: S3ServiceBuilder::new(front.clone()).build(),
+            user: RootUser::new(&settings.access_key, &settings.secret_key),
+            hosts: Hosts::new(&settings.domains),
+            xml_budget: Budget::new(xml::BUDGET),
+            env: front.env.clone(),
             metrics,
-            idle,
-        }
+            idle: settings.body.idle,
+        }))
     }
 
     /// Serves one request.
@@ -52,137 +58,111 @@ impl Layer {
         &self,
         request: Request<Incoming>,
     ) -> Result<Response<Answer>, HttpError> {
-        let id = format!("{:016X}", self.env.random.next_u64());
-        let began = self.env.clock.now();
-        let operation = OperationName::default();
-        let arrival = Arrival::default();
-        // Such a client sends nothing before it is asked, and to read on would ask it; unless it
-        // was.
-        let waits = request.headers().contains_key(EXPECT);
-        let mut response = match self.prepare(request, &operation, &arrival) {
-            Ok(request) if alive::is_copy(&request) => {
-                let (s3, clock) = (self.s3.clone(), Arc::clone(&self.env.clock));
+        let Shared {
+            s3, env, metrics, ..
+        } = &*self.0;
+        let mut exchange = Exchange {
+            env: env.clone(),
+            metrics: metrics.clone(),
+            began: env.clock.now(),
+            operation: None,
+            arrival: Arrival::default(),
+            is_head: request.method() == Method::HEAD,
+        };
+        let expects = request.headers().contains_key(EXPECT) && request.version() < Version::HTTP_2;
+        let mut response = match self.prepare(request, &mut exchange).await {
+            Ok((request, _)) if alive::is_copy(&request) => {
+                let s3 = s3.clone();
                 let work = Box::pin(async move { s3.call(request).await });
-                alive::answer(work, clock, alive::QUIET).await?
+                alive::answer(work, Arc::clone(&env.clock), alive::QUIET).await?
             }
-            Ok(request) => self.s3.call(request).await?,
+            Ok((request, _reservation)) => s3.call(request).await?,
             Err(error) => error
                 .to_http_response()
                 .map_err(|error| HttpError::new(error.into()))?,
         };
-        let failed = response.status().is_client_error() || response.status().is_server_error();
-        if failed && (!waits || arrival.received() > 0) {
-            tokio::select! {
-                () = arrival.drain(DRAIN_MAX) => {}
-                () = self.env.clock.sleep(DRAIN_TIME) => {}
-            }
+        if expects && exchange.arrival.received() == 0 {
+            // hyper sends `100 Continue` only when a non-empty body is read. After a final response
+            // in its place, botocore misreads the next response on the connection.
+            let close = HeaderValue::from_static("close");
+            response.headers_mut().insert(CONNECTION, close);
+        } else if is_error(&response) {
+            exchange.arrival.drain(&*env.clock).await;
         }
-        if response.status() == StatusCode::NOT_MODIFIED {
-            *response.body_mut() = s3s::Body::empty();
-            response.headers_mut().remove(CONTENT_TYPE);
-            response.headers_mut().remove(CONTENT_LENGTH);
-        }
-        let headers = response.headers_mut();
-        headers.insert(SERVER, HeaderValue::from_static("Enfilade"));
-        if let Ok(id) = HeaderValue::try_from(id) {
-            headers.insert("x-amz-request-id", id);
-        }
-        let status = response.status();
-        let under_way = UnderWay {
-            env: self.env.clone(),
-            metrics: self.metrics.clone(),
-            began,
-            operation,
-            status,
-            arrival,
-            sent: 0,
-        };
-        let (parts, body) = HttpResponse::into_parts(response);
-        Ok(Response::from_parts(parts, Answer { body, under_way }))
+        complete(&mut response, &format!("{:016X}", env.random.next_u64()));
+        Ok(exchange.answer(response))
     }
 
-    /// Admits a request and wraps its body.
-    fn prepare(
+    /// Authenticates a request and builds the one for s3s. Only then is an XML body read; its
+    /// reservation must be held until the operation ends.
+    async fn prepare(
         &self,
         request: Request<Incoming>,
-        operation: &OperationName,
-        arrival: &Arrival,
-    ) -> Result<HttpRequest, s3s::S3Error> {
-        let (mut parts, body) = request.into_parts();
-        admit(&mut parts)?;
-        parts.extensions.insert(operation.clone());
-        let content = parts.headers.get("x-amz-content-sha256");
-        let chunks = content.and_then(|content| Chunks::of(content.as_bytes()));
-        // The XML of a multi-delete or a new bucket; objects are digested by the data path.
-        let whole =
-            parts.method == Method::POST || !parts.uri.path().trim_matches('/').contains('/');
-        let digests = (whole && chunks.is_none())
-            .then(|| BodyDigests::begin(&parts.headers))
-            .flatten();
-        if let Some(digests) = &digests {
-            parts.extensions.insert(digests.clone());
+        exchange: &mut Exchange,
+    ) -> S3Result<(HttpRequest, Option<Reservation>)> {
+        let Shared {
+            user,
+            hosts,
+            xml_budget,
+            env,
+            idle,
+            ..
+        } = &*self.0;
+        let (parts, body) = request.into_parts();
+        let body = Arriving::new(
+            body,
+            exchange.arrival.clone(),
+            Idle::new(env.clone(), *idle),
+        );
+        let call = parts.extensions.get::<Call>().cloned();
+        let head = Head::parse(parts, hosts)?;
+        let operation = Operation::of(&head);
+        exchange.operation = operation.as_ref().ok().map(|operation| operation.name);
+        let now = i64::try_from(env.clock.wall_ms() / 1000).unwrap_or_default();
+        let payload = user.authenticate(&head, now)?;
+        if let Some(call) = call {
+            call.authenticated();
         }
-        let idle = Idle::new(self.env.clone(), self.idle);
-        let body = Arriving::new(body, arrival.clone(), digests, chunks, idle);
-        Ok(Request::from_parts(
-            parts,
-            s3s::Body::http_body_unsync(body),
-        ))
+        let operation = operation?;
+        let (mut request, extras) = head.normalize(&operation, &payload)?;
+        let body = body.verified_by(payload);
+        let mut reservation = operation.has_xml_body().then(|| xml_budget.reserve());
+        let body = match &mut reservation {
+            Some(reservation) => {
+                let document = xml::receive(body, &operation, &extras, reservation, &*env.clock);
+                s3s::Body::from(document.await?)
+            }
+            None => s3s::Body::http_body_unsync(StreamBody::new(body.map_ok(Frame::data))),
+        };
+        request.extensions_mut().insert(extras);
+        Ok((request.map(|()| body), reservation))
     }
 }
 
-/// A request whose answer has begun.
-struct UnderWay {
-    env: Env,
-    metrics: Metrics,
-    began: Duration,
-    operation: OperationName,
-    status: StatusCode,
-    arrival: Arrival,
-    sent: u64,
+fn is_error(response: &HttpResponse) -> bool {
+    response.status().is_client_error() || response.status().is_server_error()
 }
 
-impl Drop for UnderWay {
-    /// The answer is sent, or the client is gone.
-    fn drop(&mut self) {
-        self.metrics.served(&Served {
-            operation: self.operation.0.get().copied(),
-            status: self.status,
-            time: self.env.clock.now().saturating_sub(self.began),
-            received: self.arrival.received(),
-            sent: self.sent,
-        });
+/// Adds what s3s cannot produce to a response.
+fn complete(response: &mut HttpResponse, request_id: &str) {
+    if let Some(Document(document)) = response.extensions_mut().remove() {
+        *response.body_mut() = document.into();
     }
-}
-
-/// The body of an answer, counted.
-pub(crate) struct Answer {
-    body: s3s::Body,
-    under_way: UnderWay,
-}
-
-impl Body for Answer {
-    type Data = Bytes;
-    type Error = StdError;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, StdError>>> {
-        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
-        if let Some(Ok(frame)) = &frame
-            && let Some(bytes) = frame.data_ref()
-        {
-            self.under_way.sent += bytes.len() as u64;
-        }
-        Poll::Ready(frame)
+    if response.status() == StatusCode::NOT_MODIFIED {
+        *response.body_mut() = s3s::Body::empty();
+        response.headers_mut().remove(CONTENT_TYPE);
+        response.headers_mut().remove(CONTENT_LENGTH);
     }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+    if is_error(response)
+        && let Some(body) = response.body().bytes()
+        && let Some(fields) = body.strip_suffix(b"</Error>")
+    {
+        let end = format!("<RequestId>{request_id}</RequestId></Error>");
+        *response.body_mut() = [fields, end.as_bytes()].concat().into();
     }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+    let headers = response.headers_mut();
+    headers.insert(SERVER, HeaderValue::from_static("Enfilade"));
+    if let Ok(id) = HeaderValue::try_from(request_id) {
+        headers.insert("x-amz-request-id", id);
     }
 }

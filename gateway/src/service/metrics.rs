@@ -21,12 +21,32 @@ pub(crate) struct Metrics {
     connections: IntGauge,
 }
 
+/// How a request ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Success,
+    ClientError,
+    ServerError,
+}
+
+impl Outcome {
+    /// The outcome of a complete response. A request for an unimplemented feature is no fault of
+    /// the cluster, so 501 is a client error.
+    pub(crate) fn of(status: StatusCode) -> Self {
+        match status.as_u16() {
+            400..=499 | 501 => Self::ClientError,
+            500.. => Self::ServerError,
+            _ => Self::Success,
+        }
+    }
+}
+
 /// A request that was answered.
 pub(crate) struct Served {
     /// Its operation, when it was known.
     pub(crate) operation: Option<&'static str>,
-    /// The status of the answer.
-    pub(crate) status: StatusCode,
+    /// How it ended.
+    pub(crate) outcome: Outcome,
     /// From its head to the end of its answer.
     pub(crate) time: Duration,
     /// Bytes of its body.
@@ -46,7 +66,8 @@ impl Metrics {
         let errors = IntCounterVec::new(
             Opts::new(
                 "enfilade_gateway_errors_total",
-                "Answers with status 4xx or 5xx.",
+                "Failed requests. Class client: 4xx, 501 and abandoned responses. Class server: \
+                 other 5xx, broken downloads and copies that fail after their 200.",
             ),
             &["operation", "class"],
         )?;
@@ -93,10 +114,10 @@ impl Metrics {
             .with_label_values(operation)
             .inc_by(served.received);
         self.sent.with_label_values(operation).inc_by(served.sent);
-        let class = match served.status {
-            status if status.is_client_error() => "client",
-            status if status.is_server_error() => "server",
-            _ => return,
+        let class = match served.outcome {
+            Outcome::ClientError => "client",
+            Outcome::ServerError => "server",
+            Outcome::Success => return,
         };
         self.errors.with_label_values(&[operation[0], class]).inc();
     }

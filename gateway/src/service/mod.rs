@@ -1,9 +1,8 @@
 //! The gateway as a server: S3 over HTTP/1.1 and HTTP/2.
 
 mod alive;
+mod answer;
 mod arriving;
-mod chunked;
-mod host;
 mod layer;
 mod metrics;
 mod server;
@@ -16,22 +15,15 @@ use enfilade_cluster::connections::Acceptor;
 use enfilade_cluster::descriptors::Port;
 use enfilade_cluster::env::Env;
 use enfilade_storage_node::api::Nodes;
-use s3s::config::{S3Config, StaticConfigProvider};
-use s3s::service::S3ServiceBuilder;
 use tokio::net::TcpListener;
 
-use crate::auth::{Guard, RootUser};
 use crate::path::DataPath;
 use crate::s3::{Front, S3Settings};
 use crate::settings::{PathSettings, ViewSettings};
 use crate::view::View;
-use host::Hosts;
 use layer::Layer;
 use metrics::Metrics;
 use server::Server;
-
-/// The longest XML body. 1,000 keys of 1,024 bytes, each byte escaped in five, are 6 MB.
-const XML_LEN_MAX: usize = 8 << 20;
 
 /// Everything that an operator may set.
 #[derive(Debug, Clone)]
@@ -108,22 +100,7 @@ impl Gateway {
             view,
             path: Arc::new(path),
         };
-        let mut builder = S3ServiceBuilder::new(front.clone());
-        let mut config = S3Config::default();
-        config.xml_max_body_size = XML_LEN_MAX;
-        // Forms are refused before s3s sees them; this is the second lock on its buffer.
-        config.post_object_max_file_size = 0;
-        builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
-        builder.set_auth(RootUser::new(
-            &front.settings.access_key,
-            &front.settings.secret_key,
-        ));
-        builder.set_access(Guard::new(front.env.clone()));
-        if !front.settings.domains.is_empty() {
-            builder.set_host(Hosts::new(&front.settings.domains));
-        }
-        let idle = front.settings.body.idle;
-        let layer = Layer::new(builder.build(), front.env.clone(), metrics.clone(), idle);
+        let layer = Layer::new(&front, metrics.clone());
         Ok(Self {
             layer,
             front,

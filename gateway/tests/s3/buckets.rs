@@ -14,10 +14,7 @@ async fn a_bucket_is_made_once_found_listed_and_deleted_when_empty() {
         .send(call("PUT", "/bucket").body(europe))
         .await
         .expect(200);
-    client
-        .send(call("PUT", "/bucket"))
-        .await
-        .refused(409, "BucketAlreadyOwnedByYou");
+    client.send(call("PUT", "/bucket")).await.expect(200);
     client.head("/bucket").await.expect(200);
     let all = client.get("/").await.expect(200);
     assert_eq!(all.elements("Name"), ["bucket"]);
@@ -134,4 +131,15 @@ async fn malformed_xml_is_told() {
     let create = call("PUT", "/other").body("<CreateBucketConfiguration>");
     client.send(create).await.refused(400, "MalformedXML");
     client.head("/other").await.expect(404);
+}
+
+#[tokio::test]
+async fn creating_a_bucket_again_keeps_its_objects_and_fails_outside_the_classic_region() {
+    for (region, status) in [("us-east-1", 200), ("eu-west-1", 409)] {
+        let cluster = Cluster::with(|settings| settings.s3.region = region.to_owned()).await;
+        let client = cluster.bucket("bucket").await;
+        client.put("/bucket/key", "kept").await.expect(200);
+        client.send(call("PUT", "/bucket")).await.expect(status);
+        assert_eq!(client.get("/bucket/key").await.text(), "kept");
+    }
 }

@@ -10,7 +10,7 @@ use crate::support::client::{Call, Client, Payload, call};
 use crate::support::cluster::Cluster;
 
 /// A signed request as bytes: its head, and its body.
-async fn raw(client: &Client, call: &Call, content_len: usize) -> (Vec<u8>, Vec<u8>) {
+pub(crate) async fn raw(client: &Client, call: &Call, content_len: usize) -> (Vec<u8>, Vec<u8>) {
     let request = client.signed(call);
     let (parts, body) = request.into_parts();
     let mut head = format!("{} {} HTTP/1.1\r\n", parts.method, parts.uri).into_bytes();

@@ -156,3 +156,65 @@ async fn wrong_parameters_are_told() {
     let missing = call("GET", "/missing").query("list-type", "2");
     client.send(missing).await.refused(404, "NoSuchBucket");
 }
+
+#[tokio::test]
+async fn a_small_page_is_filled_past_many_deleted_keys() {
+    let cluster = Cluster::start().await;
+    let client = filled(&cluster, &["logs/", "logs/zz-keep"]).await;
+    for version in ["1", "2"] {
+        let empty_pages = &cluster.metadata.empty_pages;
+        empty_pages.store(200, std::sync::atomic::Ordering::Relaxed);
+        let request = list(&[
+            ("list-type", version),
+            ("prefix", "logs/"),
+            ("max-keys", "2"),
+        ]);
+        let page = client.send(request).await.expect(200);
+        assert_eq!(page.elements("Key"), ["logs/", "logs/zz-keep"]);
+    }
+}
+
+#[tokio::test]
+async fn versions_and_delete_markers_form_one_sequence_in_whole_seconds() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    let enable = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    let enable = call("PUT", "/bucket").query("versioning", "").body(enable);
+    client.send(enable).await.expect(200);
+    let mut expected = Vec::new();
+    for path in ["/bucket/b", "/bucket/a"] {
+        for method in ["PUT", "DELETE", "PUT", "DELETE"] {
+            let written = client.send(call(method, path)).await;
+            expected.insert(0, written.header("x-amz-version-id").to_owned());
+        }
+    }
+    let page = client.send(list(&[("versions", "")])).await.expect(200);
+    assert_eq!(page.elements("VersionId"), expected);
+    assert_eq!(page.elements("DeleteMarker").len(), 4);
+    assert!(
+        page.elements("LastModified")
+            .iter()
+            .all(|time| time.ends_with(".000Z"))
+    );
+}
+
+#[tokio::test]
+async fn the_uploads_of_a_key_are_listed_in_the_order_of_their_creation() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    let mut created = Vec::new();
+    for _ in 0..12 {
+        let upload = client
+            .send(call("POST", "/bucket/key").query("uploads", ""))
+            .await;
+        created.extend(upload.expect(200).element("UploadId"));
+    }
+    let all = client.send(list(&[("uploads", "")])).await;
+    assert_eq!(all.elements("UploadId"), created);
+    let rest = list(&[
+        ("uploads", ""),
+        ("key-marker", "key"),
+        ("upload-id-marker", &created[4]),
+    ]);
+    assert_eq!(client.send(rest).await.elements("UploadId"), created[5..]);
+}

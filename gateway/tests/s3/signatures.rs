@@ -151,3 +151,102 @@ async fn buckets_are_hosts_under_a_domain_and_paths_elsewhere() {
     get.host = Some("localhost:9000".to_owned());
     assert_eq!(client.send(get).await.expect(200).text(), "hosted");
 }
+
+#[tokio::test]
+async fn any_signing_region_is_accepted_and_verified() {
+    let cluster = Cluster::start().await;
+    let mut client = cluster.bucket("bucket").await;
+    for region in ["US", "", "auto", "my_region.1"] {
+        client.signer.region = region;
+        for payload in [Payload::Whole, Payload::Chunks(2)] {
+            let put = call("PUT", "/bucket/key").body("hello").payload(payload);
+            client.send(put).await.expect(200);
+        }
+        let get = client.presigned(&call("GET", "/bucket/key"), 60);
+        assert_eq!(client.exchange(get).await.expect(200).text(), "hello");
+        let mut wrong = client.clone();
+        wrong.signer.secret_key = "another-secret-key".to_owned();
+        wrong
+            .get("/bucket/key")
+            .await
+            .refused(403, "SignatureDoesNotMatch");
+    }
+}
+
+#[tokio::test]
+async fn a_header_cannot_be_added_by_extending_the_list_of_signed_headers() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    client.put("/bucket/secret", "secret").await.expect(200);
+    for name in ["X-Amz-Copy-Source", "x-amz-copy-source"] {
+        let mut request = client.signed(&call("PUT", "/bucket/mine"));
+        let headers = request.headers_mut();
+        let authorization = headers["authorization"].to_str().unwrap();
+        let extended = authorization.replace("=host;", &format!("=host;{name};"));
+        headers.insert("authorization", extended.parse().unwrap());
+        headers.insert("x-amz-copy-source", "bucket/secret".parse().unwrap());
+        client.exchange(request).await.expect(403);
+    }
+    client.get("/bucket/mine").await.expect(404);
+}
+
+#[tokio::test]
+async fn ignored_headers_and_parameters_are_still_covered_by_the_signature() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    let get = call("GET", "/bucket")
+        .query("viewer", "17")
+        .header("x-amz-api-version", "1");
+    let mut request = client.signed(&get);
+    *request.uri_mut() = "/bucket?viewer=18".parse().unwrap();
+    client
+        .exchange(request)
+        .await
+        .refused(403, "SignatureDoesNotMatch");
+    let mut request = client.signed(&get);
+    request.headers_mut().remove("x-amz-api-version");
+    client
+        .exchange(request)
+        .await
+        .refused(403, "SignatureDoesNotMatch");
+}
+
+#[tokio::test]
+async fn a_chunked_body_needs_its_last_chunk_and_authentic_trailers() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    let put = call("PUT", "/bucket/key")
+        .body("hello")
+        .payload(Payload::ChunksTrailer(8));
+    let put = put.trailer("x-amz-checksum-crc32", "NhCmhg==");
+    let body_until = async |end: &str| {
+        let mut request = client.signed(&put);
+        let body = String::from_utf8(body_of(request.body_mut()).await).unwrap();
+        let body = body[..body.find(end).unwrap()].to_owned();
+        *request.body_mut() = http_body_util::Full::new(body.into());
+        client.exchange(request).await
+    };
+    body_until("0;chunk").await.refused(400, "IncompleteBody");
+    body_until("x-amz-trailer-signature")
+        .await
+        .refused(403, "SignatureDoesNotMatch");
+    client.get("/bucket/key").await.expect(404);
+    client.send(put).await.expect(200);
+}
+
+#[tokio::test]
+async fn session_tokens_and_version_2_headers_are_refused() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    let session = call("GET", "/bucket").header("x-amz-security-token", "t");
+    client.send(session).await.refused(400, "InvalidToken");
+    let session = call("GET", "/bucket").query("X-Amz-Security-Token", "t");
+    client
+        .exchange(client.presigned(&session, 60))
+        .await
+        .refused(400, "InvalidToken");
+    let mut old = client.signed(&call("GET", "/bucket"));
+    old.headers_mut()
+        .insert("authorization", "AWS key:signature".parse().unwrap());
+    client.exchange(old).await.refused(400, "InvalidRequest");
+}

@@ -101,9 +101,8 @@ impl Answer {
     }
 
     pub(crate) fn header(&self, name: &str) -> &str {
-        self.headers
-            .get(name)
-            .map_or("", |value| value.to_str().unwrap())
+        let value = self.headers.get(name);
+        value.map_or("", |value| std::str::from_utf8(value.as_bytes()).unwrap())
     }
 
     /// The text of an XML element, the first of its name.
@@ -161,6 +160,7 @@ impl Client {
                 access_key,
                 secret_key,
                 skew: 0,
+                region: "us-east-1",
             },
         }
     }
@@ -254,7 +254,9 @@ impl Client {
     /// Sends a request on a connection of its own.
     pub(crate) async fn exchange(&self, request: Request<Full<Bytes>>) -> Answer {
         let stream = TcpStream::connect(self.address).await.unwrap();
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
+        let (mut sender, connection) = hyper::client::conn::http1::Builder::new()
+            .max_headers(1024)
+            .handshake(TokioIo::new(stream))
             .await
             .unwrap();
         let connection = tokio::spawn(connection);

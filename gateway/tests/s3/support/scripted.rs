@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -40,6 +41,8 @@ pub(crate) struct Scripted {
     turns: Mutex<VecDeque<Turn>>,
     /// The requests of all writes.
     pub(crate) requests: Mutex<Vec<WriteRequest>>,
+    /// How many of the next listing pages end among deleted keys that follow the key `logs/`.
+    pub(crate) empty_pages: AtomicU32,
 }
 
 impl Scripted {
@@ -48,6 +51,7 @@ impl Scripted {
             inner,
             turns: Mutex::default(),
             requests: Mutex::default(),
+            empty_pages: AtomicU32::new(0),
         }
     }
 
@@ -117,7 +121,15 @@ impl MetadataClient for Scripted {
     }
 
     async fn list(&self, bucket: BucketId, query: ListQuery) -> Result<ListPage> {
-        self.inner.list(bucket, query).await
+        let left = self.empty_pages.load(Ordering::Relaxed);
+        if left == 0 {
+            return self.inner.list(bucket, query).await;
+        }
+        self.empty_pages.store(left - 1, Ordering::Relaxed);
+        let mut page = self.inner.list(bucket, query.clone()).await?;
+        page.entries.truncate(usize::from(query.after.is_none()));
+        page.next = Some(format!("logs/{:010}", u32::MAX - left));
+        Ok(page)
     }
 
     async fn versions(&self, bucket: BucketId, query: VersionsQuery) -> Result<VersionsPage> {

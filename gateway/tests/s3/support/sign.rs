@@ -12,9 +12,8 @@ pub(crate) struct Signer {
     pub(crate) secret_key: String,
     /// Added to the time of day, in seconds.
     pub(crate) skew: i64,
+    pub(crate) region: &'static str,
 }
-
-pub(crate) const REGION: &str = "us-east-1";
 
 pub(crate) fn sha256_hex(bytes: &[u8]) -> String {
     hex::encode(Sha256::digest(bytes))
@@ -87,7 +86,7 @@ impl Signer {
     }
 
     pub(crate) fn scope(&self, date: &str) -> String {
-        format!("{}/{REGION}/s3/aws4_request", &date[..8])
+        format!("{}/{}/s3/aws4_request", &date[..8], self.region)
     }
 
     pub(crate) fn sign(&self, request: &Unsigned<'_>, date: &str) -> Signed {
@@ -119,7 +118,7 @@ impl Signer {
             format!("AWS4{}", self.secret_key).as_bytes(),
             &date.as_bytes()[..8],
         );
-        let key = hmac(&key, REGION.as_bytes());
+        let key = hmac(&key, self.region.as_bytes());
         let key = hmac(&hmac(&key, b"s3"), b"aws4_request");
         let signature = hex::encode(hmac(&key, text.as_bytes()));
         Signed {

@@ -1,8 +1,4 @@
-//! Buckets as hosts: `bucket.domain`. Whatever is not under a configured domain is path-style, also
-//! when domains are configured (s3s's own parser takes every foreign host for a bucket).
-
-use s3s::S3Result;
-use s3s::host::{S3Host, VirtualHost};
+//! Virtual-hosted requests: `bucket.domain`. A request to any other host is path-style.
 
 /// The domains under which buckets are hosts.
 pub(crate) struct Hosts {
@@ -18,27 +14,19 @@ impl Hosts {
             .collect();
         Self { domains }
     }
+
+    /// The bucket that a `Host` header names.
+    pub(crate) fn bucket(&self, host: &str) -> Option<String> {
+        let name = without_port(host).to_ascii_lowercase();
+        let bucket = |domain: &String| name.strip_suffix(domain.as_str())?.strip_suffix('.');
+        self.domains.iter().find_map(bucket).map(str::to_owned)
+    }
 }
 
 fn without_port(host: &str) -> &str {
     match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => host,
-    }
-}
-
-impl S3Host for Hosts {
-    fn parse_host_header<'a>(&'a self, host: &'a str) -> S3Result<VirtualHost<'a>> {
-        let name = without_port(host).to_ascii_lowercase();
-        for domain in &self.domains {
-            let bucket = name
-                .strip_suffix(domain.as_str())
-                .and_then(|rest| rest.strip_suffix('.'));
-            if let Some(bucket) = bucket {
-                return Ok(VirtualHost::new(domain.as_str()).with_bucket(bucket.to_owned()));
-            }
-        }
-        Ok(VirtualHost::new(host))
     }
 }
 
@@ -57,11 +45,7 @@ mod tests {
             ("other.org", None),
             ("a.local", Some("a")),
         ] {
-            assert_eq!(
-                hosts.parse_host_header(host).unwrap().bucket(),
-                bucket,
-                "{host}"
-            );
+            assert_eq!(hosts.bucket(host).as_deref(), bucket, "{host}");
         }
     }
 }

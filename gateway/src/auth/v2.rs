@@ -1,0 +1,139 @@
+//! URLs presigned with Signature Version 2, which boto3 makes by default.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use hmac::{Hmac, KeyInit, Mac};
+use s3s::{S3ErrorCode, S3Result};
+use sha1::Sha1;
+
+use crate::auth::{Payload, RootUser, denied, mismatch, v4};
+use crate::request::{Head, Target};
+
+/// The query parameters that the signature covers; the holder of a URL can add any other.
+/// `legal-hold` and `retention` select operations, so they are covered although clients omit them.
+const SUBRESOURCES: [&str; 37] = [
+    "accelerate",
+    "acl",
+    "analytics",
+    "cors",
+    "defaultObjectAcl",
+    "delete",
+    "inventory",
+    "legal-hold",
+    "lifecycle",
+    "location",
+    "logging",
+    "metrics",
+    "notification",
+    "object-lock",
+    "partNumber",
+    "policy",
+    "replication",
+    "requestPayment",
+    "response-cache-control",
+    "response-content-disposition",
+    "response-content-encoding",
+    "response-content-language",
+    "response-content-type",
+    "response-expires",
+    "restore",
+    "retention",
+    "select",
+    "select-type",
+    "storageClass",
+    "tagging",
+    "torrent",
+    "uploadId",
+    "uploads",
+    "versionId",
+    "versioning",
+    "versions",
+    "website",
+];
+
+/// Whether the request is authenticated by a version 2 signature in its query.
+pub(crate) fn is_presigned(head: &Head) -> bool {
+    let has = |name| head.parameter(name).is_some();
+    has("Signature") && has("AWSAccessKeyId") && !v4::is_presigned(head)
+}
+
+pub(super) fn verify(user: &RootUser, head: &Head, now: i64) -> S3Result<Payload> {
+    let parameter = |name| head.parameter(name).unwrap_or_default();
+    let Ok(expires) = parameter("Expires").parse::<i64>() else {
+        return Err(denied("The Expires parameter must be a number of seconds"));
+    };
+    if now > expires {
+        return Err(denied("Request has expired"));
+    }
+    let secret_key = user.secret_key(parameter("AWSAccessKeyId"))?;
+    // Some clients leave the `+` of base64 unescaped.
+    let signature = STANDARD.decode(parameter("Signature").replace(' ', "+"));
+    let signature = signature.map_err(|_| mismatch())?;
+    let mut mac = Hmac::<Sha1>::new_from_slice(secret_key.as_bytes())
+        .expect("HMAC accepts keys of any length");
+    mac.update(&signed_headers(head, parameter("Expires")));
+    let (path, subresources) = (head.path_style(), subresources(head));
+    let matches = |slash: &str| {
+        let resource = format!("{path}{slash}{subresources}");
+        let mac = mac.clone().chain_update(resource);
+        mac.verify_slice(&signature).is_ok()
+    };
+    // boto3 signs `/bucket/` and sends `/bucket`.
+    match matches("") || (head.target == Target::Bucket && matches("/")) {
+        true => Payload::of(head, None, S3ErrorCode::BadDigest),
+        false => Err(mismatch()),
+    }
+}
+
+/// The string to sign, up to the resource. Clients repeat the signed headers in the query, where
+/// they stand in for headers that are not sent.
+fn signed_headers(head: &Head, expires: &str) -> Vec<u8> {
+    let mut headers: BTreeMap<String, Vec<&[u8]>> = BTreeMap::new();
+    for (name, value) in &head.headers {
+        let values = headers.entry(name.as_str().to_owned()).or_default();
+        values.push(value.as_bytes().trim_ascii());
+    }
+    for (name, value) in &head.query {
+        let name = name.to_ascii_lowercase();
+        if !head.headers.contains_key(&name) {
+            let values = headers.entry(name).or_default();
+            values.push(value.as_bytes().trim_ascii());
+        }
+    }
+    let value = |name: &str| headers.get(name).map(|values| values.join(&b','));
+    let mut lines = vec![
+        head.method.as_str().as_bytes().to_vec(),
+        value("content-md5").unwrap_or_default(),
+        value("content-type").unwrap_or_default(),
+        expires.as_bytes().to_vec(),
+    ];
+    for (name, values) in headers
+        .iter()
+        .filter(|(name, _)| name.starts_with("x-amz-"))
+    {
+        lines.push([name.as_bytes(), b":", &values.join(&b',')].concat());
+    }
+    lines.push(Vec::new());
+    lines.join(&b'\n')
+}
+
+/// The signed part of the query. Every occurrence of a repeated parameter counts.
+fn subresources(head: &Head) -> String {
+    let query = head.query.iter();
+    let mut signed: Vec<_> = query
+        .filter(|(name, _)| SUBRESOURCES.contains(&name.as_str()))
+        .collect();
+    signed.sort_by(|a, b| a.0.cmp(&b.0));
+    let mut text = String::new();
+    for (name, value) in signed {
+        text.push(if text.is_empty() { '?' } else { '&' });
+        text.push_str(name);
+        if !value.is_empty() {
+            text.push('=');
+            text.push_str(value);
+        }
+    }
+    text
+}

@@ -1,0 +1,35 @@
+//! Response bodies that s3s cannot serialize as S3 does.
+
+use bytes::Bytes;
+use s3s::xml::{SerResult, Serializer};
+use s3s::{S3Response, S3Result};
+
+use crate::s3::errors;
+
+const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
+
+/// An XML document in the extensions of a response, which the service sends as the body.
+#[derive(Clone)]
+pub(crate) struct Document(pub(crate) Bytes);
+
+impl Document {
+    /// Serializes a document with this root element.
+    pub(crate) fn new(
+        root: &str,
+        content: impl FnOnce(&mut Serializer<&mut Vec<u8>>) -> SerResult,
+    ) -> S3Result<Self> {
+        let mut bytes = Vec::new();
+        let mut xml = Serializer::new(&mut bytes);
+        xml.decl()
+            .and_then(|()| xml.element_with_ns(root, NAMESPACE, content))
+            .map_err(|error| errors::internal("a response could not be serialized", error))?;
+        Ok(Self(bytes.into()))
+    }
+
+    /// A response with the headers of `output` and this body.
+    pub(crate) fn replacing<T>(self, output: T) -> S3Response<T> {
+        let mut response = S3Response::new(output);
+        response.extensions.insert(self);
+        response
+    }
+}

@@ -1,0 +1,130 @@
+//! Presigned URLs: version 2 as boto3 makes them, and the lifetime of version 4.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use hmac::{Hmac, KeyInit, Mac};
+use http::Request;
+use http_body_util::Full;
+
+use crate::support::client::{ACCESS_KEY, Answer, Client, SECRET_KEY, call};
+use crate::support::cluster::Cluster;
+use crate::support::sign::{encode, sha256_hex};
+
+/// The year 2096.
+const EXPIRES: u64 = 4_000_000_000;
+
+/// A version 2 URL with a signature over `text`, in which `{}` stands for the expiry.
+fn url(target: &str, text: &str, expires: u64) -> String {
+    let mac = Hmac::<sha1::Sha1>::new_from_slice(SECRET_KEY.as_bytes()).unwrap();
+    let mac = mac.chain_update(text.replace("{}", &expires.to_string()));
+    let signature = encode(&STANDARD.encode(mac.finalize().into_bytes()), false);
+    format!("{target}&AWSAccessKeyId={ACCESS_KEY}&Expires={expires}&Signature={signature}")
+}
+
+async fn send(client: &Client, method: &str, url: &str, headers: &[(&str, &str)]) -> Answer {
+    let mut request = Request::builder().method(method).uri(url);
+    for (name, value) in headers {
+        request = request.header(*name, *value);
+    }
+    let body = Bytes::from(if method == "PUT" { "hello" } else { "" });
+    let request = request.header("host", "localhost").body(Full::new(body));
+    client.exchange(request.unwrap()).await
+}
+
+#[tokio::test]
+async fn version_2_parameters_stand_for_signed_headers() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    let put = url(
+        "/bucket/key?content-type=image%2Fpng&x-amz-meta-colour=dark%20red",
+        "PUT\n\nimage/png\n{}\nx-amz-meta-colour:dark red\n/bucket/key",
+        EXPIRES,
+    );
+    let headers = [
+        ("content-type", "image/png"),
+        ("x-amz-meta-colour", "dark red"),
+    ];
+    for sent in [&headers[..0], &headers[..1], &headers] {
+        send(&client, "PUT", &put, sent).await.expect(200);
+        let head = client.head("/bucket/key").await;
+        assert_eq!(headers.map(|(name, _)| (name, head.header(name))), headers);
+        client.delete("/bucket/key").await.expect(204);
+    }
+    send(&client, "PUT", &put, &[("content-type", "text/html")])
+        .await
+        .expect(403);
+    send(&client, "PUT", &put.replace("dark", "pale"), &[])
+        .await
+        .expect(403);
+    send(
+        &client,
+        "PUT",
+        &format!("{put}&X-Amz-Copy-Source=bucket/a"),
+        &[],
+    )
+    .await
+    .expect(403);
+    client.head("/bucket/key").await.expect(404);
+}
+
+#[tokio::test]
+async fn a_version_2_url_expires_and_cannot_become_another_operation() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    client.put("/bucket/key", "hello").await.expect(200);
+    let get = |expires| url("/bucket/key?viewer=17", "GET\n\n\n{}\n/bucket/key", expires);
+    assert_eq!(
+        send(&client, "GET", &get(EXPIRES), &[]).await.text(),
+        "hello"
+    );
+    send(&client, "GET", &get(1), &[])
+        .await
+        .refused(403, "AccessDenied");
+    for added in [
+        "tagging",
+        "tagging&tagging",
+        "retention",
+        "legal-hold",
+        "versionId=null",
+    ] {
+        let changed = format!("{}&{added}", get(EXPIRES));
+        send(&client, "GET", &changed, &[]).await.expect(403);
+    }
+    let list = url("/bucket?list-type=2", "GET\n\n\n{}\n/bucket/", EXPIRES);
+    assert_eq!(
+        send(&client, "GET", &list, &[]).await.elements("Key"),
+        ["key"]
+    );
+}
+
+#[tokio::test]
+async fn a_version_2_upload_is_compared_with_its_claimed_sha256() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    let hash = sha256_hex(b"other");
+    let sum = STANDARD.encode(hex::decode(&hash).unwrap());
+    let text = format!(
+        "PUT\n\n\n{{}}\nx-amz-checksum-sha256:{sum}\nx-amz-content-sha256:{hash}\n/bucket/key"
+    );
+    let headers = [
+        ("x-amz-checksum-sha256", &*sum),
+        ("x-amz-content-sha256", &*hash),
+    ];
+    let put = url("/bucket/key?", &text, EXPIRES);
+    send(&client, "PUT", &put, &headers)
+        .await
+        .refused(400, "BadDigest");
+    client.head("/bucket/key").await.expect(404);
+}
+
+#[tokio::test]
+async fn a_version_4_url_lasts_at_most_seven_days() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    let list = |seconds| client.exchange(client.presigned(&call("GET", "/bucket"), seconds));
+    list(604_800).await.expect(200);
+    list(604_801)
+        .await
+        .refused(400, "AuthorizationQueryParametersError");
+}
