@@ -37,7 +37,7 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Drive(DriveCommand),
     /// Shows how the cluster is.
-    Status(AdminArgs),
+    Status(StatusArgs),
     /// Lists, adds, starts and stops enclosures.
     #[command(subcommand)]
     Enclosure(EnclosureCommand),
@@ -124,6 +124,17 @@ fn named_value(text: &str) -> Result<(String, String), String> {
     let parts = text.split_once('=').filter(|(name, _)| !name.is_empty());
     let (name, value) = parts.ok_or_else(|| format!("'{text}' is not NAME=VALUE"))?;
     Ok((name.trim().to_owned(), value.trim().to_owned()))
+}
+
+/// Flags of `status`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct StatusArgs {
+    /// Exits with status 1 unless the cluster is healthy.
+    #[arg(long)]
+    pub(crate) check: bool,
+    /// Where to ask.
+    #[command(flatten)]
+    pub(crate) admin: AdminArgs,
 }
 
 /// Flags of `node`.

@@ -17,6 +17,8 @@ mod drives;
 mod faults;
 #[path = "e2e/growth.rs"]
 mod growth;
+#[path = "e2e/health.rs"]
+mod health;
 #[path = "e2e/kept.rs"]
 mod kept;
 #[path = "e2e/listing.rs"]

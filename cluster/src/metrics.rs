@@ -1,6 +1,7 @@
 //! Metrics of the metadata service.
 
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use prometheus::{
     Gauge, Histogram, HistogramOpts, HistogramVec, IntCounterVec, IntGauge, IntGaugeVec, Opts,
@@ -68,7 +69,7 @@ pub struct Metrics {
     pub moves_queued: IntGauge,
     /// Bytes of the last plan that are still to be moved or rebuilt.
     pub backlog: IntGauge,
-    /// Nines of the share of data that is there after a year, as the root leader reckons.
+    /// Nines of the share of data that is there after a year; set by the admin API.
     pub durability: Gauge,
     /// Volumes that hold anything, and as how many they could be (PROTOCOLS 14).
     pub table_volumes: IntGauge,
@@ -81,6 +82,7 @@ pub struct Metrics {
     /// What a restore left to be done, 0 nothing, 1 the cluster is only read until an operator
     /// ends that, 2 what no record names is kept (PROTOCOLS 9).
     pub recovery: IntGauge,
+    leads_root: AtomicBool,
     registry: Registry,
 }
 
@@ -156,6 +158,37 @@ fn of_device(maker: &Maker) -> prometheus::Result<[IntGauge; 4]> {
 }
 
 impl Metrics {
+    /// Whether this process leads the root group.
+    pub fn leads_root(&self) -> bool {
+        self.leads_root.load(Ordering::Relaxed)
+    }
+
+    /// Notes that this process leads the root group.
+    pub(crate) fn lead_root(&self) {
+        self.leads_root.store(true, Ordering::Relaxed);
+    }
+
+    /// Clears the gauges that only the root leader updates. The last values of a former leader
+    /// would keep alerts firing.
+    pub(crate) fn follow_root(&self) {
+        self.leads_root.store(false, Ordering::Relaxed);
+        self.volumes.reset();
+        for gauge in [
+            &self.replica_changes,
+            &self.braked_enclosures,
+            &self.waiting_drives,
+            &self.moves_begun,
+            &self.moves_queued,
+            &self.backlog,
+            &self.table_volumes,
+            &self.ideal_volumes,
+            &self.shortfall,
+            &self.maintained,
+        ] {
+            gauge.set(0);
+        }
+    }
+
     /// Shows nothing of a group any more: its replica has left.
     pub(crate) fn forget_group(&self, group: &str) {
         for gauge in [
@@ -235,7 +268,26 @@ impl Metrics {
             shortfall: maker.gauge("enfilade_cluster_shortfall_bytes", "not to be rebuilt")?,
             maintained: maker.gauge("enfilade_cluster_maintained_enclosures", "not given up")?,
             recovery: maker.gauge("enfilade_cluster_recovery", "1: only read, 2: kept")?,
+            leads_root: AtomicBool::new(false),
             registry: maker.0,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_former_root_leader_clears_its_gauges() {
+        let metrics = Metrics::new().unwrap();
+        metrics.lead_root();
+        metrics.shortfall.set(7);
+        metrics.volumes.with_label_values(&["open"]).set(3);
+        assert!(metrics.leads_root());
+        metrics.follow_root();
+        assert!(!metrics.leads_root());
+        assert_eq!(metrics.shortfall.get(), 0);
+        assert!(metrics.volumes.collect()[0].get_metric().is_empty());
     }
 }

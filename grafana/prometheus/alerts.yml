@@ -121,16 +121,6 @@ groups:
             They are rebuilt. No drive does that: memory, or a defect, spoils what is written (18).
             The log of the node names the blob.
 
-      - alert: EnfiladeWrongBlob
-        expr: enfilade_storage_node_wrong_blobs_total > 0
-        labels:
-          severity: critical
-        annotations:
-          summary: "{{ $labels.instance }} found an object that is not what was written"
-          description: >-
-            No fragment can be blamed, so nothing was changed (18). The log of the node names the
-            object: restore it from elsewhere, and keep the drives.
-
       - alert: EnfiladeDriveDamaged
         expr: enfilade_storage_node_drive_damaged_places > 0
         labels:
@@ -230,3 +220,90 @@ groups:
         annotations:
           summary: "a replica of group {{ $labels.group }} on {{ $labels.instance }} is behind"
           description: "{{ $value }} entries of its log are not applied yet."
+
+      - alert: EnfiladeUnhealthy
+        expr: max by (job) (enfilade_admin_healthy) == 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "the cluster is not healthy"
+          description: >-
+            `enfilade status` lists the reasons.
+
+      - alert: EnfiladeNotReady
+        expr: enfilade_admin_ready == 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot serve requests"
+          description: >-
+            It is starting, or cannot reach a quorum of the metadata replicas. Check its network.
+
+      - alert: EnfiladePortUnreachable
+        expr: max by (job, enclosure, port) (enfilade_admin_unreachable_ports) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "the {{ $labels.port }} port of enclosure {{ $labels.enclosure }} is unreachable"
+          description: >-
+            `enfilade status` names the address. Check that node, its firewall and the network.
+
+      - alert: EnfiladeVolumesDegraded
+        expr: max by (job) (enfilade_admin_volumes{health="degraded"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} volumes lack members"
+          description: >-
+            They are readable. `enfilade rebalance status` shows the repair, or what it waits for.
+
+      - alert: EnfiladeVolumesAtRisk
+        expr: max by (job) (enfilade_admin_volumes{health="at_risk"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} volumes have no redundancy left"
+          description: >-
+            One more loss makes them unreadable. Bring absent enclosures and drives back.
+
+      - alert: EnfiladeVolumesUnreadable
+        expr: max by (job) (enfilade_admin_volumes{health="unreadable"}) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} volumes are unreadable"
+          description: >-
+            Bring absent enclosures and drives back, and do not replace them.
+
+      - alert: EnfiladeFragmentsNotRepaired
+        expr: max by (job) (enfilade_admin_ledger_rows) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} ranges of fragments are missing or corrupt"
+          description: >-
+            The ledger has not been empty for 30 minutes. `enfilade volume ledger` lists them.
+
+      - alert: EnfiladeClusterFull
+        expr: max by (job) (enfilade_admin_full) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "the cluster is full and refuses writes"
+          description: >-
+            Delete objects or add drives. `enfilade status` shows the space that will be freed.
+
+      - alert: EnfiladeWrongBlob
+        expr: max by (job) (enfilade_admin_wrong_blobs) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} stored blobs differ from what was written"
+          description: >-
+            The logs of the nodes name the objects. Write them again from another copy, and keep the drives.

@@ -96,3 +96,165 @@ tests:
               description: >-
                 Something on it was not read for 40m 0s: rot may be undetected for as long (22). Scrub
                 gives way to requests; the drive may be too busy, or failing.
+
+  - name: EnfiladeUnhealthy fires and clears
+    interval: 1m
+    input_series:
+      - series: 'enfilade_admin_healthy{job="enfilade"}'
+        values: "0x40 1x5"
+    alert_rule_test:
+      - eval_time: 35m
+        alertname: EnfiladeUnhealthy
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade}
+            exp_annotations:
+              summary: the cluster is not healthy
+              description: >-
+                `enfilade status` lists the reasons.
+      - eval_time: 42m
+        alertname: EnfiladeUnhealthy
+        exp_alerts: []
+
+  - name: EnfiladeNotReady fires and clears
+    interval: 1m
+    input_series:
+      - series: 'enfilade_admin_ready{job="enfilade", instance="n"}'
+        values: "0x40 1x5"
+    alert_rule_test:
+      - eval_time: 35m
+        alertname: EnfiladeNotReady
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade, instance: n}
+            exp_annotations:
+              summary: n cannot serve requests
+              description: >-
+                It is starting, or cannot reach a quorum of the metadata replicas. Check its network.
+      - eval_time: 42m
+        alertname: EnfiladeNotReady
+        exp_alerts: []
+
+  - name: EnfiladePortUnreachable fires and clears
+    interval: 1m
+    input_series:
+      - series: 'enfilade_admin_unreachable_ports{job="enfilade", enclosure="6", port="data"}'
+        values: "1x40 stale"
+    alert_rule_test:
+      - eval_time: 35m
+        alertname: EnfiladePortUnreachable
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade, enclosure: "6", port: data}
+            exp_annotations:
+              summary: the data port of enclosure 6 is unreachable
+              description: >-
+                `enfilade status` names the address. Check that node, its firewall and the network.
+      - eval_time: 42m
+        alertname: EnfiladePortUnreachable
+        exp_alerts: []
+
+  - name: EnfiladeVolumesDegraded fires and clears
+    interval: 1m
+    input_series:
+      - series: 'enfilade_admin_volumes{job="enfilade", health="degraded"}'
+        values: "3x40 0x5"
+    alert_rule_test:
+      - eval_time: 35m
+        alertname: EnfiladeVolumesDegraded
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade}
+            exp_annotations:
+              summary: 3 volumes lack members
+              description: >-
+                They are readable. `enfilade rebalance status` shows the repair, or what it waits for.
+      - eval_time: 42m
+        alertname: EnfiladeVolumesDegraded
+        exp_alerts: []
+
+  - name: EnfiladeVolumesAtRisk fires and clears
+    interval: 1m
+    input_series:
+      - series: 'enfilade_admin_volumes{job="enfilade", health="at_risk"}'
+        values: "3x40 0x5"
+    alert_rule_test:
+      - eval_time: 35m
+        alertname: EnfiladeVolumesAtRisk
+        exp_alerts:
+          - exp_labels: {severity: critical, job: enfilade}
+            exp_annotations:
+              summary: 3 volumes have no redundancy left
+              description: >-
+                One more loss makes them unreadable. Bring absent enclosures and drives back.
+      - eval_time: 42m
+        alertname: EnfiladeVolumesAtRisk
+        exp_alerts: []
+
+  - name: EnfiladeVolumesUnreadable fires and clears
+    interval: 1m
+    input_series:
+      - series: 'enfilade_admin_volumes{job="enfilade", health="unreadable"}'
+        values: "3x40 0x5"
+    alert_rule_test:
+      - eval_time: 35m
+        alertname: EnfiladeVolumesUnreadable
+        exp_alerts:
+          - exp_labels: {severity: critical, job: enfilade}
+            exp_annotations:
+              summary: 3 volumes are unreadable
+              description: >-
+                Bring absent enclosures and drives back, and do not replace them.
+      - eval_time: 42m
+        alertname: EnfiladeVolumesUnreadable
+        exp_alerts: []
+
+  - name: EnfiladeFragmentsNotRepaired fires and clears
+    interval: 1m
+    input_series:
+      - series: 'enfilade_admin_ledger_rows{job="enfilade"}'
+        values: "3x40 0x5"
+    alert_rule_test:
+      - eval_time: 35m
+        alertname: EnfiladeFragmentsNotRepaired
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade}
+            exp_annotations:
+              summary: 3 ranges of fragments are missing or corrupt
+              description: >-
+                The ledger has not been empty for 30 minutes. `enfilade volume ledger` lists them.
+      - eval_time: 42m
+        alertname: EnfiladeFragmentsNotRepaired
+        exp_alerts: []
+
+  - name: EnfiladeClusterFull fires and clears
+    interval: 1m
+    input_series:
+      - series: 'enfilade_admin_full{job="enfilade"}'
+        values: "1x40 0x5"
+    alert_rule_test:
+      - eval_time: 35m
+        alertname: EnfiladeClusterFull
+        exp_alerts:
+          - exp_labels: {severity: critical, job: enfilade}
+            exp_annotations:
+              summary: the cluster is full and refuses writes
+              description: >-
+                Delete objects or add drives. `enfilade status` shows the space that will be freed.
+      - eval_time: 42m
+        alertname: EnfiladeClusterFull
+        exp_alerts: []
+
+  - name: EnfiladeWrongBlob fires and clears
+    interval: 1m
+    input_series:
+      - series: 'enfilade_admin_wrong_blobs{job="enfilade"}'
+        values: "3x40 0x5"
+    alert_rule_test:
+      - eval_time: 35m
+        alertname: EnfiladeWrongBlob
+        exp_alerts:
+          - exp_labels: {severity: critical, job: enfilade}
+            exp_annotations:
+              summary: 3 stored blobs differ from what was written
+              description: >-
+                The logs of the nodes name the objects. Write them again from another copy, and keep the drives.
+      - eval_time: 42m
+        alertname: EnfiladeWrongBlob
+        exp_alerts: []

@@ -10,12 +10,16 @@
 //! year costs is the mean over volumes, by bytes. Cuts of a chain lose nothing for good and do not
 //! count; silent rot is found by the scrub and does not count either.
 
-use std::collections::BTreeMap;
+mod hardware;
 
+use std::collections::{BTreeMap, BTreeSet};
+
+pub use self::hardware::Hardware;
 use crate::ids::EnclosureId;
 use crate::profile::Profile;
+use crate::replicas::tolerates;
 use crate::seed::SplitMix64;
-use crate::topology::Topology;
+use crate::topology::{EnclosureState, Topology};
 use crate::volume::{Volume, VolumeState};
 
 const HOURS_A_YEAR: f64 = 8766.0;
@@ -70,6 +74,9 @@ pub struct Layout {
     groups: Vec<(u8, u8)>,
     /// Members that may be lost.
     spare: u8,
+    /// Whether members share a device. The failure of one drive is then assumed to take all
+    /// members of a machine.
+    shared: bool,
 }
 
 impl Layout {
@@ -80,26 +87,67 @@ impl Layout {
         Self {
             groups,
             spare: u8::try_from(profile.m()).unwrap_or(u8::MAX),
+            shared: false,
         }
     }
 
     /// The layout of a volume; a vacant member counts as lost, in an enclosure of its own.
     pub fn of(topology: &Topology, volume: &Volume) -> Self {
-        let mut groups: BTreeMap<EnclosureId, (u8, u8)> = BTreeMap::new();
-        let mut alone = Vec::new();
-        for member in &volume.members {
-            let there = member.and_then(|drive| topology.enclosure_of(drive));
-            let lost = u8::from(!member.is_some_and(|drive| topology.is_present(drive)));
-            match there {
-                Some(enclosure) => {
-                    let group = groups.entry(enclosure.id).or_default();
-                    group.0 += 1;
-                    group.1 += lost;
-                }
-                None => alone.push((1, 1)),
-            }
+        Self::on(topology, &Hardware::default(), volume)
+    }
+
+    /// The layout of a volume whose enclosures may share machines and whose drives may share
+    /// devices.
+    fn on(topology: &Topology, hardware: &Hardware, volume: &Volume) -> Self {
+        let members = volume.members.iter().map(|member| {
+            let drive = (*member)?;
+            let enclosure = topology.enclosure_of(drive)?.id;
+            Some((
+                enclosure,
+                hardware.device(drive),
+                topology.is_present(drive),
+            ))
+        });
+        Self::grouped(hardware, volume.profile.m(), members)
+    }
+
+    /// The layout of a metadata group, which is lost with a majority of its replicas. Replicas on
+    /// one machine are assumed to share a device.
+    pub fn of_replicas(topology: &Topology, hardware: &Hardware, replicas: &[EnclosureId]) -> Self {
+        let members = replicas.iter().map(|id| {
+            let present = topology.enclosures.get(id)?.state < EnclosureState::Down;
+            Some((*id, hardware.machine(*id), present))
+        });
+        Self::grouped(hardware, tolerates(replicas.len()), members)
+    }
+
+    /// Groups members by machine. Each is its enclosure, its device and whether it is present.
+    fn grouped(
+        hardware: &Hardware,
+        spare: usize,
+        members: impl Iterator<Item = Option<(EnclosureId, Option<usize>, bool)>>,
+    ) -> Self {
+        let mut machines: BTreeMap<_, (u8, u8)> = BTreeMap::new();
+        let (mut groups, mut devices, mut shared) = (Vec::new(), BTreeSet::new(), false);
+        for member in members {
+            let Some((enclosure, device, present)) = member else {
+                groups.push((1, 1));
+                continue;
+            };
+            // An enclosure whose machine is unknown counts as a machine of its own.
+            let machine = hardware.machine(enclosure).ok_or(enclosure);
+            let group = machines.entry(machine).or_default();
+            group.0 += 1;
+            group.1 += u8::from(!present);
+            shared |= device.is_some_and(|device| !devices.insert(device));
         }
-        Self::new(volume.profile, groups.into_values().chain(alone))
+        groups.extend(machines.into_values());
+        groups.sort_unstable();
+        Self {
+            groups,
+            spare: u8::try_from(spare).unwrap_or(u8::MAX),
+            shared,
+        }
     }
 
     fn lost(&self) -> usize {
@@ -110,7 +158,7 @@ impl Layout {
         let groups = self.groups.iter().map(|group| (group.0, 0));
         Self {
             groups: groups.collect(),
-            spare: self.spare,
+            ..*self
         }
     }
 
@@ -120,7 +168,7 @@ impl Layout {
         let groups = self.groups.iter().map(|group| (most, group.1));
         let mut layout = Self {
             groups: groups.collect(),
-            spare: self.spare,
+            ..*self
         };
         layout.groups.sort_unstable();
         layout
@@ -140,7 +188,11 @@ impl Layout {
             if left > 0 {
                 let rate = f64::from(left) * rates.drive_a_year;
                 next.push((with(index, lost + 1), rate));
-                next.push((with(index, members), rates.enclosure_a_year));
+                let device = match self.shared && members > 1 {
+                    true => rates.drive_a_year,
+                    false => 0.0,
+                };
+                next.push((with(index, members), rates.enclosure_a_year + device));
             }
             if lost > 0 {
                 let rate = f64::from(lost) * HOURS_A_YEAR / rates.repair_hours;
@@ -262,9 +314,17 @@ pub struct Layouts(BTreeMap<Layout, f64>);
 impl Layouts {
     /// Counts a volume. Retired volumes hold nothing and do not count.
     pub fn add(&mut self, topology: &Topology, volume: &Volume) {
+        self.add_on(topology, &Hardware::default(), volume);
+    }
+
+    /// Counts a volume whose members may share hardware.
+    pub fn add_on(&mut self, topology: &Topology, hardware: &Hardware, volume: &Volume) {
         if volume.state != VolumeState::Retired {
             let bytes = volume.bytes as f64 * volume.profile.k() as f64;
-            *self.0.entry(Layout::of(topology, volume)).or_default() += bytes;
+            *self
+                .0
+                .entry(Layout::on(topology, hardware, volume))
+                .or_default() += bytes;
         }
     }
 

@@ -1,6 +1,8 @@
 //! Operators' commands: ask the admin API, print what it says.
 
-use anyhow::{Context as _, Result};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
 use enfilade_cluster::api::root::EtagKind;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -9,10 +11,13 @@ use crate::admin::client::AdminClient;
 use crate::admin::{model, moves, render, upkeep};
 use crate::cli::{
     AdminArgs, BucketDuArgs, BucketSetArgs, EnclosureAddArgs, EnclosureCommand, EnclosureStartArgs,
-    EnclosureStopArgs, EtagArg, VolumeCommand,
+    EnclosureStopArgs, EtagArg, StatusArgs, VolumeCommand,
 };
 use crate::credentials::RootCredentials;
 use crate::up::layout::Layout;
+
+/// A process that runs answers sooner, also when it is cut off from the others.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) fn client(args: &AdminArgs) -> Result<AdminClient> {
     let credentials = RootCredentials::find(&Layout::new(&args.data).credentials())?;
@@ -20,8 +25,15 @@ pub(crate) fn client(args: &AdminArgs) -> Result<AdminClient> {
 }
 
 /// `enfilade status`.
-pub(crate) async fn status(args: &AdminArgs) -> Result<()> {
-    show(args, "status", render::status).await
+pub(crate) async fn status(args: &StatusArgs) -> Result<()> {
+    let (client, url) = (client(&args.admin)?, &args.admin.admin);
+    let asked = tokio::time::timeout(STATUS_TIMEOUT, client.get("status")).await;
+    let status: model::Status = asked.with_context(|| {
+        format!("the admin API at {url} does not answer: ask another node with --admin")
+    })??;
+    print(&args.admin, &status, || render::status(&status))?;
+    ensure!(status.healthy || !args.check, "the cluster is not healthy");
+    Ok(())
 }
 
 /// `enfilade cluster token`.

@@ -7,23 +7,25 @@ use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::heartbeat::DriveReport;
 use enfilade_cluster::api::root::{RootCommand, RootRefusal, RootView};
 use enfilade_cluster::env::Env;
-use enfilade_placement::{Drive, DriveId, DriveState, RequestId};
+use enfilade_placement::{Drive, DriveId, DriveState, RequestId, Topology};
 use hyper::StatusCode;
 
 use crate::admin::model;
-use crate::admin::status::{Facts, word};
+use crate::admin::space::Spaces;
+use crate::admin::status::{Facts, present_state, word};
 
 /// All drives, by enclosure and slot.
-pub(crate) fn list(facts: &Facts) -> Vec<model::Drive> {
-    let topology = &facts.view.topology;
-    let said = Said::of(facts);
+pub(crate) fn list(facts: &Facts, processes: &[model::Process]) -> Vec<model::Drive> {
+    let view = present_state(&facts.view, &facts.unreported, processes);
+    let (topology, said) = (&view.topology, Said::of(facts));
+    let spaces = Spaces::new(facts, topology, &said);
     let mut drives: Vec<_> = topology.drives.values().collect();
     drives.sort_by_key(|drive| (drive.enclosure, drive.slot, drive.id));
     let show = |drive: &Drive| model::Drive {
         id: drive.id.to_string(),
         enclosure: drive.enclosure.get(),
         slot: drive.slot,
-        state: word(drive.state),
+        state: state_of(facts, topology, drive),
         reason: said.reason(drive).to_owned(),
         twins: said.twins(drive.id),
         present: topology.is_present(drive.id),
@@ -31,8 +33,20 @@ pub(crate) fn list(facts: &Facts) -> Vec<model::Drive> {
         generation: u64::from(drive.generation.get()),
         shards: facts.tally.shards.get(&drive.id).map_or(0, |of| of.0),
         scrub: said.scrub(drive),
+        space: Some(spaces.of(drive.id)),
     };
     drives.into_iter().map(show).collect()
+}
+
+/// The state that is shown for a drive. A drive that cannot be read is never shown as healthy.
+pub(crate) fn state_of(facts: &Facts, topology: &Topology, drive: &Drive) -> String {
+    if facts.unreported.drives.contains(&drive.id) {
+        "unreported".to_owned()
+    } else if drive.state.is_served() && !topology.is_present(drive.id) {
+        "unreachable".to_owned()
+    } else {
+        word(drive.state)
+    }
 }
 
 /// A node that has said nothing for so long may not find a second drive any more.
@@ -55,7 +69,7 @@ impl<'a> Said<'a> {
     }
 
     /// What the node says that has the drive.
-    fn owner(&self, drive: &Drive) -> Option<&'a DriveReport> {
+    pub(crate) fn owner(&self, drive: &Drive) -> Option<&'a DriveReport> {
         let mut all = self.all(drive.id).iter();
         all.find(|report| report.enclosure == drive.enclosure)
             .copied()

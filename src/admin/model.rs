@@ -2,6 +2,7 @@
 //! every name. Names stay; new ones may come.
 
 pub(crate) mod extents;
+mod local;
 mod moves;
 pub(crate) mod recovery;
 mod roles;
@@ -12,6 +13,9 @@ use enfilade_cluster::api::root::EtagKind;
 use enfilade_placement::DriveId;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::local::{
+    FileSystem, LocalDrive, LocalQuery, LocalReport, Space, UnreachablePort,
+};
 pub(crate) use self::moves::{
     Drain, Durability, Move, MoveAnswer, MoveAsk, Moves, Plan, PlanSide, Tuning,
 };
@@ -54,6 +58,18 @@ pub(crate) struct Status {
     pub(crate) groups: Vec<Group>,
     /// The devices that hold metadata.
     pub(crate) meta_devices: Vec<MetaDevice>,
+    /// The space of all drives that are present.
+    #[serde(default)]
+    pub(crate) space: Option<Space>,
+    /// Whether writes are refused for lack of space.
+    #[serde(default)]
+    pub(crate) full: bool,
+    /// How many more losses the cluster survives in its present state.
+    #[serde(default)]
+    pub(crate) tolerance_left: Option<Tolerance>,
+    /// Ports of enclosures that do not accept connections.
+    #[serde(default)]
+    pub(crate) unreachable_ports: Vec<UnreachablePort>,
 }
 
 /// PROTOCOLS 1.
@@ -103,6 +119,9 @@ pub(crate) struct Enclosure {
     pub(crate) admin: String,
     /// Its process, when this admin API belongs to the process that started it.
     pub(crate) process: Option<Process>,
+    /// The space of its drives that are present.
+    #[serde(default)]
+    pub(crate) space: Option<Space>,
 }
 
 /// A process that `up` started.
@@ -121,8 +140,8 @@ pub(crate) struct Process {
 pub(crate) struct Drives {
     /// All.
     pub(crate) total: usize,
-    /// By condition: `healthy`, `slow`, `full`, `failing`, `gone`, `foreign`, `returned`; those
-    /// that were given up do not count.
+    /// By condition: `healthy`, `slow`, `full`, `failing`, `gone`, `foreign`, `returned`,
+    /// `unreachable`, `unreported`; those that were given up do not count.
     pub(crate) by_state: BTreeMap<String, usize>,
     /// Those that cannot be read from: they or their enclosure have failed.
     pub(crate) absent: usize,
@@ -168,7 +187,8 @@ pub(crate) struct Drive {
     pub(crate) enclosure: u32,
     /// Its slot there.
     pub(crate) slot: u32,
-    /// `healthy`, `slow`, `full`, `failing`, `gone`, `foreign`, `returned`, `replaced`.
+    /// `healthy`, `slow`, `full`, `failing`, `gone`, `foreign`, `returned`, `replaced`,
+    /// `unreachable` (its enclosure is down) or `unreported` (its node does not report it).
     pub(crate) state: String,
     /// Why it is not healthy, as its node says; empty when it is, or nobody says why.
     pub(crate) reason: String,
@@ -184,6 +204,9 @@ pub(crate) struct Drive {
     pub(crate) shards: usize,
     /// How far its scrub is; none while nobody says.
     pub(crate) scrub: Option<Scrub>,
+    /// Its space; all zero while it is absent.
+    #[serde(default)]
+    pub(crate) space: Option<Space>,
 }
 
 /// `POST /admin/v1/drives/UUID/replace`.
@@ -237,6 +260,9 @@ pub(crate) struct Group {
     pub(crate) voters: Vec<u32>,
     /// Those that do not answer.
     pub(crate) silent: Vec<u32>,
+    /// Those that lost their state and do not vote until they have caught up.
+    #[serde(default)]
+    pub(crate) catching_up: Vec<u32>,
     /// Those that learn, and do not vote yet.
     pub(crate) learners: Vec<u32>,
     /// The enclosures that it is to have replicas in, while they change; else none.

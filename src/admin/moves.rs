@@ -53,7 +53,7 @@ async fn act(args: &AdminArgs, path: &str, text: impl FnOnce(&MoveAnswer) -> Str
     print(args, &answer, || text(&answer))
 }
 
-/// Shows the status anew until nothing is left to do; in JSON a line a turn.
+/// Shows the status anew until the data has moved; in JSON a line a turn.
 async fn watch(args: &AdminArgs) -> Result<()> {
     let client = client(args)?;
     let mut last: Option<u64> = None;
@@ -67,11 +67,43 @@ async fn watch(args: &AdminArgs) -> Result<()> {
         } else {
             say(&format!("{}\n", bar(&moves, rate)))?;
         }
-        if moves.under_way.is_empty() && moves.backlog_bytes == 0 {
-            return Ok(());
+        if let Some(outcome) = outcome(&moves) {
+            return if args.json { Ok(()) } else { say(&outcome) };
         }
         tokio::time::sleep(PERIOD).await;
     }
+}
+
+/// Moves whose shard is still being copied or rebuilt.
+fn copying(moves: &Moves) -> usize {
+    let all = moves.under_way.iter();
+    all.filter(|one| one.stage == "make").count()
+}
+
+/// The last line of a watch; none while data remains that can move.
+fn outcome(moves: &Moves) -> Option<String> {
+    let stuck = moves.unplaced > 0 || moves.unreadable > 0;
+    let draining = moves.drains.iter().any(|drain| drain.shards > 0);
+    if copying(moves) > 0 || moves.backlog_bytes > 0 || (draining && !stuck) {
+        return None;
+    }
+    Some(match moves.under_way.len() {
+        _ if stuck => format!(
+            "nothing more can move: {} shards have nowhere to go, {} volumes are unreadable\n",
+            moves.unplaced, moves.unreadable
+        ),
+        0 => "all data has moved\n".to_owned(),
+        shards => format!(
+            "all data has moved; {shards} moved shards are checked for deleted objects in the \
+             background\n"
+        ),
+    })
+}
+
+/// Seconds as `H:MM:SS`.
+fn time(seconds: u64) -> String {
+    let (hours, minutes) = (seconds / 3600, seconds / 60 % 60);
+    format!("{hours}:{minutes:02}:{:02}", seconds % 60)
 }
 
 /// One line of progress: a bar, bytes, rate and time left.
@@ -81,25 +113,20 @@ fn bar(moves: &Moves, rate: u64) -> String {
         .checked_div(u128::from(moves.plan_bytes))
         .unwrap_or(BAR as u128);
     let filled = usize::try_from(filled).unwrap_or(BAR).min(BAR);
-    let left = moves.backlog_bytes.checked_div(rate).map_or_else(
-        || "-".to_owned(),
-        |seconds| {
-            format!(
-                "{}:{:02}:{:02}",
-                seconds / 3600,
-                seconds / 60 % 60,
-                seconds % 60
-            )
-        },
-    );
+    let left = moves.backlog_bytes.checked_div(rate);
+    let left = left.map_or_else(|| "-".to_owned(), time);
+    let waiting = match moves.waiting_for.is_empty() {
+        true => String::new(),
+        false => format!(", waiting for {}", moves.waiting_for.join(" and ")),
+    };
     format!(
-        "[{}{}] {} of {}, {}/s, {left} left, {} under way{}",
+        "[{}{}] {} of {}, {}/s, {left} left, {} under way{}{waiting}",
         "#".repeat(filled),
         ".".repeat(BAR - filled),
         ByteSize::bytes(moves.moved_bytes),
         ByteSize::bytes(moves.plan_bytes),
         ByteSize::bytes(rate),
-        moves.under_way.len(),
+        copying(moves),
         if moves.paused { ", PAUSED" } else { "" }
     )
 }
@@ -206,14 +233,6 @@ pub(crate) fn shown(plan: &Plan) -> String {
         ),
     );
     line("least any plan moves", bytes(plan.bound_bytes));
-    let time = |seconds: u64| {
-        format!(
-            "{}:{:02}:{:02}",
-            seconds / 3600,
-            seconds / 60 % 60,
-            seconds % 60
-        )
-    };
     line(
         "time",
         plan.seconds
@@ -248,6 +267,9 @@ pub(crate) fn shown(plan: &Plan) -> String {
     );
     line("durability before", safety::shown(&plan.before.durability));
     line("durability after", safety::shown(&plan.after.durability));
+    for limit in &plan.after.durability.limited_by {
+        line("durability limited by", limit.clone());
+    }
     for refusal in &plan.refusals {
         line("WOULD BE REFUSED", refusal.clone());
     }
@@ -315,6 +337,36 @@ fn named(kind: &str, ids: &[impl Display]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_watch_ends_when_the_data_has_moved_and_says_what_it_waits_for_until_then() {
+        use crate::admin::model::{Drain, Move};
+        let mut moves = Moves {
+            drains: vec![Drain {
+                drive: None,
+                enclosure: Some(2),
+                shards: 1,
+            }],
+            waiting_for: vec!["the next plan".to_owned()],
+            ..Moves::default()
+        };
+        assert_eq!(outcome(&moves), None);
+        assert!(bar(&moves, 0).ends_with("waiting for the next plan"));
+        moves.unplaced = 1;
+        assert!(outcome(&moves).unwrap().contains("1 shards have nowhere"));
+        (moves.unplaced, moves.drains[0].shards) = (0, 0);
+        moves.under_way.push(Move {
+            volume: 1,
+            member: 0,
+            from: None,
+            to: String::new(),
+            reason: "drain".to_owned(),
+            stage: "make".to_owned(),
+        });
+        assert_eq!(outcome(&moves), None);
+        moves.under_way[0].stage = "check".to_owned();
+        assert!(outcome(&moves).unwrap().starts_with("all data has moved"));
+    }
 
     #[test]
     fn progress_shows_bytes_rate_and_time_left() {

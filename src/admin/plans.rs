@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use enfilade_cluster::api::moves::Subject;
+use enfilade_cluster::api::moves::{Stage, Subject};
 use enfilade_cluster::api::outlook::Outlook;
 use enfilade_cluster::api::root::RootView;
 use enfilade_placement::plan::{self, Input, Summary, Violated, Wait};
@@ -50,7 +50,9 @@ pub(crate) fn moves(facts: &Facts) -> model::Moves {
             shards,
         }
     };
+    let drains: Vec<model::Drain> = moves.drains.iter().map(drain).collect();
     model::Moves {
+        waiting_for: waiting_for(&facts.view, &drains),
         paused: moves.paused,
         plan_bytes: moves.plan.bytes,
         bound_bytes: moves.plan.bound_bytes,
@@ -63,8 +65,38 @@ pub(crate) fn moves(facts: &Facts) -> model::Moves {
         rebuilt_bytes_total: moves.rebuilt_bytes,
         moved_bytes_total: moves.moved_bytes,
         under_way: moves.intents.iter().map(show).collect(),
-        drains: moves.drains.iter().map(drain).collect(),
+        drains,
     }
+}
+
+/// What the remaining moves wait for, while none is being copied.
+fn waiting_for(view: &RootView, drains: &[model::Drain]) -> Vec<String> {
+    let moves = &view.moves;
+    let remaining = moves.backlog_bytes() > 0 || drains.iter().any(|drain| drain.shards > 0);
+    if !remaining || moves.intents.iter().any(|one| one.stage == Stage::Make) {
+        return Vec::new();
+    }
+    let mut causes = Vec::new();
+    if moves.paused {
+        causes.push("`enfilade rebalance resume`".to_owned());
+    }
+    for id in drains.iter().filter_map(|drain| drain.enclosure) {
+        let holds = |group| view.replicas_of(group).contains(&EnclosureId::new(id));
+        if view.groups().any(holds) {
+            causes.push(format!("metadata replicas to leave enclosure {id}"));
+        }
+    }
+    let mut volumes = view.volumes.values();
+    if volumes.any(|volume| volume.state == VolumeState::Sealing) {
+        causes.push("volumes to be sealed".to_owned());
+    }
+    if moves.plan.unplaced > 0 {
+        causes.push("free space on other drives".to_owned());
+    }
+    if causes.is_empty() {
+        causes.push("the next plan".to_owned());
+    }
+    causes
 }
 
 /// A change of the cluster.
@@ -153,16 +185,22 @@ pub(crate) async fn what_if(facts: &Facts, change: &Change) -> Result<WhatIf, Fa
     let drives = facts.reports.iter().map(|report| &report.beat);
     let outlook = Outlook::new(&facts.view, |_| true, drives);
     let (view, volumes) = (facts.view.clone(), facts.volumes.clone());
+    let hardware = facts.inspection.hardware();
     let planned = tokio::task::spawn_blocking(move || {
         let safe = |topology: &Topology, volumes: &[Volume]| {
-            safety::durability(&view, topology, &Tally::of(topology, volumes))
+            safety::durability(
+                &view,
+                topology,
+                &hardware,
+                &Tally::of(topology, &hardware, volumes),
+            )
         };
         let now = safe(&view.topology, &volumes);
         // As the root leader plans: what is under way counts as done.
         let mut settled = volumes;
         settled.retain(|volume| volume.state != VolumeState::Retired);
         settled.iter_mut().for_each(|one| outlook.settle(one));
-        let shards = Tally::of(&topology, &settled).shards.into_iter();
+        let shards = Tally::of(&topology, &hardware, &settled).shards.into_iter();
         let shards = shards.map(|(drive, (_, bytes))| (drive, bytes)).collect();
         let input = Input {
             topology: &topology,

@@ -1,8 +1,11 @@
 //! Metrics of the process itself, under the names that Prometheus's own libraries give them.
 
+use std::sync::{Mutex, PoisonError};
+
+use enfilade_cluster::env::Env;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
-use prometheus::{Gauge, Opts};
+use prometheus::{Counter, Gauge, Opts};
 
 /// Reads `/proc/self` whenever metrics are asked for.
 pub(crate) struct ProcessMetrics {
@@ -10,6 +13,10 @@ pub(crate) struct ProcessMetrics {
     memory_peak: Gauge,
     files: Gauge,
     files_max: Gauge,
+    start_time: Gauge,
+    cpu: Counter,
+    /// Two scrapes at once would both add the CPU time since the last one.
+    collecting: Mutex<()>,
 }
 
 impl ProcessMetrics {
@@ -19,7 +26,15 @@ impl ProcessMetrics {
     /// Never: the names are valid.
     pub(crate) fn new() -> prometheus::Result<Self> {
         let gauge = |name: &str, help: &str| Gauge::with_opts(Opts::new(name, help));
+        let start_time = gauge(
+            "process_start_time_seconds",
+            "Start of the process, in Unix time.",
+        )?;
+        start_time.set(Env::real().clock.wall_ms() as f64 / 1000.0);
         Ok(Self {
+            start_time,
+            cpu: Counter::new("process_cpu_seconds_total", "User and system CPU time.")?,
+            collecting: Mutex::default(),
             memory: gauge("process_resident_memory_bytes", "Resident memory.")?,
             memory_peak: gauge(
                 "process_resident_memory_peak_bytes",
@@ -30,8 +45,10 @@ impl ProcessMetrics {
         })
     }
 
-    fn gauges(&self) -> [&Gauge; 4] {
+    fn all(&self) -> [&dyn Collector; 6] {
         [
+            &self.start_time,
+            &self.cpu,
             &self.memory,
             &self.memory_peak,
             &self.files,
@@ -42,13 +59,17 @@ impl ProcessMetrics {
 
 impl Collector for ProcessMetrics {
     fn desc(&self) -> Vec<&Desc> {
-        self.gauges()
-            .into_iter()
-            .flat_map(Collector::desc)
-            .collect()
+        self.all().into_iter().flat_map(Collector::desc).collect()
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
+        let _alone = self
+            .collecting
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let cpu = crate::os::process_cpu_time().unwrap_or_default();
+        self.cpu
+            .inc_by((cpu.as_secs_f64() - self.cpu.get()).max(0.0));
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
         let kib = |name: &str| number_after(&status, name).unwrap_or(0.0) * 1024.0;
@@ -58,7 +79,7 @@ impl Collector for ProcessMetrics {
             .set(std::fs::read_dir("/proc/self/fd").map_or(0.0, |fds| fds.count() as f64));
         self.files_max
             .set(number_after(&limits, "Max open files").unwrap_or(0.0));
-        self.gauges()
+        self.all()
             .into_iter()
             .flat_map(Collector::collect)
             .collect()
@@ -88,6 +109,11 @@ mod tests {
         assert!(
             value("process_resident_memory_peak_bytes") >= value("process_resident_memory_bytes")
         );
+        assert!(value("process_start_time_seconds") > 1.7e9);
+        let cpu = families
+            .iter()
+            .find(|one| one.name() == "process_cpu_seconds_total");
+        assert!(cpu.unwrap().get_metric()[0].get_counter().get_value() > 0.0);
         assert!(value("process_open_fds") >= 3.0 && value("process_max_fds") > 3.0);
     }
 }

@@ -4,7 +4,9 @@ use std::fmt::Write as _;
 
 use enfilade_placement::units::ByteSize;
 
-use crate::admin::model::{BucketUsage, Drive, Enclosure, Fault, Group, Scrub, Status, Volume};
+use crate::admin::model::{
+    BucketUsage, Drive, Enclosure, Fault, Group, Scrub, Space, Status, Volume,
+};
 use crate::admin::safety;
 use crate::admin::status::{duration, group_name};
 
@@ -28,20 +30,12 @@ pub(crate) fn status(status: &Status) -> String {
     if !status.metadata {
         return text;
     }
-    let tolerance = &status.tolerance;
     line(
         &mut text,
         "cluster",
         &format!("{}, profile {}", status.cluster, status.profile),
     );
-    line(
-        &mut text,
-        "survives",
-        &format!(
-            "m = {} lost members of a volume, f = {} lost metadata replicas",
-            tolerance.m, tolerance.f
-        ),
-    );
+    line(&mut text, "survives", &survives(status));
     for chain in &status.chains {
         let enclosures: Vec<String> = chain.enclosures.iter().map(u32::to_string).collect();
         let kind = if chain.closed { "ring" } else { "chain" };
@@ -66,6 +60,30 @@ pub(crate) fn status(status: &Status) -> String {
     text
 }
 
+/// How many more losses the cluster survives now.
+fn survives(status: &Status) -> String {
+    let designed = status.tolerance;
+    let left = status.tolerance_left.unwrap_or(designed);
+    if left == designed {
+        let (m, f) = (designed.m, designed.f);
+        return format!("m = {m} lost members of a volume, f = {f} lost metadata replicas");
+    }
+    format!(
+        "{} more lost members of a volume ({} when whole), {} more lost metadata replicas ({} when \
+         whole)",
+        left.m, designed.m, left.f, designed.f
+    )
+}
+
+/// The cells under USED, FREE, USABLE and RECLAIMABLE.
+fn space_cells(space: Option<Space>) -> [String; 4] {
+    let bytes = space.map(|one| [one.used, one.free, one.usable, one.reclaimable]);
+    bytes.map_or_else(
+        || ["-"; 4].map(str::to_owned),
+        |bytes| bytes.map(|bytes| ByteSize::bytes(bytes).to_string()),
+    )
+}
+
 /// What there is of drives and volumes, and what is missing.
 fn data(text: &mut String, status: &Status) {
     let drives = &status.drives;
@@ -76,6 +94,14 @@ fn data(text: &mut String, status: &Status) {
         "drives",
         &format!("{} ({conditions}), {capacity}", drives.total),
     );
+    if status.space.is_some() {
+        let [used, free, usable, reclaimable] = space_cells(status.space);
+        let space = format!(
+            "{used} used, {free} free, {usable} usable for objects, {reclaimable} reclaimable \
+             (to be freed)"
+        );
+        line(text, "space", &space);
+    }
     if let Some(scrub) = &drives.scrub {
         line(text, "scrub", &scrub_line(scrub));
         let samples = &drives.samples;
@@ -152,6 +178,10 @@ pub(crate) fn enclosures(enclosures: &[Enclosure]) -> String {
         "STATE",
         "DRIVES",
         "CAPACITY",
+        "USED",
+        "FREE",
+        "USABLE",
+        "RECLAIMABLE",
         "SHARDS",
         "META",
         "PROCESS",
@@ -165,12 +195,17 @@ pub(crate) fn enclosures(enclosures: &[Enclosure]) -> String {
                 let pid = process.pid.map(|pid| format!(" {pid}")).unwrap_or_default();
                 format!("{}{pid}", process.state)
             });
+        let [used, free, usable, reclaimable] = space_cells(enclosure.space);
         rows.push(vec![
             enclosure.id.to_string(),
             format!("{}.{}", enclosure.chain, enclosure.position),
             enclosure.state.clone(),
             format!("{}/{}", enclosure.drives_healthy, enclosure.drives),
             ByteSize::bytes(enclosure.capacity).to_string(),
+            used,
+            free,
+            usable,
+            reclaimable,
             enclosure.shards.to_string(),
             if enclosure.meta { "yes" } else { "no" }.to_owned(),
             process,
@@ -182,7 +217,18 @@ pub(crate) fn enclosures(enclosures: &[Enclosure]) -> String {
 /// The text of `enfilade drive list`.
 pub(crate) fn drives(drives: &[Drive]) -> String {
     let header = [
-        "DRIVE", "PLACE", "STATE", "CAPACITY", "SHARDS", "ATTACHED", "SCRUBBED", "WHY",
+        "DRIVE",
+        "PLACE",
+        "STATE",
+        "CAPACITY",
+        "USED",
+        "FREE",
+        "USABLE",
+        "RECLAIMABLE",
+        "SHARDS",
+        "ATTACHED",
+        "SCRUBBED",
+        "WHY",
     ];
     let mut rows = vec![header.map(str::to_owned).to_vec()];
     for drive in drives {
@@ -190,11 +236,16 @@ pub(crate) fn drives(drives: &[Drive]) -> String {
             true => drive.state.clone(),
             false => format!("{} (absent)", drive.state),
         };
+        let [used, free, usable, reclaimable] = space_cells(drive.space);
         rows.push(vec![
             drive.id.clone(),
             format!("{}.{}", drive.enclosure, drive.slot),
             state,
             ByteSize::bytes(drive.capacity).to_string(),
+            used,
+            free,
+            usable,
+            reclaimable,
             drive.shards.to_string(),
             format!("{} times", drive.generation),
             drive.scrub.as_ref().map_or("-".to_owned(), scrubbed),

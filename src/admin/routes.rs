@@ -23,15 +23,16 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
-use crate::admin::gather::{Volumes, gather};
+use crate::admin::gather::Volumes;
+use crate::admin::health::{FACTS_TIME, Sources};
+use crate::admin::inspect::Inspector;
+use crate::admin::local::LocalDrives;
+use crate::admin::monitor::Monitor;
 use crate::admin::status::{self, Facts};
 use crate::admin::{ActError, Enclosures, drives, extents, groups, model, orders, plans, upgrade};
 use crate::credentials::{RootCredentials, Token};
 
 const BODY_MAX: usize = 64 * 1024;
-
-/// Facts that have not come by then do not come. Leaders change within seconds.
-const FACTS_TIME: Duration = Duration::from_secs(10);
 
 /// A page of extents asks for hundreds of records.
 const EXTENTS_TIME: Duration = Duration::from_secs(60);
@@ -57,6 +58,10 @@ pub(crate) struct Admin {
     pub(crate) birth: OnceLock<Arc<dyn Birth>>,
     /// Set when the process does its work.
     pub(crate) ready: OnceLock<()>,
+    /// The drives that this process serves.
+    pub(crate) local: Arc<LocalDrives>,
+    pub(super) inspector: Inspector,
+    pub(super) monitor: Monitor,
 }
 
 /// A process that can begin a cluster (PROTOCOLS 10).
@@ -69,9 +74,12 @@ pub(crate) trait Birth: Send + Sync + 'static {
 pub(super) type Answer = Response<Full<Bytes>>;
 
 impl Admin {
-    /// An API that so far reaches nothing but metrics.
+    /// An API that so far reaches nothing but metrics. Must be called within a tokio runtime.
     pub(crate) fn new(credentials: RootCredentials, token: Token, registry: Registry) -> Arc<Self> {
-        Arc::new(Self {
+        Arc::new_cyclic(|admin| Self {
+            local: Arc::default(),
+            inspector: Inspector::new(&token),
+            monitor: Monitor::start(admin.clone()),
             credentials,
             token,
             registry,
@@ -87,7 +95,7 @@ impl Admin {
     pub(crate) async fn answer(&self, request: Request<Incoming>) -> Answer {
         let path = request.uri().path().to_owned();
         match path.as_str() {
-            "/health" | "/health/ready" => return self.ready(),
+            "/health" | "/health/ready" => return self.ready().await,
             "/health/live" => return text(StatusCode::OK, "live\n"),
             "/metrics" => return self.metrics(),
             _ => {}
@@ -95,8 +103,21 @@ impl Admin {
         let Some(rest) = path.strip_prefix("/admin/v1/") else {
             return failure(StatusCode::NOT_FOUND, "there is no such path");
         };
-        if !self.admits(request.headers().get(AUTHORIZATION)) {
-            let mut answer = failure(StatusCode::UNAUTHORIZED, "the root credentials are needed");
+        let presented = basic_credentials(request.headers().get(AUTHORIZATION));
+        let is = |known: &RootCredentials| {
+            let presented = presented.as_ref();
+            presented.is_some_and(|(user, password)| known.are(user, password))
+        };
+        // Other processes present the cluster token, which opens this one route.
+        if !(is(&self.credentials) || rest == "local" && is(&self.inspector.credentials)) {
+            let error = match presented {
+                Some(_) => {
+                    "the root user or password is wrong: check ENFILADE_ROOT_USER and \
+                     ENFILADE_ROOT_PASSWORD, or the credentials file"
+                }
+                None => "the root credentials are needed",
+            };
+            let mut answer = failure(StatusCode::UNAUTHORIZED, error);
             let challenge = HeaderValue::from_static("Basic realm=\"enfilade\"");
             answer.headers_mut().insert(WWW_AUTHENTICATE, challenge);
             return answer;
@@ -112,25 +133,10 @@ impl Admin {
         }
     }
 
-    fn admits(&self, header: Option<&HeaderValue>) -> bool {
-        let decode = || {
-            let (scheme, encoded) = header?.to_str().ok()?.split_once(' ')?;
-            let basic = scheme.eq_ignore_ascii_case("basic");
-            let bytes = base64::engine::general_purpose::STANDARD
-                .decode(encoded.trim())
-                .ok()?;
-            let text = String::from_utf8(bytes).ok()?;
-            let (user, password) = text.split_once(':')?;
-            Some(basic && self.credentials.are(user, password))
-        };
-        decode().unwrap_or(false)
-    }
-
-    fn ready(&self) -> Answer {
-        if self.ready.get().is_some() {
-            text(StatusCode::OK, "ready\n")
-        } else {
-            text(StatusCode::SERVICE_UNAVAILABLE, "starting\n")
+    async fn ready(&self) -> Answer {
+        match self.unready().await {
+            None => text(StatusCode::OK, "ready\n"),
+            Some(why) => text(StatusCode::SERVICE_UNAVAILABLE, why),
         }
     }
 
@@ -139,7 +145,11 @@ impl Admin {
         let encoder = TextEncoder::new();
         let mut families = self.registry.gather();
         families.extend(enfilade_cluster::metrics::registry().gather());
-        if let Err(error) = encoder.encode(&families, &mut bytes) {
+        let encoded = self.health_metrics().and_then(|health| {
+            families.extend(health);
+            encoder.encode(&families, &mut bytes)
+        });
+        if let Err(error) = encoded {
             tracing::error!(%error, "metrics cannot be written");
             return failure(
                 StatusCode::INTERNAL_SERVER_ERROR,
@@ -164,10 +174,13 @@ impl Admin {
             ["topology"] => self.fact(|facts| facts.view.topology.clone()).await,
             ["enclosures"] => {
                 let processes = self.processes();
-                self.fact(move |facts| status::build(facts, &processes).enclosures)
-                    .await
+                let show = |facts: &Facts| status::build(facts, &processes).enclosures;
+                self.fact_from(Sources::Processes, show).await
             }
-            ["drives"] => self.fact(drives::list).await,
+            ["drives"] => {
+                let show = |facts: &Facts| drives::list(facts, &self.processes());
+                self.fact_from(Sources::Processes, show).await
+            }
             ["moves"] => self.fact(plans::moves).await,
             ["settings"] => {
                 self.fact(|facts| model::Tuning::from(facts.view.tuning))
@@ -181,7 +194,7 @@ impl Admin {
                         .map(|v| status::volume(&facts.view, v))
                         .collect()
                 };
-                match self.facts_with(Volumes::All).await {
+                match self.facts_with(Volumes::All, Sources::Metadata).await {
                     Ok(facts) => json(StatusCode::OK, &show(&facts)),
                     Err(error) => failure(StatusCode::SERVICE_UNAVAILABLE, &format!("{error:#}")),
                 }
@@ -211,6 +224,7 @@ impl Admin {
         }
         match segments {
             ["groups", rest @ ..] => return answered(self.groups(rest, body).await),
+            ["local"] => return self.local(body).await,
             ["export"] => return answered(self.export(body).await),
             ["restore", what] => return answered(self.restore(what, body).await),
             ["buckets", name, "gone"] => return answered(self.gone(name, body).await),
@@ -426,7 +440,8 @@ impl Admin {
             .context("the process is starting")
             .map_err(away)?;
         let how: model::MoveAsk = read(body).await.map_err(wrong)?;
-        let facts = self.facts_with(Volumes::All).await.map_err(away)?;
+        let facts = self.facts_with(Volumes::All, Sources::Processes).await;
+        let facts = facts.map_err(away)?;
         let answer = orders::answer(metadata.as_ref(), &facts, asked, how).await?;
         if let (Some(id), Some(enclosures)) = (asked.removes(), self.enclosures.get()) {
             let forgotten = enclosures.forget(id.get()).await;
@@ -481,39 +496,51 @@ impl Admin {
         }
     }
 
-    fn processes(&self) -> Vec<model::Process> {
+    pub(super) fn processes(&self) -> Vec<model::Process> {
         self.enclosures
             .get()
             .map(|enclosures| enclosures.processes())
             .unwrap_or_default()
     }
 
-    /// How the cluster is, as far as can be found out.
-    pub(crate) async fn status(&self) -> model::Status {
-        match self.facts().await {
-            Ok(facts) => status::build(&facts, &self.processes()),
-            Err(error) => status::unknown(&format!("{error:#}"), &self.processes()),
-        }
+    async fn fact<T: Serialize>(&self, show: impl FnOnce(&Facts) -> T) -> Answer {
+        self.fact_from(Sources::Metadata, show).await
     }
 
-    async fn fact<T: Serialize>(&self, show: impl FnOnce(&Facts) -> T) -> Answer {
-        match self.facts().await {
+    async fn fact_from<T: Serialize>(
+        &self,
+        sources: Sources,
+        show: impl FnOnce(&Facts) -> T,
+    ) -> Answer {
+        match self.facts_with(Volumes::Sums, sources).await {
             Ok(facts) => json(StatusCode::OK, &show(&facts)),
             Err(error) => failure(StatusCode::SERVICE_UNAVAILABLE, &format!("{error:#}")),
         }
     }
 
     async fn facts(&self) -> Result<Facts> {
-        self.facts_with(Volumes::Sums).await
+        self.facts_with(Volumes::Sums, Sources::Metadata).await
     }
 
-    async fn facts_with(&self, volumes: Volumes) -> Result<Facts> {
-        let metadata = self.metadata.get().context("the process is starting")?;
-        let processes = self.processes();
-        let gathered = gather(metadata.as_ref(), &processes, volumes);
-        let gathered = timeout(FACTS_TIME, gathered).await;
-        gathered.context("no answer in time")?
+    async fn local(&self, body: Incoming) -> Answer {
+        match read(body).await {
+            Err(error) => failure(StatusCode::BAD_REQUEST, &format!("{error:#}")),
+            Ok(query) => match self.local_report(&query).await {
+                Ok(report) => json(StatusCode::OK, &report),
+                Err(error) => failure(StatusCode::SERVICE_UNAVAILABLE, &format!("{error:#}")),
+            },
+        }
     }
+}
+
+/// The user and the password of an HTTP Basic header.
+fn basic_credentials(header: Option<&HeaderValue>) -> Option<(String, String)> {
+    let (scheme, encoded) = header?.to_str().ok()?.split_once(' ')?;
+    let bytes = base64::engine::general_purpose::STANDARD.decode(encoded.trim());
+    let text = String::from_utf8(bytes.ok()?).ok()?;
+    let (user, password) = text.split_once(':')?;
+    let basic = scheme.eq_ignore_ascii_case("basic");
+    basic.then(|| (user.to_owned(), password.to_owned()))
 }
 
 fn ledger(rows: &[LedgerRow]) -> Vec<model::Fault> {

@@ -15,12 +15,17 @@ use enfilade_cluster::api::roles::{RoleReport, SILENCE};
 use enfilade_cluster::api::root::{LedgerRow, RootView};
 use enfilade_placement::health::{Survival, survival};
 use enfilade_placement::replicas::tolerates;
-use enfilade_placement::{Drive, DriveState, EnclosureId, EnclosureState, PartitionId, Volume};
+use enfilade_placement::{
+    Drive, DriveState, EnclosureId, EnclosureState, PartitionId, Topology, Volume,
+};
 
 use self::verdict::{process_reason, reasons, warnings};
-use crate::admin::drives::Said;
+use crate::admin::drives::{Said, state_of};
+use crate::admin::inspect::Inspection;
 use crate::admin::recovery::recovery;
+use crate::admin::space::Spaces;
 use crate::admin::tally::Tally;
+use crate::admin::unreported::Unreported;
 use crate::admin::{model, safety};
 
 /// Everything that the metadata service said.
@@ -40,6 +45,10 @@ pub(crate) struct Facts {
     pub(crate) reports: Vec<DriveReport>,
     /// What the roles of processes say.
     pub(crate) roles: Vec<RoleReport>,
+    /// What the processes reported when they were asked directly.
+    pub(crate) inspection: Inspection,
+    /// Drives that their nodes do not report.
+    pub(crate) unreported: Unreported,
 }
 
 /// The status while the metadata service does not answer.
@@ -60,7 +69,9 @@ pub(crate) fn unknown(cause: &str, processes: &[model::Process]) -> model::Statu
 /// has ended are missing from that moment.
 pub(crate) fn build(facts: &Facts, processes: &[model::Process]) -> model::Status {
     let (groups, said) = (groups(facts), Said::of(facts));
-    let sober = without_ended(&facts.view, processes);
+    let sober = present_state(&facts.view, &facts.unreported, processes);
+    let spaces = Spaces::new(facts, &sober.topology, &said);
+    let hardware = facts.inspection.hardware();
     let mut status = model::Status {
         metadata: true,
         cluster: facts.view.cluster.to_string(),
@@ -75,21 +86,25 @@ pub(crate) fn build(facts: &Facts, processes: &[model::Process]) -> model::Statu
             m: facts.view.profile.map_or(0, enfilade_placement::Profile::m),
             f: groups
                 .iter()
-                .map(|group| group.tolerates)
+                .map(|group| group.tolerates.saturating_sub(group.catching_up.len()))
                 .min()
                 .unwrap_or(0),
         },
         chains: chains(&facts.view),
-        enclosures: enclosures(facts, processes),
-        drives: drives(&sober, &said),
+        enclosures: enclosures(facts, &sober.topology, &spaces, processes),
+        drives: drives(facts, &sober, &said),
         volumes: volumes(&facts.tally),
         missing: missing(facts),
-        durability: safety::durability(&sober, &sober.topology, &facts.tally),
+        durability: safety::durability(&sober, &sober.topology, &hardware, &facts.tally),
+        space: Some(spaces.cluster),
+        full: spaces.full,
+        tolerance_left: Some(tolerance_left(facts, &groups)),
+        unreachable_ports: facts.inspection.unreachable.clone(),
         groups,
         meta_devices: meta_devices(facts),
         ..model::Status::default()
     };
-    status.reasons = reasons(&status, &facts.view, &said, processes);
+    status.reasons = reasons(&status, facts, &said, processes);
     status.warnings = warnings(&status, facts, &said);
     status.healthy = status.reasons.is_empty();
     status
@@ -112,6 +127,35 @@ pub(crate) fn without_ended<'a>(
     view
 }
 
+/// The root state, corrected by what is known sooner or better here: enclosures whose process has
+/// ended are down, and drives that their node does not report are gone.
+pub(crate) fn present_state<'a>(
+    view: &'a RootView,
+    unreported: &Unreported,
+    processes: &[model::Process],
+) -> Cow<'a, RootView> {
+    let mut view = without_ended(view, processes);
+    for id in &unreported.drives {
+        if let Some(drive) = view.to_mut().topology.drives.get_mut(id) {
+            drive.state = DriveState::Gone;
+        }
+    }
+    view
+}
+
+/// How many more members of a volume, and replicas of a group, may be lost now.
+fn tolerance_left(facts: &Facts, groups: &[model::Group]) -> model::Tolerance {
+    let designed = facts.view.profile.map_or(0, enfilade_placement::Profile::m);
+    let left = |group: &model::Group| {
+        let lost = group.silent.len() + group.catching_up.len();
+        group.tolerates.saturating_sub(lost)
+    };
+    model::Tolerance {
+        m: facts.tally.least_spare.unwrap_or(designed),
+        f: groups.iter().map(left).min().unwrap_or(0),
+    }
+}
+
 /// A word of ours in the form that JSON and people see.
 pub(crate) fn word(state: impl Debug) -> String {
     format!("{state:?}").to_lowercase()
@@ -132,7 +176,12 @@ fn chains(view: &RootView) -> Vec<model::Chain> {
     view.topology.chains.values().map(of).collect()
 }
 
-fn enclosures(facts: &Facts, processes: &[model::Process]) -> Vec<model::Enclosure> {
+fn enclosures(
+    facts: &Facts,
+    present: &Topology,
+    spaces: &Spaces,
+    processes: &[model::Process],
+) -> Vec<model::Enclosure> {
     let topology = &facts.view.topology;
     let mut shards: BTreeMap<_, usize> = BTreeMap::new();
     for (drive, (count, _)) in &facts.tally.shards {
@@ -154,7 +203,7 @@ fn enclosures(facts: &Facts, processes: &[model::Process]) -> Vec<model::Enclosu
             .collect();
         let healthy = drives
             .iter()
-            .filter(|drive| drive.state == DriveState::Healthy);
+            .filter(|drive| drive.state == DriveState::Healthy && present.is_present(drive.id));
         model::Enclosure {
             id: enclosure.id.get(),
             chain: enclosure.chain.get(),
@@ -163,6 +212,7 @@ fn enclosures(facts: &Facts, processes: &[model::Process]) -> Vec<model::Enclosu
             drives: drives.len(),
             drives_healthy: healthy.count(),
             capacity: drives.iter().map(|drive| drive.capacity).sum(),
+            space: Some(drives.iter().map(|drive| spaces.of(drive.id)).sum()),
             shards: shards.get(&enclosure.id).copied().unwrap_or(0),
             maintenance_seconds: maintained(&facts.view, enclosure.id),
             meta: voters.contains(&enclosure.id),
@@ -183,7 +233,7 @@ fn maintained(view: &RootView, id: EnclosureId) -> Option<u64> {
     (left > 0).then(|| left.div_ceil(1000))
 }
 
-fn drives(view: &RootView, said: &Said<'_>) -> model::Drives {
+fn drives(facts: &Facts, view: &RootView, said: &Said<'_>) -> model::Drives {
     let mut drives = model::Drives {
         scrub: said.last_scrubbed(view),
         samples: said.samples(view),
@@ -194,7 +244,8 @@ fn drives(view: &RootView, said: &Said<'_>) -> model::Drives {
     for drive in view.topology.drives.values().filter(counts) {
         drives.total += 1;
         drives.capacity += drive.capacity;
-        *drives.by_state.entry(word(drive.state)).or_default() += 1;
+        let state = state_of(facts, &view.topology, drive);
+        *drives.by_state.entry(state).or_default() += 1;
         drives.absent += usize::from(!view.topology.is_present(drive.id));
     }
     drives
@@ -277,6 +328,11 @@ fn group(id: PartitionId, facts: &Facts) -> model::Group {
             .iter()
             .filter(|voter| !answers(voter))
             .map(|voter| voter.get())
+            .collect(),
+        catching_up: said
+            .iter()
+            .filter(|status| !status.votes && voters.contains(&status.replica))
+            .map(|status| status.replica.get())
             .collect(),
         learners: newest.map_or(Vec::new(), |status| numbers(&status.learners)),
         moving_to: change.map_or(Vec::new(), |change| numbers(&change.to)),

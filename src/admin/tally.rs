@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use enfilade_placement::durability::Layouts;
+use enfilade_placement::durability::{Hardware, Layouts};
 use enfilade_placement::health::{Health, health, survival};
 use enfilade_placement::{DriveId, Topology, Volume, VolumeState};
 
@@ -16,6 +16,8 @@ pub(crate) struct Tally {
     pub(crate) by_state: BTreeMap<VolumeState, usize>,
     /// Volumes that are spread less than their profile wants.
     pub(crate) violations: usize,
+    /// How many more members the worst volume may lose; none without volumes.
+    pub(crate) least_spare: Option<usize>,
     /// Bytes of shards that are missing.
     pub(crate) missing_bytes: u64,
     /// Shards on each drive, and their bytes.
@@ -28,17 +30,18 @@ impl Tally {
     /// Adds up volumes. Retired ones hold nothing, and only count as such.
     pub(crate) fn of<'a>(
         topology: &Topology,
+        hardware: &Hardware,
         volumes: impl IntoIterator<Item = &'a Volume>,
     ) -> Self {
         let mut tally = Self::default();
         for volume in volumes {
-            tally.add(topology, volume);
+            tally.add(topology, hardware, volume);
         }
         tally
     }
 
     /// Adds a volume.
-    pub(crate) fn add(&mut self, topology: &Topology, volume: &Volume) {
+    pub(crate) fn add(&mut self, topology: &Topology, hardware: &Hardware, volume: &Volume) {
         *self.by_state.entry(volume.state).or_default() += 1;
         if volume.state == VolumeState::Retired {
             return;
@@ -50,15 +53,17 @@ impl Tally {
         sum.at_risk += one.at_risk;
         sum.unreadable += one.unreadable;
         sum.missing_members += one.missing_members;
-        let missing = survival(topology, volume).missing.len() as u64;
-        self.missing_bytes += volume.bytes * missing;
+        let left = survival(topology, volume);
+        self.missing_bytes += volume.bytes * left.missing.len() as u64;
+        let spare = left.spare.unwrap_or(0);
+        self.least_spare = Some(self.least_spare.map_or(spare, |least| least.min(spare)));
         self.violations += usize::from(volume.violation);
         for (_, drive) in volume.present() {
             let (shards, bytes) = self.shards.entry(drive).or_default();
             *shards += 1;
             *bytes = bytes.saturating_add(volume.bytes);
         }
-        self.layouts.add(topology, volume);
+        self.layouts.add_on(topology, hardware, volume);
     }
 
     /// Volumes that are not retired.

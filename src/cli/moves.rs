@@ -22,7 +22,7 @@ pub(crate) enum RebalanceCommand {
 /// Flags of `rebalance status`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RebalanceStatusArgs {
-    /// Shows it anew every second until nothing is left to do.
+    /// Shows it anew every second until the data has moved.
     #[arg(long)]
     pub(crate) watch: bool,
     /// Where to ask.

@@ -16,6 +16,7 @@ use enfilade_storage_node::api::Nodes;
 use enfilade_storage_node::client::in_process::LocalNodes;
 use enfilade_storage_node::host::Host;
 
+use crate::admin::local::LocalDrives;
 use crate::admin::{ActError, Enclosures, model};
 use crate::credentials::RootCredentials;
 use crate::files;
@@ -36,6 +37,7 @@ pub(crate) struct OneProcess {
     metadata: Arc<dyn MetadataClient>,
     host: Host,
     local: LocalNodes,
+    local_drives: Arc<LocalDrives>,
     meta: Mutex<Option<Meta>>,
     nodes: Mutex<BTreeMap<EnclosureId, Node>>,
     ground: tokio::sync::Mutex<Ground>,
@@ -60,6 +62,7 @@ impl OneProcess {
             metadata: Arc::clone(&metadata),
             host,
             local: LocalNodes::default(),
+            local_drives: Arc::clone(&basis.admin.local),
             meta: Mutex::new(Some(started)),
             nodes: Mutex::default(),
             ground: tokio::sync::Mutex::new(ground),
@@ -144,6 +147,7 @@ impl OneProcess {
         };
         let node = Node::start(&self.host, identity, &self.metadata, nodes, bays, None).await?;
         self.local.insert(node.service());
+        self.local_drives.add(node.service());
         lock(&self.nodes).insert(id, node);
         Ok(())
     }

@@ -51,13 +51,11 @@ pub(crate) async fn and_shrinkage_and_repair(flags: &[&str]) {
     assert_eq!(total(&moves(&cluster).await), before);
     for side in ["before", "after"] {
         let nines = plan[side]["durability"]["nines"].as_f64().unwrap();
-        assert!(nines > 2.0, "{plan}");
+        // All drives are on one device, which fails with a probability of 1.1 % a year.
+        assert_eq!(nines, 1.96, "{plan}");
     }
     let status = cluster.status().await;
-    assert!(
-        status["durability"]["nines"].as_f64().unwrap() > 2.0,
-        "{status}"
-    );
+    assert_eq!(status["durability"]["nines"], 1.96, "{status}");
 
     // Grows: the new enclosure gets its share, once it may, and then nothing moves any more.
     cluster.admin(&["rebalance", "cancel"]).await.unwrap();

@@ -140,6 +140,10 @@ impl MetadataService {
                 .with_label_values(&label)
                 .set(signed(last));
         }
+        match self.0.groups.get(PartitionId::ROOT) {
+            Some(root) if root.leads() => metrics().lead_root(),
+            _ => metrics().follow_root(),
+        }
         self.gauge_buckets();
         let held = self.0.rocks.as_ref().and_then(|rocks| rocks.hold().ok());
         if let Some(Ok(rocks)) = held.as_ref().map(Held::rocks) {

@@ -31,6 +31,9 @@ pub(crate) struct Moves {
     pub(crate) under_way: Vec<Move>,
     /// What is being emptied, and how many shards it still holds.
     pub(crate) drains: Vec<Drain>,
+    /// What the remaining moves wait for.
+    #[serde(default)]
+    pub(crate) waiting_for: Vec<String>,
 }
 
 /// A shard on its way.
@@ -164,6 +167,12 @@ pub(crate) struct Durability {
     pub(crate) repair_measured: bool,
     /// Mean hours from a loss to the end of its rebuild.
     pub(crate) repair_hours: f64,
+    /// The nines of the metadata; `nines` is never higher.
+    #[serde(default)]
+    pub(crate) metadata_nines: Option<f64>,
+    /// What lowers `nines` below what the erasure code gives on separate hardware.
+    #[serde(default)]
+    pub(crate) limited_by: Vec<String>,
 }
 
 /// `GET` and `POST /admin/v1/settings`; what is left out stays as it is.

@@ -41,8 +41,9 @@ fn drive_of(facts: &Facts, enclosure: u64, slot: u64) -> DriveId {
 
 fn durability(facts: &Facts) -> model::Durability {
     let topology = &facts.view.topology;
-    let tally = Tally::of(topology, &facts.volumes);
-    safety::durability(&facts.view, topology, &tally)
+    let hardware = facts.inspection.hardware();
+    let tally = Tally::of(topology, &hardware, &facts.volumes);
+    safety::durability(&facts.view, topology, &hardware, &tally)
 }
 
 async fn drain(facts: &Facts, enclosure: u32) -> WhatIf {

@@ -1,3 +1,5 @@
+mod hardware;
+
 use std::time::Duration;
 
 use enfilade_cluster::api::device::Room;
@@ -99,9 +101,9 @@ fn with_volume(facts: &Facts, processes: &[model::Process]) -> Facts {
         bytes: 1000,
         violation: false,
     };
-    let sober = without_ended(&facts.view, processes);
+    let sober = present_state(&facts.view, &facts.unreported, processes);
     let mut facts = facts.clone();
-    facts.tally = Tally::of(&sober.topology, [&volume]);
+    facts.tally = Tally::of(&sober.topology, &facts.inspection.hardware(), [&volume]);
     facts
 }
 
@@ -161,6 +163,14 @@ fn lost_enclosures_are_reasons_and_their_shards_are_missing() {
         (2, 2000)
     );
     assert_eq!((status.volumes.at_risk, status.drives.absent), (1, 2));
+    assert_eq!(status.enclosures[1].drives_healthy, 0);
+    let text = crate::admin::render::status(&status);
+    for line in [
+        "6 (4 healthy, 2 unreachable)",
+        "0 more lost members of a volume (2 when whole), 1 more lost metadata replicas",
+    ] {
+        assert!(text.contains(line), "{text}");
+    }
     assert!(
         status
             .groups
@@ -283,7 +293,7 @@ fn a_drive_that_was_given_up_is_no_reason_but_what_was_on_it_is() {
     let status = build(&facts, &[]);
     assert_eq!(status.reasons, ["1 shards of volumes are missing"]);
     assert_eq!((status.drives.total, status.drives.absent), (5, 0));
-    let drives = crate::admin::drives::list(&with_volume(&facts, &[]));
+    let drives = crate::admin::drives::list(&with_volume(&facts, &[]), &[]);
     assert_eq!((drives.len(), drives[1].state.as_str()), (6, "replaced"));
     assert_eq!((drives[1].present, drives[1].shards), (false, 1));
     for (state, word) in [
@@ -321,7 +331,7 @@ fn a_reason_is_told_with_the_state_that_it_is_for() {
     let status = build(&facts, &[]);
     let told = format!("is failing: {reason}");
     assert!(status.reasons[0].ends_with(&told), "{:?}", status.reasons);
-    assert_eq!(crate::admin::drives::list(&facts)[1].reason, reason);
+    assert_eq!(crate::admin::drives::list(&facts, &[])[1].reason, reason);
     // What it said before it became another.
     facts.view.topology.drives.get_mut(&id).unwrap().state = DriveState::Gone;
     let status = build(&facts, &[]);
@@ -344,7 +354,7 @@ fn two_drives_with_one_uuid_are_an_alarm_for_as_long_as_somebody_says_so() {
     let drive = DriveId::new(2);
     let alarm = format!("ALARM: two drives have the UUID {drive}: enclosure 5: found in a and b");
     assert_eq!(status.reasons, [alarm]);
-    let drives = crate::admin::drives::list(&facts);
+    let drives = crate::admin::drives::list(&facts, &[]);
     assert_eq!(drives[1].twins, ["enclosure 5: found in a and b"]);
     // Where it is attached nothing is wrong with it.
     assert_eq!(

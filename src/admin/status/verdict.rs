@@ -1,21 +1,26 @@
 //! What an operator has to know: why the cluster is not healthy, and what else there is to say.
 
-use enfilade_cluster::api::root::RootView;
 use enfilade_placement::units::ByteSize;
-use enfilade_placement::{Drive, DriveState, EnclosureState};
+use enfilade_placement::{Drive, DriveState, Enclosure, EnclosureState};
 
 use crate::admin::drives::Said;
 use crate::admin::status::{Facts, duration, group_name, word};
-use crate::admin::{model, safety};
+use crate::admin::{model, ports, safety, space};
 
 /// Why the cluster is not healthy.
 pub(super) fn reasons(
     status: &model::Status,
-    view: &RootView,
+    facts: &Facts,
     said: &Said<'_>,
     processes: &[model::Process],
 ) -> Vec<String> {
     let mut reasons: Vec<String> = processes.iter().filter_map(process_reason).collect();
+    let view = &facts.view;
+    if let Some(space) = status.space.filter(|_| status.full) {
+        reasons.push(space::full_reason(&space));
+    }
+    reasons.extend(status.unreachable_ports.iter().map(ports::reason));
+    reasons.extend(facts.unreported.reasons(&view.topology));
     let recovery = &status.recovery;
     if recovery.state == "recovering" {
         reasons.push(format!(
@@ -26,11 +31,7 @@ pub(super) fn reasons(
     }
     for enclosure in view.topology.enclosures.values() {
         if enclosure.state != EnclosureState::Up {
-            reasons.push(format!(
-                "enclosure {} is {}",
-                enclosure.id,
-                word(enclosure.state)
-            ));
+            reasons.push(enclosure_reason(enclosure, facts));
         }
     }
     for drive in view.topology.drives.values() {
@@ -41,6 +42,11 @@ pub(super) fn reasons(
         if group.leader.is_none() {
             reasons.push(format!("{name} has no leader"));
         }
+        for id in &group.catching_up {
+            reasons.push(format!(
+                "the replica of {name} in enclosure {id} is catching up and does not vote yet"
+            ));
+        }
         for silent in &group.silent {
             reasons.push(format!(
                 "the replica of {name} in enclosure {silent} does not answer"
@@ -48,6 +54,31 @@ pub(super) fn reasons(
         }
     }
     reasons.extend(status.meta_devices.iter().flat_map(device_reasons));
+    reasons.extend(data_reasons(status));
+    reasons
+}
+
+/// The state of an enclosure that is not up, with the cause that its node gave or the next step.
+fn enclosure_reason(enclosure: &Enclosure, facts: &Facts) -> String {
+    let (id, state) = (enclosure.id, word(enclosure.state));
+    // A node that its peers cannot reach says so as the reason of its healthy drives.
+    let cause = facts.reports.iter().find(|report| {
+        let beat = &report.beat;
+        report.enclosure == id && beat.state == DriveState::Healthy && !beat.reason.is_empty()
+    });
+    match cause {
+        Some(report) => format!("enclosure {id} is {state}: {}", report.beat.reason),
+        None if enclosure.state == EnclosureState::Out => format!(
+            "enclosure {id} is out: start it again, or run `enfilade enclosure remove {id}` when \
+             its data has been rebuilt"
+        ),
+        None => format!("enclosure {id} is {state}"),
+    }
+}
+
+/// What is wrong with volumes and the data in them.
+fn data_reasons(status: &model::Status) -> Vec<String> {
+    let mut reasons = Vec::new();
     let volumes = &status.volumes;
     if volumes.unreadable > 0 {
         reasons.push(format!("{} volumes are unreadable", volumes.unreadable));
@@ -151,6 +182,28 @@ fn tight_devices(status: &model::Status) -> impl Iterator<Item = String> {
     })
 }
 
+/// Why the cluster survives less than its erasure code suggests.
+fn durability_warnings(status: &model::Status) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let model::Tolerance { m, f } = status.tolerance;
+    if f < m {
+        warnings.push(format!(
+            "metadata survives the loss of {f} enclosures and data the loss of {m}: run {} \
+             metadata replicas on separate machines to protect both equally",
+            2 * m + 1
+        ));
+    }
+    let durability = &status.durability;
+    if !durability.limited_by.is_empty() {
+        warnings.push(format!(
+            "durability is limited to {:.2} nines: {}",
+            durability.nines,
+            durability.limited_by.join("; ")
+        ));
+    }
+    warnings
+}
+
 /// What an operator should know although it is healthy.
 pub(super) fn warnings(status: &model::Status, facts: &Facts, said: &Said<'_>) -> Vec<String> {
     let mut warnings = Vec::new();
@@ -180,13 +233,7 @@ pub(super) fn warnings(status: &model::Status, facts: &Facts, said: &Said<'_>) -
         ));
     }
     warnings.extend(tight_devices(status));
-    let model::Tolerance { m, f } = status.tolerance;
-    if f < m {
-        warnings.push(format!(
-            "metadata survives the loss of {f} enclosures, data that of {m}: promise P4 holds for \
-             {f} only"
-        ));
-    }
+    warnings.extend(durability_warnings(status));
     for group in &status.groups {
         if !group.moving_to.is_empty() {
             let name = group_name(group.id);
@@ -208,15 +255,16 @@ pub(super) fn warnings(status: &model::Status, facts: &Facts, said: &Said<'_>) -
     if let Some(short) = safety::shortfall(&facts.view.topology, &facts.tally) {
         let (id, bytes) = (short.enclosure, ByteSize::bytes(short.bytes));
         warnings.push(format!(
-            "the loss of enclosure {id} could not be made good: {bytes} of it would find no room \
-             in the others"
+            "if enclosure {id} failed, the others would lack {bytes} to rebuild its data: add \
+             drives or delete objects"
         ));
     }
     for enclosure in &status.enclosures {
         if let Some(seconds) = enclosure.maintenance_seconds {
             let (id, minutes) = (enclosure.id, seconds.div_ceil(60));
             warnings.push(format!(
-                "enclosure {id} is under maintenance for {minutes} more minutes: it is not given up"
+                "enclosure {id} is under maintenance for {minutes} more minutes: its data is not \
+                 rebuilt while it is down"
             ));
         }
     }

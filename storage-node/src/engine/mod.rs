@@ -411,6 +411,12 @@ impl Engine {
         Ok(fill)
     }
 
+    /// A folder on the drive's file system, and the space of that file system. `None` for a drive
+    /// in memory, or when the file system does not answer. Blocks.
+    pub fn file_system(&self) -> Option<(std::path::PathBuf, Space)> {
+        Some((self.drive.index_folder()?, self.drive.space().ok()?))
+    }
+
     /// The room on the drive at this moment.
     fn fill_now(&self) -> Result<Fill, EngineError> {
         let device = self.drive.space().map_err(|error| self.fail(&error))?;

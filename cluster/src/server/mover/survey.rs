@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use enfilade_placement::durability::{Layouts, Rates};
 use enfilade_placement::liveness::largest_loss;
 use enfilade_placement::plan::{self, Input, Plan};
 use enfilade_placement::{DriveId, Volume, VolumeId, VolumeState};
@@ -38,16 +37,12 @@ pub(super) struct Ground {
     damaged: Damaged,
     /// Bytes of the shards of volumes that are not sealed, as last heard.
     heard: BTreeMap<VolumeId, u64>,
-    /// Hours from a loss to its rebuild.
-    wait_hours: f64,
     seed: u64,
 }
 
 /// What came of it.
 pub(super) struct Survey {
     pub(super) plan: Plan,
-    /// Nines of durability, as things are.
-    nines: f64,
     /// Volumes that hold anything, and as how many they could be.
     volumes: u64,
     ideal_volumes: u64,
@@ -79,7 +74,6 @@ impl Ground {
             heard: open
                 .map(|one| (one.id, super::super::planner::bytes(one, scene.beats)))
                 .collect(),
-            wait_hours: scene.settings.drive_out.as_secs_f64() / 3600.0,
             seed: scene.seed,
         }
     }
@@ -90,12 +84,11 @@ impl Ground {
     /// When a page cannot be read.
     pub(super) fn survey(&self, pages: &Pages) -> Result<Survey, String> {
         let topology = self.basis.topology();
-        let (mut layouts, mut shards) = (Layouts::default(), BTreeMap::<DriveId, u64>::new());
+        let mut shards = BTreeMap::<DriveId, u64>::new();
         let (mut volumes, mut bytes) = (0u64, 0u64);
         let (mut incomplete, mut underfilled) = (false, BTreeMap::new());
         let mut all = Volumes::new(self, pages);
         for volume in all.by_ref() {
-            layouts.add(topology, &volume);
             if self.is_underfilled(&volume) {
                 underfilled.insert((volume.bytes, volume.id), volume.clone());
                 if underfilled.len() > UNDERFILLED_MAX {
@@ -132,7 +125,6 @@ impl Ground {
         };
         Ok(Survey {
             plan,
-            nines: layouts.durability(self.rates(&shards)).nines(),
             volumes,
             ideal_volumes: bytes.div_ceil(view.volume_target.max(1)) + u64::from(view.open_volumes),
             shortfall: largest_loss(topology, used).map_or(0, |short| short.bytes),
@@ -150,31 +142,12 @@ impl Ground {
             && view.profile == Some(volume.profile)
             && volume.bytes.saturating_mul(2) < view.volume_target
     }
-
-    /// Rates of failure as operators set them, of repair as it was measured, else assumed.
-    fn rates(&self, shards: &BTreeMap<DriveId, u64>) -> Rates {
-        let (view, topology) = (&self.basis.view, self.basis.topology());
-        let drives = topology.drives.keys();
-        let present = drives.filter(|id| topology.is_present(**id)).count().max(1) as u64;
-        let assumed = view.tuning.repair_rate.saturating_mul(present);
-        let rate = match view.moves.repair_rate {
-            0 => assumed,
-            measured => measured,
-        };
-        let held = shards.values().sum::<u64>() / present;
-        Rates {
-            drive_a_year: f64::from(view.tuning.drive_failures) / 1e6,
-            enclosure_a_year: f64::from(view.tuning.enclosure_losses) / 1e6,
-            repair_hours: Rates::repair_hours(held, rate as f64, self.wait_hours),
-        }
-    }
 }
 
 impl Survey {
     /// Shows it in the metrics.
     pub(super) fn show(&self) {
         let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-        metrics().durability.set(self.nines);
         metrics().table_volumes.set(signed(self.volumes));
         metrics().ideal_volumes.set(signed(self.ideal_volumes));
         metrics().shortfall.set(signed(self.shortfall));

@@ -1,0 +1,96 @@
+//! The routes that report health: readiness, metrics, the status and the report of this process.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use prometheus::proto::MetricFamily;
+use tokio::time::timeout;
+
+use crate::admin::gather::{Volumes, gather};
+use crate::admin::routes::Admin;
+use crate::admin::status::{self, Facts};
+use crate::admin::{metrics, model, ports};
+
+/// The time for gathering facts. A leader election takes a few seconds.
+pub(super) const FACTS_TIME: Duration = Duration::from_secs(10);
+
+/// Whether the processes of the cluster are asked in addition to the metadata service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sources {
+    /// Only the metadata service is asked.
+    Metadata,
+    /// The processes are asked too, which takes seconds when one of them does not answer.
+    Processes,
+}
+
+impl Admin {
+    /// Why this process cannot serve requests; none when it can.
+    pub(super) async fn unready(&self) -> Option<&'static str> {
+        let Some(metadata) = self.ready.get().and(self.metadata.get()) else {
+            return Some("starting\n");
+        };
+        let confirmed = self.monitor.confirm(metadata.as_ref()).await;
+        (!confirmed).then_some("not ready: cannot reach a quorum of the metadata replicas\n")
+    }
+
+    /// Whether `/metrics` of this process exports the status: the root leader does, and `up`.
+    pub(super) fn exports_status(&self) -> bool {
+        let leads = enfilade_cluster::metrics::metrics().leads_root();
+        self.ready.get().is_some() && (leads || !self.processes().is_empty())
+    }
+
+    /// The metrics that follow from readiness and the status.
+    pub(super) fn health_metrics(&self) -> prometheus::Result<Vec<MetricFamily>> {
+        let ready = self.ready.get().is_some() && self.monitor.is_confirmed();
+        metrics::gather(ready, self.monitor.status().as_deref())
+    }
+
+    /// The status of the cluster, as far as this process can find out in bounded time.
+    pub(crate) async fn status(&self) -> model::Status {
+        let status = match self.facts_with(Volumes::Sums, Sources::Processes).await {
+            Ok(facts) => status::build(&facts, &self.processes()),
+            Err(error) => {
+                // A blocked port may be the cause.
+                let (view, processes) = (self.monitor.view(), self.processes());
+                let failed = ports::unreachable(view.topology.enclosures.values().collect()).await;
+                let mut status = status::unknown(&format!("{error:#}"), &processes);
+                status.reasons.extend(failed.iter().map(ports::reason));
+                status.unreachable_ports = failed;
+                status
+            }
+        };
+        if self.exports_status() {
+            self.monitor.set_status(Some(status.clone()));
+        }
+        status
+    }
+
+    /// Describes this process, and probes the ports of the enclosures that the query names.
+    pub(super) async fn local_report(
+        &self,
+        query: &model::LocalQuery,
+    ) -> Result<model::LocalReport> {
+        let metadata = self.metadata.get().context("the process is starting")?;
+        let view = self.monitor.view();
+        let probed = view.topology.enclosures.values();
+        let probed = probed.filter(|one| query.probe.contains(&one.id.get()));
+        let (report, unreachable) = tokio::join!(
+            timeout(FACTS_TIME, self.local.report(metadata.as_ref(), &view)),
+            ports::unreachable(probed.collect()),
+        );
+        Ok(model::LocalReport {
+            unreachable,
+            ..report.context("the drives did not answer in time")?
+        })
+    }
+
+    /// Gathers facts within [`FACTS_TIME`].
+    pub(super) async fn facts_with(&self, volumes: Volumes, sources: Sources) -> Result<Facts> {
+        let metadata = self.metadata.get().context("the process is starting")?;
+        let processes = self.processes();
+        let inspector = (sources == Sources::Processes).then_some((&self.inspector, &*self.local));
+        let gathered = gather(metadata.as_ref(), &processes, volumes, inspector);
+        let gathered = timeout(FACTS_TIME, gathered).await;
+        gathered.context("no answer in time")?
+    }
+}

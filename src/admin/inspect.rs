@@ -1,0 +1,173 @@
+//! Asks the processes of the cluster for what heartbeats do not carry: their machines and devices,
+//! the space that they will free, and whether they can connect to each other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use enfilade_cluster::api::MetadataClient;
+use enfilade_cluster::api::root::RootView;
+use enfilade_placement::durability::Hardware;
+use enfilade_placement::{DriveId, Enclosure, EnclosureId, EnclosureState, Topology};
+use futures::StreamExt as _;
+use tokio::time::timeout;
+
+use crate::admin::client::AdminClient;
+use crate::admin::local::LocalDrives;
+use crate::admin::model::{LocalDrive, LocalQuery, LocalReport, UnreachablePort};
+use crate::admin::ports;
+use crate::credentials::{RootCredentials, Token};
+
+/// The time that processes have for their reports; it includes their own probes.
+const REPORT_TIMEOUT: Duration = Duration::from_millis(2500);
+
+/// What the processes reported.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Inspection {
+    /// The machine of each enclosure. Kept from earlier inspections when a process is silent.
+    pub(crate) machines: BTreeMap<EnclosureId, String>,
+    /// Each drive, kept in the same way.
+    pub(crate) drives: BTreeMap<DriveId, LocalDrive>,
+    /// The drives that are served at the address of each enclosure that answered this time.
+    pub(crate) served: BTreeMap<EnclosureId, BTreeSet<DriveId>>,
+    /// The ports that do not accept connections, each listed once.
+    pub(crate) unreachable: Vec<UnreachablePort>,
+}
+
+impl Inspection {
+    /// The machine of a drive, which qualifies the identifiers of its file system.
+    pub(crate) fn machine_of(&self, drive: &LocalDrive) -> Option<&str> {
+        let machine = self.machines.get(&EnclosureId::new(drive.enclosure));
+        machine.map(String::as_str)
+    }
+
+    /// Which enclosures share a machine and which drives share a device.
+    pub(crate) fn hardware(&self) -> Hardware {
+        let machines = self.machines.iter().map(|(id, machine)| (*id, machine));
+        let devices = self.drives.values().filter_map(|drive| {
+            let device = &drive.file_system.as_ref()?.device;
+            Some((drive.id, (self.machine_of(drive)?, device)))
+        });
+        Hardware::new(machines, devices)
+    }
+
+    /// Adds the report of the process at the admin address of enclosure `id`.
+    fn add(&mut self, id: EnclosureId, report: &LocalReport) {
+        // An address such as 127.0.0.1 leads to another process than the one that registered it.
+        if !report.enclosures.contains(&id.get()) {
+            return;
+        }
+        if !report.machine.is_empty() {
+            self.machines.insert(id, report.machine.clone());
+        }
+        let served = self.served.entry(id).or_default();
+        for drive in report.drives.iter().filter(|d| d.enclosure == id.get()) {
+            served.insert(drive.id);
+            self.drives.insert(drive.id, drive.clone());
+        }
+        for failed in &report.unreachable {
+            let same = |one: &UnreachablePort| one.address == failed.address;
+            if !self.unreachable.iter().any(same) {
+                self.unreachable.push(UnreachablePort {
+                    from: Some(id.get()),
+                    ..failed.clone()
+                });
+            }
+        }
+    }
+}
+
+/// Inspects the cluster, and remembers the hardware of processes that stop answering.
+pub(crate) struct Inspector {
+    /// What processes present to each other: the cluster token, never the root password.
+    pub(super) credentials: RootCredentials,
+    last: Mutex<Inspection>,
+}
+
+impl Inspector {
+    /// An inspector that knows nothing yet.
+    pub(crate) fn new(token: &Token) -> Self {
+        Self {
+            credentials: RootCredentials {
+                user: "cluster-token".to_owned(),
+                password: token.text(),
+            },
+            last: Mutex::default(),
+        }
+    }
+
+    /// Probes every enclosure from here and from one of its peers, and collects the reports.
+    /// The peer's probe finds a blocked port when the affected node itself is asked for the status.
+    pub(crate) async fn inspect(
+        &self,
+        local: &LocalDrives,
+        metadata: &dyn MetadataClient,
+        view: &RootView,
+    ) -> Inspection {
+        let all: Vec<&Enclosure> = view.topology.enclosures.values().collect();
+        // The enclosures of a single-process cluster have no ports of their own.
+        let (embedded, remote): (Vec<&Enclosure>, Vec<&Enclosure>) = all
+            .iter()
+            .partition(|one| one.shard_address.is_empty() && one.meta_address.is_empty());
+        let mut requests = Vec::new();
+        for (one, probe) in assign_probes(&remote) {
+            requests.push(self.ask(one, LocalQuery { probe }));
+        }
+        let requests = futures::stream::iter(requests).buffer_unordered(ports::IN_FLIGHT);
+        let requests = requests.take_until(tokio::time::sleep(REPORT_TIMEOUT));
+        let (own, reports, unreachable) = tokio::join!(
+            timeout(REPORT_TIMEOUT, async {
+                match embedded.is_empty() {
+                    true => LocalReport::default(),
+                    false => local.report(metadata, view).await,
+                }
+            }),
+            requests.collect::<Vec<_>>(),
+            ports::unreachable(all),
+        );
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        forget_removed(&mut last, &view.topology);
+        (last.served, last.unreachable) = (BTreeMap::new(), unreachable);
+        if let Ok(own) = own {
+            embedded.iter().for_each(|one| last.add(one.id, &own));
+        }
+        for (id, report) in reports.into_iter().flatten() {
+            last.add(id, &report);
+        }
+        last.clone()
+    }
+
+    /// The report of an enclosure's process; none when it does not answer or is of a release
+    /// without this route.
+    async fn ask(&self, of: &Enclosure, query: LocalQuery) -> Option<(EnclosureId, LocalReport)> {
+        let url = format!("http://{}", of.admin_address);
+        let client = AdminClient::new(&url, &self.credentials).ok()?;
+        Some((of.id, client.post("local", &query).await.ok()?))
+    }
+}
+
+/// The enclosures that are up, each with the enclosures that it probes: those that follow it, up to
+/// and including the next one that is up.
+fn assign_probes<'a>(enclosures: &[&'a Enclosure]) -> Vec<(&'a Enclosure, Vec<u32>)> {
+    let is_up = |one: &Enclosure| one.state == EnclosureState::Up;
+    let mut assigned = Vec::new();
+    for (index, one) in enclosures.iter().enumerate().filter(|(_, one)| is_up(one)) {
+        let mut probe = Vec::new();
+        for next in enclosures.iter().cycle().skip(index + 1) {
+            probe.push(next.id.get());
+            if is_up(next) {
+                break;
+            }
+        }
+        assigned.push((*one, probe));
+    }
+    assigned
+}
+
+fn forget_removed(inspection: &mut Inspection, topology: &Topology) {
+    let Inspection {
+        machines, drives, ..
+    } = inspection;
+    machines.retain(|id, _| topology.enclosures.contains_key(id));
+    drives.retain(|id, _| topology.drives.contains_key(id));
+}

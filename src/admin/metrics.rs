@@ -1,0 +1,132 @@
+//! The status as metrics. They are built anew for each scrape, so no series outlives its cause.
+
+use prometheus::proto::MetricFamily;
+use prometheus::{GaugeVec, Opts, Registry};
+
+use crate::admin::model::Status;
+
+/// Whether this process is ready, and the status of the cluster if this process exports it.
+pub(super) fn gather(
+    ready: bool,
+    status: Option<&Status>,
+) -> prometheus::Result<Vec<MetricFamily>> {
+    let gauges = Gauges(Registry::new());
+    gauges.one(
+        "enfilade_admin_ready",
+        "1 while /health/ready answers 200",
+        f64::from(u8::from(ready)),
+    )?;
+    if let Some(status) = status {
+        gauges.one(
+            "enfilade_admin_healthy",
+            "1 while the cluster is healthy",
+            f64::from(u8::from(status.healthy)),
+        )?;
+        ports(&gauges, status)?;
+        if status.metadata {
+            redundancy(&gauges, status)?;
+            drives(&gauges, status)?;
+        }
+    }
+    Ok(gauges.0.gather())
+}
+
+fn ports(gauges: &Gauges, status: &Status) -> prometheus::Result<()> {
+    let ports = gauges.family(
+        "enfilade_admin_unreachable_ports",
+        "1 for each port of an enclosure that does not accept connections",
+        &["enclosure", "port"],
+    )?;
+    for failed in &status.unreachable_ports {
+        let labels = [failed.enclosure.to_string(), failed.port.clone()];
+        ports.with_label_values(&labels).set(1.0);
+    }
+    Ok(())
+}
+
+fn redundancy(gauges: &Gauges, status: &Status) -> prometheus::Result<()> {
+    let volumes = &status.volumes;
+    gauges.by(
+        "enfilade_admin_volumes",
+        "Volumes by the redundancy that they have left",
+        "health",
+        [
+            ("whole", volumes.whole as f64),
+            ("degraded", volumes.degraded as f64),
+            ("at_risk", volumes.at_risk as f64),
+            ("unreadable", volumes.unreadable as f64),
+        ],
+    )?;
+    gauges.one(
+        "enfilade_admin_missing_shards",
+        "Members of volumes that are vacant or absent",
+        status.missing.shards as f64,
+    )?;
+    gauges.one(
+        "enfilade_admin_ledger_rows",
+        "Ranges of fragments that are known to be missing or corrupt",
+        status.missing.ranges as f64,
+    )?;
+    gauges.one(
+        "enfilade_admin_wrong_blobs",
+        "Stored blobs that differ from what was written and cannot be repaired",
+        status.drives.samples.unclear as f64,
+    )
+}
+
+fn drives(gauges: &Gauges, status: &Status) -> prometheus::Result<()> {
+    let states = status.drives.by_state.iter();
+    gauges.by(
+        "enfilade_admin_drives",
+        "Drives by state",
+        "state",
+        states.map(|(state, count)| (state.as_str(), *count as f64)),
+    )?;
+    let space = status.space.unwrap_or_default();
+    gauges.by(
+        "enfilade_admin_space_bytes",
+        "Space of the cluster",
+        "kind",
+        [
+            ("used", space.used as f64),
+            ("free", space.free as f64),
+            ("usable", space.usable as f64),
+            ("reclaimable", space.reclaimable as f64),
+        ],
+    )?;
+    gauges.one(
+        "enfilade_admin_full",
+        "1 while the cluster refuses writes for lack of space",
+        f64::from(u8::from(status.full)),
+    )
+}
+
+struct Gauges(Registry);
+
+impl Gauges {
+    fn family(&self, name: &str, help: &str, labels: &[&str]) -> prometheus::Result<GaugeVec> {
+        let family = GaugeVec::new(Opts::new(name, help), labels)?;
+        self.0.register(Box::new(family.clone()))?;
+        Ok(family)
+    }
+
+    fn one(&self, name: &str, help: &str, value: f64) -> prometheus::Result<()> {
+        let family = self.family(name, help, &[])?;
+        family.with_label_values::<&str>(&[]).set(value);
+        Ok(())
+    }
+
+    fn by<'a>(
+        &self,
+        name: &str,
+        help: &str,
+        label: &str,
+        values: impl IntoIterator<Item = (&'a str, f64)>,
+    ) -> prometheus::Result<()> {
+        let family = self.family(name, help, &[label])?;
+        for (of, value) in values {
+            family.with_label_values(&[of]).set(value);
+        }
+        Ok(())
+    }
+}

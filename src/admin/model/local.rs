@@ -1,0 +1,88 @@
+//! Space, and what one process reports about its own machine.
+
+use enfilade_placement::DriveId;
+use serde::{Deserialize, Serialize};
+
+/// The space of a drive, an enclosure or the cluster, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Space {
+    /// Bytes that Enfilade stores, parity included.
+    pub(crate) used: u64,
+    /// Bytes that are free. Drives on one file system divide its free space among them.
+    pub(crate) free: u64,
+    /// Bytes of objects that still fit, after parity and the reserve of each drive.
+    pub(crate) usable: u64,
+    /// The part of `used` that belongs to deleted or moved data and is freed in the background.
+    pub(crate) reclaimable: u64,
+}
+
+impl std::iter::Sum for Space {
+    fn sum<I: Iterator<Item = Self>>(spaces: I) -> Self {
+        spaces.fold(Self::default(), |sum, one| Self {
+            used: sum.used.saturating_add(one.used),
+            free: sum.free.saturating_add(one.free),
+            usable: sum.usable.saturating_add(one.usable),
+            reclaimable: sum.reclaimable.saturating_add(one.reclaimable),
+        })
+    }
+}
+
+/// A port of an enclosure that does not accept connections.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UnreachablePort {
+    /// The enclosure.
+    pub(crate) enclosure: u32,
+    /// `data` or `metadata`.
+    pub(crate) port: String,
+    /// Its address, `host:port`.
+    pub(crate) address: String,
+    /// The enclosure that tried to connect; none: the process that answers.
+    pub(crate) from: Option<u32>,
+    /// Why the connection failed.
+    pub(crate) error: String,
+}
+
+/// The body of `POST /admin/v1/local`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct LocalQuery {
+    /// The enclosures whose ports the process is to probe.
+    #[serde(default)]
+    pub(crate) probe: Vec<u32>,
+}
+
+/// The answer to `POST /admin/v1/local`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct LocalReport {
+    /// Identifies the running kernel; empty when unknown.
+    pub(crate) machine: String,
+    /// The enclosures whose drives the process serves.
+    pub(crate) enclosures: Vec<u32>,
+    /// Their drives.
+    pub(crate) drives: Vec<LocalDrive>,
+    /// The probed ports that did not accept a connection.
+    pub(crate) unreachable: Vec<UnreachablePort>,
+}
+
+/// A drive that a process serves.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LocalDrive {
+    /// Its UUID.
+    pub(crate) id: DriveId,
+    /// The enclosure that serves it.
+    pub(crate) enclosure: u32,
+    /// Its file system; none when unknown.
+    pub(crate) file_system: Option<FileSystem>,
+    /// See [`Space::reclaimable`].
+    pub(crate) reclaimable: u64,
+}
+
+/// The file system of a drive. Its identifiers are unique within one machine.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FileSystem {
+    /// Identifies the file system.
+    pub(crate) id: u64,
+    /// Identifies the block device; the partitions of one device have the same value.
+    pub(crate) device: String,
+    /// Free bytes.
+    pub(crate) available: u64,
+}

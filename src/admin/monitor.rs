@@ -1,0 +1,132 @@
+//! Background work of the admin API: follows the root state for readiness, and refreshes the
+//! status that `/metrics` exports.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use enfilade_cluster::api::MetadataClient;
+use enfilade_cluster::api::root::RootView;
+use enfilade_cluster::env::Env;
+use enfilade_gateway::settings::ViewSettings;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::admin::model::Status;
+use crate::admin::routes::Admin;
+
+/// How long a readiness request waits for a confirmation when the last one is too old.
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The shortest time between two refreshes of the exported status.
+const STATUS_PERIOD: Duration = Duration::from_secs(10);
+
+/// The pause after a refresh is at least this many times its duration: it reads every volume.
+const PAUSE_FACTOR: u32 = 5;
+
+/// What the background task found last.
+pub(super) struct Monitor {
+    env: Env,
+    /// A gateway refuses requests by the same rule.
+    settings: ViewSettings,
+    state: Mutex<State>,
+    _task: AbortOnDropHandle<()>,
+}
+
+#[derive(Default)]
+struct State {
+    view: Arc<RootView>,
+    /// When the last request that a quorum answered was sent.
+    confirmed: Option<Duration>,
+    status: Option<Arc<Status>>,
+}
+
+impl Monitor {
+    /// Starts the background task, which ends when `admin` is dropped.
+    pub(super) fn start(admin: Weak<Admin>) -> Self {
+        let env = Env::real();
+        let clock = env.clone();
+        let task = tokio::spawn(async move {
+            tokio::join!(follow(&admin, &clock), export(&admin, &clock));
+        });
+        Self {
+            env,
+            settings: ViewSettings::default(),
+            state: Mutex::default(),
+            _task: AbortOnDropHandle::new(task),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The root state as last received, however old.
+    pub(super) fn view(&self) -> Arc<RootView> {
+        Arc::clone(&self.state().view)
+    }
+
+    /// Whether a quorum confirmed the root state within the lease.
+    pub(super) fn is_confirmed(&self) -> bool {
+        let (now, confirmed) = (self.env.clock.now(), self.state().confirmed);
+        confirmed.is_some_and(|at| now.saturating_sub(at) <= self.settings.lease)
+    }
+
+    /// Like [`Self::is_confirmed`], but asks once more before it says no.
+    pub(super) async fn confirm(&self, metadata: &dyn MetadataClient) -> bool {
+        if !self.is_confirmed() {
+            let asked = self.ask(metadata);
+            let _ = tokio::time::timeout(CONFIRM_TIMEOUT, asked).await;
+        }
+        self.is_confirmed()
+    }
+
+    async fn ask(&self, metadata: &dyn MetadataClient) {
+        let sent = self.env.clock.now();
+        if let Ok(view) = metadata.watch(0, Duration::ZERO).await {
+            let mut state = self.state();
+            state.confirmed = state.confirmed.max(Some(sent));
+            state.view = Arc::new(view);
+        }
+    }
+
+    /// The status that `/metrics` exports.
+    pub(super) fn status(&self) -> Option<Arc<Status>> {
+        self.state().status.clone()
+    }
+
+    /// Sets the status that `/metrics` exports.
+    pub(super) fn set_status(&self, status: Option<Status>) {
+        let nines = status.as_ref().map_or(0.0, |one| one.durability.nines);
+        enfilade_cluster::metrics::metrics().durability.set(nines);
+        self.state().status = status.map(Arc::new);
+    }
+}
+
+async fn follow(admin: &Weak<Admin>, env: &Env) {
+    let poll = ViewSettings::default().poll;
+    loop {
+        if let Some(admin) = admin.upgrade().filter(|one| one.ready.get().is_some())
+            && let Some(metadata) = admin.metadata.get()
+        {
+            admin.monitor.ask(metadata.as_ref()).await;
+        }
+        env.clock.sleep(poll).await;
+    }
+}
+
+async fn export(admin: &Weak<Admin>, env: &Env) {
+    let mut due = Duration::ZERO;
+    loop {
+        let began = env.clock.now();
+        if let Some(admin) = admin.upgrade() {
+            if !admin.exports_status() {
+                admin.monitor.set_status(None);
+                due = Duration::ZERO;
+            } else if began >= due {
+                admin.status().await;
+                let took = env.clock.now().saturating_sub(began);
+                due = began + STATUS_PERIOD.max(took * PAUSE_FACTOR);
+            }
+        }
+        env.clock.sleep(Duration::from_millis(500)).await;
+    }
+}

@@ -1,0 +1,142 @@
+//! Used, free, usable and reclaimable space, computed from heartbeats and the inspection.
+
+use std::collections::BTreeMap;
+
+use enfilade_cluster::api::space::is_full;
+use enfilade_placement::units::ByteSize;
+use enfilade_placement::{DriveId, Topology};
+
+use crate::admin::drives::Said;
+use crate::admin::model::Space;
+use crate::admin::status::Facts;
+
+/// The share of each drive that is kept free for compaction and deletes, in percent.
+const RESERVE_PERCENT: u64 = 5;
+
+/// The space of each drive and of the cluster.
+pub(crate) struct Spaces {
+    drives: BTreeMap<DriveId, Space>,
+    /// The sum over all drives, with `usable` limited to what whole stripes can fill.
+    pub(crate) cluster: Space,
+    /// Whether writes are refused for lack of space.
+    pub(crate) full: bool,
+}
+
+impl Spaces {
+    /// Computes the space of the drives that are present in `topology`.
+    pub(crate) fn new(facts: &Facts, topology: &Topology, said: &Said<'_>) -> Self {
+        let mut drives = BTreeMap::new();
+        let mut file_systems: BTreeMap<_, (u64, Vec<DriveId>)> = BTreeMap::new();
+        for drive in topology.drives.values() {
+            let report = said.owner(drive).filter(|_| topology.is_present(drive.id));
+            let Some(report) = report else { continue };
+            let local = facts.inspection.drives.get(&drive.id);
+            let space = Space {
+                used: report.beat.logs,
+                free: report.beat.capacity.saturating_sub(report.beat.used),
+                usable: 0,
+                reclaimable: local.map_or(0, |one| one.reclaimable.min(report.beat.logs)),
+            };
+            drives.insert(drive.id, space);
+            if let Some((local, shared)) = local.and_then(|l| Some((l, l.file_system.as_ref()?))) {
+                let key = (facts.inspection.machine_of(local), shared.id);
+                let entry = file_systems.entry(key);
+                let (_, sharers) = entry.or_insert((shared.available, Vec::new()));
+                sharers.push(drive.id);
+            }
+        }
+        // Until the division below, `usable` holds raw bytes.
+        let leaving = facts.view.moves.leaving(topology);
+        for (id, space) in &mut drives {
+            let drive = topology.drives.get(id);
+            let drive = drive.filter(|_| topology.takes_volumes(*id) && !leaving.contains(id));
+            space.usable = drive.map_or(0, |drive| {
+                let reserve = drive.capacity / 100 * RESERVE_PERCENT;
+                space.free.saturating_sub(reserve)
+            });
+        }
+        for (available, sharers) in file_systems.into_values() {
+            divide(&mut drives, &sharers, available);
+        }
+        let full = is_full(&facts.view, &facts.reports);
+        let profile = facts.view.profile.filter(|_| !full);
+        let rooms: Vec<u64> = drives.values().map(|space| space.usable).collect();
+        for space in drives.values_mut() {
+            space.usable = profile.map_or(0, |p| space.usable / p.width() as u64 * p.k() as u64);
+        }
+        let mut cluster: Space = drives.values().copied().sum();
+        cluster.usable = profile.map_or(0, |profile| {
+            let writable = rooms.iter().filter(|room| **room > 0).count();
+            let width = writable.clamp(profile.ack_floor(), profile.width());
+            stripe_height(rooms, width).saturating_mul(profile.k() as u64)
+        });
+        Self {
+            drives,
+            cluster,
+            full,
+        }
+    }
+
+    /// The space of a drive; all zero while the drive is absent.
+    pub(crate) fn of(&self, drive: DriveId) -> Space {
+        self.drives.get(&drive).copied().unwrap_or_default()
+    }
+}
+
+/// Scales the free space of the drives on one file system so that their sum fits into it.
+fn divide(drives: &mut BTreeMap<DriveId, Space>, sharers: &[DriveId], available: u64) {
+    let spaces = sharers.iter().filter_map(|id| drives.get(id));
+    let claimed: u128 = spaces.map(|space| u128::from(space.free)).sum();
+    if claimed <= u128::from(available) {
+        return;
+    }
+    let scale = |bytes: u64| {
+        u64::try_from(u128::from(bytes) * u128::from(available) / claimed).unwrap_or(bytes)
+    };
+    for id in sharers {
+        if let Some(space) = drives.get_mut(id) {
+            (space.free, space.usable) = (scale(space.free), scale(space.usable));
+        }
+    }
+}
+
+/// The bytes that each member of a stripe can take when every stripe needs `width` different
+/// drives with `rooms` bytes free. A drive much larger than the others cannot be filled.
+fn stripe_height(mut rooms: Vec<u64>, mut width: usize) -> u64 {
+    rooms.sort_unstable();
+    let mut sum = rooms.iter().copied().fold(0, u64::saturating_add);
+    while let Some(largest) = rooms.pop() {
+        let height = sum / width.max(1) as u64;
+        if largest <= height {
+            return height;
+        }
+        (sum, width) = (sum - largest, width - 1);
+    }
+    0
+}
+
+/// The reason for `status` when the cluster is full.
+pub(crate) fn full_reason(space: &Space) -> String {
+    let pending = match space.reclaimable {
+        0 => String::new(),
+        bytes => format!(
+            "{} of deleted or moved data will be freed, usually within a minute; ",
+            ByteSize::bytes(bytes)
+        ),
+    };
+    format!("the cluster is full and refuses writes: {pending}delete objects or add drives")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_drive_takes_one_member_of_each_stripe_at_most() {
+        assert_eq!(stripe_height(vec![100; 6], 6), 100);
+        assert_eq!(stripe_height(vec![100; 12], 6), 200);
+        assert_eq!(stripe_height(vec![10, 10, 10, 10, 10, 1000], 6), 10);
+        assert_eq!(stripe_height(vec![0, 0, 50, 50, 50, 50], 5), 0);
+        assert_eq!(stripe_height(vec![50, 50], 5), 0);
+    }
+}

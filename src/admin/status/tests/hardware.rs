@@ -1,0 +1,142 @@
+//! Space, shared hardware and drives that their node does not report.
+
+use super::*;
+use crate::admin::model::{FileSystem, LocalDrive};
+
+const MIB: u64 = 1 << 20;
+
+/// Facts in which every drive has `used` bytes in use, on the machine that `machine` names. Each
+/// machine has one file system with 600 MiB free.
+fn placed(used: u64, machine: impl Fn(u32) -> u32) -> Facts {
+    let mut facts = facts();
+    for id in 1..=6 {
+        let drive = drive(id).id;
+        let beat = DriveBeat {
+            logs: used,
+            ..DriveBeat::new(drive, DriveState::Healthy, 1024 * MIB, used)
+        };
+        report(&mut facts, id, beat);
+        let inspection = &mut facts.inspection;
+        let name = machine(id).to_string();
+        inspection.machines.insert(EnclosureId::new(id), name);
+        let local = LocalDrive {
+            id: drive,
+            enclosure: id,
+            file_system: Some(FileSystem {
+                id: 1,
+                device: "8:0".to_owned(),
+                available: 600 * MIB,
+            }),
+            reclaimable: MIB,
+        };
+        inspection.drives.insert(drive, local);
+    }
+    facts
+}
+
+#[test]
+fn drives_on_one_file_system_count_its_free_space_once() {
+    let apart = build(&placed(424 * MIB, |id| id), &[]).space.unwrap();
+    assert_eq!((apart.used, apart.free), (6 * 424 * MIB, 6 * 600 * MIB));
+    // Four data members, each without its reserve of 51.2 MiB.
+    assert_eq!((apart.usable / MIB, apart.reclaimable), (2195, 6 * MIB));
+    let status = build(&placed(424 * MIB, |_| 1), &[]);
+    let shared = status.space.unwrap();
+    assert_eq!((shared.used, shared.free), (apart.used, 600 * MIB));
+    assert_eq!(shared.usable / MIB, 365);
+    assert_eq!(status.enclosures[0].space.unwrap().free, 100 * MIB);
+}
+
+#[test]
+fn a_full_cluster_says_so_first_and_names_what_will_be_freed() {
+    assert!(!build(&placed(900 * MIB, |id| id), &[]).full);
+    let status = build(&placed(950 * MIB, |id| id), &[]);
+    assert!(status.full && !status.healthy);
+    assert_eq!(status.space.unwrap().usable, 0);
+    let reason = &status.reasons[0];
+    assert!(
+        reason.contains("is full") && reason.contains("6.0 MiB of deleted"),
+        "{reason}"
+    );
+}
+
+#[test]
+fn a_shared_device_or_a_single_replica_limits_durability_without_being_a_fault() {
+    let apart = build(&placed(0, |id| id), &[]);
+    assert!(
+        apart.durability.nines > 10.0 && apart.warnings.is_empty(),
+        "{apart:?}"
+    );
+    let shared = build(&placed(0, |_| 1), &[]);
+    // One device: 1 % of drives and 0.1 % of enclosures fail in a year.
+    assert_eq!((shared.healthy, shared.durability.nines), (true, 1.96));
+    assert!(
+        shared.warnings[0].contains("6 drives share 1 device"),
+        "{shared:?}"
+    );
+    let mut facts = placed(0, |id| id);
+    facts.view.replicas.root = vec![EnclosureId::new(1)];
+    let single = build(&facts, &[]);
+    assert_eq!((single.healthy, single.durability.nines), (true, 1.96));
+    assert_eq!(
+        single.durability.limited_by,
+        ["the metadata has only 1 replica"]
+    );
+}
+
+/// Facts in which drive 6 belongs to enclosure 5, and the heartbeats without and with it.
+fn doubled() -> (Facts, [Vec<DriveReport>; 2]) {
+    let mut facts = placed(0, |id| id);
+    let moved = facts.view.topology.drives.get_mut(&drive(6).id).unwrap();
+    moved.enclosure = EnclosureId::new(5);
+    facts.reports[5].enclosure = EnclosureId::new(5);
+    let without = |index: usize| {
+        let mut reports = facts.reports.clone();
+        reports.remove(index);
+        reports
+    };
+    let samples = [without(5), without(4)];
+    (facts, samples)
+}
+
+#[test]
+fn a_drive_that_its_node_does_not_report_is_not_healthy() {
+    let (mut facts, [first, _]) = doubled();
+    facts.unreported = Unreported::find(&facts.view.topology, &[first], &BTreeMap::new());
+    let status = build(&facts, &[]);
+    assert!(
+        status.reasons[0].contains("enclosure 5 does not report"),
+        "{status:?}"
+    );
+    assert_eq!(
+        (
+            status.drives.by_state["unreported"],
+            status.volumes.degraded
+        ),
+        (1, 1)
+    );
+    let listed = &crate::admin::drives::list(&facts, &[])[5];
+    assert_eq!(
+        (listed.state.as_str(), listed.present),
+        ("unreported", false)
+    );
+}
+
+#[test]
+fn two_nodes_with_one_enclosure_number_are_named() {
+    let (mut facts, samples) = doubled();
+    let topology = &facts.view.topology;
+    let by_heartbeats = Unreported::find(topology, &samples, &BTreeMap::new());
+    let served = BTreeMap::from([(EnclosureId::new(5), BTreeSet::from([drive(5).id]))]);
+    assert_eq!(
+        Unreported::find(topology, &samples[1..], &served),
+        by_heartbeats
+    );
+    assert_eq!(by_heartbeats.drives, BTreeSet::from([drive(6).id]));
+    facts.unreported = by_heartbeats;
+    let reason = &build(&facts, &[]).reasons[0];
+    assert!(
+        reason.starts_with("two nodes share enclosure number 5"),
+        "{reason}"
+    );
+}

@@ -1,0 +1,100 @@
+//! Health signals follow the state of the cluster: space, durability, readiness and metrics.
+
+use std::net::SocketAddr;
+
+use serde_json::Value;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use crate::cluster::{Cluster, bytes, eventually, run, until};
+use crate::objects::put;
+
+const MIB: u64 = 1 << 20;
+
+/// The whole HTTP response to a GET.
+async fn get(admin: SocketAddr, path: &str) -> String {
+    let mut stream = TcpStream::connect(admin).await.unwrap();
+    let request = format!("GET {path} HTTP/1.1\r\nhost: {admin}\r\nconnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
+}
+
+/// Waits until the response to a GET contains `text`.
+async fn await_text(cluster: &Cluster, path: &str, text: &str) {
+    until(|| async { get(cluster.admin, path).await.contains(text) }).await;
+}
+
+/// Whether `enfilade status` with these flags exits with 0.
+async fn succeeds(cluster: &Cluster, flags: &[&str]) -> bool {
+    let url = format!("http://{}", cluster.admin);
+    let output = run(&[&["status", "--admin", &url], flags].concat()).await;
+    output.status.success()
+}
+
+fn space(of: &Value, name: &str) -> u64 {
+    of["space"][name].as_u64().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn space_follows_writes_and_deletes_and_one_device_limits_durability() {
+    let mut cluster = Cluster::start(&["--drives", "1", "--drive-capacity", "128MiB"]).await;
+    let client = cluster.client();
+    eventually(|| async { client.create_bucket().bucket("space").send().await }).await;
+    for key in ["kept", "deleted"] {
+        put(&client, "space", key, &bytes(1, 4 << 20)).await;
+    }
+    until(|| async { space(&cluster.status().await, "used") >= 12 * MIB }).await;
+    assert_eq!(space(&cluster.status().await, "reclaimable"), 0);
+    let delete = client.delete_object().bucket("space").key("deleted");
+    delete.send().await.unwrap();
+    until(|| async { space(&cluster.status().await, "reclaimable") == 6 * MIB }).await;
+    for list in ["drive", "enclosure"] {
+        let listed = cluster.admin(&[list, "list"]).await.unwrap();
+        assert_eq!(space(&listed[0], "reclaimable"), MIB, "{listed}");
+        assert!(space(&listed[0], "usable") > 0, "{listed}");
+    }
+    cluster.await_health(true).await;
+    let status = cluster.status().await;
+    assert_eq!(status["durability"]["nines"], 1.96, "{status}");
+    let warnings = status["warnings"].to_string();
+    assert!(warnings.contains("6 drives share 1 device"), "{warnings}");
+    await_text(&cluster, "/metrics", "durability_nines 1.96\n").await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn readiness_and_the_exit_status_follow_the_quorum() {
+    let flags = [
+        "--processes",
+        "--enclosures",
+        "3",
+        "--drives",
+        "1",
+        "--profile",
+        "2+1",
+    ];
+    let mut cluster = Cluster::start(&flags).await;
+    until(|| succeeds(&cluster, &["--check"])).await;
+    await_text(&cluster, "/health/ready", "200 OK").await;
+
+    cluster.kill(3).await;
+    await_text(&cluster, "/metrics", "volumes{health=\"whole\"} 0\n").await;
+    let status = cluster.status().await;
+    let port = &status["unreachable_ports"][0];
+    assert_eq!(port["address"], cluster.enclosures()[2]["shard_address"]);
+    assert!(succeeds(&cluster, &[]).await);
+    assert!(!succeeds(&cluster, &["--check"]).await);
+
+    cluster.kill(2).await;
+    await_text(&cluster, "/health/ready", "503 Service Unavailable").await;
+    assert!(get(cluster.admin, "/health/live").await.contains("200 OK"));
+
+    for id in ["2", "3"] {
+        cluster.admin(&["enclosure", "start", id]).await.unwrap();
+    }
+    await_text(&cluster, "/health/ready", "200 OK").await;
+    await_text(&cluster, "/metrics", "enfilade_admin_healthy 1\n").await;
+    cluster.stop().await;
+}
