@@ -27,6 +27,8 @@ mod listing;
 mod losses;
 #[path = "e2e/multipart.rs"]
 mod multipart;
+#[path = "e2e/nodes.rs"]
+mod nodes;
 #[path = "e2e/objects.rs"]
 mod objects;
 #[path = "e2e/refusals.rs"]
