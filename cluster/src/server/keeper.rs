@@ -104,9 +104,7 @@ pub(super) async fn run(service: MetadataService) {
                 Some(_) if view.is_recovering() => 1,
                 Some(_) => 2,
             });
-            for enclosure in view.topology.enclosures.values() {
-                service.0.peers.learn(enclosure.id, &enclosure.meta_address);
-            }
+            service.0.peers.learn_topology(&view.topology);
             let (grace, now) = (
                 service.0.settings.keeper.garbage_grace,
                 service.0.env.clock.now(),

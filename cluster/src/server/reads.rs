@@ -125,7 +125,7 @@ impl Reads {
 
 impl MetadataService {
     /// How long a dead blob waits at least before nodes may drop it (PROTOCOLS 20).
-    pub fn garbage_grace(&self) -> Duration {
+    pub(super) fn garbage_grace(&self) -> Duration {
         let normal = self.0.settings.keeper.garbage_grace;
         self.0.reads.grace(normal, self.0.env.clock.now())
     }
