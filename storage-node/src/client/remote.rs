@@ -10,6 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use enfilade_cluster::api::root::RootView;
+use enfilade_cluster::descriptors;
 use enfilade_placement::EnclosureId;
 use http::header::AUTHORIZATION;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
@@ -18,7 +19,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use serde::de::DeserializeOwned;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 use crate::api::append::{AppendAck, AppendRequest};
 use crate::api::error::ShardError;
@@ -88,6 +89,7 @@ impl Transport {
         RemoteNode {
             transport: self.clone(),
             address: address.to_owned(),
+            in_flight: Semaphore::new(descriptors::peer_limit()),
         }
     }
 }
@@ -96,6 +98,8 @@ impl Transport {
 pub struct RemoteNode {
     transport: Transport,
     address: String,
+    /// Each request in flight needs a connection, and so a descriptor.
+    in_flight: Semaphore,
 }
 
 impl RemoteNode {
@@ -117,6 +121,19 @@ impl RemoteNode {
     ) -> Result<T, ShardError> {
         let late = |_| self.unreachable(&format_args!("no answer within {deadline:?}"));
         tokio::time::timeout(deadline, call).await.map_err(late)?
+    }
+
+    /// As [`RemoteNode::within`], after waiting until the node's connection limit has room.
+    async fn in_turn<T>(
+        &self,
+        deadline: Duration,
+        call: impl Future<Output = Result<T, ShardError>>,
+    ) -> Result<T, ShardError> {
+        let call = async {
+            let _permit = self.in_flight.acquire().await;
+            call.await
+        };
+        self.within(deadline, call).await
     }
 
     async fn post(
@@ -258,7 +275,7 @@ fn describe(error: &dyn std::error::Error) -> String {
 impl ShardClient for RemoteNode {
     async fn append(&self, request: AppendRequest) -> Result<AppendAck, ShardError> {
         let chunks = std::iter::once(head(&request.header)).chain(request.fragments);
-        self.within(
+        self.in_turn(
             self.transport.append_deadline,
             self.call(APPEND, Chunks::new(chunks)),
         )
@@ -266,13 +283,13 @@ impl ShardClient for RemoteNode {
     }
 
     async fn read(&self, request: ReadRequest) -> Result<Vec<FragmentRead>, ShardError> {
-        self.within(self.transport.read_deadline, self.read_verified(request))
+        self.in_turn(self.transport.read_deadline, self.read_verified(request))
             .await
     }
 
     async fn inventory(&self, request: InventoryRequest) -> Result<InventoryPage, ShardError> {
         let body = Chunks::new([head(&request)]);
-        self.within(self.transport.read_deadline, self.call(INVENTORY, body))
+        self.in_turn(self.transport.read_deadline, self.call(INVENTORY, body))
             .await
     }
 }
