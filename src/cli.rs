@@ -117,6 +117,9 @@ pub(crate) struct UpArgs {
     /// Sets a limit of each process, such as `write_budget=512MiB`; docs/settings.md lists them.
     #[arg(long = "limit", value_name = "NAME=VALUE", value_parser = named_value)]
     pub(crate) limits: Vec<(String, String)>,
+    /// Scheduled metadata backups.
+    #[command(flatten)]
+    pub(crate) backups: meta::BackupFlags,
 }
 
 /// A name and its value.

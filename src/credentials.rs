@@ -1,5 +1,7 @@
 //! Secrets: the root credentials of S3 and the admin API, and the token of the cluster.
 
+mod assignments;
+
 use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
@@ -79,7 +81,7 @@ impl RootCredentials {
         }
     }
 
-    /// Those of a file that [`RootCredentials::write`] made; None when there is none.
+    /// Those of a file with `NAME=value` lines; None when there is no file.
     ///
     /// # Errors
     /// When the file cannot be read or lacks one of the two.
@@ -87,17 +89,15 @@ impl RootCredentials {
         let Some(text) = files::read_if_there(path)? else {
             return Ok(None);
         };
-        let get = |name: &str| {
-            let mut lines = text.lines().map(str::trim);
-            let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
-            value
-                .map(str::to_owned)
-                .ok_or_else(|| anyhow!("{} lacks {name}", path.display()))
-        };
-        let credentials = Self::new(get(USER_VARIABLE)?, get(PASSWORD_VARIABLE)?);
-        credentials
-            .with_context(|| path.display().to_string())
-            .map(Some)
+        let credentials = Self::parse(&text).with_context(|| path.display().to_string());
+        credentials.map(Some)
+    }
+
+    fn parse(text: &str) -> Result<Self> {
+        Self::new(
+            variable(text, USER_VARIABLE)?,
+            variable(text, PASSWORD_VARIABLE)?,
+        )
     }
 
     /// Those of the environment, else those of the file.
@@ -108,6 +108,11 @@ impl RootCredentials {
         if let Some(credentials) = Self::from_environment()? {
             return Ok(credentials);
         }
+        ensure!(
+            !path.as_os_str().is_empty(),
+            "no credentials: set {USER_VARIABLE} and {PASSWORD_VARIABLE}, or name a \
+             credentials_file in the configuration"
+        );
         Self::from_file(path)?.ok_or_else(|| {
             anyhow!(
                 "no credentials: set {USER_VARIABLE} and {PASSWORD_VARIABLE}, or name the folder \
@@ -133,6 +138,31 @@ impl RootCredentials {
         same(self.user.as_bytes(), user.as_bytes())
             & same(self.password.as_bytes(), password.as_bytes())
     }
+}
+
+/// The value of a variable in a credentials file. No error quotes the file: it holds secrets.
+fn variable(text: &str, name: &str) -> Result<String> {
+    let assigned = |(number, line)| {
+        let (found, value) = assignments::split(line)?;
+        (found == name).then_some((number, line, value))
+    };
+    let all: Vec<(usize, &str, &str)> = assignments::lines(text).filter_map(assigned).collect();
+    // Of several, the first release takes the first plain `NAME=` line, and a shell the last line.
+    let prefix = format!("{name}=");
+    let plain = all.iter().find(|(_, line, _)| line.starts_with(&prefix));
+    let Some((number, _, value)) = plain.or(all.last()) else {
+        bail!("the file lacks {name}: add a line {name}=VALUE");
+    };
+    if all.iter().any(|(_, _, other)| other != value) {
+        tracing::warn!(
+            name,
+            used_line = number,
+            "the credentials file sets a variable more than once"
+        );
+    }
+    assignments::value(value).with_context(|| {
+        format!("line {number}: the value of {name} contains a space, or other text follows it")
+    })
 }
 
 fn same(a: &[u8], b: &[u8]) -> bool {
@@ -205,11 +235,21 @@ impl Token {
 impl FromStr for Token {
     type Err = anyhow::Error;
 
+    /// Reads a token, alone or assigned to any name, with the syntax of a credentials file.
     fn from_str(text: &str) -> Result<Self> {
-        let (cluster, credential) = text.trim().split_once('.').context("not a cluster token")?;
+        const FORM: &str = "not a cluster token: expected CLUSTER.SECRET, as `enfilade cluster \
+                            token` prints it";
+        let mut lines = assignments::lines(text);
+        let (_, line) = lines.next().context("not a cluster token: it is empty")?;
+        if let Some((number, _)) = lines.next() {
+            bail!("not a cluster token: expected one line, but line {number} has more text");
+        }
+        let value = assignments::split(line).map_or(line, |(_, value)| value);
+        let value = assignments::value(value).context(FORM)?;
+        let (cluster, credential) = value.split_once('.').context(FORM)?;
         let fit = credential.len() >= 32 && credential.bytes().all(|b| b.is_ascii_hexdigit());
-        ensure!(fit, "not a cluster token");
-        let cluster = cluster.parse().context("not a cluster token")?;
+        ensure!(fit, FORM);
+        let cluster = cluster.parse().ok().context(FORM)?;
         Ok(Self {
             cluster,
             credential: credential.to_owned(),
@@ -236,6 +276,54 @@ mod tests {
         assert!(made.are(&made.user, &made.password));
         assert!(!made.are(&made.user, "wrong") && !made.are("wrong", &made.password));
         assert!(!format!("{made:?}").contains(&made.password));
+    }
+
+    #[test]
+    fn credentials_files_are_read_in_the_forms_of_a_shell() {
+        for (line, password) in [
+            (r#"P="pass-word""#, "pass-word"),
+            ("export P='pass-word'", "pass-word"),
+            ("  P = pass-word \t", "pass-word"),
+            ("P=pass-word # the old one expired", "pass-word"),
+            (r#"declare -x P="pass#word"; # note"#, "pass#word"),
+            (r#"P="a\"b\\c\$d\e""#, r#"a"b\c$d\e"#),
+            (r"P='it'\''s-a-$ecret'", "it's-a-$ecret"),
+            ("# P=commented\r\n\r\nP=pass-word", "pass-word"),
+            ("P_OLD=other-word\rP=pass-word", "pass-word"),
+            ("export P=first-word\nexport P=last-word", "last-word"),
+            // These mean what they meant to the first release.
+            (r#"P=#a"b'c\d$e=;"#, r#"#a"b'c\d$e=;"#),
+            (r#"P="unbalanced"#, r#""unbalanced"#),
+            (r#"P="pass"word"#, r#""pass"word"#),
+            ("P=first-word\nP=last-word", "first-word"),
+        ] {
+            let line = line.replace('P', PASSWORD_VARIABLE);
+            let text = format!("\u{feff}export {USER_VARIABLE}=\"root\"\r\n{line}\r\n");
+            let read = RootCredentials::parse(&text).unwrap();
+            assert_eq!((&*read.user, &*read.password), ("root", password), "{line}");
+        }
+        let text = format!("{USER_VARIABLE}=root\n{PASSWORD_VARIABLE}='top secret'\n");
+        let error = format!("{:#}", RootCredentials::parse(&text).unwrap_err());
+        assert!(
+            error.contains("line 2") && !error.contains("secret"),
+            "{error}"
+        );
+    }
+
+    #[test]
+    fn token_files_are_read_in_the_forms_of_a_shell() {
+        let token = Token::generate(&Env::seeded(2));
+        let read = |form: &str| form.replace('%', &token.text()).parse::<Token>();
+        for form in [
+            "\u{feff}%\r\n",
+            " \"%\" ",
+            "# production\n\n'%' # note\n",
+            "export ENFILADE_NODE_TOKEN=\"%\"",
+            "token = '%'",
+        ] {
+            assert_eq!(read(form).unwrap(), token, "{form}");
+        }
+        assert!(read("%\n%").unwrap_err().to_string().contains("line 2"));
     }
 
     #[test]

@@ -90,15 +90,31 @@ pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// The text of a file; None when there is none.
+/// The text of a file, without a byte order mark; None when there is no file.
 ///
 /// # Errors
-/// When it is there and cannot be read.
+/// When it is there and cannot be read, or is neither UTF-8 nor UTF-16 with a byte order mark.
 pub(crate) fn read_if_there(path: &Path) -> Result<Option<String>> {
-    match fs::read_to_string(path) {
-        Ok(text) => Ok(Some(text)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
+    let failed = || format!("cannot read {}", path.display());
+    let bytes = match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        read => read.with_context(failed)?,
+    };
+    let text = decode(&bytes).context("the file is not UTF-8 text: save it as UTF-8");
+    text.with_context(failed).map(Some)
+}
+
+/// Windows editors add a byte order mark, and PowerShell redirects output as UTF-16.
+fn decode(bytes: &[u8]) -> Option<String> {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let (pairs, rest) = bytes.as_chunks();
+        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
+        String::from_utf16(&units).ok().filter(|_| rest.is_empty())
+    };
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok(),
     }
 }
 
@@ -134,6 +150,19 @@ mod tests {
         let error = make_folder(&path).unwrap_err();
         assert!(error.to_string().contains("file/data"), "{error}");
         assert!(replace(&path.join("x"), b"", Secrecy::Public).is_err());
+    }
+
+    #[test]
+    fn text_is_decoded_by_its_byte_order_mark() {
+        for bytes in [
+            &b"a="[..],
+            b"\xef\xbb\xbfa=",
+            b"\xff\xfea\0=\0",
+            b"\xfe\xff\0a\0=",
+        ] {
+            assert_eq!(decode(bytes).as_deref(), Some("a="), "{bytes:?}");
+        }
+        assert_eq!((decode(b"\xe4"), decode(b"\xff\xfea")), (None, None));
     }
 
     #[test]

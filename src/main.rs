@@ -28,13 +28,9 @@ const LAST_WORK: Duration = Duration::from_secs(2);
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
-    match run(cli.command) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("enfilade: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
+    let result = run(cli.command);
+    telemetry::finish(result.as_ref().err());
+    result.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
 fn run(command: Command) -> Result<()> {

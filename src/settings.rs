@@ -1,15 +1,18 @@
 //! The configuration of a node: a TOML file, overridden by environment variables, validated before
 //! anything is opened.
 
+pub(crate) mod backup;
+
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use enfilade_placement::units::ByteSize;
-use enfilade_placement::{ChainId, DriveId, EnclosureId};
+use enfilade_placement::{ChainId, DriveId, EnclosureId, Topology};
 use serde::{Deserialize, Serialize};
 
+use self::backup::BackupConfig;
 use crate::credentials::Token;
 use crate::files;
 use crate::limits::{Given, Limits};
@@ -67,6 +70,9 @@ pub(crate) struct NodeConfig {
     /// Settings of the role `gateway`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) gateway: Option<GatewayConfig>,
+    /// The schedule of metadata backups to the drives of the role `node`.
+    #[serde(default, skip_serializing_if = "BackupConfig::is_default")]
+    pub(crate) backup: BackupConfig,
     /// Memory, rates, queues and files of the process, where they are not the defaults.
     #[serde(default, skip_serializing_if = "Given::is_empty")]
     pub(crate) limits: Given,
@@ -146,16 +152,19 @@ pub(crate) struct DriveConfig {
     pub(crate) capacity: Option<Capacity>,
 }
 
-/// A size, as text with a unit.
+/// A size, as text with a unit or as a number of bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[serde(try_from = "toml::Value", into = "String")]
 pub(crate) struct Capacity(pub(crate) ByteSize);
 
-impl TryFrom<String> for Capacity {
+impl TryFrom<toml::Value> for Capacity {
     type Error = enfilade_placement::units::ParseSizeError;
 
-    fn try_from(text: String) -> Result<Self, Self::Error> {
-        text.parse().map(Self)
+    fn try_from(value: toml::Value) -> Result<Self, Self::Error> {
+        match value {
+            toml::Value::String(text) => text.parse().map(Self),
+            other => other.to_string().parse().map(Self),
+        }
     }
 }
 
@@ -336,6 +345,16 @@ impl NodeConfig {
             })?,
             reach("admin", self.admin.listen, self.admin.advertise.as_ref())?,
         ])
+    }
+
+    /// Whether the cluster has recorded the configured addresses of all enclosures but `own`. Until
+    /// then, the recorded addresses of a copied cluster are those of its original.
+    pub(crate) fn agrees_with(&self, topology: &Topology, own: EnclosureId) -> bool {
+        let mut others = self.metadata.iter().filter(|one| one.enclosure != own);
+        others.all(|configured| {
+            let recorded = topology.enclosures.get(&configured.enclosure);
+            recorded.is_none_or(|recorded| recorded.meta_address == configured.address)
+        })
     }
 
     /// The token of the cluster.

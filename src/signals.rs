@@ -1,6 +1,8 @@
 //! When a process is to stop.
 
 use std::os::fd::AsFd as _;
+use std::sync::mpsc;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use tokio::io::AsyncReadExt as _;
@@ -9,6 +11,9 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// How a process ends that is told to stop a second time while it stops.
 const IMPATIENT: i32 = 130;
+
+/// A shutdown that takes longer is abandoned. Kubernetes kills a process after 30 s.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Why a process is to stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,6 +42,9 @@ impl StopSignals {
     /// When the system does not let us, or a supervised process has no pipe as standard input.
     pub(crate) fn listen(supervised: bool) -> Result<Self> {
         let listen = |kind| signal(kind).context("cannot listen for signals");
+        // A log file that reaches `ulimit -f` fails the write instead of killing the process. The
+        // handler stays installed after the drop.
+        drop(listen(SignalKind::from_raw(libc::SIGXFSZ))?);
         let supervisor = if supervised {
             Some(supervisor()?)
         } else {
@@ -58,15 +66,33 @@ impl StopSignals {
         }
     }
 
-    /// From now on a further signal ends the process at once. What was acked is durable whatever
-    /// happens; only a clean stop is given up.
+    /// From now on a further signal ends the process at once, and so does [`SHUTDOWN_TIMEOUT`].
+    /// What was acked is durable whatever happens; only a clean stop is given up.
     pub(crate) fn lose_patience(mut self) {
         self.supervisor = None;
         tokio::spawn(async move {
             self.stop().await;
-            std::process::exit(IMPATIENT);
+            exit_now(IMPATIENT);
         });
+        // A thread, because the runtime itself may be what hangs.
+        let watchdog = std::thread::Builder::new().spawn(|| {
+            let (_open, silent) = mpsc::sync_channel::<()>(0);
+            let _ = silent.recv_timeout(SHUTDOWN_TIMEOUT);
+            tracing::error!(timeout = ?SHUTDOWN_TIMEOUT, "the shutdown timed out: exiting now");
+            exit_now(libc::EXIT_FAILURE);
+        });
+        if let Err(error) = watchdog {
+            tracing::warn!(%error, "cannot start the shutdown timer");
+        }
     }
+}
+
+/// Ends the process without running exit handlers, which would wait for RocksDB's threads.
+#[expect(unsafe_code, reason = "std offers no _exit")]
+fn exit_now(code: i32) -> ! {
+    crate::telemetry::finish(None);
+    // SAFETY: _exit takes a plain number, and does not return.
+    unsafe { libc::_exit(code) }
 }
 
 fn supervisor() -> Result<pipe::Receiver> {

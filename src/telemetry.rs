@@ -1,12 +1,25 @@
-//! Logs to standard error, and panics into the log.
+//! Logs to standard error, and panics into the log. A server never waits for its output streams,
+//! and never fails because of them.
 
-use std::io::IsTerminal as _;
+mod queue;
+
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::io::{IsTerminal as _, Write as _};
+use std::panic::PanicHookInfo;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use prometheus::Registry;
 use tracing_subscriber::EnvFilter;
 
+use self::queue::LineQueue;
 use crate::admin::process::ProcessMetrics;
+use crate::role::backups;
+
+/// A process that exits or panics waits this long for its last lines to be written.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+static LOG: LineQueue = LineQueue::new();
 
 /// What is logged unless `ENFILADE_LOG` says otherwise: warnings of libraries, news of ours. s3s
 /// logs every mistake of a client as an error, with its body; openraft warns of every election.
@@ -19,6 +32,13 @@ const FILTER_DEFAULT: &str = "warn,openraft=error,s3s=off,enfilade=info,\
 /// # Errors
 /// When `ENFILADE_LOG` is no filter.
 pub(crate) fn init() -> Result<()> {
+    let writer = std::thread::Builder::new().name("log".to_owned());
+    let writer = writer.spawn(|| {
+        loop {
+            LOG.write_next(&mut std::io::stderr());
+        }
+    });
+    writer.context("cannot start the log thread")?;
     let filter = match std::env::var("ENFILADE_LOG") {
         Ok(text) if !text.is_empty() => text,
         _ => FILTER_DEFAULT.to_owned(),
@@ -27,24 +47,50 @@ pub(crate) fn init() -> Result<()> {
         .with_context(|| format!("ENFILADE_LOG: '{filter}' is no filter"))?;
     tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr)
+        .with_writer(|| &LOG)
+        .log_internal_errors(false)
         .with_ansi(std::io::stderr().is_terminal())
         .with_target(true)
         .init();
-    let inner = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |panic| {
-        let place = panic
-            .location()
-            .map(ToString::to_string)
-            .unwrap_or_default();
-        tracing::error!(
-            place,
-            thread = std::thread::current().name(),
-            "panic: {panic}"
-        );
-        inner(panic);
-    }));
+    // The default hook is not called: it would block on standard error.
+    std::panic::set_hook(Box::new(log_panic));
     Ok(())
+}
+
+fn log_panic(panic: &PanicHookInfo<'_>) {
+    let thread = std::thread::current();
+    if tracing::enabled!(tracing::Level::ERROR) {
+        let place = panic.location().map(ToString::to_string);
+        tracing::error!(place, thread = thread.name(), "panic: {panic}");
+    } else {
+        LOG.push(format!("{panic}\n").as_bytes());
+    }
+    let backtrace = Backtrace::capture();
+    if backtrace.status() == BacktraceStatus::Captured {
+        LOG.push(format!("{backtrace}\n").as_bytes());
+    }
+    LOG.drain(DRAIN_TIMEOUT);
+}
+
+/// Writes the error that ends the process, if any, and the queued log lines. Call it before every
+/// exit.
+pub(crate) fn finish(error: Option<&anyhow::Error>) {
+    if let Some(error) = error {
+        LOG.push(format!("enfilade: {error:#}\n").as_bytes());
+    }
+    LOG.drain(DRAIN_TIMEOUT);
+}
+
+/// Writes a server's message to standard output, in the background.
+pub(crate) fn announce(text: String) {
+    let failed = |error: std::io::Error| tracing::warn!(%error, "cannot write to standard output");
+    let write = move || {
+        let mut out = std::io::stdout().lock();
+        let written = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+        written.unwrap_or_else(failed);
+    };
+    let spawned = std::thread::Builder::new().spawn(write);
+    spawned.map_or_else(failed, drop);
 }
 
 /// Enters the metrics of the process itself.
@@ -56,5 +102,6 @@ pub(crate) fn register(registry: &Registry) -> Result<()> {
     registry
         .register(Box::new(metrics))
         .context("metrics of the process")?;
+    backups::metrics::register(registry).context("metrics of backups")?;
     enfilade_storage_node::metrics::register_codec(registry).context("metrics of the codec")
 }

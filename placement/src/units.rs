@@ -1,4 +1,4 @@
-//! Sizes in bytes, for people: parsed from and printed with binary units.
+//! Sizes in bytes, for people: parsed from binary or decimal units, printed with binary ones.
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,7 +14,10 @@ pub struct ByteSize(u64);
 
 /// A size could not be read from text.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("'{0}' is not a size: write a number and B, KiB, MiB, GiB, TiB or PiB")]
+#[error(
+    "'{0}' is not a size: write a number without commas and a unit, such as 512MiB, 10G or \
+     3.84TB (KB to PB are powers of 1000; K to P and KiB to PiB are powers of 1024)"
+)]
 pub struct ParseSizeError(String);
 
 const UNITS: [(&str, u32); 6] = [
@@ -47,6 +50,18 @@ impl ByteSize {
         Self(gib << 30)
     }
 
+    /// Reads bytes per second: a size, optionally followed by `/s`.
+    ///
+    /// # Errors
+    /// When the text is not a size.
+    pub fn parse_rate(text: &str) -> Result<Self, ParseSizeError> {
+        let size = match text.rsplit_once('/') {
+            Some((size, time)) if time.trim().eq_ignore_ascii_case("s") => size,
+            _ => text,
+        };
+        size.parse()
+    }
+
     /// The number of bytes.
     pub const fn get(self) -> u64 {
         self.0
@@ -71,28 +86,42 @@ impl fmt::Display for ByteSize {
 impl FromStr for ByteSize {
     type Err = ParseSizeError;
 
-    /// Reads `64KiB`, `64 KiB` or plain bytes; no fractions.
+    /// Reads plain bytes, or a number and a unit in any letter case: `64 KiB`, `10G`, `3.84TB`.
+    /// The result is rounded down to whole bytes.
     fn from_str(text: &str) -> Result<Self, ParseSizeError> {
-        let error = || ParseSizeError(text.to_owned());
-        let trimmed = text.trim();
-        let split = trimmed
-            .find(|c: char| !c.is_ascii_digit())
-            .unwrap_or(trimmed.len());
-        let (number, unit) = trimmed.split_at(split);
-        let number: u64 = number.parse().map_err(|_| error())?;
-        let unit = unit.trim();
-        let shift = match unit {
-            "" => 0,
-            _ => {
-                UNITS
-                    .iter()
-                    .find(|(name, _)| *name == unit)
-                    .ok_or_else(error)?
-                    .1
-            }
-        };
-        number.checked_mul(1 << shift).map(Self).ok_or_else(error)
+        let bytes = parse(text.trim());
+        bytes
+            .map(Self)
+            .ok_or_else(|| ParseSizeError(text.to_owned()))
     }
+}
+
+fn parse(text: &str) -> Option<u64> {
+    let numeric = |c: char| c.is_ascii_digit() || c == '.' || c == '_';
+    let (number, unit) = text.split_at(text.find(|c| !numeric(c)).unwrap_or(text.len()));
+    let factor = factor(&unit.trim().to_ascii_lowercase())?;
+    let number = number.replace('_', "");
+    let (whole, fraction) = number.split_once('.').unwrap_or((&number, ""));
+    // "1.5" lacks its unit, and "1.000" may mean a thousand.
+    if factor == 1 && !fraction.is_empty() {
+        return None;
+    }
+    let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
+    let scale = 10u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
+    u64::try_from(digits.checked_mul(factor)? / scale).ok()
+}
+
+/// The bytes in a unit, which is in lower case. A bare prefix is binary, as in coreutils.
+fn factor(unit: &str) -> Option<u128> {
+    if matches!(unit, "" | "b" | "byte" | "bytes") {
+        return Some(1);
+    }
+    let mut prefixes = (1..).zip(['k', 'm', 'g', 't', 'p']);
+    prefixes.find_map(|(power, prefix)| match unit.strip_prefix(prefix)? {
+        "" | "i" | "ib" => Some(1024u128.pow(power)),
+        "b" => Some(1000u128.pow(power)),
+        _ => None,
+    })
 }
 
 #[cfg(test)]
@@ -109,12 +138,51 @@ mod tests {
     }
 
     #[test]
+    fn sizes_are_read_as_people_type_them() {
+        for (text, bytes) in [
+            ("10G", 10 << 30),
+            ("10g", 10 << 30),
+            ("10Gi", 10 << 30),
+            ("10gib", 10 << 30),
+            ("10gb", 10_000_000_000),
+            (" 10\u{a0}GB\r", 10_000_000_000),
+            ("3.84TB", 3_840_000_000_000),
+            ("1.5TiB", 3 << 39),
+            ("2.9 TiB", 3_188_583_720_550),
+            (".5k", 512),
+            ("4kB", 4000),
+            ("1_000 bytes", 1000),
+            ("18446744073709551615", u64::MAX),
+        ] {
+            assert_eq!(text.parse(), Ok(ByteSize::bytes(bytes)), "{text}");
+        }
+    }
+
+    #[test]
+    fn printed_sizes_and_rates_are_read() {
+        for shift in [0, 9, 19, 29, 39, 49] {
+            let size = ByteSize::bytes(3 << shift);
+            assert_eq!(size.to_string().parse(), Ok(size));
+            assert_eq!(ByteSize::parse_rate(&format!("{size}/s")), Ok(size));
+        }
+        assert!(ByteSize::parse_rate("1MiB/h").is_err());
+    }
+
+    #[test]
     fn bad_sizes_are_refused() {
         for text in [
             "",
             "KiB",
+            ".GB",
             "-1",
-            "1.5GiB",
+            "1.5",
+            "1.000 B",
+            "1,5GiB",
+            "1,000 GB",
+            "1.2.3G",
+            "1e9",
+            "10 Gbit",
+            "10G/s",
             "1 parsec",
             "99999999999999999999",
             "99999999PiB",

@@ -10,6 +10,7 @@ use crate::admin::gather::{Volumes, gather};
 use crate::admin::routes::Admin;
 use crate::admin::status::{self, Facts};
 use crate::admin::{metrics, model, ports};
+use crate::role::backups;
 
 /// The time for gathering facts. A leader election takes a few seconds.
 pub(super) const FACTS_TIME: Duration = Duration::from_secs(10);
@@ -47,7 +48,12 @@ impl Admin {
 
     /// The status of the cluster, as far as this process can find out in bounded time.
     pub(crate) async fn status(&self) -> model::Status {
-        let status = match self.facts_with(Volumes::Sums, Sources::Processes).await {
+        let known = self.monitor.view();
+        let (facts, backups) = tokio::join!(
+            self.facts_with(Volumes::Sums, Sources::Processes),
+            backups::summary(&known, &self.inspector.credentials),
+        );
+        let mut status = match facts {
             Ok(facts) => status::build(&facts, &self.processes()),
             Err(error) => {
                 // A blocked port may be the cause.
@@ -59,6 +65,7 @@ impl Admin {
                 status
             }
         };
+        status.backups = backups;
         if self.exports_status() {
             self.monitor.set_status(Some(status.clone()));
         }

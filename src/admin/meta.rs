@@ -18,14 +18,19 @@ use crate::admin::model::extents;
 use crate::admin::model::recovery::{Finish, GonePage, NewerAsk, NewerPage, Recovery};
 use crate::admin::status::duration;
 use crate::cli::meta::{
-    BackupArgs, MetaCommand, RestoreFinishArgs, RestoreStatusArgs, RestoreStep, VerifyArgs,
+    BackupArgs, ListArgs, MetaCommand, RestoreFinishArgs, RestoreStatusArgs, RestoreStep,
+    VerifyArgs,
 };
-use crate::role::restore;
+use crate::role::{backups, restore};
+use crate::settings::NodeConfig;
+use crate::up::description::Description;
+use crate::up::layout::Layout;
 
 /// `enfilade meta ...`.
 pub(crate) async fn run(command: &MetaCommand) -> Result<()> {
     match command {
         MetaCommand::Backup(args) => write(args).await,
+        MetaCommand::List(args) => list(args),
         MetaCommand::Verify(args) => verify(args),
         MetaCommand::Restore(args) => match &args.step {
             None => restore::run(args).await,
@@ -88,6 +93,54 @@ async fn write(args: &BackupArgs) -> Result<()> {
     let made = made.context("there is no backup")?;
     let contents = Contents::of(&made);
     print(&args.admin, &contents, || contents.text())
+}
+
+/// A scheduled backup, as JSON.
+#[derive(Debug, Serialize)]
+struct Listed {
+    folder: String,
+    age_seconds: u64,
+    #[serde(flatten)]
+    contents: Contents,
+}
+
+fn list(args: &ListArgs) -> Result<()> {
+    let (drives, cluster) = if let Some(config) = &args.config {
+        let config = NodeConfig::load(config)?;
+        (
+            backups::drive_folders(&config),
+            config.read_token()?.cluster,
+        )
+    } else {
+        let layout = Layout::new(&args.data);
+        let description = Description::read(&layout)?.with_context(|| {
+            let data = args.data.display();
+            format!("{data} holds no cluster: name its folder with --data, or use --config")
+        })?;
+        (description.drive_folders(&layout), description.cluster)
+    };
+    let now_ms = Env::real().clock.wall_ms();
+    let found = backups::list(&drives, cluster).into_iter();
+    let listed: Vec<Listed> = found
+        .map(|backup| Listed {
+            folder: backup.folder.display().to_string(),
+            age_seconds: backup.age_seconds(now_ms),
+            contents: Contents::of(&backup.manifest),
+        })
+        .collect();
+    if args.json {
+        return say(&format!("{}\n", serde_json::to_string_pretty(&listed)?));
+    }
+    if listed.is_empty() {
+        return say("the drives hold no backup\n");
+    }
+    let mut text = format!("{:<12} {:<11} FOLDER\n", "AGE", "SIZE");
+    for one in &listed {
+        let size = ByteSize::bytes(one.contents.bytes).to_string();
+        let age = duration(one.age_seconds);
+        writeln!(text, "{age:<12} {size:<11} {}", one.folder)?;
+    }
+    say(&text)
 }
 
 fn verify(args: &VerifyArgs) -> Result<()> {

@@ -70,6 +70,9 @@ pub(crate) struct Status {
     /// Ports of enclosures that do not accept connections.
     #[serde(default)]
     pub(crate) unreachable_ports: Vec<UnreachablePort>,
+    /// Scheduled metadata backups; none if no enclosure that takes them has answered.
+    #[serde(default)]
+    pub(crate) backups: Option<crate::role::backups::Summary>,
 }
 
 /// PROTOCOLS 1.

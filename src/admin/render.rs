@@ -137,6 +137,9 @@ fn data(text: &mut String, status: &Status) {
         ),
     );
     line(text, "durability", &safety::shown(&status.durability));
+    if let Some(backups) = &status.backups {
+        line(text, "backups", &backups.to_string());
+    }
 }
 
 /// How far scrub is on the drive that is furthest behind.

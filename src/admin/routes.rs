@@ -31,6 +31,7 @@ use crate::admin::monitor::Monitor;
 use crate::admin::status::{self, Facts};
 use crate::admin::{ActError, Enclosures, drives, extents, groups, model, orders, plans, upgrade};
 use crate::credentials::{RootCredentials, Token};
+use crate::role::backups;
 
 const BODY_MAX: usize = 64 * 1024;
 
@@ -108,8 +109,9 @@ impl Admin {
             let presented = presented.as_ref();
             presented.is_some_and(|(user, password)| known.are(user, password))
         };
-        // Other processes present the cluster token, which opens this one route.
-        if !(is(&self.credentials) || rest == "local" && is(&self.inspector.credentials)) {
+        // Other processes present the cluster token, which opens these two routes.
+        let internal = matches!(rest, "local" | "backups");
+        if !(is(&self.credentials) || internal && is(&self.inspector.credentials)) {
             let error = match presented {
                 Some(_) => {
                     "the root user or password is wrong: check ENFILADE_ROOT_USER and \
@@ -165,6 +167,7 @@ impl Admin {
     async fn get(&self, segments: &[&str]) -> Answer {
         match segments {
             ["status"] => json(StatusCode::OK, &self.status().await),
+            ["backups"] => json(StatusCode::OK, &backups::local_reports()),
             ["token"] => json(
                 StatusCode::OK,
                 &model::TokenText {

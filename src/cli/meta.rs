@@ -1,17 +1,21 @@
 //! The command line of backups of the metadata: definitions, nothing else.
 
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use enfilade_placement::ClusterId;
 
 use super::{AdminArgs, DATA_DEFAULT};
+use crate::settings::backup::Interval;
 
 /// Backs the metadata up, and restores it.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MetaCommand {
     /// Writes a backup of the metadata of a cluster that runs, and reads it back.
     Backup(BackupArgs),
+    /// Lists the scheduled backups on the drives, newest first. The cluster need not run.
+    List(ListArgs),
     /// Reads a backup, and compares all of it with its checksums.
     Verify(VerifyArgs),
     /// Makes the metadata of a cluster that does not run of a backup; then shows what is missing,
@@ -27,6 +31,31 @@ pub(crate) struct BackupArgs {
     /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
+}
+
+/// Flags of `up` that schedule backups.
+#[derive(Debug, Clone, Copy, Args)]
+pub(crate) struct BackupFlags {
+    /// Time between metadata backups to the drives, such as 30m, or `off` [default: 1h].
+    #[arg(long, value_name = "TIME")]
+    pub(crate) backup_interval: Option<Interval>,
+    /// How many metadata backups each enclosure keeps [default: 3].
+    #[arg(long, value_name = "N")]
+    pub(crate) backup_keep: Option<NonZeroU32>,
+}
+
+/// Flags of `meta list`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ListArgs {
+    /// The folder of an embedded cluster.
+    #[arg(long, value_name = "DIR", default_value = DATA_DEFAULT)]
+    pub(crate) data: PathBuf,
+    /// The configuration of a node (`enfilade node`), whose drives are searched instead.
+    #[arg(long, value_name = "FILE", conflicts_with = "data")]
+    pub(crate) config: Option<PathBuf>,
+    /// Prints JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
 }
 
 /// Flags of `meta verify`.

@@ -219,13 +219,13 @@ pub(crate) struct SettingsSetArgs {
     #[arg(long, value_name = "PERCENT", value_parser = millionths)]
     pub(crate) enclosure_losses: Option<u32>,
     /// What each drive is assumed to add to repair in a second, while nothing was measured.
-    #[arg(long, value_name = "SIZE")]
+    #[arg(long, value_name = "SIZE", value_parser = ByteSize::parse_rate)]
     pub(crate) repair_rate: Option<ByteSize>,
     /// What moves onto a drive take in a second at least, however busy it is.
-    #[arg(long, value_name = "SIZE")]
+    #[arg(long, value_name = "SIZE", value_parser = ByteSize::parse_rate)]
     pub(crate) pace_floor: Option<ByteSize>,
     /// What moves onto a drive take in a second at most, however idle it is.
-    #[arg(long, value_name = "SIZE")]
+    #[arg(long, value_name = "SIZE", value_parser = ByteSize::parse_rate)]
     pub(crate) pace_ceiling: Option<ByteSize>,
     /// Where to ask.
     #[command(flatten)]

@@ -28,7 +28,7 @@ impl Unit {
         let text = text.trim();
         match self {
             Self::Size => Ok(text.parse::<ByteSize>()?.get()),
-            Self::Rate => Ok(text.trim_end_matches("/s").parse::<ByteSize>()?.get()),
+            Self::Rate => Ok(ByteSize::parse_rate(text)?.get()),
             Self::Percent => number(text.trim_end_matches(['%', ' '])),
             Self::Count => number(text),
             Self::Time => seconds(text).map_err(|wrong| anyhow!(wrong)),

@@ -1,5 +1,6 @@
 //! Roles: what a process is put together from, and in which order it stops.
 
+pub(crate) mod backups;
 pub(crate) mod drives;
 pub(crate) mod gateway;
 pub(crate) mod identity;

@@ -119,3 +119,34 @@ fn what_does_not_hold_together_is_refused_with_its_name() {
         assert!(error.contains(part), "{part}: {error}");
     }
 }
+
+#[test]
+fn a_capacity_is_any_size_or_a_number_of_bytes() {
+    for (value, bytes) in [
+        ("3.84TB", 3_840_000_000_000),
+        ("10G", 10 << 30),
+        ("5000000000", 5_000_000_000),
+    ] {
+        let config = parse(FULL, &[("ENFILADE_NODE_META__CAPACITY", value)]).unwrap();
+        let capacity = config.meta.unwrap().capacity;
+        assert_eq!(capacity, Some(Capacity(ByteSize::bytes(bytes))), "{value}");
+    }
+    let error = complaint(FULL, &[("ENFILADE_NODE_META__CAPACITY", "1.5")]);
+    assert!(error.contains("'1.5' is not a size"), "{error}");
+}
+
+#[test]
+fn backups_are_on_by_default_and_can_be_set_or_switched_off() {
+    let seconds = |config: &NodeConfig| config.backup.interval.0.map(|time| time.as_secs());
+    let plain = parse(FULL, &[]).unwrap();
+    assert_eq!((seconds(&plain), plain.backup.keep.get()), (Some(3600), 3));
+    // The first release refuses sections that it does not know.
+    assert!(!plain.text().unwrap().contains("backup"));
+    for (interval, expected) in [("30 m", Some(1800)), ("off", None)] {
+        let text = format!("{FULL}[backup]\ninterval = '{interval}'\nkeep = 5\n");
+        let config = parse(&text, &[]).unwrap();
+        assert_eq!((seconds(&config), config.backup.keep.get()), (expected, 5));
+        assert_eq!(parse(&config.text().unwrap(), &[]).unwrap(), config);
+    }
+    assert!(complaint(&format!("{FULL}[backup]\nkeep = 0\n"), &[]).contains("nonzero"));
+}

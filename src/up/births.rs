@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::root::{Addresses, RootCommand, RootRefusal, RootReply};
 use enfilade_cluster::env::Env;
@@ -15,6 +15,8 @@ use crate::files;
 use crate::limits::Given;
 use crate::os;
 use crate::role::drives::{self, EmbeddedDrive};
+use crate::role::{backups, life};
+use crate::settings::backup::BackupConfig;
 use crate::up::description::{Description, Member};
 use crate::up::layout::Layout;
 use crate::up::run_file::{ProcessState, RunEnclosure, RunFile};
@@ -31,6 +33,8 @@ pub(crate) struct Ground {
     pub(crate) meta_capacity: Option<ByteSize>,
     /// Limits of each process.
     pub(crate) limits: Given,
+    /// The schedule of metadata backups.
+    pub(crate) backup: BackupConfig,
     pub(crate) layout: Layout,
     pub(crate) description: Description,
     pub(crate) token: Token,
@@ -64,33 +68,38 @@ impl Ground {
         Ok(())
     }
 
-    /// Refuses a cluster whose metadata is gone: it would wait for itself for ever.
+    /// Refuses a cluster whose only metadata replica is gone. With more replicas, the process of
+    /// each enclosure rebuilds its own from its peers.
     ///
     /// # Errors
     /// Names the folder.
     pub(crate) fn check_metadata(&self) -> Result<()> {
-        if !self.description.born {
-            return Ok(());
-        }
-        let metas = self.description.members.iter().filter(|member| member.meta);
-        let folders: Vec<_> = metas.map(|member| self.layout.meta(member.id)).collect();
-        let gone = folders.iter().filter(|folder| !folder.exists()).count();
-        if gone > folders.len().saturating_sub(1) / 2 {
-            let first = folders.iter().find(|folder| !folder.exists());
-            let first = first
-                .map(|folder| folder.display().to_string())
-                .unwrap_or_default();
-            let text = format!(
-                "{gone} of {} metadata folders are gone, such as {first}",
-                folders.len()
-            );
-            // Where there are many replicas, others have taken their places by now, perhaps.
-            if !self.description.processes {
-                bail!(text);
+        let members = &self.description.members;
+        let holders = members
+            .iter()
+            .filter(|m| m.meta || self.description.processes);
+        let folders: Vec<_> = holders.map(|member| self.layout.meta(member.id)).collect();
+        match folders.first() {
+            Some(first) if self.description.born && !folders.iter().any(|f| life::is_used(f)) => {
+                let error = anyhow!(
+                    "cannot start the metadata service: the metadata folder {} is gone or empty, \
+                     and no other enclosure holds a replica",
+                    first.display()
+                );
+                Err(self.with_restore_steps(error))
             }
-            tracing::warn!("{text}");
+            _ => Ok(()),
         }
-        Ok(())
+    }
+
+    /// Adds the newest backup, and the command that restores it, to an error of the metadata.
+    pub(crate) fn with_restore_steps(&self, error: anyhow::Error) -> anyhow::Error {
+        if !self.description.born {
+            return error;
+        }
+        let drives = self.description.drive_folders(&self.layout);
+        let target = ("--data", self.layout.root());
+        backups::with_restore_steps(error, &drives, self.token.cluster, target)
     }
 
     /// The drives of an enclosure, as its node opens them.
@@ -147,6 +156,7 @@ impl Ground {
         RunFile {
             pid,
             started: os::process_start(pid),
+            root: self.layout.canonical_root(),
             s3: self.s3,
             admin: self.admin,
             processes: self.description.processes,

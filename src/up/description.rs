@@ -1,6 +1,8 @@
 //! What an embedded cluster is, as its folder says: written before anything is formatted, and from
 //! then on stronger than flags.
 
+use std::path::PathBuf;
+
 use anyhow::{Context as _, Result, bail, ensure};
 use enfilade_cluster::env::Env;
 use enfilade_placement::units::ByteSize;
@@ -9,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cli::UpArgs;
 use crate::files::{self, Secrecy};
-use crate::role::life;
+use crate::role::{backups, life};
 use crate::up::layout::Layout;
 
 const FORMAT: u32 = 1;
@@ -255,6 +257,11 @@ impl Description {
     /// All drives.
     pub(crate) fn drive_count(&self) -> usize {
         self.members.iter().map(|member| member.drives.len()).sum()
+    }
+
+    /// The drive folders that exist, including those of drives that were added or moved.
+    pub(crate) fn drive_folders(&self, layout: &Layout) -> Vec<PathBuf> {
+        backups::shelved_drives(self.members.iter().map(|member| layout.shelf(member.id)))
     }
 
     /// The chain with the fewest enclosures; the first of them.

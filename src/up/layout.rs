@@ -23,6 +23,17 @@ impl Layout {
         &self.root
     }
 
+    /// The absolute path of the folder, without links; none if it is not valid UTF-8.
+    pub(crate) fn canonical_root(&self) -> Option<String> {
+        let root = self.root.canonicalize().ok()?;
+        root.into_os_string().into_string().ok()
+    }
+
+    /// The folder that holds the folders of all enclosures.
+    pub(crate) fn enclosures(&self) -> PathBuf {
+        self.root.join("enclosures")
+    }
+
     /// Locked by the process that runs the cluster.
     pub(crate) fn lock(&self) -> PathBuf {
         self.root.join("lock")
@@ -50,7 +61,7 @@ impl Layout {
 
     /// Everything of one enclosure.
     pub(crate) fn enclosure(&self, id: EnclosureId) -> PathBuf {
-        self.root.join("enclosures").join(id.to_string())
+        self.enclosures().join(id.to_string())
     }
 
     /// The configuration of an enclosure's process.

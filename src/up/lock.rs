@@ -6,9 +6,9 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
+use enfilade_storage_node::drive::file::FileDrive;
 
 use crate::up::layout::Layout;
-use crate::up::run_file::RunFile;
 
 /// A folder that is ours until this is dropped or the process ends, however it ends.
 #[derive(Debug)]
@@ -50,19 +50,33 @@ impl FolderLock {
     }
 }
 
-/// Refuses a folder whose processes still live though the one that started them is gone.
+/// The id of the process that holds a lock; none if the lock is free or does not exist.
+fn holder(path: &Path) -> Option<String> {
+    let file = File::open(path).ok()?;
+    let held = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
+    // Explicitly: a child that another thread has just forked shares the descriptor.
+    let _ = file.unlock();
+    held.then(|| {
+        std::io::read_to_string(file)
+            .unwrap_or_default()
+            .trim()
+            .to_owned()
+    })
+}
+
+/// Refuses a folder whose processes still live though the one that started them is gone. Their
+/// locks tell: unlike the ids in `run.json`, locks are not copied with the folder.
 ///
 /// # Errors
 /// Names the processes.
 pub(crate) fn refuse_survivors(layout: &Layout) -> Result<()> {
-    let Some(run) = RunFile::read(layout)? else {
-        return Ok(());
-    };
-    let living = run.living();
-    if living.is_empty() {
+    let folders = FileDrive::folders(&layout.enclosures()).into_iter();
+    let pids: Vec<String> = folders
+        .filter_map(|folder| holder(&folder.join("lock")))
+        .collect();
+    if pids.is_empty() {
         return Ok(());
     }
-    let pids: Vec<String> = living.iter().map(u32::to_string).collect();
     bail!(
         "processes of an earlier start of {} still live: {}; wait until they have ended, or end \
          them",
@@ -74,8 +88,6 @@ pub(crate) fn refuse_survivors(layout: &Layout) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::os;
-    use crate::up::run_file::tests::sample;
 
     #[test]
     fn a_locked_folder_is_refused_with_the_holder_and_free_again_after() {
@@ -92,21 +104,20 @@ mod tests {
     }
 
     #[test]
-    fn survivors_are_named() {
+    fn survivors_are_named_and_a_copy_has_none() {
         let folder = tempfile::tempdir().unwrap();
         let layout = Layout::new(folder.path());
         refuse_survivors(&layout).unwrap();
-        let mut child = std::process::Command::new("sleep")
-            .arg("60")
-            .spawn()
-            .unwrap();
-        sample(child.id(), os::process_start(child.id()))
-            .write(&layout)
-            .unwrap();
-        let error = refuse_survivors(&layout).unwrap_err().to_string();
-        child.kill().unwrap();
-        child.wait().unwrap();
-        assert!(error.contains(&child.id().to_string()), "{error}");
-        refuse_survivors(&layout).unwrap();
+        let [original, copy] = ["original", "copy"].map(|name| folder.path().join(name));
+        for root in [&original, &copy] {
+            std::fs::create_dir_all(root.join("enclosures/2")).unwrap();
+        }
+        let path = "enclosures/2/lock";
+        let _lock = FolderLock::acquire(&original.join(path)).unwrap();
+        std::fs::copy(original.join(path), copy.join(path)).unwrap();
+        let error = refuse_survivors(&Layout::new(&original)).unwrap_err();
+        let named = format!("still live: {};", std::process::id());
+        assert!(error.to_string().contains(&named), "{error}");
+        refuse_survivors(&Layout::new(&copy)).unwrap();
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod births;
 pub(crate) mod children;
+mod copies;
 pub(crate) mod description;
 pub(crate) mod layout;
 pub(crate) mod lock;
@@ -19,7 +20,6 @@ use anyhow::{Context as _, Result};
 use enfilade_cluster::env::Env;
 use prometheus::Registry;
 
-use crate::admin::commands::say;
 use crate::admin::routes::Admin;
 use crate::admin::server::AdminServer;
 use crate::cli::UpArgs;
@@ -60,7 +60,7 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
         started = start(&basis, prepared) => started?,
         _ = signals.stop() => return Ok(()),
     };
-    say(&cluster.greeting)?;
+    telemetry::announce(cluster.greeting.clone());
     let why = signals.stop().await;
     tracing::info!(?why, "stopping");
     signals.lose_patience();
@@ -105,6 +105,7 @@ async fn start(basis: &Basis, prepared: Prepared) -> Result<Running> {
         volume_target: basis.args.volume_target.unwrap_or(births::VOLUME_TARGET),
         meta_capacity: basis.args.meta_capacity,
         limits: Given::of_flags(&basis.args.limits),
+        backup: basis.args.backups.into(),
         layout: prepared.layout,
         description: prepared.description,
         token: prepared.token,

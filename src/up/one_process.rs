@@ -20,6 +20,7 @@ use crate::admin::local::LocalDrives;
 use crate::admin::{ActError, Enclosures, model};
 use crate::credentials::RootCredentials;
 use crate::files;
+use crate::role::backups::Scheduler;
 use crate::role::drives::{self, Bays, EmbeddedDrive, Node};
 use crate::role::gateway;
 use crate::role::meta::{self, Meta, OPEN_VOLUMES};
@@ -39,7 +40,7 @@ pub(crate) struct OneProcess {
     local: LocalNodes,
     local_drives: Arc<LocalDrives>,
     meta: Mutex<Option<Meta>>,
-    nodes: Mutex<BTreeMap<EnclosureId, Node>>,
+    nodes: Mutex<BTreeMap<EnclosureId, (Node, Scheduler)>>,
     ground: tokio::sync::Mutex<Ground>,
 }
 
@@ -52,7 +53,8 @@ impl OneProcess {
     ) -> Result<(Arc<Self>, Gateway)> {
         let env = &basis.env;
         ground.check_metadata()?;
-        let started = start_meta(basis, &ground).await?;
+        let started = start_meta(basis, &ground).await;
+        let started = started.map_err(|error| ground.with_restore_steps(error))?;
         let metadata = started.client();
         // Set once; a second time is impossible here.
         let _ = basis.admin.metadata.set(Arc::clone(&metadata));
@@ -148,14 +150,15 @@ impl OneProcess {
         let node = Node::start(&self.host, identity, &self.metadata, nodes, bays, None).await?;
         self.local.insert(node.service());
         self.local_drives.add(node.service());
-        lock(&self.nodes).insert(id, node);
+        let backups = Scheduler::start(&node, &self.metadata, ground.backup);
+        lock(&self.nodes).insert(id, (node, backups));
         Ok(())
     }
 
     /// What it consists of, for people.
     pub(crate) fn shape(&self) -> String {
         let nodes = lock(&self.nodes);
-        let drives: usize = nodes.values().map(Node::drive_count).sum();
+        let drives: usize = nodes.values().map(|(node, _)| node.drive_count()).sum();
         format!(
             "{} enclosures with {drives} drives in one process",
             nodes.len()
@@ -165,7 +168,7 @@ impl OneProcess {
     /// Stops nodes, then metadata.
     pub(crate) async fn stop(&self) {
         let nodes = std::mem::take(&mut *lock(&self.nodes));
-        futures::future::join_all(nodes.into_values().map(Node::stop)).await;
+        futures::future::join_all(nodes.into_values().map(stop_node)).await;
         let meta = lock(&self.meta).take();
         if let Some(meta) = meta {
             meta.stop().await;
@@ -197,7 +200,11 @@ impl OneProcess {
     }
 }
 
-/// Whether the cluster refuses an enclosure because it was removed for good.
+async fn stop_node((node, backups): (Node, Scheduler)) {
+    backups.stop().await;
+    node.stop().await;
+}
+
 /// Resumes the one replica; in a new cluster it begins.
 async fn start_meta(basis: &Basis, ground: &Ground) -> Result<Meta> {
     let folder = ground.layout.meta(META);
@@ -274,7 +281,7 @@ impl Enclosures for OneProcess {
         let node = lock(&self.nodes).remove(&id);
         if let Some(node) = node {
             self.local.remove(id);
-            node.stop().await;
+            stop_node(node).await;
         }
         Ok(write_run_file(&ground)?)
     }

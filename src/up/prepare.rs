@@ -15,10 +15,26 @@ use crate::os;
 use crate::up::description::{Description, Wish};
 use crate::up::layout::Layout;
 use crate::up::lock::{FolderLock, refuse_survivors};
-use crate::up::restore;
+use crate::up::{copies, restore};
 
 /// What may lie in a folder that holds no cluster yet: left-overs of a start that broke off early.
-const EARLY: [&str; 4] = ["lock", "credentials", "token", "run.json"];
+const EARLY: [&str; 5] = ["lock", "credentials", "token", "run.json", "cluster.toml"];
+
+/// What file systems, file browsers and version control put into a folder that is otherwise empty.
+const IGNORED: [&str; 12] = [
+    "lost+found",
+    ".snap",
+    ".snapshot",
+    ".snapshots",
+    ".zfs",
+    "aquota.user",
+    "aquota.group",
+    "System Volume Information",
+    ".DS_Store",
+    ".gitignore",
+    ".gitkeep",
+    ".keep",
+];
 
 /// A folder that is ours, with a description of the cluster in it, and the sockets to serve on.
 pub(crate) struct Prepared {
@@ -56,7 +72,7 @@ pub(crate) async fn prepare(args: &UpArgs, env: &Env) -> Result<Prepared> {
     }
     let described = Description::read(&layout)?;
     let kept = Token::from_file(&layout.token())?;
-    let (mut description, token) = match (described, kept) {
+    let (mut description, mut token) = match (described, kept) {
         (Some(description), Some(token)) => {
             description.agree(wish)?;
             if token.cluster != description.cluster {
@@ -88,6 +104,7 @@ pub(crate) async fn prepare(args: &UpArgs, env: &Env) -> Result<Prepared> {
         credentials.write(&layout.credentials())?;
     }
     token.write(&layout.token())?;
+    copies::separate(&layout, &description, &mut token, env)?;
     if !description.born && description.drive_bytes.is_none() {
         let count = description.drive_count().max(1) as u64;
         let size = os::file_system_size(layout.root()).ok();
@@ -121,7 +138,8 @@ fn refuse_foreign(layout: &Layout) -> Result<()> {
             .file_name();
         let name = name.to_string_lossy();
         let temporary = name.starts_with('.') && EARLY.iter().any(|early| name.contains(early));
-        if !temporary && !EARLY.contains(&name.as_ref()) {
+        let ignored = IGNORED.contains(&name.as_ref()) || name.starts_with(".Trash");
+        if !temporary && !ignored && !EARLY.contains(&name.as_ref()) {
             bail!("{root} holds no cluster, and is not empty ('{name}'): name another folder");
         }
     }
@@ -202,6 +220,17 @@ mod tests {
             "{error:#}"
         );
         assert!(!data.exists(), "nothing was made");
+    }
+
+    #[tokio::test]
+    async fn a_new_file_system_counts_as_empty() {
+        let folder = tempfile::tempdir().unwrap();
+        for name in ["lost+found", ".snapshots", ".Trash-1000"] {
+            fs::create_dir(folder.path().join(name)).unwrap();
+        }
+        let text = folder.path().to_str().unwrap();
+        assert_eq!(complaint(&["--data", text]).await, "none");
+        assert!(folder.path().join("lost+found").is_dir());
     }
 
     #[tokio::test]

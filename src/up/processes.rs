@@ -2,11 +2,12 @@
 //! gateway without state; it starts none again by itself.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use async_trait::async_trait;
 use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::root::Addresses;
@@ -19,7 +20,6 @@ use crate::credentials::RootCredentials;
 use crate::files::{self, Secrecy};
 use crate::role::drives::DistantNodes;
 use crate::role::gateway;
-use crate::role::life;
 use crate::role::meta::{self, OPEN_VOLUMES};
 use crate::settings::{
     Capacity, DriveConfig, DrivesConfig, Listen, MetaAddress, MetaConfig, NodeConfig, Role,
@@ -31,6 +31,12 @@ use crate::up::description::Member;
 use crate::up::ports;
 use crate::up::restore;
 use crate::up::run_file::{ProcessState, RunEnclosure};
+
+/// The start fails if the metadata service has no quorum after this time.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// The pause between two checks for that quorum.
+const METADATA_PAUSE: Duration = Duration::from_millis(200);
 
 /// The processes of a cluster.
 pub(crate) struct Processes {
@@ -103,14 +109,12 @@ impl Processes {
             .map(|replica| (replica.enclosure, replica.address));
         let life = ground.description.incarnation;
         let peers = meta::peers(&ground.token, life, addresses)?;
+        peers.prefer_configured();
         let metadata: Arc<dyn MetadataClient> = meta::remote_client(peers, self.env.clone());
         let _ = basis.admin.metadata.set(Arc::clone(&metadata));
         let _ = self.metadata.set(Arc::clone(&metadata));
-        if !life::is_first(&life) {
-            // The restored metadata is asked below whom it knows: it has to be served by then.
-            let live = ids.iter().map(|id| self.children.wait_for(*id, "live"));
-            futures::future::join_all(live).await;
-        }
+        let answered = self.await_metadata(metadata.as_ref(), &ids).await;
+        answered.map_err(|error| ground.with_restore_steps(error))?;
         let removed = self.enter_new(&ground, metadata.as_ref(), configs).await?;
         ids.retain(|id| !removed.contains(&EnclosureId::new(*id)));
         self.forget_all(&mut ground, removed).await?;
@@ -146,6 +150,26 @@ impl Processes {
         Ok(gateway)
     }
 
+    /// Waits until the metadata service has a quorum.
+    async fn await_metadata(&self, metadata: &dyn MetadataClient, ids: &[u32]) -> Result<()> {
+        let answers = async {
+            while metadata.watch(0, Duration::ZERO).await.is_err() {
+                self.env.clock.sleep(METADATA_PAUSE).await;
+            }
+        };
+        let all_ended = async {
+            while ids.iter().any(|id| self.children.lives(*id) == Some(true)) {
+                self.env.clock.sleep(METADATA_PAUSE).await;
+            }
+        };
+        tokio::select! {
+            () = answers => return Ok(()),
+            () = all_ended => {}
+            () = self.env.clock.sleep(METADATA_TIMEOUT) => {}
+        }
+        bail!("the metadata service has no quorum; the log of the enclosures above says why")
+    }
+
     /// Describes those no more that are missing because they were removed, and that was not written
     /// down here before a crash.
     async fn forget_removed(
@@ -175,8 +199,9 @@ impl Processes {
         Ok(())
     }
 
-    /// Enters the enclosures that have not joined, one after another, so that their places in the
-    /// chains follow their ids. Their processes wait for it. Answers those that were removed.
+    /// Enters the enclosures that have not joined or whose addresses changed, one after another, so
+    /// that their places in the chains follow their ids. Their processes wait for it. Answers those
+    /// that were removed.
     async fn enter_new(
         &self,
         ground: &Ground,
@@ -185,16 +210,14 @@ impl Processes {
     ) -> Result<Vec<EnclosureId>> {
         let mut removed = Vec::new();
         // A cluster that was restored may not know all of them any more.
-        let known = match life::is_first(&ground.description.incarnation) {
-            true => None,
-            false => Some(metadata.watch(0, Duration::ZERO).await?.topology.enclosures),
-        };
+        let known = metadata.watch(0, Duration::ZERO).await?.topology.enclosures;
         for (member, config) in ground.description.members.iter().zip(configs) {
-            let known = known
-                .as_ref()
-                .is_none_or(|known| known.contains_key(&member.id));
-            if !member.joined || !known {
-                let [shard, meta, admin] = config.addresses()?;
+            let [shard, meta, admin] = config.addresses()?;
+            let current = known.get(&member.id).is_some_and(|one| {
+                [&one.shard_address, &one.meta_address, &one.admin_address]
+                    == [&shard, &meta, &admin]
+            });
+            if !member.joined || !current {
                 let addresses = Addresses { shard, meta, admin };
                 let (id, chain) = (Some(member.id), member.chain);
                 match join(metadata, &self.env, id, chain, addresses).await {
@@ -309,28 +332,27 @@ fn entry(ground: &Ground, member: &Member, config: &NodeConfig) -> Result<RunEnc
     })
 }
 
-/// Writes the configurations of all enclosures. Ports are asked for once, and kept in them.
-fn configure(ground: &Ground, env: &Env) -> Result<Vec<NodeConfig>> {
-    let mut sockets = Vec::new();
-    for member in &ground.description.members {
-        let path = ground.layout.node_config(member.id);
-        sockets.push(if path.exists() {
-            let kept = NodeConfig::load_file(&path)?;
-            let node = kept.node.as_ref().map(|node| node.listen);
-            let meta = match &kept.meta {
-                Some(meta) => meta.listen,
-                None => ports::free(1, env)?[0],
-            };
-            (
-                kept.admin.listen,
-                node.context("node.listen is gone")?,
-                meta,
-            )
-        } else {
-            let free = ports::free(3, env)?;
-            (free[0], free[1], free[2])
-        });
+/// The admin, node and metadata addresses of an enclosure: chosen once, then kept in its
+/// configuration.
+fn sockets(path: &Path, env: &Env) -> Result<(SocketAddr, SocketAddr, SocketAddr)> {
+    if !path.exists() {
+        let free = ports::free(3, env)?;
+        return Ok((free[0], free[1], free[2]));
     }
+    let kept = NodeConfig::load_file(path)?;
+    let node = kept.node.context("node.listen is gone")?;
+    let meta = match &kept.meta {
+        Some(meta) => meta.listen,
+        None => ports::free(1, env)?[0],
+    };
+    Ok((kept.admin.listen, node.listen, meta))
+}
+
+/// Writes the configurations of all enclosures.
+fn configure(ground: &Ground, env: &Env) -> Result<Vec<NodeConfig>> {
+    let members = ground.description.members.iter();
+    let sockets = members.map(|member| sockets(&ground.layout.node_config(member.id), env));
+    let sockets = sockets.collect::<Result<Vec<_>>>()?;
     let metas = ground.description.members.iter().zip(&sockets);
     // All run the metadata service: replicas come and go.
     let metadata: Vec<MetaAddress> = metas
@@ -376,6 +398,7 @@ fn configure(ground: &Ground, env: &Env) -> Result<Vec<NodeConfig>> {
                 shelf_capacity,
             }),
             gateway: None,
+            backup: ground.backup,
             limits: ground.limits.clone(),
         };
         let path = ground.layout.node_config(member.id);

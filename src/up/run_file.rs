@@ -7,7 +7,6 @@ use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::files::{self, Secrecy};
-use crate::os;
 use crate::up::layout::Layout;
 
 /// The processes of a cluster.
@@ -17,6 +16,9 @@ pub(crate) struct RunFile {
     pub(crate) pid: u32,
     /// When it began, in ticks since the machine did: ids are used again, the two together not.
     pub(crate) started: Option<u64>,
+    /// The absolute path of the folder that they run in. In a copy it names the original.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) root: Option<String>,
     /// Where S3 is served.
     pub(crate) s3: SocketAddr,
     /// Where metrics, health and the admin API are served.
@@ -91,25 +93,6 @@ impl RunFile {
         files::replace(&layout.run_file(), text.as_bytes(), Secrecy::Public)
     }
 
-    /// The processes named here that live: the very ones, not others under their ids.
-    pub(crate) fn living(&self) -> Vec<u32> {
-        let parent = (Some(self.pid), self.started);
-        let children = self
-            .enclosures
-            .iter()
-            .map(|enclosure| (enclosure.pid, enclosure.started));
-        let mut pids: Vec<u32> = std::iter::once(parent)
-            .chain(children)
-            .filter_map(|(pid, started)| {
-                let pid = pid.filter(|pid| *pid != std::process::id())?;
-                (os::process_start(pid)? == started?).then_some(pid)
-            })
-            .collect();
-        pids.sort_unstable();
-        pids.dedup();
-        pids
-    }
-
     /// The process of an enclosure.
     pub(crate) fn enclosure_mut(&mut self, id: u32) -> Option<&mut RunEnclosure> {
         self.enclosures
@@ -138,6 +121,7 @@ pub(crate) mod tests {
         RunFile {
             pid: u32::MAX,
             started: Some(1),
+            root: None,
             s3: "127.0.0.1:1".parse().unwrap(),
             admin: "127.0.0.1:2".parse().unwrap(),
             processes: true,
@@ -165,23 +149,5 @@ pub(crate) mod tests {
             (&enclosure["meta"], &enclosure["chain"]),
             (&true.into(), &1.into())
         );
-    }
-
-    #[test]
-    fn a_living_child_is_found_and_another_process_under_its_id_is_not_taken_for_it() {
-        let mut child = std::process::Command::new("sleep")
-            .arg("60")
-            .spawn()
-            .unwrap();
-        let start = os::process_start(child.id());
-        assert_eq!(sample(child.id(), start).living(), [child.id()]);
-        assert!(
-            sample(child.id(), start.map(|start| start + 1))
-                .living()
-                .is_empty()
-        );
-        child.kill().unwrap();
-        child.wait().unwrap();
-        assert!(sample(child.id(), start).living().is_empty());
     }
 }

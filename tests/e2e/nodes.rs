@@ -97,7 +97,13 @@ impl Site {
         })
         .await;
         for node in NODES.into_iter().filter(|_| object.is_some()) {
-            let get = || self.client(node).get_object().bucket("kept").key("k").send();
+            let get = || {
+                self.client(node)
+                    .get_object()
+                    .bucket("kept")
+                    .key("k")
+                    .send()
+            };
             until(|| async { get().await.is_ok() }).await;
             let body = get().await.unwrap().body.collect().await.unwrap();
             assert_eq!(Some(&body.to_vec()[..]), object);

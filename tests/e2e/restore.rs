@@ -1,6 +1,6 @@
 //! The metadata is restored from a backup that is older than what is on the drives.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use aws_sdk_s3::Client;
@@ -211,7 +211,8 @@ fn logs(data: &Path) -> BTreeMap<PathBuf, u64> {
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();
-            if path.is_dir() {
+            // Scheduled backups come and go during the walk.
+            if path.is_dir() && !path.ends_with("meta-backups") {
                 folders.push(path);
             } else if path.parent().unwrap().ends_with("shards") {
                 let len = path.metadata().unwrap().len();
@@ -221,4 +222,84 @@ fn logs(data: &Path) -> BTreeMap<PathBuf, u64> {
     }
     assert!(!found.is_empty());
     found
+}
+
+/// The scheduled backups of a cluster, newest first.
+async fn scheduled(data: &Path) -> Vec<PathBuf> {
+    let output = run(&["meta", "list", "--json", "--data", data.to_str().unwrap()]).await;
+    let listed: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
+    let folder = |backup: &Value| PathBuf::from(backup["folder"].as_str().unwrap());
+    listed.iter().map(folder).collect()
+}
+
+/// Waits until two enclosures each have a backup that began after this call.
+async fn await_new_backups(cluster: &Cluster) {
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
+    let name = format!("backup-{now}");
+    until(|| async {
+        let all = scheduled(&cluster.data()).await;
+        let new = all.iter().filter(|one| *one.file_name().unwrap() > *name);
+        let shelves: BTreeSet<_> = new.map(|one| one.ancestors().nth(3)).collect();
+        shelves.len() >= 2
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn processes_take_backups_on_m_plus_one_enclosures_by_default() {
+    let mut cluster = Cluster::start(&[&SMALL[..], &["--processes"]].concat()).await;
+    until(|| async {
+        let status = cluster.status().await;
+        status["backups"]["enclosures"] == serde_json::json!([1, 2])
+    })
+    .await;
+    cluster.stop().await;
+    let backups = scheduled(&cluster.data()).await;
+    assert!(backups.len() >= 2, "{backups:?}");
+    for backup in backups {
+        let verified = run(&["meta", "verify", backup.to_str().unwrap()]).await;
+        assert!(verified.status.success(), "{verified:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_corrupt_lone_store_is_restored_with_the_command_in_its_error() {
+    let schedule = ["--backup-interval", "1s", "--backup-keep", "1"];
+    let mut cluster = Cluster::start(&[&SMALL[..], &schedule].concat()).await;
+    let (client, data) = (cluster.client(), cluster.data());
+    client.create_bucket().bucket(BUCKET).send().await.unwrap();
+    put(&client, BUCKET, "key", &bytes(1, LEN)).await;
+    let first = cluster.status().await["cluster"].clone();
+    until(|| async { !scheduled(&data).await.is_empty() }).await;
+    let oldest = scheduled(&data).await.pop().unwrap();
+    await_new_backups(&cluster).await;
+    cluster.stop().await;
+    assert!(!oldest.exists(), "it was rotated");
+
+    std::fs::write(data.join("enclosures/1/meta/db/CURRENT"), b"rot").unwrap();
+    let any = "127.0.0.1:0";
+    let up = ["up", "--s3", any, "--admin", any, "--data"];
+    let refusal = run(&[&up[..], &[data.to_str().unwrap()]].concat()).await;
+    assert!(!refusal.status.success());
+    let text = String::from_utf8(refusal.stderr).unwrap();
+    let mut commands = text
+        .lines()
+        .filter_map(|line| line.strip_prefix("  enfilade "));
+    let command: Vec<&str> = commands.next_back().expect(&text).split(' ').collect();
+    let backups = scheduled(&data).await;
+    assert_eq!(Path::new(command[2]), backups[0]);
+    let restored = run(&command).await;
+    assert!(restored.status.success(), "{restored:?}");
+
+    cluster.up().await;
+    until_told(&cluster).await;
+    assert_eq!(get(&cluster.client(), BUCKET, "key").await, bytes(1, LEN));
+    let status = cluster.status().await;
+    assert_eq!(status["cluster"], first);
+    assert_eq!(status["backups"]["interval_seconds"], Value::Null);
+    assert_eq!(scheduled(&data).await, backups);
+    cluster.admin(&["meta", "restore", "finish"]).await.unwrap();
+    await_new_backups(&cluster).await;
+    cluster.stop().await;
+    assert!(backups.iter().all(|backup| backup.exists()), "kept a week");
 }

@@ -1,9 +1,18 @@
 //! How the program starts, and how it refuses to.
 
 use std::os::unix::fs::PermissionsExt as _;
-use std::process::Output;
+use std::path::Path;
+use std::process::{Output, Stdio};
 
-use crate::cluster::{Cluster, files_in, lives, program, run, until};
+use serde_json::Value;
+use tokio::process::Child;
+
+use crate::cluster::{
+    Cluster, PASSWORD, USER, bytes, client, eventually, files_in, lives, program, run, until,
+};
+use crate::objects::{get, put};
+
+const TINY: [&str; 6] = ["--profile", "2+1", "--enclosures", "3", "--drives", "1"];
 
 fn complaint(output: &Output) -> String {
     assert!(!output.status.success(), "it must not start");
@@ -117,4 +126,112 @@ fn kill(signal: &str, pid: u32) {
         .args([signal, &pid.to_string()])
         .status();
     assert!(status.unwrap().success(), "kill {signal} {pid}");
+}
+
+/// Starts `up` with these output streams; returns it with its `run.json` once it is ready.
+async fn start_with(data: &Path, flags: &[&str], [out, log]: [Stdio; 2]) -> (Child, Value) {
+    let mut command = program(&["up", "--s3", "127.0.0.1:0", "--admin", "127.0.0.1:0"]);
+    command.args(flags).arg("--data").arg(data);
+    let child = command.stdout(out).stderr(log).spawn().unwrap();
+    let run_file = eventually(|| async {
+        assert!(lives(child.id().unwrap()), "`up` has ended");
+        let text = std::fs::read(data.join("run.json")).unwrap_or_default();
+        let run: Value = serde_json::from_slice(&text).unwrap_or_default();
+        (run["pid"] == child.id().unwrap()).then_some(run).ok_or(())
+    })
+    .await;
+    let s3 = s3_of(&run_file);
+    eventually(|| s3.list_buckets().send()).await;
+    (child, run_file)
+}
+
+fn s3_of(run_file: &Value) -> aws_sdk_s3::Client {
+    let address = run_file["s3"].as_str().unwrap().parse().unwrap();
+    client(address, USER, PASSWORD)
+}
+
+async fn stop(mut child: Child) {
+    kill("-TERM", child.id().unwrap());
+    assert!(child.wait().await.unwrap().success());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn output_that_is_full_closed_or_blocked_does_not_stop_the_server() {
+    let full = || std::fs::File::create("/dev/full").unwrap().into();
+    let closed = || std::io::pipe().unwrap().1.into();
+    // A socket whose buffer is full, and that nobody reads.
+    let (mut blocked, _unread) = std::os::unix::net::UnixStream::pair().unwrap();
+    blocked.set_nonblocking(true).unwrap();
+    while std::io::Write::write(&mut blocked, &[0; 512]).is_ok() {}
+    blocked.set_nonblocking(false).unwrap();
+    let blocked = || std::os::fd::OwnedFd::from(blocked.try_clone().unwrap()).into();
+    let folder = tempfile::tempdir().unwrap();
+    let streams = [
+        [full(), full()],
+        [closed(), closed()],
+        [blocked(), blocked()],
+    ];
+    for (number, streams) in streams.into_iter().enumerate() {
+        let (child, run_file) = start_with(folder.path(), &TINY, streams).await;
+        let (s3, bucket) = (s3_of(&run_file), format!("bucket-{number}"));
+        s3.create_bucket().bucket(&bucket).send().await.unwrap();
+        stop(child).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_of_a_running_cluster_starts_and_stays_apart_from_it() {
+    for form in [&[][..], &["--processes"]] {
+        let flags = [&TINY[..], &["--backup-interval", "off"], form].concat();
+        let mut original = Cluster::start(&flags).await;
+        let first = original.client();
+        first.create_bucket().bucket("both").send().await.unwrap();
+        put(&first, "both", "key", &bytes(1, 100_000)).await;
+        let copy = original.data().with_file_name("copy");
+        let pids = original.enclosures();
+        let pids = pids.iter().map(|one| one["pid"].as_u64().unwrap() as u32);
+        // Frozen, as by a snapshot.
+        pids.clone().for_each(|pid| kill("-STOP", pid));
+        let mut cp = std::process::Command::new("cp");
+        let copied = cp.arg("-a").arg(original.data()).arg(&copy).status();
+        pids.for_each(|pid| kill("-CONT", pid));
+        assert!(copied.unwrap().success());
+
+        let (child, run_file) = start_with(&copy, &flags, [Stdio::null(), Stdio::inherit()]).await;
+        let second = s3_of(&run_file);
+        assert_eq!(get(&second, "both", "key").await, bytes(1, 100_000));
+        put(&second, "both", "key", &bytes(2, 100_000)).await;
+        assert_eq!(get(&first, "both", "key").await, bytes(1, 100_000));
+        put(&first, "both", "key", &bytes(3, 100_000)).await;
+        original.stop().await;
+        assert_eq!(get(&second, "both", "key").await, bytes(2, 100_000));
+        stop(child).await;
+        let token = |data: &Path| std::fs::read(data.join("token")).unwrap();
+        assert_eq!(token(&copy) == token(&original.data()), form.is_empty());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn processes_start_when_all_their_ports_have_changed() {
+    let mut cluster = Cluster::start(&[&TINY[..], &["--processes"]].concat()).await;
+    let s3 = cluster.client();
+    s3.create_bucket().bucket("moved").send().await.unwrap();
+    put(&s3, "moved", "key", &bytes(1, 100_000)).await;
+    let addresses = |cluster: &Cluster| -> Vec<String> {
+        let names = ["admin", "meta_address", "shard_address"];
+        let of = |one: Value| names.map(|name| one[name].as_str().unwrap().to_owned());
+        cluster.enclosures().into_iter().flat_map(of).collect()
+    };
+    let old = addresses(&cluster);
+    cluster.stop().await;
+    // Binding fails only if another test has taken the port, which has the same effect.
+    let _taken = std::net::TcpListener::bind(&old[1]);
+    cluster.up().await;
+    assert!(addresses(&cluster).iter().all(|new| !old.contains(new)));
+    assert_eq!(
+        get(&cluster.client(), "moved", "key").await,
+        bytes(1, 100_000)
+    );
+    cluster.await_health(true).await;
+    cluster.stop().await;
 }

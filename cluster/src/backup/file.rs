@@ -10,6 +10,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead as _, BufReader, BufWriter, ErrorKind, Read as _, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use crc_fast::{CrcAlgorithm, Digest};
@@ -43,12 +44,13 @@ fn checksum(number: u64, body: &[u8]) -> u32 {
 }
 
 impl Writer {
-    /// Begins a file; one that is there is replaced.
+    /// Begins a file that only its owner can read; one that is there is replaced.
     pub(super) fn create(path: &Path) -> Result<Self, BackupError> {
         let file = OpenOptions::new()
             .write(true)
             .create(true)
             .truncate(true)
+            .mode(0o600)
             .open(path);
         let mut writer = Self {
             path: path.to_owned(),

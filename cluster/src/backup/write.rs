@@ -1,6 +1,7 @@
 //! Making a backup of a cluster that runs.
 
 use std::fs::{self, File};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use async_trait::async_trait;
@@ -59,7 +60,11 @@ pub async fn write(source: &dyn Source, folder: &Path, env: &Env) -> Result<Mani
 }
 
 fn prepare(folder: &Path) -> Result<(), BackupError> {
-    fs::create_dir_all(folder).map_err(BackupError::io(folder))?;
+    let made = fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(folder);
+    made.map_err(BackupError::io(folder))?;
     let mut entries = fs::read_dir(folder).map_err(BackupError::io(folder))?;
     if entries.next().is_some() {
         return Err(BackupError::NotEmpty(folder.to_owned()));

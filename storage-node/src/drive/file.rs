@@ -19,6 +19,9 @@ use crate::drive::superblock::{self, Superblock, SuperblockError};
 const LOCK: &str = "lock";
 const INDEX: &str = "index";
 
+/// The folder of a drive that holds metadata backups. The engine never opens it.
+pub const BACKUPS: &str = "meta-backups";
+
 /// What an unformatted folder may hold: a file system's own folder, and what a crash leaves of a
 /// format that did not get to its superblock.
 const UNFORMATTED: [&str; 3] = [LOST_AND_FOUND, LOCK, "superblock.new"];
@@ -26,7 +29,8 @@ const UNFORMATTED: [&str; 3] = [LOST_AND_FOUND, LOCK, "superblock.new"];
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// What a drive consists of beside its superblock.
-const CONTENT: [&str; 8] = [
+const CONTENT: [&str; 9] = [
+    BACKUPS,
     LOST_AND_FOUND,
     LOCK,
     INDEX,
@@ -453,6 +457,10 @@ impl Drive for FileDrive {
 
     fn space(&self) -> Result<Space> {
         Ok(sys::space(&self.folder)?)
+    }
+
+    fn backup_folder(&self) -> Option<PathBuf> {
+        Some(self.root.join(BACKUPS))
     }
 
     fn index_folder(&self) -> Option<PathBuf> {

@@ -195,6 +195,11 @@ pub trait Drive: Send + Sync + 'static {
         None
     }
 
+    /// The folder for metadata backups, which may not exist yet; none if the drive has no paths.
+    fn backup_folder(&self) -> Option<PathBuf> {
+        None
+    }
+
     /// Where an index may keep files of its own; none: it lives in memory, and is rebuilt.
     fn index_folder(&self) -> Option<PathBuf>;
 }

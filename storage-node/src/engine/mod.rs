@@ -201,6 +201,8 @@ pub struct Engine {
     capacity: Option<u64>,
     /// Bytes of logs in the making, by compaction.
     successors: AtomicU64,
+    /// Bytes of metadata backups on the drive.
+    backups: AtomicU64,
     space: Mutex<Option<(Duration, Fill)>>,
     /// The drive's clock when it was opened, and the machine's.
     clock: (u64, Duration),
@@ -417,6 +419,24 @@ impl Engine {
         Some((self.drive.index_folder()?, self.drive.space().ok()?))
     }
 
+    /// The folder for metadata backups. The path follows the drive if it is moved or unmounted,
+    /// and is valid only while this engine lives.
+    pub fn backup_folder(&self) -> Option<std::path::PathBuf> {
+        self.drive.backup_folder()
+    }
+
+    /// The size of the backups on the drive, as last set.
+    pub fn backup_bytes(&self) -> u64 {
+        self.backups.load(Ordering::Relaxed)
+    }
+
+    /// Sets the size of the backups in [`Engine::backup_folder`], which counts as used space.
+    pub fn set_backup_bytes(&self, bytes: u64) {
+        if self.backups.swap(bytes, Ordering::Relaxed) != bytes {
+            *lock(&self.space) = None;
+        }
+    }
+
     /// The room on the drive at this moment.
     fn fill_now(&self) -> Result<Fill, EngineError> {
         let device = self.drive.space().map_err(|error| self.fail(&error))?;
@@ -431,8 +451,9 @@ impl Engine {
             dead += log.row.dead.saturating_sub(log.row.punched);
         }
         let capacity = self.capacity.unwrap_or(device.total);
+        let taken = ours.saturating_add(self.backup_bytes());
         let free = match self.capacity {
-            Some(capacity) => capacity.saturating_sub(ours).min(device.available),
+            Some(capacity) => capacity.saturating_sub(taken).min(device.available),
             None => device.available.min(capacity),
         };
         Fill {

@@ -134,7 +134,6 @@ impl Engine {
             rows.clear_log(log)?;
         }
         let committer = host.committers.of(drive.file_system());
-        let committer = committer.map_err(|error| EngineOpenError::Failed(error.to_string()))?;
         let settings = &host.settings;
         // A log is open twice: with and without the page cache.
         let cached_files = 2 * settings.open_logs as usize + usize::from(settings.open_index_files);
@@ -142,7 +141,7 @@ impl Engine {
             id,
             drive,
             index,
-            committer,
+            committer: committer.map_err(|error| EngineOpenError::Failed(error.to_string()))?,
             appends: Budget::new(settings.drive_queue.get()),
             reads: Arc::new(Semaphore::new(settings.drive_reads as usize)),
             recent: super::read::Recent::default(),
@@ -160,6 +159,7 @@ impl Engine {
             pacer: super::pacer::Pacer::default(),
             capacity,
             successors: AtomicU64::new(0),
+            backups: AtomicU64::new(0),
             space: Mutex::default(),
             clock: (base, host.env.clock.now()),
             host: host.clone(),

@@ -1,0 +1,14 @@
+//! Scheduled metadata backups (PROTOCOLS 9).
+//!
+//! There is no coordinator. Every node derives the same m+1 enclosures from the root view. Each of
+//! them pulls its own copy through the export calls, onto one of its data drives.
+
+mod catalog;
+pub(crate) mod metrics;
+mod scheduler;
+mod summary;
+mod writer;
+
+pub(crate) use self::catalog::{drive_folders, list, shelved_drives, with_restore_steps};
+pub(crate) use self::scheduler::Scheduler;
+pub(crate) use self::summary::{Summary, local_reports, summary};

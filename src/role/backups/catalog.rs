@@ -1,0 +1,197 @@
+//! The backups on drives: their folders, their sizes and their rotation. Everything here blocks.
+//!
+//! A drive holds `meta-backups/backup-MILLISECONDS` for each verified backup, and
+//! `meta-backups/partial` while one is being written. Other entries belong to the operator: they
+//! count as used space and are never removed.
+
+use std::cmp::Reverse;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, anyhow};
+use enfilade_cluster::backup::{self, Manifest};
+use enfilade_cluster::env::Env;
+use enfilade_placement::{ClusterId, Incarnation};
+use enfilade_storage_node::drive::file::{BACKUPS, FileDrive};
+
+use crate::admin::status::duration;
+use crate::settings::NodeConfig;
+
+/// The folder of a backup that has not been verified yet.
+pub(super) const PARTIAL: &str = "partial";
+
+const PREFIX: &str = "backup-";
+
+/// A complete backup. Only its manifest has been checked.
+#[derive(Debug, Clone)]
+pub(crate) struct Backup {
+    /// The folder that `meta restore` and `meta verify` read.
+    pub(crate) folder: PathBuf,
+    /// What the folder holds.
+    pub(crate) manifest: Manifest,
+}
+
+impl Backup {
+    /// The time since the backup began, in seconds.
+    pub(crate) fn age_seconds(&self, now_ms: u64) -> u64 {
+        now_ms.saturating_sub(self.manifest.begun_ms) / 1000
+    }
+}
+
+/// The name of the folder of a verified backup.
+pub(super) fn name(manifest: &Manifest) -> String {
+    format!("{PREFIX}{}", manifest.begun_ms)
+}
+
+/// The folders in a drive's backup folder that the scheduler has named.
+fn named(store: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    FileDrive::folders(store).into_iter().filter(|folder| {
+        let name = folder.file_name().and_then(|name| name.to_str());
+        let number = name.and_then(|name| name.strip_prefix(PREFIX));
+        number.is_some_and(|number| number.parse::<u64>().is_ok())
+    })
+}
+
+/// The backups of a cluster in the backup folders of some drives, newest first.
+pub(super) fn in_stores(stores: &[PathBuf], cluster: ClusterId) -> Vec<Backup> {
+    let read = |folder: PathBuf| {
+        let manifest = backup::manifest(&folder).ok()?;
+        (manifest.cluster == cluster).then_some(Backup { folder, manifest })
+    };
+    let folders = stores.iter().flat_map(|store| named(store));
+    let mut found: Vec<Backup> = folders.filter_map(read).collect();
+    found.sort_by_key(|backup| Reverse(backup.manifest.begun_ms));
+    found
+}
+
+/// The backups of a cluster on some drives, newest first. The drives need not be served.
+pub(crate) fn list(drives: &[PathBuf], cluster: ClusterId) -> Vec<Backup> {
+    let stores: Vec<PathBuf> = drives.iter().map(|drive| drive.join(BACKUPS)).collect();
+    in_stores(&stores, cluster)
+}
+
+/// The drive folders on some shelves.
+pub(crate) fn shelved_drives(shelves: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {
+    let shelves = shelves.into_iter();
+    shelves
+        .flat_map(|shelf| FileDrive::folders(&shelf))
+        .collect()
+}
+
+/// The drive folders of a node: the configured ones, and those on its shelf.
+pub(crate) fn drive_folders(config: &NodeConfig) -> Vec<PathBuf> {
+    let Some(node) = &config.node else {
+        return Vec::new();
+    };
+    let mut folders = shelved_drives(node.shelf.clone());
+    folders.extend(node.drives.iter().map(|drive| drive.folder.clone()));
+    folders.sort();
+    folders.dedup();
+    folders
+}
+
+/// The size of all files below a folder.
+pub(super) fn bytes_in(folder: &Path) -> u64 {
+    let size = |entry: io::Result<fs::DirEntry>| {
+        let entry = entry.ok()?;
+        let metadata = entry.metadata().ok()?;
+        Some(match metadata.is_dir() {
+            true => bytes_in(&entry.path()),
+            false => metadata.len(),
+        })
+    };
+    fs::read_dir(folder).map_or(0, |entries| entries.filter_map(size).sum())
+}
+
+/// Removes a folder if it exists.
+pub(super) fn remove(folder: &Path) -> Result<()> {
+    match fs::remove_dir_all(folder) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(error).with_context(|| format!("cannot remove {}", folder.display()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Removes a backup. The rename keeps a crash from leaving half of it under its name.
+pub(super) fn discard(folder: &Path) -> Result<()> {
+    let partial = folder.with_file_name(PARTIAL);
+    remove(&partial)?;
+    fs::rename(folder, &partial).with_context(|| format!("cannot remove {}", folder.display()))?;
+    remove(&partial)
+}
+
+/// Which backups outlast a rotation.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Retention {
+    /// The number of backups to keep.
+    pub(super) keep: usize,
+    /// Backups from before this incarnation are kept in addition: the restore can still be undone.
+    pub(super) keep_before: Option<Incarnation>,
+}
+
+impl Retention {
+    pub(super) fn protects(self, backup: &Backup) -> bool {
+        let incarnation = backup.manifest.incarnation;
+        self.keep_before.is_some_and(|now| incarnation < now)
+    }
+}
+
+/// Removes the oldest backups, and those with an unreadable manifest, after `new` was verified.
+/// `new` stays even if the clock was set back.
+pub(super) fn rotate(stores: &[PathBuf], new: &Backup, retention: Retention) -> Result<()> {
+    let mut others = in_stores(stores, new.manifest.cluster);
+    others.retain(|other| other.folder != new.folder && !retention.protects(other));
+    let surplus = others.into_iter().skip(retention.keep.saturating_sub(1));
+    let damaged = stores.iter().flat_map(|store| named(store));
+    let damaged = damaged.filter(|folder| backup::manifest(folder).is_err());
+    let mut folders = surplus.map(|old| old.folder).chain(damaged);
+    folders.try_for_each(|folder| discard(&folder))
+}
+
+/// Adds the recovery steps to the error of a metadata service that does not start: the newest
+/// backup on `drives` that verifies, and the command that restores it. `target` is the flag of
+/// `meta restore` that names the cluster, with its value.
+pub(crate) fn with_restore_steps(
+    error: anyhow::Error,
+    drives: &[PathBuf],
+    cluster: ClusterId,
+    (flag, target): (&str, &Path),
+) -> anyhow::Error {
+    let mut backups = list(drives, cluster).into_iter();
+    let (found, folder) = match backups.find(|one| backup::verify(&one.folder).is_ok()) {
+        Some(newest) => {
+            let age = duration(newest.age_seconds(Env::real().clock.wall_ms()));
+            let text = format!("The newest intact backup on the drives is {age} old.");
+            (text, shell_word(&newest.folder))
+        }
+        None => (
+            "The drives hold no intact backup: use one that `enfilade meta backup` wrote.".into(),
+            "BACKUP".to_owned(),
+        ),
+    };
+    let target = shell_word(target);
+    anyhow!(
+        "{error:#}\n\
+         If the metadata is lost or corrupt, restore a backup. Objects written after it are lost \
+         from their buckets.\n\
+         {found}\n  \
+         enfilade meta restore {folder} {flag} {target} --replace {cluster}\n\
+         Then start the cluster, check `enfilade meta restore status`, and run \
+         `enfilade meta restore finish`."
+    )
+}
+
+/// A path as one argument of a shell command.
+fn shell_word(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    let plain = |sign: char| sign.is_ascii_alphanumeric() || "/._-+:@".contains(sign);
+    match text.chars().all(plain) {
+        true => text.into_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,295 @@
+//! Decides when and where an enclosure takes its next backup.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use enfilade_cluster::api::MetadataClient;
+use enfilade_cluster::api::root::RootView;
+use enfilade_cluster::backup;
+use enfilade_cluster::env::Env;
+use enfilade_placement::{DriveState, EnclosureId, EnclosureState};
+use enfilade_storage_node::server::StorageNode;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::catalog::{self, Backup, Retention};
+use super::writer::{NoSpace, Store};
+use super::{metrics, summary};
+use crate::role::drives::Node;
+use crate::settings::backup::BackupConfig;
+
+/// The delay before the first backup, so that the other enclosures have attached their drives.
+const START_DELAY: Duration = Duration::from_secs(2);
+
+/// The time between two scans of the drives, unless the interval is shorter.
+const SCAN_PERIOD: Duration = Duration::from_secs(5);
+
+/// The delay after a failure doubles from [`SCAN_PERIOD`] up to this.
+const RETRY_MAX: Duration = Duration::from_secs(600);
+
+/// A shutdown waits this long for a backup that is blocked on its drive.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The enclosures of one process take turns: a metadata replica serves few exports at a time.
+static TURN: Mutex<()> = Mutex::new(());
+
+/// The background task that backs the metadata up to the drives of one enclosure.
+pub(crate) struct Scheduler {
+    stop: DropGuard,
+    task: JoinHandle<()>,
+}
+
+impl Scheduler {
+    /// Starts the task. With backups switched off, it only counts existing ones as used space.
+    pub(crate) fn start(
+        node: &Node,
+        metadata: &Arc<dyn MetadataClient>,
+        config: BackupConfig,
+    ) -> Self {
+        let stop = CancellationToken::new();
+        let env = Env::real();
+        let worker = Worker {
+            node: Arc::clone(node.service()),
+            metadata: Arc::clone(metadata),
+            view: node.view(),
+            config,
+            stop: stop.clone(),
+            not_before: env.clock.now() + START_DELAY,
+            env,
+            retry: SCAN_PERIOD,
+        };
+        Self {
+            stop: stop.drop_guard(),
+            task: tokio::spawn(worker.run()),
+        }
+    }
+
+    /// Abandons a backup in progress, and releases the drives.
+    pub(crate) async fn stop(self) {
+        drop(self.stop);
+        if tokio::time::timeout(STOP_TIMEOUT, self.task).await.is_err() {
+            tracing::warn!("a metadata backup did not stop in time");
+        }
+    }
+}
+
+/// The m+1 enclosures that take backups: those with the lowest ids, spread over the chains, among
+/// the enclosures that run and have a healthy drive.
+pub(super) fn chosen(view: &RootView) -> Vec<EnclosureId> {
+    let drives = view.topology.drives.values();
+    let healthy = drives.filter(|drive| drive.state == DriveState::Healthy);
+    let with_drive: BTreeSet<EnclosureId> = healthy.map(|drive| drive.enclosure).collect();
+    let mut per_chain: BTreeMap<_, usize> = BTreeMap::new();
+    let mut ranked = Vec::new();
+    for enclosure in view.topology.enclosures.values() {
+        let runs = matches!(
+            enclosure.state,
+            EnclosureState::Up | EnclosureState::Suspect
+        );
+        if runs && with_drive.contains(&enclosure.id) {
+            let rank = per_chain.entry(enclosure.chain).or_default();
+            ranked.push((*rank, enclosure.id));
+            *rank += 1;
+        }
+    }
+    ranked.sort_unstable();
+    ranked.truncate(view.profile.map_or(0, |profile| profile.m() + 1));
+    ranked.into_iter().map(|(_, id)| id).collect()
+}
+
+struct Worker {
+    env: Env,
+    node: Arc<StorageNode>,
+    metadata: Arc<dyn MetadataClient>,
+    view: watch::Receiver<Arc<RootView>>,
+    config: BackupConfig,
+    stop: CancellationToken,
+    /// No backup begins before this monotonic time.
+    not_before: Duration,
+    /// The delay after the next failure.
+    retry: Duration,
+}
+
+impl Worker {
+    async fn run(mut self) {
+        let (clock, stop) = (Arc::clone(&self.env.clock), self.stop.clone());
+        let enclosure = self.node.identity().enclosure;
+        let period = self.config.interval.0.unwrap_or(SCAN_PERIOD);
+        let mut pause = START_DELAY;
+        loop {
+            let round = tokio::task::spawn_blocking(move || {
+                self.round();
+                self
+            });
+            let Ok(worker) = round.await else { break };
+            self = worker;
+            tokio::select! {
+                () = stop.cancelled() => break,
+                () = clock.sleep(pause) => pause = period.min(SCAN_PERIOD),
+            }
+        }
+        summary::withdraw(enclosure);
+    }
+
+    /// Scans the drives, and takes a backup if one is due. Blocks.
+    fn round(&mut self) {
+        let view = Arc::clone(&self.view.borrow());
+        let identity = self.node.identity();
+        let engines = self.node.engines().into_iter();
+        let working = engines.filter(|engine| engine.failure().is_none());
+        let stores: Vec<Store> = working.filter_map(Store::open).collect();
+        let backups = self.report(&stores, &view);
+        let clock = Arc::clone(&self.env.clock);
+        let Some(interval) = self.interval(&view) else {
+            return;
+        };
+        let is_recent = |backup: &Backup| {
+            let age = clock.wall_ms().checked_sub(backup.manifest.begun_ms);
+            backup.manifest.incarnation == identity.incarnation
+                && age.is_some_and(|age| Duration::from_millis(age) < interval)
+        };
+        if clock.now() < self.not_before
+            || backups.iter().any(is_recent)
+            || !chosen(&view).contains(&identity.enclosure)
+        {
+            return;
+        }
+        let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+        let began = clock.now();
+        let delay = match self.take(&stores, &backups, &view) {
+            // Backups that are slow for their interval run at most half of the time.
+            Ok(()) => {
+                self.retry = SCAN_PERIOD;
+                clock.now().saturating_sub(began)
+            }
+            Err(error) => {
+                let (enclosure, error) = (identity.enclosure.to_string(), format!("{error:#}"));
+                tracing::warn!(enclosure, error, "a metadata backup failed and is retried");
+                metrics::FAILURES.with_label_values(&[&enclosure]).inc();
+                let delay = self.retry;
+                self.retry = (delay * 2).min(RETRY_MAX);
+                delay.min(interval)
+            }
+        };
+        self.not_before = clock.now() + delay;
+        stores.iter().for_each(Store::measure);
+        self.report(&stores, &view);
+    }
+
+    /// The interval in force; none if backups are off, or the cluster is recovering.
+    fn interval(&self, view: &RootView) -> Option<Duration> {
+        self.config.interval.0.filter(|_| !view.is_recovering())
+    }
+
+    /// Lists the backups on the drives, and publishes the time of the newest.
+    fn report(&self, stores: &[Store], view: &RootView) -> Vec<Backup> {
+        let identity = self.node.identity();
+        let backups = catalog::in_stores(&folders(stores), identity.cluster);
+        summary::publish(summary::Report {
+            enclosure: identity.enclosure.get(),
+            interval_seconds: self.interval(view).map(|interval| interval.as_secs()),
+            newest_time: backups.first().map(|one| one.manifest.begun_ms / 1000),
+        });
+        backups
+    }
+
+    /// Writes a backup to the drive with the most space, and then rotates the older ones.
+    fn take(&self, stores: &[Store], older: &[Backup], view: &RootView) -> Result<()> {
+        let healthy = |store: &&Store| {
+            let drive = view.topology.drives.get(&store.engine.id());
+            drive.is_some_and(|drive| drive.state == DriveState::Healthy)
+        };
+        let store = stores.iter().filter(healthy).max_by_key(|one| one.space());
+        let store = store.context("the enclosure serves no healthy drive")?;
+        let drive = store.engine.id();
+        let retention = Retention {
+            keep: self.config.keep.get() as usize,
+            keep_before: view.keeps_unnamed().then_some(view.incarnation),
+        };
+        match store.write(&self.node, self.metadata.as_ref(), &self.env, &self.stop) {
+            Ok(None) => Ok(()),
+            Ok(Some(new)) => {
+                let folder = new.folder.canonicalize().unwrap_or_default();
+                tracing::info!(%drive, folder = %folder.display(), "the metadata was backed up");
+                if let Err(error) = catalog::rotate(&folders(stores), &new, retention) {
+                    let error = format!("{error:#}");
+                    tracing::warn!(error, "an old metadata backup was not removed");
+                }
+                Ok(())
+            }
+            Err(error) => {
+                if error.is::<NoSpace>() {
+                    make_space(older, retention)?;
+                }
+                Err(error.context(format!("cannot write a backup to drive {drive}")))
+            }
+        }
+    }
+}
+
+fn folders(stores: &[Store]) -> Vec<PathBuf> {
+    stores.iter().map(|store| store.folder.clone()).collect()
+}
+
+/// Removes the oldest of `backups`, which are sorted newest first, if a newer one verifies.
+fn make_space(backups: &[Backup], retention: Retention) -> Result<()> {
+    let mut backups = backups.iter();
+    if !backups.any(|one| backup::verify(&one.folder).is_ok()) {
+        return Ok(());
+    }
+    let oldest = backups.rfind(|one| !retention.protects(one));
+    oldest.map_or(Ok(()), |oldest| catalog::discard(&oldest.folder))
+}
+
+#[cfg(test)]
+mod tests {
+    use enfilade_placement::{ChainId, Drive, DriveId, Enclosure, Generation};
+
+    use super::*;
+
+    /// A 4+2 cluster with one drive in each enclosure, given as chain and states.
+    fn choice(enclosures: &[(u32, EnclosureState, DriveState)]) -> Vec<u32> {
+        let mut view = RootView {
+            profile: Some("4+2".parse().unwrap()),
+            ..RootView::default()
+        };
+        for (number, (chain, state, drive_state)) in (1u32..).zip(enclosures) {
+            let id = EnclosureId::new(number);
+            let enclosure = Enclosure {
+                id,
+                chain: ChainId::new(*chain),
+                position: number,
+                state: *state,
+                shard_address: String::new(),
+                meta_address: String::new(),
+                admin_address: String::new(),
+            };
+            let drive = Drive {
+                id: DriveId::new(number.into()),
+                enclosure: id,
+                slot: 0,
+                capacity: 1,
+                state: *drive_state,
+                generation: Generation::default(),
+            };
+            view.topology.enclosures.insert(id, enclosure);
+            view.topology.drives.insert(drive.id, drive);
+        }
+        chosen(&view).into_iter().map(EnclosureId::get).collect()
+    }
+
+    #[test]
+    fn m_plus_one_working_enclosures_are_chosen_across_chains() {
+        let well = |chain| (chain, EnclosureState::Up, DriveState::Healthy);
+        let down = (1, EnclosureState::Down, DriveState::Healthy);
+        let full = (1, EnclosureState::Up, DriveState::Full);
+        assert_eq!(choice(&[well(1); 6]), [1, 2, 3]);
+        assert_eq!(choice(&[well(1); 2]), [1, 2]);
+        assert_eq!(choice(&[well(1), well(1), well(1), well(2)]), [1, 4, 2]);
+        assert_eq!(choice(&[down, well(1), full, well(1), well(1)]), [2, 4, 5]);
+    }
+}

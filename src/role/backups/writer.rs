@@ -1,0 +1,164 @@
+//! Writes one backup to one drive, within the space that backups may take there.
+
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, bail};
+use async_trait::async_trait;
+use enfilade_cluster::api::MetadataClient;
+use enfilade_cluster::api::encoding::encode;
+use enfilade_cluster::api::error::MetadataError;
+use enfilade_cluster::api::restore::{ExportPart, ExportQuery};
+use enfilade_cluster::backup;
+use enfilade_cluster::env::Env;
+use enfilade_placement::choose::FILL_LIMIT_PERCENT;
+use enfilade_storage_node::engine::{Engine, Fill};
+use enfilade_storage_node::server::StorageNode;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use super::catalog::{self, Backup, PARTIAL};
+use crate::files;
+
+/// The drive has no space for the backup.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "no space for the backup: backups take at most half of a drive, and do not fill it beyond \
+     {FILL_LIMIT_PERCENT} %; add drives or delete objects"
+)]
+pub(super) struct NoSpace;
+
+/// The backup folder of a drive that is served.
+pub(super) struct Store {
+    /// Keeps `folder` valid.
+    pub(super) engine: Arc<Engine>,
+    pub(super) folder: PathBuf,
+}
+
+impl Store {
+    /// Removes what a crash left of a backup, and reports the size of the rest to the engine.
+    /// Blocks.
+    pub(super) fn open(engine: Arc<Engine>) -> Option<Self> {
+        let folder = engine.backup_folder()?;
+        // A failure is reported by the next backup to this drive.
+        let _ = catalog::remove(&folder.join(PARTIAL));
+        let store = Self { engine, folder };
+        store.measure();
+        Some(store)
+    }
+
+    /// Reports the size of the folder to the engine. Blocks.
+    pub(super) fn measure(&self) {
+        let bytes = catalog::bytes_in(&self.folder);
+        self.engine.set_backup_bytes(bytes);
+    }
+
+    /// The bytes that backups may still add.
+    pub(super) fn space(&self) -> u64 {
+        let backups = self.engine.backup_bytes();
+        self.engine.fill().map_or(0, |fill| space(fill, backups))
+    }
+
+    /// Counts bytes as used before they are written.
+    fn reserve(&self, bytes: u64) -> Result<(), NoSpace> {
+        if bytes > self.space() {
+            return Err(NoSpace);
+        }
+        let before = self.engine.backup_bytes();
+        self.engine.set_backup_bytes(before + bytes);
+        Ok(())
+    }
+
+    /// Writes and verifies a backup, then gives it its name durably. Blocks; returns none when
+    /// `stop` is cancelled. A backup that fails leaves nothing behind.
+    pub(super) fn write(
+        &self,
+        node: &StorageNode,
+        metadata: &dyn MetadataClient,
+        env: &Env,
+        stop: &CancellationToken,
+    ) -> Result<Option<Backup>> {
+        let partial = self.folder.join(PARTIAL);
+        let (abort, mut aborted) = mpsc::channel(1);
+        let source = Metered {
+            store: self,
+            node,
+            metadata,
+            abort,
+        };
+        let written = Handle::current().block_on(async {
+            catalog::remove(&partial)?;
+            let manifest = tokio::select! {
+                () = stop.cancelled() => return Ok(None),
+                Some(error) = aborted.recv() => return Err(error),
+                written = backup::write(&source, &partial, env) => written?,
+            };
+            let folder = self.folder.join(catalog::name(&manifest));
+            fs::rename(&partial, &folder)
+                .and_then(|()| files::sync_folder(&self.folder))
+                .and_then(|()| files::sync_folder(&self.folder.join("..")))
+                .context("cannot rename the finished backup")?;
+            Ok(Some(Backup { folder, manifest }))
+        });
+        let _ = catalog::remove(&partial);
+        written
+    }
+}
+
+/// The bytes that backups may add to a drive on which they already take `backups` bytes.
+fn space(fill: Fill, backups: u64) -> u64 {
+    let below_limit = (fill.capacity / 100 * FILL_LIMIT_PERCENT).saturating_sub(fill.used);
+    below_limit.min((fill.capacity / 2).saturating_sub(backups))
+}
+
+/// Passes exported rows on while the drive is served and has space for them.
+struct Metered<'a> {
+    store: &'a Store,
+    node: &'a StorageNode,
+    metadata: &'a dyn MetadataClient,
+    /// Ends the backup. An error of the source would make the backup retry instead.
+    abort: mpsc::Sender<anyhow::Error>,
+}
+
+impl Metered<'_> {
+    fn admit(&self, part: &ExportPart) -> Result<()> {
+        let ours = &self.store.engine;
+        // The node cannot reopen a drive while a backup holds its engine.
+        if !self.node.engines().iter().any(|one| Arc::ptr_eq(one, ours)) {
+            bail!("the drive is no longer served");
+        }
+        Ok(self.store.reserve(encode(part).len() as u64)?)
+    }
+}
+
+#[async_trait]
+impl backup::Source for Metered<'_> {
+    async fn part(&self, query: ExportQuery) -> Result<ExportPart, MetadataError> {
+        let part = self.metadata.export(query).await?;
+        if let Err(error) = self.admit(&part) {
+            let _ = self.abort.try_send(error);
+            return std::future::pending().await;
+        }
+        Ok(part)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backups_stay_below_the_fill_limit_and_within_half_of_a_drive() {
+        let fill = |used| Fill {
+            capacity: 1000,
+            used,
+            ..Fill::default()
+        };
+        assert_eq!(space(fill(0), 0), 500);
+        assert_eq!(space(fill(450), 450), 50);
+        assert_eq!(space(fill(880), 10), 20);
+        assert_eq!(space(fill(950), 0), 0);
+    }
+}

@@ -1,0 +1,119 @@
+//! A bounded queue between the threads that log and the stream that takes the log. A stream that
+//! fails or blocks costs log lines, and never stops the threads.
+
+use std::collections::VecDeque;
+use std::io::{self, Write};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// Lines beyond this many queued bytes are dropped: about 10,000 lines.
+const QUEUED_BYTES_MAX: usize = 2 << 20;
+
+/// Lines on their way to a stream.
+pub(super) struct LineQueue {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+struct State {
+    lines: VecDeque<Vec<u8>>,
+    /// The size of the queued lines, and of the line that is being written.
+    bytes: usize,
+    /// Lines that were dropped and have not been reported yet.
+    dropped: u64,
+}
+
+impl LineQueue {
+    pub(super) const fn new() -> Self {
+        Self {
+            state: Mutex::new(State {
+                lines: VecDeque::new(),
+                bytes: 0,
+                dropped: 0,
+            }),
+            changed: Condvar::new(),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Queues a line, or drops it if the queue is full.
+    pub(super) fn push(&self, line: &[u8]) {
+        let mut state = self.lock();
+        if state.bytes + line.len() > QUEUED_BYTES_MAX {
+            state.dropped += 1;
+            return;
+        }
+        state.bytes += line.len();
+        state.lines.push_back(line.to_vec());
+        self.changed.notify_all();
+    }
+
+    /// Waits for the next line and writes it, followed by the number of dropped lines if any.
+    pub(super) fn write_next(&self, stream: &mut impl Write) {
+        let waited = self.changed.wait_while(self.lock(), |s| s.lines.is_empty());
+        let mut state = waited.unwrap_or_else(PoisonError::into_inner);
+        let line = state.lines.pop_front().unwrap_or_default();
+        let mut dropped = std::mem::take(&mut state.dropped);
+        drop(state);
+        if stream.write_all(&line).is_err() {
+            dropped += 1;
+        } else if dropped > 0 {
+            let note = format!("enfilade: {dropped} log lines could not be written\n");
+            if stream.write_all(note.as_bytes()).is_ok() {
+                dropped = 0;
+            }
+        }
+        let mut state = self.lock();
+        state.dropped += dropped;
+        state.bytes -= line.len();
+        self.changed.notify_all();
+    }
+
+    /// Waits until the queue is empty, or the timeout expires.
+    pub(super) fn drain(&self, timeout: Duration) {
+        let pending = |state: &mut State| state.bytes > 0;
+        drop(
+            self.changed
+                .wait_timeout_while(self.lock(), timeout, pending),
+        );
+    }
+}
+
+/// The subscriber writes each event with one call.
+impl Write for &LineQueue {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        self.push(line);
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_that_overflow_or_fail_are_dropped_and_counted() {
+        let queue = LineQueue::new();
+        queue.push(&vec![b'x'; QUEUED_BYTES_MAX - 5]);
+        queue.push(b"kept\n");
+        queue.push(b"overflows\n");
+        queue.drain(Duration::from_millis(1));
+        let mut full: &mut [u8] = &mut [];
+        queue.write_next(&mut full);
+        let mut log = Vec::new();
+        queue.write_next(&mut log);
+        queue.push(b"next\n");
+        queue.write_next(&mut log);
+        assert_eq!(
+            String::from_utf8(log).unwrap(),
+            "kept\nenfilade: 2 log lines could not be written\nnext\n"
+        );
+    }
+}
