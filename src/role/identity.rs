@@ -94,7 +94,10 @@ impl Identity {
             meta: false,
             ..self.clone()
         };
-        new.write(&config.folder)?;
+        // The file also means that the node has joined; a new node writes it then.
+        if Self::path(&config.folder).exists() {
+            new.write(&config.folder)?;
+        }
         Ok(new)
     }
 

@@ -311,6 +311,7 @@ impl Process {
         let node = Node::start(&host, identity, &self.metadata, others, bays, remote).await?;
         nodes.follow(node.view(), &self.token)?;
         let _ = self.admin.nodes.set(nodes);
+        self.admin.local.add(node.service());
         self.node = Some(node);
         Ok(())
     }

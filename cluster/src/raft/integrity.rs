@@ -1,13 +1,15 @@
 //! Verifies a metadata database before it is opened for writing, and quarantines a corrupt one.
 //!
-//! The check opens the database read-only, so a corrupt one stays exactly as it was found.
+//! The check opens the database read-only, so a corrupt one stays as it was found.
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use rocksdb::{DB, DBRecoveryMode, ErrorKind, Options, ReadOptions};
 
+use super::frames;
 use super::watermark::{self, Mark};
 
 /// Bytes of rows that a start reads to verify their checksums: some seconds on an NVMe drive.
@@ -65,6 +67,12 @@ pub(super) fn verify(dir: &Path, open_files: i32, scan_bytes: u64) -> io::Result
         };
     }
     let mark = Mark::read(dir)?;
+    check_manifest(dir, mark)?;
+    // Unsynced writes may have holes after a power cut; only an exact count can excuse those.
+    let counted = mark.is_some_and(|mark| !mark.closed);
+    for log in files(dir, &["log"])? {
+        check_frames(&log, &fs::read(&log)?, |_| counted)?;
+    }
     let mode = match mark {
         Some(_) => DBRecoveryMode::PointInTime,
         // Without a count, only an incomplete last record is provably a torn tail.
@@ -76,6 +84,9 @@ pub(super) fn verify(dir: &Path, open_files: i32, scan_bytes: u64) -> io::Result
     drop(db);
     match mark {
         Some(mark) if recovered < mark.count && mark.live_copy && has_file(dir, &["log"])? => {
+            for log in files(dir, &["log"])? {
+                check_frames(&log, &fs::read(&log)?, |_| false)?;
+            }
             open(dir, open_files, DBRecoveryMode::AbsoluteConsistency)?;
             tracing::warn!(folder = %dir.display(), "the metadata store is a copy of a running \
                 one; it holds the writes up to the moment when its log was copied");
@@ -91,6 +102,43 @@ pub(super) fn verify(dir: &Path, open_files: i32, scan_bytes: u64) -> io::Result
         }
         _ => Ok(()),
     }
+}
+
+fn check_manifest(dir: &Path, mark: Option<Mark>) -> io::Result<()> {
+    let current = watermark::current_manifest(dir)?.filter(|(_, path)| path.exists());
+    let (number, path) = current.ok_or_else(|| corrupt("the file CURRENT names no manifest"))?;
+    let content = fs::read(&path)?;
+    let intact = frames::intact_len(&content) as u64;
+    if mark.is_some_and(|mark| (number, intact) < mark.manifest) {
+        let path = path.display();
+        return Err(corrupt(format!(
+            "{path} is damaged or ends at byte {intact}"
+        )));
+    }
+    check_frames(&path, &content, |damage| damage.hole)
+}
+
+/// Refuses damage that intact records follow, unless it is `excused`.
+fn check_frames(
+    path: &Path,
+    content: &[u8],
+    excused: impl Fn(&frames::Damage) -> bool,
+) -> io::Result<()> {
+    let Some(damage) = frames::damage(content) else {
+        return Ok(());
+    };
+    if damage.inside && (damage.foreign_type || !excused(&damage)) {
+        let (path, at) = (path.display(), damage.at);
+        return Err(corrupt(format!("{path} is damaged at byte {at}")));
+    }
+    if damage.foreign_type {
+        // RocksDB would never return from reading this tail. With an ordinary type it sees a
+        // failed checksum.
+        let file = File::options().write(true).open(path)?;
+        let at = (damage.at + frames::TYPE_OFFSET) as u64;
+        file.write_all_at(&[frames::TYPE_FULL], at)?;
+    }
+    Ok(())
 }
 
 /// The files of a folder with one of these extensions.

@@ -4,6 +4,7 @@
 
 pub(crate) mod births;
 pub mod database;
+mod frames;
 pub mod groups;
 pub(crate) mod heartbeats;
 pub(crate) mod integrity;

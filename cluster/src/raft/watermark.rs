@@ -3,7 +3,8 @@
 //! RocksDB cannot tell a torn tail from corruption: point-in-time recovery stops at the first bad
 //! record of the write-ahead log and drops the rest. So every synced batch also stores its number,
 //! and the file gets that number after the sync and before the acknowledgement. A recovery that
-//! ends below the number in the file has dropped acknowledged writes.
+//! ends below the number in the file has dropped acknowledged writes. The file also has the
+//! length of the manifest, because a manifest that lost its end no longer names the newest tables.
 //!
 //! The file is not synced with each write. After a kill it is exact; after a power cut it may be
 //! behind, which never causes a false alarm. Its content fits in one sector, so it is never torn.
@@ -12,26 +13,31 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use crc_fast::{CrcAlgorithm, checksum};
 use enfilade_placement::PartitionId;
 use rocksdb::{DB, WriteBatch, WriteOptions};
 
+use super::frames;
 use super::rocks::{Kept, RAFT, family, kept_key};
 
 /// The name of the file in the database folder.
 pub(super) const FILE: &str = "WATERMARK";
 
-/// Count, inode, clean-shutdown flag and checksum, as big-endian words.
-const WORDS: usize = 4;
+/// Big-endian words: count, manifest number and length, inode, clean-shutdown flag, checksum.
+const WORDS: usize = 6;
 
 /// The content of the file.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Mark {
     /// Writes that were synced.
     pub(super) count: u64,
+    /// The number of the manifest, and its length that was intact and durable.
+    pub(super) manifest: (u64, u64),
+    /// The database was shut down cleanly.
+    pub(super) closed: bool,
     /// The file was copied from a database that was not shut down. If that one was running, its
     /// write-ahead log may have been copied earlier than this file.
     pub(super) live_copy: bool,
@@ -45,13 +51,17 @@ impl Mark {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read?,
         };
-        let (&[count, inode, closed, _], []) = bytes.as_chunks::<8>() else {
+        let Ok(words) = <[[u8; 8]; WORDS]>::try_from(bytes.as_chunks::<8>().0) else {
             return Ok(None);
         };
-        let [count, inode, closed] = [count, inode, closed].map(u64::from_be_bytes);
-        let live_copy = closed == 0 && inode != std::fs::metadata(&path)?.ino();
-        let valid = encode([count, inode, closed]) == bytes;
-        Ok(valid.then_some(Self { count, live_copy }))
+        let [count, number, len, inode, closed, _] = words.map(u64::from_be_bytes);
+        let mark = Self {
+            count,
+            manifest: (number, len),
+            closed: closed != 0,
+            live_copy: closed == 0 && inode != std::fs::metadata(&path)?.ino(),
+        };
+        Ok((encode([count, number, len, inode, closed]) == bytes).then_some(mark))
     }
 }
 
@@ -72,12 +82,46 @@ pub(super) fn stored_count(db: &DB) -> Result<u64, rocksdb::Error> {
     Ok(value.map_or(0, u64::from_be_bytes))
 }
 
+/// The number and the path of the manifest that the file `CURRENT` names, if it names one.
+pub(super) fn current_manifest(dir: &Path) -> io::Result<Option<(u64, PathBuf)>> {
+    let name = String::from_utf8_lossy(&std::fs::read(dir.join("CURRENT"))?).into_owned();
+    let name = name.trim_end_matches('\n');
+    let number = name.strip_prefix("MANIFEST-").and_then(|n| n.parse().ok());
+    Ok(number.map(|number| (number, dir.join(name))))
+}
+
+/// The manifest that the database started when it was opened.
+struct Manifest {
+    file: File,
+    number: u64,
+    /// Its length when it was last read.
+    seen: u64,
+    /// Its length that is intact and durable.
+    intact: u64,
+}
+
+impl Manifest {
+    /// Reads what was appended, which happens once per flush or compaction.
+    fn refresh(&mut self) -> io::Result<()> {
+        let len = self.file.metadata()?.len();
+        if len <= self.seen {
+            return Ok(());
+        }
+        let block = self.intact - self.intact % frames::BLOCK as u64;
+        let mut tail = vec![0; usize::try_from(len - block).map_err(io::Error::other)?];
+        self.file.read_exact_at(&mut tail, block)?;
+        self.file.sync_data()?;
+        (self.seen, self.intact) = (len, block + frames::intact_len(&tail) as u64);
+        Ok(())
+    }
+}
+
 /// Performs all synced writes of a database.
 pub(super) struct Watermark {
     file: File,
     inode: u64,
-    /// Locked during a write, so that the numbers reach the log and the file in order.
-    count: Mutex<u64>,
+    /// The count. Locked during a write, so that the numbers reach the log and the file in order.
+    state: Mutex<(u64, Manifest)>,
 }
 
 impl Watermark {
@@ -87,9 +131,17 @@ impl Watermark {
         let options = options.write(true).create(true).truncate(false);
         let file = options.open(dir.join(FILE))?;
         file.set_len(WORDS as u64 * 8)?;
+        let current = current_manifest(dir)?;
+        let (number, path) = current.ok_or_else(|| io::Error::other("no manifest is current"))?;
+        let manifest = Manifest {
+            file: File::open(path)?,
+            number,
+            seen: 0,
+            intact: 0,
+        };
         let watermark = Self {
             inode: file.metadata()?.ino(),
-            count: Mutex::new(stored_count(db).map_err(io::Error::other)?),
+            state: Mutex::new((stored_count(db).map_err(io::Error::other)?, manifest)),
             file,
         };
         watermark.write(db, WriteBatch::default())?;
@@ -110,14 +162,16 @@ impl Watermark {
     }
 
     fn advance(&self, db: &DB, mut batch: WriteBatch, closed: u64) -> io::Result<()> {
-        let mut count = self.count.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let (count, manifest) = &mut *state;
         *count += 1;
         let key = kept_key(PartitionId::ROOT, Kept::SyncedWrites);
         batch.put_cf(family(db, RAFT), key, count.to_be_bytes());
         let mut options = WriteOptions::default();
         options.set_sync(true);
         db.write_opt(batch, &options).map_err(io::Error::other)?;
-        let content = encode([*count, self.inode, closed]);
+        manifest.refresh()?;
+        let content = encode([*count, manifest.number, manifest.intact, self.inode, closed]);
         self.file.write_all_at(&content, 0)
     }
 }

@@ -56,7 +56,7 @@ impl MetadataService {
         // Asked after the read: terms only grow, so the read was served under this vote.
         let term = vote.leader_id.term;
         let follows = |status: &GroupStatus| status.term == term && status.leader == Some(leader);
-        let status = self.status_at(leader, group).await.flatten();
+        let status = self.status_at(leader, group).await;
         let Some(status) = status.filter(follows) else {
             return false;
         };
@@ -64,26 +64,19 @@ impl MetadataService {
             return true;
         }
         // A majority may have lost its state. The leader is then the best source that is left, if
-        // every other voter answers and none knows a newer one.
+        // every other voter still holds a replica and none knows a newer leader.
         let others = status.voters.iter().copied();
         let others = others.filter(|id| *id != leader && *id != self.0.replica);
         let answers = join_all(others.map(|id| self.status_at(id, group))).await;
-        answers.iter().all(|answer| match answer {
-            Some(Some(status)) => status.term < term || follows(status),
-            Some(None) => true,
-            None => false,
-        })
+        let agrees = |status: &GroupStatus| status.term < term || follows(status);
+        answers.iter().all(|one| one.as_ref().is_some_and(agrees))
     }
 
-    /// The status of a peer's replica, if it holds one; none when the peer does not answer.
-    async fn status_at(
-        &self,
-        peer: EnclosureId,
-        group: PartitionId,
-    ) -> Option<Option<GroupStatus>> {
+    /// The status of a peer's replica; none when the peer holds none or does not answer.
+    async fn status_at(&self, peer: EnclosureId, group: PartitionId) -> Option<GroupStatus> {
         let limit = self.0.settings.raft.rpc;
         match call_replica(&self.0.peers, peer, &Call::Groups, limit).await {
-            Ok(Answer::Groups(all)) => Some(all.into_iter().find(|one| one.group == group)),
+            Ok(Answer::Groups(all)) => all.into_iter().find(|one| one.group == group),
             _ => None,
         }
     }

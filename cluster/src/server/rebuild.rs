@@ -7,7 +7,7 @@ use std::time::Duration;
 use enfilade_placement::EnclosureId;
 use futures::future::join_all;
 
-use crate::api::query::GroupStatus;
+use crate::api::news::WatchQuery;
 use crate::call::{Answer, Call};
 use crate::client::call_replica;
 use crate::env::Env;
@@ -29,16 +29,21 @@ const POLL: Duration = Duration::from_secs(1);
 )]
 struct NoQuorum(#[source] io::Error);
 
-/// Whether other replicas have a leader of their own: they can then refill an empty store.
+/// Whether other replicas can refill an empty store: they serve a linearizable read of the root
+/// state, and by it no group has its only replica here.
 pub(super) async fn peers_have_quorum(peers: &Peers, own: EnclosureId) -> bool {
-    let led = |group: &GroupStatus| {
-        group.voters.len() > 1 && group.leader.is_some_and(|leader| leader != own)
-    };
+    let read = Call::Watch(WatchQuery {
+        since: 0,
+        wait: Duration::ZERO,
+        have: 0,
+    });
     let others = peers.known().into_iter().filter(|peer| *peer != own);
-    let answers = others.map(|peer| call_replica(peers, peer, &Call::Groups, POLL));
-    let answers = join_all(answers).await;
-    let mut answers = answers.iter();
-    answers.any(|answer| matches!(answer, Ok(Answer::Groups(groups)) if groups.iter().any(led)))
+    let answers = join_all(others.map(|peer| call_replica(peers, peer, &read, POLL))).await;
+    let view = answers.into_iter().find_map(|answer| match answer {
+        Ok(Answer::News(news)) => news.view(None),
+        _ => None,
+    });
+    view.is_some_and(|view| view.groups().all(|group| view.replicas_of(group) != [own]))
 }
 
 /// Moves a corrupt store out of the way as soon as other replicas can refill an empty one.

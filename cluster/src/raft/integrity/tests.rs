@@ -1,5 +1,3 @@
-use std::os::unix::fs::FileExt;
-
 use enfilade_placement::PartitionId;
 use tempfile::TempDir;
 
@@ -30,11 +28,12 @@ fn open_store(dir: &Path) -> io::Result<Rocks> {
 /// A database with half of its writes in tables and half in the write-ahead log.
 fn written(stop: Stop) -> TempDir {
     let dir = TempDir::new().unwrap();
-    let rocks = open_store(dir.path()).unwrap();
+    let mut rocks = open_store(dir.path()).unwrap();
     for number in 1..=WRITES {
         rocks.set_young(PartitionId::new(number), true).unwrap();
         if number == WRITES / 2 {
-            rocks.relieve().unwrap();
+            drop(rocks);
+            rocks = open_store(dir.path()).unwrap();
         }
     }
     if stop == Stop::Clean {
@@ -107,6 +106,58 @@ fn no_flipped_bit_truncation_or_missing_file_loses_a_write_silently() {
     }
 }
 
+/// The offsets of the records of a file of less than one block.
+fn records(content: &[u8]) -> Vec<usize> {
+    let next = |at: &usize| {
+        let len = u16::from_le_bytes([content[at + 4], content[at + 5]]);
+        Some(at + 7 + usize::from(len)).filter(|next| *next < content.len())
+    };
+    std::iter::successors(Some(0), next).collect()
+}
+
+#[test]
+fn damaged_lengths_and_types_are_found_also_in_a_copy_and_without_a_watermark() {
+    let original = written(Stop::Kill);
+    let (copy, released) = (copy_of(original.path()), copy_of(original.path()));
+    fs::remove_file(released.path().join(watermark::FILE)).unwrap();
+    for (dir, marked) in [(&original, true), (&copy, true), (&released, false)] {
+        let dir = dir.path();
+        let manifest = watermark::current_manifest(dir).unwrap().unwrap().1;
+        for path in [manifest.clone(), log_of(dir)] {
+            let intact = fs::read(&path).unwrap();
+            let records = records(&intact);
+            let last = records.len() - 1;
+            // Without a watermark, the last record may be a torn tail.
+            let damaged = [0, last / 2, last - usize::from(!marked)].map(|index| records[index]);
+            for at in damaged {
+                for (offset, bit) in [(4, 1), (5, 64), (6, 1), (6, 4), (6, 128)] {
+                    let mut flipped = intact.clone();
+                    flipped[at + offset] ^= bit;
+                    fs::write(&path, flipped).unwrap();
+                    refused_or_complete(dir, &format!("{path:?} at {at} + {offset}, bit {bit}"));
+                }
+                if marked && path == manifest {
+                    fs::write(&path, &intact[..at]).unwrap();
+                    assert!(refused_or_complete(dir, "cut between records"));
+                }
+            }
+            fs::write(&path, intact).unwrap();
+        }
+    }
+}
+
+#[test]
+fn garbage_after_the_last_record_is_a_torn_tail() {
+    for byte in [0, 5, 0xab] {
+        let dir = written(Stop::Kill);
+        let mut log = fs::read(log_of(dir.path())).unwrap();
+        log.extend([1, 2, 3, 4, 9, 0]);
+        log.extend([byte; 100]);
+        fs::write(log_of(dir.path()), log).unwrap();
+        assert_complete(&open_store(dir.path()).unwrap(), "garbage");
+    }
+}
+
 #[test]
 fn a_torn_tail_with_holes_recovers_unattended() {
     let dir = written(Stop::Kill);
@@ -149,7 +200,7 @@ fn a_copy_of_a_running_store_opens_unless_it_is_damaged() {
 #[test]
 fn a_refusal_changes_no_file() {
     let dir = written(Stop::Clean);
-    fs::write(log_of(dir.path()), b"garbage").unwrap();
+    fs::write(log_of(dir.path()), b"cut").unwrap();
     let content = || {
         let files = fs::read_dir(dir.path()).unwrap().flatten();
         let files = files.map(|file| (file.path(), fs::read(file.path()).unwrap()));
