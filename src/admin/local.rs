@@ -50,6 +50,7 @@ impl LocalDrives {
                 enclosure,
                 file_system: file_system(&engine),
                 reclaimable: reclaimable.on(&engine),
+                backups: engine.backup_bytes(),
             };
             engines.into_iter().map(describe).collect()
         });

@@ -31,8 +31,9 @@ impl Spaces {
             let report = said.owner(drive).filter(|_| topology.is_present(drive.id));
             let Some(report) = report else { continue };
             let local = facts.inspection.drives.get(&drive.id);
+            let backups = local.map_or(0, |one| one.backups);
             let space = Space {
-                used: report.beat.logs,
+                used: report.beat.logs.saturating_add(backups),
                 free: report.beat.capacity.saturating_sub(report.beat.used),
                 usable: 0,
                 reclaimable: local.map_or(0, |one| one.reclaimable.min(report.beat.logs)),

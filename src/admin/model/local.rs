@@ -74,6 +74,9 @@ pub(crate) struct LocalDrive {
     pub(crate) file_system: Option<FileSystem>,
     /// See [`Space::reclaimable`].
     pub(crate) reclaimable: u64,
+    /// The size of the metadata backups on it.
+    #[serde(default)]
+    pub(crate) backups: u64,
 }
 
 /// The file system of a drive. Its identifiers are unique within one machine.

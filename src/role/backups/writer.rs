@@ -147,7 +147,34 @@ impl backup::Source for Metered<'_> {
 
 #[cfg(test)]
 mod tests {
+    use enfilade_placement::{ClusterId, DriveId};
+    use enfilade_storage_node::drive::file::{BACKUPS, FileDrive};
+    use enfilade_storage_node::host::Host;
+    use enfilade_storage_node::settings::Settings;
+
     use super::*;
+    use crate::role::drives;
+
+    #[test]
+    fn backups_count_as_used_space_and_leftovers_are_removed() {
+        let root = tempfile::tempdir().unwrap();
+        let id = DriveId::new(1);
+        drives::format(root.path(), id, ClusterId::new(1)).unwrap();
+        for name in ["backup-1", PARTIAL] {
+            let folder = root.path().join(BACKUPS).join(name);
+            fs::create_dir_all(&folder).unwrap();
+            fs::write(folder.join("root"), [0; 4000]).unwrap();
+        }
+        let host = Host::new(Env::real(), Settings::default());
+        let drive = Arc::new(FileDrive::open(root.path(), id).unwrap().0);
+        let store = Store::open(Engine::open(&host, drive, id, Some(100_000)).unwrap()).unwrap();
+        let used = || store.engine.fill().unwrap().used;
+        assert_eq!(used(), 4000);
+        assert!(!store.folder.join(PARTIAL).exists());
+        store.reserve(46_000).unwrap();
+        assert!(store.reserve(1).is_err());
+        assert_eq!(used(), 50_000);
+    }
 
     #[test]
     fn backups_stay_below_the_fill_limit_and_within_half_of_a_drive() {

@@ -28,10 +28,19 @@ fn placed(used: u64, machine: impl Fn(u32) -> u32) -> Facts {
                 available: 600 * MIB,
             }),
             reclaimable: MIB,
+            backups: 0,
         };
         inspection.drives.insert(drive, local);
     }
     facts
+}
+
+#[test]
+fn metadata_backups_count_as_used_space() {
+    let mut facts = placed(MIB, |id| id);
+    let local = facts.inspection.drives.get_mut(&drive(1).id).unwrap();
+    local.backups = 5 * MIB;
+    assert_eq!(build(&facts, &[]).space.unwrap().used, 11 * MIB);
 }
 
 #[test]
