@@ -307,3 +307,14 @@ groups:
           summary: "{{ $value }} stored blobs differ from what was written"
           description: >-
             The logs of the nodes name the objects. Write them again from another copy, and keep the drives.
+
+      - alert: EnfiladeMetadataBackupOld
+        expr: >-
+          time() - max by (job) (enfilade_cluster_backup_timestamp_seconds)
+          > 3 * (max by (job) (enfilade_cluster_backup_interval_seconds) > 0)
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "the newest metadata backup is older than three intervals"
+          description: Scheduled backups fail or do not run. The logs of the nodes give the cause.

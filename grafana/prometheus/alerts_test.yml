@@ -258,3 +258,26 @@ tests:
       - eval_time: 42m
         alertname: EnfiladeWrongBlob
         exp_alerts: []
+
+  - name: EnfiladeMetadataBackupOld fires and clears, and is silent when backups are off
+    interval: 1m
+    input_series:
+      - series: 'enfilade_cluster_backup_timestamp_seconds{job="enfilade"}'
+        values: "0x40 2400x5"
+      - series: 'enfilade_cluster_backup_interval_seconds{job="enfilade"}'
+        values: "60x45"
+      - series: 'enfilade_cluster_backup_timestamp_seconds{job="off"}'
+        values: "0x45"
+      - series: 'enfilade_cluster_backup_interval_seconds{job="off"}'
+        values: "0x45"
+    alert_rule_test:
+      - eval_time: 35m
+        alertname: EnfiladeMetadataBackupOld
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade}
+            exp_annotations:
+              summary: the newest metadata backup is older than three intervals
+              description: Scheduled backups fail or do not run. The logs of the nodes give the cause.
+      - eval_time: 42m
+        alertname: EnfiladeMetadataBackupOld
+        exp_alerts: []

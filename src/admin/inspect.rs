@@ -2,6 +2,7 @@
 //! the space that they will free, and whether they can connect to each other.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use futures::StreamExt as _;
 use tokio::time::timeout;
 
 use crate::admin::client::AdminClient;
-use crate::admin::local::LocalDrives;
+use crate::admin::local::{self, LocalDrives};
 use crate::admin::model::{LocalDrive, LocalQuery, LocalReport, UnreachablePort};
 use crate::admin::ports;
 use crate::credentials::{RootCredentials, Token};
@@ -128,6 +129,10 @@ impl Inspector {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         forget_removed(&mut last, &view.topology);
         (last.served, last.unreachable) = (BTreeMap::new(), unreachable);
+        // A node on loopback is on this machine, even if it is too busy or too old to say so.
+        for one in remote.iter().filter(|one| is_loopback(&one.shard_address)) {
+            last.machines.entry(one.id).or_insert_with(local::machine);
+        }
         if let Ok(own) = own {
             embedded.iter().for_each(|one| last.add(one.id, &own));
         }
@@ -162,6 +167,11 @@ fn assign_probes<'a>(enclosures: &[&'a Enclosure]) -> Vec<(&'a Enclosure, Vec<u3
         assigned.push((*one, probe));
     }
     assigned
+}
+
+fn is_loopback(address: &str) -> bool {
+    let address = address.parse::<SocketAddr>();
+    address.is_ok_and(|address| address.ip().is_loopback())
 }
 
 fn forget_removed(inspection: &mut Inspection, topology: &Topology) {

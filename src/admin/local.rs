@@ -72,7 +72,7 @@ impl LocalDrives {
 }
 
 /// The boot id, which all containers and network namespaces of one machine share.
-fn machine() -> String {
+pub(super) fn machine() -> String {
     let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
     id.unwrap_or_default().trim().to_owned()
 }
