@@ -13,7 +13,7 @@ use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::root::{Addresses, RootView};
 use enfilade_cluster::client::remote;
 use enfilade_cluster::env::Env;
-use enfilade_cluster::server::Replica;
+use enfilade_cluster::server::{Replica, StartError};
 use enfilade_cluster::settings::Settings;
 use enfilade_cluster::wire::Peers;
 use enfilade_placement::{EnclosureId, Incarnation};
@@ -29,6 +29,7 @@ use crate::files;
 use crate::limits::Limits;
 use crate::os;
 
+use crate::role::backups::{self, Scheduler};
 use crate::role::drives::{self, DistantNodes, Node};
 use crate::role::gateway::{self, S3Server};
 use crate::role::identity::Identity;
@@ -62,8 +63,21 @@ pub(crate) async fn run(args: NodeArgs) -> Result<()> {
     let mut signals = StopSignals::listen(args.supervised)?;
     let config = NodeConfig::load(&args.config)?;
     os::raise_file_limit()?;
+    let (drives, cluster) = (
+        backups::drive_folders(&config),
+        config.read_token()?.cluster,
+    );
+    let explain = |error: anyhow::Error| {
+        let cause = error.downcast_ref::<StartError>();
+        match cause.is_some_and(StartError::is_corruption) && !args.supervised {
+            true => {
+                backups::with_restore_steps(error, &drives, cluster, ("--config", &args.config))
+            }
+            false => error,
+        }
+    };
     let mut process = tokio::select! {
-        started = Process::start(config, args.supervised) => started?,
+        started = Process::start(config, args.supervised) => started.map_err(explain)?,
         _ = signals.stop() => return Ok(()),
     };
     let mut joined = tokio::select! {
@@ -125,6 +139,7 @@ struct Process {
     meta_socket: Option<TcpListener>,
     peers: Arc<Peers>,
     node: Option<Node>,
+    backups: Option<Scheduler>,
     shard_socket: Option<TcpListener>,
     s3_socket: Option<TcpListener>,
     s3: Option<S3Server>,
@@ -188,6 +203,7 @@ impl Process {
             meta_socket,
             peers,
             node: None,
+            backups: None,
             shard_socket,
             s3_socket,
             s3: None,
@@ -312,6 +328,7 @@ impl Process {
         nodes.follow(node.view(), &self.token)?;
         let _ = self.admin.nodes.set(nodes);
         self.admin.local.add(node.service());
+        self.backups = Some(Scheduler::start(&node, &self.metadata, self.config.backup));
         self.node = Some(node);
         Ok(())
     }
@@ -343,7 +360,10 @@ impl Process {
         loop {
             match self.root_client().await.1.watch(0, ASK).await {
                 Ok(view) if view.cluster == self.token.cluster => {
-                    let entered = |id| view.topology.enclosures.contains_key(&id);
+                    let entered = |id| {
+                        view.topology.enclosures.contains_key(&id)
+                            && self.config.agrees_with(&view.topology, id)
+                    };
                     if !self.supervised || self.identity.enclosure.is_some_and(entered) {
                         return Ok(view);
                     }
@@ -393,6 +413,9 @@ impl Process {
     async fn stop(self) {
         if let Some(s3) = self.s3 {
             s3.stop().await;
+        }
+        if let Some(backups) = self.backups {
+            backups.stop().await;
         }
         if let Some(node) = self.node {
             node.stop().await;
