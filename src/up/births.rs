@@ -1,6 +1,7 @@
 //! What both forms of an embedded cluster need to come into being, and to grow.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use enfilade_cluster::api::MetadataClient;
@@ -14,8 +15,8 @@ use crate::credentials::Token;
 use crate::files;
 use crate::limits::Given;
 use crate::os;
+use crate::role::backups;
 use crate::role::drives::{self, EmbeddedDrive};
-use crate::role::{backups, life};
 use crate::settings::backup::BackupConfig;
 use crate::up::description::{Description, Member};
 use crate::up::layout::Layout;
@@ -79,8 +80,11 @@ impl Ground {
             .iter()
             .filter(|m| m.meta || self.description.processes);
         let folders: Vec<_> = holders.map(|member| self.layout.meta(member.id)).collect();
+        let has_store = |folder: &PathBuf| {
+            std::fs::read_dir(folder.join("db")).is_ok_and(|mut files| files.next().is_some())
+        };
         match folders.first() {
-            Some(first) if self.description.born && !folders.iter().any(|f| life::is_used(f)) => {
+            Some(first) if self.description.born && !folders.iter().any(has_store) => {
                 let error = anyhow!(
                     "cannot start the metadata service: the metadata folder {} is gone or empty, \
                      and no other enclosure holds a replica",

@@ -276,10 +276,17 @@ async fn a_corrupt_lone_store_is_restored_with_the_command_in_its_error() {
     cluster.stop().await;
     assert!(!oldest.exists(), "it was rotated");
 
-    std::fs::write(data.join("enclosures/1/meta/db/CURRENT"), b"rot").unwrap();
     let any = "127.0.0.1:0";
     let up = ["up", "--s3", any, "--admin", any, "--data"];
-    let refusal = run(&[&up[..], &[data.to_str().unwrap()]].concat()).await;
+    let up = [&up[..], &[data.to_str().unwrap()]].concat();
+    let (store, aside) = (data.join("enclosures/1/meta/db"), data.join("aside"));
+    std::fs::rename(&store, &aside).unwrap();
+    std::fs::create_dir(&store).unwrap();
+    let lost = String::from_utf8(run(&up).await.stderr).unwrap();
+    assert!(lost.contains("is gone or empty") && lost.contains("--replace"));
+    std::fs::rename(&aside, &store).unwrap();
+    std::fs::write(store.join("CURRENT"), b"rot").unwrap();
+    let refusal = run(&up).await;
     assert!(!refusal.status.success());
     let text = String::from_utf8(refusal.stderr).unwrap();
     let mut commands = text
