@@ -65,7 +65,9 @@ class Cluster:
 
     def put(self, bucket: str, key: str, size: int) -> None:
         content = body(f"{bucket}/{key}/{size}", size)
-        response = self.s3.put_object(Bucket=bucket, Key=key, Body=content, **headers(bucket))
+        # Version 1 mishandles the `Expect: 100-continue` that boto3 sends with an empty body.
+        arguments = headers(bucket) | ({"Body": content} if content else {})
+        response = self.s3.put_object(Bucket=bucket, Key=key, **arguments)
         self.record(bucket, key, response, content)
 
     def upload(self, key: str) -> tuple[dict[str, Any], bytes]:

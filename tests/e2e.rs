@@ -33,6 +33,8 @@ mod nodes;
 mod objects;
 #[path = "e2e/refusals.rs"]
 mod refusals;
+#[path = "e2e/released.rs"]
+mod released;
 #[path = "e2e/replicas.rs"]
 mod replicas;
 #[path = "e2e/restore.rs"]
@@ -48,6 +50,7 @@ mod versions;
 
 use aws_sdk_s3::error::{ProvideErrorMetadata, SdkError};
 use aws_smithy_runtime_api::client::orchestrator::HttpResponse;
+use enfilade_cluster::api::level::Level;
 
 use cluster::Cluster;
 
@@ -87,8 +90,8 @@ async fn a_real_client_finds_all_of_s3_and_a_restart_keeps_everything() {
     let kept = kept::write(&client).await;
     cluster.await_health(true).await;
     let upgraded = cluster.admin(&["upgrade", "finish"]).await.unwrap();
-    assert_eq!(upgraded["level"], 1);
-    assert_eq!(upgraded["newest"], 1);
+    assert_eq!(upgraded["level"], Level::NEWEST.get());
+    assert_eq!(upgraded["newest"], Level::NEWEST.get());
     cluster.stop().await;
     cluster.up().await;
     kept.check(&cluster.client()).await;

@@ -60,8 +60,13 @@ pub(crate) async fn run(arguments: &[&str]) -> Output {
 impl Cluster {
     /// Starts one in a new folder, and returns when it says that it is ready.
     pub(crate) async fn start(flags: &[&str]) -> Self {
+        Self::start_in(tempfile::tempdir().unwrap(), flags).await
+    }
+
+    /// Starts one on `data` in the given folder, which may already hold a cluster.
+    pub(crate) async fn start_in(folder: TempDir, flags: &[&str]) -> Self {
         let mut cluster = Self {
-            folder: tempfile::tempdir().unwrap(),
+            folder,
             flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
             parent: None,
             s3: "127.0.0.1:1".parse().unwrap(),

@@ -1,0 +1,170 @@
+//! Data that a release stored opens in this program. See `tests/released/README.md`.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use aws_sdk_s3::Client;
+use aws_sdk_s3::primitives::ByteStream;
+use aws_sdk_s3::types::{CompletedMultipartUpload, CompletedPart};
+use enfilade_cluster::api::level::Level;
+use md5::{Digest as _, Md5};
+use serde::Deserialize;
+use tempfile::TempDir;
+
+use crate::cluster::{Cluster, bytes, eventually, run};
+
+/// What the release acknowledged.
+#[derive(Deserialize)]
+struct Manifest {
+    cluster: String,
+    versions: Vec<Version>,
+    upload: Upload,
+}
+
+/// A version of an object, or a delete marker, which has neither an ETag nor an MD5.
+#[derive(Deserialize)]
+struct Version {
+    bucket: String,
+    key: String,
+    id: String,
+    latest: bool,
+    etag: Option<String>,
+    md5: Option<String>,
+}
+
+/// The open multipart upload of `plain/open`.
+#[derive(Deserialize)]
+struct Upload {
+    id: String,
+    md5: String,
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_folder_of_version_1_is_whole_before_and_after_the_upgrade() {
+    let (folder, manifest) = unpack("version-1.tar.gz");
+    let mut cluster = Cluster::start_in(folder, &[]).await;
+    cluster.await_health(true).await;
+    let levels = cluster.admin(&["upgrade", "status"]).await.unwrap();
+    assert_eq!(levels["level"], 1, "only an operator raises the level");
+    verify(&cluster.client(), &manifest).await;
+
+    let levels = eventually(|| cluster.admin(&["upgrade", "finish"])).await;
+    assert_eq!(levels["level"], Level::NEWEST.get());
+    verify(&cluster.client(), &manifest).await;
+
+    cluster.stop().await;
+    cluster.up().await;
+    cluster.await_health(true).await;
+    verify(&cluster.client(), &manifest).await;
+    write(&cluster.client(), &manifest.upload).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_of_version_1_restores_every_object() {
+    let (folder, manifest) = unpack("version-1.tar.gz");
+    let [backup, data] = ["backup", "data"].map(|name| folder.path().join(name));
+    let (backup, data) = (backup.to_str().unwrap(), data.to_str().unwrap());
+    let restore = [
+        "meta",
+        "restore",
+        backup,
+        "--data",
+        data,
+        "--replace",
+        &manifest.cluster,
+    ];
+    for command in [&["meta", "verify", backup][..], &restore] {
+        let output = run(command).await;
+        assert!(output.status.success(), "{output:?}");
+    }
+    let mut cluster = Cluster::start_in(folder, &[]).await;
+    eventually(|| cluster.admin(&["meta", "restore", "finish"])).await;
+    cluster.await_health(true).await;
+    verify(&cluster.client(), &manifest).await;
+    cluster.stop().await;
+}
+
+fn unpack(name: &str) -> (TempDir, Manifest) {
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/released")
+        .join(name);
+    let folder = tempfile::tempdir().unwrap();
+    let mut tar = std::process::Command::new("tar");
+    tar.arg("-xzf").arg(archive).arg("-C").arg(folder.path());
+    assert!(tar.status().unwrap().success());
+    let manifest = std::fs::read(folder.path().join("manifest.json")).unwrap();
+    (folder, serde_json::from_slice(&manifest).unwrap())
+}
+
+/// Checks that the cluster lists exactly the manifest's versions, and serves each as it was sent.
+async fn verify(client: &Client, manifest: &Manifest) {
+    let mut listed = BTreeSet::new();
+    for bucket in client.list_buckets().send().await.unwrap().buckets() {
+        let bucket = bucket.name().unwrap();
+        let page = client
+            .list_object_versions()
+            .bucket(bucket)
+            .send()
+            .await
+            .unwrap();
+        let versions = page.versions().iter();
+        let versions = versions.map(|v| (v.key(), v.version_id(), v.is_latest(), v.e_tag()));
+        let markers = page.delete_markers().iter();
+        let markers = markers.map(|m| (m.key(), m.version_id(), m.is_latest(), None));
+        for (key, id, latest, etag) in versions.chain(markers) {
+            let name = format!("{bucket}/{} {}", key.unwrap(), id.unwrap());
+            listed.insert((name, latest.unwrap(), etag.map(str::to_owned)));
+        }
+    }
+    let expected = manifest.versions.iter().map(|v| {
+        let name = format!("{}/{} {}", v.bucket, v.key, v.id);
+        (name, v.latest, v.etag.clone())
+    });
+    assert_eq!(listed, expected.collect());
+
+    for version in &manifest.versions {
+        let Some(md5) = &version.md5 else { continue };
+        let get = client
+            .get_object()
+            .bucket(&version.bucket)
+            .key(&version.key);
+        let object = get.version_id(&version.id).send().await.unwrap();
+        assert_eq!(object.e_tag, version.etag);
+        assert_eq!(object.content_type(), Some("application/x-test"));
+        assert_eq!(object.metadata().unwrap()["origin"], version.bucket);
+        assert_eq!(digest(object.body).await, *md5, "{}", version.key);
+    }
+}
+
+/// Completes the upload that the release left open, and writes a new object.
+async fn write(client: &Client, upload: &Upload) {
+    let list = client.list_parts().bucket("plain").key("open");
+    let listed = list.upload_id(&upload.id).send().await.unwrap();
+    let parts = listed.parts().iter().map(|part| {
+        let completed = CompletedPart::builder().set_part_number(part.part_number());
+        completed.e_tag(part.e_tag().unwrap()).build()
+    });
+    let parts = CompletedMultipartUpload::builder().set_parts(Some(parts.collect()));
+    let complete = client
+        .complete_multipart_upload()
+        .bucket("plain")
+        .key("open");
+    let complete = complete
+        .upload_id(&upload.id)
+        .multipart_upload(parts.build());
+    complete.send().await.unwrap();
+
+    let new = bytes(1, 300_000);
+    let new_md5 = hex::encode(Md5::digest(&new));
+    let put = client.put_object().bucket("plain").key("new");
+    put.body(new.into()).send().await.unwrap();
+    for (key, md5) in [("open", &upload.md5), ("new", &new_md5)] {
+        let object = client.get_object().bucket("plain").key(key).send().await;
+        assert_eq!(digest(object.unwrap().body).await, *md5, "{key}");
+    }
+}
+
+async fn digest(body: ByteStream) -> String {
+    hex::encode(Md5::digest(body.collect().await.unwrap().to_vec()))
+}
