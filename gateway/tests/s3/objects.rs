@@ -135,12 +135,14 @@ async fn reads_have_conditions_and_ranges() {
         let goes_on = get("range", "bytes=5-").header("if-range", same);
         client.send(goes_on).await.expect(status);
     }
-    // Backwards, or beyond what a number holds.
-    for range in ["bytes=5-2", "bytes=-99999999999999999999", "bytes=a-b"] {
-        client
-            .send(get("range", range))
-            .await
-            .refused(400, "InvalidArgument");
+    // An invalid range is ignored; a suffix of any length is valid.
+    for (range, status) in [
+        ("bytes=5-2", 200),
+        ("bytes=a-b", 200),
+        ("bytes=-99999999999999999999", 206),
+    ] {
+        let got = client.send(get("range", range)).await.expect(status);
+        assert_eq!(got.text(), "0123456789");
     }
     let part = call("GET", "/bucket/key").query("partNumber", "1");
     assert_eq!(client.send(part).await.expect(206).text(), "0123456789");
