@@ -124,10 +124,10 @@ async fn nodes_keep_distinct_numbers_and_survive_lost_metadata_and_new_addresses
     };
     assert!(site.init(0).await);
     for node in NODES.into_iter().rev() {
-        let config = site.configure(node, None, 1);
+        let config = site.configure(node, (node < 4).then_some(node), 1);
         let drive = site.path(node, "shelf/0").display().to_string();
         let added = run(&["drive", "add", "--config", &config, &drive]).await;
-        assert!(added.status.success());
+        assert!(added.status.success(), "{added:?}");
         site.start(node, 1);
     }
     until(|| site.init(3)).await;

@@ -214,7 +214,7 @@ pub(crate) fn quarantine(db: &Path) -> io::Result<()> {
     fs::rename(db, &target)?;
     File::open(folder)?.sync_all()?;
     tracing::warn!(quarantine = %target.display(), "the corrupt metadata store was moved aside and \
-        is being rebuilt from the other replicas; delete the copy once `enfilade status` is healthy");
+        is being rebuilt from the other replicas; delete it once `enfilade status` is healthy");
     Ok(())
 }
 

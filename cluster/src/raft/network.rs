@@ -179,8 +179,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends one message and waits for its answer, within the time that openraft allows. For entries
-    /// it allows less than a heartbeat interval, too little for a large batch and its sync.
+    /// Sends one message and waits for its answer, within the time that openraft allows.
+    /// Entries get longer: a heartbeat interval is too little for a large batch and its sync.
     async fn send<Q, A, F>(
         &self,
         action: RPCTypes,
