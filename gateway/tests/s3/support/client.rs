@@ -252,7 +252,11 @@ impl Client {
     }
 
     /// Sends a request on a connection of its own.
-    pub(crate) async fn exchange(&self, request: Request<Full<Bytes>>) -> Answer {
+    pub(crate) async fn exchange(&self, mut request: Request<Full<Bytes>>) -> Answer {
+        // hyper omits the length of an empty body; S3 clients send it.
+        if request.method() == "PUT" && hyper::body::Body::is_end_stream(request.body()) {
+            request.headers_mut().insert("content-length", 0.into());
+        }
         let stream = TcpStream::connect(self.address).await.unwrap();
         let (mut sender, connection) = hyper::client::conn::http1::Builder::new()
             .max_headers(1024)

@@ -93,7 +93,10 @@ impl Signer {
         let mut headers: Vec<(String, String)> = request
             .headers
             .iter()
-            .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))
+            .map(|(name, value)| {
+                let words: Vec<&str> = value.split_ascii_whitespace().collect();
+                (name.to_ascii_lowercase(), words.join(" "))
+            })
             .collect();
         headers.sort();
         let names: Vec<&str> = headers.iter().map(|(name, _)| name.as_str()).collect();
