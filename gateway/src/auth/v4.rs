@@ -107,8 +107,8 @@ pub(super) fn verify_query(user: &RootUser, head: &Head, now: i64) -> S3Result<P
         return Err(invalid(format!("X-Amz-Algorithm must be {ALGORITHM}")));
     }
     let expires = field("X-Amz-Expires")?.parse::<i64>().ok();
-    let Some(expires) = expires.filter(|expires| (0..=EXPIRES_MAX).contains(expires)) else {
-        let text = format!("X-Amz-Expires must be from 0 to {EXPIRES_MAX} seconds (seven days)");
+    let Some(expires) = expires.filter(|expires| *expires <= EXPIRES_MAX) else {
+        let text = format!("X-Amz-Expires must be at most {EXPIRES_MAX} seconds (seven days)");
         return Err(invalid(text));
     };
     let Some(time) = parse_time(field("X-Amz-Date")?) else {
@@ -120,7 +120,7 @@ pub(super) fn verify_query(user: &RootUser, head: &Head, now: i64) -> S3Result<P
     if age < -SKEW_MAX {
         return Err(skewed());
     }
-    if age >= expires {
+    if age.max(0) >= expires {
         return Err(denied("Request has expired"));
     }
     let signature = Signature {

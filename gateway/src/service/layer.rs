@@ -153,6 +153,12 @@ fn complete(response: &mut HttpResponse, request_id: &str) {
         response.headers_mut().remove(CONTENT_TYPE);
         response.headers_mut().remove(CONTENT_LENGTH);
     }
+    // Every body in memory is XML; objects are streams. s3s leaves a carriage return in a key
+    // unescaped, and the client's parser would turn it into a line feed.
+    if let Some(body) = response.body().bytes().filter(|body| body.contains(&b'\r')) {
+        let lines: Vec<&[u8]> = body.split(|byte| *byte == b'\r').collect();
+        *response.body_mut() = lines.join(&b"&#13;"[..]).into();
+    }
     if is_error(response)
         && let Some(body) = response.body().bytes()
         && let Some(fields) = body.strip_suffix(b"</Error>")

@@ -328,3 +328,13 @@ async fn http2_serves_the_same() {
     assert_eq!(send(fresh).await, (304, Bytes::new()));
     connection.abort();
 }
+
+#[tokio::test]
+async fn an_empty_object_is_copied() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    client.put("/bucket/empty", "").await.expect(200);
+    let copy = call("PUT", "/bucket/copy").header("x-amz-copy-source", "bucket/empty");
+    client.send(copy).await.expect(200);
+    assert_eq!(client.get("/bucket/copy").await.expect(200).text(), "");
+}

@@ -123,6 +123,7 @@ async fn a_version_4_url_lasts_at_most_seven_days() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
     let list = |seconds| client.exchange(client.presigned(&call("GET", "/bucket"), seconds));
+    list(-1).await.refused(403, "AccessDenied");
     list(604_800).await.expect(200);
     list(604_801)
         .await

@@ -102,3 +102,12 @@ async fn unfinished_xml_bodies_hold_up_no_other_request() {
     let deleted = client.send(delete("<Key>a</Key>")).await.expect(200);
     assert_eq!(deleted.elements("Deleted").len(), 1);
 }
+
+#[tokio::test]
+async fn a_carriage_return_is_escaped_in_responses_but_not_in_objects() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    client.put("/bucket/a\r", "b\r").await.expect(200);
+    assert_eq!(client.get("/bucket").await.elements("Key"), ["a&#13;"]);
+    assert_eq!(client.get("/bucket/a\r").await.text(), "b\r");
+}

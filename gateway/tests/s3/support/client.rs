@@ -215,7 +215,7 @@ impl Client {
     }
 
     /// A presigned URL's request, good for so many seconds.
-    pub(crate) fn presigned(&self, call: &Call, expires: u64) -> Request<Full<Bytes>> {
+    pub(crate) fn presigned(&self, call: &Call, expires: i64) -> Request<Full<Bytes>> {
         let date = self.signer.now();
         let host = ("host".to_owned(), self.address.to_string());
         let mut headers = call.headers.clone();
