@@ -1,16 +1,22 @@
 //! Probes the ports of enclosures. Heartbeats go out from a node, so they say nothing about
 //! connections to it.
 
+use std::io;
 use std::time::Duration;
 
 use enfilade_placement::Enclosure;
 use futures::StreamExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use crate::admin::model::UnreachablePort;
 
 /// Long enough for one retransmission of a lost SYN, which comes after a second.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// The time for a whole probe.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(2200);
 
 /// Connections in flight; each takes a file descriptor.
 pub(super) const IN_FLIGHT: usize = 64;
@@ -38,12 +44,7 @@ pub(super) async fn unreachable(enclosures: Vec<&Enclosure>) -> Vec<UnreachableP
 }
 
 async fn probe(enclosure: u32, port: &'static str, address: String) -> Option<UnreachablePort> {
-    let connect = TcpStream::connect(address.as_str());
-    let error = match tokio::time::timeout(CONNECT_TIMEOUT, connect).await {
-        Ok(Ok(_)) => return None,
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => "the connection timed out".to_owned(),
-    };
+    let error = exchange(&address).await.err()?;
     Some(UnreachablePort {
         enclosure,
         port: port.to_owned(),
@@ -51,6 +52,23 @@ async fn probe(enclosure: u32, port: &'static str, address: String) -> Option<Un
         from: None,
         error,
     })
+}
+
+/// Connects and waits for one byte: the kernel or a proxy accepts connections also for a process
+/// that is stuck. An HTTP/1 server answers the request, and an HTTP/2 server sends its settings.
+async fn exchange(address: &str) -> Result<(), String> {
+    let answered = async {
+        let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
+        let mut stream = connected.map_err(|_| io::Error::other("the connection timed out"))??;
+        stream
+            .write_all(b"GET / HTTP/1.1\r\nhost: probe\r\n\r\n")
+            .await?;
+        stream.read_u8().await
+    };
+    match timeout(PROBE_TIMEOUT, answered).await {
+        Ok(result) => result.map(drop).map_err(|error| error.to_string()),
+        Err(_) => Err("it accepts the connection and does not answer".to_owned()),
+    }
 }
 
 /// The reason for `status`.
@@ -73,8 +91,8 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_closed_port_is_named_and_an_open_one_is_not() {
-        let open = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    async fn a_closed_port_and_a_silent_one_are_named() {
+        let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         // Bound without listening: the port stays ours and refuses connections.
         let closed = TcpSocket::new_v4().unwrap();
         closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -84,12 +102,26 @@ mod tests {
             position: 0,
             state: EnclosureState::Up,
             shard_address: closed.local_addr().unwrap().to_string(),
-            meta_address: open.local_addr().unwrap().to_string(),
+            meta_address: silent.local_addr().unwrap().to_string(),
             admin_address: String::new(),
         };
         let failed = unreachable(vec![&enclosure]).await;
-        assert_eq!(failed.len(), 1, "{failed:?}");
+        assert_eq!(failed.len(), 2, "{failed:?}");
         let named = format!("data port of enclosure 4 at {}", enclosure.shard_address);
         assert!(reason(&failed[0]).contains(&named), "{failed:?}");
+        assert_eq!(failed[1].port, "metadata");
+    }
+
+    #[tokio::test]
+    async fn a_port_that_answers_is_reachable() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let answer = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            stream.write_u8(0).await.unwrap();
+            stream
+        };
+        let (result, _open) = tokio::join!(exchange(&address), answer);
+        assert_eq!(result, Ok(()));
     }
 }
