@@ -7,6 +7,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::cluster::{Cluster, bytes, eventually, run, until};
+use crate::drives::{await_state, drive_in, folder};
 use crate::objects::put;
 
 const MIB: u64 = 1 << 20;
@@ -96,5 +97,28 @@ async fn readiness_and_the_exit_status_follow_the_quorum() {
     }
     await_text(&cluster, "/health/ready", "200 OK").await;
     await_text(&cluster, "/metrics", "enfilade_admin_healthy 1\n").await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drive_that_moved_and_was_removed_leaves_no_metrics() {
+    let mut cluster = Cluster::start(&["--enclosures", "7", "--drives", "2"]).await;
+    let moved = drive_in(&cluster, 1, 0).await.unwrap();
+    std::fs::rename(folder(&cluster, 1, 0), folder(&cluster, 2, 9)).unwrap();
+    await_state(&cluster, (2, 9), &moved["id"], "healthy").await;
+    cluster
+        .admin(&["enclosure", "drain", "2", "--force"])
+        .await
+        .unwrap();
+    until(|| async { cluster.admin(&["enclosure", "remove", "2"]).await.is_ok() }).await;
+    until(|| async {
+        let metrics = get(cluster.admin, "/metrics").await;
+        let states = metrics
+            .lines()
+            .filter(|line| line.starts_with("enfilade_storage_node_drive_state"));
+        let states: Vec<&str> = states.filter(|line| line.ends_with(" 1")).collect();
+        states.len() == 11 && states.iter().all(|line| !line.contains("gone"))
+    })
+    .await;
     cluster.stop().await;
 }

@@ -27,6 +27,11 @@ pub(super) async fn beat(context: Arc<Context>) {
         }
         was_isolated = isolated;
         if !context.pause(interval).await {
+            // The process may outlive this node.
+            context
+                .conditions()
+                .into_keys()
+                .for_each(|drive| context.hide(drive));
             return;
         }
     }
@@ -167,7 +172,13 @@ impl Context {
         }
         let upkeep = &metrics.upkeep;
         let scrubs = [&upkeep.scrub_age, &upkeep.scrub_done];
-        for gauge in [&metrics.capacity, &metrics.used].into_iter().chain(scrubs) {
+        let counts = [
+            &metrics.capacity,
+            &metrics.used,
+            &metrics.dead,
+            &metrics.damaged,
+        ];
+        for gauge in counts.into_iter().chain(scrubs) {
             let _ = gauge.remove_label_values(&[&drive]);
         }
         for gauge in [&metrics.latency, &metrics.pace, &upkeep.scrub_progress] {
@@ -179,7 +190,13 @@ impl Context {
 /// Shows the drives in the metrics.
 fn measure(context: &Context) {
     let metrics = &context.node.host().metrics;
+    let view = context.view();
     for (drive, condition) in context.conditions() {
+        // The cluster does not miss a drive that was removed, here or in the enclosure it moved to.
+        if condition.state == DriveState::Gone && !view.topology.drives.contains_key(&drive) {
+            context.hide(drive);
+            continue;
+        }
         let drive = drive.to_string();
         let label = &[drive.as_str()];
         for state in STATES {
