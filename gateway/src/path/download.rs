@@ -34,12 +34,14 @@ pub(super) async fn open(
         watcher: None,
     }));
     let download = Download { inner, slot };
-    let first = download.next().await?;
+    let Some(first) = download.next().await? else {
+        return Ok(stream::empty().boxed());
+    };
     let rest = stream::try_unfold(download, |download| async {
         let chunk = download.next().await?;
         Ok(chunk.map(|chunk| (chunk, download)))
     });
-    Ok(stream::iter(first.map(Ok)).chain(rest).boxed())
+    Ok(stream::iter([Ok(first)]).chain(rest).boxed())
 }
 
 struct Download {
