@@ -1,16 +1,21 @@
 //! TCP relays that can black-hole traffic, so that network faults need no privileges.
 //!
 //! A blocked connection is neither closed nor refused: its bytes wait until the block is lifted,
-//! as they do behind a firewall that drops packets. Unlike with a firewall, the TCP handshake with
-//! the relay still succeeds.
+//! as they do behind a firewall that drops packets. A rule for all processes also drops new
+//! handshakes. A rule for one process cannot: the relay learns the sender only by accepting.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::Context;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
+
+const BACKLOG: u32 = 1024;
+
+const FILL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A firewall rule.
 #[derive(Clone, Debug)]
@@ -38,18 +43,11 @@ impl Relay {
         server: SocketAddr,
         rules: watch::Receiver<Vec<Block>>,
     ) -> anyhow::Result<Relay> {
-        let listener = TcpListener::bind(address).await;
+        let listener = listen(address, BACKLOG);
         let listener = listener.with_context(|| format!("binding the relay at {address}"))?;
         Ok(Relay(tokio::spawn(async move {
-            let mut connections = JoinSet::new();
-            loop {
-                match listener.accept().await {
-                    Ok((stream, client)) => {
-                        connections.spawn(forward(stream, client, address, server, rules.clone()));
-                    }
-                    Err(error) => return eprintln!("the relay at {address} stopped: {error}"),
-                }
-                while connections.try_join_next().is_some() {}
+            if let Err(error) = serve(listener, server, rules).await {
+                eprintln!("the relay at {address} stopped: {error:#}");
             }
         })))
     }
@@ -58,6 +56,45 @@ impl Relay {
 impl Drop for Relay {
     fn drop(&mut self) {
         self.0.abort();
+    }
+}
+
+fn listen(address: SocketAddr, backlog: u32) -> std::io::Result<TcpListener> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(backlog)
+}
+
+async fn serve(
+    mut listener: TcpListener,
+    server: SocketAddr,
+    mut rules: watch::Receiver<Vec<Block>>,
+) -> anyhow::Result<()> {
+    let address = listener.local_addr()?;
+    let closed = |rules: &Vec<Block>| {
+        let mut for_all = rules.iter().filter(|rule| rule.from.is_none());
+        for_all.any(|rule| rule.to.contains(&address))
+    };
+    let mut connections = JoinSet::new();
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => Some(accepted?),
+            _ = rules.wait_for(closed) => None,
+        };
+        if let Some((stream, client)) = accepted {
+            connections.spawn(forward(stream, client, address, server, rules.clone()));
+            while connections.try_join_next().is_some() {}
+            continue;
+        }
+        // The kernel drops handshakes while the accept queue is full, and one connection fills a
+        // queue of length zero. If a peer's connection gets there first, ours times out.
+        drop(listener);
+        let full = listen(address, 0)?;
+        let _filler = tokio::time::timeout(FILL_TIMEOUT, TcpStream::connect(address)).await;
+        rules.wait_for(|rules| !closed(rules)).await?;
+        drop(full);
+        listener = listen(address, BACKLOG)?;
     }
 }
 
@@ -112,8 +149,6 @@ fn socket_inode(client: SocketAddr, server: SocketAddr) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
@@ -141,5 +176,34 @@ mod tests {
 
         rules.send_replace(Vec::new());
         assert_eq!(served.read_u8().await.unwrap(), 2);
+    }
+
+    #[tokio::test]
+    async fn a_rule_for_all_processes_drops_handshakes_until_it_is_lifted() {
+        let [address, server] = free_addresses(201).unwrap();
+        let listener = TcpListener::bind(server).await.unwrap();
+        let (from, to) = (None, vec![address]);
+        let (rules, watched) = watch::channel(vec![Block { from, to }]);
+        let _relay = Relay::start(address, server, watched).await.unwrap();
+        let connect = || tokio::time::timeout(FILL_TIMEOUT, TcpStream::connect(address));
+        let mut attempts = 0;
+        while connect().await.is_ok() {
+            attempts += 1;
+            assert!(attempts < 100, "handshakes still succeed");
+        }
+
+        rules.send_replace(Vec::new());
+        let mut client = TcpStream::connect(address).await.unwrap();
+        let served = async {
+            loop {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                // Connections from before the rule took effect are already closed.
+                let _ = stream.write_u8(7).await;
+            }
+        };
+        tokio::select! {
+            byte = client.read_u8() => assert_eq!(byte.unwrap(), 7),
+            () = served => {}
+        }
     }
 }
