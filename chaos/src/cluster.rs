@@ -6,6 +6,7 @@ mod nodes;
 mod process;
 mod relay;
 mod run_file;
+mod sockets;
 
 use std::fs::{File, OpenOptions};
 use std::net::SocketAddr;
@@ -23,6 +24,7 @@ use process::Process;
 pub(crate) use relay::Block;
 pub(crate) use run_file::Enclosure;
 use run_file::RunFile;
+pub(crate) use sockets::Sockets;
 
 /// Between two looks at a cluster that is awaited.
 const LOOK: Duration = Duration::from_millis(200);

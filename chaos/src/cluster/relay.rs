@@ -5,13 +5,14 @@
 //! handshakes. A rule for one process cannot: the relay learns the sender only by accepting.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
+
+use super::sockets::Sockets;
 
 const BACKLOG: u32 = 1024;
 
@@ -21,14 +22,18 @@ const FILL_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug)]
 pub(crate) struct Block {
     /// The process whose connections are blocked; `None` for all processes.
-    pub(crate) from: Option<u32>,
+    pub(crate) from: Option<Sockets>,
     /// The addresses of the relays that apply the rule.
     pub(crate) to: Vec<SocketAddr>,
 }
 
 impl Block {
-    fn matches(&self, client: SocketAddr, relay: SocketAddr) -> bool {
-        self.to.contains(&relay) && self.from.is_none_or(|pid| owns(pid, client, relay))
+    async fn matches(&self, client: SocketAddr, relay: SocketAddr, accepted: Instant) -> bool {
+        self.to.contains(&relay)
+            && match &self.from {
+                Some(process) => process.contains(client, relay, accepted).await,
+                None => true,
+            }
     }
 }
 
@@ -50,6 +55,12 @@ impl Relay {
                 eprintln!("the relay at {address} stopped: {error:#}");
             }
         })))
+    }
+
+    /// Closes the relay, and returns when its port is free again.
+    pub(crate) async fn stop(mut self) {
+        self.0.abort();
+        let _cancelled = (&mut self.0).await;
     }
 }
 
@@ -105,6 +116,7 @@ async fn forward(
     server: SocketAddr,
     mut rules: watch::Receiver<Vec<Block>>,
 ) {
+    let accepted = Instant::now();
     let copy = async {
         let mut upstream = TcpStream::connect(server).await?;
         stream.set_nodelay(true)?;
@@ -115,36 +127,16 @@ async fn forward(
     tokio::pin!(copy);
     loop {
         let current = rules.borrow_and_update().clone();
-        let blocked = current.iter().any(|rule| rule.matches(client, relay));
+        let mut blocked = false;
+        for rule in &current {
+            blocked |= rule.matches(client, relay, accepted).await;
+        }
         tokio::select! {
             biased;
             changed = rules.changed() => if changed.is_err() { return },
             _ = &mut copy, if !blocked => return,
         }
     }
-}
-
-/// Whether process `pid` holds the client's end of a loopback connection.
-fn owns(pid: u32, client: SocketAddr, server: SocketAddr) -> bool {
-    // The kernel may skip a row of its table while other connections open and close.
-    let Some(inode) = (0..3).find_map(|_| socket_inode(client, server)) else {
-        return false;
-    };
-    let socket = PathBuf::from(format!("socket:[{inode}]"));
-    let descriptors = std::fs::read_dir(format!("/proc/{pid}/fd"));
-    let mut descriptors = descriptors.into_iter().flatten().flatten();
-    descriptors.any(|entry| std::fs::read_link(entry.path()).is_ok_and(|link| link == socket))
-}
-
-fn socket_inode(client: SocketAddr, server: SocketAddr) -> Option<String> {
-    let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
-    let [local, remote] = [client, server].map(|address| format!(":{:04X}", address.port()));
-    table.lines().find_map(|row| {
-        let columns: Vec<&str> = row.split_ascii_whitespace().collect();
-        let inode = columns.get(9)?;
-        let found = columns[1].ends_with(&local) && columns[2].ends_with(&remote) && *inode != "0";
-        found.then(|| (*inode).to_owned())
-    })
 }
 
 #[cfg(test)]
@@ -159,7 +151,7 @@ mod tests {
         let [address, server] = free_addresses(200).unwrap();
         let listener = TcpListener::bind(server).await.unwrap();
         let rule = |pid| {
-            let (from, to) = (Some(pid), vec![address]);
+            let (from, to) = (Some(Sockets::of(pid)), vec![address]);
             vec![Block { from, to }]
         };
         let (rules, watched) = watch::channel(rule(u32::MAX));

@@ -17,7 +17,7 @@ use super::stage::Stage;
 use super::verdict::Verdict;
 use crate::check::{Finding, Kind};
 use crate::client::raw::{self, Pace};
-use crate::cluster::{self, Block, Nodes, Status};
+use crate::cluster::{self, Block, Nodes, Sockets, Status};
 
 /// The size of the stalled transfers: more than the socket buffers hold.
 const STALLED_BYTES: usize = 32 << 20;
@@ -80,7 +80,7 @@ async fn block_port(stage: &mut Stage<Nodes>, victim: u32, port: SocketAddr) -> 
 pub(super) async fn isolate_gateway(stage: &mut Stage<Nodes>, victim: u32) -> anyhow::Result<()> {
     let others = stage.cluster.others(victim);
     let rule = Block {
-        from: Some(stage.cluster.pid(victim)?),
+        from: Some(Sockets::of(stage.cluster.pid(victim)?)),
         to: others
             .iter()
             .map(|id| stage.cluster.addresses(*id).data)
@@ -171,7 +171,7 @@ pub(super) async fn stall_shutdown(stage: &mut Stage<Nodes>, victim: u32) -> any
         to: ports(victim).to_vec(),
     };
     let outbound = Block {
-        from: Some(stage.cluster.pid(victim)?),
+        from: Some(Sockets::of(stage.cluster.pid(victim)?)),
         to: stage
             .cluster
             .others(victim)
