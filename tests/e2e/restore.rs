@@ -310,3 +310,30 @@ async fn a_corrupt_lone_store_is_restored_with_the_command_in_its_error() {
     cluster.stop().await;
     assert!(backups.iter().all(|backup| backup.exists()), "kept a week");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn backups_go_on_when_only_some_of_them_fit() {
+    let small = ["--profile", "2+1", "--enclosures", "3", "--drives", "1"];
+    let schedule = ["--backup-interval", "1s", "--backup-keep", "9"];
+    let flags = [&small[..], &schedule, &["--drive-capacity", "64MiB"]].concat();
+    let mut cluster = Cluster::start(&flags).await;
+    let client = cluster.client();
+    client.create_bucket().bucket(BUCKET).send().await.unwrap();
+    // 11 MiB of small objects, which are part of the metadata: two backups fit in half a drive.
+    for number in 0..730 {
+        put(&client, BUCKET, &number.to_string(), &bytes(number, 16_000)).await;
+    }
+    for _ in 0..4 {
+        await_new_backups(&cluster).await;
+    }
+    cluster.stop().await;
+    let size = |backup: &PathBuf| backup.join("partition-1").metadata().unwrap().len();
+    let all = scheduled(&cluster.data()).await;
+    let shelf = cluster.data().join("enclosures/1");
+    let total: u64 = all
+        .iter()
+        .filter(|one| one.starts_with(&shelf))
+        .map(size)
+        .sum();
+    assert!((11 << 20..32 << 20).contains(&total), "{total}");
+}

@@ -33,6 +33,11 @@ pub(crate) struct Backup {
 }
 
 impl Backup {
+    /// The size of its files.
+    pub(super) fn bytes(&self) -> u64 {
+        self.manifest.files.iter().map(|file| file.bytes).sum()
+    }
+
     /// The time since the backup began, in seconds.
     pub(crate) fn age_seconds(&self, now_ms: u64) -> u64 {
         now_ms.saturating_sub(self.manifest.begun_ms) / 1000

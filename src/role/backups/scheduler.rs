@@ -210,6 +210,11 @@ impl Worker {
             keep: self.config.keep.get() as usize,
             keep_before: view.keeps_unnamed().then_some(view.incarnation),
         };
+        let expected = older.first().map_or(0, Backup::bytes);
+        if store.space() < expected {
+            make_space(older, retention)?;
+            store.measure();
+        }
         match store.write(&self.node, self.metadata.as_ref(), &self.env, &self.stop) {
             Ok(None) => Ok(()),
             Ok(Some(new)) => {
@@ -241,7 +246,7 @@ fn make_space(backups: &[Backup], retention: Retention) -> Result<()> {
     if !backups.any(|one| backup::verify(&one.folder).is_ok()) {
         return Ok(());
     }
-    let oldest = backups.rfind(|one| !retention.protects(one));
+    let oldest = backups.rfind(|one| one.folder.exists() && !retention.protects(one));
     oldest.map_or(Ok(()), |oldest| catalog::discard(&oldest.folder))
 }
 

@@ -123,6 +123,18 @@ struct Metered<'a> {
 }
 
 impl Metered<'_> {
+    /// Reads the export of a group to its end. An abandoned export would occupy one of the few
+    /// slots of its replica for a minute, and so block other backups.
+    async fn skip_rest(&self, mut query: ExportQuery) {
+        loop {
+            query.part += 1;
+            let next = self.metadata.export(query.clone()).await;
+            if !matches!(next, Ok(ExportPart::Rows { .. })) {
+                return;
+            }
+        }
+    }
+
     fn admit(&self, part: &ExportPart) -> Result<()> {
         let ours = &self.store.engine;
         // The node cannot reopen a drive while a backup holds its engine.
@@ -136,8 +148,11 @@ impl Metered<'_> {
 #[async_trait]
 impl backup::Source for Metered<'_> {
     async fn part(&self, query: ExportQuery) -> Result<ExportPart, MetadataError> {
-        let part = self.metadata.export(query).await?;
+        let part = self.metadata.export(query.clone()).await?;
         if let Err(error) = self.admit(&part) {
+            if error.is::<NoSpace>() && part != ExportPart::End {
+                self.skip_rest(query).await;
+            }
             let _ = self.abort.try_send(error);
             return std::future::pending().await;
         }
