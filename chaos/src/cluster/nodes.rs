@@ -257,7 +257,7 @@ listen = "{s3}"
     pub(crate) async fn kill(&mut self, id: u32) -> anyhow::Result<()> {
         let running = self.node_mut(id).running.take();
         let (mut child, relays) = running.with_context(|| format!("node {id} does not run"))?;
-        futures::future::join_all(relays.map(Relay::stop)).await;
+        drop(relays);
         child
             .kill()
             .await
@@ -277,10 +277,8 @@ listen = "{s3}"
 
     async fn await_exit(&mut self, id: u32, limit: Duration) -> anyhow::Result<Option<ExitStatus>> {
         let running = self.node_mut(id).running.take();
-        let (mut child, relays) = running.with_context(|| format!("node {id} does not run"))?;
-        let exited = tokio::time::timeout(limit, child.wait()).await;
-        futures::future::join_all(relays.map(Relay::stop)).await;
-        match exited {
+        let (mut child, _relays) = running.with_context(|| format!("node {id} does not run"))?;
+        match tokio::time::timeout(limit, child.wait()).await {
             Ok(status) => Ok(Some(status?)),
             Err(_) => Ok(child.kill().await.map(|()| None)?),
         }

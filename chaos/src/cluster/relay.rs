@@ -4,6 +4,7 @@
 //! as they do behind a firewall that drops packets. A rule for all processes also drops new
 //! handshakes. A rule for one process cannot: the relay learns the sender only by accepting.
 
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -15,6 +16,8 @@ use tokio::task::{JoinHandle, JoinSet};
 use super::sockets::Sockets;
 
 const BACKLOG: u32 = 1024;
+
+const BIND_TIMEOUT: Duration = Duration::from_secs(10);
 
 const FILL_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -48,19 +51,13 @@ impl Relay {
         server: SocketAddr,
         rules: watch::Receiver<Vec<Block>>,
     ) -> anyhow::Result<Relay> {
-        let listener = listen(address, BACKLOG);
+        let listener = listen(address, BACKLOG).await;
         let listener = listener.with_context(|| format!("binding the relay at {address}"))?;
         Ok(Relay(tokio::spawn(async move {
             if let Err(error) = serve(listener, server, rules).await {
                 eprintln!("the relay at {address} stopped: {error:#}");
             }
         })))
-    }
-
-    /// Closes the relay, and returns when its port is free again.
-    pub(crate) async fn stop(mut self) {
-        self.0.abort();
-        let _cancelled = (&mut self.0).await;
     }
 }
 
@@ -70,11 +67,22 @@ impl Drop for Relay {
     }
 }
 
-fn listen(address: SocketAddr, backlog: u32) -> std::io::Result<TcpListener> {
-    let socket = TcpSocket::new_v4()?;
-    socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
-    socket.listen(backlog)
+/// Binds a port, with retries while its previous listener is still open: in a relay that was just
+/// dropped, or in a child process between fork and exec.
+async fn listen(address: SocketAddr, backlog: u32) -> std::io::Result<TcpListener> {
+    let began = Instant::now();
+    loop {
+        let socket = TcpSocket::new_v4()?;
+        socket.set_reuseaddr(true)?;
+        match socket.bind(address).and_then(|()| socket.listen(backlog)) {
+            Err(error)
+                if error.kind() == ErrorKind::AddrInUse && began.elapsed() < BIND_TIMEOUT =>
+            {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+            result => return result,
+        }
+    }
 }
 
 async fn serve(
@@ -101,11 +109,11 @@ async fn serve(
         // The kernel drops handshakes while the accept queue is full, and one connection fills a
         // queue of length zero. If a peer's connection gets there first, ours times out.
         drop(listener);
-        let full = listen(address, 0)?;
+        let full = listen(address, 0).await?;
         let _filler = tokio::time::timeout(FILL_TIMEOUT, TcpStream::connect(address)).await;
         rules.wait_for(|rules| !closed(rules)).await?;
         drop(full);
-        listener = listen(address, BACKLOG)?;
+        listener = listen(address, BACKLOG).await?;
     }
 }
 
