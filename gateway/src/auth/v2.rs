@@ -74,7 +74,7 @@ pub(super) fn verify(user: &RootUser, head: &Head, now: i64) -> S3Result<Payload
     let mut mac = Hmac::<Sha1>::new_from_slice(secret_key.as_bytes())
         .expect("HMAC accepts keys of any length");
     mac.update(&signed_headers(head, parameter("Expires")));
-    let (path, subresources) = (head.path_style(), subresources(head));
+    let (path, subresources) = (head.path_style(), subresources(head)?);
     let matches = |slash: &str| {
         let resource = format!("{path}{slash}{subresources}");
         let mac = mac.clone().chain_update(resource);
@@ -120,7 +120,7 @@ fn signed_headers(head: &Head, expires: &str) -> Vec<u8> {
 }
 
 /// The signed part of the query. Every occurrence of a repeated parameter counts.
-fn subresources(head: &Head) -> String {
+fn subresources(head: &Head) -> S3Result<String> {
     let query = head.query.iter();
     let mut signed: Vec<_> = query
         .filter(|(name, _)| SUBRESOURCES.contains(&name.as_str()))
@@ -128,6 +128,16 @@ fn subresources(head: &Head) -> String {
     signed.sort_by(|a, b| a.0.cmp(&b.0));
     let mut text = String::new();
     for (name, value) in signed {
+        // Values are signed unescaped, so one parameter could pass for two.
+        let mut embedded = value
+            .split('&')
+            .skip(1)
+            .filter_map(|pair| pair.split('=').next());
+        if embedded.any(|name| SUBRESOURCES.contains(&name)) {
+            return Err(denied(format!(
+                "The value of {name} contains another parameter"
+            )));
+        }
         text.push(if text.is_empty() { '?' } else { '&' });
         text.push_str(name);
         if !value.is_empty() {
@@ -135,5 +145,5 @@ fn subresources(head: &Head) -> String {
             text.push_str(value);
         }
     }
-    text
+    Ok(text)
 }

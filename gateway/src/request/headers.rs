@@ -72,9 +72,10 @@ const IGNORED: [(&str, &[&str]); 21] = [
     ("x-amz-user-agent", &[]),
 ];
 
-/// Headers whose mere presence turns a PUT into another operation; never ignored for being empty.
-const SELECTORS: [&str; 3] = [
+/// Headers that mean something even when they are empty.
+const SIGNIFICANT: [&str; 4] = [
     "x-amz-copy-source",
+    "x-amz-copy-source-if-match",
     "x-amz-rename-source",
     "x-amz-write-offset-bytes",
 ];
@@ -200,6 +201,14 @@ fn is_kept(name: &str, value: &[u8], operation: &Operation) -> S3Result<bool> {
                         a multipart upload";
             return Err(errors::invalid_request(text));
         }
+        // Clients repeat this condition of an upload on its parts; the completion evaluates it.
+        let tolerant = matches!(
+            operation.name,
+            "CreateBucket" | "UploadPart" | "UploadPartCopy"
+        );
+        if tolerant && name == "if-none-match" && value == b"*" {
+            return Ok(false);
+        }
         let is_condition = PRECONDITIONS.contains(&name) && !value.is_empty();
         return match is_condition && !operation.is_conditional_write() {
             true => refused(),
@@ -209,11 +218,19 @@ fn is_kept(name: &str, value: &[u8], operation: &Operation) -> S3Result<bool> {
     if name.starts_with("x-amz-meta-") {
         return Ok(true);
     }
-    if (value.is_empty() && !SELECTORS.contains(&name)) || is_ignored(name, value) {
+    if (value.is_empty() && !SIGNIFICANT.contains(&name)) || is_ignored(name, value) {
         return Ok(false);
     }
     if name == "x-amz-checksum-algorithm" && !operation.is_read {
         checksum::of_name(&String::from_utf8_lossy(value))?;
+    }
+    let is_copy = matches!(operation.name, "CopyObject" | "UploadPartCopy");
+    let misplaced = match name {
+        "x-amz-copy-source-range" => !operation.is_read && operation.name != "UploadPartCopy",
+        _ => is_copy && checksum::ALGORITHMS.iter().any(|row| row.1 == name),
+    };
+    if misplaced {
+        return refused();
     }
     if is_parsed(name) || UNPARSED.contains(&name) {
         return Ok(true);

@@ -56,12 +56,13 @@ const OF_OBJECTS: [&str; 10] = [
 
 /// Parameters of other operations. A write that ignored one would act on something else than the
 /// client means: `PUT /bucket/key?partNumber=1` would replace the object with a part.
-const SELECTORS: [&str; 9] = [
+const SELECTORS: [&str; 10] = [
     "append",
     "attributes",
     "delete",
     "location",
     "partNumber",
+    "position",
     "uploadId",
     "uploads",
     "versionId",
@@ -226,7 +227,7 @@ impl Operation {
             }
             let refused = match self.is_read {
                 true => subresources.contains(&name),
-                false => self.changes_write(name, value, subresources),
+                false => self.changes_write(name, value),
             };
             if refused {
                 return Err(errors::not_implemented(format!(
@@ -238,11 +239,11 @@ impl Operation {
     }
 
     /// Whether a parameter that this write does not take could ask for another operation.
-    fn changes_write(&self, name: &str, value: &str, subresources: &[&str]) -> bool {
+    fn changes_write(&self, name: &str, value: &str) -> bool {
         // S3 reserves `x-` for applications; `x-amz-*` is examined as a header.
         let reserved = name.starts_with("x-") || name.starts_with("X-");
         let signing = ["AWSAccessKeyId", "Expires", "Signature"].contains(&name);
-        let mut known = subresources.iter().chain(&SELECTORS);
+        let mut known = OF_BUCKETS.iter().chain(&OF_OBJECTS).chain(&SELECTORS);
         let suspect = value.is_empty()
             || self.name == "DeleteBucket"
             || known.any(|known| known.eq_ignore_ascii_case(name));

@@ -202,6 +202,13 @@ impl Claims {
         digest: impl FnOnce(ChecksumAlgorithm) -> S3Result<Vec<u8>>,
         trailers: Option<&Trailers>,
     ) -> S3Result<()> {
+        let received = trailers.and_then(|trailers| trailers.get());
+        for (name, _) in received.into_iter().flatten() {
+            if self.trailer.is_none() || of_header(name.as_str()) != self.trailer {
+                let text = format!("The trailer {name} is not announced in x-amz-trailer");
+                return Err(errors::invalid_request(text));
+            }
+        }
         if self.md5.is_some_and(|claimed| md5 != Some(claimed)) {
             return Err(bad_md5());
         }

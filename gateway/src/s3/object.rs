@@ -117,11 +117,7 @@ fn decide(
 ) -> S3Result<(Selection, S3Response<GetObjectOutput>)> {
     let mut headers = attributes::headers(record);
     headers.extend(extras.overrides);
-    match Preconditions::of(&extras.headers).decide(&record.etag, record.modified_ms) {
-        Verdict::Pass => {}
-        Verdict::NotModified => return Err(not_modified(record, &headers)),
-        Verdict::Failed => return Err(errors::precondition_failed()),
-    }
+    check_preconditions(record, &extras.headers, &headers)?;
     let range = extras.headers.get(header::RANGE);
     let range = range.and_then(|range| range::parse(range.to_str().ok()?));
     let range = range.filter(|_| conditions::if_range_holds(&extras.headers, record));
@@ -136,6 +132,18 @@ fn decide(
         attributes::tell(&mut answer, checksum);
     }
     Ok((selection, S3Response::with_headers(answer, headers)))
+}
+
+fn check_preconditions(
+    record: &ObjectRecord,
+    request: &HeaderMap,
+    stored: &HeaderMap,
+) -> S3Result<()> {
+    match Preconditions::of(request).decide(&record.etag, record.modified_ms) {
+        Verdict::Pass => Ok(()),
+        Verdict::NotModified => Err(not_modified(record, stored)),
+        Verdict::Failed => Err(errors::precondition_failed()),
+    }
 }
 
 /// 304, with what a cache needs to keep its copy.
@@ -216,14 +224,15 @@ pub(crate) async fn head(
 
 pub(crate) async fn attributes(
     front: &Front,
-    req: S3Request<GetObjectAttributesInput>,
+    mut req: S3Request<GetObjectAttributesInput>,
 ) -> S3Result<S3Response<GetObjectAttributesOutput>> {
-    let input = req.input;
+    let (headers, input) = (Extras::take(&mut req).headers, req.input);
     let bucket = front
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
     let at = ObjectKey::new(bucket.id, input.key);
     let Found { record, .. } = front.found(&at, input.version_id.as_deref()).await?;
+    check_preconditions(&record, &headers, &HeaderMap::new())?;
     let mut answer = GetObjectAttributesOutput {
         last_modified: Some(timestamp(record.modified_ms)),
         version_id: told_version(&bucket, &record),

@@ -15,6 +15,7 @@ async fn completions(client: &Client) -> Vec<Call> {
     let mut completions = Vec::new();
     for number in ["1", "2"] {
         let part = call("PUT", "/bucket/key").query("uploadId", &upload);
+        let part = part.header("if-none-match", "*");
         let part = client
             .send(part.query("partNumber", number).body(number))
             .await;
@@ -81,4 +82,22 @@ async fn a_finished_upload_completes_again_only_with_the_same_parts() {
         .await
         .refused(404, "NoSuchUpload");
     assert_eq!(client.get("/bucket/key").await.text(), "1");
+}
+
+#[tokio::test]
+async fn copy_sources_and_attributes_honor_if_match() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    client.put("/bucket/key", "x").await.expect(200);
+    let copy = call("PUT", "/bucket/copy").header("x-amz-copy-source", "bucket/key");
+    client
+        .send(copy.header("x-amz-copy-source-if-match", ""))
+        .await
+        .expect(412);
+    let get = call("GET", "/bucket/key").query("attributes", "");
+    let get = get.header("x-amz-object-attributes", "ETag");
+    client
+        .send(get.header("if-match", "other"))
+        .await
+        .expect(412);
 }

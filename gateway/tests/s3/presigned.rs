@@ -91,6 +91,12 @@ async fn a_version_2_url_expires_and_cannot_become_another_operation() {
         let changed = format!("{}&{added}", get(EXPIRES));
         send(&client, "GET", &changed, &[]).await.expect(403);
     }
+    let merged = url(
+        "/bucket/key?response-expires=0%26versionId%3D1",
+        "GET\n\n\n{}\n/bucket/key?response-expires=0&versionId=1",
+        EXPIRES,
+    );
+    send(&client, "GET", &merged, &[]).await.expect(403);
     let list = url("/bucket?list-type=2", "GET\n\n\n{}\n/bucket/", EXPIRES);
     assert_eq!(
         send(&client, "GET", &list, &[]).await.elements("Key"),

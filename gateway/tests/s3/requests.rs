@@ -63,6 +63,12 @@ async fn what_would_change_the_meaning_of_a_write_is_refused() {
         put().query("uploadId", "1"),
         delete().query("something-new", ""),
         delete().query("tagging", "1"),
+        delete().query("policy", "1"),
+        put().query("position", "4"),
+        put().header("x-amz-copy-source-range", "bytes=0-1"),
+        put()
+            .header("x-amz-copy-source", "bucket/a")
+            .header("x-amz-checksum-crc32", "AAAAAQ=="),
         delete().query("versionid", "1"),
         delete().header("x-amz-if-match-size", "1"),
         delete().header("x-amz-mfa", "1 2"),

@@ -250,3 +250,17 @@ async fn session_tokens_and_version_2_headers_are_refused() {
         .insert("authorization", "AWS key:signature".parse().unwrap());
     client.exchange(old).await.refused(400, "InvalidRequest");
 }
+
+#[tokio::test]
+async fn a_trailer_that_is_not_announced_is_refused() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    let put = call("PUT", "/bucket/key").body("hello");
+    let mut request = client.signed(&put.payload(Payload::UnsignedTrailer(8)));
+    *request.body_mut() = "5\r\nhello\r\n0\r\nx-amz-checksum-crc32:AAAAAQ==\r\n\r\n".into();
+    client
+        .exchange(request)
+        .await
+        .refused(400, "InvalidRequest");
+    client.get("/bucket/key").await.expect(404);
+}
