@@ -44,7 +44,7 @@ impl S3Settings {
             head_time: Duration::from_secs(30),
             // Each may hold 256 KiB of HTTP buffers: 512 MiB in all.
             connections_max: 2048,
-            drain_time: Duration::from_secs(10),
+            drain_time: Duration::from_secs(5),
             deletes_in_flight: 32,
         }
     }

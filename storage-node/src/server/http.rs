@@ -40,7 +40,7 @@ const IDLE_DEADLINE: Duration = Duration::from_secs(90);
 /// machine lost power would else hold them until TCP gives up, after many minutes.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(60);
 /// How long a request that runs at shutdown may take to end.
-const DRAIN_DEADLINE: Duration = Duration::from_secs(10);
+const DRAIN_DEADLINE: Duration = Duration::from_secs(5);
 /// Connections at once; more wait to be accepted.
 const CONNECTIONS_MAX: usize = 1024;
 /// The most that is buffered of a request before its credential is checked.
