@@ -4,9 +4,10 @@
 //! both would accept each other. It gets new ports and a new token before any process starts.
 
 use std::net::{SocketAddr, TcpListener};
-use std::path::Path;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use enfilade_cluster::env::Env;
 
 use crate::credentials::Token;
@@ -16,6 +17,38 @@ use crate::up::description::Description;
 use crate::up::layout::Layout;
 use crate::up::ports;
 use crate::up::run_file::RunFile;
+
+/// Refuses a copy whose drives or metadata are not its own: `cp -a` copies a link, and not the
+/// folder behind it.
+///
+/// # Errors
+/// Names the folder.
+pub(super) fn refuse_shared(layout: &Layout, description: &Description) -> Result<()> {
+    let (Some(original), Some(root)) = (original(layout), layout.canonical_root()) else {
+        return Ok(());
+    };
+    let folders = |layout: &Layout| -> Vec<PathBuf> {
+        let metas = description.members.iter().map(|one| layout.meta(one.id));
+        let metas = metas.flat_map(|meta| [meta.join("db"), meta]);
+        metas.chain(description.drive_folders(layout)).collect()
+    };
+    let inode = |folder: &PathBuf| folder.metadata().ok().map(|it| (it.dev(), it.ino()));
+    let theirs = folders(&Layout::new(Path::new(&original)));
+    let theirs: Vec<_> = theirs.iter().filter_map(inode).collect();
+    for folder in folders(layout) {
+        let Ok(real) = folder.canonicalize() else {
+            continue;
+        };
+        ensure!(
+            real.starts_with(&root) && inode(&real).is_none_or(|ours| !theirs.contains(&ours)),
+            "cannot use {root}: it is a copy of {original}, and its folder {} leads to {}, which \
+             the original may use. Copy the linked folders too, for example with `cp -aL`",
+            folder.display(),
+            real.display()
+        );
+    }
+    Ok(())
+}
 
 /// Replaces the token's secret and all internal ports if the folder is a copy, or if one of its
 /// ports is in use: the other process may belong to a copy. The caller holds the folder's lock.
@@ -80,4 +113,39 @@ fn original(layout: &Layout) -> Option<String> {
     let last = Layout::new(Path::new(&root));
     (last.description().exists() && last.canonical_root() != layout.canonical_root())
         .then_some(root)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use enfilade_placement::{ClusterId, EnclosureId};
+
+    use super::*;
+    use crate::up::description::Wish;
+    use crate::up::run_file::tests::sample;
+
+    #[test]
+    fn a_copy_that_links_to_the_drives_of_its_original_is_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let [first, copy] = ["first", "copy"].map(|name| Layout::new(&folder.path().join(name)));
+        let described = Description::new(Wish::default(), ClusterId::new(1), &Env::seeded(1));
+        let (described, id) = (described.unwrap(), EnclosureId::new(1));
+        let mount = folder.path().join("mount");
+        fs::create_dir(&mount).unwrap();
+        for layout in [&first, &copy] {
+            fs::create_dir_all(layout.shelf(id)).unwrap();
+            std::os::unix::fs::symlink(&mount, layout.drive(id, 0)).unwrap();
+            described.write(layout).unwrap();
+            let mut run = sample(1, None);
+            run.root = first.canonical_root();
+            run.write(layout).unwrap();
+        }
+        refuse_shared(&first, &described).unwrap();
+        let error = refuse_shared(&copy, &described).unwrap_err().to_string();
+        assert!(error.contains("drives/0 leads to"), "{error}");
+        fs::remove_file(copy.drive(id, 0)).unwrap();
+        fs::create_dir(copy.drive(id, 0)).unwrap();
+        refuse_shared(&copy, &described).unwrap();
+    }
 }

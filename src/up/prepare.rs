@@ -75,6 +75,7 @@ pub(crate) async fn prepare(args: &UpArgs, env: &Env) -> Result<Prepared> {
     let (mut description, mut token) = match (described, kept) {
         (Some(description), Some(token)) => {
             description.agree(wish)?;
+            copies::refuse_shared(&layout, &description)?;
             if token.cluster != description.cluster {
                 bail!("{} is of another cluster", layout.token().display());
             }

@@ -10,6 +10,7 @@ use crate::files;
 use crate::role::identity::Identity;
 use crate::role::{life, restore};
 use crate::settings::NodeConfig;
+use crate::up::copies;
 use crate::up::description::{Description, Member};
 use crate::up::layout::Layout;
 use crate::up::lock::{FolderLock, refuse_survivors};
@@ -32,6 +33,7 @@ pub(crate) fn restore(backup: &Path, data: &Path, named: Option<ClusterId>) -> R
     let described = Description::read(&layout)?;
     let mut description = described.context("the description of the cluster is gone")?;
     ensure!(description.born, "the cluster was never born");
+    copies::refuse_shared(&layout, &description)?;
     settle(&layout, &description)?;
     let mut metas = description
         .members

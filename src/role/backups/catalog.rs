@@ -10,7 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow};
-use enfilade_cluster::backup::{self, Manifest};
+use enfilade_cluster::backup::{self, BackupError, Manifest};
 use enfilade_cluster::env::Env;
 use enfilade_placement::{ClusterId, Incarnation};
 use enfilade_storage_node::drive::file::{BACKUPS, FileDrive};
@@ -143,16 +143,25 @@ impl Retention {
     }
 }
 
-/// Removes the oldest backups, and those with an unreadable manifest, after `new` was verified.
+/// Removes the oldest backups, and those with a damaged manifest, after `new` was verified.
 /// `new` stays even if the clock was set back.
 pub(super) fn rotate(stores: &[PathBuf], new: &Backup, retention: Retention) -> Result<()> {
     let mut others = in_stores(stores, new.manifest.cluster);
     others.retain(|other| other.folder != new.folder && !retention.protects(other));
     let surplus = others.into_iter().skip(retention.keep.saturating_sub(1));
     let damaged = stores.iter().flat_map(|store| named(store));
-    let damaged = damaged.filter(|folder| backup::manifest(folder).is_err());
+    let damaged = damaged.filter(|folder| *folder != new.folder && is_damaged(folder));
     let mut folders = surplus.map(|old| old.folder).chain(damaged);
     folders.try_for_each(|folder| discard(&folder))
+}
+
+/// Whether the manifest is corrupt or missing. An I/O error or a newer format proves neither.
+fn is_damaged(folder: &Path) -> bool {
+    match backup::manifest(folder) {
+        Err(BackupError::Damaged { .. }) => true,
+        Err(BackupError::None(_)) => matches!(folder.join("manifest").try_exists(), Ok(false)),
+        _ => false,
+    }
 }
 
 /// Adds the recovery steps to the error of a metadata service that does not start: the newest

@@ -211,9 +211,10 @@ impl Worker {
             keep_before: view.keeps_unnamed().then_some(view.incarnation),
         };
         let expected = older.first().map_or(0, Backup::bytes);
-        if store.space() < expected {
-            make_space(older, retention)?;
-            store.measure();
+        make_space(store, expected, older, retention)?;
+        // After many failures it is tried anyway: the metadata may have shrunk.
+        if store.space() < expected && self.retry < RETRY_MAX {
+            return Err(NoSpace).context(format!("cannot write a backup to drive {drive}"));
         }
         match store.write(&self.node, self.metadata.as_ref(), &self.env, &self.stop) {
             Ok(None) => Ok(()),
@@ -228,7 +229,8 @@ impl Worker {
             }
             Err(error) => {
                 if error.is::<NoSpace>() {
-                    make_space(older, retention)?;
+                    store.measure();
+                    make_space(store, expected.max(store.space() + 1), older, retention)?;
                 }
                 Err(error.context(format!("cannot write a backup to drive {drive}")))
             }
@@ -240,14 +242,26 @@ fn folders(stores: &[Store]) -> Vec<PathBuf> {
     stores.iter().map(|store| store.folder.clone()).collect()
 }
 
-/// Removes the oldest of `backups`, which are sorted newest first, if a newer one verifies.
-fn make_space(backups: &[Backup], retention: Retention) -> Result<()> {
-    let mut backups = backups.iter();
-    if !backups.any(|one| backup::verify(&one.folder).is_ok()) {
+/// Removes the oldest backups of a drive until it has `needed` bytes for a new one. Removes none if
+/// that would not suffice, and never the newest that verifies. `backups` are sorted newest first.
+fn make_space(store: &Store, needed: u64, backups: &[Backup], retention: Retention) -> Result<()> {
+    if store.space() >= needed {
         return Ok(());
     }
-    let oldest = backups.rfind(|one| one.folder.exists() && !retention.protects(one));
-    oldest.map_or(Ok(()), |oldest| catalog::discard(&oldest.folder))
+    let older = backups.iter();
+    let older = older.skip_while(|one| backup::verify(&one.folder).is_err());
+    let mut spare: Vec<&Backup> = older.skip(1).collect();
+    spare.retain(|one| {
+        one.folder.starts_with(&store.folder) && one.folder.exists() && !retention.protects(one)
+    });
+    if store.space_without(spare.iter().map(|one| one.bytes()).sum()) < needed {
+        return Ok(());
+    }
+    while let Some(oldest) = spare.pop().filter(|_| store.space() < needed) {
+        catalog::discard(&oldest.folder)?;
+        store.measure();
+    }
+    Ok(())
 }
 
 #[cfg(test)]

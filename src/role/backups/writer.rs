@@ -57,8 +57,16 @@ impl Store {
 
     /// The bytes that backups may still add.
     pub(super) fn space(&self) -> u64 {
-        let backups = self.engine.backup_bytes();
-        self.engine.fill().map_or(0, |fill| space(fill, backups))
+        self.space_without(0)
+    }
+
+    /// The bytes that backups could add after `freed` bytes of them were removed.
+    pub(super) fn space_without(&self, freed: u64) -> u64 {
+        let backups = self.engine.backup_bytes().saturating_sub(freed);
+        self.engine.fill().map_or(0, |fill| {
+            let used = fill.used.saturating_sub(freed);
+            space(Fill { used, ..fill }, backups)
+        })
     }
 
     /// Counts bytes as used before they are written.

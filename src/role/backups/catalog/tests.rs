@@ -90,6 +90,8 @@ async fn rotation_keeps_the_new_backup_the_newest_others_and_the_operators_folde
     let damaged = take(&drives[0], 50, 2).await.folder;
     fs::write(damaged.join("manifest"), b"rot").unwrap();
     fs::create_dir(stores[0].join("backup-mine")).unwrap();
+    let newer = take(&drives[0], 60, 2).await.folder;
+    fs::write(newer.join("manifest"), b"ENFBKUP\n\0\0\0\x09").unwrap();
     // The clock was set back.
     let new = take(&drives[0], 20, 2).await;
     let retention = |keep, before: Option<u32>| Retention {
@@ -100,7 +102,7 @@ async fn rotation_keeps_the_new_backup_the_newest_others_and_the_operators_folde
     assert_eq!(times(&drives), [40, 20, 10]);
     rotate(&stores, &new, retention(1, None)).unwrap();
     assert_eq!(times(&drives), [20]);
-    let left = [new.folder, stores[0].join("backup-mine")];
+    let left = [new.folder, newer, stores[0].join("backup-mine")];
     assert_eq!(FileDrive::folders(&stores[0]), left);
 }
 
