@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use enfilade_cluster::api::root::RootView;
+use enfilade_placement::Profile;
 use prometheus::proto::MetricFamily;
 use tokio::time::timeout;
 
@@ -24,14 +26,28 @@ pub(super) enum Sources {
     Processes,
 }
 
+/// Whether fewer drives are present than a read needs. A cluster that is still being set up, and
+/// has never had that many, is ready for its next node.
+fn lacks_drives(view: &RootView) -> bool {
+    let (topology, needed) = (&view.topology, view.profile.map_or(0, Profile::k));
+    let present = topology
+        .drives
+        .keys()
+        .filter(|id| topology.is_present(**id));
+    topology.drives.len() >= needed && present.count() < needed
+}
+
 impl Admin {
     /// Why this process cannot serve requests; none when it can.
     pub(super) async fn unready(&self) -> Option<&'static str> {
         let Some(metadata) = self.ready.get().and(self.metadata.get()) else {
             return Some("starting\n");
         };
-        let confirmed = self.monitor.confirm(metadata.as_ref()).await;
-        (!confirmed).then_some("not ready: cannot reach a quorum of the metadata replicas\n")
+        if !self.monitor.confirm(metadata.as_ref()).await {
+            return Some("not ready: cannot reach a quorum of the metadata replicas\n");
+        }
+        lacks_drives(&self.monitor.view())
+            .then_some("not ready: too few drives are available to read objects\n")
     }
 
     /// Whether `/metrics` of this process exports the status: the root leader does, and `up`.
@@ -43,6 +59,7 @@ impl Admin {
     /// The metrics that follow from readiness and the status.
     pub(super) fn health_metrics(&self) -> prometheus::Result<Vec<MetricFamily>> {
         let ready = self.ready.get().is_some() && self.monitor.is_confirmed();
+        let ready = ready && !lacks_drives(&self.monitor.view());
         metrics::gather(ready, self.monitor.status().as_deref())
     }
 
@@ -65,6 +82,8 @@ impl Admin {
                 status
             }
         };
+        let overdue = backups.as_ref().and_then(backups::Summary::warning);
+        status.warnings.extend(overdue);
         status.backups = backups;
         if self.exports_status() {
             self.monitor.set_status(Some(status.clone()));

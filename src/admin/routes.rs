@@ -1,6 +1,6 @@
 //! The paths of the admin API.
 //!
-//! `/health`, `/health/live`, `/health/ready` and `/metrics` are open to everyone who can connect;
+//! `/health`, the routes below it and `/metrics` are open to everyone who can connect;
 //! the rest needs the root credentials (HTTP Basic).
 
 use std::sync::{Arc, OnceLock};
@@ -97,6 +97,10 @@ impl Admin {
         let path = request.uri().path().to_owned();
         match path.as_str() {
             "/health" | "/health/ready" => return self.ready().await,
+            "/health/started" if self.ready.get().is_some() => {
+                return text(StatusCode::OK, "started\n");
+            }
+            "/health/started" => return text(StatusCode::SERVICE_UNAVAILABLE, "starting\n"),
             "/health/live" => return text(StatusCode::OK, "live\n"),
             "/metrics" => return self.metrics(),
             _ => {}

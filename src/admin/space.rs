@@ -125,7 +125,10 @@ pub(crate) fn full_reason(space: &Space) -> String {
             ByteSize::bytes(bytes)
         ),
     };
-    format!("the cluster is full and refuses writes: {pending}delete objects or add drives")
+    format!(
+        "the cluster is full and refuses writes: {pending}delete objects or add drives; the space \
+         of refused uploads returns by itself"
+    )
 }
 
 #[cfg(test)]

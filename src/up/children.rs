@@ -212,7 +212,7 @@ impl Children {
     /// # Errors
     /// When it ends before, or takes too long.
     pub(crate) async fn wait_ready(&self, id: u32) -> Result<()> {
-        self.wait_for(id, "ready").await?;
+        self.wait_for(id, "started").await?;
         let mut state = self.lock();
         let pid = state.handles.get(&id).map(|handle| handle.pid);
         if pid.is_some() {

@@ -122,3 +122,18 @@ async fn a_drive_that_moved_and_was_removed_leaves_no_metrics() {
     .await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_process_is_not_ready_while_too_few_drives_are_present() {
+    let flags = ["--enclosures", "3", "--drives", "1", "--profile", "2+1"];
+    let mut cluster = Cluster::start(&flags).await;
+    await_text(&cluster, "/health/ready", "200 OK").await;
+    for id in 1..=2 {
+        let drive = cluster.data().join(format!("enclosures/{id}/drives/0"));
+        std::fs::rename(drive, cluster.data().join(format!("away-{id}"))).unwrap();
+    }
+    await_text(&cluster, "/health/ready", "too few drives").await;
+    let started = get(cluster.admin, "/health/started").await;
+    assert!(started.contains("200 OK"), "{started}");
+    cluster.stop().await;
+}

@@ -104,6 +104,18 @@ fn summarize(answers: &[Option<Report>], now: u64) -> Option<Summary> {
     })
 }
 
+impl Summary {
+    /// A warning when the newest backup is more than three intervals old.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let overdue = self.interval_seconds?.saturating_mul(3);
+        let age = duration(self.age_seconds.filter(|age| *age > overdue)?);
+        Some(format!(
+            "scheduled metadata backups are failing, and the newest is {age} old: check the free \
+             space of the drives and the logs of the nodes"
+        ))
+    }
+}
+
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (holders, wanted) = (self.enclosures.len(), self.wanted);
@@ -140,5 +152,8 @@ mod tests {
             summarize(&answers, 1000).unwrap().to_string(),
             "newest is 2 min old, on 2 of 3 enclosures; taken every 10 min"
         );
+        assert_eq!(summarize(&answers, 2680).unwrap().warning(), None);
+        let warning = summarize(&answers, 2681).unwrap().warning().unwrap();
+        assert!(warning.contains("backups are failing"), "{warning}");
     }
 }
