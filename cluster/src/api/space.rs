@@ -57,6 +57,14 @@ pub fn is_full(view: &RootView, reports: &[DriveReport]) -> bool {
 /// volumes. The root state does not say how full the other drives are.
 pub(crate) fn is_short(view: &RootView) -> bool {
     let mut drives = view.topology.drives.values();
+    // With too few drives in service, the lack of volumes is an outage.
+    let in_service = drives
+        .clone()
+        .filter(|drive| view.topology.takes_volumes(drive.id))
+        .count();
+    let enough = view
+        .profile
+        .is_some_and(|profile| in_service >= profile.ack_floor());
     drives.any(|drive| drive.state == DriveState::Full)
-        || view.sealed_volumes > 0 && lacks_volumes(view)
+        || enough && view.sealed_volumes > 0 && lacks_volumes(view)
 }

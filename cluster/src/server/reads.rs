@@ -32,6 +32,9 @@ const SHORT_GRACE: Duration = Duration::from_secs(30);
 /// A gateway that has not reported for so long may have begun a read after its last report.
 const OVERDUE: Duration = Duration::from_secs(15);
 
+/// How long garbage waits for such a read: most often the gateway has only stopped.
+const OVERDUE_MAX: Duration = Duration::from_secs(60);
+
 /// What gateways said last, and whether space is short.
 #[derive(Default)]
 pub(super) struct Reads {
@@ -84,7 +87,9 @@ impl Reads {
         let gateways = &mut heard.gateways;
         gateways.retain(|_, (_, last)| silence(last) < SILENCE_MAX);
         let ages = gateways.values().filter_map(|(age, last)| {
-            let unreported = (silence(last) >= OVERDUE).then_some(Duration::ZERO);
+            let unreported = (OVERDUE..OVERDUE_MAX)
+                .contains(&silence(last))
+                .then_some(Duration::ZERO);
             Some(age.or(unreported)?.saturating_add(silence(last)))
         });
         let oldest = ages.max();
@@ -186,8 +191,7 @@ mod tests {
         reads.hear(&beat(1, None), 1, now);
         assert_eq!(reads.spare(1, now + seconds(14)), Duration::ZERO);
         assert_eq!(reads.spare(1, now + seconds(20)), seconds(20) + MARGIN);
-        reads.hear(&beat(1, None), 1, now + seconds(21));
-        assert_eq!(reads.spare(1, now + seconds(21)), Duration::ZERO);
+        assert_eq!(reads.spare(1, now + OVERDUE_MAX), Duration::ZERO);
     }
 
     /// PROTOCOLS 20.

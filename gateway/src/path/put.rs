@@ -21,21 +21,22 @@ use super::digests::{DigestChain, Wanted};
 use super::run::{Run, Stripe, pad};
 use super::shape::Shape;
 use super::source::{Filled, Source};
-use super::types::{BodyError, WriteBody, WriteError, Written};
+use super::types::{BodyError, STORAGE_FULL, WriteBody, WriteError, Written};
 use super::window::{Window, ended_early};
 use crate::digest::crc::Crcs;
 use crate::settings::PathSettings;
 
 /// Writes a body; see [`super::DataPath::write`].
 pub(super) async fn write(inner: Arc<Inner>, body: WriteBody) -> Result<Written, WriteError> {
+    let full = || WriteError::NoVolume(STORAGE_FULL.to_owned());
     // Checked before the body is read, so that a client that waits for `100 Continue` sends none.
     let accepted = inner.settings.inline_limit + 1..=body.len_max;
     let needs_volume = body.len.is_some_and(|len| accepted.contains(&len));
     if needs_volume && inner.volumes.is_full().await {
-        return Err(WriteError::Full);
+        return Err(full());
     }
     match write_blob(Arc::clone(&inner), body).await {
-        Err(WriteError::NoVolume(_)) if inner.volumes.is_full().await => Err(WriteError::Full),
+        Err(WriteError::NoVolume(_)) if inner.volumes.is_full().await => Err(full()),
         result => result,
     }
 }

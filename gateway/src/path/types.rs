@@ -69,13 +69,12 @@ pub enum WriteError {
     /// The metadata service does not answer.
     #[error("metadata")]
     Metadata(#[source] MetadataError),
-    /// Too few drives have space for a volume (S3: 507).
-    #[error(
-        "The storage is full. Delete objects or add drives; writes resume when the drives are \
-         less than 90 % full. Deleted data is freed within about a minute; see `enfilade status`."
-    )]
-    Full,
 }
+
+/// The cause in [`WriteError::NoVolume`] when too few drives have space for a volume (S3: 507).
+pub const STORAGE_FULL: &str = "The storage is full. Delete objects or add drives; writes resume \
+    when the drives are less than 90 % full. Deleted data is freed within about a minute; see \
+    `enfilade status`.";
 
 /// What a record says about an object's bytes.
 #[derive(Debug, Clone)]

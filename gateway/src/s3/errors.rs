@@ -12,7 +12,7 @@ use enfilade_cluster::api::root::RootRefusal;
 use http::{HeaderMap, HeaderValue, header};
 use s3s::{S3Error, S3ErrorCode};
 
-use crate::path::types::{BodyError, ReadError, WriteError};
+use crate::path::types::{BodyError, ReadError, STORAGE_FULL, WriteError};
 use crate::view::StaleView;
 
 /// Seconds after which a client that was told 503 may come again.
@@ -136,18 +136,18 @@ pub(crate) fn write(cause: WriteError) -> S3Error {
         ),
         WriteError::Body(BodyError::Mismatch(text)) => error(S3ErrorCode::BadDigest, text),
         WriteError::TooLong(_) => too_large(),
+        WriteError::NoVolume(text) if text == STORAGE_FULL => {
+            let code = S3ErrorCode::Custom("InsufficientStorage".into());
+            let mut full = error(code, text);
+            full.set_status_code(http::StatusCode::INSUFFICIENT_STORAGE);
+            full
+        }
         WriteError::NoVolume(text) => {
             tracing::debug!(text, "no volume");
             unavailable("too few healthy drives take the bytes at the moment, try again")
         }
         WriteError::Busy => slow_down("too many bytes are under way, try again"),
         WriteError::Metadata(cause) => metadata(cause),
-        WriteError::Full => {
-            let code = S3ErrorCode::Custom("InsufficientStorage".into());
-            let mut full = error(code, cause.to_string());
-            full.set_status_code(http::StatusCode::INSUFFICIENT_STORAGE);
-            full
-        }
     }
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use enfilade_cluster::api::command::{KeyOp, KeyReply, WriteRequest};
 use enfilade_cluster::api::record::Extent;
 use enfilade_cluster::api::space;
+use enfilade_placement::choose::is_below_fill_limit;
 use enfilade_placement::{Volume, VolumeId};
 use futures::stream::{self, StreamExt};
 
@@ -44,6 +45,12 @@ pub(super) async fn condemn_when_full(context: Arc<Context>) {
             }
             let full_at = context.now();
             clock.sleep(settings.garbage_interval * FULL_GRACE).await;
+            // Other nodes may have swept first, which ends the shortage but frees nothing here.
+            let mut drives = context.conditions().into_values();
+            let has_space = drives.all(|drive| is_below_fill_limit(drive.used, drive.capacity));
+            if has_space && !is_full(&context).await {
+                return;
+            }
             let began = context.now();
             condemn_all(&context, Some(full_at)).await;
             // A sweep reads the index of every shard: spend a tenth of the time on it at most.

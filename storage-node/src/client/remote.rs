@@ -154,6 +154,13 @@ impl RemoteNode {
         request
             .headers_mut()
             .insert(AUTHORIZATION, self.transport.credential.clone());
+        if path == PROBE {
+            // A firewall may block only new connections, so every probe opens one.
+            let close = HeaderValue::from_static("close");
+            request
+                .headers_mut()
+                .insert(http::header::CONNECTION, close);
+        }
         let sent = self.transport.http.request(request).await;
         sent.map_err(|error| self.unreachable(&describe(&error)))
     }

@@ -13,7 +13,7 @@ use enfilade_storage_node::api::error::ShardError;
 use futures::StreamExt;
 
 use super::{Cluster, content, noise, pieces, profile, until};
-use crate::path::types::{ReadError, WriteError};
+use crate::path::types::{ReadError, STORAGE_FULL, WriteError};
 use crate::settings::PathSettings;
 
 #[tokio::test]
@@ -210,7 +210,10 @@ async fn a_full_cluster_refuses_a_write_without_waiting_and_accepts_it_when_spac
     let without_length = cluster.body("key", pieces(&bytes, 50_000));
     for body in [unread, without_length] {
         let error = cluster.path.write(body).await.unwrap_err();
-        assert!(matches!(error, WriteError::Full), "{error}");
+        assert!(
+            matches!(&error, WriteError::NoVolume(why) if why == STORAGE_FULL),
+            "{error}"
+        );
     }
     let inline = cluster.write(&bytes[..100], 100).await.unwrap();
     assert_eq!(inline.blob.place, Place::Inline);
@@ -230,7 +233,10 @@ async fn a_cluster_is_not_full_while_a_drive_with_space_is_only_down() {
     cluster.root(RootCommand::SetEnclosure { id, state }).await;
     cluster.view.refresh().await.unwrap();
     let error = cluster.write(&noise(100_000, 1), 50_000).await.unwrap_err();
-    assert!(matches!(error, WriteError::NoVolume(_)), "{error}");
+    assert!(
+        matches!(&error, WriteError::NoVolume(why) if why != STORAGE_FULL),
+        "{error}"
+    );
 }
 
 #[tokio::test]
