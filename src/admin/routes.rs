@@ -118,8 +118,8 @@ impl Admin {
         if !(is(&self.credentials) || internal && is(&self.inspector.credentials)) {
             let error = match presented {
                 Some(_) => {
-                    "the root user or password is wrong: check ENFILADE_ROOT_USER and \
-                     ENFILADE_ROOT_PASSWORD, or the credentials file"
+                    "the user or password is wrong: check the root credentials in \
+                     ENFILADE_ROOT_USER and ENFILADE_ROOT_PASSWORD, or in the credentials file"
                 }
                 None => "the root credentials are needed",
             };

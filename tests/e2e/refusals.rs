@@ -81,4 +81,5 @@ async fn of_the_admin_api(cluster: &Cluster) {
         !wrong.status.success() && complaint.contains("root credentials"),
         "{complaint}"
     );
+    assert!(complaint.contains("password is wrong"), "{complaint}");
 }
