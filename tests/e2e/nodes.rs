@@ -143,6 +143,7 @@ async fn nodes_keep_distinct_numbers_and_survive_lost_metadata_and_new_addresses
         let config = site.configure(0, Some(number), 3);
         if number == 2 {
             let name = "state/identity.toml";
+            std::fs::create_dir(site.path(0, "state")).unwrap();
             std::fs::copy(site.path(2, name), site.path(0, name)).unwrap();
         }
         let refused = run(&["node", "--config", &config]).await;
