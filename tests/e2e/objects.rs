@@ -137,10 +137,10 @@ async fn ranges(client: &Client) {
             "{range}"
         );
     }
-    assert_eq!(
-        refused(get("bytes=5-2").await),
-        answer(400, "InvalidArgument")
-    );
+    // An invalid range is ignored, as RFC 9110 and S3 do.
+    let whole = get("bytes=5-2").await.unwrap();
+    assert_eq!(whole.content_range(), None);
+    assert!(whole.body.collect().await.unwrap().to_vec() == body);
 }
 
 async fn headers(client: &Client) {
