@@ -57,7 +57,9 @@ impl Device {
         std::fs::rename(drive, &aside).unwrap();
         std::fs::create_dir(drive).unwrap();
         let (at, from) = (text(drive), format!("{}/.", text(&aside)));
-        let options = "loop,errors=continue";
+        // With delayed allocation an unreadable block bitmap makes writeback fail with ENOMEM,
+        // which the kernel retries for ever: the process could not even be killed.
+        let options = "loop,errors=continue,nodelalloc";
         let made = match format(text(&image)).await {
             Some(tables) => succeeds("mount", &["-o", options, text(&image), at])
                 .await
