@@ -190,7 +190,7 @@ wide_id!(
     BlobId, "blob id"
 );
 wide_id!(
-    /// A multipart upload: random.
+    /// A multipart upload: its creation time, then random bits. Version 1 made all bits random.
     UploadId, "upload id"
 );
 wide_id!(
