@@ -147,7 +147,7 @@ fn variable(text: &str, name: &str) -> Result<String> {
         (found == name).then_some((number, line, value))
     };
     let all: Vec<(usize, &str, &str)> = assignments::lines(text).filter_map(assigned).collect();
-    // Of several, the first release takes the first plain `NAME=` line, and a shell the last line.
+    // With duplicates, version 1 takes the first plain `NAME=` line, and a shell the last line.
     let prefix = format!("{name}=");
     let plain = all.iter().find(|(_, line, _)| line.starts_with(&prefix));
     let Some((number, _, value)) = plain.or(all.last()) else {

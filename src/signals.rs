@@ -67,7 +67,7 @@ impl StopSignals {
     }
 
     /// From now on a further signal ends the process at once, and so does [`SHUTDOWN_TIMEOUT`].
-    /// What was acked is durable whatever happens; only a clean stop is given up.
+    /// Acknowledged writes are already durable; only the clean shutdown is skipped.
     pub(crate) fn lose_patience(mut self) {
         self.supervisor = None;
         tokio::spawn(async move {

@@ -99,7 +99,7 @@ impl Volumes {
             if self.env.clock.now() >= until || self.is_full().await {
                 return None;
             }
-            // What is shunned may be all that there is: look again when that ends. Drives also fill
+            // All volumes may be shunned, so retry when the first exclusion ends. Drives also fill
             // up without a change of the view.
             let retry = self.next_end().unwrap_or(until).min(until);
             let retry = retry.saturating_sub(self.env.clock.now()).min(FULL_CACHE);

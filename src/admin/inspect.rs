@@ -22,7 +22,7 @@ use crate::credentials::{RootCredentials, Token};
 /// The time that processes have for their reports; it includes their own probes.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(2500);
 
-/// What the processes reported.
+/// The reports of the processes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Inspection {
     /// The machine of each enclosure. Kept from earlier inspections when a process is silent.
@@ -80,7 +80,7 @@ impl Inspection {
 
 /// Inspects the cluster, and remembers the hardware of processes that stop answering.
 pub(crate) struct Inspector {
-    /// What processes present to each other: the cluster token, never the root password.
+    /// The credentials for requests between processes: the cluster token, never the root password.
     pub(super) credentials: RootCredentials,
     last: Mutex<Inspection>,
 }

@@ -22,7 +22,7 @@ const STATUS_PERIOD: Duration = Duration::from_secs(10);
 /// The pause after a refresh is at least this many times its duration: it reads every volume.
 const PAUSE_FACTOR: u32 = 5;
 
-/// What the background task found last.
+/// The latest root state and status, refreshed by a background task.
 pub(super) struct Monitor {
     env: Env,
     /// A gateway refuses requests by the same rule.

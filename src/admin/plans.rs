@@ -69,7 +69,7 @@ pub(crate) fn moves(facts: &Facts) -> model::Moves {
     }
 }
 
-/// What the remaining moves wait for, while none is being copied.
+/// The conditions that the remaining moves wait for, while none is being copied.
 fn waiting_for(view: &RootView, drains: &[model::Drain]) -> Vec<String> {
     let moves = &view.moves;
     let remaining = moves.backlog_bytes() > 0 || drains.iter().any(|drain| drain.shards > 0);

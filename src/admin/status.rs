@@ -45,7 +45,7 @@ pub(crate) struct Facts {
     pub(crate) reports: Vec<DriveReport>,
     /// What the roles of processes say.
     pub(crate) roles: Vec<RoleReport>,
-    /// What the processes reported when they were asked directly.
+    /// The reports that the processes gave when they were asked directly.
     pub(crate) inspection: Inspection,
     /// Drives that their nodes do not report.
     pub(crate) unreported: Unreported,

@@ -30,7 +30,7 @@ pub(super) fn value(text: &str) -> Option<String> {
         .then(|| unquote(word).unwrap_or_else(|| word.to_owned()))
 }
 
-/// What a shell makes of a word that begins and ends with a quote; none for any other word.
+/// The shell value of a word that begins and ends with a quote; none for any other word.
 fn unquote(word: &str) -> Option<String> {
     const QUOTES: [char; 2] = ['"', '\''];
     let word = word.strip_suffix(';').unwrap_or(word);

@@ -20,7 +20,7 @@ use crate::up::{copies, restore};
 /// What may lie in a folder that holds no cluster yet: left-overs of a start that broke off early.
 const EARLY: [&str; 5] = ["lock", "credentials", "token", "run.json", "cluster.toml"];
 
-/// What file systems, file browsers and version control put into a folder that is otherwise empty.
+/// Entries that file systems, file browsers and version control add to an otherwise empty folder.
 const IGNORED: [&str; 12] = [
     "lost+found",
     ".snap",

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::cluster::{Cluster, bytes, eventually, run};
 
-/// What the release acknowledged.
+/// The writes that the release acknowledged.
 #[derive(Deserialize)]
 struct Manifest {
     cluster: String,

@@ -30,7 +30,7 @@ pub(super) enum Idle {
     Stalled,
 }
 
-/// What is happening on a connection. Clones share their state.
+/// The request activity of a connection. Clones share their state.
 #[derive(Clone)]
 pub struct Activity(Arc<Shared>);
 

@@ -35,7 +35,7 @@ const OVERDUE: Duration = Duration::from_secs(15);
 /// How long garbage waits for such a read: most often the gateway has only stopped.
 const OVERDUE_MAX: Duration = Duration::from_secs(60);
 
-/// What gateways said last, and whether space is short.
+/// The latest reports of gateways, and whether space is short.
 #[derive(Default)]
 pub(super) struct Reads {
     heard: Mutex<Heard>,

@@ -56,7 +56,7 @@ struct Fetch {
 struct Fetched {
     piece: Piece,
     lease: Lease,
-    /// What has not been returned yet.
+    /// The chunks that have not been returned yet.
     chunks: VecDeque<Bytes>,
     returned: u64,
 }

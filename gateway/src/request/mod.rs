@@ -24,7 +24,7 @@ use crate::s3::errors;
 pub(crate) use host::Hosts;
 pub(crate) use operation::Operation;
 
-/// What the path of a request names.
+/// The kind of resource that the path of a request names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Target {
     Service,

@@ -27,7 +27,7 @@ const HEADERS_MAX: usize = 1024;
 /// Requests at the same time on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 128;
 
-/// What HTTP/2 buffers: of one request's headers, of one response, and of the request bodies of
+/// HTTP/2 buffer sizes: for one request's headers, for one response, and for the request bodies of
 /// one connection.
 const HEADER_LIST_BYTES: u32 = 32 << 10;
 const SEND_BUFFER_BYTES: usize = 64 << 10;

@@ -31,7 +31,7 @@ pub(crate) struct Moves {
     pub(crate) under_way: Vec<Move>,
     /// What is being emptied, and how many shards it still holds.
     pub(crate) drains: Vec<Drain>,
-    /// What the remaining moves wait for.
+    /// The conditions that the remaining moves wait for.
     #[serde(default)]
     pub(crate) waiting_for: Vec<String>,
 }
@@ -170,7 +170,7 @@ pub(crate) struct Durability {
     /// The nines of the metadata; `nines` is never higher.
     #[serde(default)]
     pub(crate) metadata_nines: Option<f64>,
-    /// What lowers `nines` below what the erasure code gives on separate hardware.
+    /// The factors that keep `nines` below the figure for separate hardware.
     #[serde(default)]
     pub(crate) limited_by: Vec<String>,
 }

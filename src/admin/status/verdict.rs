@@ -76,7 +76,7 @@ fn enclosure_reason(enclosure: &Enclosure, facts: &Facts) -> String {
     }
 }
 
-/// What is wrong with volumes and the data in them.
+/// The faults of volumes and of the data in them.
 fn data_reasons(status: &model::Status) -> Vec<String> {
     let mut reasons = Vec::new();
     let volumes = &status.volumes;

@@ -28,7 +28,7 @@ const PREFIX: &str = "backup-";
 pub(crate) struct Backup {
     /// The folder that `meta restore` and `meta verify` read.
     pub(crate) folder: PathBuf,
-    /// What the folder holds.
+    /// The manifest of the backup.
     pub(crate) manifest: Manifest,
 }
 

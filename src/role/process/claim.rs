@@ -16,7 +16,7 @@ use enfilade_placement::{ChainId, Enclosure, EnclosureId, EnclosureState};
 const LISTEN: Duration = Duration::from_secs(4);
 const POLL: Duration = Duration::from_millis(250);
 
-/// What a starting node knows about itself.
+/// The local facts with which a starting node claims its number.
 pub(crate) struct Claim {
     /// The number in its identity file or configuration.
     pub(crate) number: Option<EnclosureId>,
