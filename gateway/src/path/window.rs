@@ -18,9 +18,8 @@ use super::run::Run;
 use super::types::WriteError;
 use crate::volumes::Fault;
 
-/// How often one run is tried before the write is given up. Each try but the first waits for a
-/// volume that is not known to be bad.
-const TRIES_MAX: u32 = 8;
+/// A run gets at least this many attempts. Each retry waits for a volume not known to be bad.
+const ATTEMPTS_MIN: u32 = 8;
 
 /// Appends the runs of one body, a bounded number at the same time.
 pub(super) struct Window {
@@ -125,10 +124,14 @@ impl Window {
         Ok(())
     }
 
-    /// Waits until the first run is acked, by whatever volume.
+    /// Waits until any volume acknowledges the first run. Retries last at least `volume_wait`:
+    /// during an election nothing suspends the volumes of a dead node, and they fail at once.
+    /// Overload is reported without that wait, so that clients back off.
     async fn settle_first(&mut self) -> Result<(), WriteError> {
-        let mut busy = false;
-        for _ in 0..TRIES_MAX {
+        let deadline = self.inner.env.clock.now() + self.inner.settings.volume_wait;
+        let (mut busy, mut attempts) = (false, 0);
+        while attempts < ATTEMPTS_MIN || (!busy && self.inner.env.clock.now() < deadline) {
+            attempts += 1;
             let Some(first) = self.runs.pop_front() else {
                 return Ok(());
             };
@@ -152,7 +155,7 @@ impl Window {
             return Err(WriteError::Busy);
         }
         Err(WriteError::NoVolume(format!(
-            "{TRIES_MAX} volumes failed one after another"
+            "{attempts} volumes failed one after another"
         )))
     }
 

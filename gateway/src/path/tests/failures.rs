@@ -180,6 +180,30 @@ async fn a_gateway_that_reaches_no_node_leaves_volumes_for_the_others() {
     assert_eq!(suspended(), 1);
 }
 
+#[tokio::test]
+async fn a_write_outlasts_an_election_in_which_every_volume_fails() {
+    let change = |s: &mut PathSettings| {
+        s.volume_wait = Duration::from_secs(240);
+        s.shun_time = Duration::from_millis(1);
+    };
+    let cluster = Cluster::start(profile("2+1"), 3, change).await;
+    cluster.metadata.silent.store(true, Ordering::SeqCst);
+    cluster.nodes.at(1).stop();
+    let recover = async {
+        until(|| cluster.path.metrics().extents_ended.get() > 30).await;
+        cluster.nodes.at(1).start();
+        std::future::pending().await
+    };
+    let bytes = noise(100_000, 1);
+    let written = tokio::select! {
+        written = cluster.write(&bytes, 50_000) => written.unwrap(),
+        () = recover => unreachable!(),
+    };
+    cluster.metadata.silent.store(false, Ordering::SeqCst);
+    let read = cluster.read(&content(&written), 0..u64::MAX).await;
+    assert_eq!(read.unwrap(), bytes);
+}
+
 /// Reports how full the drive of every enclosure is, in percent.
 async fn report_fill(cluster: &Cluster, percents: &[u64]) {
     let root = cluster.view.root();
