@@ -1,8 +1,12 @@
 //! The command line: definitions, nothing else.
 
+pub(crate) mod commands;
+pub(crate) mod drive;
+pub(crate) mod maintenance;
 pub(crate) mod meta;
 pub(crate) mod moves;
 pub(crate) mod partition;
+pub(crate) mod render;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -11,8 +11,8 @@ use enfilade_storage_node::drive::{READ_MEMORY_KEPT, READ_RINGS, WRITE_MEMORY};
 use enfilade_storage_node::engine::RECENT_MEMORY;
 use serde::Serialize;
 
-use crate::admin::commands::say;
 use crate::cli::MemoryArgs;
+use crate::cli::commands::say;
 use crate::limits::Limits;
 use crate::settings::NodeConfig;
 

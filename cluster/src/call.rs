@@ -15,7 +15,6 @@ use crate::api::garbage::{GarbageEntry, GarbageQuery};
 use crate::api::heartbeat::{DriveReport, GatewayBeat, Heartbeat, HeartbeatReply};
 use crate::api::key::{ObjectKey, RowPrefix};
 use crate::api::level::Level;
-use crate::api::news::{RootNews, WatchQuery};
 use crate::api::query::{
     BlobAt, Found, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
     UploadsQuery, Usage, VersionsPage, VersionsQuery,
@@ -24,6 +23,7 @@ use crate::api::record::{Blob, VersionId};
 use crate::api::restore::{ExportPart, ExportQuery, FoundQuery, FoundShard};
 use crate::api::roles::{MetaBeat, RoleReport};
 use crate::api::root::{LedgerQuery, LedgerRow, RootEnvelope, RootOutcome};
+use crate::api::watch::{RootNews, WatchQuery};
 
 /// A request to one replica.
 #[expect(

@@ -16,9 +16,9 @@ use enfilade_cluster::api::{MetadataClient, Result as Answered};
 use enfilade_placement::{BucketId, Stamp};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
-use crate::admin::commands::{client, say};
 use crate::admin::model::extents::{Ask, BlobPlace, Cursor, ExtentPlace, Page};
 use crate::cli::BucketExtentsArgs;
+use crate::cli::commands::{client, say};
 
 /// Records that are asked for at once.
 const AT_ONCE: usize = 16;

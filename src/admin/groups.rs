@@ -11,15 +11,15 @@ use enfilade_placement::replicas::REPLICAS_MAX;
 use enfilade_placement::{EnclosureId, PartitionId};
 use hyper::StatusCode;
 
-use crate::admin::commands::{client, print, show};
+use crate::admin::api::actions::order;
+use crate::admin::api::plans::Failure;
 use crate::admin::model;
-use crate::admin::orders::order;
-use crate::admin::plans::Failure;
-use crate::admin::render;
 use crate::admin::status::{Facts, group_name, key_name};
+use crate::cli::commands::{client, print, show};
 use crate::cli::partition::{
     PartitionCommand, PartitionMoveArgs, PartitionReplicasArgs, PartitionSplitArgs,
 };
+use crate::cli::render;
 
 /// `enfilade partition ...`.
 pub(crate) async fn run(command: &PartitionCommand) -> Result<()> {

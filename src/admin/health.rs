@@ -8,8 +8,8 @@ use enfilade_placement::Profile;
 use prometheus::proto::MetricFamily;
 use tokio::time::timeout;
 
-use crate::admin::gather::{Volumes, gather};
-use crate::admin::routes::Admin;
+use crate::admin::api::routes::Admin;
+use crate::admin::status::gather::{Volumes, gather};
 use crate::admin::status::{self, Facts};
 use crate::admin::{metrics, model, ports};
 use crate::role::backups;

@@ -13,10 +13,10 @@ use enfilade_placement::units::ByteSize;
 use serde::Serialize;
 
 use crate::admin::client::AdminClient;
-use crate::admin::commands::{client, print, say, show};
 use crate::admin::model::extents;
 use crate::admin::model::recovery::{Finish, GonePage, NewerAsk, NewerPage, Recovery};
 use crate::admin::status::duration;
+use crate::cli::commands::{client, print, say, show};
 use crate::cli::meta::{
     BackupArgs, ListArgs, MetaCommand, RestoreFinishArgs, RestoreStatusArgs, RestoreStep,
     VerifyArgs,

@@ -1,14 +1,10 @@
 //! The admin API of a process, and the commands that talk to it.
 
+pub(crate) mod api;
 pub(crate) mod client;
-pub(crate) mod commands;
-pub(crate) mod drive;
-pub(crate) mod drives;
 pub(crate) mod extents;
-mod gather;
 pub(crate) mod groups;
 mod health;
-mod holdings;
 mod inspect;
 pub(crate) mod local;
 pub(crate) mod meta;
@@ -16,21 +12,13 @@ mod metrics;
 pub(crate) mod model;
 mod monitor;
 pub(crate) mod moves;
-mod orders;
-mod plans;
 mod ports;
 pub(crate) mod process;
-mod recovery;
-mod render;
-pub(crate) mod routes;
-mod safety;
 pub(crate) mod server;
 mod space;
 pub(crate) mod status;
-mod tally;
 mod unreported;
 pub(crate) mod upgrade;
-pub(crate) mod upkeep;
 
 use async_trait::async_trait;
 

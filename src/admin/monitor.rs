@@ -10,8 +10,8 @@ use enfilade_cluster::env::Env;
 use enfilade_gateway::settings::ViewSettings;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::admin::api::routes::Admin;
 use crate::admin::model::Status;
-use crate::admin::routes::Admin;
 
 /// How long a readiness request waits for a confirmation when the last one is too old.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);

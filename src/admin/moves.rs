@@ -6,9 +6,9 @@ use std::time::Duration;
 use anyhow::Result;
 use enfilade_placement::units::ByteSize;
 
-use crate::admin::commands::{client, print, say};
 use crate::admin::model::{MoveAnswer, MoveAsk, Moves, Plan};
-use crate::admin::safety;
+use crate::admin::status::durability;
+use crate::cli::commands::{client, print, say};
 use crate::cli::moves::{
     DrainArgs, DrainDriveArgs, DrainEnclosureArgs, PlanCommand, RebalanceCommand,
 };
@@ -265,8 +265,14 @@ pub(crate) fn shown(plan: &Plan) -> String {
             percent(plan.after.fullest)
         ),
     );
-    line("durability before", safety::shown(&plan.before.durability));
-    line("durability after", safety::shown(&plan.after.durability));
+    line(
+        "durability before",
+        durability::shown(&plan.before.durability),
+    );
+    line(
+        "durability after",
+        durability::shown(&plan.after.durability),
+    );
     for limit in &plan.after.durability.limited_by {
         line("durability limited by", limit.clone());
     }

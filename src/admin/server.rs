@@ -19,7 +19,7 @@ use hyper_util::server::graceful::Watcher;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio_util::sync::CancellationToken;
 
-use crate::admin::routes::Admin;
+use crate::admin::api::routes::Admin;
 
 /// Connections at a time. A scraper and a few operators need a handful; each costs some 20 KiB.
 const CONNECTIONS_MAX: usize = 256;

@@ -6,7 +6,7 @@ use enfilade_cluster::api::space::is_full;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{DriveId, Topology};
 
-use crate::admin::drives::Said;
+use crate::admin::api::drives::Said;
 use crate::admin::model::Space;
 use crate::admin::status::Facts;
 

@@ -1,6 +1,9 @@
 //! How the cluster is: pure, from what was gathered. Never a green lie: what is not known to be
 //! well is a reason (promise P10).
 
+pub(super) mod durability;
+pub(super) mod gather;
+pub(super) mod tally;
 mod verdict;
 
 use std::borrow::Cow;
@@ -20,13 +23,14 @@ use enfilade_placement::{
 };
 
 use self::verdict::{process_reason, reasons, warnings};
-use crate::admin::drives::{Said, state_of};
+use crate::admin::api::drives::{Said, state_of};
+use crate::admin::api::recovery::recovery;
 use crate::admin::inspect::Inspection;
-use crate::admin::recovery::recovery;
+use crate::admin::model;
 use crate::admin::space::Spaces;
-use crate::admin::tally::Tally;
+use crate::admin::status::durability;
+use crate::admin::status::tally::Tally;
 use crate::admin::unreported::Unreported;
-use crate::admin::{model, safety};
 
 /// Everything that the metadata service said.
 #[derive(Debug, Clone, Default)]
@@ -95,7 +99,7 @@ pub(crate) fn build(facts: &Facts, processes: &[model::Process]) -> model::Statu
         drives: drives(facts, &sober, &said),
         volumes: volumes(&facts.tally),
         missing: missing(facts),
-        durability: safety::durability(&sober, &sober.topology, &hardware, &facts.tally),
+        durability: durability::durability(&sober, &sober.topology, &hardware, &facts.tally),
         space: Some(spaces.cluster),
         full: spaces.full,
         tolerance_left: Some(tolerance_left(facts, &groups)),

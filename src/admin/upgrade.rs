@@ -11,9 +11,9 @@ use enfilade_cluster::api::root::{RootCommand, RootView};
 use enfilade_placement::RequestId;
 use hyper::StatusCode;
 
-use crate::admin::commands::{client, print, show};
 use crate::admin::model::{RoleLevel, Upgrade};
 use crate::cli::UpgradeCommand;
+use crate::cli::commands::{client, print, show};
 
 /// What the cluster is at, and what its processes can do.
 ///

@@ -23,8 +23,8 @@ use prometheus::Registry;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::admin::commands::say;
 use crate::cli::DriveAddArgs;
+use crate::cli::commands::say;
 use crate::credentials::Token;
 use crate::limits::Limits;
 use crate::settings::{DriveConfig, DrivesConfig, NodeConfig};

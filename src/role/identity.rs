@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::credentials::Token;
 use crate::files::{self, Secrecy};
-use crate::role::life;
+use crate::role::incarnation;
 use crate::settings::NodeConfig;
 
 /// What an enclosure remembers of itself.
@@ -24,7 +24,10 @@ pub(crate) struct Identity {
     #[serde(default)]
     pub(crate) meta: bool,
     /// The life of the cluster that it takes part in.
-    #[serde(default = "life::first", skip_serializing_if = "life::is_first")]
+    #[serde(
+        default = "incarnation::first",
+        skip_serializing_if = "incarnation::is_first"
+    )]
     pub(crate) incarnation: Incarnation,
 }
 
@@ -57,7 +60,7 @@ impl Identity {
                 cluster,
                 enclosure,
                 meta: false,
-                incarnation: life::first(),
+                incarnation: incarnation::first(),
             });
         };
         ensure!(
@@ -87,7 +90,7 @@ impl Identity {
     /// When a folder cannot be written.
     pub(crate) fn outlive(&self, config: &NodeConfig, life: Incarnation) -> Result<Self> {
         if let Some(meta) = &config.meta {
-            life::set_aside(&meta.folder)?;
+            incarnation::set_aside(&meta.folder)?;
         }
         let new = Self {
             incarnation: life,

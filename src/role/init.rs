@@ -10,9 +10,9 @@ use enfilade_placement::units::ByteSize;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::client::AdminClient;
-use crate::admin::commands::say;
 use crate::admin::model;
 use crate::cli::InitArgs;
+use crate::cli::commands::say;
 use crate::credentials::{RootCredentials, Token};
 use crate::files;
 use crate::role::meta::OPEN_VOLUMES;

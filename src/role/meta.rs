@@ -17,7 +17,8 @@ use enfilade_placement::{ClusterId, EnclosureId, Incarnation, PartitionId, Profi
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
-use crate::admin::{model, routes};
+use crate::admin::api::routes;
+use crate::admin::model;
 use crate::credentials::Token;
 use crate::role::identity;
 

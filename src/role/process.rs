@@ -21,7 +21,7 @@ use prometheus::Registry;
 use tokio::net::TcpListener;
 
 use crate::admin::NoEnclosures;
-use crate::admin::routes::Admin;
+use crate::admin::api::routes::Admin;
 use crate::admin::server::{AdminServer, bind};
 use crate::cli::NodeArgs;
 use crate::credentials::{RootCredentials, Token};
@@ -33,12 +33,12 @@ use crate::role::backups::{self, Scheduler};
 use crate::role::drives::{self, DistantNodes, Node};
 use crate::role::gateway::{self, S3Server};
 use crate::role::identity::Identity;
-use crate::role::life;
+use crate::role::incarnation;
 use crate::role::meta::{self, Begin, Meta};
 use crate::settings::NodeConfig;
 use crate::signals::{StopSignals, Why};
 use crate::telemetry;
-use crate::up::births::join;
+use crate::up::bootstrap::join;
 use crate::up::lock::FolderLock;
 
 use claim::{Claim, Decision};
@@ -160,7 +160,7 @@ impl Process {
         let identity = Identity::read(&config, &token)?;
         if let Some(meta) = &config.meta {
             // A restore may have broken off at its very end.
-            life::begin(&meta.folder, identity.incarnation)?;
+            incarnation::begin(&meta.folder, identity.incarnation)?;
         }
         // Before ports are taken: others that start now, too, would wait for an answer of ours.
         let (identity, peers) = newest_life(&config, identity, &token, supervised).await?;

@@ -10,11 +10,11 @@ use enfilade_cluster::client::remote;
 use enfilade_cluster::env::Env;
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation};
 
-use crate::admin::commands::say;
+use crate::cli::commands::say;
 use crate::cli::meta::RestoreArgs;
 use crate::files;
 use crate::role::identity::Identity;
-use crate::role::{life, meta};
+use crate::role::{incarnation, meta};
 use crate::settings::NodeConfig;
 use crate::up;
 use crate::up::lock::FolderLock;
@@ -70,7 +70,7 @@ async fn node(backup: &Path, config: &Path, replace: Option<ClusterId>) -> Resul
     files::make_folder(&config.folder)?;
     let _lock = FolderLock::acquire(&config.folder.join("lock"))?;
     let identity = Identity::read(&config, &token)?;
-    life::begin(&settings.folder, identity.incarnation)?;
+    incarnation::begin(&settings.folder, identity.incarnation)?;
     let id = identity.enclosure;
     let id = id.context("the enclosure has no id yet: name one that was part of the cluster")?;
     let replicas = config.metadata.iter();
@@ -82,7 +82,7 @@ async fn node(backup: &Path, config: &Path, replace: Option<ClusterId>) -> Resul
              its metadata services does"
         );
     }
-    let used = life::is_used(&settings.folder).then_some(settings.folder.as_path());
+    let used = incarnation::is_used(&settings.folder).then_some(settings.folder.as_path());
     check_given_up(token.cluster, used, replace)?;
     let [_, address, _] = config.addresses()?;
     let place = (settings.folder.as_path(), id, address);
@@ -93,7 +93,7 @@ async fn node(backup: &Path, config: &Path, replace: Option<ClusterId>) -> Resul
         ..identity
     };
     new.write(&config.folder)?;
-    life::begin(&settings.folder, made.incarnation)?;
+    incarnation::begin(&settings.folder, made.incarnation)?;
     Ok(made)
 }
 
@@ -145,7 +145,7 @@ pub(crate) fn make(
     let seconds = Env::real().clock.wall_ms() / 1000;
     let now = Incarnation::new(u32::try_from(seconds).unwrap_or(0));
     let incarnation = now.max(known.max(manifest.incarnation).next());
-    let cradle = life::cradle(meta, incarnation);
+    let cradle = incarnation::cradle(meta, incarnation);
     files::make_folder(&cradle)?;
     let target = Target {
         folder: cradle.clone(),

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cli::UpArgs;
 use crate::files::{self, Secrecy};
-use crate::role::{backups, life};
+use crate::role::{backups, incarnation};
 use crate::up::layout::Layout;
 
 const FORMAT: u32 = 1;
@@ -31,7 +31,10 @@ pub(crate) struct Description {
     /// The cluster.
     pub(crate) cluster: ClusterId,
     /// Which life it is in: a restore of its metadata begins the next.
-    #[serde(default = "life::first", skip_serializing_if = "life::is_first")]
+    #[serde(
+        default = "incarnation::first",
+        skip_serializing_if = "incarnation::is_first"
+    )]
     pub(crate) incarnation: Incarnation,
     /// Its erasure code.
     #[serde(with = "profile_text")]
@@ -152,7 +155,7 @@ impl Description {
         let mut new = Self {
             format: FORMAT,
             cluster,
-            incarnation: life::first(),
+            incarnation: incarnation::first(),
             profile,
             processes: wish.processes,
             enclosures: wish.enclosures.unwrap_or(ENCLOSURES_DEFAULT),

@@ -1,6 +1,6 @@
 //! An embedded cluster in one folder: `enfilade up`.
 
-pub(crate) mod births;
+pub(crate) mod bootstrap;
 pub(crate) mod children;
 mod copies;
 pub(crate) mod description;
@@ -20,7 +20,7 @@ use anyhow::{Context as _, Result};
 use enfilade_cluster::env::Env;
 use prometheus::Registry;
 
-use crate::admin::routes::Admin;
+use crate::admin::api::routes::Admin;
 use crate::admin::server::AdminServer;
 use crate::cli::UpArgs;
 use crate::credentials::{PASSWORD_VARIABLE, USER_VARIABLE};
@@ -101,8 +101,8 @@ async fn start(basis: &Basis, prepared: Prepared) -> Result<Running> {
         credentials,
         ..
     } = prepared;
-    let ground = births::Ground {
-        volume_target: basis.args.volume_target.unwrap_or(births::VOLUME_TARGET),
+    let ground = bootstrap::Ground {
+        volume_target: basis.args.volume_target.unwrap_or(bootstrap::VOLUME_TARGET),
         meta_capacity: basis.args.meta_capacity,
         limits: Given::of_flags(&basis.args.limits),
         backup: basis.args.backups.into(),

@@ -25,7 +25,7 @@ use crate::role::drives::{self, Bays, EmbeddedDrive, Node};
 use crate::role::gateway;
 use crate::role::meta::{self, Meta, OPEN_VOLUMES};
 use crate::up::Basis;
-use crate::up::births::{Ground, is_removed, join};
+use crate::up::bootstrap::{Ground, is_removed, join};
 use crate::up::description::Member;
 use crate::up::run_file::{ProcessState, RunEnclosure};
 

@@ -25,7 +25,7 @@ use crate::settings::{
     Capacity, DriveConfig, DrivesConfig, Listen, MetaAddress, MetaConfig, NodeConfig, Role,
 };
 use crate::up::Basis;
-use crate::up::births::{Ground, is_removed, join};
+use crate::up::bootstrap::{Ground, is_removed, join};
 use crate::up::children::{Children, Stop};
 use crate::up::description::Member;
 use crate::up::ports;

@@ -8,7 +8,7 @@ use enfilade_placement::ClusterId;
 
 use crate::files;
 use crate::role::identity::Identity;
-use crate::role::{life, restore};
+use crate::role::{incarnation, restore};
 use crate::settings::NodeConfig;
 use crate::up::copies;
 use crate::up::description::{Description, Member};
@@ -39,7 +39,7 @@ pub(crate) fn restore(backup: &Path, data: &Path, named: Option<ClusterId>) -> R
         .members
         .iter()
         .map(|member| layout.meta(member.id));
-    let used = metas.find(|meta| life::is_used(meta));
+    let used = metas.find(|meta| incarnation::is_used(meta));
     restore::check_given_up(description.cluster, used.as_deref(), named)?;
     let first = description
         .members
@@ -69,14 +69,14 @@ pub(crate) fn restore(backup: &Path, data: &Path, named: Option<ClusterId>) -> R
 /// # Errors
 /// When a folder cannot be written.
 pub(super) fn settle(layout: &Layout, description: &Description) -> Result<()> {
-    if life::is_first(&description.incarnation) {
+    if incarnation::is_first(&description.incarnation) {
         return Ok(());
     }
     for member in &description.members {
         if description.processes {
             settle_process(layout, description, member)?;
         }
-        life::begin(&layout.meta(member.id), description.incarnation)?;
+        incarnation::begin(&layout.meta(member.id), description.incarnation)?;
     }
     Ok(())
 }
@@ -87,14 +87,14 @@ fn settle_process(layout: &Layout, description: &Description, member: &Member) -
         cluster: description.cluster,
         enclosure: Some(member.id),
         meta: false,
-        incarnation: life::first(),
+        incarnation: incarnation::first(),
     });
     if kept.incarnation == description.incarnation {
         return Ok(());
     }
-    let begins = life::cradle(&meta, description.incarnation).exists();
+    let begins = incarnation::cradle(&meta, description.incarnation).exists();
     if !begins {
-        life::set_aside(&meta)?;
+        incarnation::set_aside(&meta)?;
     }
     // It is not lost: an enclosure without replicas has it empty.
     files::make_folder(&meta)?;
@@ -154,13 +154,13 @@ mod tests {
             fs::create_dir_all(layout.meta(id).join("db")).unwrap();
         }
         let life = Incarnation::new(9);
-        fs::create_dir_all(life::cradle(&layout.meta(first), life).join("db/new")).unwrap();
+        fs::create_dir_all(incarnation::cradle(&layout.meta(first), life).join("db/new")).unwrap();
         described.incarnation = life;
         for _ in 0..2 {
             settle(&layout, &described).unwrap();
             assert!(layout.meta(first).join("db/new").exists());
             assert!(layout.meta(first).join("db.before-1").exists());
-            assert!(!life::is_used(&layout.meta(second)));
+            assert!(!incarnation::is_used(&layout.meta(second)));
             for (id, meta) in [(first, true), (second, false)] {
                 let kept = Identity::of(&layout.enclosure(id)).unwrap().unwrap();
                 assert_eq!((kept.incarnation, kept.meta), (life, meta));

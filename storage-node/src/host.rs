@@ -7,8 +7,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::engine::commit::Committers;
 use crate::engine::index::rocks::IndexMemory;
-use crate::engine::pacer::PaceBounds;
-use crate::engine::share::Share;
+use crate::engine::throttle::duty_cycle::Share;
+use crate::engine::throttle::moves::PaceBounds;
 use crate::metrics::Metrics;
 use crate::settings::Settings;
 

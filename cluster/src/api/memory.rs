@@ -14,18 +14,19 @@ use super::Result;
 use super::command::{GroupTime, PartitionCommand, PartitionEnvelope};
 use super::error::MetadataError;
 use super::heartbeat::HeartbeatReply;
-use super::news::WatchQuery;
 use super::query::{GroupStatus, Usage};
 use super::root::{Birth, RootCommand, RootEnvelope};
 use super::split::Split;
+use super::watch::WatchQuery;
 use crate::call::{Answer, Call};
 use crate::client::{Client, ClientSettings, Transport};
 use crate::env::Env;
 use crate::partition::{self, GARBAGE_GRACE_MS};
-use crate::root::{self, news::Told};
+use crate::root;
+use crate::root::watch::Told;
 use crate::rows::{MemoryRows, Rows, RowsError, Txn};
-use crate::server::beats::Beats;
 use crate::server::read::{self, ReadSettings};
+use crate::server::reports::heartbeats::Beats;
 
 /// A metadata service in memory, as its users see it.
 pub type MemoryMetadata = Client<MemoryGroups>;

@@ -18,7 +18,6 @@ pub mod level;
 #[cfg(any(test, feature = "test-util"))]
 pub mod memory;
 pub mod moves;
-pub mod news;
 pub mod outlook;
 pub mod query;
 pub mod record;
@@ -29,6 +28,10 @@ pub mod root;
 pub mod space;
 pub mod split;
 pub mod tuning;
+pub mod watch;
+
+/// The former name of [`watch`].
+pub use self::watch as news;
 
 use std::time::Duration;
 

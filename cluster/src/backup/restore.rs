@@ -8,7 +8,7 @@ use enfilade_placement::{ClusterId, EnclosureId, Incarnation, PartitionId};
 use super::{BackupError, GroupFile, Manifest, read, verify};
 use crate::api::encoding::encode;
 use crate::partition;
-use crate::raft::births::lone_birth;
+use crate::raft::bootstrap::lone_birth;
 use crate::raft::database::Database;
 use crate::raft::store::StateStore;
 use crate::root::restored::{NewLife, RestoredPartition, Restoring};

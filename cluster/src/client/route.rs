@@ -10,8 +10,8 @@ use crate::api::Result;
 use crate::api::command::GroupTime;
 use crate::api::error::MetadataError;
 use crate::api::key::RowPrefix;
-use crate::api::news::WatchQuery;
 use crate::api::root::RootView;
+use crate::api::watch::WatchQuery;
 use crate::call::{Answer, Call};
 use crate::partition::DEADLINE_MS;
 

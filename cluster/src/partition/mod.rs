@@ -8,7 +8,6 @@ mod apply;
 #[cfg(any(test, feature = "test-util"))]
 pub mod check;
 mod content;
-mod door;
 mod keyed;
 mod keys;
 pub mod read;
@@ -16,6 +15,7 @@ pub(crate) mod restored;
 mod state;
 #[cfg(test)]
 mod tests;
+mod validate;
 
 use enfilade_placement::PartitionId;
 
@@ -25,7 +25,7 @@ use crate::api::root::Partition;
 use crate::rows::{RowWrite, Rows, RowsError, Table, Txn};
 use crate::typed;
 
-use door::Door;
+use self::validate::Door;
 use keyed::Keyed;
 use keys::{Kind, Side};
 use state::{Clock, Range, Settings};
@@ -73,7 +73,7 @@ pub fn apply(
             let door = Door::new(side, envelope, row.clone());
             door.pass(txn, Range::holds, |txn, now| {
                 let settings = apply::bucket::settings(txn, side, *bucket)?;
-                if let Some(refusal) = door::refuses(&settings, *revision, op) {
+                if let Some(refusal) = validate::refuses(&settings, *revision, op) {
                     return Ok(Err(refusal));
                 }
                 let mut rows = Keyed::new(txn, side, row, settings, now);

@@ -1,8 +1,8 @@
 //! The groups that this process holds replicas of.
 
+mod election;
 mod export;
 mod restart;
-mod standing;
 mod timers;
 mod transfer;
 
@@ -22,7 +22,8 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, ReadPolicy};
 use openraft::{BasicNode, Config, Instant as _, Raft, RaftMetrics, SnapshotPolicy};
 use tokio::sync::watch;
 
-use super::births::Claims;
+use super::bootstrap::Claims;
+use super::catch_up::Heard;
 use super::heartbeats::Heartbeats;
 use super::log::GroupLog;
 use super::network::Network;
@@ -30,7 +31,6 @@ use super::snapshot;
 use super::state_machine::GroupState;
 use super::store::{LogStore, StateStore};
 use super::types::{Command, LogId, Position, Reply, TypeConfig};
-use super::young::Heard;
 use crate::api::Result;
 use crate::api::encoding::encode;
 use crate::api::error::MetadataError;
@@ -39,7 +39,7 @@ use crate::rows::Rows;
 use crate::settings::RaftSettings;
 use crate::wire::Peers;
 
-use standing::Standing;
+use self::election::Standing;
 use timers::Rest;
 use transfer::Transfer;
 

@@ -14,9 +14,9 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
 use tokio::sync::oneshot;
 
+use super::catch_up::Reached;
 use super::store::{LogStore, LogWrite};
 use super::types::{Entry, LogId, TypeConfig, Vote};
-use super::young::Reached;
 use crate::api::encoding::{decode, encode};
 
 /// The log of one group. Clones share it.

@@ -2,7 +2,8 @@
 //!
 //! The rest of the crate sees groups ([`groups`]): propose a command, read rows linearizably.
 
-pub(crate) mod births;
+pub(crate) mod bootstrap;
+mod catch_up;
 pub mod database;
 mod frames;
 pub mod groups;
@@ -11,17 +12,14 @@ pub(crate) mod integrity;
 mod log;
 mod log_writer;
 pub mod memory;
-pub(crate) mod middle;
 pub(crate) mod network;
 pub mod rocks;
-mod rocks_forget;
-mod rocks_rows;
 pub(crate) mod snapshot;
+pub(crate) mod split_point;
 mod state_machine;
 pub mod store;
 pub mod types;
 mod watermark;
-mod young;
 
 #[cfg(test)]
 mod tests;

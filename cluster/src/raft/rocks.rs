@@ -6,6 +6,9 @@
 //! relies on are durable before the purge is (PROTOCOLS 7). Flushing one column family syncs the
 //! closed write-ahead logs first, which keeps that true for flushed data.
 
+pub(super) mod rows;
+pub(super) mod tombstones;
+
 use std::fs::{File, TryLockError};
 use std::io;
 use std::ops::{ControlFlow, Range};
@@ -21,10 +24,10 @@ use rocksdb::{
     WriteBatch, WriteBufferManager,
 };
 
+use self::rows::RocksRows;
+use self::tombstones::{Forgetter, forgets_removed};
 use super::integrity;
 use super::log_writer::LogWriter;
-use super::rocks_forget::{Forgetter, forgets_removed};
-use super::rocks_rows::RocksRows;
 use super::store::{
     Born, Done, ExportBegin, LogStore, LogWrite, RowRange, RowSink, RowSource, StateStore, WithRows,
 };

@@ -21,7 +21,7 @@ use enfilade_placement::PartitionId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
-use super::births::Claim;
+use super::bootstrap::Claim;
 use super::store::{RowRange, StateStore};
 use super::types::{Position, SnapshotMeta, Vote};
 use crate::api::encoding::{decode, encode};

@@ -7,12 +7,15 @@ mod apply;
 #[cfg(any(test, feature = "test-util"))]
 pub mod check;
 mod keys;
-pub mod news;
 pub mod read;
 pub(crate) mod restored;
 mod state;
 #[cfg(test)]
 mod tests;
+pub mod watch;
+
+/// The former name of [`watch`].
+pub use self::watch as news;
 
 use crate::api::command::GroupTime;
 use crate::api::root::{RootCommand, RootEnvelope, RootOutcome, RootRefusal, RootReply};

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
-use super::{MetadataService, rebuild};
+use super::MetadataService;
+use super::replicas::rebuild;
 use crate::api::Result;
 use crate::api::command::{KeyOp, PartitionCommand};
 use crate::api::device::{DeviceStatus, Room};

@@ -14,7 +14,7 @@ use super::MetadataService;
 use crate::api::Result;
 use crate::api::error::MetadataError;
 use crate::api::restore::{ExportHead, ExportPart, ExportQuery};
-use crate::raft::births::range_of;
+use crate::raft::bootstrap::range_of;
 use crate::raft::snapshot::Export;
 use crate::rows::Table;
 

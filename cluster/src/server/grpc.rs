@@ -24,7 +24,7 @@ use crate::call::Call;
 use crate::connections::{Acceptor, Activity};
 use crate::descriptors::Port;
 use crate::env;
-use crate::raft::births::range_of;
+use crate::raft::bootstrap::range_of;
 use crate::raft::groups::Group;
 use crate::raft::heartbeats::{BeatAnswers, Beats, UNREACHABLE};
 use crate::raft::snapshot::{Part, SnapshotData, Staging};

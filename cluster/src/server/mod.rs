@@ -3,33 +3,19 @@
 //! [`MetadataService`] is what both clients speak to: the in-process one calls it, the gRPC adapter
 //! ([`grpc`]) is thin. It answers for this replica only: whoever does not lead says who does.
 
-mod attached;
-pub(crate) mod beats;
-mod birth;
+mod admission;
+mod bootstrap;
+mod control;
 mod device;
-mod evenness;
 mod exports;
-mod growth;
 pub mod grpc;
-mod keeper;
-mod leader_check;
-mod leaders;
-mod members;
-mod mover;
-mod planner;
-mod reachability;
 pub mod read;
-mod reads;
-mod rebuild;
 mod replicas;
-mod retired;
-mod roles;
-mod room;
+pub(crate) mod reports;
 mod splits;
 mod start;
 mod status;
 mod view;
-mod volumes;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -58,15 +44,15 @@ use crate::raft::types::Reply;
 use crate::settings::Settings;
 use crate::wire::Peers;
 
-use beats::Beats;
-use evenness::Weights;
+use self::admission::Room;
+use self::replicas::rebalance::Weights;
+use self::reports::heartbeats::Beats;
+use self::reports::reachability::Probes;
+use self::reports::read_watermarks::Reads;
+use self::reports::roles::Roles;
+use self::splits::policy::Samples;
 use exports::Exports;
-use growth::Samples;
-use reachability::Probes;
 use read::ReadSettings;
-use reads::Reads;
-use roles::Roles;
-use room::Room;
 use view::Views;
 
 pub use start::{Replica, StartError, Storage};

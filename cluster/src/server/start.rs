@@ -9,17 +9,18 @@ use enfilade_placement::{ClusterId, EnclosureId, Incarnation};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::beats::Beats;
+use super::admission::Room;
 use super::device::Known;
-use super::evenness::Weights;
 use super::exports::Exports;
-use super::growth::Samples;
-use super::reachability::Probes;
-use super::reads::Reads;
-use super::roles::Roles;
-use super::room::Room;
+use super::replicas::rebalance::Weights;
+use super::replicas::rebuild;
+use super::reports::heartbeats::Beats;
+use super::reports::reachability::Probes;
+use super::reports::read_watermarks::Reads;
+use super::reports::roles::Roles;
+use super::splits::policy::Samples;
 use super::view::Views;
-use super::{Inner, MetadataService, keeper, rebuild};
+use super::{Inner, MetadataService, control};
 use crate::api::level::LevelError;
 use crate::device::Device;
 use crate::env::{self, Env};
@@ -213,7 +214,7 @@ impl MetadataService {
             return Err(error);
         }
         service.announce();
-        service.0.tasks.spawn(keeper::run(service.clone()));
+        service.0.tasks.spawn(control::run(service.clone()));
         service.0.tasks.spawn(service.clone().keep_time());
         service.0.tasks.spawn(service.clone().follow());
         service.0.tasks.spawn(service.clone().watch_reachability());

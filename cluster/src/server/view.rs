@@ -12,11 +12,12 @@ use super::{MetadataService, read};
 use crate::api::command::GroupTime;
 use crate::api::error::MetadataError;
 use crate::api::level::Level;
-use crate::api::news::{RootNews, WatchQuery};
 use crate::api::root::RootView;
+use crate::api::watch::{RootNews, WatchQuery};
 use crate::api::{MetadataClient, Result};
 use crate::client::in_process;
-use crate::root::{self, news::Told};
+use crate::root;
+use crate::root::watch::Told;
 
 /// The longest that an answer is held back.
 const WATCH_MAX: Duration = Duration::from_secs(60);

@@ -7,29 +7,15 @@
 //! range, [`hedge`] fetches a group of stripes and decodes around what is absent or late, [`get`]
 //! reads ahead and verifies, [`download`] makes a stream of it.
 
-mod append;
 mod budget;
 mod codecs;
 mod compute;
-mod digests;
-mod download;
-mod get;
-mod hedge;
-mod latency;
-mod marks;
-mod missing;
-mod pieces;
-mod plan;
-mod put;
-mod reads;
-mod run;
+mod read;
 mod shape;
-mod source;
-mod stripe;
 #[cfg(test)]
 pub(crate) mod tests;
 pub mod types;
-mod window;
+mod write;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -45,6 +31,10 @@ use enfilade_storage_node::api::{Nodes, ShardAddress, ShardClient};
 use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
+use self::read::latency::Latency;
+use self::read::missing::Reporter;
+use self::read::watermark::Reads;
+use self::write::marks::Marks;
 use crate::metrics::PathMetrics;
 use crate::settings::PathSettings;
 use crate::view::View;
@@ -52,10 +42,6 @@ use crate::volumes::{Shunned, Volumes};
 use budget::Budget;
 use codecs::Codecs;
 use compute::Compute;
-use latency::Latency;
-use marks::Marks;
-use missing::Reporter;
-use reads::Reads;
 use types::{ReadContent, ReadError, ReadStream, WriteBody, WriteError, Written};
 
 /// Bytes that slow uploads may hold outside the write budget: 1,000 incomplete stripes at 4+2.
@@ -117,7 +103,7 @@ impl DataPath {
         let metrics = PathMetrics::new();
         let reads = Arc::default();
         let shared = (env.clone(), Arc::clone(&metadata), Arc::clone(&view));
-        let tells_reads = reads::report(&reads, shared, settings.reads_told);
+        let tells_reads = read::watermark::report(&reads, shared, settings.reads_told);
         let inner = Inner {
             volumes: Arc::new(volumes),
             codecs: Codecs::default(),
@@ -156,7 +142,7 @@ impl DataPath {
     /// # Errors
     /// See [`WriteError`]; in no case is a record affected.
     pub async fn write(&self, body: WriteBody) -> Result<Written, WriteError> {
-        put::write(Arc::clone(&self.inner), body).await
+        write::put::write(Arc::clone(&self.inner), body).await
     }
 
     /// Opens the bytes `range` of an object; a range past the end is cut to it.
@@ -172,7 +158,7 @@ impl DataPath {
         content: ReadContent,
         range: Range<u64>,
     ) -> Result<ReadStream, ReadError> {
-        download::open(Arc::clone(&self.inner), at, content, range).await
+        read::download::open(Arc::clone(&self.inner), at, content, range).await
     }
 
     /// Notes that a record names the blob, so that the nodes which hold it are told with later

@@ -3,26 +3,16 @@
 //! This file holds the one `impl S3`; each operation is in the file of its subject. What is not
 //! here answers `NotImplemented`, the default of s3s.
 
-mod attributes;
 mod body;
 mod bucket;
 pub(crate) mod checksum;
-mod complete;
-mod conditions;
-mod copy;
-mod delete;
+mod context;
 mod document;
 pub(crate) mod errors;
-mod front;
 mod list;
 mod multipart;
 mod object;
-mod outgoing;
-mod parts;
-mod range;
 mod settings;
-mod text;
-mod versions;
 
 use s3s::dto::{
     AbortMultipartUploadInput, AbortMultipartUploadOutput, CompleteMultipartUploadInput,
@@ -41,10 +31,10 @@ use s3s::dto::{
 };
 use s3s::{S3, S3Request, S3Response, S3Result};
 
+pub(crate) use self::context::Front;
 pub use body::BodyTimes;
 pub(crate) use body::announced_len;
 pub(crate) use document::Document;
-pub(crate) use front::Front;
 pub use settings::S3Settings;
 
 /// Writes methods that hand their request to a function of this folder.
@@ -77,21 +67,21 @@ operations! {
     get_object_attributes, GetObjectAttributesInput, GetObjectAttributesOutput
         => object::attributes;
     get_object_tagging, GetObjectTaggingInput, GetObjectTaggingOutput => object::tagging;
-    copy_object, CopyObjectInput, CopyObjectOutput => copy::object;
-    delete_object, DeleteObjectInput, DeleteObjectOutput => delete::one;
-    delete_objects, DeleteObjectsInput, DeleteObjectsOutput => delete::many;
+    copy_object, CopyObjectInput, CopyObjectOutput => object::copy::object;
+    delete_object, DeleteObjectInput, DeleteObjectOutput => object::delete::one;
+    delete_objects, DeleteObjectsInput, DeleteObjectsOutput => object::delete::many;
     list_objects, ListObjectsInput, ListObjectsOutput => list::objects;
     list_objects_v2, ListObjectsV2Input, ListObjectsV2Output => list::objects_v2;
-    list_object_versions, ListObjectVersionsInput, ListObjectVersionsOutput => versions::list;
+    list_object_versions, ListObjectVersionsInput, ListObjectVersionsOutput => list::versions::list;
     create_multipart_upload, CreateMultipartUploadInput, CreateMultipartUploadOutput
         => multipart::create;
     complete_multipart_upload, CompleteMultipartUploadInput, CompleteMultipartUploadOutput
-        => complete::upload;
+        => multipart::complete::upload;
     abort_multipart_upload, AbortMultipartUploadInput, AbortMultipartUploadOutput
         => multipart::abort;
     list_multipart_uploads, ListMultipartUploadsInput, ListMultipartUploadsOutput
         => multipart::list;
-    upload_part, UploadPartInput, UploadPartOutput => parts::put;
-    upload_part_copy, UploadPartCopyInput, UploadPartCopyOutput => copy::part;
-    list_parts, ListPartsInput, ListPartsOutput => parts::list;
+    upload_part, UploadPartInput, UploadPartOutput => multipart::parts::put;
+    upload_part_copy, UploadPartCopyInput, UploadPartCopyOutput => object::copy::part;
+    list_parts, ListPartsInput, ListPartsOutput => multipart::parts::list;
 }

@@ -164,7 +164,7 @@ fn lost_enclosures_are_reasons_and_their_shards_are_missing() {
     );
     assert_eq!((status.volumes.at_risk, status.drives.absent), (1, 2));
     assert_eq!(status.enclosures[1].drives_healthy, 0);
-    let text = crate::admin::render::status(&status);
+    let text = crate::cli::render::status(&status);
     for line in [
         "6 (4 healthy, 2 unreachable)",
         "0 more lost members of a volume (2 when whole), 1 more lost metadata replicas",
@@ -216,7 +216,7 @@ fn metadata_devices_are_warned_of_when_tight_and_a_reason_when_full() {
         warning.contains("enclosure 2 is nearly full (87 % of 1.0 GiB"),
         "{warning}"
     );
-    let text = crate::admin::render::status(&status);
+    let text = crate::cli::render::status(&status);
     assert!(text.contains("87 % of 1.0 GiB in use"), "{text}");
     facts.roles.push(device(3, Room::Full));
     let status = build(&facts, &[]);
@@ -293,7 +293,7 @@ fn a_drive_that_was_given_up_is_no_reason_but_what_was_on_it_is() {
     let status = build(&facts, &[]);
     assert_eq!(status.reasons, ["1 shards of volumes are missing"]);
     assert_eq!((status.drives.total, status.drives.absent), (5, 0));
-    let drives = crate::admin::drives::list(&with_volume(&facts, &[]), &[]);
+    let drives = crate::admin::api::drives::list(&with_volume(&facts, &[]), &[]);
     assert_eq!((drives.len(), drives[1].state.as_str()), (6, "replaced"));
     assert_eq!((drives[1].present, drives[1].shards), (false, 1));
     for (state, word) in [
@@ -331,7 +331,10 @@ fn a_reason_is_told_with_the_state_that_it_is_for() {
     let status = build(&facts, &[]);
     let told = format!("is failing: {reason}");
     assert!(status.reasons[0].ends_with(&told), "{:?}", status.reasons);
-    assert_eq!(crate::admin::drives::list(&facts, &[])[1].reason, reason);
+    assert_eq!(
+        crate::admin::api::drives::list(&facts, &[])[1].reason,
+        reason
+    );
     // What it said before it became another.
     facts.view.topology.drives.get_mut(&id).unwrap().state = DriveState::Gone;
     let status = build(&facts, &[]);
@@ -354,7 +357,7 @@ fn two_drives_with_one_uuid_are_an_alarm_for_as_long_as_somebody_says_so() {
     let drive = DriveId::new(2);
     let alarm = format!("ALARM: two drives have the UUID {drive}: enclosure 5: found in a and b");
     assert_eq!(status.reasons, [alarm]);
-    let drives = crate::admin::drives::list(&facts, &[]);
+    let drives = crate::admin::api::drives::list(&facts, &[]);
     assert_eq!(drives[1].twins, ["enclosure 5: found in a and b"]);
     // Where it is attached nothing is wrong with it.
     assert_eq!(

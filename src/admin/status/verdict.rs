@@ -3,9 +3,10 @@
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{Drive, DriveState, Enclosure, EnclosureState};
 
-use crate::admin::drives::Said;
+use crate::admin::api::drives::Said;
+use crate::admin::status::durability;
 use crate::admin::status::{Facts, duration, group_name, word};
-use crate::admin::{model, ports, safety, space};
+use crate::admin::{model, ports, space};
 
 /// Why the cluster is not healthy.
 pub(super) fn reasons(
@@ -252,7 +253,7 @@ pub(super) fn warnings(status: &model::Status, facts: &Facts, said: &Said<'_>) -
             "{count} volumes are spread less than their profile wants"
         ));
     }
-    if let Some(short) = safety::shortfall(&facts.view.topology, &facts.tally) {
+    if let Some(short) = durability::shortfall(&facts.view.topology, &facts.tally) {
         let (id, bytes) = (short.enclosure, ByteSize::bytes(short.bytes));
         warnings.push(format!(
             "if enclosure {id} failed, the others would lack {bytes} to rebuild its data: add \

@@ -1,27 +1,16 @@
 //! The agent of a node: attaches its drives, tells the root leader that it lives, and pulls its
 //! work: fences, garbage, orphans, faults to report. The metadata service never calls a node.
 
-mod absent;
-mod attach;
-mod beat;
 mod drives;
-mod emptied;
-mod faults;
 mod fence;
-mod garbage;
-mod health;
+mod gc;
+mod heartbeat;
+mod maintenance;
 mod moves;
-mod orphans;
 mod reach;
 mod recovery;
-mod references;
 mod repair;
-mod returned;
-mod sample;
-mod sampled;
-mod shelf;
-mod spare;
-mod upkeep;
+mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -47,9 +36,9 @@ use crate::drive::superblock::Superblock;
 use crate::engine::{Engine, ShardKey};
 use crate::server::StorageNode;
 
-use self::spare::Spare;
+use self::gc::read_watermark::Spare;
 
-pub use self::shelf::Shelf;
+pub use self::drives::discovery::Shelf;
 
 /// How long a view is waited for at a time.
 const WATCH_WAIT: Duration = Duration::from_secs(10);
@@ -144,7 +133,7 @@ struct Context {
     node: Arc<StorageNode>,
     metadata: Arc<dyn MetadataClient>,
     nodes: Arc<dyn Nodes>,
-    ledger: faults::LedgerNotes,
+    ledger: verify::faults::LedgerNotes,
     claims: moves::Claims,
     conditions: Mutex<BTreeMap<DriveId, Condition>>,
     /// Where drives were found last.
@@ -154,7 +143,7 @@ struct Context {
     /// How far the scrub of drives that are served is.
     scrubs: Mutex<BTreeMap<DriveId, ScrubBeat>>,
     /// What decoding samples has shown.
-    sampled: sampled::Sampled,
+    sampled: verify::history::Sampled,
     spare: Mutex<Option<Spare>>,
     /// Whether this node is about to stop.
     leaves: AtomicBool,
@@ -188,13 +177,13 @@ impl Agent {
             node,
             metadata,
             nodes,
-            ledger: faults::LedgerNotes::default(),
+            ledger: verify::faults::LedgerNotes::default(),
             claims: moves::Claims::default(),
             conditions: Mutex::default(),
             places: Mutex::default(),
             twins: Mutex::default(),
             scrubs: Mutex::default(),
-            sampled: sampled::Sampled::default(),
+            sampled: verify::history::Sampled::default(),
             spare: Mutex::default(),
             leaves: AtomicBool::new(false),
             isolation: Mutex::default(),
@@ -205,30 +194,34 @@ impl Agent {
         let tried_sender = Arc::new(tried_sender);
         let mut tasks = JoinSet::new();
         let count = drives.len();
-        tasks.spawn(shelf::scan(Arc::clone(&context), shelf, drives.clone()));
+        tasks.spawn(drives::discovery::scan(
+            Arc::clone(&context),
+            shelf,
+            drives.clone(),
+        ));
         for spec in drives {
             let tried = Arc::clone(&tried_sender);
             tasks.spawn(drives::keep(Arc::clone(&context), spec, tried));
         }
         tasks.spawn(watch_root(Arc::clone(&context)));
-        tasks.spawn(beat::beat(Arc::clone(&context)));
+        tasks.spawn(heartbeat::beat(Arc::clone(&context)));
         tasks.spawn(fence::follow(Arc::clone(&context)));
         tasks.spawn(fence::reconcile(Arc::clone(&context)));
-        tasks.spawn(emptied::tell(Arc::clone(&context)));
-        tasks.spawn(garbage::collect(Arc::clone(&context)));
-        tasks.spawn(orphans::condemn(Arc::clone(&context)));
-        tasks.spawn(orphans::condemn_when_full(Arc::clone(&context)));
-        tasks.spawn(faults::report(Arc::clone(&context)));
+        tasks.spawn(gc::empty_shards::tell(Arc::clone(&context)));
+        tasks.spawn(gc::garbage::collect(Arc::clone(&context)));
+        tasks.spawn(gc::orphans::condemn(Arc::clone(&context)));
+        tasks.spawn(gc::orphans::condemn_when_full(Arc::clone(&context)));
+        tasks.spawn(verify::faults::report(Arc::clone(&context)));
         tasks.spawn(repair::repair(Arc::clone(&context)));
         tasks.spawn(moves::carry_out(Arc::clone(&context)));
-        tasks.spawn(returned::reconcile(Arc::clone(&context)));
+        tasks.spawn(drives::rejoin::reconcile(Arc::clone(&context)));
         tasks.spawn(drives::checkpoint(Arc::clone(&context)));
-        tasks.spawn(upkeep::compact(Arc::clone(&context)));
-        tasks.spawn(upkeep::scrub(Arc::clone(&context)));
-        tasks.spawn(references::check(Arc::clone(&context)));
-        tasks.spawn(sample::sample(Arc::clone(&context)));
-        tasks.spawn(absent::look(Arc::clone(&context)));
-        tasks.spawn(upkeep::watch_scrub(Arc::clone(&context)));
+        tasks.spawn(maintenance::compact(Arc::clone(&context)));
+        tasks.spawn(maintenance::scrub(Arc::clone(&context)));
+        tasks.spawn(gc::references::check(Arc::clone(&context)));
+        tasks.spawn(verify::sample::sample(Arc::clone(&context)));
+        tasks.spawn(verify::missing_logs::look(Arc::clone(&context)));
+        tasks.spawn(maintenance::watch_scrub(Arc::clone(&context)));
         tasks.spawn(recovery::tell(Arc::clone(&context)));
         Self {
             context,
@@ -267,7 +260,7 @@ impl Agent {
     /// Says that this node is about to stop, and waits, for a short time, until nobody is to write
     /// to it (PROTOCOLS 14). Of use while the rest of the cluster goes on.
     pub async fn leave(&self) {
-        beat::leave(&self.context).await;
+        heartbeat::leave(&self.context).await;
     }
 
     /// Ends all work, makes the indexes durable, and lets go of the drives.

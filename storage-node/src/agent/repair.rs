@@ -96,7 +96,7 @@ pub(super) async fn repair(context: Arc<Context>) {
     {
         context
             .unless_stopped(async {
-                super::faults::look_again(&context).await;
+                super::verify::faults::look_again(&context).await;
                 repair_once(&context, &rebuild, &mut later).await;
             })
             .await;

@@ -9,24 +9,19 @@ mod compact;
 mod coverage;
 mod files;
 mod group;
+mod health;
 pub(crate) mod index;
 mod log;
-mod lost;
 pub(crate) mod metrics;
 mod open;
-mod pace;
-pub(crate) mod pacer;
-mod probe;
-mod pulse;
+mod operations;
 mod read;
-mod rebuild;
 mod record;
 mod recover;
+mod reindex;
 mod rows;
 mod scrub;
-pub(crate) mod share;
-mod work;
-mod wrong;
+pub(crate) mod throttle;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -40,9 +35,9 @@ use tokio_util::sync::CancellationToken;
 
 use self::commit::{Committer, Done};
 use self::files::Files;
+use self::health::io_stats::Pulse;
 use self::index::IndexError;
 use self::log::Log;
-use self::pulse::Pulse;
 use self::recover::Report;
 use self::rows::{Freed, LogId, Rows};
 use crate::drive::{Drive, DriveError, DriveFile, Open, Space};
@@ -50,16 +45,16 @@ use crate::host::{Budget, Host};
 use crate::sync::lock;
 
 pub use self::compact::{CompactError, Compacted};
+pub use self::health::missing_logs::Gone;
+pub(crate) use self::health::probe::Probe;
 pub use self::index::{Index, MemoryIndex};
-pub use self::lost::Gone;
 pub use self::open::EngineOpenError;
-pub(crate) use self::pace::{Paced, Throttle};
-pub(crate) use self::probe::Probe;
+pub use self::operations::{Admission, Append, Orphan};
 pub use self::read::{Blocks, RECENT_MEMORY};
-pub use self::rebuild::Rebuilt;
+pub use self::reindex::Rebuilt;
 pub use self::rows::ShardKey;
 pub use self::scrub::{ScrubError, ScrubState, Scrubbed};
-pub use self::work::{Admission, Append, Orphan};
+pub(crate) use self::throttle::background::{Paced, Throttle};
 
 /// The folder of the logs.
 const SHARDS: &str = "shards";
@@ -185,7 +180,7 @@ pub struct Engine {
     recent: read::Recent,
     shards: Mutex<BTreeMap<ShardKey, Arc<Shard>>>,
     /// Shards without a log that may have had one.
-    suspects: lost::Suspects,
+    suspects: health::missing_logs::Suspects,
     /// Shards whose logs are being compacted.
     compacting: Mutex<BTreeSet<ShardKey>>,
     failure: OnceLock<String>,
@@ -196,7 +191,7 @@ pub struct Engine {
     /// What was found in the logs when it was opened.
     recovered: Report,
     pulse: Pulse,
-    pacer: pacer::Pacer,
+    pacer: throttle::moves::Pacer,
     /// Bytes that it may use; none: all of the file system.
     capacity: Option<u64>,
     /// Bytes of logs in the making, by compaction.

@@ -9,12 +9,12 @@ use enfilade_placement::DriveId;
 use tokio::sync::Semaphore;
 
 use super::files::Files;
+use super::health::io_stats::Pulse;
+use super::health::missing_logs::{Suspects, begin_anew};
 use super::index::format::{self, Format};
 use super::index::rocks::RocksIndex;
 use super::index::{Index, IndexError, MemoryIndex};
 use super::log::{HEAD_LEN, Log, LogError, encode_head, find_head, write_record};
-use super::lost::{Suspects, begin_anew};
-use super::pulse::Pulse;
 use super::recover::{RecoverError, Report, recover};
 use super::rows::{Rows, ShardKey};
 use super::{DAMAGED_INDEX, Engine, SHARDS, Shard};
@@ -156,7 +156,7 @@ impl Engine {
             faults_found: AtomicU64::new(1),
             recovered,
             pulse: Pulse::default(),
-            pacer: super::pacer::Pacer::default(),
+            pacer: super::throttle::moves::Pacer::default(),
             capacity,
             successors: AtomicU64::new(0),
             backups: AtomicU64::new(0),

@@ -16,7 +16,7 @@ use crate::api::command::{GroupTime, Versioning};
 use crate::api::key::RowPrefix;
 use crate::api::moves::{Flip, MoveOrder, Reason, Subject};
 use crate::api::root::{Addresses, EtagKind, RootCommand, RootEnvelope};
-use crate::root::news::Told;
+use crate::root::watch::Told;
 use crate::rows::{MemoryRows, Rows, Table, Txn};
 
 use super::harness::{Root, attach, birth, emptied, fenced, open};

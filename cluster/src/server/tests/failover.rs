@@ -11,7 +11,7 @@ use crate::api::MetadataClient;
 use crate::api::command::KeyReply;
 use crate::api::error::MetadataError;
 use crate::server::MetadataService;
-use crate::server::room::Stay;
+use crate::server::admission::Stay;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_and_reads_go_on_when_leaders_stop_and_nothing_acked_is_lost() {

@@ -8,7 +8,7 @@ use enfilade_placement::{BlobId, Volume};
 use futures::stream::{self, StreamExt, TryStreamExt};
 
 use crate::agent::Context;
-use crate::agent::orphans::outside;
+use crate::agent::gc::orphans::outside;
 use crate::agent::repair::Left;
 use crate::api::read::InventoryBlob;
 use crate::engine::{Engine, ShardKey};

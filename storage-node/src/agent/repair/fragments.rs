@@ -5,7 +5,7 @@ use enfilade_placement::BlobId;
 
 use super::{Left, Patient};
 use crate::agent::Context;
-use crate::agent::orphans::outside;
+use crate::agent::gc::orphans::outside;
 use crate::api::Owner;
 use crate::api::read::InventoryBlob;
 use crate::api::shape::Shape;

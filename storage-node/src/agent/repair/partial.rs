@@ -8,7 +8,8 @@ use enfilade_placement::{BlobId, DriveState};
 use futures::stream::{self, StreamExt};
 
 use super::{Left, Patient, tell};
-use crate::agent::{Context, faults};
+use crate::agent::Context;
+use crate::agent::verify::faults;
 use crate::api::Owner;
 use crate::api::read::InventoryBlob;
 use crate::engine::Paced;

@@ -12,7 +12,8 @@ use enfilade_cluster::api::root::{LedgerRange, LedgerRow};
 use enfilade_placement::BlobId;
 
 use super::{Left, Patient};
-use crate::agent::{Context, faults, sample};
+use crate::agent::Context;
+use crate::agent::verify::{faults, sample};
 use crate::engine::Throttle;
 use crate::rebuild::{About, Examination, Finding, Rebuild, RebuildError};
 

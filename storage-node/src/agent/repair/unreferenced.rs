@@ -12,7 +12,8 @@ use enfilade_cluster::api::root::LedgerRange;
 use enfilade_placement::{BlobId, VolumeState};
 
 use super::{Left, Patient};
-use crate::agent::{Context, faults};
+use crate::agent::Context;
+use crate::agent::verify::faults;
 use crate::api::Owner;
 use crate::api::shape::Shape;
 use crate::rebuild::{Holding, Rebuild, RebuildError};

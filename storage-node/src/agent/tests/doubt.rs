@@ -9,7 +9,7 @@ use enfilade_cluster::api::root::{LedgerRange, RootCommand};
 use super::moves::{Written, assert_whole, begin, lose, seal_and_add, until_moved};
 use super::ward::{NODES, UNIT, Ward, profile, root, until};
 use super::*;
-use crate::agent::absent::hear::OPEN_MAX;
+use crate::agent::verify::missing_logs::hear::OPEN_MAX;
 use crate::api::read::Knows;
 use crate::api::shape::Shape;
 

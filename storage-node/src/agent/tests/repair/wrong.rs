@@ -1,8 +1,8 @@
 //! Wrong bytes under right checksums are found by decoding, and rebuilt (PROTOCOLS 18).
 
 use super::*;
-use crate::agent::sample::sample_once;
-use crate::agent::sampled::look_up;
+use crate::agent::verify::history::look_up;
+use crate::agent::verify::sample::sample_once;
 use crate::rebuild::Rebuild;
 
 /// Has a node look at one blob, until there is nothing wrong with it.

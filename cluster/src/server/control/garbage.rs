@@ -1,0 +1,100 @@
+//! Dead blobs of volumes that are no more: nobody asks for them, so that the leader of their
+//! partition lets them go (PROTOCOLS 19 and 20).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use enfilade_placement::{PartitionId, VolumeId, VolumeState};
+use tokio::task::JoinHandle;
+
+use crate::api::command::PartitionCommand;
+use crate::api::garbage::GarbageAck;
+use crate::api::{MetadataClient as _, Result};
+use crate::client::in_process;
+use crate::partition;
+use crate::server::{MetadataService, read};
+
+/// Volumes that are asked for at once, and dead blobs that one command lets go.
+const PAGE: usize = 256;
+const ACKS: usize = 1000;
+
+/// A member number for each that a volume can have.
+const MEMBERS: std::ops::Range<u8> = 0..128;
+
+/// Looks after the garbage of the partitions that are led here.
+#[derive(Default)]
+pub(crate) struct GarbageKeeper {
+    at: Duration,
+    running: Option<JoinHandle<Option<()>>>,
+}
+
+impl GarbageKeeper {
+    /// Looks through it, from time to time, apart.
+    pub(crate) fn keep(&mut self, service: &MetadataService, led: BTreeSet<PartitionId>) {
+        let (now, pause) = (service.0.env.clock.now(), service.0.settings.keeper.retired);
+        let running = self.running.as_ref();
+        if now.saturating_sub(self.at) < pause || running.is_some_and(|one| !one.is_finished()) {
+            return;
+        }
+        self.at = now;
+        let (service, stop) = (service.clone(), service.0.stop.clone());
+        let tasks = service.0.tasks.clone();
+        let work = async move {
+            for partition in led.into_iter().filter(|id| *id != PartitionId::ROOT) {
+                if let Err(error) = service.forget_retired(partition).await {
+                    tracing::debug!(%partition, %error, "old garbage is looked at later");
+                }
+            }
+        };
+        let work = tasks.spawn(async move { stop.run_until_cancelled(work).await });
+        self.running = Some(work);
+    }
+}
+
+impl MetadataService {
+    /// Lets dead blobs of retired volumes go.
+    async fn forget_retired(&self, partition: PartitionId) -> Result<()> {
+        let (group, root) = (self.group(partition)?, in_process::client(self));
+        // What is not due yet, or has just come to be, is its members' to drop.
+        let age = self.0.settings.keeper.garbage_grace * 2;
+        let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        let mut after: Option<VolumeId> = None;
+        loop {
+            let (volumes, last) = group.with_rows(|rows| {
+                partition::read::old_garbage(rows, partition, after, age, PAGE)
+                    .map_err(read::failed)
+            })?;
+            let volumes = match volumes.is_empty() {
+                true => Vec::new(),
+                false => root.volumes(&volumes).await?,
+            };
+            for volume in volumes {
+                if volume.state != VolumeState::Retired {
+                    continue;
+                }
+                loop {
+                    let numbers = group.with_rows(|rows| {
+                        partition::read::garbage_numbers(rows, partition, volume.id, ACKS)
+                            .map_err(read::failed)
+                    })?;
+                    if numbers.is_empty() {
+                        break;
+                    }
+                    let ack = |sequence| GarbageAck {
+                        sequence,
+                        volume: volume.id,
+                        epoch: volume.epoch,
+                        members: MEMBERS.collect(),
+                    };
+                    let acks = numbers.into_iter().map(ack).collect();
+                    self.lead(&group, PartitionCommand::AckGarbage(acks))
+                        .await?;
+                }
+            }
+            match last {
+                Some(_) => after = last,
+                None => return Ok(()),
+            }
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Keeps the volumes: what the root leader remembers between two plans.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use enfilade_placement::{EnclosureId, EnclosureState, Epoch, Volume, VolumeId, VolumeState};
+
+use super::planner::{HeardBeats, Situation, plan};
+use crate::api::root::{RootCommand, RootView};
+use crate::metrics::metrics;
+use crate::server::reports::attachments::Attached;
+use crate::settings::KeeperSettings;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// A new leader waits so long for heartbeats before it trusts that the drives it has not heard of
+/// are empty.
+const SETTLE: Duration = Duration::from_secs(3);
+
+/// An enclosure that was not heard for so long is silent: two heartbeats were lost.
+const SILENT: Duration = Duration::from_millis(2500);
+
+/// What the root leader remembers of volumes; forgotten when another one leads.
+#[derive(Default)]
+pub(crate) struct VolumeKeeper {
+    since: Option<Duration>,
+    settled: bool,
+    /// Since when volumes are seen suspended; none: since before this leader was one.
+    suspended: BTreeMap<VolumeId, Option<Duration>>,
+    opened: VecDeque<Duration>,
+    /// Sealed volumes that were to be opened again: once, whatever came of it.
+    reopened: BTreeSet<(VolumeId, Epoch)>,
+    attached: Attached,
+}
+
+impl VolumeKeeper {
+    /// Commands that bring the volumes to where they should be.
+    pub(crate) fn keep(
+        &mut self,
+        settings: &KeeperSettings,
+        view: &RootView,
+        beats: &HeardBeats,
+        (now, seed): (Duration, u64),
+        underfilled: &[Volume],
+    ) -> Vec<RootCommand> {
+        gauge(view);
+        self.note_suspended(view, now);
+        let since = *self.since.get_or_insert(now);
+        while self
+            .opened
+            .front()
+            .is_some_and(|at| now.saturating_sub(*at) >= MINUTE)
+        {
+            self.opened.pop_front();
+        }
+        let allowed = settings
+            .new_volumes_a_minute
+            .saturating_add(view.open_volumes);
+        let opened = u32::try_from(self.opened.len()).unwrap_or(u32::MAX);
+        let mut up = view
+            .topology
+            .enclosures
+            .values()
+            .filter(|e| e.state == EnclosureState::Up);
+        let settled = now.saturating_sub(since) >= SETTLE || up.all(|e| beats.contains_key(&e.id));
+        self.settled = settled;
+        // What was suspended before waits for its members alone: nobody has complained of them
+        // since, and after a restart of all there is nothing else to write to.
+        let waited = |at: &Option<Duration>| match at {
+            Some(at) => now.saturating_sub(*at),
+            None => now.saturating_sub(since) + settings.suspended_min,
+        };
+        let suspended = self.suspended.iter().map(|(id, at)| (*id, waited(at)));
+        let mut underfilled = underfilled.to_vec();
+        self.attached.see(&view.topology, now);
+        underfilled.retain(|volume| {
+            !self.reopened.contains(&(volume.id, volume.epoch))
+                && self.attached.is_known(&view.topology, volume, now)
+        });
+        let commands = plan(
+            view,
+            &Situation {
+                beats,
+                silent: &silent(view, beats, since, now),
+                suspended: &suspended.collect(),
+                underfilled: &underfilled,
+                suspended_min: settings.suspended_min,
+                suspended_max: settings.suspended_max,
+                new_max: if settled {
+                    allowed.saturating_sub(opened)
+                } else {
+                    0
+                },
+                seed,
+            },
+        );
+        for command in &commands {
+            match command {
+                RootCommand::OpenVolume { .. } => self.opened.push_back(now),
+                RootCommand::ResumeVolume { volume, epoch }
+                    if !view.volumes.contains_key(volume) =>
+                {
+                    self.reopened.insert((*volume, *epoch));
+                }
+                _ => {}
+            }
+        }
+        commands
+    }
+
+    /// Whether all drives were heard of, or had the time to be.
+    pub(super) const fn is_settled(&self) -> bool {
+        self.settled
+    }
+
+    fn note_suspended(&mut self, view: &RootView, now: Duration) {
+        let is_suspended = |id: &VolumeId| {
+            view.volumes
+                .get(id)
+                .is_some_and(|volume| volume.state == VolumeState::Suspended)
+        };
+        self.suspended.retain(|id, _| is_suspended(id));
+        let seen = self.since.map(|_| now);
+        for id in view.volumes.keys().filter(|id| is_suspended(id)) {
+            self.suspended.entry(*id).or_insert(seen);
+        }
+    }
+}
+
+/// Enclosures that were not heard for a while, since this leader listens.
+fn silent(
+    view: &RootView,
+    beats: &HeardBeats,
+    since: Duration,
+    now: Duration,
+) -> BTreeSet<EnclosureId> {
+    let heard = |id: &EnclosureId| beats.get(id).map_or(since, |(at, _)| (*at).max(since));
+    let enclosures = view.topology.enclosures.keys().copied();
+    enclosures
+        .filter(|id| now.saturating_sub(heard(id)) >= SILENT)
+        .collect()
+}
+
+fn gauge(view: &RootView) {
+    let count = |state| {
+        view.volumes
+            .values()
+            .filter(|volume| volume.state == state)
+            .count()
+    };
+    let set = |label: &str, number: u64| {
+        let number = i64::try_from(number).unwrap_or(i64::MAX);
+        metrics().volumes.with_label_values(&[label]).set(number);
+    };
+    set("open", count(VolumeState::Open) as u64);
+    set("suspended", count(VolumeState::Suspended) as u64);
+    set("sealing", count(VolumeState::Sealing) as u64);
+    set("sealed", view.sealed_volumes);
+}

@@ -1,0 +1,69 @@
+//! Decides whether a corrupt metadata store can be rebuilt from other replicas.
+
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use enfilade_placement::EnclosureId;
+use futures::future::join_all;
+
+use crate::api::watch::WatchQuery;
+use crate::call::{Answer, Call};
+use crate::client::call_replica;
+use crate::env::Env;
+use crate::raft::integrity;
+use crate::wire::Peers;
+
+/// How long a starting process waits for the other replicas to elect a leader.
+const QUORUM_WAIT: Duration = Duration::from_secs(60);
+/// The timeout of one question to a peer, and the pause between two.
+const POLL: Duration = Duration::from_secs(1);
+
+/// A corrupt store that no other replica can replace.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "no quorum of other replicas is running to rebuild it from, so nothing was changed. If there \
+     are other replicas, start them and then this process. Otherwise restore the newest backup: \
+     `enfilade meta list` finds it, `enfilade meta restore BACKUP` restores it, and \
+     docs/backup.md has the steps. Cause"
+)]
+struct NoQuorum(#[source] io::Error);
+
+/// Whether other replicas can refill an empty store: they serve a linearizable read of the root
+/// state, and by it no group has its only replica here.
+pub(crate) async fn peers_have_quorum(peers: &Peers, own: EnclosureId) -> bool {
+    let read = Call::Watch(WatchQuery {
+        since: 0,
+        wait: Duration::ZERO,
+        have: 0,
+    });
+    let others = peers.known().into_iter().filter(|peer| *peer != own);
+    let answers = join_all(others.map(|peer| call_replica(peers, peer, &read, POLL))).await;
+    let view = answers.into_iter().find_map(|answer| match answer {
+        Ok(Answer::News(news)) => news.view(None),
+        _ => None,
+    });
+    view.is_some_and(|view| view.groups().all(|group| view.replicas_of(group) != [own]))
+}
+
+/// Moves a corrupt store out of the way as soon as other replicas can refill an empty one.
+///
+/// # Errors
+/// The corruption with the recovery steps, when no such replicas run.
+pub(crate) async fn make_way(
+    db: &Path,
+    corruption: io::Error,
+    (peers, own): (&Peers, EnclosureId),
+    env: &Env,
+) -> io::Result<()> {
+    tracing::error!(folder = %db.display(), error = %corruption, "cannot open the metadata store");
+    let end = env.clock.now().saturating_add(QUORUM_WAIT);
+    let alone = peers.known().iter().all(|peer| *peer == own);
+    while !peers_have_quorum(peers, own).await {
+        if alone || env.clock.now() >= end {
+            return Err(io::Error::other(NoQuorum(corruption)));
+        }
+        env.clock.sleep(POLL).await;
+    }
+    integrity::quarantine(db)
+}

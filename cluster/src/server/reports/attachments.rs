@@ -1,0 +1,75 @@
+//! For how long a leader has known each drive as it is attached now.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use enfilade_placement::{DriveId, Generation, Topology, Volume};
+
+/// A node that attaches a drive compares its shard logs with what others have: until then nobody
+/// knows that one is gone, and an append would make a new log in its place.
+const LOOKED_THROUGH: Duration = Duration::from_secs(300);
+
+/// When each attachment was seen first.
+#[derive(Default)]
+pub(crate) struct Attached(BTreeMap<(DriveId, Generation), Duration>);
+
+impl Attached {
+    /// Notes the drives as they are.
+    pub(crate) fn see(&mut self, topology: &Topology, now: Duration) {
+        let before = std::mem::take(&mut self.0);
+        let drives = topology.drives.values();
+        let drives = drives.map(|drive| (drive.id, drive.generation));
+        let since = |one| (one, before.get(&one).copied().unwrap_or(now));
+        self.0 = drives.map(since).collect();
+    }
+
+    /// Whether all drives of a volume had the time to be looked through.
+    pub(crate) fn is_known(&self, topology: &Topology, volume: &Volume, now: Duration) -> bool {
+        volume.present().all(|(_, id)| {
+            let drive = topology.drives.get(&id);
+            let since = drive.and_then(|drive| self.0.get(&(id, drive.generation)));
+            since.is_some_and(|since| now.saturating_sub(*since) >= LOOKED_THROUGH)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use enfilade_placement::{
+        Drive, DriveState, EnclosureId, Epoch, Profile, VolumeId, VolumeState,
+    };
+
+    #[test]
+    fn a_drive_that_was_attached_lately_is_not_known_yet() {
+        let (id, second) = (DriveId::new(7), Duration::from_secs(1));
+        let drive = |generation| Drive {
+            id,
+            enclosure: EnclosureId::new(1),
+            slot: 0,
+            capacity: 1 << 40,
+            state: DriveState::Healthy,
+            generation: Generation::new(generation),
+        };
+        let volume = Volume {
+            id: VolumeId::new(1),
+            profile: Profile::new(2, 1).unwrap(),
+            members: vec![Some(id), None, None],
+            epoch: Epoch::FIRST,
+            state: VolumeState::Sealed,
+            bytes: 0,
+            violation: false,
+        };
+        let (mut attached, mut topology) = (Attached::default(), Topology::default());
+        topology.drives.insert(id, drive(1));
+        attached.see(&topology, second);
+        let known =
+            |attached: &Attached, topology: &_, now| attached.is_known(topology, &volume, now);
+        assert!(!known(&attached, &topology, LOOKED_THROUGH));
+        assert!(known(&attached, &topology, second + LOOKED_THROUGH));
+        // It was attached again.
+        topology.drives.insert(id, drive(2));
+        attached.see(&topology, second + LOOKED_THROUGH);
+        assert!(!known(&attached, &topology, second + LOOKED_THROUGH));
+    }
+}

@@ -1,0 +1,118 @@
+//! Heartbeats, in the memory of the root leader (PROTOCOLS 23).
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use enfilade_placement::{EnclosureId, VolumeState};
+
+use crate::api::heartbeat::{DriveReport, Heartbeat};
+use crate::call::Answer;
+use crate::server::control::planner;
+
+/// The last heartbeat of every enclosure, and when it came.
+#[derive(Default)]
+pub(crate) struct Beats(Mutex<BTreeMap<EnclosureId, (Duration, Heartbeat)>>);
+
+impl Beats {
+    /// Notes a heartbeat.
+    pub(crate) fn hear(&self, beat: Heartbeat, now: Duration) {
+        let mut beats = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        beats.insert(beat.enclosure, (now, beat));
+    }
+
+    /// All of them.
+    pub(crate) fn all(&self) -> BTreeMap<EnclosureId, (Duration, Heartbeat)> {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    /// What was said last of each drive, by each node that said something.
+    pub(crate) fn drives(&self, now: Duration) -> Vec<DriveReport> {
+        let beats = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let of_beat = |(heard, beat): &(Duration, Heartbeat)| {
+            let (enclosure, age) = (beat.enclosure, now.saturating_sub(*heard));
+            let report = |beat| DriveReport {
+                enclosure,
+                age,
+                beat,
+            };
+            beat.drives.iter().cloned().map(report).collect::<Vec<_>>()
+        };
+        beats.values().flat_map(of_beat).collect()
+    }
+
+    /// An answer with volumes, of which those that are not sealed are as long as nodes say.
+    pub(crate) fn measured(&self, mut answer: Answer) -> Answer {
+        if let Answer::Volumes(volumes) = &mut answer {
+            let beats = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let grows = |state| !matches!(state, VolumeState::Sealed | VolumeState::Retired);
+            for volume in volumes.iter_mut().filter(|one| grows(one.state)) {
+                volume.bytes = planner::bytes(volume, &beats);
+            }
+        }
+        answer
+    }
+
+    /// Forgets all: what came to a former leader says nothing.
+    pub(crate) fn clear(&self) {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clear();
+    }
+}
+
+/// When a leader met each enclosure first. One that has just been entered had no time to say
+/// anything: it is not silent for as long as the leader leads.
+#[derive(Default)]
+pub(crate) struct Met(BTreeMap<EnclosureId, Duration>);
+
+impl Met {
+    /// For how long each enclosure has been silent: since its last heartbeat, the election, or the
+    /// moment when it was met, whichever came last.
+    pub(crate) fn silence(
+        &mut self,
+        enclosures: impl Iterator<Item = EnclosureId>,
+        beats: &BTreeMap<EnclosureId, (Duration, Heartbeat)>,
+        elected: Duration,
+        now: Duration,
+    ) -> BTreeMap<EnclosureId, Duration> {
+        let before = std::mem::take(&mut self.0);
+        let mut silence = BTreeMap::new();
+        for id in enclosures {
+            let met = before.get(&id).copied().unwrap_or(now);
+            let heard = beats.get(&id).map_or(elected, |(at, _)| *at);
+            self.0.insert(id, met);
+            silence.insert(id, now.saturating_sub(heard.max(elected).max(met)));
+        }
+        silence
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_enclosure_that_has_just_been_entered_is_not_silent() {
+        let (mut met, seconds) = (Met::default(), Duration::from_secs);
+        let [old, new] = [1, 2].map(EnclosureId::new);
+        let beats = BTreeMap::new();
+        let at_first = met.silence([old].into_iter(), &beats, seconds(0), seconds(1));
+        assert_eq!(at_first, BTreeMap::from([(old, seconds(0))]));
+        let both = met.silence([old, new].into_iter(), &beats, seconds(0), seconds(60));
+        assert_eq!(
+            both,
+            BTreeMap::from([(old, seconds(59)), (new, seconds(0))])
+        );
+        // Who leads anew counts from its election.
+        let later = met.silence([old, new].into_iter(), &beats, seconds(65), seconds(70));
+        assert_eq!(
+            later,
+            BTreeMap::from([(old, seconds(5)), (new, seconds(5))])
+        );
+    }
+}

@@ -1,0 +1,223 @@
+//! The oldest reads that gateways run, in the memory of the root leader: what died after they began
+//! is kept for them (PROTOCOLS 20). Also the grace period, which covers the reads that no gateway
+//! has reported yet.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use enfilade_placement::GatewayId;
+
+use crate::api::heartbeat::GatewayBeat;
+use crate::server::MetadataService;
+
+/// A gateway that reads reports every few seconds. One that was silent for so long is gone, or
+/// cannot be helped: garbage does not wait for it for ever.
+const SILENCE_MAX: Duration = Duration::from_secs(600);
+
+/// The longest that garbage waits for any read.
+const WAIT_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// After so long a new leader has heard of all reads that run. Until then nothing is dropped.
+const SETTLE: Duration = Duration::from_secs(60);
+
+/// What a dead blob may seem to be older than it is: its partition is told the time once a minute
+/// when it is idle. And a read begins a while after its record was looked up.
+const MARGIN: Duration = Duration::from_secs(120);
+
+/// The grace period while space is short. It covers a tick of the partition (5 s), the time until a
+/// gateway is [`OVERDUE`], and the heartbeat that tells the nodes.
+const SHORT_GRACE: Duration = Duration::from_secs(30);
+
+/// A gateway that has not reported for so long may have begun a read after its last report.
+const OVERDUE: Duration = Duration::from_secs(15);
+
+/// How long garbage waits for such a read: most often the gateway has only stopped.
+const OVERDUE_MAX: Duration = Duration::from_secs(60);
+
+/// The latest reports of gateways, and whether space is short.
+#[derive(Default)]
+pub(crate) struct Reads {
+    heard: Mutex<Heard>,
+    shortage: Mutex<Option<Shortage>>,
+}
+
+/// A period in which the cluster was short of space.
+#[derive(Clone, Copy)]
+struct Shortage {
+    began: Duration,
+    last_seen: Duration,
+}
+
+#[derive(Default)]
+struct Heard {
+    /// The term in which this was heard, and when it began.
+    lead: Option<(u64, Duration)>,
+    /// How old the oldest read of each gateway was, if it had one, and when that was heard.
+    gateways: BTreeMap<GatewayId, (Option<Duration>, Duration)>,
+}
+
+impl Reads {
+    /// What was heard in this term: a leader that comes back knows nothing of what was between.
+    fn heard(&self, term: u64, now: Duration) -> MutexGuard<'_, Heard> {
+        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        if heard.lead.is_none_or(|(of, _)| of != term) {
+            *heard = Heard {
+                lead: Some((term, now)),
+                gateways: BTreeMap::new(),
+            };
+        }
+        heard
+    }
+
+    /// Notes what a gateway says.
+    pub(crate) fn hear(&self, beat: &GatewayBeat, term: u64, now: Duration) {
+        let mut heard = self.heard(term, now);
+        heard.gateways.insert(beat.gateway, (beat.oldest_read, now));
+    }
+
+    /// Dead blobs that are younger may still be read.
+    pub(crate) fn spare(&self, term: u64, now: Duration) -> Duration {
+        let mut heard = self.heard(term, now);
+        let since = heard.lead.map_or(now, |(_, since)| since);
+        if now.saturating_sub(since) < SETTLE {
+            return WAIT_MAX;
+        }
+        let silence = |last: &Duration| now.saturating_sub(*last);
+        let gateways = &mut heard.gateways;
+        gateways.retain(|_, (_, last)| silence(last) < SILENCE_MAX);
+        let ages = gateways.values().filter_map(|(age, last)| {
+            let unreported = (OVERDUE..OVERDUE_MAX)
+                .contains(&silence(last))
+                .then_some(Duration::ZERO);
+            Some(age.or(unreported)?.saturating_add(silence(last)))
+        });
+        let oldest = ages.max();
+        oldest.map_or(Duration::ZERO, |age| {
+            age.saturating_add(MARGIN).min(WAIT_MAX)
+        })
+    }
+
+    fn shortage(&self) -> MutexGuard<'_, Option<Shortage>> {
+        self.shortage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records whether space is short now, and returns whether a shortage is in effect. Partitions
+    /// must then tick even when idle, so that their time measures the short grace period.
+    ///
+    /// A shortage stays in effect for the normal `grace` after it was last seen: the first space
+    /// that is freed ends it, and the remaining garbage must not wait because of that.
+    pub(crate) fn note_space(&self, short: bool, grace: Duration, now: Duration) -> bool {
+        let mut shortage = self.shortage();
+        if short {
+            let began = shortage.map_or(now, |shortage| shortage.began);
+            let last_seen = now;
+            *shortage = Some(Shortage { began, last_seen });
+        }
+        *shortage = shortage.filter(|one| now.saturating_sub(one.last_seen) <= grace);
+        shortage.is_some()
+    }
+
+    /// How long a dead blob waits at least. The short period applies only once the shortage is that
+    /// old, because a blob that died in an idle partition before it seems up to a minute older.
+    fn grace(&self, normal: Duration, now: Duration) -> Duration {
+        match *self.shortage() {
+            Some(one) if now.saturating_sub(one.began) >= SHORT_GRACE => normal.min(SHORT_GRACE),
+            _ => normal,
+        }
+    }
+}
+
+impl MetadataService {
+    /// How long a dead blob waits at least before nodes may drop it (PROTOCOLS 20).
+    pub(crate) fn garbage_grace(&self) -> Duration {
+        let normal = self.0.settings.keeper.garbage_grace;
+        self.0.reads.grace(normal, self.0.env.clock.now())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use enfilade_placement::{ClusterId, Incarnation};
+
+    const fn seconds(seconds: u64) -> Duration {
+        Duration::from_secs(seconds)
+    }
+
+    fn beat(gateway: u128, oldest_read: Option<Duration>) -> GatewayBeat {
+        GatewayBeat {
+            cluster: ClusterId::new(1),
+            incarnation: Incarnation::new(1),
+            gateway: GatewayId::new(gateway),
+            oldest_read,
+        }
+    }
+
+    /// PROTOCOLS 20.
+    #[test]
+    fn garbage_waits_for_the_oldest_read_of_all_gateways_and_a_day_at_most() {
+        let (reads, start) = (Reads::default(), seconds(1_000_000));
+        assert_eq!(reads.spare(1, start), WAIT_MAX);
+        let now = start + SETTLE;
+        assert_eq!(reads.spare(1, now), Duration::ZERO);
+        reads.hear(&beat(1, Some(seconds(700))), 1, now);
+        reads.hear(&beat(2, Some(seconds(5000))), 1, now);
+        assert_eq!(reads.spare(1, now), seconds(5000) + MARGIN);
+        // It goes on, whether it was said again or not.
+        assert_eq!(reads.spare(1, now + seconds(9)), seconds(5009) + MARGIN);
+        reads.hear(&beat(2, None), 1, now);
+        assert_eq!(reads.spare(1, now), seconds(700) + MARGIN);
+        reads.hear(&beat(1, Some(seconds(90_000))), 1, now);
+        assert_eq!(reads.spare(1, now), WAIT_MAX);
+    }
+
+    /// PROTOCOLS 20.
+    #[test]
+    fn a_gateway_that_fell_silent_is_waited_for_and_not_for_ever() {
+        let (reads, now) = (Reads::default(), seconds(1_000_000));
+        reads.hear(&beat(1, Some(seconds(50))), 1, now);
+        let later = now + SILENCE_MAX - seconds(1);
+        assert_eq!(reads.spare(1, later), seconds(649) + MARGIN);
+        assert_eq!(reads.spare(1, now + SILENCE_MAX), Duration::ZERO);
+    }
+
+    /// PROTOCOLS 20.
+    #[test]
+    fn an_overdue_gateway_may_have_begun_a_read_after_its_last_report() {
+        let (reads, start) = (Reads::default(), seconds(1_000_000));
+        assert_eq!(reads.spare(1, start), WAIT_MAX);
+        let now = start + SETTLE;
+        reads.hear(&beat(1, None), 1, now);
+        assert_eq!(reads.spare(1, now + seconds(14)), Duration::ZERO);
+        assert_eq!(reads.spare(1, now + seconds(20)), seconds(20) + MARGIN);
+        assert_eq!(reads.spare(1, now + OVERDUE_MAX), Duration::ZERO);
+    }
+
+    /// PROTOCOLS 20.
+    #[test]
+    fn the_grace_period_is_short_during_a_shortage_and_until_its_garbage_is_due() {
+        let (reads, normal) = (Reads::default(), seconds(600));
+        let at = |now, short| {
+            let in_effect = reads.note_space(short, normal, seconds(now));
+            (in_effect, reads.grace(normal, seconds(now)).as_secs())
+        };
+        assert_eq!(at(0, false), (false, 600));
+        assert_eq!(at(100, true), (true, 600));
+        assert_eq!(at(130, true), (true, 30));
+        assert_eq!(at(730, false), (true, 30));
+        assert_eq!(at(731, false), (false, 600));
+        assert_eq!(at(732, true), (true, 600));
+    }
+
+    /// PROTOCOLS 20.
+    #[test]
+    fn a_new_leader_lets_nothing_be_dropped_before_it_has_heard_of_all_reads() {
+        let (reads, now) = (Reads::default(), seconds(1_000_000));
+        reads.hear(&beat(1, Some(seconds(50))), 1, now);
+        let later = now + SETTLE;
+        assert_eq!(reads.spare(1, later), seconds(110) + MARGIN);
+        assert_eq!(reads.spare(3, later), WAIT_MAX);
+        assert_eq!(reads.spare(3, later + SETTLE), Duration::ZERO);
+    }
+}

@@ -1,0 +1,227 @@
+//! What the roles of all processes said last, in the memory of the root leader: which levels they
+//! can do (PROTOCOLS 10), and how full the metadata devices are (PROTOCOLS 8).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use enfilade_placement::EnclosureId;
+
+use crate::api::Result;
+use crate::api::device::{DeviceStatus, Room};
+use crate::api::level::Level;
+use crate::api::roles::{MetaBeat, Role, RoleReport, behind, holders};
+use crate::api::root::{RootCommand, RootRefusal, RootView};
+use crate::client::in_process;
+use crate::server::MetadataService;
+
+/// A metadata service tells of itself so many times before its silence means anything.
+const BEATS: u32 = 5;
+
+/// A gateway that has been silent for so long is forgotten: each start of one has another id.
+const FORGET: Duration = Duration::from_secs(600);
+
+/// What roles said last.
+#[derive(Default)]
+pub(crate) struct Roles(Mutex<Heard>);
+
+#[derive(Default)]
+struct Heard {
+    /// The term in which this was heard, and when it began.
+    lead: Option<(u64, Duration)>,
+    roles: BTreeMap<Role, Word>,
+}
+
+struct Word {
+    at: Duration,
+    newest: Level,
+    device: Option<DeviceStatus>,
+}
+
+impl Roles {
+    /// What was heard in this term: a leader that comes back knows nothing of what was between.
+    fn heard(&self, (term, now): (u64, Duration)) -> MutexGuard<'_, Heard> {
+        let mut heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if heard.lead.is_none_or(|(of, _)| of != term) {
+            *heard = Heard {
+                lead: Some((term, now)),
+                roles: BTreeMap::new(),
+            };
+        }
+        heard
+    }
+
+    /// Notes a sign of life, in a term, at a time.
+    pub(crate) fn hear(
+        &self,
+        role: Role,
+        newest: Level,
+        device: Option<DeviceStatus>,
+        (term, now): (u64, Duration),
+    ) {
+        let mut heard = self.heard((term, now));
+        let word = Word {
+            at: now,
+            newest,
+            device,
+        };
+        if heard.roles.insert(role, word).is_none() {
+            heard.roles.retain(|role, word| {
+                !matches!(role, Role::Gateway(_)) || now.saturating_sub(word.at) < FORGET
+            });
+        }
+    }
+
+    /// All that was heard, and for how long this leader has been listening.
+    fn reports(&self, (term, now): (u64, Duration)) -> (Vec<RoleReport>, Duration) {
+        let heard = self.heard((term, now));
+        let report = |(role, word): (&Role, &Word)| RoleReport {
+            role: *role,
+            age: now.saturating_sub(word.at),
+            newest: word.newest,
+            device: word.device.clone(),
+        };
+        let since = heard.lead.map_or(now, |(_, since)| since);
+        let reports = heard.roles.iter().map(report).collect();
+        (reports, now.saturating_sub(since))
+    }
+}
+
+/// Whether a device that holds replicas is nearly full; none: too little was heard yet to say that
+/// there is none.
+fn tight(
+    holders: &BTreeSet<EnclosureId>,
+    (reports, listened): &(Vec<RoleReport>, Duration),
+    silence: Duration,
+) -> Option<bool> {
+    let devices = reports.iter().filter(|report| report.age <= silence);
+    let mut devices = devices.filter_map(|report| match report.role {
+        Role::Meta(id) if holders.contains(&id) => report.device.as_ref(),
+        _ => None,
+    });
+    let tight = devices.any(|device| device.room >= Room::Tight);
+    (tight || *listened > silence).then_some(tight)
+}
+
+impl MetadataService {
+    /// Tells the root leader of this process until the service stops.
+    pub(crate) async fn tell_roles(self) {
+        let client = in_process::client(&self);
+        let identity = self.0.peers.identity();
+        while self.pause(self.0.settings.keeper.silence / BEATS).await {
+            let device = self.0.device.get();
+            let beat = MetaBeat {
+                cluster: identity.cluster,
+                incarnation: identity.incarnation,
+                enclosure: self.0.replica,
+                device: (device.capacity > 0).then_some(device),
+            };
+            match self
+                .0
+                .stop
+                .run_until_cancelled(client.meta_beat(beat))
+                .await
+            {
+                Some(Ok(())) => {}
+                Some(Err(error)) => tracing::debug!(%error, "nobody hears of this replica"),
+                None => return,
+            }
+        }
+    }
+
+    fn reports(&self) -> Result<(Vec<RoleReport>, Duration)> {
+        let (term, now) = (self.check_root_leader()?, self.0.env.clock.now());
+        Ok(self.0.roles.reports((term, now)))
+    }
+
+    /// What was heard of roles, if this replica leads the root group.
+    pub(crate) fn role_reports(&self) -> Result<Vec<RoleReport>> {
+        self.reports().map(|(reports, _)| reports)
+    }
+
+    /// Has bytes of objects kept elsewhere when a metadata device is nearly full, and with their
+    /// records again when none is (PROTOCOLS 8). None: all is as it should be.
+    pub(crate) fn note_room(&self, view: &RootView) -> Option<RootCommand> {
+        let (heard, silence) = (self.reports().ok()?, self.0.settings.keeper.silence);
+        let tight = tight(&holders(view), &heard, silence)?;
+        (tight != view.tight).then_some(RootCommand::NoteRoom { tight })
+    }
+
+    /// Why a command would raise the cluster's level too early; none: it would not. Nothing is
+    /// proposed then (PROTOCOLS 10).
+    pub(crate) fn refuse_level(&self, command: &RootCommand) -> Result<Option<RootRefusal>> {
+        let RootCommand::RaiseLevel { to } = command else {
+            return Ok(None);
+        };
+        let (reports, listened) = self.reports()?;
+        let silence = self.0.settings.keeper.silence;
+        let view = self.local_view()?;
+        let mut why = behind(&view, &reports, silence, *to);
+        if listened <= silence {
+            let left = silence.saturating_sub(listened).as_secs() + 1;
+            why.push(format!(
+                "the metadata service has just got a new leader, which may not have heard of all \
+                 gateways yet: try again in {left} seconds"
+            ));
+        }
+        let refusal =
+            || RootRefusal::Unfit(format!("not all can do level {to}: {}", why.join("; ")));
+        Ok((!why.is_empty()).then(refusal))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use enfilade_placement::GatewayId;
+
+    const fn seconds(seconds: u64) -> Duration {
+        Duration::from_secs(seconds)
+    }
+
+    fn device(room: Room) -> Option<DeviceStatus> {
+        Some(DeviceStatus {
+            room,
+            ..DeviceStatus::default()
+        })
+    }
+
+    /// PROTOCOLS 8.
+    #[test]
+    fn one_device_that_is_nearly_full_is_enough_and_all_must_have_room_again() {
+        let (roles, silence) = (Roles::default(), seconds(15));
+        let [one, two, other] = [1, 2, 3].map(EnclosureId::new);
+        let holders = BTreeSet::from([one, two]);
+        let tight = |now| tight(&holders, &roles.reports((1, now)), silence);
+        let hear = |id, room, now| {
+            roles.hear(Role::Meta(id), Level::FIRST, device(room), (1, now));
+        };
+        hear(one, Room::Ample, seconds(100));
+        hear(other, Room::Full, seconds(100));
+        assert_eq!(tight(seconds(101)), None);
+        hear(two, Room::Tight, seconds(101));
+        assert_eq!(tight(seconds(101)), Some(true));
+        hear(one, Room::Ample, seconds(116));
+        hear(two, Room::Ample, seconds(116));
+        assert_eq!(tight(seconds(116)), Some(false));
+        hear(two, Room::Full, seconds(117));
+        // It is gone: others take its place.
+        assert_eq!(tight(seconds(133)), Some(false));
+    }
+
+    #[test]
+    fn gateways_that_are_gone_are_forgotten_and_another_term_begins_anew() {
+        let roles = Roles::default();
+        for id in 0..100 {
+            let role = Role::Gateway(GatewayId::new(id));
+            let now = FORGET / 10 * u32::try_from(id).unwrap();
+            roles.hear(role, Level::FIRST, None, (1, now));
+        }
+        let (reports, listened) = roles.reports((1, FORGET * 10));
+        assert_eq!((reports.len(), listened), (10, FORGET * 10));
+        assert_eq!(
+            roles.reports((2, FORGET * 10)),
+            (Vec::new(), Duration::ZERO)
+        );
+    }
+}

@@ -1,0 +1,308 @@
+//! Partitions that are split by themselves: those that have grown large, and those that take more
+//! writes than one leader should, while others could take a part.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use enfilade_placement::{PartitionId, RequestId};
+
+use crate::api::MetadataClient as _;
+use crate::api::Result;
+use crate::api::command::{PartitionCommand, PartitionEnvelope};
+use crate::api::error::MetadataError;
+use crate::api::key::{ObjectKey, RowPrefix};
+use crate::api::root::{Partition, RootCommand, RootView};
+use crate::client::in_process;
+use crate::raft::groups::Group;
+use crate::raft::split_point;
+use crate::server::MetadataService;
+use crate::settings::KeeperSettings;
+
+/// One of so many writes is remembered: a power of two.
+const SAMPLED: u128 = 64;
+/// So many keys of a partition are remembered, the last ones.
+const SAMPLES_MAX: usize = 256;
+/// With fewer it is not known where the writes go.
+const SAMPLES_MIN: usize = 32;
+
+/// Where writes went of late, by partition.
+#[derive(Default)]
+pub(crate) struct Samples(Mutex<BTreeMap<PartitionId, VecDeque<RowPrefix>>>);
+
+impl Samples {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<PartitionId, VecDeque<RowPrefix>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Remembers the key of some writes: request ids are random.
+    pub(crate) fn note(&self, partition: PartitionId, envelope: &PartitionEnvelope) {
+        if !envelope.request.get().is_multiple_of(SAMPLED) {
+            return;
+        }
+        let PartitionCommand::Key { bucket, key, .. } = &envelope.command else {
+            return;
+        };
+        let row = ObjectKey::new(*bucket, key.as_str()).row_prefix();
+        let mut all = self.lock();
+        let samples = all.entry(partition).or_default();
+        if samples.len() >= SAMPLES_MAX {
+            samples.pop_front();
+        }
+        samples.push_back(row);
+    }
+
+    /// The key in the middle of the writes to a partition; none when too few are remembered, or a
+    /// split there would not divide them.
+    fn middle(&self, partition: &Partition) -> Option<RowPrefix> {
+        let mut keys: Vec<RowPrefix> = self.lock().get(&partition.id)?.iter().cloned().collect();
+        let inside = |key: &RowPrefix| {
+            *key > partition.start && partition.end.as_ref().is_none_or(|end| key < end)
+        };
+        keys.retain(inside);
+        keys.sort_unstable();
+        if keys.len() < SAMPLES_MIN {
+            return None;
+        }
+        let middle = keys.get(keys.len() / 2)?.clone();
+        let before = keys.partition_point(|key| *key < middle);
+        (before >= keys.len() / 4).then_some(middle)
+    }
+
+    fn forget(&self, led: &BTreeSet<PartitionId>) {
+        self.lock().retain(|id, _| led.contains(id));
+    }
+}
+
+/// Why a partition is split.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Why {
+    Size,
+    Load,
+}
+
+/// What is known of a partition that is led here.
+#[derive(Debug, Clone, Copy, Default)]
+struct Seen {
+    /// When it was looked at, and what it had applied then.
+    at: Duration,
+    applied: u64,
+    /// How often in a row it was busy.
+    busy: u32,
+}
+
+/// So many looks in a row a partition has to be busy: a rush of a minute is none.
+const BUSY_LOOKS: u32 = 4;
+
+/// Whether to split a partition of so many bytes that took so many entries a second.
+fn judge(
+    settings: &KeeperSettings,
+    view: &RootView,
+    bytes: u64,
+    rate: u64,
+    busy: &mut u32,
+) -> Option<Why> {
+    let is_busy = settings.split_load > 0 && rate >= settings.split_load;
+    *busy = if is_busy { *busy + 1 } else { 0 };
+    // One at a time: what is left is looked at again.
+    if !view.splits.is_empty() {
+        return None;
+    }
+    if settings.split_size > 0 && bytes >= settings.split_size {
+        return Some(Why::Size);
+    }
+    // More partitions than processes that lead them spread nothing.
+    let hosts: BTreeSet<_> = view
+        .groups()
+        .flat_map(|group| view.replicas_of(group))
+        .collect();
+    (*busy >= BUSY_LOOKS && view.partitions.len() < hosts.len()).then_some(Why::Load)
+}
+
+/// Looks after the partitions that are led here.
+#[derive(Default)]
+pub(crate) struct GrowthKeeper {
+    at: Duration,
+    seen: BTreeMap<PartitionId, Seen>,
+}
+
+impl GrowthKeeper {
+    /// Looks whether one is to be split, from time to time, and has root order it.
+    pub(crate) fn keep(
+        &mut self,
+        service: &MetadataService,
+        view: &RootView,
+        led: &BTreeSet<PartitionId>,
+    ) {
+        let (now, settings) = (service.0.env.clock.now(), &service.0.settings.keeper);
+        if now.saturating_sub(self.at) < settings.splits {
+            return;
+        }
+        self.at = now;
+        self.seen.retain(|id, _| led.contains(id));
+        service.0.samples.forget(led);
+        service.0.weights.forget(led);
+        for id in led {
+            let (Some(partition), Ok(group)) = (view.partitions.get(id), service.group(*id)) else {
+                continue;
+            };
+            let applied = *group.applied().borrow();
+            let seen = self.seen.entry(*id).or_insert(Seen {
+                at: now,
+                applied,
+                busy: 0,
+            });
+            let millis = now.saturating_sub(seen.at).as_millis().max(1);
+            let entries = u128::from(applied.saturating_sub(seen.applied));
+            let rate = u64::try_from(entries * 1000 / millis).unwrap_or(u64::MAX);
+            let seen_before = seen.at < now;
+            (seen.at, seen.applied) = (now, applied);
+            let bytes = match size(service, &group) {
+                Ok(bytes) => bytes,
+                Err(error) => {
+                    tracing::warn!(partition = %id, %error, "its size is not known");
+                    continue;
+                }
+            };
+            if seen_before {
+                service.0.weights.note(*id, bytes, rate);
+            }
+            if let Some(why) = judge(settings, view, bytes, rate, &mut seen.busy) {
+                tracing::info!(partition = %id, ?why, bytes, rate, "a partition is to be split");
+                let (service, partition) = (service.clone(), partition.clone());
+                let (tasks, stop) = (service.0.tasks.clone(), service.0.stop.clone());
+                let order = async move {
+                    if let Err(error) = service.order_split(&partition, why).await {
+                        tracing::warn!(partition = %partition.id, %error, "it is not split");
+                    }
+                };
+                tasks.spawn(async move { stop.run_until_cancelled(order).await });
+                return;
+            }
+        }
+    }
+}
+
+fn size(service: &MetadataService, group: &Group) -> std::io::Result<u64> {
+    let rows = &*service.0.groups.parts.rows;
+    let range = split_point::range(rows, group.id)?;
+    range.map_or(Ok(0), |range| split_point::size(rows, &range))
+}
+
+impl MetadataService {
+    async fn order_split(&self, partition: &Partition, why: Why) -> Result<()> {
+        let busiest = match why {
+            Why::Load => self.0.samples.middle(partition),
+            Why::Size => None,
+        };
+        let at = match busiest {
+            Some(at) => Some(at),
+            None => self.middle(partition.id).await?,
+        };
+        let few = || MetadataError::Unavailable("it has no middle".to_owned());
+        let command = RootCommand::BeginSplit {
+            partition: partition.id,
+            epoch: partition.epoch,
+            at: at.ok_or_else(few)?,
+        };
+        let request = RequestId::new(self.0.env.random.next_u128());
+        let ordered = in_process::client(self).root(request, command).await?;
+        ordered
+            .map(drop)
+            .map_err(|refusal| MetadataError::Unavailable(refusal.to_string()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use enfilade_placement::{BucketId, EnclosureId, Epoch, IntentId};
+
+    use super::*;
+    use crate::api::command::{GroupTime, KeyOp};
+
+    fn partition(id: u32) -> Partition {
+        Partition {
+            id: PartitionId::new(id),
+            epoch: Epoch::FIRST,
+            start: RowPrefix::default(),
+            end: None,
+            replicas: (1..=3).map(EnclosureId::new).collect(),
+            change: IntentId::new(0),
+        }
+    }
+
+    fn view(partitions: u32) -> RootView {
+        let mut view = RootView::default();
+        for id in 1..=partitions {
+            view.partitions.insert(PartitionId::new(id), partition(id));
+        }
+        view
+    }
+
+    #[test]
+    fn a_large_partition_is_split_and_a_busy_one_while_that_spreads_its_load() {
+        let settings = KeeperSettings::default();
+        let ask = |view: &RootView, bytes, rates: &[u64]| {
+            let (mut busy, mut last) = (0, None);
+            for rate in rates {
+                last = judge(&settings, view, bytes, *rate, &mut busy);
+            }
+            last
+        };
+        let (rush, calm) = (settings.split_load, settings.split_load - 1);
+        assert_eq!(ask(&view(9), settings.split_size, &[0]), Some(Why::Size));
+        assert_eq!(ask(&view(2), settings.split_size - 1, &[0]), None);
+        assert_eq!(ask(&view(2), 0, &[rush; 4]), Some(Why::Load));
+        assert_eq!(ask(&view(2), 0, &[rush, rush, calm, rush]), None);
+        assert_eq!(ask(&view(3), 0, &[rush; 9]), None, "each process leads one");
+        let mut other = view(2);
+        let split = crate::api::split::Split {
+            id: IntentId::new(1),
+            partition: PartitionId::new(2),
+            child: PartitionId::new(3),
+            at: RowPrefix::of_bucket(BucketId::new(1)),
+        };
+        other.splits.insert(split.partition, split);
+        assert_eq!(ask(&other, u64::MAX, &[rush; 9]), None, "one at a time");
+    }
+
+    #[test]
+    fn a_busy_partition_is_split_where_its_writes_are_halved() {
+        let samples = Samples::default();
+        let id = PartitionId::new(1);
+        let write = |number: u64, key: &str| {
+            let envelope = PartitionEnvelope {
+                request: RequestId::new(u128::from(number) * SAMPLED),
+                deadline: GroupTime(0),
+                epoch: Epoch::FIRST,
+                command: PartitionCommand::Key {
+                    bucket: BucketId::new(1),
+                    revision: 1,
+                    key: key.to_owned(),
+                    op: KeyOp::AbortUpload {
+                        upload: enfilade_placement::UploadId::new(1),
+                    },
+                },
+            };
+            samples.note(id, &envelope);
+        };
+        for number in 0..30 {
+            write(number, "a");
+        }
+        assert_eq!(samples.middle(&partition(1)), None, "too few");
+        for number in 0..30 {
+            write(number, "a");
+        }
+        assert_eq!(
+            samples.middle(&partition(1)),
+            None,
+            "one key cannot be split"
+        );
+        for number in 0..200 {
+            write(number, &format!("k{number:03}"));
+        }
+        let middle = samples.middle(&partition(1)).unwrap();
+        let (_, key) = middle.parts().unwrap();
+        assert!(("k050".."k150").contains(&key.as_str()), "{key}");
+    }
+}

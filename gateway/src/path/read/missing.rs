@@ -1,0 +1,177 @@
+//! Telling the ledger of fragments that a member should hold and does not (PROTOCOLS 22).
+//!
+//! A node enters what it finds corrupt by itself; of a fragment that it has not got it knows
+//! nothing. Readers know: they ask only for fragments inside committed extents. Before anything is
+//! entered the owner is asked whether the blob is still referenced: it may have been deleted while
+//! it was read (PROTOCOLS 20).
+//!
+//! Of a blob that does not match the CRC-64 of its record a reader knows only that something of it
+//! is wrong (PROTOCOLS 18). It enters one fragment of each stripe: before a node closes the entry
+//! of a fragment that is whole by its checksums, it compares the stripe, and finds out what is
+//! wrong.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use enfilade_cluster::api::MetadataClient;
+use enfilade_cluster::api::key::ObjectKey;
+use enfilade_cluster::api::record::{Blob, Extent, Place};
+use enfilade_cluster::api::root::{LedgerRange, LedgerRow, RootCommand};
+use enfilade_cluster::env::Env;
+use enfilade_placement::{BlobId, RequestId, VolumeId};
+use enfilade_storage_node::api::shape::Shape;
+use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
+
+/// Reports that wait; those beyond are left to the next reader.
+const WAITING_MAX: usize = 256;
+/// The same fragment is not reported again before this.
+const AGAIN: Duration = Duration::from_secs(60);
+/// Fragments that are remembered as reported.
+const REMEMBERED_MAX: usize = 4096;
+
+/// Fragments of one blob that members did not have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Missing {
+    pub(crate) at: ObjectKey,
+    pub(crate) volume: VolumeId,
+    pub(crate) blob: BlobId,
+    /// Member and stripe of each.
+    pub(crate) fragments: Vec<(u8, u32)>,
+}
+
+/// What a reader met.
+enum Report {
+    Missing(Missing),
+    /// A blob that does not match its record.
+    Mismatch(ObjectKey, BlobId),
+}
+
+/// Takes reports, and enters them by and by.
+pub(crate) struct Reporter {
+    reports: mpsc::Sender<Report>,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl Reporter {
+    /// Must be called within a tokio runtime.
+    pub(crate) fn start(env: Env, metadata: Arc<dyn MetadataClient>) -> Self {
+        let (reports, waiting) = mpsc::channel(WAITING_MAX);
+        let task = tokio::spawn(run(env, metadata, waiting));
+        Self {
+            reports,
+            _task: AbortOnDropHandle::new(task),
+        }
+    }
+
+    /// Hands in a report; never waits.
+    pub(crate) fn report(&self, missing: Missing) {
+        if !missing.fragments.is_empty() {
+            self.send(Report::Missing(missing));
+        }
+    }
+
+    /// Has a blob looked at that does not match its record; never waits.
+    pub(super) fn mismatch(&self, at: ObjectKey, blob: BlobId) {
+        self.send(Report::Mismatch(at, blob));
+    }
+
+    fn send(&self, report: Report) {
+        if self.reports.try_send(report).is_err() {
+            tracing::debug!("too many fragments are missing to report all at once");
+        }
+    }
+}
+
+async fn run(env: Env, metadata: Arc<dyn MetadataClient>, mut waiting: mpsc::Receiver<Report>) {
+    let mut reported: BTreeMap<(VolumeId, BlobId, u8, u32), Duration> = BTreeMap::new();
+    let mut doubted: BTreeMap<BlobId, Duration> = BTreeMap::new();
+    while let Some(report) = waiting.recv().await {
+        let now = env.clock.now();
+        reported.retain(|_, at| now.saturating_sub(*at) < AGAIN);
+        doubted.retain(|_, at| now.saturating_sub(*at) < AGAIN);
+        let missing = match report {
+            Report::Missing(missing) => missing,
+            Report::Mismatch(at, blob) => {
+                if !doubted.contains_key(&blob) && doubt(&env, &*metadata, &at, blob).await {
+                    doubted.insert(blob, now);
+                }
+                continue;
+            }
+        };
+        let Missing {
+            at,
+            volume,
+            blob,
+            mut fragments,
+        } = missing;
+        fragments
+            .retain(|(member, stripe)| !reported.contains_key(&(volume, blob, *member, *stripe)));
+        if fragments.is_empty() || !matches!(metadata.blob(&at, blob).await, Ok(Some(_))) {
+            continue;
+        }
+        let row = |(member, stripe): &(u8, u32)| LedgerRow {
+            volume,
+            member: *member,
+            what: LedgerRange::stripes(blob, *stripe..=*stripe),
+        };
+        let rows = fragments.iter().map(row).collect();
+        let request = RequestId::new(env.random.next_u128());
+        match metadata
+            .root(request, RootCommand::ReportFaults(rows))
+            .await
+        {
+            Ok(Ok(_)) => {
+                let count = fragments.len();
+                tracing::warn!(%volume, %blob, fragments = count, "fragments are missing");
+                if reported.len() < REMEMBERED_MAX {
+                    let keys = fragments.iter().map(|(m, s)| ((volume, blob, *m, *s), now));
+                    reported.extend(keys);
+                }
+            }
+            Ok(Err(error)) => tracing::warn!(%error, "the ledger refuses missing fragments"),
+            Err(error) => tracing::debug!(%error, "missing fragments are not reported"),
+        }
+    }
+}
+
+/// Enters one fragment of each stripe of a blob that is still referenced; whether that is done.
+async fn doubt(env: &Env, metadata: &dyn MetadataClient, at: &ObjectKey, id: BlobId) -> bool {
+    let Ok(Some(blob)) = metadata.blob(at, id).await else {
+        return false;
+    };
+    let request = RequestId::new(env.random.next_u128());
+    let command = RootCommand::ReportFaults(one_of_each_stripe(&blob));
+    match metadata.root(request, command).await {
+        Ok(Ok(_)) => true,
+        Ok(Err(error)) => {
+            tracing::warn!(%error, blob = %id, "the ledger refuses a blob that is not right");
+            false
+        }
+        Err(error) => {
+            tracing::debug!(%error, blob = %id, "a blob that is not right is not reported");
+            false
+        }
+    }
+}
+
+fn one_of_each_stripe(blob: &Blob) -> Vec<LedgerRow> {
+    let member = Shape::of(blob).and_then(|shape| shape.stored().next());
+    let member = member.and_then(|member| u8::try_from(member).ok());
+    let (Some(member), Place::Striped { extents, .. }) = (member, &blob.place) else {
+        return Vec::new();
+    };
+    let row = |extent: &Extent| {
+        let last = extent
+            .stripes
+            .checked_sub(1)?
+            .checked_add(extent.first_stripe)?;
+        Some(LedgerRow {
+            volume: extent.volume,
+            member,
+            what: LedgerRange::stripes(blob.id, extent.first_stripe..=last),
+        })
+    };
+    extents.iter().filter_map(row).collect()
+}

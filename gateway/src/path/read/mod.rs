@@ -1,0 +1,11 @@
+//! Read.
+
+pub(super) mod download;
+pub(super) mod get;
+pub(super) mod hedge;
+pub(super) mod latency;
+pub(super) mod missing;
+pub(super) mod pieces;
+pub(super) mod plan;
+pub(super) mod stripe;
+pub(super) mod watermark;

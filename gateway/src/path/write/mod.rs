@@ -1,0 +1,9 @@
+//! Write.
+
+pub(super) mod append;
+pub(super) mod digests;
+pub(super) mod marks;
+pub(super) mod put;
+pub(super) mod run;
+pub(super) mod source;
+pub(super) mod window;

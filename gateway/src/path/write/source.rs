@@ -1,0 +1,217 @@
+//! The body of a write, cut into stripes as it arrives.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use enfilade_cluster::env::Clock;
+use futures::StreamExt;
+
+use crate::path::budget::{Budget, guarded};
+use crate::path::types::{Body, BodyError, WriteError};
+use crate::path::within;
+
+/// The step in which the buffer of a slow body grows.
+const BLOCK_BYTES: usize = 16 << 10;
+
+/// A body that is being read.
+pub(crate) struct Source {
+    body: Body,
+    /// What came and found no room yet.
+    rest: Bytes,
+    /// Bytes that were set aside under a lease of the slow budget. They come before `rest`.
+    buffered: VecDeque<Bytes>,
+    announced: Option<u64>,
+    len_max: u64,
+    received: u64,
+    ended: bool,
+}
+
+/// Why [`Source::fill`] returned.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Filled {
+    /// The buffer holds what was wanted.
+    Full,
+    /// The body ended before.
+    Ended,
+    /// The time was over before.
+    Slow,
+}
+
+impl Source {
+    /// # Errors
+    /// When the announced length is more than accepted.
+    pub(crate) fn new(
+        body: Body,
+        announced: Option<u64>,
+        len_max: u64,
+    ) -> Result<Self, WriteError> {
+        if announced.is_some_and(|len| len > len_max) {
+            return Err(WriteError::TooLong(len_max));
+        }
+        Ok(Self {
+            body,
+            rest: Bytes::new(),
+            buffered: VecDeque::new(),
+            announced,
+            len_max,
+            received: 0,
+            ended: false,
+        })
+    }
+
+    /// Bytes that came so far.
+    pub(crate) fn received(&self) -> u64 {
+        self.received
+    }
+
+    /// Whether the body ended, as announced, and all of it was given out.
+    pub(super) fn is_ended(&self) -> bool {
+        self.ended && self.rest.is_empty() && self.buffered.is_empty()
+    }
+
+    /// Bytes that are still to be given out, when the length was announced.
+    pub(crate) fn left(&self) -> Option<u64> {
+        let given = self.received - (self.rest.len() + self.buffered_len()) as u64;
+        self.announced
+            .map(|announced| announced.saturating_sub(given))
+    }
+
+    /// Appends to `into` until it holds `want` bytes, the body ends, or the clock shows `until`.
+    /// This is the only copy of the body's bytes, unless the body is slow.
+    ///
+    /// # Errors
+    /// When the body breaks off, or is longer or shorter than announced or accepted.
+    pub(super) async fn fill(
+        &mut self,
+        into: &mut BytesMut,
+        want: usize,
+        clock: &dyn Clock,
+        until: Duration,
+    ) -> Result<Filled, WriteError> {
+        while into.len() < want
+            && let Some(mut block) = self.buffered.pop_front()
+        {
+            into.extend_from_slice(&block.split_to(block.len().min(want - into.len())));
+            if !block.is_empty() {
+                self.buffered.push_front(block);
+            }
+        }
+        self.receive(into, want, clock, until).await
+    }
+
+    /// Takes back the last bytes that [`Source::fill`] returned, and buffers them under `budget`.
+    ///
+    /// # Errors
+    /// [`WriteError::Busy`] when the budget has no room within `wait`.
+    pub(crate) async fn put_back(
+        &mut self,
+        bytes: &[u8],
+        (budget, wait): (&Budget, Duration),
+        clock: &dyn Clock,
+    ) -> Result<(), WriteError> {
+        let lease = budget.lease(clock, bytes.len() as u64, wait).await;
+        let lease = lease.ok_or(WriteError::Busy)?;
+        if !bytes.is_empty() {
+            let block = guarded(Bytes::copy_from_slice(bytes), lease);
+            self.buffered.push_front(block);
+        }
+        Ok(())
+    }
+
+    /// As [`Source::fill`], but keeps the bytes here and leases `budget` for them as they arrive.
+    ///
+    /// # Errors
+    /// As [`Source::fill`] and [`Source::put_back`].
+    pub(crate) async fn buffer(
+        &mut self,
+        want: usize,
+        (budget, wait): (&Budget, Duration),
+        clock: &dyn Clock,
+        until: Duration,
+    ) -> Result<Filled, WriteError> {
+        let mut filled = Filled::Full;
+        while filled == Filled::Full && self.buffered_len() < want {
+            let len = (want - self.buffered_len()).min(BLOCK_BYTES);
+            let lease = budget.lease(clock, len as u64, wait).await;
+            let lease = lease.ok_or(WriteError::Busy)?;
+            let mut block = BytesMut::with_capacity(len);
+            filled = self.receive(&mut block, len, clock, until).await?;
+            if !block.is_empty() {
+                self.buffered.push_back(guarded(block.freeze(), lease));
+            }
+        }
+        Ok(filled)
+    }
+
+    fn buffered_len(&self) -> usize {
+        self.buffered.iter().map(Bytes::len).sum()
+    }
+
+    /// As [`Source::fill`], for the bytes that follow the buffered ones.
+    async fn receive(
+        &mut self,
+        into: &mut BytesMut,
+        want: usize,
+        clock: &dyn Clock,
+        until: Duration,
+    ) -> Result<Filled, WriteError> {
+        loop {
+            let room = want.saturating_sub(into.len());
+            let piece = self.rest.split_to(room.min(self.rest.len()));
+            into.extend_from_slice(&piece);
+            if into.len() >= want {
+                return Ok(Filled::Full);
+            }
+            if self.ended {
+                return Ok(Filled::Ended);
+            }
+            let left = until.saturating_sub(clock.now());
+            match within(clock, left, self.body.next()).await {
+                Some(piece) => self.accept(piece)?,
+                None => return Ok(Filled::Slow),
+            }
+        }
+    }
+
+    /// When all announced bytes came: waits for the end of the body, which may yet prove it wrong.
+    ///
+    /// # Errors
+    /// As [`Source::fill`].
+    pub(super) async fn end_if_complete(&mut self) -> Result<(), WriteError> {
+        while !self.ended && self.announced == Some(self.received) {
+            let piece = self.body.next().await;
+            self.accept(piece)?;
+        }
+        Ok(())
+    }
+
+    fn accept(&mut self, piece: Option<Result<Bytes, BodyError>>) -> Result<(), WriteError> {
+        let Some(piece) = piece.transpose()? else {
+            self.ended = true;
+            return match self.announced {
+                Some(announced) if announced != self.received => Err(self.incomplete(announced)),
+                _ => Ok(()),
+            };
+        };
+        self.received += piece.len() as u64;
+        if self.received > self.len_max {
+            return Err(WriteError::TooLong(self.len_max));
+        }
+        if let Some(announced) = self
+            .announced
+            .filter(|announced| self.received > *announced)
+        {
+            return Err(self.incomplete(announced));
+        }
+        if !piece.is_empty() {
+            self.rest = piece;
+        }
+        Ok(())
+    }
+
+    fn incomplete(&self, announced: u64) -> WriteError {
+        let text = format!("{} bytes came, {announced} were announced", self.received);
+        WriteError::Body(BodyError::Incomplete(text))
+    }
+}

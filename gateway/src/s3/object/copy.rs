@@ -1,0 +1,258 @@
+//! Copies: of whole objects, and of ranges into parts.
+//!
+//! A copy reads and writes the bytes: a blob has one record only (PROTOCOLS 19).
+
+use std::ops::Range;
+
+use enfilade_cluster::api::command::{KeyOp, NewObject};
+use enfilade_cluster::api::key::ObjectKey;
+use enfilade_cluster::api::query::Found;
+use enfilade_cluster::api::record::{ChecksumAlgorithm, ChecksumScope};
+use enfilade_cluster::api::root::EtagKind;
+use enfilade_storage_node::api::Owner;
+use s3s::dto::{
+    CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopyPartResult, CopySource,
+    MetadataDirective, UploadPartCopyInput, UploadPartCopyOutput,
+};
+use s3s::{S3ErrorCode, S3Request, S3Response, S3Result};
+
+use super::attributes;
+use super::conditions::{Preconditions, Verdict, strong, timestamp};
+use super::range::of_copy_source;
+use crate::path::types::{ReadContent, WriteBody, Written};
+use crate::request::Extras;
+use crate::s3::checksum::{self, of_body, scope_type, tell_checksum};
+use crate::s3::context::{BODY_LEN_MAX, checked_key, told_version};
+use crate::s3::errors::Fault;
+use crate::s3::multipart::parts;
+use crate::s3::multipart::parts::{PartAt, part_number};
+use crate::s3::multipart::upload_id;
+use crate::s3::{Front, body, errors, object};
+
+const REDIRECT: &str = "x-amz-website-redirect-location";
+
+const ONTO_ITSELF: &str = "This copy request is illegal because it is trying to copy an object to \
+                           itself without changing the object's metadata, storage class, website \
+                           redirect location or encryption attributes";
+
+/// The source of a copy, found.
+struct Source {
+    at: ObjectKey,
+    found: Found,
+    /// Its version id, as it is told.
+    version: Option<String>,
+    /// Whether the request names that version.
+    named: bool,
+}
+
+impl Source {
+    /// Finds the source and decides its conditions.
+    async fn find(
+        front: &Front,
+        source: &CopySource,
+        expected_owner: Option<&str>,
+        conditions: &Preconditions,
+    ) -> S3Result<Self> {
+        let CopySource::Bucket {
+            bucket,
+            key,
+            version_id,
+        } = source
+        else {
+            return Err(errors::not_implemented(
+                "a copy source that is an access point",
+            ));
+        };
+        checked_key(key)?;
+        let bucket = front.bucket(bucket, expected_owner).await?;
+        let at = ObjectKey::new(bucket.id, &**key);
+        let found = front.found(&at, version_id.as_deref()).await?;
+        match conditions.decide(&found.record.etag, found.record.modified_ms) {
+            Verdict::Pass => {
+                let version = told_version(&bucket, &found.record);
+                let named = version_id.is_some();
+                Ok(Self {
+                    at,
+                    found,
+                    version,
+                    named,
+                })
+            }
+            Verdict::NotModified | Verdict::Failed => {
+                let text = "At least one of the pre-conditions on the source did not hold";
+                Err(errors::error(S3ErrorCode::PreconditionFailed, text))
+            }
+        }
+    }
+
+    /// Writes a range of it as a blob of its own.
+    async fn rewrite(
+        self,
+        front: &Front,
+        range: Range<u64>,
+        owner: Owner,
+        (algorithm, etag): (Option<ChecksumAlgorithm>, EtagKind),
+    ) -> S3Result<Written> {
+        front.check_writable()?;
+        let len = range.end - range.start;
+        if len > BODY_LEN_MAX {
+            let text = "The specified copy source is larger than the maximum allowable size for a \
+                        copy source: 5368709120";
+            return Err(errors::invalid_request(text));
+        }
+        let content = ReadContent::from(self.found);
+        let bytes = front
+            .path
+            .read(self.at, content, range)
+            .await
+            .map_err(errors::read)?;
+        let fault = Fault::default();
+        let body = WriteBody {
+            owner,
+            body: body::relay(bytes, &fault),
+            len: Some(len),
+            len_max: BODY_LEN_MAX,
+            digest: checksum::wanted(algorithm),
+            md5: etag == EtagKind::Md5,
+        };
+        front
+            .path
+            .write(body)
+            .await
+            .map_err(|error| fault.explain(error))
+    }
+}
+
+pub(crate) async fn object(
+    front: &Front,
+    mut req: S3Request<CopyObjectInput>,
+) -> S3Result<S3Response<CopyObjectOutput>> {
+    let (headers, input) = (Extras::take(&mut req).headers, req.input);
+    checked_key(&input.key)?;
+    let bucket = front
+        .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
+        .await?;
+    let replace = replaces(input.metadata_directive.as_ref())?;
+    let asked = input.checksum_algorithm.as_ref();
+    let asked = asked
+        .map(|name| checksum::of_name(name.as_str()))
+        .transpose()?;
+    let conditions = Preconditions::of_copy_source(&headers);
+    let owner = input.expected_source_bucket_owner.as_deref();
+    let source = Source::find(front, &input.copy_source, owner, &conditions).await?;
+    let at = ObjectKey::new(bucket.id, &input.key);
+    let redirect = headers.contains_key(REDIRECT);
+    // To name a version is how an older one is brought back.
+    let same = source.at == at && !source.named;
+    if same && !replace && !redirect && asked.is_none() {
+        return Err(errors::invalid_request(ONTO_ITSELF));
+    }
+    let record = &source.found.record;
+    let from_request = attributes::of_request(&headers, input.metadata)?;
+    let attributes = match replace {
+        true => from_request,
+        false => kept(record.attributes.clone(), &from_request),
+    };
+    // As in S3, a copy carries the algorithm of its source on.
+    let carried = record.checksum.as_ref().map(|checksum| checksum.algorithm);
+    let algorithm = asked.or(carried);
+    let (whole, digests) = (0..record.len, (algorithm, bucket.etag));
+    let owner = Owner {
+        at: at.clone(),
+        upload: None,
+    };
+    let copy_source_version_id = source.version.clone();
+    let written = source.rewrite(front, whole, owner, digests).await?;
+    let checksum = of_body(&written, algorithm)?;
+    let etag = checksum::etag_of(&written, bucket.etag)?;
+    let modified_ms = front.env.clock.wall_ms();
+    let blob = written.blob;
+    let object = NewObject {
+        etag: etag.clone(),
+        modified_ms,
+        attributes,
+        checksum: Some(checksum.clone()),
+        blob: blob.clone(),
+        inline: written.inline,
+    };
+    let preconditions = Preconditions::of(&headers);
+    let conditions = preconditions.on_write(front, &at, None).await?;
+    let op = KeyOp::Put { object, conditions };
+    let reply = front
+        .commit(&bucket, &input.key, blob.id.into(), op)
+        .await?;
+    front.path.committed(&blob);
+    let mut result = CopyObjectResult {
+        checksum_type: Some(scope_type(ChecksumScope::FullObject)),
+        e_tag: Some(strong(etag)),
+        last_modified: Some(timestamp(modified_ms)),
+        ..CopyObjectResult::default()
+    };
+    tell_checksum!(result, checksum.algorithm, checksum.value);
+    Ok(S3Response::new(CopyObjectOutput {
+        copy_object_result: Some(result),
+        copy_source_version_id,
+        version_id: object::put_version(&bucket, &reply),
+        ..CopyObjectOutput::default()
+    }))
+}
+
+/// The source's attributes; a redirect is never copied, only said anew.
+fn kept(
+    mut source: enfilade_cluster::api::record::Attributes,
+    request: &enfilade_cluster::api::record::Attributes,
+) -> enfilade_cluster::api::record::Attributes {
+    source.headers.remove(REDIRECT);
+    if let Some(value) = request.headers.get(REDIRECT) {
+        source.headers.insert(REDIRECT.to_owned(), value.clone());
+    }
+    source.lock = Default::default();
+    source
+}
+
+fn replaces(directive: Option<&MetadataDirective>) -> S3Result<bool> {
+    match directive.map(MetadataDirective::as_str) {
+        None | Some(MetadataDirective::COPY) => Ok(false),
+        Some(MetadataDirective::REPLACE) => Ok(true),
+        Some(_) => Err(errors::invalid_argument("Unknown metadata directive")),
+    }
+}
+
+pub(crate) async fn part(
+    front: &Front,
+    mut req: S3Request<UploadPartCopyInput>,
+) -> S3Result<S3Response<UploadPartCopyOutput>> {
+    let (headers, input) = (Extras::take(&mut req).headers, req.input);
+    let bucket = front
+        .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
+        .await?;
+    let part = PartAt {
+        bucket: &bucket,
+        key: &input.key,
+        upload: upload_id(&input.upload_id)?,
+        number: part_number(input.part_number)?,
+    };
+    let algorithm = parts::algorithm_of(front, &part).await?;
+    let conditions = Preconditions::of_copy_source(&headers);
+    let owner = input.expected_source_bucket_owner.as_deref();
+    let source = Source::find(front, &input.copy_source, owner, &conditions).await?;
+    let copy_source_version_id = source.version.clone();
+    let range = of_copy_source(input.copy_source_range.as_deref(), source.found.record.len)?;
+    let written = source
+        .rewrite(front, range, part.owner(), (algorithm, bucket.etag))
+        .await?;
+    let record = parts::commit(front, &part, written, algorithm).await?;
+    let mut result = CopyPartResult {
+        e_tag: Some(strong(&record.etag)),
+        last_modified: Some(timestamp(record.modified_ms)),
+        ..CopyPartResult::default()
+    };
+    if let Some(checksum) = record.checksum {
+        tell_checksum!(result, checksum.algorithm, checksum.value);
+    }
+    Ok(S3Response::new(UploadPartCopyOutput {
+        copy_part_result: Some(result),
+        copy_source_version_id,
+        ..UploadPartCopyOutput::default()
+    }))
+}

@@ -1,0 +1,344 @@
+//! What drives hold, compared with what records name: after a restore both may be ahead of the
+//! other (PROTOCOLS 9).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use enfilade_cluster::api::record::Layout;
+use enfilade_cluster::api::restore::{FoundQuery, FoundShard};
+use enfilade_cluster::api::root::RootView;
+use enfilade_cluster::api::{MetadataClient, Result as Answered};
+use enfilade_placement::{
+    BlobId, BucketId, DriveId, Epoch, PartitionId, Profile, Volume, VolumeId,
+};
+use enfilade_storage_node::api::read::{InventoryBlob, InventoryPage, InventoryRequest};
+use enfilade_storage_node::api::shape::Shape;
+use enfilade_storage_node::api::{Nodes, Owner, ShardAddress};
+use futures::future::join_all;
+use futures::stream::{self, StreamExt as _};
+
+use crate::admin::model::extents::BlobPlace;
+use crate::admin::model::recovery::{GoneBlob, NewerBlob, NewerCursor, NewerPage};
+
+/// Blobs of one page of an inventory.
+const BLOBS: u32 = 500;
+/// Shards of one volume: its members, and copies that moves have left.
+const SHARDS: u32 = 1000;
+/// Records, and blobs, that are looked at at once.
+const AT_ONCE: usize = 32;
+/// Dead blobs of a volume that are asked for: more are not waiting anywhere.
+const DEAD_MAX: usize = 1 << 20;
+
+/// Asks drives what they hold.
+pub(crate) struct Holdings {
+    /// Which drives there are.
+    pub(crate) view: RootView,
+    /// What records name.
+    pub(crate) metadata: Arc<dyn MetadataClient>,
+    /// The nodes that serve them.
+    pub(crate) nodes: Arc<dyn Nodes>,
+}
+
+/// A shard on a drive.
+#[derive(Debug, Clone, Copy)]
+struct Place {
+    drive: DriveId,
+    volume: VolumeId,
+    member: u8,
+    epoch: Epoch,
+}
+
+impl Holdings {
+    /// The next blobs of a shard; none when its drive does not answer.
+    async fn page(&self, at: Place, after: Option<BlobId>, limit: u32) -> Option<InventoryPage> {
+        let drive = self.view.topology.drives.get(&at.drive)?;
+        let node = self.nodes.node(drive.enclosure)?;
+        let at = ShardAddress {
+            cluster: self.view.cluster,
+            incarnation: self.view.incarnation,
+            drive: drive.id,
+            generation: drive.generation,
+            volume: at.volume,
+            epoch: at.epoch,
+            member: at.member,
+        };
+        let request = InventoryRequest { at, after, limit };
+        node.inventory(request).await.ok()
+    }
+
+    /// Blobs that drives hold and no record names, by volume and blob.
+    ///
+    /// # Errors
+    /// When the metadata service does not answer.
+    pub(crate) async fn newer(&self, from: Option<NewerCursor>) -> Answered<NewerPage> {
+        let (first, after) = match from {
+            None => (0, None),
+            Some(from) => (from.volume, from.blob.and_then(|blob| blob.parse().ok())),
+        };
+        let before = first.checked_sub(1).map(VolumeId::new);
+        let query = FoundQuery {
+            after: before.map(|volume| (volume, u8::MAX, DriveId::new(u128::MAX))),
+            limit: SHARDS,
+        };
+        let found = self.metadata.found_shards(query).await?;
+        let Some(volume) = found.first().map(|(_, shard)| shard.volume) else {
+            return Ok(NewerPage::default());
+        };
+        let place = |(drive, shard): &(DriveId, FoundShard)| Place {
+            drive: *drive,
+            volume,
+            member: shard.member,
+            epoch: shard.epoch,
+        };
+        let shards = found.iter().filter(|(_, shard)| shard.volume == volume);
+        let after = after.filter(|_| volume.get() == first);
+        let asks = shards.map(|shard| self.page(place(shard), after, BLOBS));
+        let pages = join_all(asks).await;
+        let silent = pages.iter().filter(|page| page.is_none()).count();
+        let (held, end) = merged(pages.into_iter().flatten());
+        let blobs = self.unnamed(volume, held).await?;
+        let next = match end {
+            Some(end) => (volume.get(), Some(end.to_string())),
+            None => (volume.get().saturating_add(1), None),
+        };
+        let (volume, blob) = next;
+        Ok(NewerPage {
+            blobs,
+            silent,
+            next: Some(NewerCursor { volume, blob }),
+        })
+    }
+
+    /// Those of the blobs in a volume that no record names, and that are not known to have died.
+    async fn unnamed(
+        &self,
+        volume: VolumeId,
+        held: BTreeMap<BlobId, Held>,
+    ) -> Answered<Vec<NewerBlob>> {
+        let look = |(blob, held): (BlobId, Held)| {
+            let owner = held.owner?;
+            Some(async move {
+                let named = self.metadata.blob(&owner.at, blob).await?;
+                Ok(named.is_none().then_some((blob, owner, held.stored)))
+            })
+        };
+        let looks: Vec<_> = held.into_iter().filter_map(look).collect();
+        let looked: Vec<Answered<_>> = stream::iter(looks).buffered(AT_ONCE).collect().await;
+        let mut unnamed = Vec::new();
+        for found in looked {
+            unnamed.extend(found?);
+        }
+        if unnamed.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut dead = BTreeSet::new();
+        for partition in self.view.partitions.keys() {
+            dead.extend(self.dead(*partition, volume).await?);
+        }
+        let newer = unnamed
+            .into_iter()
+            .filter(|(blob, ..)| !dead.contains(blob));
+        let show = |(blob, owner, stored): (BlobId, Owner, u64)| NewerBlob {
+            bucket: self.bucket(owner.at.bucket),
+            key: owner.at.key,
+            part: owner.upload.is_some(),
+            blob: blob.to_string(),
+            volume: volume.get(),
+            stored,
+        };
+        Ok(newer.map(show).collect())
+    }
+
+    async fn dead(&self, partition: PartitionId, volume: VolumeId) -> Answered<Vec<BlobId>> {
+        self.metadata.dead(partition, volume, DEAD_MAX).await
+    }
+
+    fn bucket(&self, id: BucketId) -> String {
+        let mut buckets = self.view.buckets.values();
+        let known = buckets.find(|bucket| bucket.id == id);
+        known.map_or_else(|| id.to_string(), |bucket| bucket.name.clone())
+    }
+
+    /// Those of some blobs, as their records name them, of which stripes are gone.
+    ///
+    /// # Errors
+    /// When the metadata service does not answer.
+    pub(crate) async fn gone(&self, bucket: &str, named: &[BlobPlace]) -> Answered<Vec<GoneBlob>> {
+        let extents = named.iter().flat_map(|blob| &blob.extents);
+        let ids: BTreeSet<VolumeId> = extents.map(|extent| VolumeId::new(extent.volume)).collect();
+        let ids: Vec<VolumeId> = ids.into_iter().collect();
+        let volumes = self.metadata.volumes(&ids).await?;
+        let volumes: BTreeMap<VolumeId, Volume> = volumes
+            .into_iter()
+            .map(|volume| (volume.id, volume))
+            .collect();
+        let looks: Vec<_> = named
+            .iter()
+            .map(|blob| self.look(bucket, blob, &volumes))
+            .collect();
+        let looked = stream::iter(looks).buffered(AT_ONCE);
+        Ok(looked.filter_map(std::future::ready).collect().await)
+    }
+
+    /// None: all stripes of a blob are there.
+    async fn look(
+        &self,
+        bucket: &str,
+        named: &BlobPlace,
+        volumes: &BTreeMap<VolumeId, Volume>,
+    ) -> Option<GoneBlob> {
+        let blob: BlobId = named.blob.parse().ok()?;
+        let (k, m) = (u8::try_from(named.k).ok()?, u8::try_from(named.m).ok()?);
+        let shape = Shape {
+            blob,
+            profile: Profile::new(k, m).ok()?,
+            layout: match named.shortened {
+                true => Layout::Shortened,
+                false => Layout::Full,
+            },
+        };
+        let (mut stripes, mut gone, mut silent) = (0, 0, 0);
+        for extent in &named.extents {
+            let mut there = vec![0; extent.stripes as usize];
+            stripes += there.len();
+            if let Some(volume) = volumes.get(&VolumeId::new(extent.volume)) {
+                for held in self.members(volume, shape).await {
+                    match held {
+                        None => silent += 1,
+                        Some(held) => count(&held, extent.first_stripe, &mut there),
+                    }
+                }
+            }
+            gone += there
+                .iter()
+                .filter(|count| **count < shape.needed())
+                .count();
+        }
+        (gone > 0).then(|| GoneBlob {
+            bucket: bucket.to_owned(),
+            key: named.key.clone(),
+            blob: named.blob.clone(),
+            bytes: named.bytes,
+            stripes,
+            gone,
+            silent,
+        })
+    }
+
+    /// What each member that stores fragments of a blob has of it; none for those that are vacant
+    /// or do not answer.
+    async fn members(&self, volume: &Volume, shape: Shape) -> Vec<Option<InventoryBlob>> {
+        let before = shape.blob.get().checked_sub(1).map(BlobId::new);
+        let asks = shape.stored().map(|member| async move {
+            let place = Place {
+                drive: volume.members.get(member).copied()??,
+                volume: volume.id,
+                member: u8::try_from(member).ok()?,
+                epoch: volume.epoch,
+            };
+            let page = self.page(place, before, 1).await?;
+            let mut blobs = page.blobs.into_iter();
+            let nothing = InventoryBlob {
+                blob: shape.blob,
+                owner: None,
+                committed: false,
+                stripes: Vec::new(),
+                lens: Vec::new(),
+                bad: Vec::new(),
+            };
+            Some(
+                blobs
+                    .find(|held| held.blob == shape.blob)
+                    .unwrap_or(nothing),
+            )
+        });
+        join_all(asks).await
+    }
+}
+
+/// What drives hold of a blob in a volume.
+#[derive(Debug, Default)]
+struct Held {
+    owner: Option<Owner>,
+    stored: u64,
+}
+
+/// What some shards hold together, as far as all of them have told: up to the blob that is
+/// answered, or to the end.
+fn merged(pages: impl Iterator<Item = InventoryPage>) -> (BTreeMap<BlobId, Held>, Option<BlobId>) {
+    let pages: Vec<InventoryPage> = pages.collect();
+    let ends = pages.iter().filter(|page| page.more);
+    let end = ends
+        .filter_map(|page| page.blobs.last())
+        .map(|held| held.blob)
+        .min();
+    let mut all: BTreeMap<BlobId, Held> = BTreeMap::new();
+    let told = pages.into_iter().flat_map(|page| page.blobs);
+    for held in told.filter(|held| end.is_none_or(|end| held.blob <= end)) {
+        let one = all.entry(held.blob).or_default();
+        one.stored += held.fragments().map(|(_, len)| u64::from(len)).sum::<u64>();
+        one.owner = one.owner.take().or(held.owner);
+    }
+    (all, end)
+}
+
+/// Counts the good fragments of a member among the stripes of an extent.
+fn count(held: &InventoryBlob, first: u32, there: &mut [usize]) {
+    let good = held.fragments().map(|(stripe, _)| stripe);
+    for stripe in good.filter(|stripe| !held.bad.contains(stripe)) {
+        let place = stripe.checked_sub(first).map(|place| place as usize);
+        if let Some(count) = place.and_then(|place| there.get_mut(place)) {
+            *count += 1;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn held(blob: u128, stripes: (u32, u32), bad: &[u32]) -> InventoryBlob {
+        InventoryBlob {
+            blob: BlobId::new(blob),
+            owner: None,
+            committed: true,
+            stripes: vec![stripes],
+            lens: vec![(stripes.1 - stripes.0 + 1, 4096)],
+            bad: bad.to_vec(),
+        }
+    }
+
+    fn page(blobs: &[u128], more: bool) -> InventoryPage {
+        InventoryPage {
+            blobs: blobs.iter().map(|blob| held(*blob, (0, 1), &[])).collect(),
+            more,
+            ..InventoryPage::default()
+        }
+    }
+
+    #[test]
+    fn shards_are_merged_as_far_as_all_have_told() {
+        let pages = [
+            page(&[1, 2, 5], true),
+            page(&[2, 3], true),
+            page(&[9], false),
+        ];
+        let (all, end) = merged(pages.into_iter());
+        assert_eq!(end, Some(BlobId::new(3)));
+        let stored: Vec<_> = all
+            .iter()
+            .map(|(id, held)| (id.get(), held.stored))
+            .collect();
+        assert_eq!(stored, [(1, 8192), (2, 16_384), (3, 8192)]);
+        let (all, end) = merged([page(&[1], false), page(&[9], false)].into_iter());
+        assert_eq!((all.len(), end), (2, None));
+    }
+
+    #[test]
+    fn only_good_fragments_of_the_extent_count() {
+        let mut there = vec![0; 4];
+        count(&held(1, (0, 7), &[5]), 4, &mut there);
+        count(&held(1, (6, 9), &[]), 4, &mut there);
+        assert_eq!(there, [1, 0, 2, 2]);
+    }
+}

@@ -1,0 +1,122 @@
+//! How likely data is to last, from what operators set and what was measured.
+
+use std::collections::BTreeSet;
+
+use enfilade_cluster::api::root::RootView;
+use enfilade_placement::durability::{self, Hardware, Layout, Rates};
+use enfilade_placement::liveness::{Shortfall, largest_loss};
+use enfilade_placement::replicas::tolerates;
+use enfilade_placement::{EnclosureId, Topology};
+
+use super::tally::Tally;
+use crate::admin::model;
+
+/// Hours from the silence of an enclosure, or the failure of a drive, to the begin of its rebuild:
+/// the default wait for `out`.
+const WAIT_HOURS: f64 = 1.0 / 6.0;
+
+/// The durability of volumes on a topology, on which they were added up, with the rates of a view.
+pub(crate) fn durability(
+    view: &RootView,
+    topology: &Topology,
+    hardware: &Hardware,
+    tally: &Tally,
+) -> model::Durability {
+    let present = topology
+        .drives
+        .keys()
+        .filter(|drive| topology.is_present(**drive));
+    let present = present.count().max(1) as u64;
+    let measured = view.moves.repair_rate;
+    let assumed = view.tuning.repair_rate.saturating_mul(present);
+    let repair_rate = if measured > 0 { measured } else { assumed };
+    let all: u64 = tally.shards.values().map(|(_, bytes)| bytes).sum();
+    let rates = Rates {
+        drive_a_year: f64::from(view.tuning.drive_failures) / 1e6,
+        enclosure_a_year: f64::from(view.tuning.enclosure_losses) / 1e6,
+        repair_hours: Rates::repair_hours(all / present, repair_rate as f64, WAIT_HOURS),
+    };
+    let found = tally.layouts.durability(rates);
+    let rounded = |nines: f64| (nines * 100.0).round() / 100.0;
+    let groups: BTreeSet<_> = view.groups().map(|id| view.replicas_of(id)).collect();
+    let groups = groups.into_iter().filter(|replicas| !replicas.is_empty());
+    let loss = |replicas| {
+        durability::annual_loss(&Layout::of_replicas(topology, hardware, replicas), rates)
+    };
+    let worst = groups.map(|replicas| (loss(replicas), replicas));
+    let worst = worst.max_by(|a, b| a.0.total_cmp(&b.0));
+    // An object is lost with its fragments or with its metadata.
+    let metadata = worst.map_or(0.0, |(loss, _)| loss);
+    let mut limited_by = shared_hardware(topology, hardware);
+    limited_by.extend(worst.and_then(|(_, replicas)| weak_metadata(view, hardware, replicas)));
+    model::Durability {
+        nines: rounded(durability::nines(found.annual_loss.max(metadata))),
+        worst_volume_nines: rounded(durability::nines(found.worst_volume.max(metadata))),
+        metadata_nines: worst.map(|(loss, _)| rounded(durability::nines(loss))),
+        limited_by,
+        drive_failures: rates.drive_a_year,
+        enclosure_losses: rates.enclosure_a_year,
+        repair_rate,
+        repair_measured: measured > 0,
+        repair_hours: (rates.repair_hours * 1000.0).round() / 1000.0,
+    }
+}
+
+/// Says how drives share devices and enclosures share machines, if they do.
+fn shared_hardware(topology: &Topology, hardware: &Hardware) -> Vec<String> {
+    let drives = topology
+        .drives
+        .keys()
+        .filter(|id| topology.is_present(**id));
+    let devices = sharing(drives.map(|id| hardware.device(*id)), "drives", "device");
+    let enclosures = topology.enclosures.keys().map(|id| hardware.machine(*id));
+    let machines = sharing(enclosures, "enclosures", "machine");
+    devices.into_iter().chain(machines).collect()
+}
+
+/// Says why the replicas of a group survive fewer losses than the erasure code, if they do.
+fn weak_metadata(view: &RootView, hardware: &Hardware, replicas: &[EnclosureId]) -> Option<String> {
+    let m = view.profile.map_or(0, enfilade_placement::Profile::m);
+    match replicas.len() {
+        1 => Some("the metadata has only 1 replica".to_owned()),
+        count if tolerates(count) < m => Some(format!("the metadata has only {count} replicas")),
+        _ => {
+            let machines = replicas.iter().map(|id| hardware.machine(*id));
+            sharing(machines, "metadata replicas", "machine")
+        }
+    }
+}
+
+/// For example "24 drives share 1 device"; none when each known place is used once.
+fn sharing(places: impl Iterator<Item = Option<usize>>, what: &str, place: &str) -> Option<String> {
+    let places: Vec<usize> = places.flatten().collect();
+    let distinct = places.iter().collect::<BTreeSet<_>>().len();
+    let plural = if distinct == 1 { "" } else { "s" };
+    let count = places.len();
+    (distinct < count).then(|| format!("{count} {what} share {distinct} {place}{plural}"))
+}
+
+/// The enclosure whose loss could not be made good in what is left (PROTOCOLS 15).
+pub(crate) fn shortfall(topology: &Topology, tally: &Tally) -> Option<Shortfall> {
+    largest_loss(topology, |drive| tally.bytes_on(drive))
+}
+
+/// For people: nines, and what they follow from.
+pub(crate) fn shown(durability: &model::Durability) -> String {
+    let rate = enfilade_placement::units::ByteSize::bytes(durability.repair_rate);
+    let how = match durability.repair_measured {
+        true => "measured",
+        false => "assumed",
+    };
+    format!(
+        "{:.2} nines a year (drives fail {} % a year, enclosures {} %, repair at {rate}/s, {how})",
+        durability.nines,
+        percent(durability.drive_failures),
+        percent(durability.enclosure_losses),
+    )
+}
+
+/// A share in percent, without zeros that say nothing.
+fn percent(share: f64) -> f64 {
+    (share * 1e6).round() / 1e4
+}

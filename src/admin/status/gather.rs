@@ -1,0 +1,122 @@
+//! Gathering what the status follows from.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use enfilade_cluster::api::MetadataClient;
+use enfilade_placement::VolumeId;
+
+use super::tally::Tally;
+use crate::admin::inspect::Inspector;
+use crate::admin::local::LocalDrives;
+use crate::admin::model;
+use crate::admin::status::{self, Facts};
+use crate::admin::unreported::Unreported;
+
+/// Volumes that are asked for at once, and ledger rows that the status looks at.
+const PAGE: usize = 1000;
+
+/// How often volumes are looked through when drives come meanwhile.
+const LOOKS: usize = 3;
+
+/// Samples of the heartbeats, and the pause between them: together two heartbeat intervals.
+const SAMPLES: usize = 10;
+const SAMPLE_PAUSE: Duration = Duration::from_millis(230);
+
+/// What is to be known of volumes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Volumes {
+    /// What they come to: a page of them is in memory at a time.
+    Sums,
+    /// Each.
+    All,
+}
+
+/// Asks the metadata service for everything, volumes page by page, and inspects the processes when
+/// there is an `inspector`.
+///
+/// # Errors
+/// When the metadata service does not answer.
+pub(crate) async fn gather(
+    metadata: &dyn MetadataClient,
+    processes: &[model::Process],
+    wanted: Volumes,
+    inspector: Option<(&Inspector, &LocalDrives)>,
+) -> Result<Facts> {
+    let root = async {
+        let mut facts = Facts {
+            view: metadata.watch(0, Duration::ZERO).await?,
+            ..Facts::default()
+        };
+        if let Some((inspector, local)) = inspector {
+            let view = status::without_ended(&facts.view, processes);
+            facts.inspection = inspector.inspect(local, metadata, &view).await;
+            compare_drives(metadata, processes, &mut facts).await?;
+        } else {
+            facts.reports = metadata.drive_reports().await?;
+        }
+        facts.ledger = metadata.ledger(PAGE).await?;
+        facts.roles = metadata.roles().await?;
+        count_volumes(metadata, processes, wanted, &mut facts).await?;
+        anyhow::Ok(facts)
+    };
+    // A replica that does not answer delays the groups by a timeout; the rest does not wait for it.
+    let (groups, facts) = tokio::join!(metadata.groups(), root);
+    Ok(Facts {
+        groups: groups?,
+        ..facts?
+    })
+}
+
+/// Reads the heartbeats, repeatedly while they leave out a drive: a new leader or a node that has
+/// just attached a drive needs one more heartbeat.
+async fn compare_drives(
+    metadata: &dyn MetadataClient,
+    processes: &[model::Process],
+    facts: &mut Facts,
+) -> Result<()> {
+    let mut samples = Vec::new();
+    loop {
+        facts.view = metadata.watch(0, Duration::ZERO).await?;
+        facts.reports = metadata.drive_reports().await?;
+        samples.push(facts.reports.clone());
+        let view = status::without_ended(&facts.view, processes);
+        facts.unreported = Unreported::find(&view.topology, &samples, &facts.inspection.served);
+        if facts.unreported.drives.is_empty() || samples.len() == SAMPLES {
+            return Ok(());
+        }
+        tokio::time::sleep(SAMPLE_PAUSE).await;
+    }
+}
+
+async fn count_volumes(
+    metadata: &dyn MetadataClient,
+    processes: &[model::Process],
+    wanted: Volumes,
+    facts: &mut Facts,
+) -> Result<()> {
+    let hardware = facts.inspection.hardware();
+    for _ in 0..LOOKS {
+        (facts.tally, facts.volumes) = (Tally::default(), Vec::new());
+        let sober = status::present_state(&facts.view, &facts.unreported, processes);
+        let mut after: Option<VolumeId> = None;
+        loop {
+            let page = metadata.all_volumes(after, PAGE).await?;
+            let Some(last) = page.last() else { break };
+            after = Some(last.id);
+            for volume in &page {
+                facts.tally.add(&sober.topology, &hardware, volume);
+            }
+            if wanted == Volumes::All {
+                facts.volumes.extend(page);
+            }
+        }
+        drop(sober);
+        if facts.tally.is_known(&facts.view.topology) {
+            break;
+        }
+        // A drive has come amid the pages.
+        facts.view = metadata.watch(0, Duration::ZERO).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,151 @@
+//! Telling the root group of shards that hold nothing any more, so that volumes of which nothing is
+//! referenced are retired (PROTOCOLS 19).
+//!
+//! A shard of a sealed volume that is fenced and empty stays so: no append comes any more, and what
+//! was in it was dropped because it was dead, condemned, or in no extent. When all members say that
+//! of themselves, nothing can be referenced. Each is asked before anything is told: so those that
+//! never had a log get one by their fence, and tell in their turn.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use enfilade_cluster::api::root::{RootCommand, RootReply};
+use enfilade_placement::{DriveId, Epoch, Volume, VolumeId, VolumeState};
+
+use crate::agent::{Context, moves};
+use crate::api::Cause;
+use crate::engine::{Engine, EngineError, ShardKey};
+use crate::rebuild::Sources;
+
+/// Shards that are looked at in one turn.
+const AT_ONCE: usize = 256;
+
+/// What is known of an empty shard.
+#[derive(Clone, Copy)]
+struct Empty {
+    /// When it is looked at next.
+    next: Duration,
+    /// The epoch under which the root group was told of it, and when.
+    told: Option<(Epoch, Duration)>,
+}
+
+/// Tells of empty shards until the agent stops, and drops those of retired volumes.
+pub(crate) async fn tell(context: Arc<Context>) {
+    let mut empty = BTreeMap::new();
+    while context
+        .pause(context.node.host().settings.garbage_interval)
+        .await
+    {
+        context.unless_stopped(tell_all(&context, &mut empty)).await;
+    }
+}
+
+async fn tell_all(context: &Context, empty: &mut BTreeMap<(DriveId, ShardKey), Empty>) {
+    let view = context.view();
+    if view.revision == 0 {
+        return;
+    }
+    let (now, grace) = (context.now(), context.node.host().settings.move_grace);
+    let known = std::mem::take(empty);
+    for engine in context.engines().into_values() {
+        let shards = engine.shards().into_iter().filter(|shard| {
+            let sealed = !view.volumes.contains_key(&shard.key.volume);
+            sealed && shard.is_empty() && !context.claims.is_others(engine.id(), shard.key)
+        });
+        // Not at once: others are still at it, and a volume that is hardly used may take appends
+        // again (PROTOCOLS 14).
+        let new = Empty {
+            next: now + grace,
+            told: None,
+        };
+        let shards = shards.map(|shard| (engine.id(), shard.key));
+        empty.extend(shards.map(|id| (id, known.get(&id).copied().unwrap_or(new))));
+    }
+    let due = empty.iter_mut().filter(|(_, one)| one.next <= now);
+    let mut due: Vec<_> = due.collect();
+    // Those that wait longest come first: else the first ones would have every turn.
+    due.sort_by_key(|(_, one)| one.next);
+    due.truncate(AT_ONCE);
+    let ids: BTreeSet<VolumeId> = due.iter().map(|((_, key), _)| key.volume).collect();
+    if ids.is_empty() {
+        return;
+    }
+    let Some(volumes) = context.volumes(&ids).await else {
+        return;
+    };
+    for ((drive, key), one) in due {
+        one.next = now + grace;
+        let (Some(volume), Some(engine)) = (volumes.get(&key.volume), context.engine(*drive))
+        else {
+            continue;
+        };
+        let again = context.node.host().settings.orphan_interval;
+        let told = one.told.filter(|(_, at)| now.saturating_sub(*at) < again);
+        if told.is_some_and(|(epoch, _)| epoch == volume.epoch) {
+            continue;
+        }
+        let work = tell_one(context, &engine, volume, *key);
+        match context.while_served(&engine, work).await {
+            Some(Ok(true)) => one.told = Some((volume.epoch, now)),
+            Some(Err(error)) => {
+                tracing::warn!(%drive, ?key, %error, "it is not known whether a shard is empty");
+            }
+            Some(Ok(false)) | None => {}
+        }
+    }
+}
+
+/// Tells of one shard when its volume seems to hold nothing; whether the root group knows.
+async fn tell_one(
+    context: &Context,
+    engine: &Arc<Engine>,
+    volume: &Volume,
+    key: ShardKey,
+) -> Result<bool, EngineError> {
+    if volume.state == VolumeState::Retired {
+        moves::drop_retired(context, engine, volume, key).await;
+        return Ok(false);
+    }
+    let ours = volume.members.get(usize::from(key.member)) == Some(&Some(engine.id()));
+    if volume.state != VolumeState::Sealed || !ours {
+        return Ok(false);
+    }
+    // First: what is found after that stays true.
+    engine.fence(key, volume.epoch).await?;
+    let (blobs, _) = engine.inventory(key, None, 1).await?;
+    // One that may have taken a lost one's place (PROTOCOLS 22) finds that out first.
+    let knows_all = engine
+        .shard_stats(key)
+        .is_some_and(|shard| shard.is_empty() && !shard.doubtful);
+    if !blobs.is_empty() || !knows_all {
+        return Ok(false);
+    }
+    let (view, nodes) = (context.view(), context.nodes.as_ref());
+    let others = Sources::of(&view, nodes, volume, key.member, Cause::Repair);
+    let held = others.hear(None, 1).await.blobs;
+    if !held.is_empty() {
+        return Ok(false);
+    }
+    let command = RootCommand::VolumeEmptied {
+        volume: volume.id,
+        epoch: volume.epoch,
+        member: key.member,
+    };
+    match context.metadata.root(context.request(), command).await {
+        Ok(Ok(RootReply::Volume(now))) if now.state == VolumeState::Retired => {
+            tracing::info!(volume = %now.id, "a volume that held nothing any more is retired");
+            moves::drop_retired(context, engine, &now, key).await;
+            Ok(false)
+        }
+        Ok(Ok(_)) => Ok(true),
+        Ok(Err(refusal)) => {
+            tracing::debug!(%refusal, ?key, "the volume went on");
+            Ok(false)
+        }
+        Err(error) => {
+            tracing::debug!(%error, ?key, "nobody hears that a shard is empty");
+            Ok(false)
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! Gc.
+
+pub(super) mod empty_shards;
+pub(super) mod garbage;
+pub(super) mod orphans;
+pub(super) mod read_watermark;
+pub(super) mod references;

@@ -1,0 +1,235 @@
+//! Orphans: blobs that nothing references, left by writers that died (PROTOCOLS 19).
+//!
+//! Their owner's partition is asked to condemn them; only what it condemned is dropped. The lowest
+//! present member of a volume asks at the orphan age. It has no way to tell the other members, so
+//! they ask too, at twice that age, and get the same answer. In a full cluster all ask sooner.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use enfilade_cluster::api::command::{KeyOp, KeyReply, WriteRequest};
+use enfilade_cluster::api::record::Extent;
+use enfilade_cluster::api::space;
+use enfilade_placement::choose::is_below_fill_limit;
+use enfilade_placement::{Volume, VolumeId};
+use futures::stream::{self, StreamExt};
+
+use crate::agent::Context;
+use crate::agent::verify::faults;
+use crate::engine::{Engine, EngineError, Orphan, ShardKey};
+
+/// Looks for orphans until the agent stops.
+pub(crate) async fn condemn(context: Arc<Context>) {
+    while context
+        .pause(context.node.host().settings.orphan_interval)
+        .await
+    {
+        context.unless_stopped(condemn_all(&context, None)).await;
+    }
+}
+
+/// How often a node checks whether the cluster is full, and how long the writes that were in
+/// flight then have to commit; in garbage intervals.
+const FULL_CHECK: u32 = 3;
+const FULL_GRACE: u32 = 9;
+
+/// Drops the fragments of the uploads that a full cluster refused midway, until the agent stops.
+/// No client can delete them, and one oversized upload would keep the cluster full for a day.
+pub(crate) async fn condemn_when_full(context: Arc<Context>) {
+    let settings = &context.node.host().settings;
+    let clock = &context.node.host().env.clock;
+    while context.pause(settings.garbage_interval * FULL_CHECK).await {
+        let sweep = async {
+            if !is_full(&context).await {
+                return;
+            }
+            let full_at = context.now();
+            clock.sleep(settings.garbage_interval * FULL_GRACE).await;
+            // Other nodes may have swept first, which ends the shortage but frees nothing here.
+            let mut drives = context.conditions().into_values();
+            let has_space = drives.all(|drive| is_below_fill_limit(drive.used, drive.capacity));
+            if has_space && !is_full(&context).await {
+                return;
+            }
+            let began = context.now();
+            condemn_all(&context, Some(full_at)).await;
+            // A sweep reads the index of every shard: spend a tenth of the time on it at most.
+            let took = context.now().saturating_sub(began);
+            clock.sleep((took * 10).min(settings.orphan_interval)).await;
+        };
+        context.unless_stopped(sweep).await;
+    }
+}
+
+async fn is_full(context: &Context) -> bool {
+    let view = context.view();
+    if !space::lacks_volumes(&view) {
+        return false;
+    }
+    let reports = context.metadata.drive_reports().await;
+    reports.is_ok_and(|reports| space::is_full(&view, &reports))
+}
+
+/// Asks about the blobs that arrived before `full_at`, or else about those of the orphan age.
+async fn condemn_all(context: &Context, full_at: Option<Duration>) {
+    if context.keeps_unnamed() {
+        return;
+    }
+    for drive in context.drives() {
+        if let Some(engine) = context.engine(drive) {
+            let work = condemn_on(context, &engine, full_at);
+            context.while_served(&engine, work).await;
+        }
+    }
+}
+
+async fn condemn_on(context: &Context, engine: &Arc<Engine>, full_at: Option<Duration>) {
+    let shards = engine.shards();
+    let ids: BTreeSet<VolumeId> = shards.iter().map(|shard| shard.key.volume).collect();
+    let Some(volumes) = context.volumes(&ids).await else {
+        return;
+    };
+    for shard in shards {
+        let Some(volume) = volumes.get(&shard.key.volume) else {
+            continue;
+        };
+        let ours = volume.members.get(usize::from(shard.key.member)) == Some(&Some(engine.id()));
+        if !ours {
+            continue;
+        }
+        if let Err(error) = condemn_shard(context, engine, shard.key, volume, full_at).await {
+            tracing::warn!(drive = %engine.id(), ?shard.key, %error, "orphans are not dropped");
+        }
+    }
+}
+
+/// Blobs that are asked about at once, so that their commands share commits (PROTOCOLS 19).
+const ASKED_AT_ONCE: usize = 32;
+
+async fn condemn_shard(
+    context: &Context,
+    engine: &Arc<Engine>,
+    key: ShardKey,
+    volume: &Volume,
+    full_at: Option<Duration>,
+) -> Result<(), EngineError> {
+    let lowest = volume.present().next().map(|(index, _)| index);
+    let turns = if lowest == Some(usize::from(key.member)) {
+        1
+    } else {
+        2
+    };
+    let orphan_age = context.node.host().settings.orphan_age * turns;
+    let mut after = None;
+    loop {
+        let age = full_at.map_or(orphan_age, |at| context.now().saturating_sub(at));
+        let (orphans, next) = engine.orphans(key, age, after).await?;
+        let asked = stream::iter(orphans).map(|orphan| judge(context, engine, key, orphan));
+        let mut answered = asked.buffered(ASKED_AT_ONCE);
+        while let Some(answered) = answered.next().await {
+            if !answered? {
+                return Ok(());
+            }
+        }
+        match next {
+            Some(_) => after = next,
+            None => return Ok(()),
+        }
+    }
+}
+
+/// Asks about one blob and acts on the answer; `false` when the partition does not answer.
+async fn judge(
+    context: &Context,
+    engine: &Arc<Engine>,
+    key: ShardKey,
+    Orphan { blob, owner }: Orphan,
+) -> Result<bool, EngineError> {
+    let request = WriteRequest {
+        request: context.request(),
+        bucket: owner.at.bucket,
+        // To condemn is no write to the bucket: its revision does not matter.
+        revision: 0,
+        key: owner.at.key,
+        op: KeyOp::Condemn { blob },
+    };
+    match context.metadata.write(request).await {
+        Ok(Ok(KeyReply::Condemned)) => {
+            if let Err(error) = faults::forget(context, &BTreeSet::from([(key.volume, blob)])).await
+            {
+                tracing::debug!(%error, %blob, "a dead blob stays in the ledger for now");
+                return Ok(false);
+            }
+            engine.delete(key, blob, Vec::new()).await?;
+            context.node.host().metrics.orphans.inc();
+        }
+        Ok(Ok(KeyReply::Referenced(extents))) => {
+            engine.mark(key, vec![blob]).await?;
+            let outside = outside(engine, key, blob, &extents).await?;
+            if !outside.is_empty() {
+                engine.delete(key, blob, outside).await?;
+            }
+        }
+        Ok(Ok(other)) => tracing::error!(?other, "an answer to another command than condemn"),
+        Ok(Err(refusal)) => tracing::debug!(%refusal, %blob, "not condemned"),
+        Err(error) => {
+            tracing::debug!(%error, %blob, "not condemned");
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// The stripes that the shard holds of a blob and that no extent names (PROTOCOLS 13).
+pub(crate) async fn outside(
+    engine: &Arc<Engine>,
+    key: ShardKey,
+    blob: enfilade_placement::BlobId,
+    extents: &[Extent],
+) -> Result<Vec<(u32, u32)>, EngineError> {
+    let mut held = engine.stripes(key, blob).await?;
+    for extent in extents.iter().filter(|extent| extent.volume == key.volume) {
+        let (first, end) = (
+            u64::from(extent.first_stripe),
+            u64::from(extent.first_stripe) + u64::from(extent.stripes),
+        );
+        held = held
+            .into_iter()
+            .flat_map(|run| subtract(run, first, end))
+            .collect();
+    }
+    Ok(held)
+}
+
+/// What is left of a run of stripes (first and last) without `first..end`.
+fn subtract((a, b): (u32, u32), first: u64, end: u64) -> impl Iterator<Item = (u32, u32)> {
+    let (a, b) = (u64::from(a), u64::from(b));
+    let before = (a < first).then(|| (a, b.min(first.saturating_sub(1))));
+    let after = (b >= end).then(|| (a.max(end), b));
+    let whole = first >= end;
+    let parts = if whole {
+        [Some((a, b)), None]
+    } else {
+        [before, after]
+    };
+    let narrow = |(a, b)| Some((u32::try_from(a).ok()?, u32::try_from(b).ok()?));
+    parts.into_iter().flatten().filter_map(narrow)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stripes_outside_an_extent_are_what_is_left_of_the_run() {
+        let left = |run, first, end| subtract(run, first, end).collect::<Vec<_>>();
+        assert_eq!(left((3, 9), 5, 7), [(3, 4), (7, 9)]);
+        assert_eq!(left((3, 9), 0, 5), [(5, 9)]);
+        assert_eq!(left((3, 9), 5, 20), [(3, 4)]);
+        assert_eq!(left((3, 9), 0, 20), []);
+        assert_eq!(left((3, 9), 20, 30), [(3, 9)]);
+        assert_eq!(left((3, 9), 0, 3), [(3, 9)]);
+        assert_eq!(left((3, 9), 5, 5), [(3, 9)]);
+    }
+}

@@ -1,0 +1,247 @@
+//! Samples of blobs are decoded, and compared with what was written (PROTOCOLS 18).
+//!
+//! Scrub compares every fragment with its checksums, and cannot see that what was written was
+//! wrong. So each node takes one blob after another of its shards, by chance, has all fragments of
+//! it read and compared with each other and with the record, and enters those that are wrong. Their
+//! nodes find out the same before they believe it (`repair/prove.rs`). What is entered together is
+//! never rebuilt out of each other: what the ledger lists is no source.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use enfilade_cluster::api::record::{Blob, Extent, Place};
+use enfilade_cluster::api::root::{LedgerRange, LedgerRow, RootCommand};
+use enfilade_placement::{BlobId, VolumeId};
+
+use super::{faults, history};
+use crate::agent::Context;
+use crate::agent::repair::Left;
+use crate::api::{Cause, Owner};
+use crate::engine::{Engine, ShardKey, Throttle};
+use crate::rebuild::{Examination, Finding, Rebuild, RebuildError, Sources, Wrong};
+
+/// What was wrong is looked at again when it was repaired: it may have been rebuilt out of what was
+/// not yet known to be wrong.
+const LOOKS_MAX: u32 = 5;
+/// How often it is looked whether it was repaired, and after how many intervals of repair each: ten
+/// minutes by the defaults.
+const WAITS_MAX: u32 = 60;
+const WAIT: u32 = 5;
+/// Rows of one command.
+const ROWS_MAX: usize = 500;
+
+/// Takes samples until the agent stops.
+pub(crate) async fn sample(context: Arc<Context>) {
+    let rebuild = Rebuild::new(context.node.host().clone());
+    while context
+        .pause(context.node.host().settings.sample_interval)
+        .await
+    {
+        context
+            .unless_stopped(async {
+                sample_once(&context, &rebuild).await;
+                history::look_up(&context).await;
+            })
+            .await;
+    }
+}
+
+/// Looks at one blob.
+pub(crate) async fn sample_once(context: &Context, rebuild: &Rebuild) {
+    let Some((engine, key)) = choose(context) else {
+        return;
+    };
+    let work = async {
+        let Some((id, owner)) = choose_blob(context, &engine, key).await else {
+            return;
+        };
+        for _ in 0..LOOKS_MAX {
+            match look(context, rebuild, &engine, (id, &owner)).await {
+                Ok(Finding::Wrong(wrong)) if is_repaired(context, id, &wrong).await => {}
+                Ok(_) => return,
+                Err(left) => {
+                    tracing::debug!(blob = %id, %left, "a sample is not decoded");
+                    return;
+                }
+            }
+        }
+        tracing::error!(blob = %id, "fragments are wrong again and again");
+    };
+    context.while_served(&engine, work).await;
+}
+
+/// Waits until the ledger lists nothing of a blob any more, for a time.
+async fn is_repaired(context: &Context, id: BlobId, wrong: &[Wrong]) -> bool {
+    let volumes = wrong.iter().map(|one| one.volume).collect();
+    let of_blob = |row: &LedgerRow| match row.what {
+        LedgerRange::Stripes { blob, .. } => blob == id,
+        LedgerRange::Whole => false,
+    };
+    for _ in 0..WAITS_MAX {
+        let pause = context.node.host().settings.repair_interval * WAIT;
+        context.node.host().env.clock.sleep(pause).await;
+        let rows = faults::rows_of(context, &volumes).await;
+        if rows.is_ok_and(|rows| !rows.iter().any(of_blob)) {
+            return true;
+        }
+    }
+    false
+}
+
+/// A shard by chance: the more it holds, the likelier.
+fn choose(context: &Context) -> Option<(Arc<Engine>, ShardKey)> {
+    let engines = context.engines();
+    let shards = engines
+        .values()
+        .flat_map(|engine| engine.shards().into_iter().map(move |one| (engine, one)));
+    let shards: Vec<_> = shards.filter(|(_, shard)| shard.live > 0).collect();
+    let all: u64 = shards.iter().map(|(_, shard)| shard.live).sum();
+    let mut place = context.node.host().env.random.next_u64().checked_rem(all)?;
+    for (engine, shard) in shards {
+        match place.checked_sub(shard.live) {
+            Some(left) => place = left,
+            None => return Some((Arc::clone(engine), shard.key)),
+        }
+    }
+    None
+}
+
+/// A blob of a shard by chance, and whom it was written for.
+async fn choose_blob(
+    context: &Context,
+    engine: &Arc<Engine>,
+    key: ShardKey,
+) -> Option<(BlobId, Owner)> {
+    let after = BlobId::new(context.node.host().env.random.next_u128());
+    for after in [Some(after), None] {
+        let (blobs, _) = engine.inventory(key, after, 1).await.ok()?;
+        if let Some(held) = blobs.into_iter().next() {
+            return Some((held.blob, held.owner?));
+        }
+    }
+    None
+}
+
+/// Compares a blob with its record, and enters what is wrong.
+async fn look(
+    context: &Context,
+    rebuild: &Rebuild,
+    engine: &Arc<Engine>,
+    (id, owner): (BlobId, &Owner),
+) -> Result<Finding, Left> {
+    // What nothing references is nobody's loss.
+    let Some(blob) = context.metadata.blob(&owner.at, id).await? else {
+        return Ok(Finding::Right);
+    };
+    let rate = Some(context.node.host().settings.scrub_rate_min.get());
+    let pace = Throttle {
+        busy: rate,
+        idle: rate,
+        gives_way: true,
+    };
+    let examination = examination(context, rebuild, (engine, pace), &blob).await?;
+    let mut finding = examination.examine().await?;
+    if finding == Finding::Unclear && context.metadata.blob(&owner.at, id).await?.is_none() {
+        // It died meanwhile.
+        finding = Finding::Right;
+    }
+    let metrics = &context.node.host().metrics.upkeep;
+    metrics.sampled.inc();
+    match &finding {
+        Finding::Right => context.sampled.count(engine.id(), id, 0),
+        Finding::Wrong(wrong) => {
+            let count = wrong.len() as u64;
+            context.sampled.count(engine.id(), id, count);
+            metrics.sampled_wrong.inc_by(count);
+            tracing::error!(blob = %id, fragments = wrong.len(), first = ?wrong.first(),
+                "fragments hold wrong bytes under right checksums; they are rebuilt");
+            enter(context, id, wrong).await?;
+        }
+        Finding::Unclear => {
+            let (blob, now) = ((id, owner.clone()), context.now());
+            context.sampled.count_unclear(engine.id(), blob, now);
+            metrics.sampled_unclear.inc();
+            tracing::error!(blob = %id, key = %owner.at,
+                "ALARM: a blob is not what was written, and no fragment can be blamed");
+        }
+    }
+    Ok(finding)
+}
+
+/// What is needed to examine a blob.
+///
+/// # Errors
+/// When the root group does not tell who holds it.
+pub(crate) async fn examination<'a>(
+    context: &Context,
+    rebuild: &'a Rebuild,
+    (engine, pace): (&'a Engine, Throttle),
+    blob: &'a Blob,
+) -> Result<Examination<'a>, Left> {
+    let extents: &[Extent] = match &blob.place {
+        Place::Striped { extents, .. } => extents,
+        Place::Inline => return Err(RebuildError::NotStriped(blob.id).into()),
+    };
+    let ids: BTreeSet<VolumeId> = extents.iter().map(|extent| extent.volume).collect();
+    let ids: Vec<VolumeId> = ids.into_iter().collect();
+    let volumes = context.metadata.volumes(&ids).await?;
+    let (view, nodes) = (context.view(), context.nodes.as_ref());
+    let mut parts = Vec::with_capacity(extents.len());
+    for extent in extents {
+        let volume = volumes.iter().find(|volume| volume.id == extent.volume);
+        let volume = volume.ok_or(Left::UnknownVolume(extent.volume))?;
+        let sources = Sources::all(&view, nodes, volume, Cause::Scrub);
+        parts.push((*extent, sources));
+    }
+    Ok(Examination {
+        rebuild,
+        blob,
+        parts,
+        engine,
+        pace,
+        about: None,
+    })
+}
+
+/// Enters wrong fragments in the ledger, those of a stripe in one commit: none of them is a source
+/// of another one's repair then.
+///
+/// # Errors
+/// When the root group does not answer, or refuses.
+pub(crate) async fn enter(context: &Context, blob: BlobId, wrong: &[Wrong]) -> Result<(), Left> {
+    let mut stripes: Vec<Wrong> = wrong.to_vec();
+    stripes.sort_unstable_by_key(|one| (one.stripe, one.member));
+    let mut runs: BTreeMap<(VolumeId, u8), Vec<(u32, u32)>> = BTreeMap::new();
+    for one in &stripes {
+        let runs = runs.entry((one.volume, one.member)).or_default();
+        match runs.last_mut() {
+            Some((_, last)) if last.checked_add(1) == Some(one.stripe) => *last = one.stripe,
+            _ => runs.push((one.stripe, one.stripe)),
+        }
+    }
+    let rows = runs.into_iter().flat_map(|((volume, member), runs)| {
+        let row = move |(first, last)| LedgerRow {
+            volume,
+            member,
+            what: LedgerRange::stripes(blob, first..=last),
+        };
+        runs.into_iter().map(row)
+    });
+    let mut rows: Vec<((u32, u8), LedgerRow)> = rows.map(|row| (place(&row), row)).collect();
+    rows.sort_unstable_by_key(|row| row.0);
+    for rows in rows.chunks(ROWS_MAX) {
+        let rows = rows.iter().map(|row| row.1.clone()).collect();
+        let command = RootCommand::ReportFaults(rows);
+        let told = context.metadata.root(context.request(), command).await?;
+        told.map_err(Left::Refused)?;
+    }
+    Ok(())
+}
+
+/// Where a row begins: first those of the first stripes.
+const fn place(row: &LedgerRow) -> (u32, u8) {
+    match row.what {
+        LedgerRange::Whole => (0, row.member),
+        LedgerRange::Stripes { first, .. } => (first, row.member),
+    }
+}

@@ -1,0 +1,326 @@
+//! Logs that are gone: removed under the node, lost by a file system check, without a head that can
+//! be read.
+//!
+//! That a log is gone is made durable by a new one, whose first record says so (`Body::Lost`):
+//! it counts as damaged until the other members told what the shard should hold, and that was
+//! rebuilt (PROTOCOLS 22). It is noticed by the index, which forgets a log before it is dropped, by
+//! a look at the folder, and by the node, which knows from the root group what a drive should have.
+//!
+//! The node has to ask others whether a shard without a log ever had one, and nobody waits for that
+//! with a write. So a log that is made meanwhile says first that this was not known
+//! (`Body::Doubt`): the new log hides no loss, whatever becomes of the index and the node.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use enfilade_placement::{DriveId, Epoch};
+
+use crate::api::read::Knows;
+use crate::drive::{Drive, DriveError, DriveFile, Open};
+use crate::engine::commit::{Alone, Work};
+use crate::engine::log::{HEAD_LEN, Log, encode_head, write_record};
+use crate::engine::record::{Body, Record};
+use crate::engine::recover::RecoverError;
+use crate::engine::rows::{LogId, Placed, Rows, ShardKey, ShardRow};
+use crate::engine::{Engine, EngineError, SHARDS, ShardStats, lock};
+
+/// Makes the log of a shard whose earlier one is gone; durable when this returns. Epochs below that
+/// of the earlier one are refused.
+pub(crate) fn begin_anew(
+    drive: &dyn Drive,
+    rows: &Rows<'_>,
+    (id, log): (DriveId, LogId),
+    epoch: Epoch,
+    now_ms: u64,
+) -> Result<(Log, Arc<dyn DriveFile>), RecoverError> {
+    let LogId { key, incarnation } = log;
+    let file = drive.open(&key.file(), Open::New)?;
+    let (bytes, record, header_len) = beginning((id, log), epoch, Body::Lost);
+    let placed = Placed {
+        record: &record,
+        offset: HEAD_LEN,
+        header_len,
+    };
+    write_record(file.as_ref(), 0, &bytes, &[])?;
+    file.sync()?;
+    drive.sync_folder(SHARDS)?;
+    let mut row = ShardRow {
+        incarnation,
+        position: HEAD_LEN,
+        ..ShardRow::default()
+    };
+    rows.apply(&mut row, &placed, now_ms)?;
+    let log = Log {
+        tail: row.position,
+        sequence: row.sequence,
+        epoch,
+        proven: HEAD_LEN,
+        exists: true,
+        named: true,
+        row,
+    };
+    Ok((log, file))
+}
+
+/// The head and the first record of a log, which holds no fragments; and the length of its header.
+fn beginning(
+    (id, LogId { key, incarnation }): (DriveId, LogId),
+    epoch: Epoch,
+    body: Body,
+) -> (Vec<u8>, Record, usize) {
+    let mut record = Record {
+        sequence: 0,
+        synced: HEAD_LEN,
+        volume: key.volume,
+        member: key.member,
+        epoch,
+        padding: 0,
+        body,
+    };
+    let mut header = record.encode(incarnation, HEAD_LEN);
+    record.pad(&mut header, incarnation, HEAD_LEN);
+    let end = HEAD_LEN + record.span(header.len());
+    let mut bytes = encode_head(incarnation, id, key);
+    bytes.extend_from_slice(&header);
+    bytes.resize(usize::try_from(end).unwrap_or(8192), 0);
+    (bytes, record, header.len())
+}
+
+/// The beginning of a log that may take the place of one that is gone, and the log with it; to be
+/// synced with what comes after it.
+pub(crate) fn in_doubt(id: DriveId, log: LogId) -> (Vec<u8>, Log) {
+    let (bytes, record, _) = beginning((id, log), Epoch::default(), Body::Doubt);
+    let mut log = Log::new(log.incarnation);
+    log.row.doubtful = true;
+    log.tail = bytes.len() as u64;
+    log.row.waste = log.tail - HEAD_LEN;
+    log.sequence = record.sequence + 1;
+    (bytes, log)
+}
+
+/// Shards without a log that may have had one.
+#[derive(Default)]
+pub(crate) struct Suspects {
+    pub(crate) shards: Mutex<BTreeSet<ShardKey>>,
+    /// Shards in doubt that lack nothing that is referenced. Found out again after a restart.
+    narrowed: Mutex<BTreeSet<ShardKey>>,
+    /// Whether the logs were compared with all volumes since the drive was opened.
+    compared: AtomicBool,
+}
+
+/// A shard whose log is not where it should be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Gone {
+    /// The shard.
+    pub key: ShardKey,
+    /// The log that the engine believes it has; none: it knows of none.
+    log: Option<LogId>,
+}
+
+impl Gone {
+    /// A shard of which the engine knows no log.
+    pub const fn unknown(key: ShardKey) -> Self {
+        Self { key, log: None }
+    }
+}
+
+impl Engine {
+    /// The shards whose logs are not in their folder any more.
+    ///
+    /// # Errors
+    /// When the drive failed.
+    pub async fn gone(self: &Arc<Self>) -> Result<Vec<Gone>, EngineError> {
+        self.blocking(|engine| {
+            engine.check_alive()?;
+            let known: Vec<ShardKey> = engine.shards().iter().map(|shard| shard.key).collect();
+            let names = engine.drive().list(SHARDS);
+            let names: BTreeSet<String> = names
+                .map_err(|error| engine.fail(&error))?
+                .into_iter()
+                .collect();
+            let is_there = |key: &ShardKey| {
+                let file = key.file();
+                file.strip_prefix(SHARDS)
+                    .and_then(|name| name.strip_prefix('/'))
+                    .is_some_and(|name| names.contains(name))
+            };
+            let absent = known.into_iter().filter(|key| !is_there(key));
+            Ok(absent
+                .map(|key| Gone {
+                    key,
+                    log: engine.log_id(key),
+                })
+                .collect())
+        })
+        .await
+    }
+
+    /// Notes shards without a log that may have had one: a log that is made of one of them says so,
+    /// durably, until [`Engine::trust`] or [`Engine::lose`] ends the doubt.
+    pub fn suspect(&self, shards: impl IntoIterator<Item = ShardKey>) {
+        lock(&self.suspects.shards).extend(shards);
+    }
+
+    /// Every volume's shards on this drive were compared with its logs, and those without one
+    /// noted.
+    pub(crate) fn set_compared(&self) {
+        self.suspects.compared.store(true, Ordering::Release);
+    }
+
+    /// Before a fence may make the log of a shard: as long as the drive was not compared, that log
+    /// may take the place of one that is gone.
+    pub(crate) fn suspect_unseen(&self, key: ShardKey) {
+        if !self.suspects.compared.load(Ordering::Acquire) && self.shard_stats(key).is_none() {
+            self.suspect([key]);
+        }
+    }
+
+    /// Shards of which it is not known whether a log is gone: without a log, or with a new one.
+    pub fn in_doubt(&self) -> Vec<ShardKey> {
+        let suspects: Vec<ShardKey> = lock(&self.suspects.shards).iter().copied().collect();
+        let holds_nothing = |key: &ShardKey| {
+            let shard = self.shard_stats(*key);
+            shard.is_none_or(|shard| shard.is_empty() && !shard.doubtful)
+        };
+        let doubtful = self.shards().into_iter().filter(|shard| shard.doubtful);
+        let doubtful = doubtful.map(|shard| shard.key);
+        let suspects = suspects.into_iter().filter(holds_nothing);
+        suspects.chain(doubtful).collect()
+    }
+
+    /// These shards, and no others, are in doubt only for blobs that nothing references.
+    pub(crate) fn set_narrowed(&self, shards: BTreeSet<ShardKey>) {
+        *lock(&self.suspects.narrowed) = shards;
+    }
+
+    /// How much a shard of this drive knows of what it was given.
+    pub(crate) fn knows(&self, shard: &ShardStats) -> Knows {
+        if shard.damaged > 0 {
+            Knows::Part
+        } else if !shard.doubtful {
+            Knows::All
+        } else if lock(&self.suspects.narrowed).contains(&shard.key) {
+            Knows::Referenced
+        } else {
+            Knows::InDoubt
+        }
+    }
+
+    /// No log of a shard is gone, as all know who could. An index that is built anew doubts again.
+    ///
+    /// # Errors
+    /// When the drive failed.
+    pub async fn trust(self: &Arc<Self>, key: ShardKey) -> Result<(), EngineError> {
+        self.alone(key, move |engine| {
+            engine.check_alive()?;
+            lock(&engine.suspects.shards).remove(&key);
+            let Some(shard) = engine.shard(key, false) else {
+                return Ok(());
+            };
+            let mut log = lock(&shard.log);
+            if !log.row.doubtful {
+                return Ok(());
+            }
+            log.row.doubtful = false;
+            engine.told(
+                engine
+                    .rows()
+                    .put_shard(key.log(log.row.incarnation), &log.row),
+            )
+        })
+        .await
+    }
+
+    /// Enters a shard's log as gone, durably, unless it is there after all; whether it was entered.
+    /// One that was made when this was in doubt goes on, and what it lacks is entered. Epochs below
+    /// this one, and below that of the log, are refused from then on.
+    ///
+    /// # Errors
+    /// When the drive failed, or has no room.
+    pub async fn lose(self: &Arc<Self>, gone: Gone, epoch: Epoch) -> Result<bool, EngineError> {
+        let key = gone.key;
+        if self
+            .alone(key, move |engine| engine.lose_now(gone, epoch))
+            .await?
+        {
+            return Ok(true);
+        }
+        if gone.log.is_some() || !self.in_doubt().contains(&key) {
+            return Ok(false);
+        }
+        self.order(key, Work::Lost(epoch)).await?;
+        tracing::error!(drive = %self.id, ?key, "a log is gone; what it held is to be rebuilt");
+        Ok(true)
+    }
+
+    /// Does something on the committer's thread, amid no group.
+    async fn alone<T: Clone + Default + Send + 'static>(
+        self: &Arc<Self>,
+        key: ShardKey,
+        act: impl FnOnce(&Self) -> Result<T, EngineError> + Send + 'static,
+    ) -> Result<T, EngineError> {
+        let outcome = Arc::new(Mutex::new(Ok(T::default())));
+        let (told, engine) = (Arc::clone(&outcome), Arc::clone(self));
+        let act = move || *lock(&told) = act(&engine);
+        self.order(key, Work::Alone(Alone::new(act))).await?;
+        lock(&outcome).clone()
+    }
+
+    /// On the committer's thread.
+    fn lose_now(&self, Gone { key, log: old }: Gone, epoch: Epoch) -> Result<bool, EngineError> {
+        self.check_alive()?;
+        if self.log_id(key) != old {
+            return Ok(false);
+        }
+        match self.drive.open(&key.file(), Open::Existing) {
+            Ok(_) if old.is_some() => return Ok(false),
+            // Left by a creation that failed, and holds nothing: else the engine would know it.
+            Ok(_) => self
+                .drive
+                .remove(&key.file())
+                .map_err(|error| self.fail(&error))?,
+            Err(DriveError::NotFound(_)) => {}
+            Err(error) => return Err(self.fail(&error)),
+        }
+        let before = self
+            .shard(key, false)
+            .map_or_else(Log::default, |shard| shard.log());
+        let new = key.log(self.host.env.random.next_u64());
+        let epoch = epoch.max(before.epoch);
+        let begun = begin_anew(
+            self.drive(),
+            &self.rows(),
+            (self.id, new),
+            epoch,
+            self.clock_ms(),
+        );
+        if begun.is_err() {
+            // What is half made would be taken for the log.
+            let _ = self.drive().remove(&key.file());
+        }
+        let (log, file) = begun.map_err(|error| match error {
+            RecoverError::Log(crate::engine::log::LogError::Drive(DriveError::NoSpace)) => {
+                EngineError::Full
+            }
+            RecoverError::Log(crate::engine::log::LogError::Drive(error))
+                if error.lacks_descriptors() =>
+            {
+                self.fail(&error)
+            }
+            error => self.fail_with(error.to_string()),
+        })?;
+        tracing::error!(drive = %self.id, ?key, "a log is gone; what it held is to be rebuilt");
+        if let Some(shard) = self.shard(key, true) {
+            lock(&shard.unpunched).clear();
+            shard.publish(log);
+        }
+        self.keep_file(new, &file);
+        *lock(&self.space) = None;
+        self.faults_found.fetch_add(1, Ordering::AcqRel);
+        if let Some(old) = old {
+            self.told(self.rows().clear_log(old))?;
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,6 @@
+//! Health.
+
+pub(super) mod corruption;
+pub(super) mod io_stats;
+pub(super) mod missing_logs;
+pub(super) mod probe;

@@ -1,0 +1,313 @@
+//! How fast moves go onto and from one drive, in bytes: not faster than the ceiling that operators
+//! set, and in the time that moves have ([`super::share`]); below the floor at any time.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use enfilade_cluster::api::tuning::Tuning;
+
+use super::background::Paced;
+
+/// The longest that one step waits at a time: what operators set is looked at in between.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Waits shorter than this are none.
+const PAUSE_MIN: Duration = Duration::from_micros(100);
+/// Steps that were given up owe others no more than what goes in so many seconds.
+const DEBT_SECONDS: f64 = 30.0;
+
+/// Floor and ceiling, in bytes a second, as operators set them.
+#[derive(Debug)]
+pub(crate) struct PaceBounds {
+    floor: AtomicU64,
+    ceiling: AtomicU64,
+}
+
+impl Default for PaceBounds {
+    fn default() -> Self {
+        let tuning = Tuning::default();
+        Self {
+            floor: AtomicU64::new(tuning.pace_floor),
+            ceiling: AtomicU64::new(tuning.pace_ceiling),
+        }
+    }
+}
+
+impl PaceBounds {
+    /// Follows what an operator has set.
+    pub(crate) fn set(&self, tuning: &Tuning) {
+        self.floor.store(tuning.pace_floor, Ordering::Relaxed);
+        self.ceiling.store(tuning.pace_ceiling, Ordering::Relaxed);
+    }
+
+    /// For moves, or repair, which has a floor of its own.
+    fn get(&self, paced: Paced) -> (u64, f64) {
+        let floor = self.floor.load(Ordering::Relaxed).max(1);
+        let floor = match paced {
+            Paced::Moves => floor,
+            Paced::Repair(least) => floor.max(least),
+        };
+        let ceiling = self.ceiling.load(Ordering::Relaxed).max(floor);
+        (floor, ceiling as f64)
+    }
+}
+
+/// The pace of one drive.
+#[derive(Debug, Default)]
+pub(crate) struct Pacer(Mutex<Pacing>);
+
+#[derive(Debug, Default)]
+struct Pacing {
+    moves: Lane,
+    repair: Lane,
+    /// Bytes that went in the second that goes on, and in the one before.
+    second: u64,
+    went: u64,
+    before: u64,
+}
+
+/// Bytes that go one after another.
+#[derive(Debug, Default)]
+struct Lane {
+    /// Bytes that were asked for since ever, and those of them that have gone at a time.
+    asked: f64,
+    gone: f64,
+    at: Duration,
+    /// Bytes of the second that goes on.
+    went: u64,
+    /// The first second that owes nothing to a step that was larger than the floor.
+    even: u64,
+}
+
+impl Lane {
+    /// Whether bytes are within the floor of a second. A step that is larger has the floor of as
+    /// many seconds as it needs.
+    const fn is_below(&self, second: u64, bytes: u64, floor: u64) -> bool {
+        second >= self.even && (self.went == 0 || self.went.saturating_add(bytes) <= floor)
+    }
+
+    fn go_on(&mut self, now: Duration, rate: f64) {
+        let time = now.saturating_sub(self.at).as_secs_f64();
+        self.gone = (self.gone + time * rate).min(self.asked);
+        self.at = self.at.max(now);
+    }
+
+    /// Asks for bytes; where among all of them they begin.
+    fn ask(&mut self, bytes: u64, rate: f64) -> f64 {
+        self.gone = self.gone.max(self.asked - rate * DEBT_SECONDS);
+        let begin = self.asked;
+        self.asked += bytes as f64;
+        begin
+    }
+}
+
+/// The place of some bytes among all that move.
+#[derive(Debug)]
+pub(crate) struct Ticket {
+    begin: f64,
+    bytes: u64,
+    paced: Paced,
+}
+
+impl Pacer {
+    /// Has so many bytes wait for their turn. Those of all moves of the drive go one after another,
+    /// those of repair beside them.
+    pub(crate) fn ask(
+        &self,
+        now: Duration,
+        bytes: u64,
+        paced: Paced,
+        bounds: &PaceBounds,
+    ) -> Ticket {
+        let (_, ceiling) = bounds.get(paced);
+        let mut pacing = self.lock();
+        let lane = pacing.lane(paced);
+        lane.go_on(now, ceiling);
+        Ticket {
+            begin: lane.ask(bytes, ceiling),
+            bytes,
+            paced,
+        }
+    }
+
+    /// For how long bytes wait for the ceiling before they ask again; none: they may go.
+    pub(crate) fn wait(
+        &self,
+        now: Duration,
+        ticket: &Ticket,
+        bounds: &PaceBounds,
+    ) -> Option<Duration> {
+        let (_, ceiling) = bounds.get(ticket.paced);
+        let mut pacing = self.lock();
+        let lane = pacing.lane(ticket.paced);
+        lane.go_on(now, ceiling);
+        let left = (ticket.begin - lane.gone) / ceiling;
+        let left = Duration::from_secs_f64(left.clamp(0.0, PAUSE_MAX.as_secs_f64()));
+        (left >= PAUSE_MIN).then_some(left)
+    }
+
+    /// Whether bytes are within the floor of a second, so that they wait for no clients.
+    pub(crate) fn is_below(&self, second: u64, ticket: &Ticket, bounds: &PaceBounds) -> bool {
+        let (floor, _) = bounds.get(ticket.paced);
+        let mut pacing = self.lock();
+        pacing.turn_to(second);
+        let lane = pacing.lane(ticket.paced);
+        lane.is_below(second, ticket.bytes, floor)
+    }
+
+    /// Bytes go, in a second. Returns whether they take of the time that moves have: all do but
+    /// those of repair within its floor, which are taken from clients.
+    pub(crate) fn go(&self, second: u64, ticket: &Ticket, bounds: &PaceBounds) -> bool {
+        let (floor, _) = bounds.get(ticket.paced);
+        let mut pacing = self.lock();
+        pacing.turn_to(second);
+        let lane = pacing.lane(ticket.paced);
+        let shares = ticket.paced == Paced::Moves || !lane.is_below(second, ticket.bytes, floor);
+        lane.went += ticket.bytes;
+        if ticket.bytes > floor {
+            lane.even = second.saturating_add(ticket.bytes.div_ceil(floor));
+        }
+        pacing.went += ticket.bytes;
+        shares
+    }
+
+    /// Bytes that went in the last whole second.
+    pub(crate) fn rate(&self, second: u64) -> u64 {
+        let mut pacing = self.lock();
+        pacing.turn_to(second);
+        pacing.before
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Pacing> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Pacing {
+    const fn lane(&mut self, paced: Paced) -> &mut Lane {
+        match paced {
+            Paced::Moves => &mut self.moves,
+            Paced::Repair(_) => &mut self.repair,
+        }
+    }
+
+    fn turn_to(&mut self, second: u64) {
+        if second == self.second {
+            return;
+        }
+        if second < self.second {
+            // The wall clock was set back.
+            (self.moves.even, self.repair.even) = (0, 0);
+        }
+        let next = second == self.second.wrapping_add(1);
+        self.before = if next { self.went } else { 0 };
+        (self.second, self.went) = (second, 0);
+        (self.moves.went, self.repair.went) = (0, 0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How long bytes that were asked for at a time wait in all, when nobody else comes.
+    fn whole(pacer: &Pacer, bounds: &PaceBounds, ticket: &Ticket, asked: Duration) -> f64 {
+        let mut now = asked;
+        while let Some(wait) = pacer.wait(now, ticket, bounds) {
+            now += wait;
+        }
+        (now - asked).as_secs_f64()
+    }
+
+    fn fixed(rate: u64) -> PaceBounds {
+        let bounds = PaceBounds::default();
+        bounds.set(&Tuning {
+            pace_floor: rate,
+            pace_ceiling: rate,
+            ..Tuning::default()
+        });
+        bounds
+    }
+
+    #[test]
+    fn bytes_of_all_moves_go_one_after_another_and_repair_waits_for_no_others() {
+        let (pacer, bounds) = (Pacer::default(), fixed(8 << 20));
+        let now = Duration::from_secs(100);
+        let (moves, repair) = (Paced::Moves, Paced::Repair(64 << 20));
+        let asked = [
+            (8 << 20, moves, 0.0),
+            (16 << 20, moves, 1.0),
+            (8 << 20, repair, 0.0),
+            (8 << 20, repair, 0.125),
+            (8 << 20, moves, 3.0),
+        ];
+        let tickets = asked.map(|(bytes, paced, wait)| {
+            let ticket = pacer.ask(now, bytes, paced, &bounds);
+            (ticket, wait)
+        });
+        for (ticket, wait) in &tickets {
+            let waited = whole(&pacer, &bounds, ticket, now);
+            assert!((waited - wait).abs() < 0.01, "{ticket:?}: {waited}");
+        }
+    }
+
+    #[test]
+    fn what_was_given_up_at_a_tiny_rate_is_not_owed_for_ever() {
+        let (pacer, bounds) = (Pacer::default(), fixed(100));
+        let now = Duration::from_secs(100);
+        for _ in 0..1000 {
+            pacer.ask(now, 1 << 20, Paced::Moves, &bounds);
+        }
+        bounds.set(&Tuning {
+            pace_floor: 1 << 20,
+            pace_ceiling: 1 << 20,
+            ..Tuning::default()
+        });
+        let ticket = pacer.ask(now, 1 << 20, Paced::Moves, &bounds);
+        let wait = whole(&pacer, &bounds, &ticket, now);
+        assert!((0.0..1.1).contains(&wait), "{wait}");
+    }
+
+    #[test]
+    fn within_the_floor_of_each_second_bytes_wait_for_no_clients() {
+        let (pacer, bounds) = (Pacer::default(), fixed(1 << 20));
+        let now = Duration::from_secs(100);
+        let ask = |paced| pacer.ask(now, 600 << 10, paced, &bounds);
+        let first = ask(Paced::Moves);
+        assert!(pacer.is_below(7, &first, &bounds));
+        pacer.go(7, &first, &bounds);
+        assert!(!pacer.is_below(7, &ask(Paced::Moves), &bounds));
+        assert!(pacer.is_below(7, &ask(Paced::Repair(64 << 20)), &bounds));
+        assert!(pacer.is_below(8, &ask(Paced::Moves), &bounds));
+        assert_eq!((pacer.rate(8), pacer.rate(10)), (600 << 10, 0));
+    }
+
+    #[test]
+    fn repair_beyond_its_floor_takes_of_the_time_that_moves_have() {
+        let (pacer, bounds) = (Pacer::default(), fixed(1 << 20));
+        let shares = |second, paced| {
+            let ticket = pacer.ask(Duration::ZERO, 1 << 20, paced, &bounds);
+            pacer.go(second, &ticket, &bounds)
+        };
+        let repairs = [7, 7, 7, 8].map(|second| shares(second, Paced::Repair(2 << 20)));
+        assert_eq!(repairs, [false, false, true, false]);
+        assert!(shares(8, Paced::Moves));
+    }
+
+    #[test]
+    fn steps_larger_than_the_floor_have_it_too() {
+        let (pacer, bounds) = (Pacer::default(), fixed(1 << 20));
+        let ask = || pacer.ask(Duration::from_secs(100), 5 << 19, Paced::Moves, &bounds);
+        let go = |second| {
+            let step = ask();
+            let below = pacer.is_below(second, &step, &bounds);
+            if below {
+                pacer.go(second, &step, &bounds);
+            }
+            below
+        };
+        let went: Vec<u64> = (10..20).filter(|second| go(*second)).collect();
+        assert_eq!(went, [10, 13, 16, 19]);
+        assert!(go(2), "the clock was set back");
+    }
+}
