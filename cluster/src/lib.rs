@@ -22,3 +22,4 @@ pub mod settings;
 mod simulation;
 mod typed;
 pub mod wire;
+pub mod workers;

@@ -82,6 +82,10 @@ pub struct Metrics {
     /// What a restore left to be done, 0 nothing, 1 the cluster is only read until an operator
     /// ends that, 2 what no record names is kept (PROTOCOLS 9).
     pub recovery: IntGauge,
+    /// 0 while an instance of a supervised worker waits for its restart, otherwise 1.
+    pub worker_up: IntGaugeVec,
+    /// Panics of supervised workers, by worker name.
+    pub worker_panics: IntCounterVec,
     leads_root: AtomicBool,
     registry: Registry,
 }
@@ -157,6 +161,21 @@ fn of_device(maker: &Maker) -> prometheus::Result<[IntGauge; 4]> {
     ])
 }
 
+/// The liveness gauge and the panic counter of supervised workers.
+fn of_workers(maker: &Maker) -> prometheus::Result<(IntGaugeVec, IntCounterVec)> {
+    let up = maker.gauges(
+        "enfilade_cluster_worker_up",
+        "0 while a background worker waits for its restart after a panic, otherwise 1",
+        "worker",
+    )?;
+    let panics = Opts::new(
+        "enfilade_cluster_worker_panics_total",
+        "Panics of background workers",
+    );
+    let panics = maker.register(IntCounterVec::new(panics, &["worker"])?)?;
+    Ok((up, panics))
+}
+
 impl Metrics {
     /// Whether this process leads the root group.
     pub fn leads_root(&self) -> bool {
@@ -215,14 +234,12 @@ impl Metrics {
         let timed = |name: &str, help: &str| maker.histogram(name, help, seconds());
         let held = "enclosures held from going out by the brake";
         let [device_capacity, device_used, device_reserved, device_room] = of_device(&maker)?;
+        let (worker_up, worker_panics) = of_workers(&maker)?;
         Ok(Self {
             call_seconds: maker.register(call_seconds)?,
             call_errors: maker.register(call_errors)?,
             log_sync_seconds: timed("enfilade_cluster_log_sync_seconds", "one batch of the log")?,
-            forget_seconds: timed(
-                "enfilade_cluster_forget_seconds",
-                "a compaction of removed rows",
-            )?,
+            forget_seconds: timed("enfilade_cluster_forget_seconds", "tombstone compaction")?,
             bucket_objects: maker.gauges(
                 "enfilade_cluster_bucket_objects",
                 "keys with an object, in partitions led here",
@@ -268,6 +285,8 @@ impl Metrics {
             shortfall: maker.gauge("enfilade_cluster_shortfall_bytes", "not to be rebuilt")?,
             maintained: maker.gauge("enfilade_cluster_maintained_enclosures", "not given up")?,
             recovery: maker.gauge("enfilade_cluster_recovery", "1: only read, 2: kept")?,
+            worker_up,
+            worker_panics,
             leads_root: AtomicBool::new(false),
             registry: maker.0,
         })
