@@ -6,23 +6,24 @@ SHELL := /bin/bash
 # A Rust that set-up has just installed is not on the caller's PATH yet.
 export PATH := $(or $(CARGO_HOME),$(HOME)/.cargo)/bin:$(PATH)
 CARGO_FLAGS := --release --locked
+TEST_FLAGS := $(CARGO_FLAGS) --config .cargo/test.toml --workspace --no-fail-fast
 
 .PHONY: up test test-clients soak check setup
 .DEFAULT_GOAL := up
 
 # ARGS go to `enfilade up`: make up ARGS="--processes --s3 0.0.0.0:9000"
 up: setup
-	cargo build $(CARGO_FLAGS)
+	scripts/build.sh build $(CARGO_FLAGS)
 	@exec "$${CARGO_TARGET_DIR:-target}/release/enfilade" up $(ARGS)
 
-# ARGS go to `cargo test`: make test ARGS="-p enfilade-placement"
+# ARGS go to `cargo test`: make test ARGS="--test s3", make test ARGS="--lib path::"
 test: setup
-	cargo test $(CARGO_FLAGS) --workspace --no-fail-fast $(ARGS)
+	scripts/build.sh test $(TEST_FLAGS) $(ARGS)
 
 # Installs pyarrow, s3cmd, boto3 and mc outside the checkout, and tests them against `enfilade up`.
 # ARGS go to pytest: make test-clients ARGS="-k parquet"
 test-clients: setup
-	cargo build $(CARGO_FLAGS)
+	scripts/build.sh build $(CARGO_FLAGS)
 	scripts/test-clients.sh "$${CARGO_TARGET_DIR:-target}/release/enfilade" $(ARGS)
 
 # The same tests with the long sequences and many seeds that do not fit into `make test`, then real
@@ -31,8 +32,9 @@ test-clients: setup
 # a cluster grows and shrinks under load, and what that costs clients is measured. The gray failures
 # follow. FROM adds a rolling upgrade from an older program: make soak FROM=/path/to/enfilade
 soak: setup
-	ENFILADE_SOAK=1 cargo test $(CARGO_FLAGS) --workspace --no-fail-fast $(ARGS)
-	cargo build $(CARGO_FLAGS)
+	@seed=$${PROPTEST_RNG_SEED:-$$RANDOM}; echo "PROPTEST_RNG_SEED=$$seed"; \
+	  ENFILADE_SOAK=1 PROPTEST_RNG_SEED=$$seed scripts/build.sh test $(TEST_FLAGS) $(ARGS)
+	scripts/build.sh build $(CARGO_FLAGS)
 	cargo run $(CARGO_FLAGS) -p chaos -- run enclosure-loss --pairs all
 	cargo run $(CARGO_FLAGS) -p chaos -- run power-loss --rounds 10
 	cargo run $(CARGO_FLAGS) -p chaos -- run power-cut --cuts 50

@@ -16,6 +16,12 @@ sum=$(sha256sum "${files[@]}" | sha256sum)
 mkdir -p "$target"
 if [ "$(cat "$stamp" 2>/dev/null)" != "$sum" ]; then
   printf '%s\n' "$sum" >"$stamp.new"
+  # Without a stamp, a plain `cargo build` may have filled the folder from these very files. The
+  # stamp then takes the time of the newest file, so that such a build stays up to date.
+  if [ ! -e "$stamp" ]; then
+    newest=$(stat --format='%.9Y' "${files[@]}" | sort -n | tail -n 1)
+    touch --date="@$newest" "$stamp.new"
+  fi
   mv "$stamp.new" "$stamp"
 fi
 touch --no-create --reference="$stamp" "${files[@]}"

@@ -70,3 +70,17 @@ fn a_build_folder_that_does_not_exist_yet_is_made() {
     run(&clone_with("a"), &target);
     assert!(target.join("third-party.stamp").exists());
 }
+
+#[test]
+fn the_first_run_makes_no_file_newer_than_an_earlier_cargo_build() {
+    let target = tempfile::tempdir().expect("a temporary folder");
+    let clone = clone_with("a");
+    let cloned = SystemTime::UNIX_EPOCH + Duration::new(1_000_000_000, 123_456_789);
+    let source = fs::File::open(file(&clone)).expect("the file");
+    source
+        .set_modified(cloned)
+        .expect("the time is ours to set");
+    for _ in 0..2 {
+        assert!(run(&clone, target.path()) <= cloned);
+    }
+}

@@ -61,12 +61,26 @@ const DOORS: [(&str, &str, &[&str]); 3] = [
     (
         "storage-node/src/",
         "enfilade_cluster",
-        &["api", "client", "connections", "descriptors", "env"],
+        &[
+            "api",
+            "client",
+            "connections",
+            "descriptors",
+            "env",
+            "workers",
+        ],
     ),
     (
         "gateway/src/",
         "enfilade_cluster",
-        &["api", "client", "connections", "descriptors", "env"],
+        &[
+            "api",
+            "client",
+            "connections",
+            "descriptors",
+            "env",
+            "workers",
+        ],
     ),
     (
         "gateway/src/",

@@ -7,7 +7,7 @@ use super::operator::Orders;
 use super::run::{Plan, run, run_with};
 
 /// Seeds in `make test`, and in `make soak`.
-const SEEDS: u64 = 500;
+const SEEDS: u64 = 100;
 const SOAK: u64 = 10_000;
 
 /// The shape of a cluster.

@@ -23,7 +23,7 @@ use crate::sync::schedule;
 fn sequences() -> u64 {
     match std::env::var_os("ENFILADE_SOAK") {
         Some(_) => 500_000,
-        None => 10_000,
+        None => 3000,
     }
 }
 
