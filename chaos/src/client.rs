@@ -1,7 +1,7 @@
-//! The store as a client sees it: one request, one attempt, one answer.
+//! The client interface of the store. Each request is attempted once.
 //!
-//! Nothing here repeats a request, because a repeat would hide what the first attempt did. An
-//! answer that leaves the outcome open is reported as such.
+//! A retry would hide the effect of the first attempt. An ambiguous response is reported as an
+//! unknown outcome.
 
 mod connector;
 #[cfg(test)]
@@ -19,14 +19,14 @@ use crate::workload::body::Body;
 
 pub(crate) use s3::S3;
 
-/// Why there is no success to report.
+/// The reason why an operation did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
     /// The condition did not hold; nothing was written.
     Conflict,
-    /// Refused for good; nothing was written.
+    /// The request was definitely refused; nothing was written.
     Refused(String),
-    /// The outcome is open.
+    /// The outcome is unknown.
     Unknown(String),
 }
 
@@ -40,7 +40,7 @@ impl From<Failure> for Outcome {
     }
 }
 
-/// Whether a write may replace what is there.
+/// The precondition of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Condition {
     None,
@@ -51,10 +51,10 @@ pub(crate) enum Condition {
 /// A bucket of objects. `Ok` of a write means that it was acked.
 #[async_trait]
 pub(crate) trait Store: Send + Sync {
-    /// Writes an object; the ETag that was answered, without quotes.
+    /// Writes an object and returns its ETag, without quotes.
     async fn put(&self, key: &str, body: Body, condition: Condition) -> Result<String, Failure>;
 
-    /// Deletes an object; deleting what is absent is a success too.
+    /// Deletes an object. Deleting a missing key succeeds.
     async fn delete(&self, key: &str) -> Result<(), Failure>;
 
     /// Reads a whole object, to its last byte; `None` when there is no such key.
@@ -63,6 +63,6 @@ pub(crate) trait Store: Send + Sync {
     /// Reads some bytes of an object.
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Option<Bytes>, Failure>;
 
-    /// All pages of a listing, in the order in which they came.
+    /// Returns all pages of a listing, in the order received.
     async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Failure>;
 }

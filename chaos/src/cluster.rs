@@ -26,7 +26,7 @@ pub(crate) use run_file::Enclosure;
 use run_file::RunFile;
 pub(crate) use sockets::Sockets;
 
-/// Between two looks at a cluster that is awaited.
+/// Polling interval while waiting for a cluster.
 const LOOK: Duration = Duration::from_millis(200);
 
 /// The root credentials of the cluster under test.
@@ -36,7 +36,7 @@ pub(crate) struct Login {
     pub(crate) password: String,
 }
 
-/// What the cluster is made of.
+/// The topology and limits of a cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Shape {
     pub(crate) enclosures: u32,
@@ -45,11 +45,11 @@ pub(crate) struct Shape {
     pub(crate) profile: String,
     /// Whether each enclosure is a process of its own.
     pub(crate) processes: bool,
-    /// How many files it may open, unless as many as this process.
+    /// The open file limit; `None` inherits it.
     pub(crate) files: Option<u64>,
-    /// Bytes of a shard at which its volume is sealed, unless as many as by default.
+    /// The shard size at which a volume is sealed; `None` for the default.
     pub(crate) volume_target: Option<String>,
-    /// What each drive may hold; none: a share of the file system.
+    /// The capacity of each drive; `None` for a share of the file system.
     pub(crate) drive_capacity: Option<String>,
 }
 
@@ -83,9 +83,9 @@ impl Deployment for Cluster {
 #[derive(Debug)]
 pub(crate) struct Cluster {
     binary: PathBuf,
-    /// Where its log is.
+    /// The folder of the log.
     folder: PathBuf,
-    /// Where everything else is.
+    /// The data folder.
     data: PathBuf,
     shape: Shape,
     login: Login,
@@ -113,8 +113,7 @@ impl Cluster {
         }
     }
 
-    /// Starts the cluster, the one that is already in its folder or a new one, and waits until it
-    /// is healthy.
+    /// Starts the cluster, creating it if necessary, and waits until it is healthy.
     pub(crate) async fn up(&mut self, patience: Duration) -> anyhow::Result<()> {
         self.launch()?;
         self.ready(patience).await
@@ -174,7 +173,7 @@ impl Cluster {
                 self.parent = None;
                 bail!("`enfilade up` ended with {status}:\n{}", self.log_tail());
             }
-            // The file of an earlier life names another process.
+            // The file of an earlier run names another process.
             let run = RunFile::read(&self.data).unwrap_or_default();
             if run.pid == pid && run.admin.is_some() {
                 self.run = run;
@@ -196,7 +195,7 @@ impl Cluster {
         parent.context("the cluster does not run")
     }
 
-    /// What the program says that such a cluster may use with so many clients.
+    /// The output of `enfilade memory` for this cluster and number of clients.
     pub(crate) async fn explain_memory(&self, clients: u32) -> anyhow::Result<String> {
         let drives = self.shape.enclosures * self.shape.drives;
         let output = Command::new(&self.binary)
@@ -210,7 +209,7 @@ impl Cluster {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Where S3 is served.
+    /// The S3 address.
     pub(crate) fn s3(&self) -> anyhow::Result<SocketAddr> {
         self.run.s3.context("run.json names no address of S3")
     }
@@ -244,8 +243,8 @@ impl Cluster {
         killed
     }
 
-    /// Kills a cluster of one process, whose folder may not answer, calls `killed` when the signal
-    /// is sent, and returns when the process is gone. How it had ended before, if it had.
+    /// Kills a single-process cluster whose file system may hang. Calls `killed` after sending the
+    /// signal and waits for the exit. Returns the exit status if the process had already ended.
     pub(crate) async fn kill_only(
         &mut self,
         killed: impl FnOnce(),
@@ -260,13 +259,13 @@ impl Cluster {
         Ok(ended)
     }
 
-    /// Gives admin commands.
+    /// A client for admin commands.
     pub(crate) fn ask(&self) -> anyhow::Result<Ask> {
         let admin = self.run.admin.context("run.json names no admin address")?;
         Ok(Ask::new(&self.binary, &self.data, admin, Some(&self.login)))
     }
 
-    /// Where everything of the cluster is.
+    /// The data folder.
     pub(crate) fn data(&self) -> &Path {
         &self.data
     }
@@ -278,12 +277,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// What the cluster says about itself.
+    /// The cluster's status.
     pub(crate) async fn status(&self) -> anyhow::Result<Status> {
         self.ask()?.status().await
     }
 
-    /// Ends the cluster as an operator does (SIGTERM), or says why that did not work.
+    /// Stops the cluster with SIGTERM. Fails unless it exits cleanly within `patience`.
     pub(crate) async fn stop(mut self, patience: Duration) -> anyhow::Result<()> {
         let Some(mut parent) = self.parent.take() else {
             return Ok(());
@@ -300,7 +299,7 @@ impl Cluster {
                 );
                 Ok(())
             }
-            // It dies with its handle.
+            // Dropping the handle kills the process.
             Err(_) => bail!(
                 "still running {patience:?} after SIGTERM:\n{}",
                 self.log_tail()

@@ -1,8 +1,7 @@
-//! What the clients did and saw: one line an operation, with the times between which it took
-//! effect.
+//! The history of a run: one line per client operation, with its start and end time.
 //!
-//! The file is the evidence of a run. The checks work on the same operations in memory, so that
-//! whatever a verdict names can be found in the file by its number.
+//! The checks use the same operations in memory, so every operation that a verdict names can be
+//! found in the file by its number.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -13,20 +12,20 @@ use std::time::Instant;
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
 
-/// The client number of the auditor, which reads everything while the load rests.
+/// The client number of the auditor, which reads everything while the load is paused.
 pub(crate) const AUDITOR: u32 = u32::MAX;
 
 /// The client number of the scenario, whose operations are faults.
 pub(crate) const SCENARIO: u32 = u32::MAX - 1;
 
-/// What tells the bytes of one write from those of every other.
+/// The fingerprint of one write's bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Value {
     /// Bytes.
     pub(crate) length: u64,
     /// The first half of SHA-256, in hex.
     pub(crate) digest: String,
-    /// The ETag without quotes: what S3 demands for a write, what was answered for a read.
+    /// The ETag without quotes: the expected one for a write, the received one for a read.
     pub(crate) etag: String,
 }
 
@@ -39,7 +38,7 @@ pub(crate) struct Entry {
     pub(crate) etag: String,
 }
 
-/// What a client asked for, and what it was told.
+/// A request and the data of its response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "lowercase")]
 pub(crate) enum Action {
@@ -56,7 +55,7 @@ pub(crate) enum Action {
     Delete {
         key: String,
     },
-    /// A read of a whole object. `value` is what came, absent when there was no such key.
+    /// A read of a whole object. `value` is `None` if the key did not exist.
     Get {
         key: String,
         value: Option<Value>,
@@ -66,7 +65,7 @@ pub(crate) enum Action {
         prefix: String,
         listed: Vec<Entry>,
     },
-    /// Something that the scenario did to the cluster.
+    /// A fault that the scenario injected.
     Fault {
         what: String,
     },
@@ -89,13 +88,13 @@ impl Action {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "outcome", rename_all = "lowercase")]
 pub(crate) enum Outcome {
-    /// Success was answered: all promises hold from here.
+    /// The server acknowledged success.
     Acked,
     /// The condition of a write did not hold; nothing was written.
     Conflict,
-    /// Refused for good; nothing was written.
+    /// The request was definitely refused; nothing was written.
     Refused { why: String },
-    /// No answer, or one that leaves the outcome open: a write may take effect, now or later.
+    /// No response, or an ambiguous one: a write may take effect, now or later.
     Unknown { why: String },
 }
 
@@ -107,7 +106,7 @@ pub(crate) struct Operation {
     pub(crate) client: u32,
     /// Microseconds since the history began, before the request was sent.
     pub(crate) start: u64,
-    /// Microseconds since the history began, after the answer was complete.
+    /// Microseconds since the history began, after the response was complete.
     pub(crate) end: u64,
     #[serde(flatten)]
     pub(crate) action: Action,
@@ -172,7 +171,7 @@ impl History {
         Begun { number, start }
     }
 
-    /// Records how an operation ended; called when its answer is complete.
+    /// Records the outcome of an operation, once its response is complete.
     pub(crate) fn finish(&self, begun: Begun, client: u32, action: Action, outcome: Outcome) {
         let operation = Operation {
             number: begun.number,
@@ -199,10 +198,10 @@ impl History {
         self.finish(self.begin(), SCENARIO, action, Outcome::Acked);
     }
 
-    /// All operations that have ended, in the order of their numbers.
+    /// All completed operations, sorted by number.
     ///
     /// # Errors
-    /// When the file could not be written: then the evidence is incomplete.
+    /// The file could not be written, so the evidence is incomplete.
     pub(crate) fn operations(&self) -> anyhow::Result<Vec<Operation>> {
         let mut inner = self.lock();
         inner.file.flush().context("writing the history")?;
@@ -225,11 +224,10 @@ impl History {
     }
 }
 
-/// Reads the file of an earlier run.
+/// Reads the history file of an earlier run.
 ///
 /// # Errors
-/// When it cannot be read, or a line is no operation (the last line of a run that was killed may be
-/// cut).
+/// The file is unreadable or has an invalid line. A killed run may leave a truncated last line.
 pub(crate) fn read(path: &Path) -> anyhow::Result<Vec<Operation>> {
     let text = std::fs::read_to_string(path)
         .with_context(|| format!("reading the history {}", path.display()))?;

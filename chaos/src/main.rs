@@ -1,8 +1,8 @@
-//! Faults on a real cluster, and the proof that nothing was lost: starts processes, puts load on
-//! them, kills them, and checks every acked byte.
+//! Fault injection against a real cluster: starts processes, puts load on them, kills them, and
+//! verifies every acknowledged byte.
 //!
-//! The seed decides what clients do and which enclosures die. It does not decide how the operating
-//! system schedules processes: a run that failed is evidence by its history, not by being repeated.
+//! The seed determines the clients' operations and which enclosures are killed, but not process
+//! scheduling. The evidence of a failed run is therefore its history; a rerun may pass.
 
 mod check;
 mod client;
@@ -34,20 +34,20 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Runs a scenario, and exits with 0 only when every promise was kept.
+    /// Runs a scenario. Exits with 0 only if every check passes.
     Run(Box<Options>),
     /// Checks the history of an earlier run again.
     Check {
         /// `history.jsonl` in the folder of the run.
         history: PathBuf,
     },
-    /// Walks through the drives of a cluster that runs, by their logs, and compares them with the
-    /// records and with the ledger. Exits with 0 only when the ledger is exact.
+    /// Reads the shard logs of a running cluster and compares them with the object records and the
+    /// ledger. Exits with 0 only if the ledger is exact.
     Walk {
         /// The folder of the cluster: `--data` of `enfilade up`.
         #[arg(long, value_name = "DIR")]
         dir: PathBuf,
-        /// The program that asks it [default: `enfilade` beside this one].
+        /// The binary that queries the cluster [default: `enfilade` beside this one].
         #[arg(long, value_name = "FILE")]
         binary: Option<PathBuf>,
     },
@@ -96,7 +96,7 @@ async fn main() -> anyhow::Result<ExitCode> {
     }
 }
 
-/// Waits for the wish that this process end.
+/// Waits for SIGINT or SIGTERM.
 async fn interrupted() -> std::io::Result<&'static str> {
     let mut terminate = signal(SignalKind::terminate())?;
     tokio::select! {

@@ -1,5 +1,5 @@
-//! How long clients were without service: the longest time in which no operation of a kind was
-//! acked, and the time from a fault to the first success that began after it.
+//! Measures availability: the longest time without an acknowledged read or write, and the time from
+//! a fault to the first success that began after it.
 
 use super::{Finding, Kind};
 use crate::history::{AUDITOR, Action, Operation};
@@ -11,14 +11,14 @@ pub(crate) struct Availability {
     pub(crate) reads: Gap,
     /// The slowest write that was acked.
     pub(crate) slowest_write: u64,
-    /// For each fault under load: what it was, until the next write, until the next read.
+    /// For each fault under load: its description, and the times until the next write and read.
     pub(crate) after_faults: Vec<(String, Option<u64>, Option<u64>)>,
 }
 
 /// The longest span without a success.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Gap {
-    /// When it began, since the beginning of the history.
+    /// Start of the gap, relative to the start of the history.
     pub(crate) from: u64,
     pub(crate) length: u64,
 }
@@ -29,7 +29,7 @@ enum Class {
     Read,
 }
 
-/// Measures within `windows`, the spans in which the load was free to work.
+/// Measures within `windows`, the spans in which the load was not paused.
 pub(crate) fn measure(operations: &[Operation], windows: &[(u64, u64)]) -> Availability {
     let acked: Vec<(&Operation, Class)> = operations
         .iter()
@@ -108,7 +108,7 @@ fn after_faults(
 }
 
 impl Availability {
-    /// Gaps beyond what was promised, in microseconds.
+    /// Reports gaps longer than `limit` microseconds.
     pub(crate) fn check(&self, limit: u64) -> Vec<Finding> {
         let mut findings = Vec::new();
         for (name, gap) in [("writes", self.writes), ("reads", self.reads)] {

@@ -1,11 +1,11 @@
-//! Every acked byte is there: no read, audits above all, gave an older value, none, or a wrong one.
+//! Checks durability: no read or audit returned a stale, missing or wrong value.
 
 use std::collections::BTreeMap;
 
 use super::Finding;
 use super::register::Register;
 
-/// Judges every read of every key by itself.
+/// Checks each read of each key independently.
 pub(crate) fn check(registers: &BTreeMap<&str, Register<'_>>) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (key, register) in registers {

@@ -1,10 +1,10 @@
-//! Whether one order explains all that happened to a key: each operation takes effect at one moment
-//! between its start and its end, and every read sees the write before it (promise P2).
+//! Checks linearizability per key: each operation takes effect at one moment between its start and
+//! its end, and every read sees the preceding write.
 //!
-//! The search is that of Wing and Gong with Lowe's memory of configurations, for a register with
-//! writes, deletes and creates. What keeps it small: a read that fits is taken at once, because it
-//! changes nothing; and a write of unknown outcome is dropped when nobody saw it, or must have
-//! happened by the time that somebody did, because every write has bytes of its own.
+//! The search is Wing and Gong's with Lowe's memoization, for a register with writes, deletes and
+//! creates. Two rules keep it small. A matching read is taken at once, because it changes nothing.
+//! Every write has unique bytes, so a write of unknown outcome is dropped if no read saw it, and
+//! otherwise precedes the first read that did.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -13,11 +13,10 @@ use super::register::{Read, Register};
 use super::{Finding, Kind};
 use crate::history::Operation;
 
-/// Configurations that are tried for one key before the search is given up: about 1 GiB of memory
-/// at 500 bytes each.
+/// Search limit for one key, in configurations: about 1 GiB of memory at 500 bytes each.
 const CONFIGURATIONS_MAX: usize = 2_000_000;
 
-/// Judges every key, by its own reads and by what listings say about it.
+/// Checks every key against its reads and the listings that cover it.
 pub(crate) fn check(
     operations: &[Operation],
     registers: &BTreeMap<&str, Register<'_>>,
@@ -43,7 +42,7 @@ pub(crate) fn check(
     findings
 }
 
-/// What an operation does to the register. Values are numbered from 1; 0 is no object.
+/// The effect of an operation on the register. Values are numbered from 1; 0 is no object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Effect {
     Write(u32),
@@ -60,12 +59,11 @@ struct Event {
     start: u64,
     end: u64,
     effect: Effect,
-    /// It may never take effect.
+    /// The event may never take effect.
     optional: bool,
 }
 
-/// The events of one key in the order of their starts. Reads of values that nobody wrote are left
-/// to the other checks.
+/// The events of one key, sorted by start. Other checks report reads of values never written.
 fn events(register: &Register<'_>, listed: &[Read<'_>]) -> Vec<Event> {
     let mut names: BTreeMap<&str, u32> = BTreeMap::new();
     for write in &register.writes {
@@ -141,15 +139,15 @@ enum Answer {
     Undecided,
 }
 
-/// Which events have taken effect, and the value after them.
+/// The set of events that have taken effect, and the resulting value.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Configuration {
     value: u32,
     /// All certain events before this index have taken effect.
     certain: usize,
-    /// Certain events beyond it that have, ascending.
+    /// Later certain events that have taken effect, ascending.
     beyond: Vec<usize>,
-    /// Optional events that have, ascending.
+    /// Optional events that have taken effect, ascending.
     chosen: Vec<usize>,
 }
 
@@ -187,7 +185,7 @@ fn search(events: &[Event], limit: usize) -> Answer {
         for (index, event) in optional.iter().enumerate().rev() {
             let free = !configuration.chosen.contains(&index) && event.start <= limit_time;
             if let Some(value) = event.effect.apply(configuration.value).filter(|_| free)
-                // Without a change it might as well not have happened.
+                // An optional event that changes nothing can be left out.
                 && value != configuration.value
             {
                 let mut next = configuration.clone();

@@ -1,5 +1,5 @@
-//! Listings agree with what was acked: every object that must be there once, in order, as it was
-//! written, and none that must not be there.
+//! Checks listings against acknowledged writes: each required object appears once, in order and as
+//! written, and no other object appears.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -8,7 +8,7 @@ use super::register::{Read, Register};
 use super::{Finding, Kind};
 use crate::history::{AUDITOR, Action, Entry, Operation, Value};
 
-/// Judges every listing.
+/// Checks every listing.
 pub(crate) fn check(
     operations: &[Operation],
     registers: &BTreeMap<&str, Register<'_>>,
@@ -75,15 +75,15 @@ fn contents(
     }
 }
 
-/// What a listing says about one key.
+/// The state of one key according to a listing.
 enum Seen<'a> {
-    /// The value, or that there is none.
+    /// The value, or `None` if the key is absent.
     Value(Option<&'a Value>),
     /// An object that no write explains.
     Unknown(&'a Entry),
 }
 
-/// For every known key under the prefix, what the listing says about it.
+/// The listed state of every known key under the prefix.
 fn seen<'a>(
     listed: &'a [Entry],
     registers: &'a BTreeMap<&str, Register<'a>>,
@@ -120,7 +120,7 @@ fn as_read<'a>(operation: &Operation, value: Option<&'a Value>) -> Read<'a> {
     }
 }
 
-/// Every listing as reads of all known keys under its prefix, for the search for an order.
+/// Converts listings to reads of all known keys under their prefix, for the linearizability check.
 pub(crate) fn reads<'a>(
     operations: &'a [Operation],
     registers: &'a BTreeMap<&str, Register<'a>>,

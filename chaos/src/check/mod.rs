@@ -1,4 +1,4 @@
-//! What a history must not show. The checks share no code with what they check.
+//! Consistency checks of a history. They share no code with the product.
 
 pub(crate) mod available;
 pub(crate) mod durable;
@@ -11,35 +11,35 @@ use std::fmt;
 
 use crate::history::{Action, Operation};
 
-/// How the load marks, as a fault, a write that was acked with a wrong ETag.
+/// Prefix of the fault that records a write acknowledged with a wrong ETag.
 pub(crate) const WRONG_ETAG: &str = "wrong etag:";
 
-/// The kinds of broken promises.
+/// The kinds of violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
-    /// An acked write is gone, or an audit found what it had replaced.
+    /// An acknowledged write is gone, or an audit read the value that it replaced.
     LostAck,
-    /// A read or listing under load gave what an acked operation had replaced before.
+    /// A read or listing under load returned a value that an acknowledged write had replaced.
     StaleRead,
     /// Bytes, length or ETag that no write of this key has.
     WrongBytes,
-    /// A key or value that nobody had written yet.
+    /// A key or value that had not been written yet.
     Phantom,
     /// No order of the operations on a key explains what was seen.
     NotLinearizable,
-    /// The search for an order was given up.
+    /// The linearizability search reached its limit.
     Undecided,
     /// A listing out of order, or with a key twice.
     BadListing,
     /// An acked object could not be read in time.
     Unreadable,
-    /// Writes or reads stood still for too long.
+    /// Writes or reads stalled for too long.
     Unavailable,
-    /// The cluster's own report contradicts what was done to it.
+    /// The cluster's status contradicts the injected faults.
     FalseStatus,
     /// More memory, open files or cost to clients than promised.
     OverLimit,
-    /// The ledger of faults is not what is on the drives.
+    /// The ledger does not match the drives.
     Ledger,
 }
 
@@ -62,7 +62,7 @@ impl fmt::Display for Kind {
     }
 }
 
-/// One broken promise, with the numbers of the operations that show it.
+/// One violation, with the numbers of the operations that show it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
     pub(crate) kind: Kind,
@@ -82,7 +82,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Every finding of the checks that need nothing but the history.
+/// Runs all checks that need only the history.
 pub(crate) fn all(operations: &[Operation]) -> Vec<Finding> {
     let registers = register::by_key(operations);
     let mut findings = etags(operations);

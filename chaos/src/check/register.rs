@@ -19,14 +19,14 @@ pub(crate) struct Write<'a> {
     pub(crate) creates: bool,
 }
 
-/// A read that was answered.
+/// A successful read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Read<'a> {
     pub(crate) number: u64,
     pub(crate) start: u64,
     pub(crate) end: u64,
     pub(crate) value: Option<&'a Value>,
-    /// By the auditor, while the load rested.
+    /// Whether the auditor read it while the load was paused.
     pub(crate) audit: bool,
 }
 
@@ -38,7 +38,7 @@ pub(crate) struct Conflict {
     pub(crate) end: u64,
 }
 
-/// All that happened to one key.
+/// The operations on one key.
 #[derive(Debug, Default)]
 pub(crate) struct Register<'a> {
     pub(crate) writes: Vec<Write<'a>>,
@@ -114,14 +114,14 @@ impl<'a> Register<'a> {
         values.find(|value| value.length == length && value.etag == etag)
     }
 
-    /// An acked operation that replaced, before `read`, what was there at `since`.
+    /// An acknowledged write that began after `since` and ended before `before`.
     fn replaced(&self, since: u64, before: u64) -> Option<&Write<'a>> {
         let mut acked = self.writes.iter().filter(|write| write.acked);
         acked.find(|write| write.start > since && write.end < before)
     }
 
-    /// What is wrong with a read by the order of real time alone. The search for an order of all
-    /// operations says more; this says it in words.
+    /// Checks a read against real-time order alone. The linearizability search is stricter, but
+    /// this check gives a readable explanation.
     pub(crate) fn judge(&self, read: &Read<'_>) -> Result<(), (Kind, String)> {
         match read.value {
             Some(value) => self.judge_value(read, value),

@@ -24,8 +24,8 @@ impl Connector {
         let mut tcp = TcpConnector::new();
         tcp.set_nodelay(true);
         let pool = Client::builder(TokioExecutor::new())
-            // hyper repeats a request on a connection that was closed before it was sent: that is
-            // safe, but one attempt must stay one attempt here.
+            // hyper retries a request whose connection closed before it was sent. That is safe, but
+            // the history needs exactly one attempt per operation.
             .retry_canceled_requests(false)
             .build(tcp);
         Connector {

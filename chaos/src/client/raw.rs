@@ -1,5 +1,5 @@
-//! HTTP/1.1 by hand, for clients that a library would not let be so slow: one request a connection,
-//! signed by its URL.
+//! A minimal HTTP/1.1 client that can be slower than libraries allow: one request per connection,
+//! with a presigned URL.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,13 +14,13 @@ const PIECE: usize = 64 << 10;
 /// How fast a body is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pace {
-    /// As the other side takes it.
+    /// As fast as the server reads.
     Full,
-    /// So many bytes every second.
+    /// A fixed number of bytes per second.
     BytesASecond(usize),
 }
 
-/// Sends a body; the status of the answer.
+/// Sends a body and returns the response status.
 pub(crate) async fn put(
     server: SocketAddr,
     target: &str,
@@ -46,13 +46,13 @@ pub(crate) async fn put(
     Ok(status)
 }
 
-/// Reads a whole object; the status, and how many bytes came.
+/// Reads a whole object and returns the status and the body length.
 pub(crate) async fn get(server: SocketAddr, target: &str) -> anyhow::Result<(u16, u64)> {
     let mut stream = open(server, "GET", target, 0).await?;
     answer(&mut stream).await
 }
 
-/// Reads text, such as metrics; the head of the answer comes before it.
+/// Reads a text response, such as metrics, including its headers.
 pub(crate) async fn text(server: SocketAddr, target: &str) -> anyhow::Result<String> {
     let mut stream = open(server, "GET", target, 0).await?;
     let mut text = String::new();
@@ -77,7 +77,7 @@ pub(crate) async fn open(
     Ok(stream)
 }
 
-/// Reads to the end of the connection: the status, and the bytes after the head.
+/// Reads until the connection closes and returns the status and the body length.
 async fn answer(stream: &mut TcpStream) -> anyhow::Result<(u16, u64)> {
     let mut head = Vec::new();
     let mut buffer = vec![0; PIECE];

@@ -1,4 +1,4 @@
-//! The store over S3, by the client library that most users have.
+//! The store over S3, through the AWS SDK.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -33,7 +33,7 @@ use crate::workload::body::{Body, Reading};
 pub(crate) struct S3 {
     bucket: String,
     login: Login,
-    /// For one operation, multipart uploads as a whole.
+    /// Timeout of one operation; a multipart upload counts as one.
     deadline: Duration,
     client: RwLock<Client>,
 }
@@ -64,33 +64,33 @@ impl S3 {
         S3::new(&self.bucket, self.login.clone(), gateway, self.deadline)
     }
 
-    /// From now on the cluster is found elsewhere; running operations go on where they are.
+    /// Switches to another endpoint. Operations in flight keep the old one.
     pub(crate) fn retarget(&self, s3: SocketAddr) {
         let client = connect(&self.login, s3);
         *self.client.write().unwrap_or_else(PoisonError::into_inner) = client;
     }
 
-    /// Makes the bucket.
+    /// Creates the bucket.
     pub(crate) async fn create_bucket(&self) -> Result<(), Failure> {
         let request = self.client().create_bucket().bucket(&self.bucket).send();
         self.within(async { request.await.map(|_| ()).map_err(failure) })
             .await
     }
 
-    /// Where an object can be written without credentials for some time: path and query.
+    /// The path and query of a presigned PUT.
     ///
     /// # Errors
-    /// When that cannot be signed.
+    /// Signing failed.
     pub(crate) async fn signed_put(&self, key: &str) -> anyhow::Result<String> {
         let request = self.client().put_object().bucket(&self.bucket).key(key);
         let signed = request.presigned(soon()?).await?;
         target(signed.uri())
     }
 
-    /// Where an object can be read without credentials for some time: path and query.
+    /// The path and query of a presigned GET.
     ///
     /// # Errors
-    /// When that cannot be signed.
+    /// Signing failed.
     pub(crate) async fn signed_get(&self, key: &str) -> anyhow::Result<String> {
         let request = self.client().get_object().bucket(&self.bucket).key(key);
         let signed = request.presigned(soon()?).await?;
@@ -156,7 +156,7 @@ impl S3 {
                 }
                 Err(error) => {
                     let abort = client.abort_multipart_upload().bucket(&self.bucket);
-                    // What is left of the upload is the cluster's to collect.
+                    // If the abort fails, the cluster has to collect the upload.
                     let _ = abort.key(key).upload_id(upload).send().await;
                     return Err(error);
                 }
@@ -286,7 +286,7 @@ fn connect(login: &Login, s3: SocketAddr) -> Client {
     Client::from_conf(config)
 }
 
-/// How long a signed URL is good for.
+/// The validity of a presigned URL.
 fn soon() -> anyhow::Result<PresigningConfig> {
     Ok(PresigningConfig::expires_in(Duration::from_secs(600))?)
 }
@@ -303,7 +303,7 @@ fn etag(answer: Option<&str>) -> Result<String, Failure> {
     Ok(answer.unwrap_or_default().trim_matches('"').to_owned())
 }
 
-/// Only an answer of the 4xx class says that nothing happened.
+/// Only a 4xx response guarantees that the request had no effect.
 fn failure<E>(error: SdkError<E, HttpResponse>) -> Failure
 where
     E: std::error::Error + ProvideErrorMetadata + Send + Sync + 'static,
@@ -324,18 +324,18 @@ where
     };
     match (status, &error) {
         (Some(412), _) => Failure::Conflict,
-        // 408 and 409 are answers about time and concurrency.
+        // 408 and 409 report timeouts and concurrent operations, whose outcome is unknown.
         (Some(status), _) if (400..500).contains(&status) && status != 408 && status != 409 => {
             Failure::Refused(why)
         }
         (_, SdkError::ConstructionFailure(_)) => Failure::Refused(why),
-        // Our connector's word for a connection that was never made.
+        // Our connector reports a failed connect this way.
         (_, SdkError::DispatchFailure(error)) if error.is_other() => Failure::Refused(why),
         _ => Failure::Unknown(why),
     }
 }
 
-/// The failure of a request that nobody could have seen the effect of.
+/// Classifies the failure of a request that has no visible effect.
 fn invisible<E>(error: SdkError<E, HttpResponse>) -> Failure
 where
     E: std::error::Error + ProvideErrorMetadata + Send + Sync + 'static,
@@ -346,7 +346,7 @@ where
     }
 }
 
-/// An error with everything below it.
+/// Formats an error with its sources.
 fn chain(error: &(dyn std::error::Error + 'static)) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     let texts: Vec<String> = causes.map(ToString::to_string).collect();

@@ -1,4 +1,4 @@
-//! Admin commands to a cluster, as an operator gives them.
+//! Runs admin commands through the CLI, as an operator does.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -13,23 +13,23 @@ use tokio::process::Command;
 use super::run_file::RunFile;
 use super::{LOOK, Login, binary};
 
-/// For a command that asks for little.
+/// Timeout of a quick command.
 const COMMAND: Duration = Duration::from_secs(60);
 
-/// For one that asks for everything, or that waits for a process that starts.
+/// Timeout of a command that lists everything or waits for a process to start.
 const LONG: Duration = Duration::from_secs(900);
 
-/// Gives commands to a cluster. Changes of leaders are waited for.
+/// Runs admin commands against a cluster. The commands wait for leader elections.
 #[derive(Clone, Debug)]
 pub(crate) struct Ask {
     binary: PathBuf,
     data: PathBuf,
     admin: SocketAddr,
-    /// None: what lies in the folder of the cluster.
+    /// `None` uses the credentials in the cluster's folder.
     login: Option<Login>,
 }
 
-/// What `enfilade status --json` said.
+/// The output of `enfilade status --json`.
 #[derive(Clone, Debug, Default, Deserialize)]
 pub(crate) struct Status {
     pub(crate) healthy: bool,
@@ -57,7 +57,7 @@ pub(crate) struct GroupStatus {
     pub(crate) leader: Option<u32>,
 }
 
-/// What is missing, in numbers.
+/// Counts of missing data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 pub(crate) struct Missing {
     /// Whole shards.
@@ -76,17 +76,17 @@ impl Ask {
         }
     }
 
-    /// The cluster that runs in a folder, started by whomever.
+    /// A client for the cluster that runs in a folder.
     ///
     /// # Errors
-    /// When none runs there, or the program is not found.
+    /// No cluster runs there, or the binary is not found.
     pub(crate) fn folder(data: &Path, named: Option<&Path>) -> anyhow::Result<Ask> {
         let admin = RunFile::read(data)?.admin;
         let admin = admin.context("run.json names no admin address")?;
         Ok(Ask::new(&binary::find(named)?, data, admin, None))
     }
 
-    /// What a command printed, and how it ended.
+    /// Runs a command and returns its output and exit status.
     pub(crate) async fn output(
         &self,
         arguments: &[&str],
@@ -110,10 +110,10 @@ impl Ask {
         output.with_context(|| format!("running {}", self.binary.display()))
     }
 
-    /// What a command printed that went well.
+    /// Runs a command and returns its standard output.
     ///
     /// # Errors
-    /// What it complained about.
+    /// The command failed; the error holds its standard error.
     pub(crate) async fn text(&self, arguments: &[&str]) -> anyhow::Result<Vec<u8>> {
         let output = self.output(arguments, LONG).await?;
         let complaint = String::from_utf8_lossy(&output.stderr);
@@ -126,17 +126,17 @@ impl Ask {
         Ok(output.stdout)
     }
 
-    /// What a command printed as JSON.
+    /// Runs a command and parses its output as JSON.
     ///
     /// # Errors
-    /// As those of [`Ask::text`], or that it is something else.
+    /// Those of [`Ask::text`], or the output does not parse.
     pub(crate) async fn json<T: DeserializeOwned>(&self, arguments: &[&str]) -> anyhow::Result<T> {
         let text = self.text(arguments).await?;
         let what = || format!("`enfilade {}`", arguments.join(" "));
         serde_json::from_slice(&text).with_context(what)
     }
 
-    /// Waits until the status says what is expected; how long that took, or what it said last.
+    /// Waits for the expected health. Returns the time taken, or the last status on timeout.
     pub(crate) async fn await_health(
         &self,
         healthy: bool,
@@ -156,9 +156,9 @@ impl Ask {
         }
     }
 
-    /// What the cluster says about itself.
+    /// The cluster's status.
     pub(crate) async fn status(&self) -> anyhow::Result<Status> {
-        // Its exit code may say the same as `healthy`.
+        // The exit code is ignored, because it may only mirror `healthy`.
         let output = self.output(&["status", "--json"], COMMAND).await?;
         let complaint = String::from_utf8_lossy(&output.stderr);
         serde_json::from_slice(&output.stdout)

@@ -1,4 +1,4 @@
-//! Signals to processes that are known to be the ones meant.
+//! Sends signals, after verifying the identity of the target process.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use tokio::process::Command;
 /// How long the kernel may take to end a killed process: its open files are flushed and closed.
 const GONE: Duration = Duration::from_secs(30);
 
-/// A process, named by its id and the moment when it began: ids are used again.
+/// A process, identified by id and start time because ids are reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Process {
     pub(crate) pid: u32,
@@ -28,8 +28,8 @@ impl Process {
     }
 }
 
-/// Kills processes (SIGKILL) in one go, and returns when all are gone. One that has ended already
-/// is none to kill.
+/// Sends SIGKILL to all processes at once and waits until they are gone. Skips those that have
+/// already exited.
 pub(crate) async fn kill(processes: &[Process]) -> anyhow::Result<()> {
     signal("-KILL", processes).await?;
     let began = Instant::now();
@@ -65,7 +65,7 @@ async fn signal(signal: &str, processes: &[Process]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// When a process began; nothing when there is none, or it only waits to be reaped.
+/// The start time of a process; `None` if it does not exist or is a zombie.
 fn started(pid: u32) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The name, in parentheses, may hold anything.

@@ -26,7 +26,7 @@ pub(crate) struct Enclosure {
     started: Option<u64>,
     /// Whether it holds replicas of the metadata groups.
     pub(crate) meta: bool,
-    /// Where its metrics are; empty where it is no process.
+    /// The admin address; empty if the enclosure has no process of its own.
     pub(crate) admin: String,
 }
 

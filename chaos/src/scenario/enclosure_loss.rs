@@ -1,10 +1,10 @@
-//! Two enclosures die under load, one after the other, and come back; then two others die, so that
-//! what was written before is read from those that came back.
+//! Two enclosures are killed under load, one after the other, and restarted. Then two others are
+//! killed, so that earlier objects are read from the restarted pair.
 //!
-//! Each pair has a cluster of its own. With enclosures down, new volumes have two members on some
-//! of the others; a later pair could take more of such a volume than the profile survives, which
-//! would break no promise. That is why the second pair dies at rest, and only what was written
-//! before the first one did is read without it.
+//! Each pair gets its own cluster. While enclosures are down, new volumes place two members on some
+//! of the others, and a later pair could legitimately destroy such a volume. The second pair is
+//! therefore killed without load, and only objects written before the first kill are read without
+//! it.
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -15,7 +15,7 @@ use super::stage::Stage;
 use super::verdict::Verdict;
 use crate::workload::{Load, keys};
 
-/// Who dies, in this order.
+/// The enclosures to kill, in order.
 #[derive(Clone, Debug)]
 struct Victims {
     first: [u32; 2],
@@ -76,7 +76,7 @@ async fn kill(mut stage: Stage, victims: Victims) -> anyhow::Result<Verdict> {
     stage.end(&windows).await
 }
 
-/// Whether nothing wrong was seen.
+/// Returns whether all checks passed.
 async fn lose_under_load(
     stage: &mut Stage,
     load: &Load,
@@ -97,7 +97,7 @@ async fn lose_under_load(
     stage.audit(load, "after their return").await
 }
 
-/// Whether nothing wrong was seen. No load may be at work.
+/// Returns whether all checks passed. The load must be stopped.
 async fn lose_others(stage: &mut Stage, victims: &Victims) -> anyhow::Result<bool> {
     if victims.others.is_empty() {
         return Ok(true);

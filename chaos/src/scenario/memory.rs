@@ -1,6 +1,5 @@
-//! Many clients at once, half of them very slow, against a cluster in one process with 4,096 open
-//! files: how much memory it takes, and whether the slow ones starve the fast ones (promise P9,
-//! PROTOCOLS 16).
+//! Runs many clients, half of them very slow, against a single-process cluster limited to 4,096
+//! open files. Checks its memory, and that slow clients do not starve fast ones (PROTOCOLS 16).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,26 +16,26 @@ use crate::check::{Finding, Kind};
 use crate::client::S3;
 use crate::client::raw::{self, Pace};
 
-/// What a node with 24 drives may use.
+/// The memory limit of a node with 24 drives.
 const LIMIT: u64 = 1 << 30;
 
 /// Open files that the cluster may have.
 pub(crate) const FILES: u64 = 4096;
 
-/// What a slow client sends in a second.
+/// Bytes per second that a slow client sends.
 const SLOW_BYTES: usize = 1024;
 
-/// The body that a slow client will never end, and the largest of a fast one.
+/// The body length of a slow client, which never finishes, and those of fast clients.
 const LONG: usize = 64 << 20;
 const SIZES: [usize; 6] = [8 << 10, 40 << 10, 200 << 10, 1 << 20, 3 << 20, 6 << 20];
 
-/// Fast clients must keep this part of what they had without slow ones.
+/// The share of their throughput that fast clients must keep beside slow ones.
 const KEPT_PERCENT: u64 = 50;
 
-/// Between two looks at the process.
+/// Sampling interval.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Runs the load, and compares with what the program itself says that it may use.
+/// Runs the load and prints the estimate of `enfilade memory` for comparison.
 pub(crate) async fn run(options: &Options) -> anyhow::Result<Verdict> {
     let seed = options.seed.unwrap_or_else(rand::random);
     let ground = Ground::lay(options, seed, options.scenario.name())?;
@@ -69,7 +68,7 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<Verdict> {
         let text = format!("{files} open files, {FILES} allowed");
         findings.push(Finding::new(Kind::OverLimit, text));
     }
-    // A machine that is slow enough leaves some idle, with slow clients or without.
+    // On a slow machine some clients complete nothing even without slow clients.
     let idle_max = alone.idle + u64::from(half / 10);
     if beside.bytes * 100 < alone.bytes * KEPT_PERCENT || beside.idle > idle_max {
         let (with, without) = (beside.bytes >> 20, alone.bytes >> 20);
@@ -83,18 +82,18 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<Verdict> {
     if !findings.is_empty() {
         stage.found(findings);
     }
-    // The crowd is gone; everything works as before.
+    // The cluster must work normally after the load.
     stage.keep().await?;
     stage.audit_at_rest("after the crowd", "").await?;
     stage.say(&format!("in the end: {}", process.show()?));
     stage.end(&[]).await
 }
 
-/// What the fast clients got done.
+/// The totals of the fast clients.
 #[derive(Debug, Default)]
 struct Done {
     bytes: u64,
-    /// Clients that ended no request.
+    /// Clients that completed no request.
     idle: u64,
 }
 
@@ -102,14 +101,14 @@ struct Done {
 struct Counts {
     bytes: AtomicU64,
     requests: AtomicU64,
-    /// Answers that say to come back later.
+    /// 503 responses.
     slow_down: AtomicU64,
     failed: AtomicU64,
     /// Milliseconds of the slowest request that ended.
     slowest_ms: AtomicU64,
 }
 
-/// Lets clients work for a while; what the fast ones got done, and the most files that were open.
+/// Runs the clients for `hold`. Returns the fast clients' totals and the peak of open files.
 async fn crowd(
     stage: &Stage,
     s3: &Arc<S3>,
@@ -127,7 +126,7 @@ async fn crowd(
             let _ = raw::put(server, &target, LONG, pace).await;
         });
     }
-    // They hold what they can get before the fast ones come.
+    // Let the slow clients take their resources before the fast ones start.
     tokio::time::sleep(Duration::from_secs(u64::from(slow.min(3)))).await;
     let counts: Vec<Arc<Counts>> = (0..fast).map(|_| Arc::default()).collect();
     for (number, counts) in (0..).zip(&counts) {
@@ -172,9 +171,8 @@ async fn crowd(
 async fn hurry(s3: Arc<S3>, server: SocketAddr, number: usize, counts: Arc<Counts>) {
     for turn in number.. {
         let key = format!("fast/{number}");
-        // The first is small, so that who gets no answer at all is starved: beside 255 others a
-        // large body takes its time on any machine, and a sixth of the clients would begin with
-        // one.
+        // The first body is small, so that a client without any response was really starved. Beside
+        // 255 other clients a large body is slow on any machine.
         let length = match turn == number {
             true => SIZES[0],
             false => SIZES[turn % SIZES.len()],

@@ -1,4 +1,4 @@
-//! Scenarios: what is done to a cluster under load, and the verdict.
+//! The fault scenarios and their flags.
 
 mod enclosure_loss;
 mod gray;
@@ -23,21 +23,21 @@ use crate::workload::ops::Plan;
 use pairs::Pairs;
 use verdict::Verdict;
 
-/// What is done to the cluster.
+/// A fault scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Scenario {
     /// Kills an enclosure, then a second one, and starts both again.
     EnclosureLoss,
     /// Kills every process at once, and starts the cluster again.
     PowerLoss,
-    /// Cuts the power under a cluster in one process: what was not synced is gone, too.
+    /// Cuts the power of a single-process cluster, which also loses unsynced writes.
     PowerCut,
-    /// Many clients, half of them very slow: the memory of a cluster in one process.
+    /// Measures the memory of a single-process cluster under many clients, half of them very slow.
     Memory,
-    /// Grows from 4 to 8 enclosures, shrinks to 5, loses a drive, replaces it, loses an enclosure,
-    /// under load and `kill -9`; after each step what is on the drives is compared with the ledger.
+    /// Grows from 4 to 8 enclosures, shrinks to 5, loses a drive, replaces it and loses an
+    /// enclosure, under load and `kill -9`. Compares the drives with the ledger after each step.
     Growth,
-    /// Has the same clients work without and with shards on their way: what moves cost them.
+    /// Measures client throughput with and without shard moves.
     Pace,
     /// Blocks the data port of one node, whose heartbeats continue.
     BlockedDataPort,
@@ -92,29 +92,29 @@ impl Scenario {
 /// Flags of `run`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
-    /// What is done to the cluster.
+    /// The scenario to run.
     pub(crate) scenario: Scenario,
-    /// Decides every choice of the run [default: another one each time].
+    /// Seed for every random choice of the run [default: random].
     #[arg(long)]
     pub(crate) seed: Option<u64>,
     /// Which pairs of enclosures are killed, each in a cluster of its own: `all` pairs of metadata
     /// replica holders, a number of random ones, or pairs by id such as `1+4,2+3`.
     #[arg(long, default_value = "1")]
     pub(crate) pairs: Pairs,
-    /// How often the power fails.
+    /// Power loss: number of rounds.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rounds: u32,
-    /// How often the power is cut, at random moments of load, start and recovery.
+    /// Power cut: number of cuts, at random moments of load, startup and recovery.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) cuts: u32,
-    /// Power cuts: syncs of files and folders whose path contains this succeed and do nothing.
-    /// Everything: `/`. The run must fail then.
+    /// Power cut: silently skips the syncs of paths that contain this text (`/` for all). The run
+    /// is then expected to fail.
     #[arg(long, value_name = "PART")]
     pub(crate) ignore_sync: Option<String>,
-    /// Memory: clients at once, of which half send 1 KiB a second.
+    /// Memory: concurrent clients, half of which send 1 KiB per second.
     #[arg(long, default_value_t = 512, value_parser = clap::value_parser!(u32).range(2..=4000))]
     pub(crate) clients: u32,
-    /// Pace: turns with shards on their way, with one without before and after each.
+    /// Pace: measurements with moves. One without moves precedes and follows each.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) turns: u32,
     /// Enclosures of the cluster.
@@ -126,22 +126,22 @@ pub(crate) struct Options {
     /// Profile of the cluster, k+m.
     #[arg(long, default_value = "4+2")]
     pub(crate) profile: String,
-    /// Clients that write at the same time.
+    /// Concurrent writers.
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=99))]
     pub(crate) writers: u32,
-    /// Keys that each writer has for itself.
+    /// Private keys per writer.
     #[arg(long, default_value_t = 60)]
     pub(crate) keys: usize,
     /// Keys that all writers overwrite, and as many that they create and delete.
     #[arg(long, default_value_t = 12)]
     pub(crate) shared: usize,
-    /// Bytes of the largest object but those by multipart.
+    /// Maximum object size in bytes, except for multipart uploads.
     #[arg(long, default_value_t = 8 << 20)]
     pub(crate) largest: usize,
     /// Seconds of load before, between and after the faults.
     #[arg(long, default_value_t = 8)]
     hold: u64,
-    /// Seconds that writes, or reads, may stand still under load.
+    /// Longest permitted time without a successful write, or read, in seconds.
     #[arg(long, default_value_t = 20)]
     max_gap: u64,
     /// Seconds that the failure of one node may stall a client of another node.
@@ -154,19 +154,19 @@ pub(crate) struct Options {
         required_if_eq("scenario", "rolling-upgrade")
     )]
     from: Option<PathBuf>,
-    /// Seconds after which a client gives an operation up.
+    /// Client timeout per operation, in seconds.
     #[arg(long, default_value_t = 60)]
     deadline: u64,
     /// Seconds that the cluster may take to become healthy, and an object to become readable.
     #[arg(long, default_value_t = 120)]
     patience: u64,
-    /// Growth.
+    /// Flags of the growth scenario.
     #[command(flatten)]
     pub(crate) growth: growth::Flags,
-    /// The program under test [default: `enfilade` beside this one, built when it is not there].
+    /// The binary under test [default: `enfilade` beside this one, built if it is missing].
     #[arg(long, value_name = "FILE")]
     pub(crate) binary: Option<PathBuf>,
-    /// Where the folders of runs are made [default: the system's folder for temporary files].
+    /// Parent folder of the run folders [default: the system's temporary folder].
     #[arg(long, value_name = "DIR")]
     pub(crate) folder: Option<PathBuf>,
     /// Keeps the folders of runs that passed, too.
@@ -211,7 +211,7 @@ impl Options {
         }
     }
 
-    /// Whether every fragment of a stripe has an enclosure of its own while all is well.
+    /// Whether a healthy cluster has one enclosure per fragment of a stripe.
     fn is_wide(&self) -> bool {
         let parts = self
             .profile
@@ -238,10 +238,10 @@ impl Options {
     }
 }
 
-/// Runs a scenario to its verdicts, one a cluster. Prints as it goes.
+/// Runs a scenario, prints its progress, and returns one verdict per cluster.
 ///
 /// # Errors
-/// When a run could not be carried out: then there is no verdict.
+/// The run could not be carried out, so there is no verdict.
 pub(crate) async fn run(options: &Options) -> anyhow::Result<Vec<Verdict>> {
     match options.scenario {
         Scenario::EnclosureLoss => enclosure_loss::run(options).await,

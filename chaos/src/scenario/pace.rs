@@ -1,9 +1,8 @@
-//! What moves cost clients (promise P6): the same clients work in turns without and with shards on
-//! their way, and are to keep at least 70 % of what they got done.
+//! Measures the cost of moves: the same clients run alternately with and without moves, and must
+//! keep at least 70 % of their throughput.
 //!
-//! Shards never run out: the drives of one enclosure after another are emptied, and those of the
-//! one before take their share again. Turns follow each other at once and are compared with their
-//! neighbours, because what a machine does changes by itself.
+//! Enclosures are drained and refilled in turn, so there are always shards to move. Each
+//! measurement is compared with its neighbours, because the machine's speed drifts.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,7 +21,7 @@ use crate::client::S3;
 use crate::client::raw::{self, Pace};
 use crate::cluster::{Ask, Shape};
 
-/// What clients must keep.
+/// The share of their throughput that clients must keep.
 const KEPT: f64 = 0.7;
 
 /// Enclosures that have drives for one volume each when one of them is emptied.
@@ -38,10 +37,10 @@ const FILLERS: usize = 8;
 const OBJECT: usize = 1 << 20;
 const OBJECTS: usize = 16;
 
-/// Before a turn counts, after moves were stopped or went on.
+/// Delay between pausing or resuming moves and measuring.
 const SETTLE: Duration = Duration::from_secs(1);
 
-/// Between two looks at a plan that is awaited.
+/// Polling interval while waiting for a plan.
 const LOOK: Duration = Duration::from_millis(200);
 
 /// The counter of bytes that moves write to drives.
@@ -64,7 +63,7 @@ pub(super) fn shape(profile: &str) -> Shape {
 pub(crate) async fn run(options: &Options) -> anyhow::Result<Verdict> {
     let seed = options.seed.unwrap_or_else(rand::random);
     let mut stage = Stage::set(options, seed, options.scenario.name()).await?;
-    // These are read in the end: moves lose nothing.
+    // The final audit reads these objects, to show that moves lose nothing.
     stage.keep().await?;
     let s3 = Arc::new(stage.s3.beside("pace"));
     let made = s3.create_bucket().await;
@@ -93,7 +92,7 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<Verdict> {
     stage.end(&[]).await
 }
 
-/// Writes what is to be moved.
+/// Writes the data to be moved.
 async fn fill(s3: &Arc<S3>, server: SocketAddr) -> anyhow::Result<()> {
     let mut writers = JoinSet::new();
     for writer in 0..FILLERS {
@@ -113,14 +112,14 @@ async fn fill(s3: &Arc<S3>, server: SocketAddr) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What clients got done since they began.
+/// Running totals of the clients.
 #[derive(Debug, Default)]
 struct Done {
     bytes: AtomicU64,
     failed: AtomicU64,
 }
 
-/// A client that writes and reads objects in turn, each when the one before is answered.
+/// A closed-loop client that alternates writes and reads.
 async fn work(server: SocketAddr, targets: Vec<(String, String)>, done: Arc<Done>) {
     for (put, get) in targets.iter().cycle() {
         let written = raw::put(server, put, OBJECT, Pace::Full).await;
@@ -186,7 +185,7 @@ impl Bench {
         })
     }
 
-    /// What clients keep of their throughput, in each turn with moves.
+    /// The clients' relative throughput in each turn with moves.
     async fn turns(&mut self, stage: &Stage, turns: u32) -> anyhow::Result<Vec<f64>> {
         let mut ratios = Vec::new();
         let mut before = self.turn(false).await?;
@@ -227,7 +226,7 @@ impl Bench {
         })
     }
 
-    /// Has the next enclosure emptied when too little is left to move; returns when it is planned.
+    /// Drains the next enclosure if too little is left to move, and waits for the plan.
     async fn supply(&mut self) -> anyhow::Result<()> {
         let enough = |moves: &Moves| moves.backlog_bytes > (FILL / 10) as u64;
         if enough(&Moves::ask(&self.ask).await?) {

@@ -1,8 +1,8 @@
-//! The power is cut under a whole cluster in one process, again and again: while clients write,
-//! while the cluster is born, and while it recovers from the cut before.
+//! Repeatedly cuts the power of a single-process cluster: under load, during bootstrap, and during
+//! recovery from the previous cut.
 //!
-//! Everything that the cluster keeps lies on a file system that forgets what was not synced. The
-//! process is killed in the same moment; it cannot tell one from the other.
+//! All data is on a file system that loses unsynced writes. The process is killed at the same
+//! moment, so it never observes the loss.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::volatile::{Fate, Volatile};
 /// The longest load before a cut; short ones are as likely.
 const LOAD_MS: u64 = 3000;
 
-/// About what a start takes: a cut within it hits recovery.
+/// The approximate startup time: a cut within it hits recovery.
 const START_MS: u64 = 2500;
 
 /// Runs all cuts on one cluster.
@@ -52,7 +52,7 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<Verdict> {
         let load = stage.load(cuts);
         pause(&mut dice, LOAD_MS).await;
         let mut standing = stage.cut(&mut dice, &format!("cut {cuts}")).await;
-        // The writers see their connections break; what they had under way stays unknown.
+        // The writers' connections break, so their in-flight operations have unknown outcomes.
         windows.extend(load.stop().await);
         while standing.is_ok() && cuts < options.cuts && dice.random_ratio(1, 3) {
             cuts += 1;
@@ -92,7 +92,7 @@ async fn pause(dice: &mut StdRng, longest_ms: u64) {
     tokio::time::sleep(pause).await;
 }
 
-/// Cuts the power; in words, what that took.
+/// Cuts the power and describes what was lost.
 async fn cut(
     cluster: &mut Cluster,
     volatile: &mut Volatile,

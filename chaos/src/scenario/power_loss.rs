@@ -1,7 +1,7 @@
-//! Every process is killed at once while clients write, and the cluster is started again.
+//! Kills every process at once under load and restarts the cluster.
 //!
-//! A killed process loses what it had not handed to the kernel; what the kernel had not yet written
-//! to a drive is not lost by this. It shows that nothing acked was kept in memory only.
+//! The page cache survives a kill, so this scenario shows only that no acknowledged write was held
+//! in process memory alone.
 
 use super::Options;
 use super::stage::Stage;
@@ -17,7 +17,7 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<Verdict> {
         stage.hold().await;
         stage.fault(&format!("power loss {round}"));
         stage.cluster.kill_all().await?;
-        // The writers see their connections break; what they had under way stays unknown.
+        // The writers' connections break, so their in-flight operations have unknown outcomes.
         windows.extend(load.stop().await);
         stage.fault("start everything");
         stage.cluster.up(options.patience()).await?;

@@ -1,4 +1,4 @@
-//! What every scenario has: a cluster in a folder of its own, load on it, a history, audits.
+//! The fixture of every scenario: a cluster in its own folder, load, a history and audits.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ const KEPT: usize = 64;
 /// Objects that an audit reads at a time.
 const READERS: usize = 24;
 
-/// What is there before a cluster is: a folder, a login, a program.
+/// The prerequisites of a cluster: a folder, credentials and a binary.
 pub(crate) struct Ground {
     pub(crate) folder: PathBuf,
     name: String,
@@ -71,7 +71,7 @@ impl Ground {
         say(self.began, what);
     }
 
-    /// The verdict on a cluster that did not get as far as to take load.
+    /// The verdict for a cluster that failed before any load.
     pub(crate) fn fail(self, finding: Finding) -> anyhow::Result<Verdict> {
         let mut verdict = Verdict::new(&self.name, self.seed, &self.folder);
         verdict.findings.push(finding);
@@ -88,7 +88,7 @@ fn say(began: Instant, what: &str) {
 /// A cluster under test.
 pub(crate) struct Stage<C = Cluster> {
     pub(crate) cluster: C,
-    /// What the cluster lives on, if that forgets; it outlives the cluster.
+    /// The volatile file system under the cluster, if any. It outlives the cluster.
     pub(crate) volatile: Option<Volatile>,
     pub(crate) s3: Arc<S3>,
     pub(super) store: Arc<dyn Store>,
@@ -142,7 +142,7 @@ impl<C: Deployment> Stage<C> {
         say(self.began, what);
     }
 
-    /// Writes objects that no load touches, while all is well.
+    /// Writes objects that the load never changes, before any fault.
     pub(crate) async fn keep(&self) -> anyhow::Result<()> {
         let plan = self.options.plan(self.verdict.seed, 0);
         keep(&self.store, &self.history, plan, KEPT).await
@@ -166,7 +166,7 @@ impl<C: Deployment> Stage<C> {
         self.say(what);
     }
 
-    /// Notes broken promises.
+    /// Records violations.
     pub(crate) fn found(&mut self, findings: Vec<Finding>) {
         self.show(&findings);
         self.verdict.findings.extend(findings);
@@ -178,7 +178,7 @@ impl<C: Deployment> Stage<C> {
         }
     }
 
-    /// Expects the status to change, as promised, within the patience.
+    /// Expects the status to reach the given health within `--patience`.
     pub(crate) async fn expect_health(&mut self, healthy: bool) {
         let patience = self.options.patience();
         let awaited = match self.cluster.ask() {
@@ -208,7 +208,7 @@ impl<C: Deployment> Stage<C> {
         }
     }
 
-    /// Reads everything while the load rests. Whether nothing wrong was seen so far.
+    /// Reads everything while the load is paused. Returns whether all checks have passed so far.
     pub(crate) async fn audit(&mut self, load: &Load, name: &str) -> anyhow::Result<bool> {
         let rest = load.rest().await;
         let sound = self.audit_at_rest(name, "").await?;
@@ -216,7 +216,7 @@ impl<C: Deployment> Stage<C> {
         Ok(sound)
     }
 
-    /// Reads everything under a prefix. No load may be at work.
+    /// Reads everything under a prefix. The load must be paused or stopped.
     pub(crate) async fn audit_at_rest(
         &mut self,
         name: &str,
@@ -243,7 +243,7 @@ impl<C: Deployment> Stage<C> {
         let lost = audited.findings.iter().any(unreadable);
         self.found(audited.findings);
         if lost {
-            // Whatever became of the objects: the cluster was told by those who read them.
+            // Failed reads report the damage, so the status must not stay healthy.
             self.expect_health(false).await;
         }
         let operations = self.history.operations()?;
@@ -255,7 +255,7 @@ impl<C: Deployment> Stage<C> {
         Ok(findings.is_empty() && self.verdict.findings.is_empty())
     }
 
-    /// Checks the whole history, stops the cluster, and says how it went.
+    /// Checks the whole history, stops the cluster and returns the verdict.
     pub(crate) async fn end(mut self, windows: &[(u64, u64)]) -> anyhow::Result<Verdict> {
         let operations = self.history.operations()?;
         self.say(&format!("checking {} operations", operations.len()));
@@ -296,7 +296,7 @@ impl<C: Deployment> Stage<C> {
     }
 }
 
-/// A new cluster may answer before all its parts do.
+/// Creates the bucket, with retries: a new cluster may respond before all of it is ready.
 async fn bucket(s3: &S3, patience: Duration) -> anyhow::Result<()> {
     let began = Instant::now();
     loop {

@@ -1,4 +1,4 @@
-//! How a run went.
+//! The result of a run and its report.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ const SHOWN: usize = 10;
 pub(crate) struct Verdict {
     name: String,
     pub(crate) seed: u64,
-    /// Where everything is kept; absent when it was removed.
+    /// The folder of the run; `None` once it is removed.
     pub(crate) folder: Option<PathBuf>,
     pub(crate) findings: Vec<Finding>,
     pub(crate) audits: u64,

@@ -1,5 +1,5 @@
-//! The bytes of one file: as they are now, in a file of the backing folder, and for every page
-//! that was written since the last sync, what was there before.
+//! The content of one file: its current bytes in a backing file, and the previous content of every
+//! page written since the last sync.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -19,7 +19,7 @@ const SECTOR_BYTES: usize = 512;
 #[derive(Debug)]
 pub(super) struct Content {
     path: PathBuf,
-    /// Held while somebody has the file open.
+    /// Held while the file is open.
     file: Option<File>,
     opens: u32,
     length: u64,
@@ -47,7 +47,7 @@ impl Content {
         })
     }
 
-    /// Where the bytes are.
+    /// The path of the backing file.
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
@@ -123,7 +123,7 @@ impl Content {
         self.least_length = self.length;
     }
 
-    /// Keeps what pages hold that are about to be written for the first time since the last sync.
+    /// Saves the content of pages before their first write since the last sync.
     fn remember(&mut self, offset: u64, end: u64) -> io::Result<()> {
         for page in offset / PAGE..end.div_ceil(PAGE) {
             if self.old.contains_key(&page) {
@@ -144,7 +144,7 @@ impl Content {
         Ok(())
     }
 
-    /// Leaves what a power cut leaves. Nobody has the file open afterwards.
+    /// Applies a power cut, which also closes the file.
     pub(super) fn cut(&mut self, fate: &mut Fate, lost: &mut Lost) -> io::Result<()> {
         fate.next_file();
         let truncated = self.least_length < self.synced_length;
@@ -163,7 +163,7 @@ impl Content {
             let mut kept = kept.map_or_else(|| vec![0; PAGE_BYTES], <[u8]>::into_vec);
             let fallen = cut_lost && start + PAGE > least;
             if truncated && !cut_lost {
-                // What the truncation took away is not seen again.
+                // Truncated bytes do not reappear.
                 let from = usize::try_from(least.saturating_sub(start)).unwrap_or(PAGE_BYTES);
                 kept[from.min(PAGE_BYTES)..].fill(0);
             }

@@ -1,4 +1,4 @@
-//! What a power cut leaves of what was not synced: decided by a seed, by file and by page.
+//! Seeded choices of which unsynced writes survive a power cut, per file and per page.
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -22,7 +22,7 @@ enum Mood {
     Everything,
 }
 
-/// What remains of a page that was written and not synced.
+/// The state of an unsynced page after the cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Page {
     Old,
@@ -63,7 +63,7 @@ impl Fate {
         }
     }
 
-    /// In words.
+    /// A description for the log.
     pub(crate) fn name(&self) -> &'static str {
         match self.mood {
             Mood::Nothing => "nothing unsynced survives",

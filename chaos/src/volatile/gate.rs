@@ -1,4 +1,4 @@
-//! The door of the file system: open, held shut, or gone.
+//! Admission of file system requests: open, frozen or failing.
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
@@ -18,14 +18,14 @@ struct State {
     inside: usize,
 }
 
-/// Lets requests in, and stops all of them in one moment.
+/// Admits requests, and can stop all of them at one moment.
 #[derive(Debug, Default)]
 pub(super) struct Gate {
     state: Mutex<State>,
     changed: Condvar,
 }
 
-/// A request at work.
+/// A request in flight.
 pub(super) struct Pass<'a>(&'a Gate);
 
 impl Gate {
@@ -45,7 +45,7 @@ impl Gate {
         Some(Pass(self))
     }
 
-    /// Holds back every request that is not at work yet, and waits for those that are.
+    /// Blocks new requests and waits for those in flight.
     pub(super) fn freeze(&self) {
         let mut state = self.lock();
         state.phase = Phase::Frozen;
@@ -57,7 +57,7 @@ impl Gate {
         }
     }
 
-    /// Fails all that wait and all that come.
+    /// Fails all waiting and future requests.
     pub(super) fn close(&self) {
         self.lock().phase = Phase::Gone;
         self.changed.notify_all();

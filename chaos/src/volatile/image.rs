@@ -12,10 +12,10 @@ use super::content::Content;
 use super::fate::Fate;
 use super::names::Names;
 
-/// The number of the folder on top.
+/// The inode number of the root folder.
 pub(super) const ROOT: u64 = 1;
 
-/// The bytes of a file, for all who have it open.
+/// The content of a file, shared by all its open handles.
 pub(super) type Shared = Arc<Mutex<Content>>;
 
 /// A file system.
@@ -26,7 +26,7 @@ pub(super) struct Image {
     names: Names,
     /// The number of the next file or folder; none is used twice.
     next: u64,
-    /// Syncs of paths that contain this are not done, though they succeed.
+    /// Syncs of paths that contain this text succeed without effect.
     ignored: Option<String>,
 }
 
@@ -36,12 +36,12 @@ struct Node {
     content: Option<Shared>,
     links: u32,
     mode: u16,
-    /// Where it was when it was last named.
+    /// The node's most recent path.
     path: String,
     born: SystemTime,
 }
 
-/// What there is to know about a file or folder.
+/// The attributes of a file or folder.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct About {
     pub(super) number: u64,
@@ -52,7 +52,7 @@ pub(super) struct About {
     pub(super) modified: SystemTime,
 }
 
-/// What is to be made.
+/// The kind of node to create.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Make {
     File,
@@ -226,7 +226,7 @@ impl Image {
         Ok(())
     }
 
-    /// Notes that somebody closed a file.
+    /// Records that a file was closed.
     pub(super) fn closed(&mut self, number: u64) {
         if let Ok(content) = self.content(number) {
             lock(&content).closed();
@@ -240,7 +240,7 @@ impl Image {
         contents.map(|content| lock(content).length()).sum()
     }
 
-    /// Leaves what a power cut leaves.
+    /// Applies a power cut.
     pub(super) fn cut(&mut self, fate: &mut Fate) -> io::Result<Lost> {
         let mut lost = Lost::default();
         self.names.cut(fate, &mut lost);
@@ -261,7 +261,7 @@ impl Image {
         Ok(lost)
     }
 
-    /// Lays all files out as they are now in a folder, for people to look at.
+    /// Exports the current files to a folder, for inspection.
     pub(super) fn export(&self, to: &Path) -> io::Result<()> {
         self.export_folder(ROOT, to)
     }
@@ -322,7 +322,7 @@ impl Image {
         }
         self.nodes.remove(&number);
         if let Some(content) = content {
-            // It only takes room.
+            // A leftover backing file only wastes space.
             let _ = std::fs::remove_file(lock(&content).path());
         }
     }

@@ -1,14 +1,12 @@
-//! A file system that forgets: what was not synced may be gone after a power cut.
+//! A FUSE file system that loses unsynced writes in a simulated power cut.
 //!
-//! It is mounted by FUSE and serves any program. Names are kept in memory, bytes in files of a
-//! backing folder; for both it is known what the last syncs made durable. A power cut stops all
-//! requests in one moment, decides what of the rest survives, and forgets what does not. The model
-//! is the strictest that the interface allows: each page of a file and each name is by itself, and
-//! syncing a file says nothing about its name. A rename survives as a whole or not at all, and so
-//! does a truncation.
+//! Names are kept in memory and bytes in a backing folder; both track what the last syncs made
+//! durable. A power cut stops all requests at one moment and discards a random part of the rest.
+//! The model is the strictest that POSIX allows: each page and each name survives independently,
+//! and syncing a file does not sync its name. Renames and truncations are atomic.
 //!
-//! Not modelled: modes and times of files (durable at once), and the kernel's `syncfs`, of which
-//! a file system in user space never hears: it makes nothing durable.
+//! Modes and times are durable at once. `syncfs` makes nothing durable, because the kernel does not
+//! forward it to FUSE.
 
 mod content;
 mod fate;
@@ -21,7 +19,7 @@ mod serve;
 pub(crate) use fate::Fate;
 pub(crate) use mount::Volatile;
 
-/// What a power cut could take, and what it took.
+/// Counts of the unsynced changes at a power cut, and of those lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Lost {
     /// Files with bytes or a length that were not synced.

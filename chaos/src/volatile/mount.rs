@@ -46,13 +46,12 @@ impl Volatile {
         Ok(volatile)
     }
 
-    /// Where it is.
+    /// The mount point.
     pub(crate) fn path(&self) -> &Path {
         &self.at
     }
 
-    /// The power goes: from this moment, nothing is read or written. Requests wait, so that no
-    /// process can tell.
+    /// Cuts the power: all reads and writes block, so that no process can notice.
     pub(crate) fn freeze(&self) {
         self.gate.freeze();
     }
@@ -76,7 +75,7 @@ impl Volatile {
         Ok(lost)
     }
 
-    /// Unmounts, and lays out what was there in `remains` beside the mount.
+    /// Unmounts and exports the files to `remains`, beside the mount point.
     pub(crate) fn lay_out(&mut self) -> anyhow::Result<()> {
         self.detach()?;
         let image = self.image.lock().unwrap_or_else(PoisonError::into_inner);

@@ -10,7 +10,7 @@ use super::fate::Fate;
 /// A name in a folder.
 pub(super) type Slot = (u64, OsString);
 
-/// Which file each name stands for.
+/// A map from names to files.
 type Tree = BTreeMap<Slot, u64>;
 
 /// One change, which survives as a whole or not at all: a new name, a removed one, or a rename.
@@ -71,7 +71,7 @@ impl Names {
         let mut taken = BTreeSet::new();
         let mut slots: BTreeSet<&Slot> = BTreeSet::new();
         for (index, change) in self.pending.iter().enumerate().rev() {
-            // What came before on the same name must not come after it.
+            // Earlier changes of the same name must become durable too.
             if change
                 .slots()
                 .any(|slot| slot.0 == folder || slots.contains(slot))
@@ -96,7 +96,7 @@ impl Names {
             || self.pending.iter().any(|change| change.file == file)
     }
 
-    /// Leaves what a power cut leaves.
+    /// Applies a power cut.
     pub(super) fn cut(&mut self, fate: &mut Fate, lost: &mut Lost) {
         for change in std::mem::take(&mut self.pending) {
             lost.names_unsynced += 1;
@@ -108,7 +108,7 @@ impl Names {
         self.now = self.synced.clone();
     }
 
-    /// How often each file is named, below the root. What cannot be reached is forgotten.
+    /// Counts the links of each file below the root, and drops unreachable names.
     pub(super) fn reachable(&mut self, root: u64) -> BTreeMap<u64, u32> {
         let mut links = BTreeMap::from([(root, 1)]);
         let mut folders = vec![root];

@@ -1,4 +1,4 @@
-//! What the kernel asks, passed on to the image.
+//! Serves FUSE requests from the image.
 
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
@@ -14,16 +14,15 @@ use fuser::{
 use super::gate::Gate;
 use super::image::{About, At, Image, Make, Shared, lock};
 
-/// Nobody but the kernel changes anything.
+/// Attribute cache lifetime. All changes go through the kernel, so it can be long.
 const VALID: Duration = Duration::from_secs(3600);
 
-/// What the file system says that it holds.
+/// The reported capacity.
 const ROOM_BYTES: u64 = 64 << 30;
 
 const BLOCK_BYTES: u32 = 4096;
 
-/// Answers the kernel. It is never asked to sync the file system as a whole: the kernel answers
-/// `syncfs` by itself.
+/// The FUSE server. It never receives `syncfs`, which the kernel handles itself.
 pub(super) struct Server {
     image: Arc<Mutex<Image>>,
     gate: Arc<Gate>,
@@ -38,13 +37,13 @@ impl Server {
         self.image.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Does something unless the power is gone.
+    /// Runs an operation on the image unless the power is cut.
     fn act<T>(&self, act: impl FnOnce(&mut Image) -> io::Result<T>) -> Result<T, Errno> {
         let _pass = self.gate.enter().ok_or(Errno::EIO)?;
         act(&mut self.image()).map_err(|error| errno(&error))
     }
 
-    /// Does something with the bytes of a file, while others are served.
+    /// Runs an operation on one file's content without holding the image lock.
     fn with<T>(
         &self,
         file: INodeNo,
@@ -377,7 +376,7 @@ impl Filesystem for Server {
             let end = offset.saturating_add(length);
             match mode & !libc::FALLOC_FL_KEEP_SIZE {
                 libc::FALLOC_FL_PUNCH_HOLE if keep => content.zero(offset, length),
-                // Room is not reserved: there is enough.
+                // No space is reserved: the file system never fills up.
                 0 if keep || end <= content.length() => Ok(()),
                 0 => content.set_length(end),
                 _ => Err(ErrorKind::Unsupported.into()),

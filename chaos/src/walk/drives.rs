@@ -1,5 +1,4 @@
-//! Where the drives of an embedded cluster are: every folder that holds a superblock, by the UUID
-//! that it names.
+//! Finds the drives of an `enfilade up` cluster: every folder with a superblock, by UUID.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -117,7 +116,7 @@ fn folders(of: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// Takes a file out of the page cache: a walk reads more than fits there, and nothing twice.
+/// Evicts a file from the page cache: a walk reads more than fits, and nothing twice.
 fn forget_cached(file: &File) {
     // SAFETY: no memory is passed; the descriptor is open as long as `file` is.
     #[expect(unsafe_code, reason = "the standard library gives no advice")]

@@ -1,5 +1,5 @@
-//! The formats on drives, version 1, read by their description and by nothing of the program that
-//! wrote them: superblocks, heads of logs, headers of records (PROTOCOLS 24, 26).
+//! An independent parser of the version 1 drive formats: superblocks, log headers and record
+//! headers (PROTOCOLS 24, 26).
 
 use crc_fast::{CrcAlgorithm, Digest};
 
@@ -92,7 +92,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The drive that a superblock names, and how often that was written; none when it is not whole.
+/// The revision and drive id of a superblock; `None` if it is corrupt.
 pub(crate) fn superblock(bytes: &[u8]) -> Option<(u64, u128)> {
     let mut reader = Reader(bytes);
     if reader.array()? != *SUPERBLOCK_MAGIC || reader.u32()? != 1 {
@@ -128,18 +128,18 @@ pub(crate) fn incarnation(log: &[u8], drive: u128, shard: Shard) -> Option<u64> 
 /// A fragment within a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Fragment {
-    /// Where its bytes begin in the log.
+    /// The offset of the bytes in the log.
     pub(crate) at: usize,
-    /// How many they are.
+    /// The length in bytes.
     pub(crate) len: usize,
-    /// Where its checksums stand in the log.
+    /// The offset of the checksums in the log.
     sums: usize,
 }
 
 /// First and last stripe.
 pub(crate) type Run = (u32, u32);
 
-/// What a record does to its shard.
+/// The effect of a record on its shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Act {
     /// Holds fragments of consecutive stripes.
@@ -167,8 +167,7 @@ pub(crate) struct Record {
     pub(crate) synced: u64,
 }
 
-/// The valid record that begins here in a log, if there is one. Without an incarnation: of
-/// whichever it claims.
+/// Parses the record at `at`, if it is valid. Without `incarnation`, any incarnation is accepted.
 pub(crate) fn record(
     log: &[u8],
     at: usize,
@@ -231,12 +230,12 @@ pub(crate) fn record(
     Some(Record { act, end, synced })
 }
 
-/// What follows the fixed part of a header.
+/// The variable part of a header.
 struct Body<'a> {
     reader: Reader<'a>,
-    /// Where the next fragment's entry stands in the log.
+    /// The offset of the next fragment's entry in the log.
     sums: usize,
-    /// Where the next fragment's bytes begin in the log.
+    /// The offset of the next fragment's bytes in the log.
     payload: usize,
 }
 

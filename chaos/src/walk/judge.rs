@@ -1,4 +1,4 @@
-//! One volume: what its members should hold, what they hold, and what the ledger says of it.
+//! Checks one volume: its expected fragments against its logs and the ledger.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -9,7 +9,7 @@ use super::log::{Log, State};
 use super::parity::Parity;
 use super::said::{Code, Extent, Ledger, Volume};
 
-/// Logs of one volume beyond this are not kept in memory together: their parity is not looked at.
+/// Parity is not checked for a volume whose logs exceed this size, to bound memory.
 const PARITY_BYTES_MAX: usize = 2 << 30;
 
 /// Stripes of a blob that a volume must hold.
@@ -29,32 +29,32 @@ impl Wanted {
 /// A contradiction between the drives, the records and the ledger.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Contradiction {
-    /// A fragment that is not whole, and the ledger does not have it.
+    /// A missing or corrupt fragment that the ledger does not record.
     Unknown {
         shard: Shard,
         blob: u128,
         stripe: u32,
         state: State,
     },
-    /// A fragment that is whole, and the ledger has it as faulty.
+    /// An intact fragment that the ledger records as faulty.
     Whole {
         shard: Shard,
         blob: u128,
         stripe: u32,
     },
-    /// Data and parity do not belong together, though each has its checksums.
+    /// Parity does not match the data, although all checksums are valid.
     Parity {
         volume: u64,
         blob: u128,
         stripe: u32,
     },
-    /// The table names a drive that is nowhere.
+    /// The volume table names a drive that does not exist.
     NoDrive { shard: Shard, drive: u128 },
     /// Records name a volume that the table does not have.
     NoVolume { volume: u64, fragments: u64 },
-    /// The extents of a blob are not its stripes, one after the other.
+    /// The extents of a blob do not cover its stripes consecutively.
     Extents { blob: u128, key: String },
-    /// The ledger cannot be shown as a whole.
+    /// The ledger listing is incomplete.
     Truncated { rows: usize, said: u64 },
 }
 
@@ -110,18 +110,18 @@ impl fmt::Display for Contradiction {
     }
 }
 
-/// What was looked at.
+/// Counts of what was checked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     /// Fragments that committed extents name, on members that are there.
     pub(crate) fragments: u64,
     /// Their bytes on drives.
     pub(crate) bytes: u64,
-    /// Those that are faulty, as the ledger says.
+    /// Faulty fragments that the ledger records.
     pub(crate) faulty: u64,
     /// Fragments on members that the table has as missing.
     pub(crate) absent: u64,
-    /// Stripes whose parity was made anew and compared.
+    /// Stripes whose parity was recomputed and compared.
     pub(crate) parity: u64,
     /// Fragments of referenced blobs outside their extents: to be dropped (PROTOCOLS 13).
     pub(crate) outside: u64,
@@ -130,7 +130,7 @@ pub(crate) struct Counts {
     pub(crate) unreferenced_bytes: u64,
     /// Rows of the ledger that name nothing that is referenced.
     pub(crate) dead_rows: u64,
-    /// Whole shards in the ledger of which some fragments are whole.
+    /// Shards that the ledger records as wholly lost although some fragments are intact.
     pub(crate) coarse: u64,
     /// Places in logs without a valid record below what is proven to be synced.
     pub(crate) damaged: u64,
@@ -152,15 +152,15 @@ impl Counts {
     }
 }
 
-/// What a volume came to.
+/// The result for one volume.
 #[derive(Debug, Default)]
 pub(crate) struct Judged {
     pub(crate) counts: Counts,
     pub(crate) contradictions: Vec<Contradiction>,
 }
 
-/// Compares a volume's logs with what they should hold and with the ledger. `memory` is kept from
-/// volume to volume: to get it anew takes longer than to read into it.
+/// Compares a volume's logs with the expected fragments and the ledger. `memory` holds buffers that
+/// are reused between volumes, because allocating costs more than reading.
 pub(crate) fn judge(
     drives: &Drives,
     volume: &Volume,
@@ -235,8 +235,8 @@ impl Judged {
             }
         }
         counts.faulty += faulty;
-        // A shard counts as whole while it is not known which fragments it lost, or when they are
-        // more than a thousand ranges (PROTOCOLS 22).
+        // The ledger records a whole shard while its lost fragments are unknown, or exceed a
+        // thousand ranges (PROTOCOLS 22).
         let known = faulty > 0 || log.lost || log.damaged > 0;
         if ledger.is_whole(shard) && known {
             counts.coarse += 1;
@@ -260,7 +260,7 @@ impl Judged {
         }
     }
 
-    /// Looks at the stripes of which every fragment that is stored is whole.
+    /// Checks the parity of the stripes whose stored fragments are all intact.
     fn parity(
         &mut self,
         volume: &Volume,
@@ -268,7 +268,7 @@ impl Judged {
         wanted: &[Wanted],
     ) -> anyhow::Result<()> {
         let mut code = Parity::default();
-        // Then all were found whole already.
+        // In this case every fragment has already been verified.
         let sound = self.counts.faulty == 0 && self.contradictions.is_empty();
         for Wanted {
             code: shape,

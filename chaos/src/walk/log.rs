@@ -1,4 +1,4 @@
-//! What a shard holds, by its log alone: every record from the first to the last, in order.
+//! Reconstructs the content of a shard by replaying its log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,9 +9,9 @@ use super::format::{self, ALIGN, Act, FIRST_RECORD, Fragment, Record, Run, Shard
 pub(crate) struct Log {
     shard: Option<Shard>,
     bytes: Vec<u8>,
-    /// What is there, by blob and stripe.
+    /// The stored fragments, by blob and stripe.
     held: BTreeMap<u128, BTreeMap<u32, Fragment>>,
-    /// What the log itself calls corrupt.
+    /// Fragments that the log marks as corrupt.
     bad: BTreeMap<u128, BTreeSet<u32>>,
     /// Places below what later records prove to be synced, in which nothing is valid.
     pub(crate) damaged: usize,
@@ -20,23 +20,23 @@ pub(crate) struct Log {
     pub(crate) records: usize,
 }
 
-/// How a fragment is on its drive.
+/// The state of a fragment on its drive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum State {
-    /// Whole.
+    /// Intact.
     Good,
     /// Not there.
     Missing,
     /// The log says that it is corrupt.
     MarkedBad,
-    /// Its bytes are not those of its checksums.
+    /// The bytes do not match their checksums.
     Rotten,
     /// Longer or shorter than its stripe is.
     WrongLength,
 }
 
 impl Log {
-    /// Reads a log. What is not a valid record is passed over.
+    /// Replays a log, skipping invalid records.
     pub(crate) fn of(bytes: Vec<u8>, drive: u128, shard: Shard) -> Log {
         let mut log = Log {
             shard: Some(shard),
@@ -58,10 +58,10 @@ impl Log {
                 }
             }
         }
-        // Above what is proven, what is not valid was torn while it was written.
+        // Invalid bytes beyond the synced position are a torn tail.
         let synced = |at: &&usize| u64::try_from(**at).is_ok_and(|at| at < proven);
         log.damaged = gaps.iter().filter(synced).count();
-        // Neither copy of the head is whole.
+        // Both copies of the log header are corrupt.
         log.damaged += usize::from(incarnation.is_none() && !log.bytes.is_empty());
         log
     }
@@ -88,7 +88,7 @@ impl Log {
                 let held = self.held.entry(blob).or_default();
                 for (stripe, fragment) in (first..).zip(fragments) {
                     held.insert(stripe, fragment);
-                    // What is written again takes the place of what was corrupt.
+                    // A rewritten fragment replaces a corrupt one.
                     if let Some(bad) = self.bad.get_mut(&blob) {
                         bad.remove(&stripe);
                     }
@@ -108,7 +108,7 @@ impl Log {
                 }
             }
             Act::Bad { blob, runs } => {
-                // Only what is there can be corrupt.
+                // Only stored fragments can be corrupt.
                 let held = self.held.get(&blob).into_iter().flat_map(BTreeMap::keys);
                 let named = held.filter(|stripe| runs.iter().any(|run| is_in(**stripe, *run)));
                 self.bad.entry(blob).or_default().extend(named);
@@ -118,7 +118,7 @@ impl Log {
         }
     }
 
-    /// How a fragment is that should have so many bytes.
+    /// The state of a fragment with the expected length `len`.
     pub(crate) fn state(&self, blob: u128, stripe: u32, len: usize) -> State {
         let held = self.held.get(&blob).and_then(|held| held.get(&stripe));
         let (Some(shard), Some(fragment)) = (self.shard, held) else {
@@ -142,7 +142,7 @@ impl Log {
         self.bytes.get(fragment.at..fragment.at + fragment.len)
     }
 
-    /// All that is there: blob, stripe, bytes.
+    /// The blob, stripe and length of every stored fragment.
     pub(crate) fn held(&self) -> impl Iterator<Item = (u128, u32, usize)> + '_ {
         self.held.iter().flat_map(|(blob, held)| {
             let each = held.iter();
@@ -156,7 +156,7 @@ impl Log {
         Some(self.held.get(&blob)?.get(&stripe)?.at)
     }
 
-    /// Its memory, for another one.
+    /// Returns the buffer for reuse.
     pub(crate) fn into_bytes(self) -> Vec<u8> {
         self.bytes
     }

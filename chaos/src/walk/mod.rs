@@ -1,14 +1,12 @@
-//! The independent walk: which fragments of committed extents are missing, corrupt or too many on
-//! the drives, by the drives' own logs, beside what the ledger says (promise P10, PROTOCOLS 22).
+//! An independent check of the ledger: finds missing, corrupt and surplus fragments in the shard
+//! logs and compares them with the ledger (PROTOCOLS 22).
 //!
-//! What should be there comes from the records (`enfilade bucket extents`), where it should be from
-//! the table of volumes; what is there from the logs, read by their format with code of our own,
-//! never from an index and never from the ledger. Parity is made anew from data by the crate that
-//! defines the code.
+//! The expected fragments come from the object records (`enfilade bucket extents`) and their
+//! locations from the volume table. The logs are read with our own parser, never through an index.
+//! reed-solomon-simd recomputes the parity.
 //!
-//! On a cluster at work a volume that contradicts itself, or that changed meanwhile, is looked at
-//! again: a fragment may have moved between two questions. What is still so after several turns is
-//! a contradiction.
+//! On a live cluster a fragment may move between two requests, so a volume that changed or shows a
+//! contradiction is checked again. Only contradictions that persist are reported.
 
 mod drives;
 mod format;
@@ -31,16 +29,16 @@ use drives::Drives;
 use judge::{Contradiction, Counts, Wanted};
 use said::{Blob, Table};
 
-/// How often a volume is looked at that contradicts itself.
+/// The maximum number of checks of a volume with contradictions.
 const TURNS: u32 = 6;
 
 /// Volumes that are in memory, and judged, at once.
 const THREADS: usize = 3;
 
-/// Between two such looks.
+/// Delay between two checks.
 const PAUSE: Duration = Duration::from_secs(3);
 
-/// What a walk came to.
+/// The result of a walk.
 #[derive(Debug, Default)]
 pub(crate) struct Walked {
     pub(crate) counts: Counts,
@@ -48,8 +46,8 @@ pub(crate) struct Walked {
     pub(crate) blobs: usize,
     /// Rows of the ledger.
     pub(crate) rows: usize,
-    /// Shards on drives that are not their members (sources of moves in their grace), and their
-    /// bytes.
+    /// The count and bytes of shards on drives that are no longer members: move sources in their
+    /// grace period.
     pub(crate) elsewhere: usize,
     pub(crate) elsewhere_bytes: u64,
     /// Volumes that were looked at more than once.
@@ -89,7 +87,7 @@ impl fmt::Display for Walked {
     }
 }
 
-/// What records say that volumes must hold.
+/// The fragments that the object records require, by volume.
 #[derive(Debug, Default)]
 struct Demand {
     volumes: BTreeMap<u64, Vec<Wanted>>,
@@ -128,11 +126,11 @@ impl Demand {
     }
 }
 
-/// What one turn came to, by volume.
+/// The result of one pass, by volume.
 #[derive(Debug, Default)]
 struct Turn {
     judged: BTreeMap<u64, judge::Judged>,
-    /// Records name it and the table does not have it.
+    /// Volumes that records name but the table lacks.
     gone: Vec<Contradiction>,
 }
 
@@ -193,10 +191,10 @@ fn elsewhere(data: &Path, table: &Table) -> anyhow::Result<(usize, u64)> {
     }))
 }
 
-/// Walks through all drives of the cluster in a folder.
+/// Walks all drives of the cluster in a folder.
 ///
 /// # Errors
-/// When the cluster or a drive cannot be asked: then there is no result.
+/// The cluster or a drive could not be read.
 pub(crate) async fn walk(data: &Path, ask: &Ask) -> anyhow::Result<Walked> {
     walk_volumes(data, ask, None).await
 }
@@ -222,7 +220,7 @@ pub(crate) async fn walk_volumes(
     let mut walked = Walked::default();
     let mut all: BTreeMap<u64, Counts> = BTreeMap::new();
     for number in 1..=TURNS {
-        // The records first: they take long, and members move meanwhile.
+        // Fetch the records first: that is slow, and members move meanwhile.
         let demand = Demand::of(&said::blobs(ask).await?)?;
         let table = said::table(ask).await?;
         let status = ask.status().await?;

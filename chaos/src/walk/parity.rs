@@ -1,5 +1,5 @@
-//! Whether the parity on drives is that of the data on drives, by the crate that defines the code
-//! and none of ours: what a rebuild made has right checksums whatever it holds.
+//! Verifies parity with reed-solomon-simd instead of our codec. A rebuilt fragment has valid
+//! checksums even when its bytes are wrong.
 
 use anyhow::Context;
 use reed_solomon_simd::ReedSolomonEncoder;
@@ -7,7 +7,7 @@ use reed_solomon_simd::ReedSolomonEncoder;
 /// The code works on multiples of this; fragments count as padded with zeros.
 const STEP: usize = 64;
 
-/// Makes parity. Stripes of one shape after another are the cheapest.
+/// A parity encoder. Consecutive stripes of one shape are the cheapest.
 #[derive(Default)]
 pub(crate) struct Parity {
     encoder: Option<ReedSolomonEncoder>,
@@ -15,7 +15,7 @@ pub(crate) struct Parity {
 }
 
 impl Parity {
-    /// Whether the parity fragments of a stripe are right; data that is implied to be zero is none.
+    /// Whether the parity of a stripe is correct. `None` stands for an implied zero fragment.
     pub(crate) fn is_right(
         &mut self,
         data: &[Option<&[u8]>],

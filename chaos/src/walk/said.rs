@@ -1,4 +1,4 @@
-//! What the cluster says: its volumes, its ledger, and the extents of its records.
+//! The cluster's own report of its volumes, ledger and extents.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +33,7 @@ pub(crate) struct Member {
 }
 
 impl Volume {
-    /// The drive that has a member; none: its shard is missing as a whole.
+    /// The drive of a member; `None` if the whole shard is missing.
     pub(crate) fn drive(&self, member: usize) -> Option<u128> {
         if self.missing.contains(&member) {
             return None;
@@ -50,7 +50,7 @@ impl Volume {
     }
 }
 
-/// Known faults, but for shards that are missing as a whole by the table.
+/// Recorded faults, except shards that the volume table shows as missing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ledger {
     whole: BTreeSet<Shard>,
@@ -82,7 +82,7 @@ impl Ledger {
         Ok(ledger)
     }
 
-    /// Enters stripes as faulty.
+    /// Records stripes as faulty.
     pub(crate) fn enter(&mut self, shard: Shard, blob: u128, run: (u32, u32)) {
         self.runs.entry((shard, blob)).or_default().push(run);
     }
@@ -93,18 +93,18 @@ impl Ledger {
         self.runs.remove(&(shard, blob));
     }
 
-    /// The volumes of which anything is entered.
+    /// The volumes with ledger entries.
     pub(crate) fn volumes(&self) -> BTreeSet<u64> {
         let shards = self.runs.keys().map(|(shard, _)| shard).chain(&self.whole);
         shards.map(|shard| shard.volume).collect()
     }
 
-    /// Whether a shard is entered as a whole.
+    /// Whether the whole shard is recorded as faulty.
     pub(crate) fn is_whole(&self, shard: Shard) -> bool {
         self.whole.contains(&shard)
     }
 
-    /// Whether a fragment is entered.
+    /// Whether a fragment is recorded as faulty.
     pub(crate) fn names(&self, shard: Shard, blob: u128, stripe: u32) -> bool {
         let runs = self.runs.get(&(shard, blob)).into_iter().flatten();
         let mut runs = runs.map(|(first, last)| (*first..=*last).contains(&stripe));
@@ -213,7 +213,7 @@ fn id(text: &str) -> anyhow::Result<u128> {
     u128::from_str_radix(text, 16).with_context(|| format!("'{text}' is no id"))
 }
 
-/// Asks for the table and the ledger.
+/// Fetches the volume table and the ledger.
 pub(crate) async fn table(ask: &Ask) -> anyhow::Result<Table> {
     let volumes: Vec<Volume> = ask.json(&["volume", "list", "--json"]).await?;
     let rows: Vec<Row> = ask.json(&["volume", "ledger", "--json"]).await?;
@@ -224,7 +224,7 @@ pub(crate) async fn table(ask: &Ask) -> anyhow::Result<Table> {
     })
 }
 
-/// Asks for all extents of all records.
+/// Fetches the extents of all records.
 pub(crate) async fn blobs(ask: &Ask) -> anyhow::Result<Vec<Blob>> {
     let text = ask.text(&["bucket", "extents", "--json"]).await?;
     let lines = text.split(|byte| *byte == b'\n');

@@ -1,5 +1,5 @@
-//! Reading everything while the load rests: each object that was ever written, whole, some bytes
-//! from the middle of many again, and the listing of the bucket.
+//! The audit, run while the load is paused: reads every object ever written, a range of many of
+//! them, and the bucket listing.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use crate::history::{AUDITOR, Action, History, Outcome, Value};
 /// Bytes that are read again from the middle of an object.
 const RANGE_BYTES: u64 = 100_000;
 
-/// Of so many objects, about, a range is read as well.
+/// The approximate number of objects of which a range is read too.
 const RANGES_MAX: usize = 20_000;
 
-/// Between two attempts to read one object.
+/// Delay between attempts to read one object.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// What an audit reads, and how.
+/// The settings of an audit.
 #[derive(Debug)]
 pub(crate) struct Audit {
     /// The seed of the load whose bytes are read.
@@ -34,11 +34,11 @@ pub(crate) struct Audit {
     pub(crate) readers: usize,
     /// How long one object may stay unreadable.
     pub(crate) patience: Duration,
-    /// Set when that was too long once: further objects are tried once.
+    /// Set after the first timeout; later objects get one attempt.
     pub(crate) gave_up: AtomicBool,
 }
 
-/// What an audit read.
+/// The totals of an audit.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Audited {
     /// Objects that were there.
@@ -46,15 +46,15 @@ pub(crate) struct Audited {
     pub(crate) bytes: u64,
     /// Keys without an object, as the history may demand.
     pub(crate) absent: u64,
-    /// What only the audit can see; the reads themselves are judged with the history.
+    /// Findings specific to the audit. The reads themselves are checked with the history.
     pub(crate) findings: Vec<Finding>,
 }
 
 impl Audit {
-    /// Reads all that the history knows. The load must rest.
+    /// Reads every key in the history. The load must be paused.
     ///
     /// # Errors
-    /// When the history could not be written.
+    /// The history could not be written.
     pub(crate) async fn run(
         &self,
         store: &Arc<dyn Store>,
@@ -169,7 +169,7 @@ impl Audit {
         }
     }
 
-    /// Whether there is no point in asking again.
+    /// Whether to stop retrying.
     fn gives_up(&self, began: Instant, failure: &Failure) -> bool {
         let given_up = self.gave_up.load(Ordering::Relaxed);
         match failure {

@@ -1,5 +1,5 @@
-//! The bytes of a write, made from the seed of the run and the number of the operation: nothing has
-//! to be kept to know later what a write held, and no two writes hold the same.
+//! Generates the bytes of a write from the run's seed and the operation number, so that every write
+//! is unique and can be regenerated.
 
 use bytes::{Bytes, BytesMut};
 use md5::{Digest as _, Md5};
@@ -41,7 +41,7 @@ pub(crate) fn parts(seed: u64, number: u64, lengths: &[usize]) -> Body {
     Body::Parts(lengths.iter().map(|length| all.split_to(*length)).collect())
 }
 
-/// What a reader must see of a body.
+/// The value that a read of this body must return.
 pub(crate) fn value(body: &Body) -> Value {
     let pieces = match body {
         Body::Whole(bytes) => std::slice::from_ref(bytes),
@@ -77,7 +77,7 @@ impl Reading {
         self.digest.update(piece);
     }
 
-    /// The value of what was taken, under the ETag that came with it.
+    /// The value of the bytes received, with the response's ETag.
     pub(crate) fn value(self, etag: &str) -> Value {
         Value {
             length: self.length,

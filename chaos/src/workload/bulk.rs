@@ -1,4 +1,4 @@
-//! Many objects, written once while all is well: what a cluster holds before it grows.
+//! Preloads a cluster with many objects before it grows.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,11 +18,11 @@ const CLIENTS: u32 = 16;
 /// The number of the first of them, which no writer of a load has.
 const FIRST_CLIENT: u32 = 1000;
 
-/// Writes so many objects: nine in ten of 1 to 16 KiB, one in a hundred of 8 MiB, the rest of
-/// 64 KiB to 1 MiB. Their bytes.
+/// Writes `count` objects and returns their total bytes: 90 % of 1 to 16 KiB, 1 % of 8 MiB, the
+/// rest of 64 KiB to 1 MiB.
 ///
 /// # Errors
-/// When one is not acked: without a fault, that must not be.
+/// A write failed although no fault was injected.
 pub(crate) async fn write(
     store: &Arc<dyn Store>,
     history: &Arc<History>,

@@ -13,7 +13,7 @@ const ENDINGS: [&str; 8] = [
     "\u{1f41f}&=?#",
 ];
 
-/// What one writer alone writes begins with this.
+/// The prefix of a writer's private keys.
 pub(crate) fn prefix(writer: u32) -> String {
     format!("w{writer:02}/")
 }
@@ -30,7 +30,7 @@ pub(crate) fn kept(index: usize) -> String {
     format!("{KEPT}{index:03}{ending}")
 }
 
-/// What is written once begins with this.
+/// The prefix of keys that are written once.
 pub(crate) const KEPT: &str = "kept/";
 
 /// A key that all writers overwrite.

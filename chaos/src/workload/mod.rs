@@ -1,5 +1,4 @@
-//! Load: writers that each do one operation after the other, and an auditor that reads everything
-//! while they rest.
+//! The load: sequential writers, and an auditor that reads everything while they are paused.
 
 pub(crate) mod audit;
 pub(crate) mod body;
@@ -22,7 +21,7 @@ use ops::{Plan, Step, Steps};
 /// How long a writer waits after a failure, so that a cluster that refuses at once is not flooded.
 const AFTER_FAILURE: Duration = Duration::from_millis(50);
 
-/// Writers at work. Dropping it ends them in the middle of what they do.
+/// Running writers. Dropping the load aborts their operations.
 pub(crate) struct Load {
     history: Arc<History>,
     gate: Arc<RwLock<()>>,
@@ -34,7 +33,7 @@ pub(crate) struct Load {
 /// Spans of the history (microseconds) in which the writers were free to work.
 type Windows = Arc<Mutex<Vec<(u64, u64)>>>;
 
-/// While this lives, no writer has an operation under way.
+/// A guard that keeps the load paused, with no operation in flight.
 pub(crate) struct Rest {
     history: Arc<History>,
     windows: Windows,
@@ -91,7 +90,7 @@ impl Load {
         }
     }
 
-    /// Ends the load after the operations that are under way; the spans in which it worked.
+    /// Stops the load after its in-flight operations, and returns the spans in which it ran.
     pub(crate) async fn stop(mut self) -> Vec<(u64, u64)> {
         close_window(&self.windows, self.history.now());
         self.stop.store(true, Ordering::Release);
@@ -101,10 +100,10 @@ impl Load {
     }
 }
 
-/// Writes objects that no load will touch again, one after the other.
+/// Sequentially writes objects that the load never changes.
 ///
 /// # Errors
-/// When one is not acked: without a fault, that must not be.
+/// A write failed although no fault was injected.
 pub(crate) async fn keep(
     store: &Arc<dyn Store>,
     history: &Arc<History>,
@@ -204,7 +203,7 @@ impl Writer {
         if let Ok(etag) = answer
             && etag != value.etag
         {
-            // The write happened, but what was acked is not what was sent.
+            // The write took effect, but the acknowledged ETag does not match the bytes sent.
             let why = format!("acked with etag '{etag}' instead of '{}'", value.etag);
             self.history
                 .fault(&format!("{} {key}: {why}", crate::check::WRONG_ETAG));

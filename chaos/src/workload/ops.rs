@@ -10,7 +10,7 @@ use super::keys;
 /// The least size of a part of a multipart upload but the last, as in S3.
 const PART_BYTES: usize = 5 << 20;
 
-/// No write is shorter, so that its bytes tell it from all others.
+/// The minimum write size, which keeps every write's bytes unique.
 const SHORTEST_BYTES: usize = 24;
 
 /// One operation, not yet numbered.
@@ -24,7 +24,7 @@ pub(crate) enum Step {
     List { prefix: String },
 }
 
-/// How much of what a load does.
+/// The parameters of a load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
     /// Decides every choice and every byte of the run.
@@ -36,9 +36,9 @@ pub(crate) struct Plan {
     pub(crate) keys: usize,
     /// Keys that all writers overwrite, and as many that they create and delete.
     pub(crate) shared: usize,
-    /// Bytes of the largest object but those by multipart, which are larger.
+    /// Maximum object size in bytes. Multipart uploads are larger.
     pub(crate) largest: usize,
-    /// How long a writer rests after each operation.
+    /// A writer's pause after each operation.
     pub(crate) pause: Duration,
 }
 

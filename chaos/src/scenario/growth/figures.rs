@@ -1,10 +1,10 @@
-//! What a step cost: foreground work during and before it, bytes moved beside the bound.
+//! Measures the foreground load before and during a step.
 
 use std::fmt;
 
 use crate::history::{AUDITOR, Action, Operation};
 
-/// What clients of the load got done in a span.
+/// Client throughput and latency over a time span.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Foreground {
     /// Seconds.
@@ -13,13 +13,13 @@ pub(crate) struct Foreground {
     pub(crate) operations: u64,
     pub(crate) failed: u64,
     pub(crate) bytes: u64,
-    /// Microseconds in which half of them, and 99 in 100, were done.
+    /// Median and p99 latency in microseconds.
     pub(crate) median: u64,
     pub(crate) slow: u64,
 }
 
 impl Foreground {
-    /// Of the operations that began in a span of the history, in microseconds.
+    /// Measures the operations that began between two history times, in microseconds.
     pub(crate) fn measure(operations: &[Operation], from: u64, to: u64) -> Foreground {
         let mut figures = Foreground {
             seconds: to.saturating_sub(from) as f64 / 1e6,
@@ -53,7 +53,7 @@ impl Foreground {
         self.operations as f64 / self.seconds.max(0.001)
     }
 
-    /// Operations a second, as a part of what they were before.
+    /// The operation rate relative to `before`.
     pub(crate) fn part_of(&self, before: &Foreground) -> f64 {
         self.rate() / before.rate().max(0.001)
     }

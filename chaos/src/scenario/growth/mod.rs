@@ -1,10 +1,10 @@
-//! A cluster grows, shrinks and loses parts under load, while processes are killed; after each step
-//! the drives' own logs are walked through and compared with the ledger, to the fragment, and every
-//! object is read.
+//! A cluster grows, shrinks and loses hardware under load while processes are killed. After each
+//! step the shard logs are compared with the ledger, fragment by fragment, and every object is
+//! read.
 //!
-//! Each step waits for the one before: healthy, and nothing left to move. Only kills come at any
-//! time. What was given up for good (an enclosure, a drive until it is replaced) is named by the
-//! status for ever, and is no obstacle.
+//! Each step starts once the cluster is healthy and has nothing left to move; kills happen at any
+//! time. The status keeps naming permanently lost hardware (an enclosure, or a drive until it is
+//! replaced), which does not block the next step.
 
 mod figures;
 mod steps;
@@ -30,12 +30,12 @@ use figures::Foreground;
 pub(super) use watch::Moves;
 use watch::{Seen, Watch};
 
-/// The drives of the enclosures that the cluster is born with, and of those that come.
+/// Drive counts of the initial enclosures and of those added later.
 const BORN: [u32; 4] = [3, 3, 3, 5];
 const FIFTH: u32 = 2;
 const LAST_THREE: [u32; 3] = [4, 3, 6];
 
-/// Bytes of the largest object of the load, but those by multipart.
+/// Maximum object size of the load, except for multipart uploads.
 pub(super) const LARGEST: usize = 1 << 20;
 
 /// Raw bytes that the objects may take.
@@ -44,14 +44,14 @@ const RAW_MAX: u64 = 40 << 30;
 /// Volumes that are walked through while their shards move.
 const MOVING_MAX: usize = 8;
 
-/// Between two looks at a cluster that is awaited.
+/// Polling interval while waiting for the cluster.
 const LOOK: Duration = Duration::from_millis(700);
 
-/// For so long must all be well: the planner looks only now and then.
+/// The cluster must stay healthy this long, because the planner runs periodically.
 const STEADY: Duration = Duration::from_secs(12);
 
-/// When nothing but rows of the ledger keeps a cluster from being healthy for so long, they are
-/// looked at: those of dead blobs stay for the time that running reads have.
+/// Ledger rows are inspected once they alone have kept the cluster unhealthy this long: rows of
+/// dead blobs remain for the grace period of in-flight reads.
 const ROWS_STAY: Duration = Duration::from_secs(20);
 
 /// Flags of this scenario.
@@ -64,14 +64,14 @@ pub(crate) struct Flags {
     /// Growth: processes that are killed and started again in each step.
     #[arg(long, default_value_t = 2)]
     pub(crate) kills: u32,
-    /// Growth: milliseconds that a writer rests after each operation: what it overwrites takes room
-    /// for ten minutes.
+    /// Growth: a writer's pause after each operation, in milliseconds. Overwritten data occupies
+    /// space for ten minutes.
     #[arg(long, default_value_t = 100)]
     pub(crate) pause: u64,
     /// Growth: bytes of a shard at which its volume is sealed.
     #[arg(long, value_name = "SIZE", default_value = "64MiB")]
     pub(crate) volume_target: String,
-    /// Growth: seconds that a step may take until all is well.
+    /// Growth: time limit for a step to settle, in seconds.
     #[arg(long, default_value_t = 900)]
     pub(crate) settle: u64,
 }
@@ -95,8 +95,9 @@ impl Flags {
         bulk::expected_bytes(self.objects) / 2 * 3
     }
 
-    /// Room for the objects, on six drives if need be, and for what the load leaves. With shares of
-    /// the file system all drives would seem equally full as soon as that has less room than one.
+    /// Capacity for the objects, on six drives if necessary, and for the load's garbage. With
+    /// shares of the file system, all drives would look equally full once it has less free space
+    /// than one drive.
     fn drive_gib(&self) -> u64 {
         ((self.raw_bytes() / 6) >> 30) + 3
     }
@@ -112,7 +113,7 @@ pub(super) struct Drive {
     shards: u64,
 }
 
-/// What is gone for good.
+/// Permanently lost hardware.
 #[derive(Clone, Debug, Default)]
 struct Lost {
     enclosures: Vec<u32>,
@@ -120,7 +121,7 @@ struct Lost {
 }
 
 impl Lost {
-    /// Whether this complaint is about nothing else.
+    /// Whether a status reason names lost hardware.
     fn explains(&self, reason: &str) -> bool {
         let words = || reason.split(|letter: char| !letter.is_ascii_alphanumeric());
         let enclosure = |id: &u32| {
@@ -139,7 +140,7 @@ impl Lost {
     }
 }
 
-/// The run so far.
+/// The state of the run.
 pub(super) struct Growth {
     stage: Stage,
     load: Load,
@@ -150,7 +151,7 @@ pub(super) struct Growth {
     /// The drive that is to be replaced.
     failed: Option<Drive>,
     before: Foreground,
-    /// Set when something is wrong: no further steps.
+    /// Set after a finding, to skip the remaining steps.
     stop: bool,
 }
 
@@ -241,10 +242,10 @@ impl Growth {
         Ok(())
     }
 
-    /// Kills, waits until all is well, and looks at everything.
+    /// Kills processes, waits for the cluster to settle, and runs all checks.
     async fn after(&mut self, name: &str, from: u64, watch: Watch) -> anyhow::Result<()> {
         self.kills().await?;
-        // Not all volumes: clients would be measured beside the walk, not beside the moves.
+        // Walking all volumes would distort the measurement of clients during moves.
         let moving = watch.seen().last.under_way;
         let moving = moving.iter().map(|one| one.volume).take(MOVING_MAX);
         let (data, ask) = (self.stage.cluster.data(), self.ask()?);
@@ -261,7 +262,7 @@ impl Growth {
         self.look(name).await
     }
 
-    /// Walks and audits while the load rests.
+    /// Walks and audits while the load is paused.
     async fn look(&mut self, name: &str) -> anyhow::Result<()> {
         let rest = self.load.rest().await;
         let walked = walk::walk(self.stage.cluster.data(), &self.ask()?).await?;
@@ -283,7 +284,7 @@ impl Growth {
         }
     }
 
-    /// Waits until nothing is missing and nothing moves; how long that took.
+    /// Waits until nothing is missing or moving, and returns the time taken.
     async fn settle(&mut self) -> anyhow::Result<Duration> {
         let patience = Duration::from_secs(self.stage.options.growth.settle);
         let began = Instant::now();
@@ -310,7 +311,7 @@ impl Growth {
         }
     }
 
-    /// What keeps the cluster from being well.
+    /// The reasons why the cluster has not settled.
     async fn left(&self) -> anyhow::Result<Left> {
         let ask = self.ask()?;
         let status = ask.status().await?;
@@ -335,7 +336,7 @@ impl Growth {
         })
     }
 
-    /// Whether all rows of the ledger are of dead blobs; looked at when they stay.
+    /// Whether all ledger rows belong to dead blobs. Checked only once the rows persist.
     async fn are_dead(&self, since: &mut Option<Instant>) -> anyhow::Result<bool> {
         let now = Instant::now();
         if now.duration_since(*since.get_or_insert(now)) < ROWS_STAY {
@@ -371,7 +372,7 @@ impl Growth {
         ));
         if rebuilt > 0 {
             let drives = self.drives().await?;
-            // Not those that were drained or lost: they had no part in it.
+            // Drained and lost drives took no part in the repair.
             let holding = drives.iter().filter(|drive| drive.shards > 0);
             let (count, seconds) = (holding.count(), seen.rebuilding().max(0.001));
             let rate = mib(rebuilt) / seconds;
@@ -389,7 +390,7 @@ impl Growth {
     }
 }
 
-/// What keeps a cluster from being well.
+/// The reasons why a cluster has not settled.
 struct Left {
     other: Vec<String>,
     /// Rows of the ledger.

@@ -14,7 +14,7 @@ use super::{Drive, FIFTH, Growth, LAST_THREE, add};
 const LEFT: usize = 5;
 
 impl Growth {
-    /// All of them, until something is wrong.
+    /// Runs the steps until the first finding.
     pub(super) async fn steps(&mut self) -> anyhow::Result<()> {
         self.settle().await?;
         let from = self.stage.history.now();
@@ -43,7 +43,7 @@ impl Growth {
         Ok((self.stage.history.now(), Watch::start(self.ask()?).await?))
     }
 
-    /// Says what a change would move, by the dry run.
+    /// Prints the dry run of a change.
     async fn foretell(&self, arguments: &[&str]) -> anyhow::Result<()> {
         let plan: Value = self.ask()?.json(&[arguments, &["--json"]].concat()).await?;
         let plan = match &plan["plan"] {
@@ -86,7 +86,7 @@ impl Growth {
             "too many replicas to drain {surplus}"
         );
         let (from, watch) = self.begin(name).await?;
-        // All at once: one after another, shards would go where they cannot stay.
+        // Drain all at once; otherwise shards would move to enclosures that are drained next.
         let ids: Vec<String> = chosen.iter().map(u32::to_string).collect();
         let mut order = vec!["enclosure", "drain"];
         order.extend(ids.iter().map(String::as_str));
@@ -100,7 +100,7 @@ impl Growth {
             held == 0,
             "{held} shards are on drained enclosures {chosen:?}"
         );
-        // They have nothing to give: nobody misses them.
+        // Drained enclosures hold no data, so losing one would test nothing.
         for id in chosen {
             self.drained.push(id);
         }
@@ -113,13 +113,14 @@ impl Growth {
         data.join(format!("enclosures/{enclosure}/drives/{slot}"))
     }
 
-    /// Takes a folder away at once, and then gives its room back.
+    /// Moves a folder away atomically, then frees its space.
     async fn destroy(&self, folder: &Path) -> anyhow::Result<()> {
         let name = format!("lost-{}", self.stage.history.now());
         let away = self.stage.cluster.data().with_file_name(name);
         std::fs::rename(folder, &away)
             .with_context(|| format!("moving {} away", folder.display()))?;
-        // A node that has not noticed yet may make files there: they go with the run's folder.
+        // A node that has not noticed yet may create files there. They are removed with the run's
+        // folder.
         let _ = tokio::fs::remove_dir_all(away).await;
         Ok(())
     }
@@ -138,7 +139,7 @@ impl Growth {
         self.stage
             .fault(&format!("drive {id} of enclosure {enclosure} is gone"));
         self.stage.expect_health(false).await;
-        // Without waiting for the ten minutes in which it might come back.
+        // Skip the ten minutes for which the cluster waits for a missing drive.
         let ask = self.ask()?;
         ask.text(&["drive", "drain", "--force", id]).await?;
         self.lost.drives.push(drive.id.clone());

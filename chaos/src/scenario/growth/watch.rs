@@ -1,4 +1,4 @@
-//! What the cluster says of its moves while a step goes on.
+//! Polls the rebalance status during a step.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use tokio::task::JoinHandle;
 
 use crate::cluster::Ask;
 
-/// Between two questions.
+/// Polling interval.
 const PERIOD: Duration = Duration::from_millis(700);
 
 /// `enfilade rebalance status --json`.
@@ -46,8 +46,7 @@ impl Moves {
         ask.json(&["rebalance", "status", "--json"]).await
     }
 
-    /// Whether no byte is left to move. A shard whose dead blobs are looked through once more has
-    /// moved.
+    /// Whether nothing is left to move. A shard in its final dead-blob scan counts as moved.
     pub(crate) fn are_done(&self) -> bool {
         let makes = self.under_way.iter().any(|one| one.stage == "make");
         let drained = self.drains.iter().all(|drain| drain.shards == 0);
@@ -63,7 +62,7 @@ pub(crate) struct Seen {
     /// The largest plan, and its bound.
     pub(crate) plan_bytes: u64,
     pub(crate) bound_bytes: u64,
-    /// When the first rebuild was seen under way, and the last one done.
+    /// The times of the first observed rebuild and of the last completed one.
     rebuilt: Option<(Instant, Instant)>,
 }
 
@@ -72,7 +71,7 @@ impl Seen {
         if moves.plan_bytes > self.plan_bytes {
             (self.plan_bytes, self.bound_bytes) = (moves.plan_bytes, moves.bound_bytes);
         }
-        // Bytes are counted when their shard is done: it has taken its time before.
+        // Bytes are counted when their shard completes, so the rebuild began earlier.
         let rebuilds = |one: &Move| one.reason == "repair" && one.stage == "make";
         let done = moves.rebuilt_bytes_total > self.last.rebuilt_bytes_total;
         if self.first.is_some() && (done || moves.under_way.iter().any(rebuilds)) {
@@ -94,7 +93,7 @@ impl Seen {
         (moved, rebuilt)
     }
 
-    /// Seconds from the begin of the first rebuild to the end of the last.
+    /// Seconds from the start of the first rebuild to the end of the last.
     pub(crate) fn rebuilding(&self) -> f64 {
         self.rebuilt.map_or(0.0, |(began, ended)| {
             ended.duration_since(began).as_secs_f64()
@@ -102,17 +101,17 @@ impl Seen {
     }
 }
 
-/// Asks again and again. Dropping it ends that.
+/// A background poller. Dropping it stops the polling.
 pub(crate) struct Watch {
     seen: Arc<Mutex<Seen>>,
     task: JoinHandle<()>,
 }
 
 impl Watch {
-    /// Begins with an answer.
+    /// Fetches the first status and starts polling.
     ///
     /// # Errors
-    /// When there is none.
+    /// The first request failed.
     pub(crate) async fn start(ask: Ask) -> anyhow::Result<Watch> {
         let mut first = Seen::default();
         first.note(Moves::ask(&ask).await?);
@@ -121,7 +120,7 @@ impl Watch {
         let task = tokio::spawn(async move {
             loop {
                 tokio::time::sleep(PERIOD).await;
-                // While leaders change there is no answer.
+                // Requests fail during leader elections.
                 if let Ok(moves) = Moves::ask(&ask).await {
                     told.lock()
                         .unwrap_or_else(PoisonError::into_inner)
