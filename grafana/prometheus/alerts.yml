@@ -1,5 +1,5 @@
-# What an operator must know. Each rule says what it means and what to do; numbers in parentheses
-# are rules of docs/protocols.md.
+# Alert rules. Each runbook_url is a path in this repository; prefix it with the address of your
+# copy to get a link.
 
 groups:
   - name: enfilade
@@ -10,10 +10,27 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} is down"
           description: >-
-            Reads and writes go on as long as no more enclosures are absent than the profile
-            survives. `enfilade status` says how many more that may be.
+            Prometheus cannot scrape this process. Run `enfilade status` to see how many more
+            failures the cluster tolerates.
+          runbook_url: docs/operations/alerts.md#enfiladeprocessdown
+
+      # The last term catches a counter that first appears with a nonzero value.
+      - alert: EnfiladeWorkerUnhealthy
+        expr: >-
+          enfilade_cluster_worker_up == 0
+          or increase(enfilade_cluster_worker_panics_total[15m]) > 0
+          or (enfilade_cluster_worker_panics_total > 0
+          unless enfilade_cluster_worker_panics_total offset 15m)
+        labels:
+          severity: warning
+        annotations:
+          summary: "background worker {{ $labels.worker }} on {{ $labels.instance }} panicked"
+          description: >-
+            The worker is restarted automatically with backoff. Find the panic in the log of the
+            process and report it.
+          runbook_url: docs/operations/alerts.md#enfiladeworkerunhealthy
 
       - alert: EnfiladeGroupWithoutLeader
         expr: sum by (job, group) (enfilade_cluster_group_leader) < 1
@@ -23,19 +40,21 @@ groups:
         annotations:
           summary: "metadata group {{ $labels.group }} has no leader"
           description: >-
-            Its keys can be neither read nor written. A majority of its replicas must run: start the
-            enclosures that hold them.
+            Its keys cannot be read or written. Start the enclosures that hold its replicas until a
+            majority is running.
+          runbook_url: docs/operations/alerts.md#enfiladegroupwithoutleader
 
       - alert: EnfiladeReplicaStopped
         expr: max by (instance, group) (enfilade_cluster_group_stopped) > 0
         labels:
           severity: critical
         annotations:
-          summary: "a replica of metadata group {{ $labels.group }} on {{ $labels.instance }} stopped"
+          summary: >-
+            the replica of metadata group {{ $labels.group }} on {{ $labels.instance }} stopped
           description: >-
-            Its storage failed, or it met a command that it cannot decode (8, 10, 25). What storage has
-            stopped comes back by itself when that works again. Read its log; the group goes on while a
-            majority of its replicas runs.
+            Its storage failed, or it cannot decode a committed command. Check the log of the
+            process. The group stays available while a majority of its replicas runs.
+          runbook_url: docs/operations/alerts.md#enfiladereplicastopped
 
       - alert: EnfiladeMetadataDeviceTight
         expr: max by (instance) (enfilade_cluster_device_room) == 1
@@ -45,18 +64,19 @@ groups:
         annotations:
           summary: "the metadata device of {{ $labels.instance }} is nearly full"
           description: >-
-            From 90 % on writes are refused (8). Delete what is not needed, or give metadata a larger
-            device.
+            Writes are refused at 90%. Delete objects or enlarge the metadata device.
+          runbook_url: docs/operations/alerts.md#enfilademetadatadevicetight
 
       - alert: EnfiladeMetadataDeviceFull
         expr: max by (instance) (enfilade_cluster_device_room) == 2
         labels:
           severity: critical
         annotations:
-          summary: "the metadata device of {{ $labels.instance }} is full: writes are refused"
+          summary: "the metadata device of {{ $labels.instance }} is full and writes are refused"
           description: >-
-            Reads and deletes go on, and deletes make room (8). Else give metadata a larger device, or
-            move its replicas elsewhere (`enfilade partition move`).
+            Reads and deletes continue. Delete objects, enlarge the device, or move its replicas
+            with `enfilade partition move`.
+          runbook_url: docs/operations/alerts.md#enfilademetadatadevicefull
 
       - alert: EnfiladeServerErrors
         expr: >-
@@ -66,28 +86,34 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the requests fail"
-          description: Clients repeat them; find out why with `enfilade status` and the logs.
+          summary: "{{ $value | humanizePercentage }} of S3 requests fail with a server error"
+          description: >-
+            Check `enfilade status` and the gateway logs for the cause.
+          runbook_url: docs/operations/alerts.md#enfiladeservererrors
 
       - alert: EnfiladeDriveFailing
         expr: enfilade_storage_node_drive_state{state=~"failing|gone"} == 1
         labels:
           severity: warning
         annotations:
-          summary: "drive {{ $labels.drive }} of {{ $labels.instance }} is {{ $labels.state }}"
+          summary: "drive {{ $labels.drive }} on {{ $labels.instance }} is {{ $labels.state }}"
           description: >-
-            It takes no appends until it was reopened and verified (25), which is tried by itself. One
-            that stays so is given up with `enfilade drive replace`.
+            The drive accepts no writes. The node tries to reopen it automatically. If it does not
+            recover, run `enfilade drive replace`.
+          runbook_url: docs/operations/alerts.md#enfiladedrivefailing
 
       - alert: EnfiladeDriveForeign
         expr: enfilade_storage_node_drive_state{state="foreign"} == 1
         labels:
           severity: critical
         annotations:
-          summary: "another drive or a copy is in the place of drive {{ $labels.drive }} of {{ $labels.instance }}"
+          summary: >-
+            a different drive or a copy is mounted in place of drive {{ $labels.drive }} on {{
+            $labels.instance }}
           description: >-
-            It is not served. `enfilade drive list` says why. When two drives have one UUID (26), find
-            out which is the right one, and take the other out.
+            The drive is not served. `enfilade drive list` gives the reason. If two drives have the
+            same UUID, remove the copy.
+          runbook_url: docs/operations/alerts.md#enfiladedriveforeign
 
       - alert: EnfiladeDriveSlow
         expr: enfilade_storage_node_drive_state{state="slow"} == 1
@@ -95,8 +121,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "drive {{ $labels.drive }} of {{ $labels.instance }} is slow"
-          description: It gets no new volumes; what is open on it waits, and is sealed.
+          summary: "drive {{ $labels.drive }} on {{ $labels.instance }} is slow"
+          description: >-
+            It gets no new volumes, and its open volumes are suspended or sealed. Check the device,
+            and drain it if it stays slow.
+          runbook_url: docs/operations/alerts.md#enfiladedriveslow
 
       - alert: EnfiladeScrubLate
         expr: >-
@@ -106,30 +135,35 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "drive {{ $labels.drive }} of {{ $labels.instance }} was not wholly scrubbed for two periods"
+          summary: >-
+            scrub of drive {{ $labels.drive }} on {{ $labels.instance }} is more than two periods
+            old
           description: >-
-            Something on it was not read for {{ $value | humanizeDuration }}: rot may be undetected for
-            as long (22). Scrub gives way to requests; the drive may be too busy, or failing.
+            Some data has not been verified for {{ $value | humanizeDuration }}, so corruption may
+            go undetected. The drive may be overloaded or failing.
+          runbook_url: docs/operations/alerts.md#enfiladescrublate
 
       - alert: EnfiladeWrongFragments
         expr: increase(enfilade_storage_node_wrong_fragments_total[1h]) > 0
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} found fragments with wrong bytes under right checksums"
+          summary: "{{ $labels.instance }} found silently corrupted fragments with valid checksums"
           description: >-
-            They are rebuilt. No drive does that: memory, or a defect, spoils what is written (18).
-            The log of the node names the blob.
+            The fragments are rebuilt automatically. The cause is faulty memory or a software bug,
+            not a drive. The log of the node names the blob.
+          runbook_url: docs/operations/alerts.md#enfiladewrongfragments
 
       - alert: EnfiladeDriveDamaged
         expr: enfilade_storage_node_drive_damaged_places > 0
         labels:
           severity: critical
         annotations:
-          summary: "drive {{ $labels.drive }} of {{ $labels.instance }} lost synced records"
+          summary: "drive {{ $labels.drive }} on {{ $labels.instance }} lost synced records"
           description: >-
-            Records in {{ $value }} places of its logs were synced and cannot be read any more (24).
-            Objects are decoded around them; the drive is not to be trusted.
+            Synced records are unreadable in {{ $value }} places of its logs. Reads use parity
+            instead. Drain and replace the drive.
+          runbook_url: docs/operations/alerts.md#enfiladedrivedamaged
 
       - alert: EnfiladeCorruptFragments
         expr: increase(enfilade_storage_node_corrupt_fragments_total[10m]) > 0
@@ -137,17 +171,22 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} found corrupt fragments"
-          description: Readers got the right bytes by decoding; the drive may be failing.
+          description: >-
+            Clients received correct data, decoded from parity. Check `enfilade drive list`; a drive
+            may be failing.
+          runbook_url: docs/operations/alerts.md#enfiladecorruptfragments
 
       - alert: EnfiladeBlobMismatch
         expr: increase(enfilade_gateway_blob_mismatches_total[10m]) > 0
         labels:
           severity: critical
         annotations:
-          summary: "objects that do not match the digest of their record"
+          summary: >-
+            objects read through {{ $labels.instance }} do not match their recorded checksum
           description: >-
-            Every fragment had the right checksum and the whole has not (18). That is a fault in the
-            software or in memory: keep the logs and report it.
+            All fragment checksums were valid, but the whole object is corrupt. This indicates
+            faulty memory or a software bug. Save the logs and report it.
+          runbook_url: docs/operations/alerts.md#enfiladeblobmismatch
 
       - alert: EnfiladeThinWrites
         expr: sum by (job) (rate(enfilade_gateway_thin_bytes_total[5m])) > 0
@@ -155,8 +194,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "objects are written with less than full redundancy"
-          description: Too few drives are healthy for whole volumes. They survive fewer losses.
+          summary: "objects are being written with reduced redundancy"
+          description: >-
+            Too few drives are healthy to fill every member of a volume. Restore or add drives.
+          runbook_url: docs/operations/alerts.md#enfiladethinwrites
 
       - alert: EnfiladeDriveFull
         expr: >-
@@ -167,7 +208,9 @@ groups:
           severity: warning
         annotations:
           summary: "drive {{ $labels.drive }} is {{ $value | humanizePercentage }} full"
-          description: No new volumes go there; writes are refused at 95 % (15). Add an enclosure.
+          description: >-
+            The drive gets no new volumes and refuses writes at 95%. Add capacity or delete objects.
+          runbook_url: docs/operations/alerts.md#enfiladedrivefull
 
       - alert: EnfiladeReplicasStuck
         expr: max by (job) (enfilade_cluster_replica_changes) > 0
@@ -175,20 +218,22 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "metadata replicas have been on their way for half an hour"
+          summary: "a metadata replica change has been running for 30 minutes"
           description: >-
-            New replicas do not catch up, or their processes do not answer (1). `enfilade partition
-            list` shows which group, and where to.
+            A new replica is unreachable or is not catching up. `enfilade partition list` shows the
+            group and the target enclosures.
+          runbook_url: docs/operations/alerts.md#enfiladereplicasstuck
 
       - alert: EnfiladeRecovering
         expr: max by (job) (enfilade_cluster_recovery) == 1
         labels:
           severity: critical
         annotations:
-          summary: "the cluster was restored and takes no writes"
+          summary: "the cluster was restored from a backup and is read-only"
           description: >-
-            It can be read, and nothing on drives is erased, until an operator has looked at `enfilade
-            meta restore status` and ends it with `enfilade meta restore finish` (9).
+            Review `enfilade meta restore status`, then run `enfilade meta restore finish` to accept
+            writes again.
+          runbook_url: docs/operations/alerts.md#enfiladerecovering
 
       - alert: EnfiladeBrake
         expr: max by (job) (enfilade_cluster_braked_enclosures) > 0
@@ -196,10 +241,11 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value }} silent enclosures are held from going out"
+          summary: "automatic rebuild is blocked for {{ $value }} unresponsive enclosures"
           description: >-
-            Too much would be rebuilt at once, or a whole chain is silent (23). Nothing is repaired
-            until an operator brings them back or decides.
+            Too much capacity, or a whole chain, failed at once. Bring the enclosures back, or start
+            the rebuild with `enfilade enclosure out`.
+          runbook_url: docs/operations/alerts.md#enfiladebrake
 
       - alert: EnfiladeNoRoomForRepair
         expr: max by (job) (enfilade_cluster_shortfall_bytes) > 0
@@ -207,10 +253,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "the loss of an enclosure could not be made good"
+          summary: "there is not enough free space to rebuild a lost enclosure"
           description: >-
-            {{ $value | humanize1024 }}B of it would find no room in the others (15). Add an
-            enclosure, or delete data.
+            The other enclosures would be short by {{ $value | humanize1024 }}B. Add an enclosure or
+            delete objects.
+          runbook_url: docs/operations/alerts.md#enfiladenoroomforrepair
 
       - alert: EnfiladeReplicaBehind
         expr: enfilade_cluster_group_log_index - enfilade_cluster_group_applied_index > 10000
@@ -218,8 +265,12 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "a replica of group {{ $labels.group }} on {{ $labels.instance }} is behind"
-          description: "{{ $value }} entries of its log are not applied yet."
+          summary: >-
+            the replica of metadata group {{ $labels.group }} on {{ $labels.instance }} is lagging
+          description: >-
+            {{ $value }} log entries are not applied yet. Check the CPU load and the metadata
+            device.
+          runbook_url: docs/operations/alerts.md#enfiladereplicabehind
 
       - alert: EnfiladeUnhealthy
         expr: max by (job) (enfilade_admin_healthy) == 0
@@ -227,9 +278,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "the cluster is not healthy"
+          summary: "the cluster is unhealthy"
           description: >-
             `enfilade status` lists the reasons.
+          runbook_url: docs/operations/alerts.md#enfiladeunhealthy
 
       - alert: EnfiladeNotReady
         expr: enfilade_admin_ready == 0
@@ -239,7 +291,9 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot serve requests"
           description: >-
-            It is starting, or cannot reach a quorum of the metadata replicas. Check its network.
+            It is starting, cannot reach a metadata quorum, or sees too few drives. Check its log
+            and its network.
+          runbook_url: docs/operations/alerts.md#enfiladenotready
 
       - alert: EnfiladePortUnreachable
         expr: max by (job, enclosure, port) (enfilade_admin_unreachable_ports) > 0
@@ -250,6 +304,7 @@ groups:
           summary: "the {{ $labels.port }} port of enclosure {{ $labels.enclosure }} is unreachable"
           description: >-
             `enfilade status` names the address. Check that node, its firewall and the network.
+          runbook_url: docs/operations/alerts.md#enfiladeportunreachable
 
       - alert: EnfiladeVolumesDegraded
         expr: max by (job) (enfilade_admin_volumes{health="degraded"}) > 0
@@ -257,9 +312,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} volumes lack members"
+          summary: "{{ $value }} volumes are degraded"
           description: >-
-            They are readable. `enfilade rebalance status` shows the repair, or what it waits for.
+            They are readable with reduced redundancy. `enfilade rebalance status` shows the repair,
+            or what it is waiting for.
+          runbook_url: docs/operations/alerts.md#enfiladevolumesdegraded
 
       - alert: EnfiladeVolumesAtRisk
         expr: max by (job) (enfilade_admin_volumes{health="at_risk"}) > 0
@@ -269,7 +326,8 @@ groups:
         annotations:
           summary: "{{ $value }} volumes have no redundancy left"
           description: >-
-            One more loss makes them unreadable. Bring absent enclosures and drives back.
+            One more failure makes them unreadable. Bring absent enclosures and drives back.
+          runbook_url: docs/operations/alerts.md#enfiladevolumesatrisk
 
       - alert: EnfiladeVolumesUnreadable
         expr: max by (job) (enfilade_admin_volumes{health="unreadable"}) > 0
@@ -278,7 +336,8 @@ groups:
         annotations:
           summary: "{{ $value }} volumes are unreadable"
           description: >-
-            Bring absent enclosures and drives back, and do not replace them.
+            Bring absent enclosures and drives back. Do not replace or wipe them.
+          runbook_url: docs/operations/alerts.md#enfiladevolumesunreadable
 
       - alert: EnfiladeFragmentsNotRepaired
         expr: max by (job) (enfilade_admin_ledger_rows) > 0
@@ -288,7 +347,9 @@ groups:
         annotations:
           summary: "{{ $value }} ranges of fragments are missing or corrupt"
           description: >-
-            The ledger has not been empty for 30 minutes. `enfilade volume ledger` lists them.
+            The repair ledger has not been empty for 30 minutes. `enfilade volume ledger` lists the
+            entries.
+          runbook_url: docs/operations/alerts.md#enfiladefragmentsnotrepaired
 
       - alert: EnfiladeClusterFull
         expr: max by (job) (enfilade_admin_full) > 0
@@ -297,16 +358,19 @@ groups:
         annotations:
           summary: "the cluster is full and refuses writes"
           description: >-
-            Delete objects or add drives. `enfilade status` shows the space that will be freed.
+            Delete objects or add drives. `enfilade status` shows the reclaimable space.
+          runbook_url: docs/operations/alerts.md#enfiladeclusterfull
 
       - alert: EnfiladeWrongBlob
         expr: max by (job) (enfilade_admin_wrong_blobs) > 0
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value }} stored blobs differ from what was written"
+          summary: "{{ $value }} stored blobs are corrupt and cannot be repaired"
           description: >-
-            The logs of the nodes name the objects. Write them again from another copy, and keep the drives.
+            The node logs name the objects. Upload them again from another copy, and keep the drives
+            for analysis.
+          runbook_url: docs/operations/alerts.md#enfiladewrongblob
 
       - alert: EnfiladeMetadataBackupOld
         expr: >-
@@ -317,4 +381,6 @@ groups:
           severity: warning
         annotations:
           summary: "the newest metadata backup is older than three intervals"
-          description: Scheduled backups fail or do not run. The logs of the nodes give the cause.
+          description: >-
+            Scheduled backups are failing or not running. The node logs give the cause.
+          runbook_url: docs/operations/alerts.md#enfilademetadatabackupold

@@ -26,10 +26,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: enfilade, group: "0"}
             exp_annotations:
-              summary: metadata group 0 has no leader
+              summary: "metadata group 0 has no leader"
               description: >-
-                Its keys can be neither read nor written. A majority of its replicas must run:
-                start the enclosures that hold them.
+                Its keys cannot be read or written. Start the enclosures that hold its replicas
+                until a majority is running.
+              runbook_url: docs/operations/alerts.md#enfiladegroupwithoutleader
 
   - name: few errors do not alarm and many do
     interval: 1m
@@ -48,8 +49,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: enfilade}
             exp_annotations:
-              summary: 10% of the requests fail
-              description: Clients repeat them; find out why with `enfilade status` and the logs.
+              summary: "10% of S3 requests fail with a server error"
+              description: >-
+                Check `enfilade status` and the gateway logs for the cause.
+              runbook_url: docs/operations/alerts.md#enfiladeservererrors
 
   - name: a drive without known capacity is not full
     interval: 5s
@@ -68,9 +71,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: enfilade, drive: b}
             exp_annotations:
-              summary: drive b is 95% full
+              summary: "drive b is 95% full"
               description: >-
-                No new volumes go there; writes are refused at 95 % (15). Add an enclosure.
+                The drive gets no new volumes and refuses writes at 95%. Add capacity or delete
+                objects.
+              runbook_url: docs/operations/alerts.md#enfiladedrivefull
 
   - name: a drive is late with its scrub after two periods and not before
     interval: 1m
@@ -92,10 +97,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: enfilade, instance: n, drive: a}
             exp_annotations:
-              summary: drive a of n was not wholly scrubbed for two periods
+              summary: "scrub of drive a on n is more than two periods old"
               description: >-
-                Something on it was not read for 40m 0s: rot may be undetected for as long (22). Scrub
-                gives way to requests; the drive may be too busy, or failing.
+                Some data has not been verified for 40m 0s, so corruption may go undetected. The
+                drive may be overloaded or failing.
+              runbook_url: docs/operations/alerts.md#enfiladescrublate
 
   - name: EnfiladeUnhealthy fires and clears
     interval: 1m
@@ -108,9 +114,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: enfilade}
             exp_annotations:
-              summary: the cluster is not healthy
+              summary: "the cluster is unhealthy"
               description: >-
                 `enfilade status` lists the reasons.
+              runbook_url: docs/operations/alerts.md#enfiladeunhealthy
       - eval_time: 42m
         alertname: EnfiladeUnhealthy
         exp_alerts: []
@@ -126,9 +133,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: enfilade, instance: n}
             exp_annotations:
-              summary: n cannot serve requests
+              summary: "n cannot serve requests"
               description: >-
-                It is starting, or cannot reach a quorum of the metadata replicas. Check its network.
+                It is starting, cannot reach a metadata quorum, or sees too few drives. Check its
+                log and its network.
+              runbook_url: docs/operations/alerts.md#enfiladenotready
       - eval_time: 42m
         alertname: EnfiladeNotReady
         exp_alerts: []
@@ -144,9 +153,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: enfilade, enclosure: "6", port: data}
             exp_annotations:
-              summary: the data port of enclosure 6 is unreachable
+              summary: "the data port of enclosure 6 is unreachable"
               description: >-
                 `enfilade status` names the address. Check that node, its firewall and the network.
+              runbook_url: docs/operations/alerts.md#enfiladeportunreachable
       - eval_time: 42m
         alertname: EnfiladePortUnreachable
         exp_alerts: []
@@ -162,9 +172,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: enfilade}
             exp_annotations:
-              summary: 3 volumes lack members
+              summary: "3 volumes are degraded"
               description: >-
-                They are readable. `enfilade rebalance status` shows the repair, or what it waits for.
+                They are readable with reduced redundancy. `enfilade rebalance status` shows the
+                repair, or what it is waiting for.
+              runbook_url: docs/operations/alerts.md#enfiladevolumesdegraded
       - eval_time: 42m
         alertname: EnfiladeVolumesDegraded
         exp_alerts: []
@@ -180,9 +192,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: enfilade}
             exp_annotations:
-              summary: 3 volumes have no redundancy left
+              summary: "3 volumes have no redundancy left"
               description: >-
-                One more loss makes them unreadable. Bring absent enclosures and drives back.
+                One more failure makes them unreadable. Bring absent enclosures and drives back.
+              runbook_url: docs/operations/alerts.md#enfiladevolumesatrisk
       - eval_time: 42m
         alertname: EnfiladeVolumesAtRisk
         exp_alerts: []
@@ -198,9 +211,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: enfilade}
             exp_annotations:
-              summary: 3 volumes are unreadable
+              summary: "3 volumes are unreadable"
               description: >-
-                Bring absent enclosures and drives back, and do not replace them.
+                Bring absent enclosures and drives back. Do not replace or wipe them.
+              runbook_url: docs/operations/alerts.md#enfiladevolumesunreadable
       - eval_time: 42m
         alertname: EnfiladeVolumesUnreadable
         exp_alerts: []
@@ -216,9 +230,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: enfilade}
             exp_annotations:
-              summary: 3 ranges of fragments are missing or corrupt
+              summary: "3 ranges of fragments are missing or corrupt"
               description: >-
-                The ledger has not been empty for 30 minutes. `enfilade volume ledger` lists them.
+                The repair ledger has not been empty for 30 minutes. `enfilade volume ledger` lists
+                the entries.
+              runbook_url: docs/operations/alerts.md#enfiladefragmentsnotrepaired
       - eval_time: 42m
         alertname: EnfiladeFragmentsNotRepaired
         exp_alerts: []
@@ -234,9 +250,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: enfilade}
             exp_annotations:
-              summary: the cluster is full and refuses writes
+              summary: "the cluster is full and refuses writes"
               description: >-
-                Delete objects or add drives. `enfilade status` shows the space that will be freed.
+                Delete objects or add drives. `enfilade status` shows the reclaimable space.
+              runbook_url: docs/operations/alerts.md#enfiladeclusterfull
       - eval_time: 42m
         alertname: EnfiladeClusterFull
         exp_alerts: []
@@ -252,9 +269,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: enfilade}
             exp_annotations:
-              summary: 3 stored blobs differ from what was written
+              summary: "3 stored blobs are corrupt and cannot be repaired"
               description: >-
-                The logs of the nodes name the objects. Write them again from another copy, and keep the drives.
+                The node logs name the objects. Upload them again from another copy, and keep the
+                drives for analysis.
+              runbook_url: docs/operations/alerts.md#enfiladewrongblob
       - eval_time: 42m
         alertname: EnfiladeWrongBlob
         exp_alerts: []
@@ -276,8 +295,56 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: enfilade}
             exp_annotations:
-              summary: the newest metadata backup is older than three intervals
-              description: Scheduled backups fail or do not run. The logs of the nodes give the cause.
+              summary: "the newest metadata backup is older than three intervals"
+              description: >-
+                Scheduled backups are failing or not running. The node logs give the cause.
+              runbook_url: docs/operations/alerts.md#enfilademetadatabackupold
       - eval_time: 42m
         alertname: EnfiladeMetadataBackupOld
+        exp_alerts: []
+
+  - name: EnfiladeWorkerUnhealthy fires after a panic and clears
+    interval: 1m
+    input_series:
+      - series: 'enfilade_cluster_worker_up{job="enfilade", instance="n", worker="repair"}'
+        values: "1x60"
+      - series: >-
+          enfilade_cluster_worker_panics_total{job="enfilade", instance="n", worker="repair"}
+        values: "0x20 1x39"
+    alert_rule_test:
+      - eval_time: 19m
+        alertname: EnfiladeWorkerUnhealthy
+        exp_alerts: []
+      - eval_time: 25m
+        alertname: EnfiladeWorkerUnhealthy
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade, instance: n, worker: repair}
+            exp_annotations:
+              summary: "background worker repair on n panicked"
+              description: >-
+                The worker is restarted automatically with backoff. Find the panic in the log of the
+                process and report it.
+              runbook_url: docs/operations/alerts.md#enfiladeworkerunhealthy
+      - eval_time: 40m
+        alertname: EnfiladeWorkerUnhealthy
+        exp_alerts: []
+
+  - name: EnfiladeWorkerUnhealthy fires while a worker is down
+    interval: 1m
+    input_series:
+      - series: 'enfilade_cluster_worker_up{job="enfilade", instance="n", worker="scrub"}'
+        values: "0x5 1x5"
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: EnfiladeWorkerUnhealthy
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade, instance: n, worker: scrub}
+            exp_annotations:
+              summary: "background worker scrub on n panicked"
+              description: >-
+                The worker is restarted automatically with backoff. Find the panic in the log of the
+                process and report it.
+              runbook_url: docs/operations/alerts.md#enfiladeworkerunhealthy
+      - eval_time: 8m
+        alertname: EnfiladeWorkerUnhealthy
         exp_alerts: []
