@@ -6,6 +6,9 @@ use std::io::{self, IoSlice};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
+use rustix::fs::OFlags;
+use rustix::io::Errno;
+
 use super::buffer::BLOCK;
 use super::huge::{HUGE_PAGE, HugePages};
 
@@ -20,7 +23,8 @@ pub(super) const PIECE_MAX: usize = HUGE_PAGE;
 /// had.
 pub(super) fn open_direct(path: &Path) -> Option<File> {
     let mut options = OpenOptions::new();
-    options.read(true).write(true).custom_flags(libc::O_DIRECT);
+    options.read(true).write(true);
+    options.custom_flags(OFlags::DIRECT.bits().cast_signed());
     options.open(path).ok()
 }
 
@@ -41,6 +45,11 @@ pub(super) fn write_direct(file: &File, offset: u64, slices: &[IoSlice<'_>]) -> 
             file.write_at(bytes, at)
         })
     })
+}
+
+/// Whether a direct read or write failed with `EINVAL`, which is how a file rejects direct I/O.
+pub(super) fn is_unsupported(error: &io::Error) -> bool {
+    Errno::from_io_error(error) == Some(Errno::INVAL)
 }
 
 /// Slices, as far as they were copied.
@@ -109,7 +118,7 @@ fn write_blocks(
                 blocks = &blocks[written..];
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) if first && at == offset && error.raw_os_error() == Some(libc::EINVAL) => {
+            Err(error) if first && at == offset && is_unsupported(&error) => {
                 return Ok(false);
             }
             Err(error) => return Err(error),

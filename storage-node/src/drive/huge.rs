@@ -5,6 +5,8 @@
 
 use std::ptr::{self, NonNull};
 
+use rustix::mm::{self, Advice, MapFlags, ProtFlags};
+
 /// Bytes of a huge page: of x86-64, and of 64-bit ARM with pages of 4 KiB.
 pub(super) const HUGE_PAGE: usize = 2 * 1024 * 1024;
 
@@ -17,27 +19,22 @@ pub(super) struct HugePages {
 
 // SAFETY: plain memory that nothing else knows of; it is lent out by the rules of borrowing, but
 // for `address`, whose users answer for what they do there.
-#[expect(unsafe_code, reason = "a pointer to memory of its own")]
+#[expect(unsafe_code, reason = "the pointer is to an owned mapping")]
 unsafe impl Send for HugePages {}
 // SAFETY: as above.
-#[expect(unsafe_code, reason = "a pointer to memory of its own")]
+#[expect(unsafe_code, reason = "the pointer is to an owned mapping")]
 unsafe impl Sync for HugePages {}
 
-#[expect(unsafe_code, reason = "the standard library cannot ask for huge pages")]
+#[expect(unsafe_code, reason = "raw memory mappings")]
 impl HugePages {
     /// So many of them, of zeros; none when there is no memory.
     pub(super) fn new(count: usize) -> Option<Self> {
-        let (access, kind) = (
-            libc::PROT_READ | libc::PROT_WRITE,
-            libc::MAP_PRIVATE | libc::MAP_ANONYMOUS,
-        );
+        let (access, kind) = (ProtFlags::READ | ProtFlags::WRITE, MapFlags::PRIVATE);
         let len = count.checked_mul(HUGE_PAGE).filter(|len| *len > 0)?;
         // One more: as many whole ones are in it, wherever it begins.
         // SAFETY: a new mapping, at an address that the system chooses.
-        let start = unsafe { libc::mmap(ptr::null_mut(), len + HUGE_PAGE, access, kind, -1, 0) };
-        if start == libc::MAP_FAILED {
-            return None;
-        }
+        let start = unsafe { mm::mmap_anonymous(ptr::null_mut(), len + HUGE_PAGE, access, kind) };
+        let start = start.ok()?;
         let before = start.addr().next_multiple_of(HUGE_PAGE) - start.addr();
         // SAFETY: at most a page after the beginning of a mapping that has one more than `len`.
         let first = unsafe { start.byte_add(before) };
@@ -48,12 +45,12 @@ impl HugePages {
         ] {
             if len > 0 {
                 // SAFETY: a part of the mapping that nothing uses, in whole pages.
-                unsafe { libc::munmap(from, len) };
+                let _ = unsafe { mm::munmap(from, len) };
             }
         }
         // Where there are no huge pages, ordinary ones serve as well.
         // SAFETY: the pages are mapped, and their content stays as it is.
-        unsafe { libc::madvise(first, len, libc::MADV_HUGEPAGE) };
+        let _ = unsafe { mm::madvise(first, len, Advice::LinuxHugepage) };
         let start = NonNull::new(first.cast())?;
         Some(Self { start, len })
     }
@@ -73,11 +70,11 @@ impl HugePages {
     }
 }
 
-#[expect(unsafe_code, reason = "what was mapped is unmapped")]
+#[expect(unsafe_code, reason = "unmaps the owned mapping")]
 impl Drop for HugePages {
     fn drop(&mut self) {
         // SAFETY: `new` mapped so many bytes there, and nobody borrows them.
-        unsafe { libc::munmap(self.start.as_ptr().cast(), self.len) };
+        let _ = unsafe { mm::munmap(self.start.as_ptr().cast(), self.len) };
     }
 }
 

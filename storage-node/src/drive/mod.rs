@@ -27,6 +27,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use rustix::io::Errno;
 
 /// Why a drive did not do what it was asked.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -63,8 +64,8 @@ impl DriveError {
 
     /// The error of a read.
     fn of_read(error: io::Error) -> Self {
-        match error.raw_os_error() {
-            Some(libc::EIO | libc::ENODATA | libc::EILSEQ) => Self::Unreadable(error.to_string()),
+        match Errno::from_io_error(&error) {
+            Some(Errno::IO | Errno::NODATA | Errno::ILSEQ) => Self::Unreadable(error.to_string()),
             _ => error.into(),
         }
     }

@@ -30,6 +30,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use io_uring::{IoUring, Probe, opcode, types};
+use rustix::io::Errno;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -475,7 +476,7 @@ impl Reading {
             Ok(read) if read >= self.part.end => buffer
                 .share(self.part.clone())
                 .map_or(Outcome::Failed, Outcome::Read),
-            Err(_) if result == -libc::EINVAL => Outcome::Refused,
+            Err(_) if result == -Errno::INVAL.raw_os_error() => Outcome::Refused,
             _ => Outcome::Failed,
         }
     }

@@ -1,14 +1,18 @@
-//! Calls of the operating system that the standard library does not have.
+//! System calls that the standard library lacks.
+//!
+//! They go through `rustix`, with two exceptions: it has no `sync_file_range`, and its `preadv2`
+//! cannot read into uninitialized memory.
 
 use std::fs::File;
 use std::io::{self, IoSlice};
+use std::num::NonZeroU64;
 use std::os::fd::AsRawFd;
 use std::sync::LazyLock;
 
-use super::Space;
+use rustix::fs::{self, Advice, FallocateFlags, FsWord};
+use rustix::io::{Errno, pwritev, retry_on_intr};
 
-/// The kernel takes at most this many slices in one call (`IOV_MAX`).
-const SLICES_MAX: usize = 1024;
+use super::Space;
 
 /// Reads that many bytes, or as many as there are, into memory that is not zeroed before.
 pub(super) fn read_vec(file: &File, offset: u64, len: usize) -> io::Result<Vec<u8>> {
@@ -52,14 +56,14 @@ fn read_more(
     };
     #[expect(
         unsafe_code,
-        reason = "the standard library reads only into zeroed memory, and waits"
+        reason = "rustix has no preadv2 into uninitialized memory"
     )]
     // SAFETY: the kernel writes at most `iov_len` bytes to the spare capacity, which has room for
     // them and is borrowed for the call; the descriptor is open as long as `file` is.
     let result = unsafe { libc::preadv2(file.as_raw_fd(), &raw const slice, 1, at, flags) };
     let read = usize::try_from(result).map_err(|_| io::Error::last_os_error())?;
     // SAFETY: preadv2 filled so many bytes of the spare capacity after the length.
-    #[expect(unsafe_code, reason = "the kernel filled them")]
+    #[expect(unsafe_code, reason = "the kernel initialized the bytes")]
     unsafe {
         bytes.set_len(bytes.len() + read);
     }
@@ -68,13 +72,14 @@ fn read_more(
 
 /// Asks that a range be read into the page cache, without waiting.
 pub(super) fn will_need(file: &File, offset: u64, len: u64) {
-    let (Ok(offset), Ok(len)) = (signed(offset), signed(len)) else {
-        return;
-    };
-    // SAFETY: no memory is passed; the descriptor is open as long as `file` is.
-    #[expect(unsafe_code, reason = "the standard library has no posix_fadvise")]
-    let _ =
-        unsafe { libc::posix_fadvise(file.as_raw_fd(), offset, len, libc::POSIX_FADV_WILLNEED) };
+    advise(file, offset, len, Advice::WillNeed);
+}
+
+/// Calls `posix_fadvise` and ignores errors. A `len` of 0 extends to the end of the file.
+fn advise(file: &File, offset: u64, len: u64, advice: Advice) {
+    if signed(offset).is_ok() && signed(len).is_ok() {
+        let _ = fs::fadvise(file, offset, NonZeroU64::new(len), advice);
+    }
 }
 
 /// Writes all slices from an offset on.
@@ -83,7 +88,8 @@ pub(super) fn write_all_at(file: &File, mut offset: u64, slices: &[IoSlice<'_>])
     let mut rest = slices.as_mut_slice();
     IoSlice::advance_slices(&mut rest, 0);
     while !rest.is_empty() {
-        let written = pwritev(file, offset, rest)?;
+        // rustix passes at most `IOV_MAX` slices per call; the rest follow as after a short write.
+        let written = retry_on_intr(|| pwritev(file, rest, offset))?;
         if written == 0 {
             return Err(io::ErrorKind::WriteZero.into());
         }
@@ -93,30 +99,13 @@ pub(super) fn write_all_at(file: &File, mut offset: u64, slices: &[IoSlice<'_>])
     Ok(())
 }
 
-fn pwritev(file: &File, offset: u64, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-    let count = slices.len().min(SLICES_MAX);
-    let count = libc::c_int::try_from(count).map_err(io::Error::other)?;
-    let offset = signed(offset)?;
-    loop {
-        // SAFETY: `IoSlice` has the layout of `iovec`, the first `count` of them live across the
-        // call, the kernel only reads them, and the descriptor is open as long as `file` is.
-        #[expect(unsafe_code, reason = "the standard library has no stable pwritev")]
-        let result =
-            unsafe { libc::pwritev(file.as_raw_fd(), slices.as_ptr().cast(), count, offset) };
-        match usize::try_from(result) {
-            Ok(written) => return Ok(written),
-            Err(_) => retry_interrupted()?,
-        }
-    }
-}
-
 /// Starts writing dirty pages of a range to the device, without waiting. Errors show at the sync.
 pub(super) fn start_write_back(file: &File, offset: u64, len: u64) {
     let (Ok(offset), Ok(len)) = (signed(offset), signed(len)) else {
         return;
     };
     // SAFETY: no memory is passed; the descriptor is open as long as `file` is.
-    #[expect(unsafe_code, reason = "the standard library has no sync_file_range")]
+    #[expect(unsafe_code, reason = "rustix has no sync_file_range")]
     let _ = unsafe {
         libc::sync_file_range(file.as_raw_fd(), offset, len, libc::SYNC_FILE_RANGE_WRITE)
     };
@@ -124,18 +113,12 @@ pub(super) fn start_write_back(file: &File, offset: u64, len: u64) {
 
 /// Lets go of clean pages of a range. Errors cost nothing but memory.
 pub(super) fn drop_cached(file: &File, offset: u64, len: u64) {
-    let (Ok(offset), Ok(len)) = (signed(offset), signed(len)) else {
-        return;
-    };
-    // SAFETY: no memory is passed; the descriptor is open as long as `file` is.
-    #[expect(unsafe_code, reason = "the standard library has no posix_fadvise")]
-    let _ =
-        unsafe { libc::posix_fadvise(file.as_raw_fd(), offset, len, libc::POSIX_FADV_DONTNEED) };
+    advise(file, offset, len, Advice::DontNeed);
 }
 
 /// File systems whose `syncfs` makes everything durable. Of others it is not known; the kernel does
 /// not even pass it on to one in user space (FUSE), and answers that all is well.
-const SYNCFS_HOLDS: [libc::c_long; 5] = [
+const SYNCFS_HOLDS: [FsWord; 5] = [
     libc::EXT4_SUPER_MAGIC,
     libc::XFS_SUPER_MAGIC,
     libc::BTRFS_SUPER_MAGIC,
@@ -150,30 +133,14 @@ pub(super) fn sync_file_system(file: &File) -> io::Result<bool> {
     if !*REPORTS || !SYNCFS_HOLDS.contains(&kind(file)?) {
         return Ok(false);
     }
-    // SAFETY: no memory is passed; the descriptor is open as long as `file` is.
-    #[expect(unsafe_code, reason = "the standard library has no syncfs")]
-    let result = unsafe { libc::syncfs(file.as_raw_fd()) };
-    if result == 0 {
-        Ok(true)
-    } else {
-        Err(io::Error::last_os_error())
-    }
+    // Never retried, not even on `EINTR`: the kernel reports a writeback error only once.
+    fs::syncfs(file)?;
+    Ok(true)
 }
 
 /// Which kind of file system a file is on: its magic number.
-fn kind(file: &File) -> io::Result<libc::c_long> {
-    // SAFETY: a `statfs` is integers only, for which zeros are valid.
-    #[expect(unsafe_code, reason = "the standard library has no statfs")]
-    let mut stat: libc::statfs = unsafe { std::mem::zeroed() };
-    loop {
-        // SAFETY: `stat` is a live, writable statfs; the descriptor is open as long as `file` is.
-        #[expect(unsafe_code, reason = "the standard library has no statfs")]
-        let result = unsafe { libc::fstatfs(file.as_raw_fd(), &raw mut stat) };
-        if result == 0 {
-            return Ok(stat.f_type);
-        }
-        retry_interrupted()?;
-    }
+fn kind(file: &File) -> io::Result<FsWord> {
+    Ok(retry_on_intr(|| fs::fstatfs(file))?.f_type)
 }
 
 fn syncfs_reports() -> bool {
@@ -192,52 +159,21 @@ fn release_reports_syncfs_errors(release: &str) -> bool {
 
 /// Frees the blocks of a range, keeping the length; `false` where the file system cannot.
 pub(super) fn punch(file: &File, offset: u64, len: u64) -> io::Result<bool> {
-    let (offset, len) = (signed(offset)?, signed(len)?);
-    let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
-    loop {
-        // SAFETY: no memory is passed; the descriptor is open as long as `file` is.
-        #[expect(unsafe_code, reason = "the standard library has no fallocate")]
-        let result = unsafe { libc::fallocate(file.as_raw_fd(), mode, offset, len) };
-        if result == 0 {
-            return Ok(true);
-        }
-        let error = io::Error::last_os_error();
-        match error.raw_os_error() {
-            Some(libc::EINTR) => {}
-            Some(libc::EOPNOTSUPP | libc::ENOSYS) => return Ok(false),
-            _ => return Err(error),
-        }
+    let mode = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+    match retry_on_intr(|| fs::fallocate(file, mode, offset, len)) {
+        Ok(()) => Ok(true),
+        Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(false),
+        Err(error) => Err(error.into()),
     }
 }
 
 /// The room of the file system that a file is on.
 pub(super) fn space(file: &File) -> io::Result<Space> {
-    // SAFETY: a `statvfs` is integers only, for which zeros are valid.
-    #[expect(unsafe_code, reason = "the standard library has no statvfs")]
-    let mut stat: libc::statvfs = unsafe { std::mem::zeroed() };
-    loop {
-        // SAFETY: `stat` is a live, writable statvfs; the descriptor is open as long as `file` is.
-        #[expect(unsafe_code, reason = "the standard library has no statvfs")]
-        let result = unsafe { libc::fstatvfs(file.as_raw_fd(), &raw mut stat) };
-        if result == 0 {
-            let block = stat.f_frsize;
-            let space = Space {
-                total: stat.f_blocks.saturating_mul(block),
-                available: stat.f_bavail.saturating_mul(block),
-            };
-            return Ok(space);
-        }
-        retry_interrupted()?;
-    }
-}
-
-fn retry_interrupted() -> io::Result<()> {
-    let error = io::Error::last_os_error();
-    if error.kind() == io::ErrorKind::Interrupted {
-        Ok(())
-    } else {
-        Err(error)
-    }
+    let stat = retry_on_intr(|| fs::fstatvfs(file))?;
+    Ok(Space {
+        total: stat.f_blocks.saturating_mul(stat.f_frsize),
+        available: stat.f_bavail.saturating_mul(stat.f_frsize),
+    })
 }
 
 fn signed(number: u64) -> io::Result<i64> {
@@ -247,6 +183,49 @@ fn signed(number: u64) -> io::Result<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn more_slices_than_iov_max_are_all_written() {
+        let file = tempfile::tempfile().unwrap();
+        let bytes: Vec<u8> = (0..=250).cycle().take(9000).collect();
+        let slices: Vec<_> = bytes.chunks(3).map(IoSlice::new).collect();
+        write_all_at(&file, 7, &slices).unwrap();
+        assert_eq!(read_vec(&file, 7, 10_000).unwrap(), bytes);
+    }
+
+    #[test]
+    fn punching_keeps_the_length_and_the_neighboring_blocks() {
+        let file = tempfile::tempfile().unwrap();
+        let mut bytes = vec![7; 3 * 4096];
+        write_all_at(&file, 0, &[IoSlice::new(&bytes)]).unwrap();
+        if punch(&file, 4096, 4096).unwrap() {
+            bytes[4096..8192].fill(0);
+        }
+        punch(&file, 3 * 4096, 4096).unwrap();
+        assert_eq!(read_vec(&file, 0, 4 * 4096).unwrap(), bytes);
+    }
+
+    #[test]
+    fn errors_keep_their_errno() {
+        let named = tempfile::NamedTempFile::new().unwrap();
+        let read_only = File::open(named.path()).unwrap();
+        let written = write_all_at(&read_only, 0, &[IoSlice::new(b"x")]);
+        for error in [written.unwrap_err(), punch(&read_only, 0, 1).unwrap_err()] {
+            assert_eq!(Errno::from_io_error(&error), Some(Errno::BADF));
+        }
+    }
+
+    #[test]
+    fn offsets_beyond_i64_are_invalid_input() {
+        let file = tempfile::tempfile().unwrap();
+        for offset in [1 << 63, u64::MAX] {
+            let written = write_all_at(&file, offset, &[IoSlice::new(b"x")]);
+            for error in [written.unwrap_err(), punch(&file, offset, 1).unwrap_err()] {
+                assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
+            }
+        }
+        assert_eq!(file.metadata().unwrap().len(), 0);
+    }
 
     #[test]
     fn syncfs_is_used_from_linux_5_17() {

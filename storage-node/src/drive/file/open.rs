@@ -88,7 +88,7 @@ impl OpenFile {
                 Ok(count) => filled += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
-                    if error.raw_os_error() == Some(libc::EINVAL) {
+                    if direct::is_unsupported(&error) {
                         self.refuses.store(true, Ordering::Relaxed);
                     }
                     return None;
