@@ -2,10 +2,10 @@
 
 use std::io::IoSlice;
 use std::sync::mpsc::{Receiver, sync_channel};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{Builder, Scope};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::{DriveFile, Result};
 
@@ -77,10 +77,6 @@ impl<'scope, 'env> ReadAhead<'scope, 'env> {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Starts a thread that reads windows from an offset on, until there are no more or nobody
     /// wants them; none when the system has no more threads.
     fn start(&self, from: u64) -> Option<Receiver<(u64, Bytes)>> {
@@ -122,7 +118,7 @@ impl<'scope, 'env> ReadAhead<'scope, 'env> {
 
 impl DriveFile for ReadAhead<'_, '_> {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<usize> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let stride = offset.saturating_sub(state.last);
         if let Some(held) = state.held(offset, buffer.len()) {
             buffer.copy_from_slice(held);
@@ -155,7 +151,7 @@ impl DriveFile for ReadAhead<'_, '_> {
     }
 
     fn read_bytes(&self, offset: u64, len: usize) -> Result<Bytes> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let Some(held) = state.held(offset, len) {
             let held = state.window.slice_ref(held);
             (state.stride, state.last) = (offset.saturating_sub(state.last), offset);
@@ -166,7 +162,7 @@ impl DriveFile for ReadAhead<'_, '_> {
     }
 
     fn write_at(&self, offset: u64, slices: &[IoSlice<'_>]) -> Result<()> {
-        self.state().forget();
+        self.state.lock().forget();
         self.file.write_at(offset, slices)
     }
 
@@ -187,12 +183,12 @@ impl DriveFile for ReadAhead<'_, '_> {
     }
 
     fn set_len(&self, len: u64) -> Result<()> {
-        self.state().forget();
+        self.state.lock().forget();
         self.file.set_len(len)
     }
 
     fn punch(&self, offset: u64, len: u64) -> Result<u64> {
-        self.state().forget();
+        self.state.lock().forget();
         self.file.punch(offset, len)
     }
 }
@@ -267,16 +263,16 @@ mod tests {
             };
             let steps = |from: usize, to| (from..to).step_by(4200).for_each(|at| read(at, 2048));
             steps(0, 3_000_000);
-            assert!(ahead.state().next.is_some(), "a thread reads ahead");
+            assert!(ahead.state.lock().next.is_some(), "a thread reads ahead");
             // A large read amid, a step back, a leap, and on from there.
             read(3_001_000, 700_000);
             steps(3_001_000, 5_500_000);
-            assert!(ahead.state().next.is_some());
+            assert!(ahead.state.lock().next.is_some());
             read(5_400_000, 100);
             steps(1_000, 4_000_000);
-            assert!(ahead.state().next.is_some());
+            assert!(ahead.state.lock().next.is_some());
             read(5_900_000, 100);
-            assert!(ahead.state().next.is_none());
+            assert!(ahead.state.lock().next.is_none());
         });
     }
 }

@@ -5,9 +5,10 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::ptr::NonNull;
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::LazyLock;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::huge::{HUGE_PAGE, HugePages};
 
@@ -42,10 +43,6 @@ impl Kept {
             pages,
             free: Mutex::new(Free(all)),
         })
-    }
-
-    fn free(&self) -> MutexGuard<'_, Free> {
-        self.free.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -111,7 +108,7 @@ impl Buffer {
     pub(super) fn take_kept(len: usize) -> Option<Self> {
         let kept = KEPT.as_ref()?;
         let count = len.div_ceil(BLOCK).max(1);
-        let first = kept.free().take(count)?;
+        let first = kept.free.lock().take(count)?;
         Some(Self(Memory::Kept(kept, first, count)))
     }
 
@@ -167,7 +164,7 @@ impl Buffer {
 impl Drop for Buffer {
     fn drop(&mut self) {
         if let Memory::Kept(kept, first, count) = self.0 {
-            kept.free().give_back(first, count);
+            kept.free.lock().give_back(first, count);
         }
     }
 }

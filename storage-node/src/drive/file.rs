@@ -8,9 +8,10 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use enfilade_placement::DriveId;
+use parking_lot::Mutex;
 
 use self::open::OpenFile;
 use super::{Drive, DriveFile, FileSystemId, Open, Result, Space, direct, sys};
@@ -362,10 +363,7 @@ impl FileDrive {
         let identity = |found: fs::Metadata| (found.dev(), found.ino());
         let path = self.at(name);
         let wanted = identity(fs::metadata(&path)?);
-        let mut kept = self
-            .synced_folder
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.synced_folder.lock();
         match &*kept {
             Some(folder) if identity(folder.metadata()?) == wanted => Ok(Arc::clone(folder)),
             _ => Ok(Arc::clone(kept.insert(Arc::new(File::open(path)?)))),

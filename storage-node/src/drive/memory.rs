@@ -11,7 +11,9 @@ pub mod volatile;
 
 use std::io::IoSlice;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use self::file::Change;
 use self::state::{Failure, NameChange, State};
@@ -81,7 +83,7 @@ impl MemoryDrive {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Does something to the drive, unless it is to fail, or the power goes meanwhile.

@@ -1,7 +1,9 @@
 //! The matrices of recent erasure patterns, ready for the kernel.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::error::ErasureError;
 use super::kernel::Product;
@@ -163,31 +165,28 @@ impl PatternCache {
 
     /// The matrix of a pattern.
     pub(super) fn product(&self, codec: &Inner, pattern: Pattern) -> Arc<Product> {
-        if let Some(product) = self.lock().get(&pattern) {
+        if let Some(product) = self.entries.lock().get(&pattern) {
             return product;
         }
         // Outside the lock: two threads may both make it, with the same result.
         let product = Arc::new(Product::new(codec.kernel, &pattern.matrix(codec)));
-        self.lock()
+        self.entries
+            .lock()
             .insert(pattern, Arc::clone(&product), self.capacity);
         product
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Entries> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// How many matrices are kept at the moment.
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
-        self.lock().products.len()
+        self.entries.lock().products.len()
     }
 
     /// Whether the matrix of an erasure pattern is kept.
     #[cfg(test)]
     pub(super) fn holds(&self, survivors: &[usize], wanted: &[usize]) -> bool {
         let [sources, wanted] = [survivors, wanted].map(|list| list.iter().copied().collect());
-        self.lock().products.contains_key(&Pattern {
+        self.entries.lock().products.contains_key(&Pattern {
             method: Use::Whole,
             sources,
             wanted,

@@ -4,8 +4,7 @@
 //! Columns are of 4 KiB, because the encoder walks its work area several times and that area must
 //! stay in the cache: whole fragments take up to twice as long. It copies them there and back.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use reed_solomon_simd::ReedSolomonEncoder;
 
 use super::error::ErasureError;
@@ -94,11 +93,7 @@ impl EncoderPool {
     }
 
     fn take(&self) -> Result<Encoder, reed_solomon_simd::Error> {
-        let idle = self
-            .idle
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .pop();
+        let idle = self.idle.lock().pop();
         match idle {
             Some(encoder) => Ok(encoder),
             None => Ok(Encoder {
@@ -109,7 +104,7 @@ impl EncoderPool {
     }
 
     fn give_back(&self, encoder: Encoder) {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         if idle.len() < IDLE_ENCODERS_MAX {
             idle.push(encoder);
         }

@@ -6,8 +6,10 @@
 //! readers that verify, and read again what does not hold.
 
 use std::fs::File;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::drive::Hold;
 use crate::drive::direct::DIRECT_ALIGN;
@@ -51,13 +53,9 @@ impl FileKey {
     }
 }
 
-fn table() -> MutexGuard<'static, Table> {
-    NEXT.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// The read that holds `len` bytes from an offset on, if it was begun.
 pub(super) fn take(file: FileKey, offset: u64, len: usize, hold: &Hold) -> Option<Reading> {
-    let mut table = table();
+    let mut table = NEXT.lock();
     let part = |next: &Next| {
         let from = usize::try_from(offset.checked_sub(next.offset)?).ok()?;
         let to = from.checked_add(len)?;
@@ -77,7 +75,7 @@ pub(super) fn begin(file: FileKey, direct: &Arc<File>, offset: u64, len: u64) {
     let Ok(len) = usize::try_from(end - start) else {
         return;
     };
-    let mut table = table();
+    let mut table = NEXT.lock();
     table.begun += 1;
     let number = table.begun;
     let mut given_up = None;
@@ -100,12 +98,12 @@ pub(super) fn begin(file: FileKey, direct: &Arc<File>, offset: u64, len: u64) {
         len,
         reading,
     };
-    self::table().reads.push(next);
+    NEXT.lock().reads.push(next);
 }
 
 /// Lets go of what was begun for a file that is closed.
 pub(super) fn forget(file: FileKey) {
-    let mut table = table();
+    let mut table = NEXT.lock();
     let gone: Vec<Next> = table
         .reads
         .extract_if(.., |next| next.file == file)

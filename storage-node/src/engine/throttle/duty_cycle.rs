@@ -14,10 +14,11 @@
 //! hold still together. Nothing depends on it: where clocks disagree, each node finds out what its
 //! own moves cost.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_cluster::env::Env;
+use parking_lot::Mutex;
 
 use crate::host::{Budget, Lease};
 
@@ -67,7 +68,7 @@ pub(crate) struct Step(Arc<Share>);
 impl Drop for Step {
     fn drop(&mut self) {
         let now = self.0.env.clock.now();
-        self.0.lock().end(now);
+        self.0.seconds.lock().end(now);
     }
 }
 
@@ -85,14 +86,14 @@ impl Share {
     pub(crate) fn observe(&self, began: Duration, bytes: u64) {
         let clock = &self.env.clock;
         let (now, wall) = (clock.now(), clock.wall_ms());
-        self.lock().observe((now, wall), began, bytes);
+        self.seconds.lock().observe((now, wall), began, bytes);
     }
 
     /// For how long a step waits before it asks again; none: it may begin. And which second it is.
     pub(crate) fn wait(&self) -> (Option<Duration>, u64) {
         let clock = &self.env.clock;
         let (now, wall) = (clock.now(), clock.wall_ms());
-        let mut seconds = self.lock();
+        let mut seconds = self.seconds.lock();
         (seconds.wait(now, wall), seconds.number)
     }
 
@@ -100,29 +101,24 @@ impl Share {
     /// that hangs keeps it.
     pub(crate) async fn room(&self, bytes: u64) -> Option<Lease> {
         let clock = &self.env.clock;
-        let alone = self.lock().part >= 1.0;
-        if alone || clock.now() < *self.passed_by() {
+        let alone = self.seconds.lock().part >= 1.0;
+        if alone || clock.now() < *self.passed_by.lock() {
             return None;
         }
         tokio::select! {
             lease = self.crowd.lease(bytes) => Some(lease),
             () = clock.sleep(HANGS) => {
-                *self.passed_by() = clock.now() + PASSED_BY;
+                *self.passed_by.lock() = clock.now() + PASSED_BY;
                 None
             }
         }
-    }
-
-    fn passed_by(&self) -> MutexGuard<'_, Duration> {
-        let passed_by = self.passed_by.lock();
-        passed_by.unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Begins a step.
     pub(crate) fn begin(self: &Arc<Self>) -> Step {
         let clock = &self.env.clock;
         let (now, wall) = (clock.now(), clock.wall_ms());
-        self.lock().begin(now, wall);
+        self.seconds.lock().begin(now, wall);
         Step(Arc::clone(self))
     }
 
@@ -134,10 +130,6 @@ impl Share {
             self.env.clock.sleep(pause).await;
         }
         self.begin()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Seconds> {
-        self.seconds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,10 +2,10 @@
 //! set, and in the time that moves have ([`super::share`]); below the floor at any time.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use enfilade_cluster::api::tuning::Tuning;
+use parking_lot::Mutex;
 
 use super::background::Paced;
 
@@ -120,7 +120,7 @@ impl Pacer {
         bounds: &PaceBounds,
     ) -> Ticket {
         let (_, ceiling) = bounds.get(paced);
-        let mut pacing = self.lock();
+        let mut pacing = self.0.lock();
         let lane = pacing.lane(paced);
         lane.go_on(now, ceiling);
         Ticket {
@@ -138,7 +138,7 @@ impl Pacer {
         bounds: &PaceBounds,
     ) -> Option<Duration> {
         let (_, ceiling) = bounds.get(ticket.paced);
-        let mut pacing = self.lock();
+        let mut pacing = self.0.lock();
         let lane = pacing.lane(ticket.paced);
         lane.go_on(now, ceiling);
         let left = (ticket.begin - lane.gone) / ceiling;
@@ -149,7 +149,7 @@ impl Pacer {
     /// Whether bytes are within the floor of a second, so that they wait for no clients.
     pub(crate) fn is_below(&self, second: u64, ticket: &Ticket, bounds: &PaceBounds) -> bool {
         let (floor, _) = bounds.get(ticket.paced);
-        let mut pacing = self.lock();
+        let mut pacing = self.0.lock();
         pacing.turn_to(second);
         let lane = pacing.lane(ticket.paced);
         lane.is_below(second, ticket.bytes, floor)
@@ -159,7 +159,7 @@ impl Pacer {
     /// those of repair within its floor, which are taken from clients.
     pub(crate) fn go(&self, second: u64, ticket: &Ticket, bounds: &PaceBounds) -> bool {
         let (floor, _) = bounds.get(ticket.paced);
-        let mut pacing = self.lock();
+        let mut pacing = self.0.lock();
         pacing.turn_to(second);
         let lane = pacing.lane(ticket.paced);
         let shares = ticket.paced == Paced::Moves || !lane.is_below(second, ticket.bytes, floor);
@@ -173,13 +173,9 @@ impl Pacer {
 
     /// Bytes that went in the last whole second.
     pub(crate) fn rate(&self, second: u64) -> u64 {
-        let mut pacing = self.lock();
+        let mut pacing = self.0.lock();
         pacing.turn_to(second);
         pacing.before
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Pacing> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
