@@ -23,34 +23,34 @@ pub(crate) const KEPT_BYTES_MAX: usize = 12 * HUGE_PAGE;
 /// for long do not cut the rest into pieces.
 const FEW: usize = 18;
 
-static KEPT: LazyLock<Option<Kept>> = LazyLock::new(Kept::new);
+static KEPT: LazyLock<Option<BufferPool>> = LazyLock::new(BufferPool::new);
 
 #[derive(Clone)]
 #[repr(C, align(4096))]
 struct Block([u8; BLOCK]);
 
 /// Memory that is never given back, and which of it is free.
-struct Kept {
+struct BufferPool {
     pages: HugePages,
-    free: Mutex<Free>,
+    free: Mutex<FreeList>,
 }
 
-impl Kept {
+impl BufferPool {
     fn new() -> Option<Self> {
         let pages = HugePages::new(KEPT_BYTES_MAX / HUGE_PAGE)?;
         let all = BTreeMap::from([(0, KEPT_BYTES_MAX / BLOCK)]);
         Some(Self {
             pages,
-            free: Mutex::new(Free(all)),
+            free: Mutex::new(FreeList(all)),
         })
     }
 }
 
 /// Ranges of free blocks, how many by where they begin. None touches the next one.
 #[derive(Debug, PartialEq, Eq)]
-struct Free(BTreeMap<usize, usize>);
+struct FreeList(BTreeMap<usize, usize>);
 
-impl Free {
+impl FreeList {
     /// Takes so many that lie side by side; where they begin.
     fn take(&mut self, count: usize) -> Option<usize> {
         let fits = |(start, free): (&usize, &usize)| (*free >= count).then_some((*start, *free));
@@ -86,7 +86,7 @@ pub(super) struct Buffer(Memory);
 
 enum Memory {
     /// So many blocks of what is kept, from that one on.
-    Kept(&'static Kept, usize, usize),
+    Kept(&'static BufferPool, usize, usize),
     Own(Box<[Block]>),
 }
 
@@ -154,7 +154,7 @@ impl Buffer {
     /// read when all who hold it are done.
     pub(super) fn share(self, range: Range<usize>) -> Option<Bytes> {
         self.bytes().get(range.clone())?;
-        Some(Bytes::from_owner(Shared {
+        Some(Bytes::from_owner(SharedSlice {
             buffer: self,
             range,
         }))
@@ -169,12 +169,12 @@ impl Drop for Buffer {
     }
 }
 
-struct Shared {
+struct SharedSlice {
     buffer: Buffer,
     range: Range<usize>,
 }
 
-impl AsRef<[u8]> for Shared {
+impl AsRef<[u8]> for SharedSlice {
     fn as_ref(&self) -> &[u8] {
         self.buffer
             .bytes()
@@ -217,7 +217,7 @@ mod tests {
 
     #[test]
     fn what_is_given_back_in_any_order_is_whole_again() {
-        let all = || Free(BTreeMap::from([(0, 1000)]));
+        let all = || FreeList(BTreeMap::from([(0, 1000)]));
         let mut free = all();
         let counts = [1, 257, 17, 3, 257, 18, 19, 2];
         let taken: Vec<_> = (0..200)

@@ -14,12 +14,12 @@ pub(crate) const BLOCK: u64 = 4096;
 
 /// A file whose unreadable blocks are passed over, as far as `passes` says so: it is told the
 /// offset of each, and what the drive said.
-pub(crate) struct Lenient<'a, F> {
+pub(crate) struct LenientFile<'a, F> {
     file: &'a dyn DriveFile,
     passes: F,
 }
 
-impl<'a, F: Fn(u64, &str) -> bool + Send + Sync> Lenient<'a, F> {
+impl<'a, F: Fn(u64, &str) -> bool + Send + Sync> LenientFile<'a, F> {
     pub(crate) const fn new(file: &'a dyn DriveFile, passes: F) -> Self {
         Self { file, passes }
     }
@@ -52,7 +52,7 @@ impl<'a, F: Fn(u64, &str) -> bool + Send + Sync> Lenient<'a, F> {
     }
 }
 
-impl<F: Fn(u64, &str) -> bool + Send + Sync> DriveFile for Lenient<'_, F> {
+impl<F: Fn(u64, &str) -> bool + Send + Sync> DriveFile for LenientFile<'_, F> {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<usize> {
         match self.file.read_at(offset, buffer) {
             Err(DriveError::Unreadable(_)) => self.read_blocks(offset, buffer),
@@ -136,7 +136,7 @@ mod tests {
             passed.lock().unwrap().push(at);
             true
         };
-        let lenient = Lenient::new(file.as_ref(), passes);
+        let lenient = LenientFile::new(file.as_ref(), passes);
         let mut expected = bytes.clone();
         expected[4096..8192].fill(0);
         expected[16_384..].fill(0);
@@ -149,7 +149,7 @@ mod tests {
         passed.sort_unstable();
         passed.dedup();
         assert_eq!(passed, [4096, 16_384]);
-        let strict = Lenient::new(file.as_ref(), |at, _: &str| at != 4096);
+        let strict = LenientFile::new(file.as_ref(), |at, _: &str| at != 4096);
         assert!(strict.read_vec(0, 5000).is_err());
         assert_eq!(strict.read_vec(8192, 100).unwrap(), bytes[8192..8292]);
     }

@@ -17,7 +17,10 @@ use parking_lot::{Mutex, MutexGuard};
 
 use self::file::Change;
 use self::state::{Failure, NameChange, State};
-use super::{Drive, DriveError, DriveFile, FileSystemId, Hold, Open, Queued, Result, Space, Way};
+use super::{
+    Drive, DriveError, DriveFile, FileSystemId, Open, QueuedRead, ReadGuard, ReadMode, Result,
+    Space,
+};
 use crate::sync::point;
 
 /// Something that a drive does, and can fail to do.
@@ -261,7 +264,13 @@ impl DriveFile for MemoryFile {
         (count == len && !file.is_spoilt(offset, len)).then_some(bytes)
     }
 
-    fn read_queued(&self, offset: u64, len: usize, _: Way, hold: &Hold) -> Option<Queued> {
+    fn read_queued(
+        &self,
+        offset: u64,
+        len: usize,
+        _: ReadMode,
+        hold: &ReadGuard,
+    ) -> Option<QueuedRead> {
         // Some of it can be, at another time than it was asked for.
         if (offset / 512 + len as u64).is_multiple_of(2) {
             return None;

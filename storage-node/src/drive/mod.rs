@@ -18,8 +18,8 @@ mod sys;
 
 pub(crate) use self::ahead::ReadAhead;
 pub(crate) use self::buffer::room_for;
-pub(crate) use self::lenient::Lenient;
-pub use self::ring::Hold;
+pub(crate) use self::lenient::LenientFile;
+pub use self::ring::ReadGuard;
 
 use std::io::{self, IoSlice};
 use std::path::PathBuf;
@@ -118,7 +118,7 @@ pub const WRITE_MEMORY: usize = direct::PIECE_MAX;
 
 /// How bytes come from the device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Way {
+pub enum ReadMode {
     /// Through memory that keeps them for the next reader.
     Kept,
     /// As directly as can be.
@@ -127,7 +127,16 @@ pub enum Way {
 
 /// A read that was begun: its bytes, or none when they are to be read in another way. What it holds
 /// is let go of when the device is done with it, even if nobody waits any more.
-pub type Queued = BoxFuture<'static, Option<Bytes>>;
+pub type QueuedRead = BoxFuture<'static, Option<Bytes>>;
+
+/// The former name of [`ReadMode`].
+pub type Way = ReadMode;
+
+/// The former name of [`ReadGuard`].
+pub type Hold = ReadGuard;
+
+/// The former name of [`QueuedRead`].
+pub type Queued = QueuedRead;
 
 /// One drive: a folder of files.
 ///
@@ -240,7 +249,13 @@ pub trait DriveFile: Send + Sync {
 
     /// Begins to read that many bytes, for whoever awaits them: no thread waits for the device.
     /// None: not here, or not now; then [`DriveFile::read_vec`] does it.
-    fn read_queued(&self, _offset: u64, _len: usize, _way: Way, _hold: &Hold) -> Option<Queued> {
+    fn read_queued(
+        &self,
+        _offset: u64,
+        _len: usize,
+        _way: ReadMode,
+        _hold: &ReadGuard,
+    ) -> Option<QueuedRead> {
         None
     }
 

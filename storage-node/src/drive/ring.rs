@@ -60,11 +60,11 @@ const ALONE_BYTES_MAX: usize = 256 * 1024;
 const UNWATCHABLE_MAX: u32 = 8;
 
 /// Something that is to live as long as a read does, whoever waits for it.
-pub type Hold = Arc<dyn Any + Send + Sync>;
+pub type ReadGuard = Arc<dyn Any + Send + Sync>;
 
 /// What a ring is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Use {
+enum RingKind {
     /// Any reads.
     Many,
     /// The only read of a thread.
@@ -72,7 +72,7 @@ enum Use {
 }
 
 /// The ring of the calling thread; none where there is no io_uring.
-fn ring(of: Use) -> Option<&'static Ring> {
+fn ring(of: RingKind) -> Option<&'static Ring> {
     static RINGS: [OnceLock<Option<Ring>>; RINGS_MAX] = [const { OnceLock::new() }; RINGS_MAX];
     /// As many as threads can run at once.
     static COUNT: LazyLock<usize> = LazyLock::new(|| {
@@ -86,8 +86,8 @@ fn ring(of: Use) -> Option<&'static Ring> {
     let mine = MINE.with(|mine| *mine);
     match of {
         // When the system has no more of them, the first serves all.
-        Use::Many => ring(mine).or_else(|| ring(0)),
-        Use::Alone => ring(THREADS_MAX + mine),
+        RingKind::Many => ring(mine).or_else(|| ring(0)),
+        RingKind::Alone => ring(THREADS_MAX + mine),
     }
 }
 
@@ -95,10 +95,10 @@ fn ring(of: Use) -> Option<&'static Ring> {
 /// small one may come with another: that of its header.
 fn ring_alone(len: usize) -> Option<&'static Ring> {
     let flying = |ring: &Ring| ring.flying.load(Ordering::Relaxed);
-    if !runtime_is_idle() || ring(Use::Many).is_none_or(|many| flying(many) > 0) {
+    if !runtime_is_idle() || ring(RingKind::Many).is_none_or(|many| flying(many) > 0) {
         return None;
     }
-    let alone = ring(Use::Alone)?;
+    let alone = ring(RingKind::Alone)?;
     if flying(alone) > u32::from(len <= AWAKE_BYTES_MAX) {
         // Of a reader that went away, perhaps, which nobody watches for.
         alone.drain();
@@ -129,7 +129,7 @@ fn runtime_is_idle() -> bool {
 
 struct Ring {
     uring: IoUring,
-    of: Use,
+    of: RingKind,
     table: Mutex<Table>,
     /// Reads that the kernel has.
     flying: AtomicU32,
@@ -155,7 +155,7 @@ enum Slot {
     Flying {
         buffer: Buffer,
         file: Arc<File>,
-        hold: Hold,
+        hold: ReadGuard,
         waker: Option<Waker>,
         /// Whether somebody still waits.
         wanted: bool,
@@ -178,7 +178,7 @@ pub(super) enum Outcome {
 }
 
 impl Ring {
-    fn new(of: Use) -> Option<Self> {
+    fn new(of: RingKind) -> Option<Self> {
         let ring = IoUring::builder()
             .setup_clamp()
             .setup_cqsize(2 * READS_MAX)
@@ -189,7 +189,7 @@ impl Ring {
                 && probe.is_supported(opcode::Read::CODE)
                 && uring.params().is_feature_nodrop()
                 && uring.params().is_feature_native_workers()
-                && (of == Use::Many || uring.params().is_feature_ext_arg())
+                && (of == RingKind::Many || uring.params().is_feature_ext_arg())
         };
         match ring {
             Ok(uring) if usable(&uring) => Some(Self {
@@ -222,7 +222,7 @@ impl Ring {
         &self,
         file: &Arc<File>,
         (offset, len): (u64, usize),
-        (mut buffer, hold): (Buffer, Hold),
+        (mut buffer, hold): (Buffer, ReadGuard),
     ) -> Option<usize> {
         let count = u32::try_from(len).ok()?;
         if buffer.bytes().len() < len {
@@ -348,7 +348,7 @@ impl Ring {
         if self.watched.swap(true, Ordering::AcqRel) {
             return true;
         }
-        let watching = Watching(self);
+        let watching = WatchGuard(self);
         runtime.spawn(async move {
             // All of it: what ends with the task is told by its end.
             let watching = watching;
@@ -364,7 +364,7 @@ impl Ring {
                 // First: what completes while the queue is emptied makes it ready again.
                 ready.clear_ready();
                 ring.drain();
-                if ring.of == Use::Alone && ring.flying.load(Ordering::Relaxed) == 0 {
+                if ring.of == RingKind::Alone && ring.flying.load(Ordering::Relaxed) == 0 {
                     break;
                 }
             }
@@ -383,9 +383,9 @@ impl AsRawFd for Descriptor {
 }
 
 /// Held by the task that watches the ring.
-struct Watching(&'static Ring);
+struct WatchGuard(&'static Ring);
 
-impl Drop for Watching {
+impl Drop for WatchGuard {
     /// The runtime ends, or nothing is left to be watched: whoever waits has it watched anew.
     fn drop(&mut self) {
         self.0.watched.store(false, Ordering::Release);
@@ -400,7 +400,7 @@ impl Drop for Watching {
 }
 
 /// A read that was submitted.
-pub(super) struct Reading {
+pub(super) struct PendingRead {
     ring: &'static Ring,
     key: Option<usize>,
     part: Range<usize>,
@@ -413,8 +413,8 @@ pub(super) fn read(
     file: &Arc<File>,
     place: (u64, usize),
     part: Range<usize>,
-    hold: &Hold,
-) -> Option<Reading> {
+    hold: &ReadGuard,
+) -> Option<PendingRead> {
     let buffer = |len| Some((Buffer::take(len), Arc::clone(hold)));
     let alone = if place.1 <= ALONE_BYTES_MAX {
         ring_alone(place.1)
@@ -425,8 +425,8 @@ pub(super) fn read(
 }
 
 /// As [`read`], for nobody yet, and into memory that is kept for reads: none when that is used up.
-pub(super) fn read_for_later(file: &Arc<File>, place: (u64, usize)) -> Option<Reading> {
-    let buffer = |len| Some((Buffer::take_kept(len)?, Arc::new(()) as Hold));
+pub(super) fn read_for_later(file: &Arc<File>, place: (u64, usize)) -> Option<PendingRead> {
+    let buffer = |len| Some((Buffer::take_kept(len)?, Arc::new(()) as ReadGuard));
     begin(None, file, place, 0..0, buffer)
 }
 
@@ -435,14 +435,14 @@ fn begin(
     file: &Arc<File>,
     place: (u64, usize),
     part: Range<usize>,
-    buffer: impl FnOnce(usize) -> Option<(Buffer, Hold)>,
-) -> Option<Reading> {
+    buffer: impl FnOnce(usize) -> Option<(Buffer, ReadGuard)>,
+) -> Option<PendingRead> {
     let ring = match alone {
         Some(alone) => alone,
-        None => ring(Use::Many).filter(|ring| ring.watch())?,
+        None => ring(RingKind::Many).filter(|ring| ring.watch())?,
     };
     let key = ring.begin(file, place, buffer(place.1)?)?;
-    let reading = Reading {
+    let reading = PendingRead {
         ring,
         key: Some(key),
         part,
@@ -460,9 +460,9 @@ fn begin(
     Some(reading)
 }
 
-impl Reading {
+impl PendingRead {
     /// Somebody wants a part of it now, and has that hold.
-    pub(super) fn wanted(mut self, part: Range<usize>, by: &Hold) -> Self {
+    pub(super) fn wanted(mut self, part: Range<usize>, by: &ReadGuard) -> Self {
         self.part = part;
         if let Some(key) = self.key
             && let Slot::Flying { hold, .. } = &mut self.ring.table().slots[key]
@@ -483,7 +483,7 @@ impl Reading {
     }
 }
 
-impl Future for Reading {
+impl Future for PendingRead {
     type Output = Outcome;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Outcome> {
@@ -523,7 +523,7 @@ impl Future for Reading {
     }
 }
 
-impl Drop for Reading {
+impl Drop for PendingRead {
     fn drop(&mut self) {
         let Some(key) = self.key else {
             return;

@@ -61,7 +61,7 @@ pub enum SuperblockError {
     Drive(#[from] DriveError),
 }
 
-enum Copy {
+enum CopyState {
     Whole(Superblock),
     Absent,
     Rotten(String),
@@ -78,7 +78,7 @@ pub(crate) const fn names() -> [&'static str; 2] {
 /// When no copy is whole, or any is of a newer version; see [`SuperblockError`].
 pub fn load(drive: &dyn Drive) -> Result<Superblock, SuperblockError> {
     let copies = NAMES.into_iter().map(|name| read(drive, name));
-    let Best {
+    let Selection {
         best,
         whole,
         rotten,
@@ -105,11 +105,11 @@ pub fn peek(drive: &dyn Drive) -> Result<Superblock, SuperblockError> {
 pub(crate) fn of_bytes(
     files: impl Iterator<Item = Option<Vec<u8>>>,
 ) -> Result<Superblock, SuperblockError> {
-    let copy = |bytes: Option<Vec<u8>>| bytes.map_or(Ok(Copy::Absent), |bytes| decode(&bytes));
+    let copy = |bytes: Option<Vec<u8>>| bytes.map_or(Ok(CopyState::Absent), |bytes| decode(&bytes));
     choose(files.map(copy)).map(|found| found.best)
 }
 
-struct Best {
+struct Selection {
     best: Superblock,
     /// Whether all copies are that one.
     whole: bool,
@@ -117,15 +117,15 @@ struct Best {
 }
 
 fn choose(
-    copies: impl Iterator<Item = Result<Copy, SuperblockError>>,
-) -> Result<Best, SuperblockError> {
+    copies: impl Iterator<Item = Result<CopyState, SuperblockError>>,
+) -> Result<Selection, SuperblockError> {
     let mut whole: Vec<Superblock> = Vec::new();
     let (mut rotten, mut found) = (Vec::new(), false);
     for (name, copy) in NAMES.into_iter().zip(copies) {
         match copy? {
-            Copy::Whole(superblock) => whole.push(superblock),
-            Copy::Absent => {}
-            Copy::Rotten(reason) => rotten.push(format!("{name}: {reason}")),
+            CopyState::Whole(superblock) => whole.push(superblock),
+            CopyState::Absent => {}
+            CopyState::Rotten(reason) => rotten.push(format!("{name}: {reason}")),
         }
         found |= !whole.is_empty() || !rotten.is_empty();
     }
@@ -140,7 +140,7 @@ fn choose(
         });
     };
     let same = whole.iter().all(|superblock| *superblock == best);
-    Ok(Best {
+    Ok(Selection {
         whole: same && whole.len() == NAMES.len(),
         best,
         rotten,
@@ -159,16 +159,16 @@ pub fn store(drive: &dyn Drive, superblock: &Superblock) -> Result<(), Superbloc
     Ok(())
 }
 
-fn read(drive: &dyn Drive, name: &str) -> Result<Copy, SuperblockError> {
+fn read(drive: &dyn Drive, name: &str) -> Result<CopyState, SuperblockError> {
     let file = match drive.open(name, Open::Existing) {
         Ok(file) => file,
-        Err(DriveError::NotFound(_)) => return Ok(Copy::Absent),
+        Err(DriveError::NotFound(_)) => return Ok(CopyState::Absent),
         Err(error) => return Err(error.into()),
     };
     // An unreadable sector is rot of this copy; the other one may do.
     match read_up_to(file.as_ref(), 0, LEN_MAX) {
         Ok(bytes) => decode(&bytes),
-        Err(error) => Ok(Copy::Rotten(error.to_string())),
+        Err(error) => Ok(CopyState::Rotten(error.to_string())),
     }
 }
 
@@ -183,8 +183,8 @@ fn encode(superblock: &Superblock) -> Vec<u8> {
     bytes
 }
 
-fn decode(bytes: &[u8]) -> Result<Copy, SuperblockError> {
-    let rotten = |reason: &str| Ok(Copy::Rotten(reason.to_owned()));
+fn decode(bytes: &[u8]) -> Result<CopyState, SuperblockError> {
+    let rotten = |reason: &str| Ok(CopyState::Rotten(reason.to_owned()));
     let Some((magic, rest)) = bytes.split_first_chunk::<8>() else {
         return rotten("too short");
     };
@@ -210,7 +210,7 @@ fn decode(bytes: &[u8]) -> Result<Copy, SuperblockError> {
         newer => return Err(SuperblockError::Version(newer)),
     }
     match encoding::decode(body) {
-        Ok(superblock) => Ok(Copy::Whole(superblock)),
+        Ok(superblock) => Ok(CopyState::Whole(superblock)),
         Err(encoding::EncodingError::Version { version, .. }) => {
             Err(SuperblockError::Version(u32::from(version)))
         }

@@ -16,7 +16,7 @@ use enfilade_cluster::env::Env;
 use enfilade_placement::{BlobId, Epoch};
 use tokio::sync::{mpsc, oneshot};
 
-use self::pipeline::Busy;
+use self::pipeline::ThreadActivity;
 use super::record::Run;
 use super::rows::ShardKey;
 use super::{Engine, EngineError};
@@ -61,29 +61,29 @@ pub(crate) enum Work {
     /// Removes the log.
     Drop,
     /// Something else that no group may be amid.
-    Alone(Alone),
+    Alone(ExclusiveTask),
     /// Nothing: is answered when all before it is done.
     Barrier,
 }
 
 /// Something to be done on the committer's thread.
-pub(crate) struct Alone(Box<dyn FnOnce() + Send>);
+pub(crate) struct ExclusiveTask(Box<dyn FnOnce() + Send>);
 
-impl Alone {
+impl ExclusiveTask {
     pub(crate) fn new(act: impl FnOnce() + Send + 'static) -> Self {
         Self(Box::new(act))
     }
 }
 
-impl std::fmt::Debug for Alone {
+impl std::fmt::Debug for ExclusiveTask {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Alone")
+        f.write_str("ExclusiveTask")
     }
 }
 
 /// What came of an order, once it is durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Done {
+pub(crate) struct CommitAck {
     pub(crate) epoch: Epoch,
     /// Bytes of the shard's log.
     pub(crate) log_bytes: u64,
@@ -91,10 +91,10 @@ pub(crate) struct Done {
     pub(crate) entered: usize,
 }
 
-pub(crate) type Reply = oneshot::Sender<Result<Done, EngineError>>;
+pub(crate) type Reply = oneshot::Sender<Result<CommitAck, EngineError>>;
 
 /// Work with all that belongs to it.
-pub(crate) struct Order {
+pub(crate) struct CommitRequest {
     pub(crate) engine: Arc<Engine>,
     pub(crate) shard: ShardKey,
     pub(crate) work: Work,
@@ -103,7 +103,7 @@ pub(crate) struct Order {
     pub(crate) _leases: Vec<Lease>,
 }
 
-impl Order {
+impl CommitRequest {
     /// Whether it is not part of a group.
     fn is_alone(&self) -> bool {
         matches!(self.work, Work::Drop | Work::Alone(_) | Work::Barrier)
@@ -117,7 +117,7 @@ impl Order {
         }
     }
 
-    pub(crate) fn answer(self, outcome: Result<Done, EngineError>) {
+    pub(crate) fn answer(self, outcome: Result<CommitAck, EngineError>) {
         // A caller that went away does not want to know.
         let _ = self.reply.send(outcome);
     }
@@ -131,8 +131,8 @@ pub(crate) struct Committers {
 
 /// What commits. It ends when all drives that use it are closed.
 pub(crate) struct Committer {
-    orders: mpsc::Sender<Order>,
-    busy: Arc<Busy>,
+    orders: mpsc::Sender<CommitRequest>,
+    busy: Arc<ThreadActivity>,
 }
 
 impl Committers {
@@ -154,7 +154,7 @@ impl Committers {
             return Ok(committer);
         }
         let (orders, queue) = mpsc::channel(QUEUE_ORDERS);
-        let busy = Arc::new(Busy::default());
+        let busy = Arc::new(ThreadActivity::default());
         pipeline::start(queue, &self.env, &busy, file_system)?;
         let committer = Arc::new(Committer { orders, busy });
         threads.insert(file_system, Arc::downgrade(&committer));
@@ -169,7 +169,7 @@ impl Committer {
     }
 
     /// Hands in an order that may be refused.
-    pub(crate) fn offer(&self, order: Order) -> Result<(), EngineError> {
+    pub(crate) fn offer(&self, order: CommitRequest) -> Result<(), EngineError> {
         self.orders.try_send(order).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => EngineError::Busy,
             mpsc::error::TrySendError::Closed(order) => order.engine.stopped(),
@@ -177,7 +177,7 @@ impl Committer {
     }
 
     /// Hands in an order that waits for its turn.
-    pub(crate) async fn send(&self, order: Order) -> Result<(), EngineError> {
+    pub(crate) async fn send(&self, order: CommitRequest) -> Result<(), EngineError> {
         self.orders
             .send(order)
             .await

@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex};
 use enfilade_placement::BlobId;
 
 use self::copy::Successor;
-use super::commit::{Alone, Work};
+use super::commit::{ExclusiveTask, Work};
 use super::log::{Log, LogError, Scan, Stretch};
 use super::record::{BLOCK, Body};
 use super::rows::{LogId, ShardKey};
@@ -66,12 +66,12 @@ pub enum CompactError {
 }
 
 /// The right to write the successor of a log, of which there is one, while this lives.
-struct Turn {
+struct CompactionGuard {
     engine: Arc<Engine>,
     key: ShardKey,
 }
 
-impl Turn {
+impl CompactionGuard {
     fn take(engine: &Arc<Engine>, key: ShardKey) -> Result<Self, CompactError> {
         match lock(&engine.compacting).insert(key) {
             true => Ok(Self {
@@ -83,7 +83,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for CompactionGuard {
     fn drop(&mut self) {
         lock(&self.engine.compacting).remove(&self.key);
     }
@@ -91,7 +91,7 @@ impl Drop for Turn {
 
 /// What compaction did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Compacted {
+pub struct CompactionStats {
     /// Bytes that the log took before, and takes now.
     pub before: u64,
     /// As above.
@@ -99,7 +99,7 @@ pub struct Compacted {
 }
 
 /// Corrupt fragments that were come across: where they were read.
-type Rot = Vec<(BlobId, Vec<(u32, u64)>)>;
+type CorruptFragments = Vec<(BlobId, Vec<(u32, u64)>)>;
 
 /// What came of a step.
 #[derive(Debug, Default)]
@@ -107,7 +107,7 @@ pub(crate) struct Step {
     /// Bytes that were copied.
     pub(crate) bytes: u64,
     /// To be entered in the log before the switch.
-    pub(crate) rot: Rot,
+    pub(crate) rot: CorruptFragments,
     /// Whether all that was live at first is copied.
     pub(crate) copied: bool,
     /// Whether little enough is left for the switch.
@@ -129,7 +129,7 @@ pub(crate) struct Compaction {
     /// The log is copied below this.
     caught_up: u64,
     synced: u64,
-    _turn: Turn,
+    _turn: CompactionGuard,
 }
 
 impl Compaction {
@@ -152,7 +152,7 @@ impl Compaction {
         if fill.capacity.saturating_sub(fill.used) < needed {
             return Err(CompactError::NoRoom(needed));
         }
-        let turn = Turn::take(engine, key)?;
+        let turn = CompactionGuard::take(engine, key)?;
         let old = key.log(log.row.incarnation);
         let source = engine.log_file(old).map_err(unreadable)?;
         let mut next = Successor::create(engine, key)?;
@@ -183,7 +183,7 @@ impl Compaction {
     /// # Errors
     /// [`CompactError`].
     pub(crate) fn step(&mut self, bytes: u64) -> Result<Step, CompactError> {
-        let (begun, mut rot) = (self.next.log.tail, Rot::new());
+        let (begun, mut rot) = (self.next.log.tail, CorruptFragments::new());
         while self.next.log.tail - begun < bytes && self.cursor.is_some() {
             self.copy_page(begun + bytes, &mut rot)?;
         }
@@ -214,7 +214,7 @@ impl Compaction {
     }
 
     /// Copies some runs that the index names, until the successor is so long.
-    fn copy_page(&mut self, until: u64, rot: &mut Rot) -> Result<(), CompactError> {
+    fn copy_page(&mut self, until: u64, rot: &mut CorruptFragments) -> Result<(), CompactError> {
         let Some((blob, stripe)) = self.cursor else {
             return Ok(());
         };
@@ -241,7 +241,12 @@ impl Compaction {
     }
 
     /// Takes over what came into the log, up to an offset, or until the successor is so long.
-    fn catch_up(&mut self, to: u64, until: u64, rot: &mut Rot) -> Result<(), CompactError> {
+    fn catch_up(
+        &mut self,
+        to: u64,
+        until: u64,
+        rot: &mut CorruptFragments,
+    ) -> Result<(), CompactError> {
         if self.cursor.is_some() {
             return Ok(());
         }
@@ -277,9 +282,9 @@ impl Compaction {
     }
 
     /// Puts the successor in the log's place; on the committer's thread, between groups.
-    pub(crate) fn switch(&mut self) -> Result<Compacted, CompactError> {
+    pub(crate) fn switch(&mut self) -> Result<CompactionStats, CompactError> {
         let log = self.current()?;
-        let (begun, mut rot) = (self.next.log.tail, Rot::new());
+        let (begun, mut rot) = (self.next.log.tail, CorruptFragments::new());
         self.catch_up(log.tail, u64::MAX, &mut rot)?;
         self.engine.count_compacted(self.next.log.tail - begun);
         if !rot.is_empty() {
@@ -312,7 +317,7 @@ impl Compaction {
         engine.told(engine.rows().clear_log(self.old))?;
         engine.reclaim(&self.shard, self.next.file.as_ref(), Vec::new());
         let before = log.tail.saturating_sub(log.row.punched);
-        Ok(Compacted { before, after })
+        Ok(CompactionStats { before, after })
     }
 
     /// Gives up: the log stays as it is.
@@ -353,7 +358,7 @@ impl Engine {
     ///
     /// # Errors
     /// [`CompactError`]; the log is as it was, unless the drive failed: then it may be either.
-    pub async fn compact(self: &Arc<Self>, key: ShardKey) -> Result<Compacted, CompactError> {
+    pub async fn compact(self: &Arc<Self>, key: ShardKey) -> Result<CompactionStats, CompactError> {
         self.compact_at(key, &Throttle::default()).await
     }
 
@@ -365,7 +370,7 @@ impl Engine {
         self: &Arc<Self>,
         key: ShardKey,
         throttle: &Throttle,
-    ) -> Result<Compacted, CompactError> {
+    ) -> Result<CompactionStats, CompactError> {
         let engine = Arc::clone(self);
         let begun = self.aside(move || Compaction::begin(&engine, key)).await?;
         let held = Arc::new(Mutex::new(Some(begun)));
@@ -396,7 +401,7 @@ impl Engine {
         held: &Arc<Mutex<Option<Compaction>>>,
         key: ShardKey,
         throttle: &Throttle,
-    ) -> Result<Compacted, CompactError> {
+    ) -> Result<CompactionStats, CompactError> {
         let mut tries = 0;
         loop {
             let step = self
@@ -422,7 +427,8 @@ impl Engine {
                 *lock(&told) = compaction.switch();
             }
         };
-        self.order(key, Work::Alone(Alone::new(switch))).await?;
+        self.order(key, Work::Alone(ExclusiveTask::new(switch)))
+            .await?;
         lock(&outcome).clone()
     }
 

@@ -15,16 +15,16 @@ use crate::drive::{DriveFile, Result};
 /// after compaction, and what was opened before must never be taken for it.
 pub(super) struct Files {
     most: usize,
-    open: Mutex<Cached>,
+    open: Mutex<FileCache>,
 }
 
 #[derive(Default)]
-struct Cached {
+struct FileCache {
     uses: u64,
-    files: BTreeMap<ShardKey, Held>,
+    files: BTreeMap<ShardKey, CachedFile>,
 }
 
-struct Held {
+struct CachedFile {
     used: u64,
     incarnation: u64,
     file: Arc<dyn DriveFile>,
@@ -81,10 +81,10 @@ impl Files {
     }
 }
 
-impl Cached {
+impl FileCache {
     fn put(&mut self, log: LogId, file: &Arc<dyn DriveFile>, most: usize) {
         self.uses += 1;
-        let held = Held {
+        let held = CachedFile {
             used: self.uses,
             incarnation: log.incarnation,
             file: Arc::clone(file),

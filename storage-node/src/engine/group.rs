@@ -1,6 +1,6 @@
 //! One commit group: written in one or more parts, then every log synced, then the index told in
 //! one batch a drive, then acked. The next one may be written while this one is synced: see
-//! [`Ahead`].
+//! [`PreviousGroup`].
 
 mod ahead;
 mod open_log;
@@ -14,9 +14,9 @@ use enfilade_cluster::env::Env;
 use tokio::sync::oneshot;
 
 use self::ahead::WrittenLog;
-pub(super) use self::ahead::{Ahead, Settled};
-use self::open_log::{Need, OpenLog, Staged};
-use super::commit::{Done, Order, Work};
+pub(super) use self::ahead::{GroupOutcome, PreviousGroup};
+use self::open_log::{OpenLog, Requirement, StagedRecord};
+use super::commit::{CommitAck, CommitRequest, Work};
 use super::health::missing_logs::in_doubt;
 use super::index::Overlay;
 use super::log::{HEAD_LEN, Log, encode_head, write_record};
@@ -32,12 +32,12 @@ const APART: Duration = Duration::from_secs(10);
 
 /// What a committer learns from its groups.
 #[derive(Default)]
-pub(super) struct Pace {
+pub(super) struct SyncPolicy {
     /// Until then, by the clock, in milliseconds, logs are synced one by one.
     apart_until: AtomicU64,
 }
 
-impl Pace {
+impl SyncPolicy {
     fn may_together(&self, now: Duration) -> bool {
         now >= Duration::from_millis(self.apart_until.load(Ordering::Relaxed))
     }
@@ -52,7 +52,7 @@ impl Pace {
 
 /// How logs were synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Synced {
+enum SyncOutcome {
     /// Each for itself, or not when its drive failed.
     Apart,
     /// With all that is on the file system.
@@ -65,16 +65,16 @@ enum Synced {
 #[derive(Default)]
 pub(super) struct Group {
     logs: Vec<OpenLog>,
-    written: Vec<Written>,
+    written: Vec<WrittenRecord>,
     orders: usize,
     bytes: u64,
 }
 
 /// A record of the group, and the order that it is for.
-struct Written {
+struct WrittenRecord {
     log: usize,
-    order: Order,
-    staged: Staged,
+    order: CommitRequest,
+    staged: StagedRecord,
 }
 
 impl Group {
@@ -91,7 +91,11 @@ impl Group {
     /// Writes orders, each log in one go. Those that need nothing, or are refused, are answered.
     /// Returns some that take no room to speak of, shared a log with appends for which there was
     /// none, and are to be tried without them (PROTOCOLS 15).
-    pub(super) fn write(&mut self, orders: Vec<Order>, ahead: &mut Ahead) -> Vec<Order> {
+    pub(super) fn write(
+        &mut self,
+        orders: Vec<CommitRequest>,
+        ahead: &mut PreviousGroup,
+    ) -> Vec<CommitRequest> {
         let first = self.written.len();
         self.orders += orders.len();
         for order in orders {
@@ -115,7 +119,7 @@ impl Group {
 
     /// Answers the orders, from one on, whose logs had no room for them, but for those that are to
     /// be tried again.
-    fn take_back(&mut self, first: usize, full: &[usize]) -> Vec<Order> {
+    fn take_back(&mut self, first: usize, full: &[usize]) -> Vec<CommitRequest> {
         let mut again = Vec::new();
         for written in self.written.split_off(first) {
             let append = matches!(written.order.work, Work::Append { .. });
@@ -131,14 +135,14 @@ impl Group {
     }
 
     /// What the next group has to know of this one, while it is synced; `done` tells the end.
-    pub(super) fn ahead(&self, done: oneshot::Receiver<Settled>) -> Ahead {
+    pub(super) fn ahead(&self, done: oneshot::Receiver<GroupOutcome>) -> PreviousGroup {
         let mut logs: Vec<_> = self.logs.iter().map(WrittenLog::new).collect();
-        for Written { log, staged, .. } in &self.written {
+        for WrittenRecord { log, staged, .. } in &self.written {
             logs[*log].note(&staged.record.body);
         }
         let mut dirty = self.logs.iter().map(OpenLog::is_dirty);
         logs.retain(|_| dirty.next() == Some(true));
-        Ahead::new(done, logs)
+        PreviousGroup::new(done, logs)
     }
 
     /// Lets the drives fail that it writes to: what was written may be lost without a word.
@@ -151,13 +155,13 @@ impl Group {
 
     /// Syncs what was written and, when that is durable, tells the indexes, publishes the logs and
     /// answers. All groups before are settled.
-    pub(super) fn settle(mut self, env: &Env, pace: &Pace) -> Settled {
+    pub(super) fn settle(mut self, env: &Env, pace: &SyncPolicy) -> GroupOutcome {
         self.logs.iter_mut().for_each(OpenLog::catch_up);
         let began = env.clock.now();
         let synced = self.sync(pace.may_together(began));
         let ended = env.clock.now();
         let took = ended.saturating_sub(began);
-        if synced != Synced::Apart {
+        if synced != SyncOutcome::Apart {
             pace.note_together(ended, took);
         }
         if let Some(open) = self.logs.first() {
@@ -171,27 +175,27 @@ impl Group {
         }
         self.finish();
         match synced {
-            Synced::Lost => Settled::Lost,
-            Synced::Apart | Synced::Together => Settled::Done,
+            SyncOutcome::Lost => GroupOutcome::Lost,
+            SyncOutcome::Apart | SyncOutcome::Together => GroupOutcome::Done,
         }
     }
 
-    fn stage(&mut self, mut order: Order, ahead: &mut Ahead) {
+    fn stage(&mut self, mut order: CommitRequest, ahead: &mut PreviousGroup) {
         if let Err(error) = order.engine.check_alive() {
             return order.answer(Err(error));
         }
         let open = match self.open(&order, ahead) {
             Ok(Some(open)) => open,
-            Ok(None) => return order.answer(Ok(Done::default())),
+            Ok(None) => return order.answer(Ok(CommitAck::default())),
             Err(error) => return order.answer(Err(error)),
         };
         let log = &mut self.logs[open];
         match log.need(order.shard, &mut order.work) {
             Err(error) => order.answer(Err(error)),
-            Ok(Need::Nothing(done)) => order.answer(Ok(done)),
-            Ok(Need::Record(body, epoch, fresh)) => {
+            Ok(Requirement::Nothing(done)) => order.answer(Ok(done)),
+            Ok(Requirement::Record(body, epoch, fresh)) => {
                 let staged = log.stage(order.shard, (body, epoch, fresh), self.written.len());
-                self.written.push(Written {
+                self.written.push(WrittenRecord {
                     log: open,
                     order,
                     staged,
@@ -202,7 +206,11 @@ impl Group {
 
     /// The log of an order's shard in this group; none when there is no log and none is to be
     /// created.
-    fn open(&mut self, order: &Order, ahead: &mut Ahead) -> Result<Option<usize>, EngineError> {
+    fn open(
+        &mut self,
+        order: &CommitRequest,
+        ahead: &mut PreviousGroup,
+    ) -> Result<Option<usize>, EngineError> {
         let (engine, key) = (&order.engine, order.shard);
         let creates = matches!(order.work, Work::Append { .. } | Work::Fence(_));
         let Some(shard) = engine.shard(key, creates) else {
@@ -236,7 +244,7 @@ impl Group {
     }
 
     /// Syncs every log of the group, and the folders of new ones.
-    fn sync(&self, may_together: bool) -> Synced {
+    fn sync(&self, may_together: bool) -> SyncOutcome {
         let dirty = || self.logs.iter().filter(|open| open.is_dirty());
         for open in dirty() {
             open.file
@@ -264,19 +272,19 @@ impl Group {
                 open.engine.fail_at("sync of a log", &error);
             }
         }
-        Synced::Apart
+        SyncOutcome::Apart
     }
 
     /// Syncs the file system that all logs of a committer are on; none where that cannot be done.
     /// On ext4 six logs that grew take one flush of the device then instead of six: 4 to 12 ms
     /// instead of 27.
-    fn sync_together(&self) -> Option<Synced> {
+    fn sync_together(&self) -> Option<SyncOutcome> {
         let mut alive = self
             .logs
             .iter()
             .filter(|open| open.is_dirty() && open.engine.check_alive().is_ok());
         let Some(first) = alive.next() else {
-            return Some(Synced::Apart);
+            return Some(SyncOutcome::Apart);
         };
         let clock = &first.engine.host().env.clock;
         let began = clock.now();
@@ -295,14 +303,14 @@ impl Group {
                         .iter()
                         .for_each(|open| open.engine.pulse.note(took));
                 }
-                done.then_some(Synced::Together)
+                done.then_some(SyncOutcome::Together)
             }
             Err(error) => {
                 // It is not told whose writes were lost.
                 for open in &self.logs {
                     open.engine.fail_at("sync of the file system", &error);
                 }
-                Some(Synced::Lost)
+                Some(SyncOutcome::Lost)
             }
         }
     }
@@ -316,13 +324,13 @@ impl Group {
                 open.shard.publish(open.log.clone());
             }
         }
-        for Written { log, order, staged } in self.written {
+        for WrittenRecord { log, order, staged } in self.written {
             let open = &self.logs[log];
             let outcome = open.engine.check_alive();
             if outcome.is_ok() && matches!(staged.record.body, Body::Bad { .. } | Body::Lost) {
                 open.engine.faults_found.fetch_add(1, Ordering::AcqRel);
             }
-            let done = Done {
+            let done = CommitAck {
                 epoch: open.log.epoch,
                 log_bytes: open.log.tail,
                 entered: entered(&order.work),
@@ -345,7 +353,7 @@ impl Group {
         }
         for engine in engines {
             let overlay = Overlay::new(engine.index.as_ref());
-            for Written { log, staged, .. } in &self.written {
+            for WrittenRecord { log, staged, .. } in &self.written {
                 let open = &mut self.logs[*log];
                 if Arc::ptr_eq(&open.engine, &engine) && engine.check_alive().is_ok() {
                     // A failure is the drive's, and seen there.

@@ -16,9 +16,9 @@ mod overlay;
 mod packed;
 pub(crate) mod rocks;
 
-pub(crate) use self::behind::Behind;
+pub(crate) use self::behind::WriteBehind;
 pub(crate) use self::overlay::Overlay;
-pub(crate) use self::packed::Packed;
+pub(crate) use self::packed::PackedRows;
 
 /// A row: key and value.
 pub(crate) type Row = (Vec<u8>, Vec<u8>);
@@ -39,7 +39,7 @@ pub struct Batch {
 pub(crate) enum Change {
     Put(Vec<u8>, Vec<u8>),
     /// Many rows, in order.
-    PutAll(Packed),
+    PutAll(PackedRows),
     Delete(Vec<u8>),
     /// All keys from the first on, below the second.
     DeleteRange(Vec<u8>, Vec<u8>),

@@ -19,7 +19,7 @@ use super::record::{
     header_len,
 };
 use super::rows::{ShardKey, ShardRow};
-use crate::drive::{DriveError, DriveFile, Lenient, read_up_to};
+use crate::drive::{DriveError, DriveFile, LenientFile, read_up_to};
 use crate::erasure::checksum::{FragmentSeed, verify};
 
 /// Where the first record begins.
@@ -139,7 +139,7 @@ pub(crate) fn find_head(
     }
     // Any record tells: what cannot be read matters only when there is none.
     let unread = AtomicBool::new(false);
-    let lenient = Lenient::new(file, |_, _: &str| {
+    let lenient = LenientFile::new(file, |_, _: &str| {
         unread.store(true, Ordering::Relaxed);
         true
     });
@@ -239,14 +239,14 @@ pub(crate) fn header_by<E>(
 
 /// A record found in a log.
 #[derive(Debug, Clone)]
-pub(crate) struct Found {
+pub(crate) struct ScannedRecord {
     pub(crate) record: Record,
     pub(crate) offset: u64,
     pub(crate) header_len: usize,
     pub(crate) incarnation: u64,
 }
 
-impl Found {
+impl ScannedRecord {
     pub(crate) fn end(&self) -> u64 {
         self.offset + self.record.span(self.header_len)
     }
@@ -256,7 +256,7 @@ impl Found {
 #[derive(Debug, Clone)]
 pub(crate) enum Stretch {
     /// A valid record.
-    Record(Found),
+    Record(ScannedRecord),
     /// No valid record: from here to the next one, or to the end of the file.
     Damage { from: u64, to: u64 },
 }
@@ -308,7 +308,7 @@ impl Scan<'_> {
     }
 
     /// The first valid record at or after an offset.
-    fn search(&self, from: u64) -> Result<Option<Found>, LogError> {
+    fn search(&self, from: u64) -> Result<Option<ScannedRecord>, LogError> {
         let mut start = from.next_multiple_of(ALIGN);
         while start < self.len {
             // Overlapping, so that a header is not cut in two.
@@ -327,7 +327,7 @@ impl Scan<'_> {
         Ok(None)
     }
 
-    fn accept(&self, bytes: &[u8], offset: u64) -> Result<Option<Found>, LogError> {
+    fn accept(&self, bytes: &[u8], offset: u64) -> Result<Option<ScannedRecord>, LogError> {
         let claimed = claimed_incarnation(bytes);
         let Some(incarnation) = self.incarnation.or(claimed) else {
             return Ok(None);
@@ -335,7 +335,7 @@ impl Scan<'_> {
         match Record::decode(bytes, incarnation, offset) {
             Ok((record, header_len)) => {
                 let here = record.volume == self.key.volume && record.member == self.key.member;
-                Ok(here.then_some(Found {
+                Ok(here.then_some(ScannedRecord {
                     record,
                     offset,
                     header_len,
@@ -348,7 +348,7 @@ impl Scan<'_> {
     }
 
     /// Whether the payload of a record is whole.
-    pub(crate) fn payload_is_whole(&self, found: &Found) -> Result<bool, LogError> {
+    pub(crate) fn payload_is_whole(&self, found: &ScannedRecord) -> Result<bool, LogError> {
         let Body::Append {
             blob,
             first_stripe,

@@ -33,28 +33,43 @@ use enfilade_placement::{BlobId, DriveId, Epoch};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use self::commit::{Committer, Done};
+use self::commit::{CommitAck, Committer};
 use self::files::Files;
-use self::health::io_stats::Pulse;
+use self::health::io_stats::IoStats;
 use self::index::IndexError;
 use self::log::Log;
 use self::recover::Report;
-use self::rows::{Freed, LogId, Rows};
+use self::rows::{FreedRange, LogId, Rows};
 use crate::drive::{Drive, DriveError, DriveFile, Open, Space};
 use crate::host::{Budget, Host};
 use crate::sync::lock;
 
-pub use self::compact::{CompactError, Compacted};
-pub use self::health::missing_logs::Gone;
+pub use self::compact::{CompactError, CompactionStats};
+pub use self::health::missing_logs::MissingLog;
 pub(crate) use self::health::probe::Probe;
 pub use self::index::{Index, MemoryIndex};
 pub use self::open::EngineOpenError;
 pub use self::operations::{Admission, Append, Orphan};
 pub use self::read::{Blocks, RECENT_MEMORY};
-pub use self::reindex::Rebuilt;
+pub use self::reindex::ReindexStats;
 pub use self::rows::ShardKey;
-pub use self::scrub::{ScrubError, ScrubState, Scrubbed};
+pub use self::scrub::{ScrubError, ScrubState, ScrubStats};
 pub(crate) use self::throttle::background::{Paced, Throttle};
+
+/// The former name of [`MissingLog`].
+pub type Gone = MissingLog;
+
+/// The former name of [`CompactionStats`].
+pub type Compacted = CompactionStats;
+
+/// The former name of [`ReindexStats`].
+pub type Rebuilt = ReindexStats;
+
+/// The former name of [`ScrubStats`].
+pub type Scrubbed = ScrubStats;
+
+/// The former name of [`SpaceUsage`].
+pub type Fill = SpaceUsage;
 
 /// The folder of the logs.
 const SHARDS: &str = "shards";
@@ -90,7 +105,7 @@ pub enum EngineError {
 
 /// Room on a drive, as its users see it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Fill {
+pub struct SpaceUsage {
     /// Bytes that the drive can hold.
     pub capacity: u64,
     /// Bytes in use, by us or by others.
@@ -177,7 +192,7 @@ pub struct Engine {
     reads: Arc<Semaphore>,
     /// Whether somebody reads where nobody may wait.
     trying: AtomicBool,
-    recent: read::Recent,
+    recent: read::HeaderCache,
     shards: Mutex<BTreeMap<ShardKey, Arc<Shard>>>,
     /// Shards without a log that may have had one.
     suspects: health::missing_logs::Suspects,
@@ -190,7 +205,7 @@ pub struct Engine {
     faults_found: AtomicU64,
     /// What was found in the logs when it was opened.
     recovered: Report,
-    pulse: Pulse,
+    pulse: IoStats,
     pacer: throttle::moves::Pacer,
     /// Bytes that it may use; none: all of the file system.
     capacity: Option<u64>,
@@ -198,7 +213,7 @@ pub struct Engine {
     successors: AtomicU64,
     /// Bytes of metadata backups on the drive.
     backups: AtomicU64,
-    space: Mutex<Option<(Duration, Fill)>>,
+    space: Mutex<Option<(Duration, SpaceUsage)>>,
     /// The drive's clock when it was opened, and the machine's.
     clock: (u64, Duration),
 }
@@ -207,7 +222,7 @@ pub struct Engine {
 pub(crate) struct Shard {
     log: Mutex<Log>,
     /// Ranges to be given back once a later record proves that the ones before are synced.
-    unpunched: Mutex<Vec<Freed>>,
+    unpunched: Mutex<Vec<FreedRange>>,
     /// Whether any of its fragments was known to be corrupt since the drive was opened: set before
     /// the index says so, so that readers need not ask the index when it is not.
     spoilt: AtomicBool,
@@ -395,7 +410,7 @@ impl Engine {
     ///
     /// # Errors
     /// When the drive fails to tell; it is failing then.
-    pub fn fill(&self) -> Result<Fill, EngineError> {
+    pub fn fill(&self) -> Result<SpaceUsage, EngineError> {
         let now = self.host.env.clock.now();
         let mut space = lock(&self.space);
         if let Some((when, fill)) = *space
@@ -433,12 +448,12 @@ impl Engine {
     }
 
     /// The room on the drive at this moment.
-    fn fill_now(&self) -> Result<Fill, EngineError> {
+    fn fill_now(&self) -> Result<SpaceUsage, EngineError> {
         let device = self.drive.space().map_err(|error| self.fail(&error))?;
         Ok(self.measure(device))
     }
 
-    fn measure(&self, device: Space) -> Fill {
+    fn measure(&self, device: Space) -> SpaceUsage {
         let (mut ours, mut dead) = (self.successors.load(Ordering::Relaxed), 0u64);
         for shard in lock(&self.shards).values() {
             let log = lock(&shard.log);
@@ -451,7 +466,7 @@ impl Engine {
             Some(capacity) => capacity.saturating_sub(taken).min(device.available),
             None => device.available.min(capacity),
         };
-        Fill {
+        SpaceUsage {
             capacity,
             used: capacity - free,
             logs: ours,
@@ -461,7 +476,7 @@ impl Engine {
 
     /// Gives room of dropped fragments back, where it is safe: a punched payload above the last
     /// proven position would look like a torn tail after a crash, and take acked records with it.
-    fn reclaim(&self, shard: &Shard, file: &dyn DriveFile, freed: Vec<Freed>) {
+    fn reclaim(&self, shard: &Shard, file: &dyn DriveFile, freed: Vec<FreedRange>) {
         let mut waiting = lock(&shard.unpunched);
         waiting.extend(freed);
         if waiting.is_empty() || self.check_alive().is_err() {
@@ -471,11 +486,11 @@ impl Engine {
         let (now, later) = waiting
             .iter()
             .partition(|freed| freed.offset + freed.len <= proven);
-        let now: Vec<Freed> = now;
+        let now: Vec<FreedRange> = now;
         *waiting = later;
         drop(waiting);
         let mut punched = 0;
-        for Freed { offset, len } in now {
+        for FreedRange { offset, len } in now {
             let from = offset.next_multiple_of(PUNCH_BYTES);
             let to = (offset + len) / PUNCH_BYTES * PUNCH_BYTES;
             if to > from {
@@ -492,7 +507,7 @@ impl Engine {
     }
 
     /// Removes a shard's log and rows, durably; on the committer's thread.
-    fn remove_log(&self, key: ShardKey) -> Result<Done, EngineError> {
+    fn remove_log(&self, key: ShardKey) -> Result<CommitAck, EngineError> {
         self.check_alive()?;
         // Durably, and first: rows without a log say that it was lost, and a log without rows is
         // taken in again, to be dropped later.
@@ -518,7 +533,7 @@ impl Engine {
         self.drive
             .sync_folder(SHARDS)
             .map_err(|error| self.fail_at("removal of a log", &error))?;
-        Ok(Done::default())
+        Ok(CommitAck::default())
     }
 
     /// What is damaged of a shard's log now.

@@ -9,7 +9,7 @@ use enfilade_placement::DriveId;
 use tokio::sync::Semaphore;
 
 use super::files::Files;
-use super::health::io_stats::Pulse;
+use super::health::io_stats::IoStats;
 use super::health::missing_logs::{Suspects, begin_anew};
 use super::index::format::{self, Format};
 use super::index::rocks::RocksIndex;
@@ -144,7 +144,7 @@ impl Engine {
             committer: committer.map_err(|error| EngineOpenError::Failed(error.to_string()))?,
             appends: Budget::new(settings.drive_queue.get()),
             reads: Arc::new(Semaphore::new(settings.drive_reads as usize)),
-            recent: super::read::Recent::default(),
+            recent: super::read::HeaderCache::default(),
             trying: AtomicBool::new(false),
             files: Files::new(settings.open_logs),
             _descriptors: Reservation::new(FIXED_FILES, cached_files),
@@ -155,7 +155,7 @@ impl Engine {
             ended: tokio_util::sync::CancellationToken::new(),
             faults_found: AtomicU64::new(1),
             recovered,
-            pulse: Pulse::default(),
+            pulse: IoStats::default(),
             pacer: super::throttle::moves::Pacer::default(),
             capacity,
             successors: AtomicU64::new(0),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use enfilade_placement::{BlobId, Epoch};
 use tokio::sync::oneshot;
 
-use super::commit::{Alone, Done, Order, Work};
+use super::commit::{CommitAck, CommitRequest, ExclusiveTask, Work};
 use super::rows::{BlobRow, LogId, ShardKey};
 use super::{Damage, Engine, EngineError};
 use crate::api::Owner;
@@ -117,7 +117,7 @@ impl Engine {
         };
         let (reply, answer) = oneshot::channel();
         let engine = Arc::clone(self);
-        let order = Order {
+        let order = CommitRequest {
             engine,
             shard: key,
             work,
@@ -138,10 +138,10 @@ impl Engine {
         self: &Arc<Self>,
         key: ShardKey,
         work: Work,
-    ) -> Result<Done, EngineError> {
+    ) -> Result<CommitAck, EngineError> {
         let (reply, answer) = oneshot::channel();
         let engine = Arc::clone(self);
-        let order = Order {
+        let order = CommitRequest {
             engine,
             shard: key,
             work,
@@ -212,7 +212,8 @@ impl Engine {
         let outcome = Arc::new(Mutex::new(Ok(false)));
         let (told, engine) = (Arc::clone(&outcome), Arc::clone(self));
         let account = move || *super::lock(&told) = engine.account(key, damage);
-        self.order(key, Work::Alone(Alone::new(account))).await?;
+        self.order(key, Work::Alone(ExclusiveTask::new(account)))
+            .await?;
         super::lock(&outcome).clone()
     }
 

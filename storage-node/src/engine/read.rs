@@ -10,15 +10,15 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use enfilade_placement::BlobId;
 
-use self::fetch::{Answers, Fetch};
+use self::fetch::{Fetch, RangeResults};
 use self::plan::Planner;
+pub(super) use self::recent::HeaderCache;
 pub use self::recent::RECENT_MEMORY;
-pub(super) use self::recent::Recent;
 use super::commit::Work;
 use super::rows::{LogId, Rows, ShardKey};
 use super::{Engine, EngineError};
 use crate::api::read::{FragmentFault, FragmentRange};
-use crate::drive::{DriveError, DriveFile, Hold, Way, lacks_descriptors};
+use crate::drive::{DriveError, DriveFile, ReadGuard, ReadMode, lacks_descriptors};
 use crate::erasure::checksum::CHECKSUM_BLOCK_BYTES;
 use crate::sync::{self, lock};
 
@@ -59,11 +59,11 @@ enum Fault {
 }
 
 /// The log that was read, if there is one, and what came of each range.
-type Read = (Option<LogId>, Answers);
+type Read = (Option<LogId>, RangeResults);
 
 /// A shard as a read finds it.
 #[derive(Clone, Copy)]
-struct Found {
+struct ShardSnapshot {
     log: LogId,
     /// How far the log goes; the index knows no less.
     position: u64,
@@ -71,7 +71,7 @@ struct Found {
     spoilt: bool,
 }
 
-impl Found {
+impl ShardSnapshot {
     const fn planner(self, rows: Rows<'_>, blob: BlobId) -> Planner<'_> {
         Planner {
             rows,
@@ -129,10 +129,10 @@ impl Engine {
         }
     }
 
-    fn find(&self, key: ShardKey) -> Option<Found> {
+    fn find(&self, key: ShardKey) -> Option<ShardSnapshot> {
         let shard = self.shard(key, false)?;
         let log = lock(&shard.log);
-        log.exists.then(|| Found {
+        log.exists.then(|| ShardSnapshot {
             log: key.log(log.row.incarnation),
             position: log.row.position,
             spoilt: shard.spoilt.load(Ordering::Acquire),
@@ -171,7 +171,7 @@ impl Engine {
         ranges: &[FragmentRange],
     ) -> Option<Read> {
         let found = self.find(key)?;
-        let Found { log, position, .. } = found;
+        let ShardSnapshot { log, position, .. } = found;
         let file = self.files.held(log)?;
         // What is corrupt of a run only the index knows.
         if !found.spoilt
@@ -194,7 +194,7 @@ impl Engine {
             return Some((Some(log), answers));
         }
         let answers = self.queue(&fetch, file.as_ref()).await?;
-        if fetch.way() == Way::Past {
+        if fetch.way() == ReadMode::Past {
             let parts = fetch
                 .runs()
                 .filter(|(run, read)| (*read as u64) < run.run.bytes());
@@ -218,11 +218,11 @@ impl Engine {
     }
 
     /// Has the device read, in the drive's turn.
-    async fn queue(&self, fetch: &Fetch, file: &dyn DriveFile) -> Option<Answers> {
+    async fn queue(&self, fetch: &Fetch, file: &dyn DriveFile) -> Option<RangeResults> {
         if fetch.is_long() {
             return None;
         }
-        let permit: Hold = Arc::new(Arc::clone(&self.reads).acquire_owned().await);
+        let permit: ReadGuard = Arc::new(Arc::clone(&self.reads).acquire_owned().await);
         let clock = &self.host.env.clock;
         let began = clock.now();
         let answers = fetch.read_queued(file, &permit).await?;
@@ -232,7 +232,7 @@ impl Engine {
 
     fn told_readers(
         &self,
-        answers: Answers,
+        answers: RangeResults,
         entered: &Result<usize, EngineError>,
     ) -> Vec<Result<Blocks, FragmentFault>> {
         let tell = |fault| match (fault, entered) {

@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::IoSlice;
 use std::sync::Mutex;
 
-use super::index::{Behind, IndexError, Overlay};
+use super::index::{IndexError, Overlay, WriteBehind};
 use super::lock;
 use super::log::{HEAD_LEN, Log, LogError, Scan, Stretch};
 use super::record::{ALIGN, BLOCK};
-use super::rows::{LogId, Placed, Rows, Seen, ShardRow};
-use crate::drive::{DriveError, DriveFile, Lenient, ReadAhead, read_up_to};
+use super::rows::{BlobTracker, LogId, PlacedRecord, Rows, ShardRow};
+use crate::drive::{DriveError, DriveFile, LenientFile, ReadAhead, read_up_to};
 
 /// Bytes of the tail of a log that are written again at a time.
 const AGAIN_BYTES: usize = 1024 * 1024;
@@ -66,11 +66,11 @@ pub(crate) fn recover(
     id: LogId,
     now_ms: u64,
 ) -> Result<(Log, Report), RecoverError> {
-    let unread = Unread::default();
-    let lenient = Lenient::new(file, |offset, error: &str| unread.note(offset, error));
+    let unread = UnreadableBlocks::default();
+    let lenient = LenientFile::new(file, |offset, error: &str| unread.note(offset, error));
     std::thread::scope(|scope| {
         let ahead = ReadAhead::new(&lenient, scope);
-        let behind = Behind::new(rows.0, scope);
+        let behind = WriteBehind::new(rows.0, scope);
         let overlay = Overlay::new(&behind);
         let recovered = recover_into(&overlay, &ahead, (id, &unread), now_ms)?;
         overlay.commit()?;
@@ -82,7 +82,7 @@ pub(crate) fn recover(
 fn recover_into(
     overlay: &Overlay<'_>,
     file: &dyn DriveFile,
-    (id, unread): (LogId, &Unread),
+    (id, unread): (LogId, &UnreadableBlocks),
     now_ms: u64,
 ) -> Result<(Log, Report), RecoverError> {
     let rows = &Rows(overlay);
@@ -118,7 +118,7 @@ fn recover_into(
         proven_by_records: 0,
         now_ms,
         row,
-        seen: overlay.is_alone().then(Seen::default),
+        seen: overlay.is_alone().then(BlobTracker::default),
         report: Report::default(),
         unread,
     };
@@ -142,17 +142,17 @@ struct Recovery<'a> {
     proven_by_records: u64,
     now_ms: u64,
     /// As long as all rows of the log are in memory.
-    seen: Option<Seen>,
+    seen: Option<BlobTracker>,
     report: Report,
-    unread: &'a Unread,
+    unread: &'a UnreadableBlocks,
 }
 
 /// Blocks that the device could not give: below what is proven to be synced they are corruption,
 /// above it nobody can say what they were.
 #[derive(Default)]
-struct Unread(Mutex<BTreeMap<u64, String>>);
+struct UnreadableBlocks(Mutex<BTreeMap<u64, String>>);
 
-impl Unread {
+impl UnreadableBlocks {
     fn note(&self, offset: u64, error: &str) -> bool {
         lock(&self.0).insert(offset, error.to_owned());
         true
@@ -192,7 +192,7 @@ impl Recovery<'_> {
     fn keep(&mut self, stretch: Stretch) -> Result<(), RecoverError> {
         match stretch {
             Stretch::Record(found) => {
-                let placed = Placed {
+                let placed = PlacedRecord {
                     record: &found.record,
                     offset: found.offset,
                     header_len: found.header_len,

@@ -14,7 +14,7 @@ use crate::host::Host;
 
 /// What was found in the logs while the index was built.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Rebuilt {
+pub struct ReindexStats {
     /// Shards that have a log.
     pub shards: u64,
     /// Valid records.
@@ -42,7 +42,7 @@ impl Engine {
         host: &Host,
         drive: Arc<dyn Drive>,
         id: DriveId,
-    ) -> Result<Rebuilt, EngineOpenError> {
+    ) -> Result<ReindexStats, EngineOpenError> {
         refuse_newer(drive.as_ref())?;
         // Let go of last: the index finds its folder through the drive.
         let _held = Arc::clone(&drive);
@@ -69,12 +69,12 @@ impl Engine {
         engine.sums()
     }
 
-    fn sums(&self) -> Result<Rebuilt, EngineOpenError> {
+    fn sums(&self) -> Result<ReindexStats, EngineOpenError> {
         let recovered = self.recovered();
-        let mut sums = Rebuilt {
+        let mut sums = ReindexStats {
             records: recovered.records,
             cut: recovered.cut,
-            ..Rebuilt::default()
+            ..ReindexStats::default()
         };
         for shard in self.shards() {
             sums.shards += 1;

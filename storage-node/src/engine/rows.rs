@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use self::edit::Edit;
 pub(crate) use self::scrubs::ScrubPlace;
-pub(crate) use self::seen::Seen;
+pub(crate) use self::seen::BlobTracker;
 use super::index::{Batch, Index, IndexError, Row};
 use super::record::{Body, Record, Run};
 use crate::api::Owner;
@@ -99,7 +99,7 @@ pub(crate) struct BlobRow {
 
 /// A range of bytes of a log that is no longer needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Freed {
+pub(crate) struct FreedRange {
     pub(crate) offset: u64,
     pub(crate) len: u64,
 }
@@ -435,9 +435,9 @@ impl Rows<'_> {
     pub(crate) fn apply(
         &self,
         shard: &mut ShardRow,
-        placed: &Placed<'_>,
+        placed: &PlacedRecord<'_>,
         now_ms: u64,
-    ) -> Result<Vec<Freed>, IndexError> {
+    ) -> Result<Vec<FreedRange>, IndexError> {
         self.take_in(shard, placed, (now_ms, true), None)
     }
 
@@ -446,20 +446,20 @@ impl Rows<'_> {
     pub(crate) fn apply_one(
         &self,
         shard: &mut ShardRow,
-        placed: &Placed<'_>,
+        placed: &PlacedRecord<'_>,
         now_ms: u64,
-        seen: Option<&mut Seen>,
-    ) -> Result<Vec<Freed>, IndexError> {
+        seen: Option<&mut BlobTracker>,
+    ) -> Result<Vec<FreedRange>, IndexError> {
         self.take_in(shard, placed, (now_ms, false), seen)
     }
 
     fn take_in(
         &self,
         shard: &mut ShardRow,
-        placed: &Placed<'_>,
+        placed: &PlacedRecord<'_>,
         (now_ms, last): (u64, bool),
-        seen: Option<&mut Seen>,
-    ) -> Result<Vec<Freed>, IndexError> {
+        seen: Option<&mut BlobTracker>,
+    ) -> Result<Vec<FreedRange>, IndexError> {
         let record = placed.record;
         let key = ShardKey {
             volume: record.volume,
@@ -533,13 +533,13 @@ impl Rows<'_> {
 }
 
 /// A record and where it stands in its log.
-pub(crate) struct Placed<'a> {
+pub(crate) struct PlacedRecord<'a> {
     pub(crate) record: &'a Record,
     pub(crate) offset: u64,
     pub(crate) header_len: usize,
 }
 
-impl Placed<'_> {
+impl PlacedRecord<'_> {
     /// The run of all its fragments, of these lengths.
     fn run(&self, lens: impl Iterator<Item = u32>) -> RunRow {
         RunRow {

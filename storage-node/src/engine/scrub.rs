@@ -15,7 +15,7 @@ use enfilade_placement::BlobId;
 use super::commit::Work;
 use super::compact::CompactError;
 use super::index::IndexError;
-use super::log::{Found, HEAD_LEN, LogError, Scan, Stretch, read_record};
+use super::log::{HEAD_LEN, LogError, Scan, ScannedRecord, Stretch, read_record};
 use super::record::Body;
 use super::rows::{LogId, RunRow, ScrubPlace, ShardKey};
 use super::throttle::background::Throttle;
@@ -45,7 +45,7 @@ pub enum ScrubError {
 
 /// What scrub found in a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Scrubbed {
+pub struct ScrubStats {
     /// Bytes that were read and verified.
     pub bytes: u64,
     /// Fragments that were found corrupt, and are entered as such now.
@@ -70,7 +70,7 @@ pub(crate) struct Scrub {
     engine: Arc<Engine>,
     key: ShardKey,
     stage: Stage,
-    found: Scrubbed,
+    found: ScrubStats,
 }
 
 enum Stage {
@@ -90,14 +90,14 @@ struct Walk {
 }
 
 /// Corrupt fragments of a blob in a log: stripes, and where they were read.
-type Rot = (LogId, BlobId, Vec<(u32, u64)>);
+type CorruptFragments = (LogId, BlobId, Vec<(u32, u64)>);
 
 /// What came of a step.
 #[derive(Debug, Default)]
 pub(crate) struct Step {
     pub(crate) bytes: u64,
     /// Corrupt fragments to be entered, of that log.
-    pub(crate) rot: Option<Rot>,
+    pub(crate) rot: Option<CorruptFragments>,
     /// Whether the walk through the log ended: the committer is to be waited for, and
     /// [`Scrub::settle`] to be called.
     pub(crate) walked: bool,
@@ -121,7 +121,7 @@ impl Scrub {
             engine: Arc::clone(engine),
             key,
             stage,
-            found: Scrubbed::default(),
+            found: ScrubStats::default(),
         })
     }
 
@@ -282,7 +282,7 @@ impl Walk {
         &mut self,
         engine: &Engine,
         bytes: u64,
-        found: &mut Scrubbed,
+        found: &mut ScrubStats,
     ) -> Result<(u64, bool), ScrubError> {
         let file = engine.log_file(self.log).map_err(unreadable)?;
         let file = engine.lenient(self.log.key, file.as_ref());
@@ -317,7 +317,7 @@ impl Walk {
     }
 
     /// Compares a record with the index.
-    fn compare(&mut self, engine: &Engine, found: &Found) -> Result<(), EngineError> {
+    fn compare(&mut self, engine: &Engine, found: &ScannedRecord) -> Result<(), EngineError> {
         match &found.record.body {
             Body::Append {
                 blob,
@@ -383,7 +383,7 @@ impl Engine {
     ///
     /// # Errors
     /// [`ScrubError`].
-    pub async fn scrub(self: &Arc<Self>, key: ShardKey) -> Result<Scrubbed, ScrubError> {
+    pub async fn scrub(self: &Arc<Self>, key: ShardKey) -> Result<ScrubStats, ScrubError> {
         self.scrub_at(key, &Throttle::default()).await
     }
 
@@ -395,7 +395,7 @@ impl Engine {
         self: &Arc<Self>,
         key: ShardKey,
         throttle: &Throttle,
-    ) -> Result<Scrubbed, ScrubError> {
+    ) -> Result<ScrubStats, ScrubError> {
         let engine = Arc::clone(self);
         let mut scrub = self.blocking(move |_| Scrub::begin(&engine, key)).await?;
         let metrics = &self.host.metrics.upkeep;
@@ -439,7 +439,7 @@ impl Engine {
     }
 
     /// Damage is written out of the log, as long as the index knows what was there.
-    async fn write_out(self: &Arc<Self>, key: ShardKey, found: &Scrubbed) {
+    async fn write_out(self: &Arc<Self>, key: ShardKey, found: &ScrubStats) {
         if found.damaged == 0 {
             return;
         }

@@ -98,7 +98,7 @@ impl FromIterator<usize> for IndexSet {
 
 /// What the fragments that are not named are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum Use {
+pub(super) enum Method {
     /// Lost or not needed: `k` sources give everything.
     Whole,
     /// Zero, but for this data fragment and parity: one source gives everything.
@@ -108,7 +108,7 @@ pub(super) enum Use {
 /// Which fragments are used, and which are made of them, both in ascending order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Pattern {
-    pub(super) method: Use,
+    pub(super) method: Method,
     pub(super) sources: IndexSet,
     pub(super) wanted: IndexSet,
 }
@@ -116,12 +116,12 @@ pub(super) struct Pattern {
 impl Pattern {
     fn matrix(&self, codec: &Inner) -> Matrix {
         match self.method {
-            Use::Whole => {
+            Method::Whole => {
                 let sources: Vec<usize> = self.sources.iter().collect();
                 let wanted: Vec<usize> = self.wanted.iter().collect();
                 codec.generator.decode_rows(&sources, &wanted)
             }
-            Use::Column(index) => {
+            Method::Column(index) => {
                 let factor = |fragment| coefficient(codec, index, fragment);
                 let divisor = self.sources.iter().map(factor).find_map(field::invert);
                 let divisor = divisor.expect("an MDS code has no coefficient of zero");
@@ -187,7 +187,7 @@ impl PatternCache {
     pub(super) fn holds(&self, survivors: &[usize], wanted: &[usize]) -> bool {
         let [sources, wanted] = [survivors, wanted].map(|list| list.iter().copied().collect());
         self.entries.lock().products.contains_key(&Pattern {
-            method: Use::Whole,
+            method: Method::Whole,
             sources,
             wanted,
         })

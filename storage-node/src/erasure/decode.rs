@@ -1,6 +1,6 @@
 //! Decoding by the matrix method.
 
-use super::cache::{IndexSet, Pattern, Use};
+use super::cache::{IndexSet, Method, Pattern};
 use super::error::ErasureError;
 use super::kernel::Mode;
 use super::{FRAGMENTS_MAX, Inner, check_lengths};
@@ -42,7 +42,7 @@ pub(super) fn reconstruct(
         return Ok(());
     }
     let pattern = Pattern {
-        method: Use::Whole,
+        method: Method::Whole,
         sources: survivors,
         wanted: missing,
     };
@@ -73,7 +73,7 @@ pub(super) fn update_parity(
         outputs[wanted.rank(*index)] = output;
     }
     let pattern = Pattern {
-        method: Use::Column(index),
+        method: Method::Column(index),
         sources: IndexSet::one(index),
         wanted,
     };

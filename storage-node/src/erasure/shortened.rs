@@ -3,7 +3,7 @@
 //! Every fragment is then the data fragment times one coefficient of the generator's column, and no
 //! coefficient of an MDS code is zero, so that any one fragment gives all others.
 
-use super::cache::{IndexSet, Pattern, Use};
+use super::cache::{IndexSet, Method, Pattern};
 use super::decode::no_outputs;
 use super::error::ErasureError;
 use super::kernel::Mode;
@@ -20,7 +20,7 @@ pub(super) fn encode(
     check_count(codec.m, parity.len())?;
     check_lengths(std::iter::once(data.len()).chain(parity.iter().map(|p| p.len())))?;
     let pattern = Pattern {
-        method: Use::Column(index),
+        method: Method::Column(index),
         sources: IndexSet::one(index),
         wanted: (codec.k..codec.k + codec.m).collect(),
     };
@@ -51,7 +51,7 @@ pub(super) fn reconstruct(
         outputs[set.rank(*index)] = output;
     }
     let pattern = Pattern {
-        method: Use::Column(index),
+        method: Method::Column(index),
         sources: IndexSet::one(present),
         wanted: set,
     };

@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::drive::Hold;
+use crate::drive::ReadGuard;
 use crate::drive::direct::DIRECT_ALIGN;
-use crate::drive::ring::{self, Reading};
+use crate::drive::ring::{self, PendingRead};
 
 /// Reads that wait to be asked for, in the whole process: a third of the memory that is kept.
 const NEXT_MAX: usize = 8;
@@ -30,16 +30,16 @@ static NEXT: Mutex<Table> = Mutex::new(Table {
 struct Table {
     /// How many there were to be.
     begun: u64,
-    reads: Vec<Next>,
+    reads: Vec<Prefetch>,
 }
 
-struct Next {
+struct Prefetch {
     file: FileKey,
     /// What `begun` was.
     number: u64,
     offset: u64,
     len: usize,
-    reading: Reading,
+    reading: PendingRead,
 }
 
 /// Names an open file for as long as the process lives.
@@ -54,9 +54,14 @@ impl FileKey {
 }
 
 /// The read that holds `len` bytes from an offset on, if it was begun.
-pub(super) fn take(file: FileKey, offset: u64, len: usize, hold: &Hold) -> Option<Reading> {
+pub(super) fn take(
+    file: FileKey,
+    offset: u64,
+    len: usize,
+    hold: &ReadGuard,
+) -> Option<PendingRead> {
     let mut table = NEXT.lock();
-    let part = |next: &Next| {
+    let part = |next: &Prefetch| {
         let from = usize::try_from(offset.checked_sub(next.offset)?).ok()?;
         let to = from.checked_add(len)?;
         (next.file == file && to <= next.len).then_some(from..to)
@@ -80,7 +85,7 @@ pub(super) fn begin(file: FileKey, direct: &Arc<File>, offset: u64, len: u64) {
     let number = table.begun;
     let mut given_up = None;
     if table.reads.len() >= NEXT_MAX {
-        let old = |next: &Next| number - next.number > PASSED_MAX;
+        let old = |next: &Prefetch| number - next.number > PASSED_MAX;
         let Some(at) = table.reads.iter().position(old) else {
             return;
         };
@@ -91,7 +96,7 @@ pub(super) fn begin(file: FileKey, direct: &Arc<File>, offset: u64, len: u64) {
     let Some(reading) = ring::read_for_later(direct, (start, len)) else {
         return;
     };
-    let next = Next {
+    let next = Prefetch {
         file,
         number,
         offset: start,
@@ -104,7 +109,7 @@ pub(super) fn begin(file: FileKey, direct: &Arc<File>, offset: u64, len: u64) {
 /// Lets go of what was begun for a file that is closed.
 pub(super) fn forget(file: FileKey) {
     let mut table = NEXT.lock();
-    let gone: Vec<Next> = table
+    let gone: Vec<Prefetch> = table
         .reads
         .extract_if(.., |next| next.file == file)
         .collect();

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use super::next::{self, FileKey};
 use crate::drive::buffer::{BLOCK, Buffer};
 use crate::drive::direct::{self, DIRECT_ALIGN};
-use crate::drive::ring::{self, Outcome, Reading};
-use crate::drive::{DriveError, DriveFile, Hold, Queued, Result, Way, sys};
+use crate::drive::ring::{self, Outcome, PendingRead};
+use crate::drive::{DriveError, DriveFile, QueuedRead, ReadGuard, ReadMode, Result, sys};
 
 /// Writes of whole blocks, from so many bytes on, go past the page cache. Smaller ones gain little,
 /// and logs that get little each are written back together when they are synced.
@@ -75,7 +75,7 @@ impl OpenFile {
 
     /// Reads past the page cache; none when that did not work, or ended before the file does.
     fn read_direct(&self, offset: u64, len: usize) -> Option<Bytes> {
-        let direct = self.past(Way::Past)?;
+        let direct = self.past(ReadMode::Past)?;
         let skip = offset % DIRECT_ALIGN;
         let start = usize::try_from(skip).ok()?;
         let end = start.checked_add(len)?;
@@ -102,8 +102,8 @@ impl OpenFile {
     }
 
     /// The file to read past the page cache with, when that suits the way.
-    fn past(&self, way: Way) -> Option<&Arc<File>> {
-        let suits = way == Way::Past && !self.refuses.load(Ordering::Relaxed);
+    fn past(&self, way: ReadMode) -> Option<&Arc<File>> {
+        let suits = way == ReadMode::Past && !self.refuses.load(Ordering::Relaxed);
         self.direct.as_ref().filter(|_| suits)
     }
 
@@ -112,8 +112,8 @@ impl OpenFile {
         &self,
         direct: &Arc<File>,
         (offset, len): (u64, usize),
-        hold: &Hold,
-    ) -> Option<Reading> {
+        hold: &ReadGuard,
+    ) -> Option<PendingRead> {
         let follows = self.follows(offset, len);
         let begun = match follows {
             true => next::take(self.key, offset, len, hold),
@@ -195,7 +195,13 @@ impl DriveFile for OpenFile {
         Ok(buffer.share(0..read).unwrap_or_default())
     }
 
-    fn read_queued(&self, offset: u64, len: usize, way: Way, hold: &Hold) -> Option<Queued> {
+    fn read_queued(
+        &self,
+        offset: u64,
+        len: usize,
+        way: ReadMode,
+        hold: &ReadGuard,
+    ) -> Option<QueuedRead> {
         let direct = self.past(way);
         let reading = match direct {
             Some(direct) => self.read_past(direct, (offset, len), hold)?,

@@ -5,7 +5,7 @@ use std::io::IoSlice;
 use enfilade_placement::{ClusterId, Generation, Incarnation};
 
 use super::*;
-use crate::drive::{Hold, Way};
+use crate::drive::{ReadGuard, ReadMode};
 
 fn block(drive: u128) -> Superblock {
     Superblock {
@@ -210,7 +210,7 @@ async fn reads_that_are_queued_give_what_is_in_the_file() {
     let file = drive.open("x", Open::New).unwrap();
     let bytes: Vec<u8> = (0..301_000u32).map(|n| (n >> 7) as u8 ^ n as u8).collect();
     file.write_at(0, &[IoSlice::new(&bytes)]).unwrap();
-    let hold: Hold = Arc::new(());
+    let hold: ReadGuard = Arc::new(());
     for (offset, len) in [
         (0, 1),
         (4096, 4096),
@@ -218,7 +218,7 @@ async fn reads_that_are_queued_give_what_is_in_the_file() {
         (1184, 65_536),
         (300_000, 1000),
     ] {
-        for way in [Way::Past, Way::Kept] {
+        for way in [ReadMode::Past, ReadMode::Kept] {
             let there = &bytes[offset..offset + len];
             assert_eq!(&file.read_bytes(offset as u64, len).unwrap()[..], there);
             // A file system that takes no direct reads says so once.
@@ -232,7 +232,7 @@ async fn reads_that_are_queued_give_what_is_in_the_file() {
         }
     }
     assert_eq!(Arc::strong_count(&hold), 1);
-    let beyond = file.read_queued(300_500, 1000, Way::Past, &hold);
+    let beyond = file.read_queued(300_500, 1000, ReadMode::Past, &hold);
     if let Some(beyond) = beyond {
         assert_eq!(beyond.await, None);
     }

@@ -30,15 +30,15 @@ fn runtime() -> Runtime {
         .unwrap()
 }
 
-fn hold() -> (Hold, Weak<dyn Any + Send + Sync>) {
-    let hold: Hold = Arc::new(());
+fn hold() -> (ReadGuard, Weak<dyn Any + Send + Sync>) {
+    let hold: ReadGuard = Arc::new(());
     let weak = Arc::downgrade(&hold);
     (hold, weak)
 }
 
 /// Whether this machine has io_uring; the rest is of no use without.
 fn is_there() -> bool {
-    ring(Use::Many).is_some()
+    ring(RingKind::Many).is_some()
 }
 
 async fn got(file: &Arc<File>, offset: usize, len: usize) -> Vec<u8> {
@@ -205,14 +205,19 @@ fn what_is_read_for_later_is_there_for_whoever_wants_a_part_of_it() {
         // Nobody wants it: its memory comes back all the same.
         drop(read_for_later(&file, (0, 100_000)).unwrap());
         let beyond = read_for_later(&file, (LEN as u64 - 10, 4096)).unwrap();
-        let beyond = beyond.wanted(0..11, &(Arc::new(()) as Hold));
+        let beyond = beyond.wanted(0..11, &(Arc::new(()) as ReadGuard));
         assert!(matches!(beyond.await, Outcome::Failed));
     });
 }
 
 #[test]
 fn without_a_runtime_there_is_no_read() {
-    if is_there() && !ring(Use::Many).unwrap().watched.load(Ordering::Acquire) {
+    if is_there()
+        && !ring(RingKind::Many)
+            .unwrap()
+            .watched
+            .load(Ordering::Acquire)
+    {
         assert!(read(&file(), (0, 10), 0..10, &hold().0).is_none());
     }
 }

@@ -13,9 +13,9 @@ use std::time::Duration;
 use enfilade_cluster::env::Env;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Alone, Done, Order, Work};
+use super::{CommitAck, CommitRequest, ExclusiveTask, Work};
 use crate::drive::FileSystemId;
-use crate::engine::group::{Ahead, Group, Pace, Settled};
+use crate::engine::group::{Group, GroupOutcome, PreviousGroup, SyncPolicy};
 use crate::sync;
 
 /// Orders in one group, and bytes after which it is closed: keeps a sync under some 50 ms.
@@ -34,12 +34,12 @@ const OVERLAP_BYTES_MIN: u64 = if cfg!(test) { 1 } else { 256 * 1024 };
 
 /// When the threads began what they are at, in milliseconds of the clock, plus 1; 0: nothing.
 #[derive(Default)]
-pub(super) struct Busy {
+pub(super) struct ThreadActivity {
     writer: AtomicU64,
     syncer: AtomicU64,
 }
 
-impl Busy {
+impl ThreadActivity {
     /// For how long the one has been at it that began first.
     pub(super) fn longest(&self, now: Duration) -> Duration {
         let begun = |thread: &AtomicU64| thread.load(Ordering::Relaxed).checked_sub(1);
@@ -61,23 +61,23 @@ fn during<T>(thread: &AtomicU64, env: &Env, act: impl FnOnce() -> T) -> T {
 }
 
 /// A group that is written, and how to say what became of it.
-type Written = (Group, oneshot::Sender<Settled>);
+type SyncRequest = (Group, oneshot::Sender<GroupOutcome>);
 
 /// Starts the threads; they end when there will be no more orders.
 ///
 /// # Errors
 /// When the system has no more threads.
 pub(super) fn start(
-    orders: mpsc::Receiver<Order>,
+    orders: mpsc::Receiver<CommitRequest>,
     env: &Env,
-    busy: &Arc<Busy>,
+    busy: &Arc<ThreadActivity>,
     file_system: FileSystemId,
 ) -> io::Result<()> {
-    let (syncer, mut groups) = mpsc::channel::<Written>(1);
+    let (syncer, mut groups) = mpsc::channel::<SyncRequest>(1);
     let mut writer = Writer {
         orders,
         syncer,
-        ahead: Ahead::default(),
+        ahead: PreviousGroup::default(),
         env: env.clone(),
         busy: Arc::clone(busy),
         pace: Arc::default(),
@@ -96,12 +96,12 @@ pub(super) fn start(
 /// Orders that are written in one go.
 #[derive(Default)]
 struct Part {
-    orders: Vec<Order>,
+    orders: Vec<CommitRequest>,
     bytes: u64,
 }
 
 impl Part {
-    fn push(&mut self, order: Order) {
+    fn push(&mut self, order: CommitRequest) {
         self.bytes += order.bytes();
         self.orders.push(order);
     }
@@ -113,12 +113,12 @@ impl Part {
 
 /// The thread that takes orders.
 struct Writer {
-    orders: mpsc::Receiver<Order>,
-    syncer: mpsc::Sender<Written>,
-    ahead: Ahead,
+    orders: mpsc::Receiver<CommitRequest>,
+    syncer: mpsc::Sender<SyncRequest>,
+    ahead: PreviousGroup,
     env: Env,
-    busy: Arc<Busy>,
-    pace: Arc<Pace>,
+    busy: Arc<ThreadActivity>,
+    pace: Arc<SyncPolicy>,
 }
 
 impl Writer {
@@ -131,7 +131,7 @@ impl Writer {
     }
 
     /// The next order; none when there will be no more.
-    fn wait(&mut self) -> Option<Order> {
+    fn wait(&mut self) -> Option<CommitRequest> {
         if let Some(order) = self.wait_amid() {
             return Some(order);
         }
@@ -141,7 +141,7 @@ impl Writer {
     }
 
     /// The next order that comes before the group ahead is done, if any.
-    fn wait_amid(&mut self) -> Option<Order> {
+    fn wait_amid(&mut self) -> Option<CommitRequest> {
         let (orders, ahead) = (&mut self.orders, &mut self.ahead);
         sync::wait(async {
             tokio::select! {
@@ -153,7 +153,7 @@ impl Writer {
     }
 
     /// Serves an order, and others that come; returns one that came and is not part of a group.
-    fn serve(&mut self, first: Order) -> Option<Order> {
+    fn serve(&mut self, first: CommitRequest) -> Option<CommitRequest> {
         if first.is_alone() {
             self.ahead.wait();
             run_alone(first);
@@ -177,7 +177,7 @@ impl Writer {
 
     /// Takes what is there, and what comes as long as it is too early to write; returns an order
     /// that is not part of a group.
-    fn gather(&mut self, part: &mut Part) -> Option<Order> {
+    fn gather(&mut self, part: &mut Part) -> Option<CommitRequest> {
         while !part.is_full() {
             let order = match self.orders.try_recv() {
                 Ok(order) => order,
@@ -194,7 +194,7 @@ impl Writer {
 
     /// Has a group synced, told to the index and answered, once the one ahead is done.
     fn settle(&mut self, group: Group, waited_for: bool) {
-        if self.ahead.wait() == Settled::Lost {
+        if self.ahead.wait() == GroupOutcome::Lost {
             group.lose();
         }
         let others = group.orders() > 1 || !self.orders.is_empty();
@@ -209,14 +209,14 @@ impl Writer {
     }
 }
 
-fn run_alone(mut order: Order) {
+fn run_alone(mut order: CommitRequest) {
     let outcome = match std::mem::replace(&mut order.work, Work::Barrier) {
         Work::Drop => order.engine.remove_log(order.shard),
-        Work::Alone(Alone(act)) => {
+        Work::Alone(ExclusiveTask(act)) => {
             act();
-            Ok(Done::default())
+            Ok(CommitAck::default())
         }
-        _ => Ok(Done::default()),
+        _ => Ok(CommitAck::default()),
     };
     order.answer(outcome);
 }

@@ -1,6 +1,6 @@
 //! Which log is compacted next: the one that gives back most for what it costs, once that pays.
 
-use crate::engine::{Fill, ShardKey, ShardStats};
+use crate::engine::{ShardKey, ShardStats, SpaceUsage};
 
 /// Gaining less is not worth the files that are made and synced.
 const GAIN_MIN: u64 = 64 * 1024;
@@ -21,7 +21,7 @@ const HOLES_MIN: u64 = 1024 * 1024;
 /// what a drive tolerates, of all its logs; `full_percent`: where appends are refused.
 pub(crate) fn choose(
     shards: impl Iterator<Item = ShardStats>,
-    fill: &Fill,
+    fill: &SpaceUsage,
     (waste_percent, full_percent): (u8, u8),
 ) -> Option<ShardKey> {
     let shards: Vec<ShardStats> = shards.filter(|shard| shard.damaged == 0).collect();
@@ -84,7 +84,7 @@ mod tests {
     }
 
     fn chosen(shards: &[ShardStats], used: u64) -> Option<u64> {
-        let fill = Fill {
+        let fill = SpaceUsage {
             capacity: 1000 * MIB,
             used: used * MIB,
             logs: 0,

@@ -6,12 +6,12 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use enfilade_placement::{BlobId, Epoch};
 
-use super::{CompactError, Compaction, Rot, unreadable};
+use super::{CompactError, Compaction, CorruptFragments, unreadable};
 use crate::api::append::FragmentHeader;
 use crate::drive::{DriveError, DriveFile, Open, read_up_to};
-use crate::engine::log::{Found, HEAD_LEN, Log, encode_head, read_record, write_record};
+use crate::engine::log::{HEAD_LEN, Log, ScannedRecord, encode_head, read_record, write_record};
 use crate::engine::record::{Body, Record, Run};
-use crate::engine::rows::{Freed, LogId, Placed, RunRow, ShardKey, ShardRow};
+use crate::engine::rows::{FreedRange, LogId, PlacedRecord, RunRow, ShardKey, ShardRow};
 use crate::engine::{Engine, EngineError};
 use crate::erasure::checksum::{FragmentSeed, fragment_checksums, verify};
 
@@ -25,7 +25,7 @@ pub(super) struct Successor {
     synced: u64,
     /// Bytes that the engine counts as in use for it.
     counted: u64,
-    freed: Vec<Freed>,
+    freed: Vec<FreedRange>,
 }
 
 impl Successor {
@@ -115,7 +115,7 @@ impl Successor {
         }
         let written = write_record(self.file.as_ref(), offset, &header, &payload);
         written.map_err(|error| failed(&self.engine, &error))?;
-        let placed = Placed {
+        let placed = PlacedRecord {
             record: &record,
             offset,
             header_len: header.len(),
@@ -153,7 +153,7 @@ impl Successor {
     ///
     /// # Errors
     /// When the index fails.
-    pub(super) fn done(&mut self) -> Result<(Log, Vec<Freed>), CompactError> {
+    pub(super) fn done(&mut self) -> Result<(Log, Vec<FreedRange>), CompactError> {
         self.log.row.successor = false;
         let kept = self.engine.rows().put_shard(self.id, &self.log.row);
         self.engine.told(kept)?;
@@ -185,7 +185,7 @@ impl Compaction {
         blob: BlobId,
         first: u32,
         run: &RunRow,
-        rot: &mut Rot,
+        rot: &mut CorruptFragments,
     ) -> Result<(), CompactError> {
         let engine = Arc::clone(&self.engine);
         let rows = engine.rows();
@@ -270,7 +270,11 @@ impl Compaction {
     }
 
     /// Takes a record of the log over, or what is live of it.
-    pub(super) fn take_over(&mut self, found: &Found, rot: &mut Rot) -> Result<(), CompactError> {
+    pub(super) fn take_over(
+        &mut self,
+        found: &ScannedRecord,
+        rot: &mut CorruptFragments,
+    ) -> Result<(), CompactError> {
         self.next.raise(found.record.epoch);
         let engine = Arc::clone(&self.engine);
         match &found.record.body {

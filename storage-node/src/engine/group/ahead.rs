@@ -19,7 +19,7 @@ const ALL: Run = (0, u32::MAX);
 
 /// What became of a group, to those that follow it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(in crate::engine) enum Settled {
+pub(in crate::engine) enum GroupOutcome {
     /// It is done. A drive that failed with it refuses what follows.
     #[default]
     Done,
@@ -30,9 +30,9 @@ pub(in crate::engine) enum Settled {
 /// A group that is written, and being synced: its logs go on where it ends, and the index does not
 /// know yet what it changes.
 #[derive(Default)]
-pub(in crate::engine) struct Ahead {
-    done: Option<oneshot::Receiver<Settled>>,
-    settled: Settled,
+pub(in crate::engine) struct PreviousGroup {
+    done: Option<oneshot::Receiver<GroupOutcome>>,
+    settled: GroupOutcome,
     logs: Vec<WrittenLog>,
 }
 
@@ -72,12 +72,12 @@ impl WrittenLog {
     }
 }
 
-impl Ahead {
+impl PreviousGroup {
     /// One that says through `done` what became of it.
-    pub(super) fn new(done: oneshot::Receiver<Settled>, logs: Vec<WrittenLog>) -> Self {
+    pub(super) fn new(done: oneshot::Receiver<GroupOutcome>, logs: Vec<WrittenLog>) -> Self {
         Self {
             done: Some(done),
-            settled: Settled::Done,
+            settled: GroupOutcome::Done,
             logs,
         }
     }
@@ -90,7 +90,7 @@ impl Ahead {
         match done.try_recv() {
             Err(oneshot::error::TryRecvError::Empty) => return true,
             Ok(settled) => self.end(settled),
-            Err(oneshot::error::TryRecvError::Closed) => self.end(Settled::Lost),
+            Err(oneshot::error::TryRecvError::Closed) => self.end(GroupOutcome::Lost),
         }
         false
     }
@@ -99,7 +99,7 @@ impl Ahead {
     pub(in crate::engine) async fn done(&mut self) {
         if let Some(done) = &mut self.done {
             // Who was to say it is gone, and what it had in hand as well.
-            let settled = done.await.unwrap_or(Settled::Lost);
+            let settled = done.await.unwrap_or(GroupOutcome::Lost);
             self.end(settled);
         }
     }
@@ -110,12 +110,12 @@ impl Ahead {
     }
 
     /// Waits until it is done; what became of it, once.
-    pub(in crate::engine) fn wait(&mut self) -> Settled {
+    pub(in crate::engine) fn wait(&mut self) -> GroupOutcome {
         self.wait_amid();
         std::mem::take(&mut self.settled)
     }
 
-    fn end(&mut self, settled: Settled) {
+    fn end(&mut self, settled: GroupOutcome) {
         *self = Self {
             settled,
             ..Self::default()

@@ -6,14 +6,14 @@ use std::sync::atomic::Ordering;
 
 use enfilade_placement::{BlobId, Epoch};
 
-use super::{Ahead, Written};
+use super::{PreviousGroup, WrittenRecord};
 use crate::api::append::FragmentHeader;
 use crate::drive::{DriveError, DriveFile};
-use crate::engine::commit::{Done, Work};
+use crate::engine::commit::{CommitAck, Work};
 use crate::engine::index::Overlay;
 use crate::engine::log::{Log, read_record};
 use crate::engine::record::{BLOCK, Body, Record, Run};
-use crate::engine::rows::{Freed, LogId, Placed, Rows, ShardKey};
+use crate::engine::rows::{FreedRange, LogId, PlacedRecord, Rows, ShardKey};
 use crate::engine::{Engine, EngineError, Shard};
 
 /// A log that the group writes to.
@@ -25,7 +25,7 @@ pub(super) struct OpenLog {
     pub(super) log: Log,
     /// Where the group's records begin.
     pub(super) start: u64,
-    pub(super) freed: Vec<Freed>,
+    pub(super) freed: Vec<FreedRange>,
     /// Everything below this is known to be synced.
     synced: u64,
     part: Part,
@@ -46,7 +46,7 @@ struct Part {
 const ZEROS: [u8; BLOCK as usize] = [0; BLOCK as usize];
 
 /// A record with its place in the log.
-pub(super) struct Staged {
+pub(super) struct StagedRecord {
     pub(super) record: Record,
     pub(super) offset: u64,
     pub(super) header: Vec<u8>,
@@ -56,7 +56,7 @@ pub(super) struct Staged {
 
 /// What there is already of the fragments of an append.
 #[derive(PartialEq)]
-enum Held {
+enum Presence {
     Nothing,
     /// Some, or rotten ones.
     Parts,
@@ -65,11 +65,11 @@ enum Held {
 }
 
 /// What an order needs.
-pub(super) enum Need {
+pub(super) enum Requirement {
     /// A record; whether the index has none of its stripes.
     Record(Body, Epoch, bool),
     /// Nothing: it is done.
-    Nothing(Done),
+    Nothing(CommitAck),
 }
 
 impl OpenLog {
@@ -118,7 +118,7 @@ impl OpenLog {
     }
 
     /// What an order needs in this log, or why it is refused.
-    pub(super) fn need(&self, key: ShardKey, work: &mut Work) -> Result<Need, EngineError> {
+    pub(super) fn need(&self, key: ShardKey, work: &mut Work) -> Result<Requirement, EngineError> {
         let log = &self.log;
         let (rows, id) = (self.engine.rows(), self.id(key));
         match work {
@@ -135,8 +135,8 @@ impl OpenLog {
                     return Err(EngineError::Stale(log.epoch));
                 }
                 let held = self.held(key, (*blob, *first_stripe), fragments)?;
-                if held == Held::Whole {
-                    return Ok(Need::Nothing(self.done()));
+                if held == Presence::Whole {
+                    return Ok(Requirement::Nothing(self.done()));
                 }
                 let body = Body::Append {
                     blob: *blob,
@@ -145,12 +145,12 @@ impl OpenLog {
                     owner: owner.take(),
                     marks: std::mem::take(marks),
                 };
-                Ok(Need::Record(body, *epoch, held == Held::Nothing))
+                Ok(Requirement::Record(body, *epoch, held == Presence::Nothing))
             }
             Work::Delete { blob, runs } => {
                 let there = self.engine.told(rows.blob(id, *blob))?.is_some();
                 match there {
-                    true => Ok(Need::Record(
+                    true => Ok(Requirement::Record(
                         Body::Delete {
                             blob: *blob,
                             runs: runs.clone(),
@@ -158,7 +158,7 @@ impl OpenLog {
                         log.epoch,
                         false,
                     )),
-                    false => Ok(Need::Nothing(self.done())),
+                    false => Ok(Requirement::Nothing(self.done())),
                 }
             }
             Work::Bad {
@@ -171,23 +171,35 @@ impl OpenLog {
                     false => found.clear(),
                 }
                 if found.is_empty() {
-                    return Ok(Need::Nothing(self.done()));
+                    return Ok(Requirement::Nothing(self.done()));
                 }
                 let runs: Vec<Run> = found.iter().map(|(stripe, _)| (*stripe, *stripe)).collect();
                 let body = Body::Bad { blob: *blob, runs };
-                Ok(Need::Record(body, log.epoch, false))
+                Ok(Requirement::Record(body, log.epoch, false))
             }
             // As it is durable: a fence of this very group may still be lost.
             Work::Fence(epoch) if *epoch <= self.shard.log().row.fence => {
-                Ok(Need::Nothing(self.done()))
+                Ok(Requirement::Nothing(self.done()))
             }
-            Work::Fence(epoch) => Ok(Need::Record(Body::Fence, (*epoch).max(log.epoch), false)),
-            Work::Lost(epoch) => Ok(Need::Record(Body::Lost, (*epoch).max(log.epoch), false)),
+            Work::Fence(epoch) => Ok(Requirement::Record(
+                Body::Fence,
+                (*epoch).max(log.epoch),
+                false,
+            )),
+            Work::Lost(epoch) => Ok(Requirement::Record(
+                Body::Lost,
+                (*epoch).max(log.epoch),
+                false,
+            )),
             Work::Commit { marks } => {
                 let marks = marks.clone();
-                Ok(Need::Record(Body::Commit { marks }, log.epoch, false))
+                Ok(Requirement::Record(
+                    Body::Commit { marks },
+                    log.epoch,
+                    false,
+                ))
             }
-            Work::Drop | Work::Alone(_) | Work::Barrier => Ok(Need::Nothing(self.done())),
+            Work::Drop | Work::Alone(_) | Work::Barrier => Ok(Requirement::Nothing(self.done())),
         }
     }
 
@@ -217,8 +229,8 @@ impl OpenLog {
         key.log(self.log.row.incarnation)
     }
 
-    fn done(&self) -> Done {
-        Done {
+    fn done(&self) -> CommitAck {
+        CommitAck {
             epoch: self.log.epoch,
             log_bytes: self.log.tail,
             entered: 0,
@@ -231,7 +243,7 @@ impl OpenLog {
         key: ShardKey,
         (blob, first_stripe): (BlobId, u32),
         fragments: &[FragmentHeader],
-    ) -> Result<Held, EngineError> {
+    ) -> Result<Presence, EngineError> {
         let (rows, id) = (self.engine.rows(), self.id(key));
         let count = u32::try_from(fragments.len()).unwrap_or(u32::MAX);
         let last = first_stripe.saturating_add(count.saturating_sub(1));
@@ -239,7 +251,7 @@ impl OpenLog {
             .engine
             .told(rows.runs(id, blob, (first_stripe, last)))?;
         if runs.is_empty() {
-            return Ok(Held::Nothing);
+            return Ok(Presence::Nothing);
         }
         let bad = self.engine.told(rows.bad(id, blob, (first_stripe, last)))?;
         let mut same = 0;
@@ -272,8 +284,8 @@ impl OpenLog {
             }
         }
         Ok(match same == fragments.len() {
-            true => Held::Whole,
-            false => Held::Parts,
+            true => Presence::Whole,
+            false => Presence::Parts,
         })
     }
 
@@ -283,7 +295,7 @@ impl OpenLog {
         key: ShardKey,
         (body, epoch, fresh): (Body, Epoch, bool),
         index: usize,
-    ) -> Staged {
+    ) -> StagedRecord {
         if self.part.records.is_empty() {
             self.part.before = self.log.clone();
         }
@@ -303,7 +315,7 @@ impl OpenLog {
         self.log.tail = offset + record.span(header.len());
         self.log.sequence += 1;
         self.log.epoch = self.log.epoch.max(epoch);
-        Staged {
+        StagedRecord {
             record,
             offset,
             header,
@@ -318,14 +330,14 @@ impl OpenLog {
     /// [`EngineError::Full`]: the log is as it was before, and none of them is in it.
     pub(super) fn write(
         &mut self,
-        written: &mut [Written],
-        ahead: &mut Ahead,
+        written: &mut [WrittenRecord],
+        ahead: &mut PreviousGroup,
     ) -> Result<(), EngineError> {
         let last = self.part.records.last();
         let Some(last) = last.and_then(|last| written.get_mut(*last)) else {
             return Ok(());
         };
-        let Staged {
+        let StagedRecord {
             record,
             offset,
             header,
@@ -351,7 +363,7 @@ impl OpenLog {
     }
 
     /// There was no room: takes back what was written last to this log, none of which is acked.
-    fn undo(&mut self, ahead: &mut Ahead) -> EngineError {
+    fn undo(&mut self, ahead: &mut PreviousGroup) -> EngineError {
         // An error of a sync is told once: it must be told to the group that it belongs to.
         ahead.wait_amid();
         self.log = self.part.before.clone();
@@ -369,14 +381,14 @@ impl OpenLog {
     /// Takes a durable record into the index.
     pub(super) fn apply(
         &mut self,
-        staged: &Staged,
+        staged: &StagedRecord,
         index: &Overlay<'_>,
     ) -> Result<(), EngineError> {
         if matches!(staged.record.body, Body::Bad { .. }) {
             self.shard.spoilt.store(true, Ordering::Release);
         }
         index.set_fresh(staged.fresh);
-        let placed = Placed {
+        let placed = PlacedRecord {
             record: &staged.record,
             offset: staged.offset,
             header_len: staged.header.len(),

@@ -12,11 +12,11 @@ use crate::engine::record::BLOCK;
 use crate::engine::tests::{Rig, append_of, fragment, key};
 use enfilade_placement::BlobId;
 
-type Answer = oneshot::Receiver<Result<Done, EngineError>>;
+type Answer = oneshot::Receiver<Result<CommitAck, EngineError>>;
 
-fn order(rig: &Rig, shard: ShardKey, work: Work) -> (Order, Answer) {
+fn order(rig: &Rig, shard: ShardKey, work: Work) -> (CommitRequest, Answer) {
     let (reply, answer) = oneshot::channel();
-    let order = Order {
+    let order = CommitRequest {
         engine: Arc::clone(&rig.engine),
         shard,
         work,
@@ -31,7 +31,7 @@ fn append(
     shard: ShardKey,
     blob: u128,
     stripes: std::ops::Range<u32>,
-) -> (Order, Answer) {
+) -> (CommitRequest, Answer) {
     let append = append_of(shard, 1, blob, stripes);
     let work = Work::Append {
         epoch: append.epoch,
@@ -45,7 +45,7 @@ fn append(
     order(rig, shard, work)
 }
 
-fn delete(rig: &Rig, shard: ShardKey, blob: u128) -> (Order, Answer) {
+fn delete(rig: &Rig, shard: ShardKey, blob: u128) -> (CommitRequest, Answer) {
     let work = Work::Delete {
         blob: BlobId::new(blob),
         runs: Vec::new(),
@@ -56,27 +56,30 @@ fn delete(rig: &Rig, shard: ShardKey, blob: u128) -> (Order, Answer) {
 /// Writes orders to a group, after another one; their answers, and those to be tried again.
 fn write(
     group: &mut Group,
-    orders: Vec<(Order, Answer)>,
-    ahead: &mut Ahead,
-) -> (Vec<Answer>, Vec<Order>) {
+    orders: Vec<(CommitRequest, Answer)>,
+    ahead: &mut PreviousGroup,
+) -> (Vec<Answer>, Vec<CommitRequest>) {
     let (orders, answers): (Vec<_>, Vec<_>) = orders.into_iter().unzip();
     let again = group.write(orders, ahead);
     (answers, again)
 }
 
-fn settle(rig: &Rig, group: Group) -> Settled {
-    group.settle(&rig.host.env, &Pace::default())
+fn settle(rig: &Rig, group: Group) -> GroupOutcome {
+    group.settle(&rig.host.env, &SyncPolicy::default())
 }
 
-fn answered(answers: Vec<Answer>) -> Vec<Result<Done, EngineError>> {
+fn answered(answers: Vec<Answer>) -> Vec<Result<CommitAck, EngineError>> {
     let answers = answers.into_iter();
     answers.filter_map(|mut a| a.try_recv().ok()).collect()
 }
 
 /// Commits the orders as one group; the answers of those that were answered, and the rest.
-fn commit(rig: &Rig, orders: Vec<(Order, Answer)>) -> (Vec<Result<Done, EngineError>>, Vec<Order>) {
+fn commit(
+    rig: &Rig,
+    orders: Vec<(CommitRequest, Answer)>,
+) -> (Vec<Result<CommitAck, EngineError>>, Vec<CommitRequest>) {
     let mut group = Group::default();
-    let (answers, again) = write(&mut group, orders, &mut Ahead::default());
+    let (answers, again) = write(&mut group, orders, &mut PreviousGroup::default());
     settle(rig, group);
     (answered(answers), again)
 }
@@ -129,7 +132,7 @@ async fn without_room_appends_are_refused_and_deletes_are_done() {
     assert_eq!(answers, [Err(EngineError::Full), Err(EngineError::Full)]);
     assert_eq!(again.len(), 1);
     let mut group = Group::default();
-    assert!(group.write(again, &mut Ahead::default()).is_empty());
+    assert!(group.write(again, &mut PreviousGroup::default()).is_empty());
     settle(&rig, group);
     let stats = rig.engine.shard_stats(shard).unwrap();
     assert_eq!((stats.log_bytes, stats.live), (before + BLOCK, 0));
@@ -173,7 +176,7 @@ async fn a_part_without_room_takes_nothing_from_the_parts_before_it() {
     let shard = key(1, 0);
     rig.append(shard, 1, 2, 0..4).await.unwrap();
     let mut group = Group::default();
-    let mut ahead = Ahead::default();
+    let mut ahead = PreviousGroup::default();
     let (first, _) = write(&mut group, vec![append(&rig, shard, 5, 0..4)], &mut ahead);
     let space = rig.drive.replug().space().unwrap();
     rig.drive
@@ -198,16 +201,19 @@ async fn a_part_without_room_takes_nothing_from_the_parts_before_it() {
 }
 
 /// Writes two groups, the second one while the first is not synced, and settles both.
-fn overlap(rig: &Rig, orders: [Vec<(Order, Answer)>; 2]) -> [Vec<Result<Done, EngineError>>; 2] {
+fn overlap(
+    rig: &Rig,
+    orders: [Vec<(CommitRequest, Answer)>; 2],
+) -> [Vec<Result<CommitAck, EngineError>>; 2] {
     let (mut first, mut second) = (Group::default(), Group::default());
     let [before, after] = orders;
-    let (before, _) = write(&mut first, before, &mut Ahead::default());
+    let (before, _) = write(&mut first, before, &mut PreviousGroup::default());
     let (told, done) = oneshot::channel();
     let mut ahead = first.ahead(done);
     let (after, _) = write(&mut second, after, &mut ahead);
     assert!(ahead.is_under_way(), "it waited for what is not done");
     told.send(settle(rig, first)).unwrap();
-    if ahead.wait() == Settled::Lost {
+    if ahead.wait() == GroupOutcome::Lost {
         second.lose();
     }
     settle(rig, second);
@@ -275,9 +281,9 @@ async fn what_the_index_does_not_know_yet_is_waited_for() {
     let held = rig.engine.shard(shard, false).unwrap();
     let mut group = Group::default();
     let orders = vec![append(&rig, shard, 5, 4..8), delete(&rig, shard, 2)];
-    write(&mut group, orders, &mut Ahead::default());
+    write(&mut group, orders, &mut PreviousGroup::default());
     let ahead = group.ahead(oneshot::channel().1);
-    let concerns = |(order, _): (Order, Answer)| ahead.concerns(&held, &order.work);
+    let concerns = |(order, _): (CommitRequest, Answer)| ahead.concerns(&held, &order.work);
     assert!(concerns(append(&rig, shard, 5, 7..9)));
     assert!(concerns(delete(&rig, shard, 5)));
     assert!(concerns(append(&rig, shard, 2, 8..9)));

@@ -12,11 +12,11 @@ use crate::sync::lock;
 
 /// Counts since the last look.
 #[derive(Debug, Default)]
-pub(crate) struct Pulse {
+pub(crate) struct IoStats {
     done: AtomicU64,
     micros: AtomicU64,
     /// What the drive failed to read; never reset, and no more than are counted.
-    unread: Mutex<BTreeSet<Unread>>,
+    unread: Mutex<BTreeSet<ReadFailure>>,
     /// What the drive said of the last of them.
     last_error: Mutex<String>,
 }
@@ -29,14 +29,14 @@ const PLACE: u64 = 64 * 1024;
 
 /// What a drive failed to read.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Unread {
+enum ReadFailure {
     /// A fragment, because it did not answer: shard, blob, stripe.
     Fragment(ShardKey, BlobId, u32),
     /// A place of a log, the bytes of which are lost: shard, and number.
     Place(ShardKey, u64),
 }
 
-impl Pulse {
+impl IoStats {
     /// Something took so long.
     pub(crate) fn note(&self, took: Duration) {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
@@ -47,16 +47,16 @@ impl Pulse {
     /// A fragment (shard, blob, stripe) could not be read, and what the drive said; again and again
     /// counts once.
     pub(crate) fn read_failed(&self, (key, blob, stripe): (ShardKey, BlobId, u32), error: &str) {
-        self.count(key, Unread::Fragment(key, blob, stripe), error);
+        self.count(key, ReadFailure::Fragment(key, blob, stripe), error);
     }
 
     /// The bytes at an offset of a shard's log are lost, as the drive said; how many places are not
     /// readable by now.
     pub(super) fn place_lost(&self, key: ShardKey, offset: u64, error: &str) -> u64 {
-        self.count(key, Unread::Place(key, offset / PLACE), error)
+        self.count(key, ReadFailure::Place(key, offset / PLACE), error)
     }
 
-    fn count(&self, ShardKey { volume, member }: ShardKey, what: Unread, error: &str) -> u64 {
+    fn count(&self, ShardKey { volume, member }: ShardKey, what: ReadFailure, error: &str) -> u64 {
         *lock(&self.last_error) = format!("read of volume {volume}, member {member}: {error}");
         let mut unread = lock(&self.unread);
         if unread.len() < UNREAD_MAX {

@@ -18,11 +18,11 @@ use enfilade_placement::{DriveId, Epoch};
 
 use crate::api::read::Knows;
 use crate::drive::{Drive, DriveError, DriveFile, Open};
-use crate::engine::commit::{Alone, Work};
+use crate::engine::commit::{ExclusiveTask, Work};
 use crate::engine::log::{HEAD_LEN, Log, encode_head, write_record};
 use crate::engine::record::{Body, Record};
 use crate::engine::recover::RecoverError;
-use crate::engine::rows::{LogId, Placed, Rows, ShardKey, ShardRow};
+use crate::engine::rows::{LogId, PlacedRecord, Rows, ShardKey, ShardRow};
 use crate::engine::{Engine, EngineError, SHARDS, ShardStats, lock};
 
 /// Makes the log of a shard whose earlier one is gone; durable when this returns. Epochs below that
@@ -37,7 +37,7 @@ pub(crate) fn begin_anew(
     let LogId { key, incarnation } = log;
     let file = drive.open(&key.file(), Open::New)?;
     let (bytes, record, header_len) = beginning((id, log), epoch, Body::Lost);
-    let placed = Placed {
+    let placed = PlacedRecord {
         record: &record,
         offset: HEAD_LEN,
         header_len,
@@ -111,14 +111,14 @@ pub(crate) struct Suspects {
 
 /// A shard whose log is not where it should be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Gone {
+pub struct MissingLog {
     /// The shard.
     pub key: ShardKey,
     /// The log that the engine believes it has; none: it knows of none.
     log: Option<LogId>,
 }
 
-impl Gone {
+impl MissingLog {
     /// A shard of which the engine knows no log.
     pub const fn unknown(key: ShardKey) -> Self {
         Self { key, log: None }
@@ -130,7 +130,7 @@ impl Engine {
     ///
     /// # Errors
     /// When the drive failed.
-    pub async fn gone(self: &Arc<Self>) -> Result<Vec<Gone>, EngineError> {
+    pub async fn gone(self: &Arc<Self>) -> Result<Vec<MissingLog>, EngineError> {
         self.blocking(|engine| {
             engine.check_alive()?;
             let known: Vec<ShardKey> = engine.shards().iter().map(|shard| shard.key).collect();
@@ -147,7 +147,7 @@ impl Engine {
             };
             let absent = known.into_iter().filter(|key| !is_there(key));
             Ok(absent
-                .map(|key| Gone {
+                .map(|key| MissingLog {
                     key,
                     log: engine.log_id(key),
                 })
@@ -238,7 +238,11 @@ impl Engine {
     ///
     /// # Errors
     /// When the drive failed, or has no room.
-    pub async fn lose(self: &Arc<Self>, gone: Gone, epoch: Epoch) -> Result<bool, EngineError> {
+    pub async fn lose(
+        self: &Arc<Self>,
+        gone: MissingLog,
+        epoch: Epoch,
+    ) -> Result<bool, EngineError> {
         let key = gone.key;
         if self
             .alone(key, move |engine| engine.lose_now(gone, epoch))
@@ -263,12 +267,17 @@ impl Engine {
         let outcome = Arc::new(Mutex::new(Ok(T::default())));
         let (told, engine) = (Arc::clone(&outcome), Arc::clone(self));
         let act = move || *lock(&told) = act(&engine);
-        self.order(key, Work::Alone(Alone::new(act))).await?;
+        self.order(key, Work::Alone(ExclusiveTask::new(act)))
+            .await?;
         lock(&outcome).clone()
     }
 
     /// On the committer's thread.
-    fn lose_now(&self, Gone { key, log: old }: Gone, epoch: Epoch) -> Result<bool, EngineError> {
+    fn lose_now(
+        &self,
+        MissingLog { key, log: old }: MissingLog,
+        epoch: Epoch,
+    ) -> Result<bool, EngineError> {
         self.check_alive()?;
         if self.log_id(key) != old {
             return Ok(false);

@@ -5,7 +5,7 @@ use std::io::IoSlice;
 use enfilade_placement::ClusterId;
 
 use crate::drive::superblock::{self, SuperblockError};
-use crate::drive::{DriveError, DriveFile, Lenient, Open};
+use crate::drive::{DriveError, DriveFile, LenientFile, Open};
 use crate::engine::{Engine, ShardKey};
 
 /// The file that is written to try a drive, and how much of it.
@@ -80,7 +80,7 @@ impl Engine {
         key: ShardKey,
         file: &'a dyn DriveFile,
     ) -> impl DriveFile + 'a {
-        Lenient::new(file, move |offset, error: &str| {
+        LenientFile::new(file, move |offset, error: &str| {
             tracing::warn!(drive = %self.id, ?key, offset, error, "bytes of a log cannot be read");
             self.pulse.place_lost(key, offset, error) < READ_ERRORS_MAX
         })

@@ -13,7 +13,7 @@ const BATCHES_MAX: usize = 2;
 const CHANGES_MIN: usize = 1024;
 
 /// Writes behind. Whoever reads through it waits until all is written.
-pub(crate) struct Behind<'scope, 'env> {
+pub(crate) struct WriteBehind<'scope, 'env> {
     base: &'env dyn Index,
     scope: &'scope Scope<'scope, 'env>,
     writer: Mutex<Option<Writer>>,
@@ -40,7 +40,7 @@ impl Writer {
     }
 }
 
-impl<'scope, 'env> Behind<'scope, 'env> {
+impl<'scope, 'env> WriteBehind<'scope, 'env> {
     pub(crate) fn new(base: &'env dyn Index, scope: &'scope Scope<'scope, 'env>) -> Self {
         Self {
             base,
@@ -84,7 +84,7 @@ impl<'scope, 'env> Behind<'scope, 'env> {
     }
 }
 
-impl Index for Behind<'_, '_> {
+impl Index for WriteBehind<'_, '_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, IndexError> {
         self.settle()?;
         self.base.get(key)
@@ -139,7 +139,7 @@ mod tests {
     fn readers_see_all_that_was_written_before_and_nothing_is_lost_at_the_end() {
         let base = MemoryIndex::crashable();
         scope(|scope| {
-            let behind = Behind::new(&base, scope);
+            let behind = WriteBehind::new(&base, scope);
             for round in 0..20u32 {
                 behind.write(batch(round)).unwrap();
                 if round.is_multiple_of(7) {
@@ -187,7 +187,7 @@ mod tests {
     fn a_failure_is_told_and_nothing_is_written_after_it() {
         let base = Failing(MemoryIndex::crashable(), Mutex::new(3));
         let told = scope(|scope| {
-            let behind = Behind::new(&base, scope);
+            let behind = WriteBehind::new(&base, scope);
             (0..20)
                 .try_for_each(|round| behind.write(batch(round)))
                 .and_then(|()| behind.settle())

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
-use super::{Batch, Change, Index, IndexError, Packed, Row};
+use super::{Batch, Change, Index, IndexError, PackedRows, Row};
 use crate::sync::lock;
 
 /// An index as it will be: what is written stays in memory until [`Overlay::commit`].
@@ -15,11 +15,11 @@ pub(crate) struct Overlay<'a> {
     changes: Mutex<Changes>,
     /// Rows that were put after those while it is alone, by the first byte of their keys. They are
     /// sorted in when somebody asks for their kind: for most, nobody does.
-    heaps: Mutex<BTreeMap<Option<u8>, Packed>>,
+    heaps: Mutex<BTreeMap<Option<u8>, PackedRows>>,
     /// Whether the base has no rows of those that are asked for, so that it need not be asked.
     alone: AtomicBool,
     /// Of the changes, those that were not written yet, in order, while they are kept.
-    unwritten: Mutex<Unwritten>,
+    unwritten: Mutex<PendingBatch>,
     /// Whether the base has nothing for whoever asks for the last row of some.
     fresh: AtomicBool,
 }
@@ -27,18 +27,18 @@ pub(crate) struct Overlay<'a> {
 type Changes = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
 #[derive(Default)]
-struct Unwritten {
+struct PendingBatch {
     batch: Batch,
     count: usize,
 }
 
-impl Unwritten {
+impl PendingBatch {
     fn push(&mut self, change: &Change) {
         self.count += 1;
         let changes = &mut self.batch.changes;
         if let Change::Put(key, value) = change {
             if !matches!(changes.last(), Some(Change::PutAll(_))) {
-                changes.push(Change::PutAll(Packed::default()));
+                changes.push(Change::PutAll(PackedRows::default()));
             }
             if let Some(Change::PutAll(rows)) = changes.last_mut()
                 && rows.push(key, value)
@@ -92,7 +92,7 @@ impl<'a> Overlay<'a> {
 
     /// How many rows are held.
     pub(crate) fn len(&self) -> usize {
-        let heaped: usize = lock(&self.heaps).values().map(Packed::len).sum();
+        let heaped: usize = lock(&self.heaps).values().map(PackedRows::len).sum();
         lock(&self.changes).len() + heaped
     }
 

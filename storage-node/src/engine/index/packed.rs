@@ -3,13 +3,13 @@
 
 /// Rows to be put, in order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Packed {
+pub(crate) struct PackedRows {
     bytes: Vec<u8>,
     /// Lengths of each key and value.
     lens: Vec<(u32, u32)>,
 }
 
-impl Packed {
+impl PackedRows {
     /// Adds a row; `false` when it is too long for this.
     pub(crate) fn push(&mut self, key: &[u8], value: &[u8]) -> bool {
         let (Ok(key_len), Ok(value_len)) = (u32::try_from(key.len()), u32::try_from(value.len()))

@@ -104,12 +104,12 @@ fn failed(error: rocksdb::Error) -> IndexError {
 }
 
 /// Reads rows: all of them, or only those in memory.
-struct Reading<'a> {
+struct TierReader<'a> {
     index: &'a RocksIndex,
     tier: ReadTier,
 }
 
-impl Reading<'_> {
+impl TierReader<'_> {
     fn options(&self) -> ReadOptions {
         let mut options = ReadOptions::default();
         options.set_read_tier(self.tier);
@@ -118,12 +118,12 @@ impl Reading<'_> {
 }
 
 impl RocksIndex {
-    const fn reading(&self, tier: ReadTier) -> Reading<'_> {
-        Reading { index: self, tier }
+    const fn reading(&self, tier: ReadTier) -> TierReader<'_> {
+        TierReader { index: self, tier }
     }
 }
 
-impl Index for Reading<'_> {
+impl Index for TierReader<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, IndexError> {
         self.index.db.get_opt(key, &self.options()).map_err(failed)
     }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::plan::{Located, Planned};
+use super::plan::{LocatedRun, PlannedRead};
 use super::{Blocks, Fault};
-use crate::drive::{DriveFile, Hold, Way};
+use crate::drive::{DriveFile, ReadGuard, ReadMode};
 
 /// The most bytes that are read at once.
 const READ_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -20,10 +20,10 @@ const QUEUED_BYTES_MAX: usize = 1024 * 1024;
 const PAST_BYTES_MIN: u64 = 64 * 1024;
 
 /// What came of each range.
-pub(super) type Answers = Vec<Result<Blocks, Fault>>;
+pub(super) type RangeResults = Vec<Result<Blocks, Fault>>;
 
 /// What is to be read of a log, for each range.
-pub(super) struct Fetch(pub(super) Vec<Result<Planned, Fault>>);
+pub(super) struct Fetch(pub(super) Vec<Result<PlannedRead, Fault>>);
 
 /// Bytes that lie end to end, and are read at once.
 struct Span<T> {
@@ -60,7 +60,7 @@ fn part(spans: &[Span<Option<Bytes>>], (at, len): (u64, usize)) -> Option<Bytes>
 }
 
 impl Fetch {
-    fn planned(&self) -> impl Iterator<Item = &Planned> {
+    fn planned(&self) -> impl Iterator<Item = &PlannedRead> {
         self.0.iter().flatten()
     }
 
@@ -77,16 +77,16 @@ impl Fetch {
         self.bytes() > QUEUED_BYTES_MAX
     }
 
-    pub(super) fn way(&self) -> Way {
-        let large = |planned: &Planned| planned.of.run.bytes() >= PAST_BYTES_MIN;
+    pub(super) fn way(&self) -> ReadMode {
+        let large = |planned: &PlannedRead| planned.of.run.bytes() >= PAST_BYTES_MIN;
         match self.planned().all(large) {
-            true => Way::Past,
-            false => Way::Kept,
+            true => ReadMode::Past,
+            false => ReadMode::Kept,
         }
     }
 
     /// The runs that are read of, each with how many bytes.
-    pub(super) fn runs(&self) -> impl Iterator<Item = (&Arc<Located>, usize)> {
+    pub(super) fn runs(&self) -> impl Iterator<Item = (&Arc<LocatedRun>, usize)> {
         let mut all = self.planned().peekable();
         std::iter::from_fn(move || {
             let first = all.next()?;
@@ -99,9 +99,9 @@ impl Fetch {
     }
 
     /// Reads and verifies. Only this finds faults: the other ways give up where anything is amiss.
-    pub(super) fn read(self, file: &dyn DriveFile) -> Answers {
-        let mut tried: Option<Arc<Located>> = None;
-        let mut with_header = |planned: Planned| {
+    pub(super) fn read(self, file: &dyn DriveFile) -> RangeResults {
+        let mut tried: Option<Arc<LocatedRun>> = None;
+        let mut with_header = |planned: PlannedRead| {
             if !tried
                 .as_ref()
                 .is_some_and(|run| Arc::ptr_eq(run, &planned.of))
@@ -117,7 +117,7 @@ impl Fetch {
         let all = self.0.into_iter();
         let fetch = Self(all.map(|one| one.and_then(&mut with_header)).collect());
         let spans = spans(fetch.places(), |at, len| file.read_bytes(at, len).ok());
-        let answer = |planned: Planned| {
+        let answer = |planned: PlannedRead| {
             let bytes = match part(&spans, (planned.at, planned.count)) {
                 Some(bytes) => bytes,
                 // One place that cannot be read takes nothing of what is read with it.
@@ -133,9 +133,9 @@ impl Fetch {
     }
 
     /// As [`Fetch::read`], when all of it is in memory and not much.
-    pub(super) fn read_held(&self, file: &dyn DriveFile) -> Option<Answers> {
+    pub(super) fn read_held(&self, file: &dyn DriveFile) -> Option<RangeResults> {
         // To try would ask the page cache for it.
-        let past = self.way() == Way::Past && self.bytes() > 0;
+        let past = self.way() == ReadMode::Past && self.bytes() > 0;
         if past || self.bytes() > HELD_BYTES_MAX {
             return None;
         }
@@ -150,7 +150,11 @@ impl Fetch {
     /// As [`Fetch::read`], where nobody may wait: headers and blocks at once. None when that cannot
     /// be done, or did not work. What does not hold is to be read again before anybody calls it
     /// rot: it may have been read ahead, before the log was cut and went on otherwise.
-    pub(super) async fn read_queued(&self, file: &dyn DriveFile, hold: &Hold) -> Option<Answers> {
+    pub(super) async fn read_queued(
+        &self,
+        file: &dyn DriveFile,
+        hold: &ReadGuard,
+    ) -> Option<RangeResults> {
         let unread = || self.runs().filter(|(run, _)| run.header.get().is_none());
         let mut places: Vec<_> = self.places().collect();
         places.extend(unread().map(|(run, _)| run.header_place()));
@@ -160,7 +164,7 @@ impl Fetch {
         let begun = spans(places.into_iter(), |at, len| {
             // A header by itself is kept for who reads other blocks of its record.
             let header = unread().any(|(run, _)| run.header_place() == (at, len));
-            file.read_queued(at, len, if header { Way::Kept } else { way }, hold)
+            file.read_queued(at, len, if header { ReadMode::Kept } else { way }, hold)
         });
         let mut spans = Vec::with_capacity(begun.len());
         for Span { at, len, read } in begun {
@@ -174,8 +178,8 @@ impl Fetch {
     }
 
     /// The answers, when all that was planned is there and holds.
-    fn verified(&self, spans: &[Span<Option<Bytes>>]) -> Option<Answers> {
-        let answer = |one: &Result<Planned, Fault>| match one {
+    fn verified(&self, spans: &[Span<Option<Bytes>>]) -> Option<RangeResults> {
+        let answer = |one: &Result<PlannedRead, Fault>| match one {
             Ok(one) => one.verify(part(spans, (one.at, one.count))?).map(Ok),
             Err(fault) => Some(Err(fault.clone())),
         };

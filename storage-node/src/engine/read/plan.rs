@@ -22,7 +22,7 @@ const HEADER_BYTES: usize = 8 * 1024;
 const LOOK_AHEAD: u32 = 1023;
 
 /// A run of fragments in its log.
-pub(super) struct Located {
+pub(super) struct LocatedRun {
     pub(super) log: LogId,
     pub(super) blob: BlobId,
     /// Its first stripe.
@@ -32,7 +32,7 @@ pub(super) struct Located {
     pub(super) header: OnceLock<Lookup>,
 }
 
-impl Located {
+impl LocatedRun {
     pub(super) fn holds(&self, stripe: u32) -> bool {
         let index = stripe.checked_sub(self.first);
         index.is_some_and(|index| index < self.run.count())
@@ -73,8 +73,8 @@ impl Located {
 }
 
 /// Blocks of one fragment that are to be read and verified.
-pub(super) struct Planned {
-    pub(super) of: Arc<Located>,
+pub(super) struct PlannedRead {
+    pub(super) of: Arc<LocatedRun>,
     /// Where they are in the log, and their bytes.
     pub(super) at: u64,
     pub(super) count: usize,
@@ -85,9 +85,9 @@ pub(super) struct Planned {
     blocks: Range<u32>,
 }
 
-impl Planned {
+impl PlannedRead {
     /// The blocks of a range, of a run that holds its stripe.
-    pub(super) fn new(of: Arc<Located>, range: &FragmentRange) -> Result<Self, Fault> {
+    pub(super) fn new(of: Arc<LocatedRun>, range: &FragmentRange) -> Result<Self, Fault> {
         let fragment = of.run.fragment(range.stripe - of.first);
         let (payload, len) = fragment.ok_or(FragmentFault::Missing)?;
         let end = range
@@ -149,10 +149,10 @@ pub(super) struct Planner<'a> {
 }
 
 /// What the index says of some stripes.
-struct Known {
+struct IndexLookup {
     stripes: Run,
     bad: Vec<u32>,
-    runs: Vec<Arc<Located>>,
+    runs: Vec<Arc<LocatedRun>>,
 }
 
 impl Planner<'_> {
@@ -160,19 +160,20 @@ impl Planner<'_> {
     pub(super) fn plan(
         &self,
         ranges: &[FragmentRange],
-    ) -> Result<Vec<Result<Planned, Fault>>, IndexError> {
+    ) -> Result<Vec<Result<PlannedRead, Fault>>, IndexError> {
         let last = ranges.iter().map(|range| range.stripe).max().unwrap_or(0);
         let (mut kept, mut planned) = (None, Vec::with_capacity(ranges.len()));
         for range in ranges {
             let stripe = range.stripe;
-            let within = |known: &Known| (known.stripes.0..=known.stripes.1).contains(&stripe);
+            let within =
+                |known: &IndexLookup| (known.stripes.0..=known.stripes.1).contains(&stripe);
             let known = match kept.take().filter(within) {
                 Some(known) => known,
                 None => self.look((stripe, last.min(stripe.saturating_add(LOOK_AHEAD))))?,
             };
             planned.push(match known.runs.iter().find(|run| run.holds(stripe)) {
                 _ if known.bad.contains(&stripe) => Err(FragmentFault::Corrupt.into()),
-                Some(run) => Planned::new(Arc::clone(run), range),
+                Some(run) => PlannedRead::new(Arc::clone(run), range),
                 None => Err(FragmentFault::Missing.into()),
             });
             kept = Some(known);
@@ -180,13 +181,13 @@ impl Planner<'_> {
         Ok(planned)
     }
 
-    fn look(&self, stripes: Run) -> Result<Known, IndexError> {
+    fn look(&self, stripes: Run) -> Result<IndexLookup, IndexError> {
         let (log, blob) = (self.log, self.blob);
         let bad = match self.spoilt {
             true => self.rows.bad(log, blob, stripes)?,
             false => Vec::new(),
         };
-        let located = |(first, run)| Located {
+        let located = |(first, run)| LocatedRun {
             log,
             blob,
             first,
@@ -195,6 +196,6 @@ impl Planner<'_> {
         };
         let runs = self.rows.runs(log, blob, stripes)?.into_iter();
         let runs = runs.map(located).map(Arc::new).collect();
-        Ok(Known { stripes, bad, runs })
+        Ok(IndexLookup { stripes, bad, runs })
     }
 }

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use enfilade_placement::BlobId;
 
 use super::fetch::Fetch;
-use super::plan::{Located, Planned};
+use super::plan::{LocatedRun, PlannedRead};
 use crate::api::read::FragmentRange;
 use crate::engine::record::Lookup;
 use crate::engine::rows::LogId;
@@ -28,17 +28,17 @@ type Key = (LogId, u64, BlobId, u32);
 
 /// The records of one drive.
 #[derive(Default)]
-pub(in crate::engine) struct Recent(Mutex<Halves>);
+pub(in crate::engine) struct HeaderCache(Mutex<Generations>);
 
 /// When the newer half is full, the older one is forgotten.
 #[derive(Default)]
-struct Halves {
-    newer: BTreeMap<Key, Arc<Located>>,
+struct Generations {
+    newer: BTreeMap<Key, Arc<LocatedRun>>,
     bytes: usize,
-    older: BTreeMap<Key, Arc<Located>>,
+    older: BTreeMap<Key, Arc<LocatedRun>>,
 }
 
-impl Recent {
+impl HeaderCache {
     /// The plan of a read, when all of it is known here.
     pub(super) fn plan(
         &self,
@@ -57,13 +57,13 @@ impl Recent {
                     let ours = *key == (log, position, blob, run.first);
                     (ours && run.holds(range.stripe)).then_some(run)
                 })?;
-            Some(Planned::new(Arc::clone(run), range))
+            Some(PlannedRead::new(Arc::clone(run), range))
         };
         ranges.iter().map(plan).collect::<Option<_>>().map(Fetch)
     }
 
     /// Keeps a run. Its log was at that position before the index was asked for it.
-    pub(super) fn keep(&self, position: u64, run: &Arc<Located>) {
+    pub(super) fn keep(&self, position: u64, run: &Arc<LocatedRun>) {
         let header = run.header.get().map_or(0, Lookup::len);
         let bytes = ENTRY_BYTES + header + size_of_val(&run.run.lens[..]);
         let mut halves = lock(&self.0);
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
     use crate::engine::read::fetch::tests::run;
 
-    fn knows(recent: &Recent, at: (LogId, u64), blob: u128, stripe: u32) -> bool {
+    fn knows(recent: &HeaderCache, at: (LogId, u64), blob: u128, stripe: u32) -> bool {
         let range = FragmentRange {
             stripe,
             offset: 0,
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn a_run_is_known_for_its_stripes_while_its_log_is_as_it_was() {
-        let (recent, log) = (Recent::default(), run(0).log);
+        let (recent, log) = (HeaderCache::default(), run(0).log);
         recent.keep(9, &run(4));
         let stripes = [3, 4, 5, 6].map(|stripe| knows(&recent, (log, 9), 2, stripe));
         assert_eq!(stripes, [false, true, true, false]);
@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn the_oldest_are_forgotten() {
-        let (recent, log) = (Recent::default(), run(0).log);
+        let (recent, log) = (HeaderCache::default(), run(0).log);
         let most = (RECENT_MEMORY / ENTRY_BYTES) as u32;
         (0..=most).for_each(|number| recent.keep(9, &run(2 * number)));
         assert!(!knows(&recent, (log, 9), 2, 0) && knows(&recent, (log, 9), 2, 2 * most));

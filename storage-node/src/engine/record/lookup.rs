@@ -19,14 +19,14 @@ pub(crate) struct Lookup {
 
 /// A fragment as a header has it.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Found<'a> {
+pub(crate) struct FragmentChecksums<'a> {
     /// Its length.
     pub(crate) len: u32,
     /// The checksums of its blocks, four bytes each.
     sums: &'a [u8],
 }
 
-impl Found<'_> {
+impl FragmentChecksums<'_> {
     /// Checksums of blocks from one on, up to another; none when there are fewer.
     pub(crate) fn checksums(&self, first: u32, end: u32) -> Option<Vec<u32>> {
         let at = |block: u32| (block as usize).checked_mul(4);
@@ -64,7 +64,11 @@ impl Lookup {
     }
 
     /// The fragment at a place among those of the record, when it is of that blob and stripe.
-    pub(crate) fn fragment(&self, place: u32, (blob, stripe): (BlobId, u32)) -> Option<Found<'_>> {
+    pub(crate) fn fragment(
+        &self,
+        place: u32,
+        (blob, stripe): (BlobId, u32),
+    ) -> Option<FragmentChecksums<'_>> {
         let named = self.bytes.get(56..72)? == blob.to_bytes()
             && number(&self.bytes, 72)?.checked_add(place)? == stripe
             && place < number(&self.bytes, 76)?;
@@ -77,7 +81,7 @@ impl Lookup {
             .bytes
             .get(at + 4..)?
             .get(..4 * checksum_count(len as usize))?;
-        Some(Found { len, sums })
+        Some(FragmentChecksums { len, sums })
     }
 }
 

@@ -3,8 +3,8 @@
 use enfilade_cluster::api::encoding;
 use enfilade_placement::BlobId;
 
-use super::seen::{Met, Told};
-use super::{BlobRow, Freed, LogId, Rows, RunRow};
+use super::seen::{AppendHint, RowChange};
+use super::{BlobRow, FreedRange, LogId, Rows, RunRow};
 use crate::api::Owner;
 use crate::engine::index::{Batch, IndexError};
 use crate::engine::record::Run;
@@ -15,7 +15,7 @@ pub(super) struct Edit<'a> {
     log: LogId,
     pub(super) batch: Batch,
     /// Ranges of the log that are no longer needed.
-    pub(super) freed: Vec<Freed>,
+    pub(super) freed: Vec<FreedRange>,
     /// Bytes of headers that are no longer needed.
     pub(super) waste: u64,
 }
@@ -37,7 +37,7 @@ impl<'a> Edit<'a> {
         blob: BlobId,
         first: u32,
         run: &RunRow,
-        met: Option<Met>,
+        met: Option<AppendHint>,
     ) -> Result<(), IndexError> {
         if !met.is_some_and(|met| met.beyond) {
             let last = first.saturating_add(run.count().saturating_sub(1));
@@ -104,11 +104,11 @@ impl<'a> Edit<'a> {
         blob: BlobId,
         (owner, marks): (Option<&Owner>, &[BlobId]),
         now_ms: u64,
-        met: Option<Met>,
+        met: Option<AppendHint>,
     ) -> Result<(), IndexError> {
         let old = match met.map(|met| met.row) {
-            Some(Told::Nothing) if !marks.contains(&blob) => return Ok(()),
-            Some(Told::First) => None,
+            Some(RowChange::Nothing) if !marks.contains(&blob) => return Ok(()),
+            Some(RowChange::First) => None,
             _ => self.rows.blob(self.log, blob)?,
         };
         let mut row = old.clone().unwrap_or(BlobRow {
@@ -153,7 +153,7 @@ pub(super) fn cut(
     start: u32,
     run: &RunRow,
     (first, last): Run,
-) -> (Vec<(u32, RunRow)>, Option<Freed>) {
+) -> (Vec<(u32, RunRow)>, Option<FreedRange>) {
     let count = run.count();
     let end = u64::from(start) + u64::from(count);
     if u64::from(first) >= end || last < start {
@@ -169,7 +169,7 @@ pub(super) fn cut(
         // The header goes with the first part.
         after.header_len = 0;
     }
-    let freed = freed.map(|gone| Freed {
+    let freed = freed.map(|gone| FreedRange {
         offset: gone.payload,
         len: gone.bytes(),
     });

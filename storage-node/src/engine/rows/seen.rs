@@ -8,33 +8,33 @@ use enfilade_placement::BlobId;
 
 /// The blobs of a log. Only for a walk that began where there were no rows yet.
 #[derive(Debug, Default)]
-pub(crate) struct Seen(HashMap<BlobId, Blob>);
+pub(crate) struct BlobTracker(HashMap<BlobId, Blob>);
 
 #[derive(Debug)]
 struct Blob {
     /// No stripe from this one on is here.
     end: u32,
     /// Whether there is a row of it, and what it says of the owner.
-    row: Option<Owned>,
+    row: Option<Ownership>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Owned {
+enum Ownership {
     Yes,
     No,
 }
 
 /// What is known of the blob of an append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Met {
+pub(super) struct AppendHint {
     /// Whether none of the stripes is here.
     pub(super) beyond: bool,
-    pub(super) row: Told,
+    pub(super) row: RowChange,
 }
 
 /// What an append changes in the row of its blob, commit marks aside.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Told {
+pub(super) enum RowChange {
     /// There is none yet.
     First,
     Nothing,
@@ -42,17 +42,22 @@ pub(super) enum Told {
     Perhaps,
 }
 
-impl Seen {
+impl BlobTracker {
     /// Takes note of an append of stripes from `first` on, up to `end`.
-    pub(super) fn append(&mut self, blob: BlobId, (first, end): (u32, u32), owned: bool) -> Met {
-        let owned = if owned { Owned::Yes } else { Owned::No };
+    pub(super) fn append(
+        &mut self,
+        blob: BlobId,
+        (first, end): (u32, u32),
+        owned: bool,
+    ) -> AppendHint {
+        let owned = if owned { Ownership::Yes } else { Ownership::No };
         let known = match self.0.entry(blob) {
             Entry::Vacant(place) => {
                 let row = Some(owned);
                 place.insert(Blob { end, row });
-                return Met {
+                return AppendHint {
                     beyond: true,
-                    row: Told::First,
+                    row: RowChange::First,
                 };
             }
             Entry::Occupied(known) => known.into_mut(),
@@ -60,13 +65,13 @@ impl Seen {
         let beyond = first >= known.end;
         known.end = known.end.max(end);
         let row = match (known.row, owned) {
-            (Some(Owned::Yes), _) | (Some(Owned::No), Owned::No) => Told::Nothing,
-            (Some(Owned::No), Owned::Yes) | (None, _) => Told::Perhaps,
+            (Some(Ownership::Yes), _) | (Some(Ownership::No), Ownership::No) => RowChange::Nothing,
+            (Some(Ownership::No), Ownership::Yes) | (None, _) => RowChange::Perhaps,
         };
-        if let (Some(row), Owned::Yes) = (&mut known.row, owned) {
-            *row = Owned::Yes;
+        if let (Some(row), Ownership::Yes) = (&mut known.row, owned) {
+            *row = Ownership::Yes;
         }
-        Met { beyond, row }
+        AppendHint { beyond, row }
     }
 
     /// Takes note that the row of a blob goes.

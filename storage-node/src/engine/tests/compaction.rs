@@ -10,7 +10,7 @@ fn log_len(rig: &Rig, shard: ShardKey) -> u64 {
     rig.drive.content(&shard.file()).unwrap().len() as u64
 }
 
-async fn switch(rig: &Rig, mut compaction: Compaction) -> Result<Compacted, CompactError> {
+async fn switch(rig: &Rig, mut compaction: Compaction) -> Result<CompactionStats, CompactError> {
     loop {
         let step = compaction.step(1)?;
         for (blob, found) in step.rot {
@@ -25,7 +25,7 @@ async fn switch(rig: &Rig, mut compaction: Compaction) -> Result<Compacted, Comp
     let told = Arc::new(Mutex::new(None));
     let tell = Arc::clone(&told);
     let act = move || *lock(&tell) = Some(compaction.switch());
-    let alone = commit::Work::Alone(commit::Alone::new(act));
+    let alone = commit::Work::Alone(commit::ExclusiveTask::new(act));
     rig.engine.order(key(1, 0), alone).await?;
     let outcome = lock(&told).take();
     outcome.unwrap()

@@ -32,7 +32,7 @@ async fn a_log_that_is_made_where_one_may_be_gone_says_so_until_others_know_bett
     assert!(!is_doubtful(&rig, shard) && rig.engine.in_doubt().is_empty());
     assert!(
         !rig.engine
-            .lose(Gone::unknown(shard), Epoch::new(1))
+            .lose(MissingLog::unknown(shard), Epoch::new(1))
             .await
             .unwrap()
     );
@@ -48,13 +48,13 @@ async fn a_loss_behind_a_new_log_is_entered_in_it_and_takes_nothing_of_it() {
     let found = rig.engine.faults_found();
     assert!(
         rig.engine
-            .lose(Gone::unknown(shard), Epoch::new(3))
+            .lose(MissingLog::unknown(shard), Epoch::new(3))
             .await
             .unwrap()
     );
     assert!(
         !rig.engine
-            .lose(Gone::unknown(shard), Epoch::new(3))
+            .lose(MissingLog::unknown(shard), Epoch::new(3))
             .await
             .unwrap()
     );

@@ -230,16 +230,16 @@ async fn an_index_on_rocksdb_is_rebuilt_whole_and_says_what_it_found() {
     let rebuilt = Engine::rebuild_index(&folder.host, folder.drive(), DRIVE).unwrap();
     let bytes = (0..5).map(|stripe| fragment(2, stripe));
     let bytes = bytes.chain((0..2).map(|stripe| fragment(3, stripe)));
-    let expected = Rebuilt {
+    let expected = ReindexStats {
         shards: 1,
         records: 2,
         fragments: 7,
         bytes: bytes.map(|fragment| fragment.len() as u64).sum(),
-        ..Rebuilt::default()
+        ..ReindexStats::default()
     };
     // A clean end may write one more record, which proves what is synced.
     assert_eq!(
-        Rebuilt {
+        ReindexStats {
             records: 2,
             ..rebuilt
         },

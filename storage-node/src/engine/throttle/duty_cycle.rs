@@ -56,7 +56,7 @@ const PASSED_BY: Duration = Duration::from_secs(60);
 /// Divides the time of a process between clients and moves.
 pub(crate) struct Share {
     env: Env,
-    seconds: Mutex<Seconds>,
+    seconds: Mutex<Schedule>,
     crowd: Budget,
     /// Until when steps do not wait for each other, because some do not end.
     passed_by: Mutex<Duration>,
@@ -135,7 +135,7 @@ impl Share {
 
 /// What clients got done in one of the parts.
 #[derive(Debug, Default, Clone, Copy)]
-struct Done {
+struct PhaseStats {
     seconds: f64,
     /// Requests, counted by their bytes, too.
     units: f64,
@@ -145,10 +145,10 @@ struct Done {
 }
 
 /// The parts, while moves go and while none does.
-type Parts = [Done; 2];
+type Parts = [PhaseStats; 2];
 
 #[derive(Debug)]
-struct Seconds {
+struct Schedule {
     /// The second that goes on, by the wall clock, and when it began by the other.
     number: u64,
     began: Duration,
@@ -167,7 +167,7 @@ struct Seconds {
     over: f64,
 }
 
-impl Default for Seconds {
+impl Default for Schedule {
     fn default() -> Self {
         Self {
             number: 0,
@@ -184,7 +184,7 @@ impl Default for Seconds {
     }
 }
 
-impl Seconds {
+impl Schedule {
     /// When the first part ends, if nothing that has begun goes on in the second.
     fn first(&self) -> Duration {
         self.began + PERIOD.mul_f64(self.part)
@@ -294,7 +294,7 @@ impl Seconds {
     }
 }
 
-impl Done {
+impl PhaseStats {
     fn fade_into(&mut self, now: Self) {
         let add = |past: &mut f64, now: f64| *past = *past * FADES + now;
         add(&mut self.seconds, now.seconds);
@@ -313,7 +313,7 @@ mod tests {
     /// `step` milliseconds.
     fn run(clients: usize, slower: f64, step: u64) -> (f64, f64) {
         const ALONE: f64 = 8.0;
-        let (mut seconds, at) = (Seconds::default(), Duration::from_millis);
+        let (mut seconds, at) = (Schedule::default(), Duration::from_millis);
         let mut asked = vec![(0u64, ALONE); clients];
         let (mut answers, mut moving, mut ends) = (0u32, 0u32, None::<u64>);
         let (first, last) = (20_000, 80_000);
@@ -365,7 +365,7 @@ mod tests {
         let (_, moving) = run(0, 2.0, 5);
         assert!(moving > 0.99, "{moving}");
         // Also soon after the last one has gone.
-        let (mut seconds, at) = (Seconds::default(), Duration::from_millis);
+        let (mut seconds, at) = (Schedule::default(), Duration::from_millis);
         for ms in 0..5000 {
             seconds.observe((at(ms), ms), at(ms), 0);
         }
@@ -425,7 +425,7 @@ mod tests {
 
     #[test]
     fn a_clock_that_jumps_or_stands_still_holds_nobody_for_long() {
-        let (mut seconds, at) = (Seconds::default(), Duration::from_millis);
+        let (mut seconds, at) = (Schedule::default(), Duration::from_millis);
         for ms in 0..3000 {
             seconds.observe((at(ms), 1_000_000 + ms), at(ms), 0);
         }

@@ -13,7 +13,7 @@ fn change() -> impl Strategy<Value = Change> {
     prop_oneof![
         4 => (key(), any::<u8>()).prop_map(|(key, value)| Change::Put(key, vec![value])),
         1 => prop::collection::vec((key(), any::<u8>()), 0..4).prop_map(|rows| {
-            let mut all = Packed::default();
+            let mut all = PackedRows::default();
             for (key, value) in rows {
                 assert!(all.push(&key, &[value]));
             }

@@ -6,7 +6,7 @@ use enfilade_placement::{BlobId, Epoch, VolumeId};
 use super::*;
 use crate::api::append::FragmentHeader;
 use crate::api::read::FragmentRange;
-use crate::drive::{Queued, Result as DriveResult};
+use crate::drive::{QueuedRead, Result as DriveResult};
 use crate::engine::ShardKey;
 use crate::engine::record::{Body, Record};
 use crate::engine::rows::RunRow;
@@ -23,7 +23,7 @@ const LEN: usize = 256 * 1024;
 struct Stale {
     now: Vec<u8>,
     before: Vec<u8>,
-    asked: Mutex<Vec<(u64, usize, Way)>>,
+    asked: Mutex<Vec<(u64, usize, ReadMode)>>,
 }
 
 impl DriveFile for Stale {
@@ -33,7 +33,13 @@ impl DriveFile for Stale {
         Ok(buffer.len())
     }
 
-    fn read_queued(&self, offset: u64, len: usize, way: Way, _: &Hold) -> Option<Queued> {
+    fn read_queued(
+        &self,
+        offset: u64,
+        len: usize,
+        way: ReadMode,
+        _: &ReadGuard,
+    ) -> Option<QueuedRead> {
         self.asked.lock().unwrap().push((offset, len, way));
         let from = offset as usize;
         let bytes = Bytes::copy_from_slice(&self.before[from..from + len]);
@@ -102,8 +108,8 @@ fn file() -> Stale {
 }
 
 /// The run of that record, as if it began at a stripe.
-pub(in crate::engine::read) fn run(first: u32) -> Arc<Located> {
-    Arc::new(Located {
+pub(in crate::engine::read) fn run(first: u32) -> Arc<LocatedRun> {
+    Arc::new(LocatedRun {
         log: KEY.log(7),
         blob: BlobId::new(2),
         first,
@@ -121,7 +127,7 @@ pub(in crate::engine::read) fn run(first: u32) -> Arc<Located> {
 fn fetch(stripes: &[u32]) -> Fetch {
     let (run, offset, len) = (run(0), 0, LEN as u32);
     let planned = |&stripe| {
-        Planned::new(
+        PlannedRead::new(
             Arc::clone(&run),
             &FragmentRange {
                 stripe,
@@ -133,11 +139,11 @@ fn fetch(stripes: &[u32]) -> Fetch {
     Fetch(stripes.iter().map(planned).collect())
 }
 
-fn queued(fetch: &Fetch, file: &Stale) -> Option<Answers> {
-    futures::executor::block_on(fetch.read_queued(file, &(Arc::new(()) as Hold)))
+fn queued(fetch: &Fetch, file: &Stale) -> Option<RangeResults> {
+    futures::executor::block_on(fetch.read_queued(file, &(Arc::new(()) as ReadGuard)))
 }
 
-fn bytes(answers: Answers) -> Vec<u8> {
+fn bytes(answers: RangeResults) -> Vec<u8> {
     let blocks = answers.into_iter().map(|one| one.ok().expect("no fault"));
     blocks.flat_map(|blocks| blocks.bytes).collect()
 }
@@ -163,10 +169,10 @@ fn a_header_is_read_once_and_with_the_fragments_that_follow_it() {
         assert!(bytes(queued(fetch, &file).unwrap()) == file.now[from..]);
         std::mem::take(&mut *file.asked.lock().unwrap())
     };
-    let whole = (0, HEADER + 2 * LEN, Way::Past);
+    let whole = (0, HEADER + 2 * LEN, ReadMode::Past);
     assert_eq!(asked(&fetch(&[0, 1]), HEADER), [whole]);
     let (second, at) = (fetch(&[1]), HEADER + LEN);
-    let fragment = (at as u64, LEN, Way::Past);
-    assert_eq!(asked(&second, at), [(0, HEADER, Way::Kept), fragment]);
+    let fragment = (at as u64, LEN, ReadMode::Past);
+    assert_eq!(asked(&second, at), [(0, HEADER, ReadMode::Kept), fragment]);
     assert_eq!(asked(&second, at), [fragment]);
 }

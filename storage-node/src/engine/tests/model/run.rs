@@ -224,7 +224,7 @@ impl World {
             .iter()
             .filter(|found| meets(found.offset, found.end()))
             .collect();
-        let appends = |found: &&crate::engine::log::Found| {
+        let appends = |found: &&crate::engine::log::ScannedRecord| {
             matches!(found.record.body, record::Body::Append { .. })
         };
         if self.spoilt >= SPOILT_MAX || inside.is_empty() || !inside.iter().all(appends) {
@@ -262,7 +262,7 @@ impl World {
     }
 
     /// The records of a shard's log.
-    fn records(&self, s: u8) -> Vec<crate::engine::log::Found> {
+    fn records(&self, s: u8) -> Vec<crate::engine::log::ScannedRecord> {
         let engine = &self.rig.engine;
         let log = engine.log_id(shard(s)).unwrap();
         let file = engine.log_file(log).unwrap();

@@ -44,7 +44,7 @@ impl World {
     pub(super) async fn judge(&mut self, s: u8, gone: bool) {
         let (engine, reference) = (&self.rig.engine, &mut self.shards[usize::from(s)]);
         if gone {
-            let lost = engine.lose(Gone::unknown(shard(s)), Epoch::FIRST);
+            let lost = engine.lose(MissingLog::unknown(shard(s)), Epoch::FIRST);
             if lost.await.unwrap() {
                 (reference.lost, reference.doubt) = ((true, true), (false, false));
             }
