@@ -133,7 +133,7 @@ impl Buffer {
         // SAFETY: a block is bytes and nothing else (`repr(C)`, as large as its alignment), blocks
         // lie side by side, and all are initialised: when the box was made, or by the system. Those
         // that are kept are this buffer's alone until it is dropped.
-        #[expect(unsafe_code, reason = "blocks as bytes")]
+        #[expect(unsafe_code, reason = "views the blocks as bytes")]
         unsafe {
             std::slice::from_raw_parts(start, count * BLOCK)
         }
@@ -144,7 +144,7 @@ impl Buffer {
         let len = self.bytes().len();
         let start = self.address();
         // SAFETY: as for `bytes`; they are borrowed as long as the buffer is.
-        #[expect(unsafe_code, reason = "blocks as bytes")]
+        #[expect(unsafe_code, reason = "views the blocks as bytes")]
         unsafe {
             std::slice::from_raw_parts_mut(start.as_ptr(), len)
         }

@@ -69,7 +69,7 @@ fn uuid_of_device(by_uuid: &Path, device: u64) -> u128 {
 pub enum OpenError {
     /// The folder is missing or empty, or holds something else: the drive is unplugged or not
     /// mounted. It is never initialised because of that (PROTOCOLS 26).
-    #[error("{}: no drive is there: {reason}", path.display())]
+    #[error("{}: drive not found: {reason}", path.display())]
     Gone {
         /// The folder.
         path: PathBuf,
@@ -89,7 +89,7 @@ pub enum OpenError {
     /// The superblock was made on another file system: this is a copy of the drive, which may
     /// still be somewhere. It is not served.
     #[error(
-        "{}: a copy of drive {drive}: made on file system {made_on:x}, found on {found_on:x}",
+        "{}: copy of drive {drive}: formatted on file system {made_on:x}, found on {found_on:x}",
         path.display()
     )]
     Copy {
@@ -103,7 +103,7 @@ pub enum OpenError {
         found_on: u128,
     },
     /// To be wiped, but it holds what no drive does.
-    #[error("{}: '{found}' is nothing of a drive, so it is not wiped", path.display())]
+    #[error("{}: '{found}' is not part of a drive; refusing to wipe", path.display())]
     NoDrive {
         /// The folder.
         path: PathBuf,
@@ -114,7 +114,7 @@ pub enum OpenError {
     #[error("{}: the drive is in use by another process", .0.display())]
     Locked(PathBuf),
     /// To be formatted, but not empty.
-    #[error("{}: not empty, so it is not formatted", .0.display())]
+    #[error("{}: directory is not empty; refusing to format it", .0.display())]
     NotEmpty(PathBuf),
     /// The superblock is rotten or newer than this program.
     #[error("{}: {source}", path.display())]
@@ -186,7 +186,7 @@ impl FileDrive {
         match fs::read_dir(path) {
             Ok(entries) => {
                 if entries.count() == 0 {
-                    return Err(gone("the folder is empty".to_owned()));
+                    return Err(gone("the directory is empty".to_owned()));
                 }
             }
             Err(error) if is_absence(&error) => return Err(gone(error.to_string())),
@@ -196,7 +196,7 @@ impl FileDrive {
             .iter()
             .any(|name| path.join(name).exists())
         {
-            return Err(gone("the folder has no superblock".to_owned()));
+            return Err(gone("the directory has no superblock".to_owned()));
         }
         let drive = Self::lock(path)?;
         let superblock = superblock::load(&drive).map_err(|source| OpenError::Superblock {
@@ -474,7 +474,12 @@ impl Drive for FileDrive {
         // When it cannot be told what is held, the next read or write will fail.
         let held = self.folder.metadata().map(identity).ok()?;
         let moved = there != held;
-        moved.then(|| format!("{}: the drive is not there any more", self.path.display()))
+        moved.then(|| {
+            format!(
+                "{}: the drive was unmounted, moved or removed",
+                self.path.display()
+            )
+        })
     }
 }
 

@@ -39,7 +39,7 @@ pub enum DriveError {
     #[error("{0} does not exist")]
     NotFound(String),
     /// The file is there already.
-    #[error("{0} exists already")]
+    #[error("{0} already exists")]
     Exists(String),
     /// The device is there, and cannot give these bytes. Only reads fail like that.
     #[error("i/o error: {0}")]

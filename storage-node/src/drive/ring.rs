@@ -202,11 +202,11 @@ impl Ring {
                 unwatchable: AtomicU32::new(0),
             }),
             Ok(_) => {
-                tracing::info!("io_uring is too old here: threads read");
+                tracing::info!("kernel lacks required io_uring features; using blocking reads");
                 None
             }
             Err(error) => {
-                tracing::info!(%error, "no io_uring: threads read");
+                tracing::info!(%error, "io_uring is unavailable; using blocking reads");
                 None
             }
         }

@@ -48,13 +48,13 @@ pub struct Superblock {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SuperblockError {
     /// No copy is there.
-    #[error("there is no superblock")]
+    #[error("no superblock found")]
     Missing,
     /// No copy is whole: restore one, or take the drive out and rebuild it elsewhere.
     #[error("both copies of the superblock are corrupt: {0}")]
     Corrupt(String),
     /// Written by a newer program.
-    #[error("the superblock has version {0}, known here: {VERSION}")]
+    #[error("unsupported superblock version {0}; this release reads version {VERSION}")]
     Version(u32),
     /// The drive failed.
     #[error(transparent)]
@@ -176,7 +176,7 @@ fn encode(superblock: &Superblock) -> Vec<u8> {
     let body = encoding::encode(superblock);
     let mut bytes = MAGIC.to_vec();
     bytes.extend_from_slice(&VERSION.to_le_bytes());
-    let len = u32::try_from(body.len()).expect("a superblock is small");
+    let len = u32::try_from(body.len()).expect("superblock length fits in u32");
     bytes.extend_from_slice(&len.to_le_bytes());
     bytes.extend_from_slice(&body);
     bytes.extend_from_slice(&crc(&bytes).to_le_bytes());
@@ -189,7 +189,7 @@ fn decode(bytes: &[u8]) -> Result<CopyState, SuperblockError> {
         return rotten("too short");
     };
     if magic != MAGIC {
-        return rotten("no superblock");
+        return rotten("bad magic number");
     }
     let Some((version, rest)) = rest.split_first_chunk::<4>() else {
         return rotten("too short");
@@ -219,7 +219,7 @@ fn decode(bytes: &[u8]) -> Result<CopyState, SuperblockError> {
 }
 
 fn crc(bytes: &[u8]) -> u32 {
-    u32::try_from(checksum(CrcAlgorithm::Crc32Iscsi, bytes)).expect("a CRC of 32 bits")
+    u32::try_from(checksum(CrcAlgorithm::Crc32Iscsi, bytes)).expect("CRC32C fits in u32")
 }
 
 #[cfg(test)]

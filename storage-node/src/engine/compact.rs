@@ -48,17 +48,17 @@ pub enum CompactError {
     #[error(transparent)]
     Engine(#[from] EngineError),
     /// The log cannot be read now: to be tried again later.
-    #[error("the log cannot be read: {0}")]
+    #[error("failed to read the shard log: {0}")]
     Unreadable(String),
     /// Synced records cannot be read, so that what the log holds is not known: the shard is
     /// repaired as a whole.
-    #[error("the log is damaged")]
+    #[error("the shard log is damaged and must be repaired")]
     Damaged,
     /// There is less room than what is live takes.
-    #[error("not enough room for {0} bytes")]
+    #[error("not enough free space to copy {0} bytes")]
     NoRoom(u64),
     /// The shard was dropped meanwhile, or there is none.
-    #[error("the shard is gone")]
+    #[error("the shard does not exist")]
     Gone,
     /// Somebody else compacts it now.
     #[error("the log is being compacted")]
@@ -264,7 +264,11 @@ impl Compaction {
                     self.take_over(&found, rot)?;
                     self.caught_up = found.end();
                 }
-                _ => return Err(CompactError::Unreadable("a record just written".to_owned())),
+                _ => {
+                    return Err(CompactError::Unreadable(
+                        "invalid record at the tail of the log".to_owned(),
+                    ));
+                }
             }
         }
         Ok(())
@@ -289,7 +293,7 @@ impl Compaction {
         self.engine.count_compacted(self.next.log.tail - begun);
         if !rot.is_empty() {
             return Err(CompactError::Unreadable(
-                "a fragment just written".to_owned(),
+                "corrupt fragment at the tail of the log".to_owned(),
             ));
         }
         if !self.next.log.tail.is_multiple_of(BLOCK) {
@@ -330,10 +334,12 @@ impl Compaction {
         }
         match engine.drive().remove(&old.key.successor()) {
             Ok(()) | Err(DriveError::NotFound(_)) => {}
-            Err(error) => tracing::warn!(drive = %engine.id, %error, "a half log is left"),
+            Err(error) => {
+                tracing::warn!(drive = %engine.id, %error, "failed to remove a partial log")
+            }
         }
         if let Err(error) = engine.told(engine.rows().clear_log(next.id)) {
-            tracing::warn!(drive = %engine.id, %error, "rows of a half log are left");
+            tracing::warn!(drive = %engine.id, %error, "failed to unindex a partial log");
         }
     }
 }

@@ -404,7 +404,7 @@ fn create(
     let file = make().map_err(|error| match error {
         DriveError::NoSpace => EngineError::Full,
         error if error.lacks_descriptors() => engine.fail(&error),
-        error => engine.fail_at("making a log", &error),
+        error => engine.fail_at("creation of a log", &error),
     })?;
     *log = new;
     engine.keep_file(id, &file);

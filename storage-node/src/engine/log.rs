@@ -79,7 +79,7 @@ pub(crate) enum LogError {
     #[error(transparent)]
     Drive(#[from] DriveError),
     /// Written by a newer program: never skipped, never overwritten (PROTOCOLS 10).
-    #[error("written by a newer program: {0}")]
+    #[error("written by a newer release: {0}")]
     Newer(String),
 }
 
@@ -151,7 +151,7 @@ pub(crate) fn find_head(
     };
     let found = scan.search(HEAD_LEN)?;
     if found.is_none() && unread.load(Ordering::Relaxed) {
-        let error = "a log without a head, and without a record that can be read";
+        let error = "shard log has no valid head and no readable record";
         return Err(DriveError::Unreadable(error.to_owned()).into());
     }
     Ok(found.map(|found| {
@@ -195,7 +195,7 @@ fn decode_head(bytes: &[u8], drive: DriveId, key: ShardKey) -> Result<Option<u64
 }
 
 fn crc(bytes: &[u8]) -> u32 {
-    u32::try_from(checksum(CrcAlgorithm::Crc32Iscsi, bytes)).expect("a CRC of 32 bits")
+    u32::try_from(checksum(CrcAlgorithm::Crc32Iscsi, bytes)).expect("CRC32C fits in u32")
 }
 
 /// Writes a record and its payload at an offset.

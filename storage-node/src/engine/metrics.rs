@@ -25,15 +25,15 @@ pub(crate) struct Upkeep {
 fn progress() -> GaugeVec {
     let options = Opts::new(
         "enfilade_storage_node_scrub_progress_ratio",
-        "How much of what a drive holds is not due for scrub",
+        "Fraction of a drive's data that is not due for scrub",
     );
-    GaugeVec::new(options, &["drive"]).expect("the name is well formed")
+    GaugeVec::new(options, &["drive"]).expect("metric name is valid")
 }
 
 fn period() -> IntGauge {
     let name = "enfilade_storage_node_scrub_period_seconds";
-    let text = "Within which every shard is to be scrubbed";
-    IntGauge::new(name, text).expect("the name is well formed")
+    let text = "Target interval between scrubs of each shard";
+    IntGauge::new(name, text).expect("metric name is valid")
 }
 
 impl Default for Upkeep {
@@ -41,45 +41,45 @@ impl Default for Upkeep {
         Self {
             compactions: counter(
                 "enfilade_storage_node_compactions_total",
-                "Shard logs that were compacted",
+                "Shard log compactions completed",
             ),
             compacted: counter(
                 "enfilade_storage_node_compacted_bytes_total",
-                "Bytes that compaction copied",
+                "Bytes copied by compaction",
             ),
             reclaimed: counter(
                 "enfilade_storage_node_compaction_reclaimed_bytes_total",
-                "Bytes that compaction gave back",
+                "Bytes reclaimed by compaction",
             ),
             scrubbed: counter(
                 "enfilade_storage_node_scrubbed_bytes_total",
-                "Bytes that scrub read and verified",
+                "Bytes read and verified by scrub",
             ),
             scrub_faults: counter(
                 "enfilade_storage_node_scrub_faults_total",
-                "Corrupt fragments and damaged places that scrub found",
+                "Corrupt fragments and damaged log regions found by scrub",
             ),
             scrub_age: by_drive(
                 "enfilade_storage_node_scrub_oldest_seconds",
-                "Time since the shard of a drive that was not scrubbed for longest was",
+                "Time since the last scrub of a drive's least recently scrubbed shard",
             ),
             scrub_done: by_drive(
                 "enfilade_storage_node_scrub_round_age_seconds",
-                "Time since every shard of a drive was scrubbed; -1 before the first time",
+                "Age of a drive's last complete scrub; -1 until the first one completes",
             ),
             scrub_progress: progress(),
             scrub_period: period(),
             sampled: counter(
                 "enfilade_storage_node_decoded_blobs_total",
-                "Blobs that were decoded and compared with their records, by chance",
+                "Randomly sampled blobs decoded and verified against their records",
             ),
             sampled_wrong: counter(
                 "enfilade_storage_node_wrong_fragments_total",
-                "Fragments found by decoding to hold wrong bytes under right checksums",
+                "Silently corrupt fragments (valid checksums) detected by decoding",
             ),
             sampled_unclear: counter(
                 "enfilade_storage_node_wrong_blobs_total",
-                "Blobs that are not what was written, and of which no fragment can be blamed",
+                "Corrupt blobs in which the corrupt fragment could not be identified",
             ),
         }
     }

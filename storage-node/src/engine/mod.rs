@@ -313,7 +313,7 @@ impl Engine {
 
     fn fail_with(&self, reason: String) -> EngineError {
         let reason = self.failure.get_or_init(|| {
-            tracing::error!(drive = %self.id, reason, "the drive failed");
+            tracing::error!(drive = %self.id, reason, "drive failed; rejecting writes");
             reason
         });
         self.ended.cancel();
@@ -326,7 +326,9 @@ impl Engine {
             // When this fails too, the next opening may find the same index, and fail again.
             match self.drive.open(DAMAGED_INDEX, Open::New) {
                 Ok(_) | Err(DriveError::Exists(_)) => {}
-                Err(error) => tracing::warn!(drive = %self.id, %error, "no mark on the index"),
+                Err(error) => {
+                    tracing::warn!(drive = %self.id, %error, "failed to mark the index for rebuild")
+                }
             }
             self.fail_with(error.to_string())
         })

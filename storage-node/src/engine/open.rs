@@ -102,7 +102,7 @@ impl Engine {
                 continue;
             }
             let Some(key) = ShardKey::of_file(&name) else {
-                tracing::warn!(drive = %id, name, "a file that is no shard log; left alone");
+                tracing::warn!(drive = %id, name, "ignoring a file that is not a shard log");
                 continue;
             };
             let file = drive.open(&key.file(), Open::Existing)?;
@@ -123,14 +123,14 @@ impl Engine {
             let known = rows.shard(log)?.unwrap_or_default();
             if held.is_none() && !known.successor {
                 // Dropping one makes the index forget it first, durably.
-                tracing::error!(drive = %id, ?log, "a log is gone; what it held is to be rebuilt");
+                tracing::error!(drive = %id, ?log, "shard log is missing and must be rebuilt");
                 let epoch = known.epoch.max(known.fence);
                 let new = log.key.log(host.env.random.next_u64());
                 let (log, _) = begin_anew(drive.as_ref(), &rows, (id, new), epoch, base)?;
                 shards.insert(new.key, Shard::new(log));
             }
             // Else a crash came while it was compacted, or its successor was dropped.
-            tracing::info!(drive = %id, ?log, "forgetting a log that is not there");
+            tracing::info!(drive = %id, ?log, "removing index rows of an obsolete shard log");
             rows.clear_log(log)?;
         }
         let committer = host.committers.of(drive.file_system());
@@ -182,7 +182,7 @@ fn open_index(
     };
     let format = refuse_newer(drive)?;
     if marked || format == Format::Rotten {
-        tracing::warn!(drive = %id, "the index failed before; rebuilding it from the logs");
+        tracing::warn!(drive = %id, "index was marked corrupt; rebuilding it from the logs");
     }
     if marked || format != Format::Ours {
         RocksIndex::destroy(&folder)?;
@@ -201,7 +201,7 @@ fn open_index(
 pub(super) fn refuse_newer(drive: &dyn Drive) -> Result<Format, EngineOpenError> {
     match format::read(drive)? {
         Format::Newer(version) => Err(EngineOpenError::Newer(format!(
-            "written by a newer program: an index of version {version}"
+            "written by a newer release: an index of version {version}"
         ))),
         format => Ok(format),
     }
@@ -232,7 +232,7 @@ fn open_log(
     };
     let incarnation = head.incarnation;
     if !head.whole {
-        tracing::warn!(drive = %id, ?key, "restoring the head of a log");
+        tracing::warn!(drive = %id, ?key, "restoring a corrupt copy of the log head");
         write_record(file, 0, &encode_head(incarnation, id, key), &[])?;
         file.sync()?;
     }
@@ -245,9 +245,9 @@ fn open_log(
         return Ok(None);
     }
     if report.damaged > 0 {
-        tracing::error!(drive = %id, ?key, ?report, "a log is damaged below its synced end");
+        tracing::error!(drive = %id, ?key, ?report, "shard log has corrupt synced records");
     } else if report.cut > 0 {
-        tracing::info!(drive = %id, ?key, ?report, "cut what was never acked off a log");
+        tracing::info!(drive = %id, ?key, ?report, "truncated torn tail of shard log");
     }
     Ok(Some((log, report)))
 }
@@ -268,7 +268,7 @@ fn drop_unborn(
         drive.remove(&key.file())?;
         return Ok(drive.sync_folder(SHARDS)?);
     }
-    tracing::error!(drive = %id, ?key, len, "a log holds nothing that proves itself; set aside");
+    tracing::error!(drive = %id, ?key, len, "quarantining shard log without a valid head");
     drive.create_folder(SET_ASIDE)?;
     let (_, name) = key
         .file()

@@ -269,7 +269,7 @@ impl Engine {
         act: impl FnOnce(&Self) -> Result<T, EngineError> + Send + 'static,
     ) -> Result<T, EngineError> {
         let engine = Arc::clone(self);
-        let stopped = || EngineError::Failed("a worker of the drive stopped".to_owned());
+        let stopped = || EngineError::Failed("a blocking task of the drive was aborted".to_owned());
         sync::blocking(move || act(&engine))
             .await
             .ok_or_else(stopped)?
@@ -392,7 +392,7 @@ fn check(key: ShardKey, append: &Append) -> Result<(), EngineError> {
     if fragments.len() != payload.len() {
         let (headers, payload) = (fragments.len(), payload.len());
         return Err(EngineError::Invalid(format!(
-            "{payload} fragments, {headers} announced"
+            "received {payload} fragments, but the header declares {headers}"
         )));
     }
     for ((fragment, bytes), stripe) in fragments.iter().zip(payload).zip(*first_stripe..) {

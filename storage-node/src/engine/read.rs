@@ -159,7 +159,7 @@ impl Engine {
             engine.pulse.note(clock.now().saturating_sub(began));
             read
         });
-        let stopped = || FragmentFault::Drive("the reader stopped".to_owned());
+        let stopped = || FragmentFault::Drive("the read task was aborted".to_owned());
         read.await.ok_or_else(stopped)
     }
 
@@ -262,7 +262,7 @@ impl Engine {
         found.sort_unstable();
         found.dedup();
         let (key, fragments) = (log.key, found.len());
-        tracing::warn!(drive = %self.id, ?key, %blob, fragments, "corrupt fragments");
+        tracing::warn!(drive = %self.id, ?key, %blob, fragments, "detected corrupt fragments");
         let work = Work::Bad {
             incarnation: log.incarnation,
             blob,

@@ -109,7 +109,7 @@ pub(crate) enum RecordError {
     #[error("no valid record")]
     Invalid,
     /// Whole and valid, of a newer version of the format: never skipped (PROTOCOLS 10).
-    #[error("a record of version {0}, known here: {VERSION}")]
+    #[error("unsupported record version {0}; this release reads version {VERSION}")]
     Version(u16),
 }
 
@@ -294,7 +294,7 @@ pub(super) fn header_crc(incarnation: u64, offset: u64, header: &[u8]) -> u32 {
     digest.update(&incarnation.to_le_bytes());
     digest.update(&offset.to_le_bytes());
     digest.update(header);
-    u32::try_from(digest.finalize()).expect("a CRC of 32 bits")
+    u32::try_from(digest.finalize()).expect("CRC32C fits in u32")
 }
 
 fn size(len: u64) -> u32 {

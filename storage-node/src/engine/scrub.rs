@@ -39,7 +39,7 @@ pub enum ScrubError {
     #[error(transparent)]
     Engine(#[from] EngineError),
     /// The drive did not give the bytes: that is no rot. To be tried again later.
-    #[error("the log cannot be read: {0}")]
+    #[error("failed to read the shard log: {0}")]
     Unreadable(String),
 }
 
@@ -371,9 +371,9 @@ impl Walk {
             return Ok(());
         }
         let (log, count) = (self.log, self.count);
-        tracing::error!(drive = %engine.id, ?log, count, "the index lacks fragments of a log");
+        tracing::error!(drive = %engine.id, ?log, count, "index is missing logged fragments");
         engine.told(Err(IndexError(format!(
-            "it lacks {count} fragments that a log holds"
+            "missing {count} fragments that are present in a shard log"
         ))))
     }
 }
@@ -446,7 +446,7 @@ impl Engine {
         match self.compact(key).await {
             Ok(_) | Err(CompactError::Gone) => {}
             Err(error) => {
-                tracing::warn!(drive = %self.id, ?key, %error, "a damaged log is not healed");
+                tracing::warn!(drive = %self.id, ?key, %error, "failed to compact damaged log");
             }
         }
     }

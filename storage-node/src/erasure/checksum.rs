@@ -140,7 +140,7 @@ fn seeded(seed: FragmentSeed) -> Digest {
 fn continue_checksum(mut digest: Digest, block: u32, bytes: &[u8]) -> u32 {
     digest.update(&block.to_le_bytes());
     digest.update(bytes);
-    u32::try_from(digest.finalize()).expect("a CRC of 32 bits")
+    u32::try_from(digest.finalize()).expect("CRC32C fits in u32")
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ pub enum ErasureError {
         actual: usize,
     },
     /// The fragments hold no bytes.
-    #[error("fragments of no bytes")]
+    #[error("fragments are empty")]
     Empty,
     /// The fragments of one stripe differ in length.
     #[error("fragments of {expected} and of {actual} bytes in one stripe")]
@@ -61,7 +61,7 @@ pub enum ErasureError {
         index: usize,
     },
     /// A data fragment that a shortened stripe implies to be zero was given as its content.
-    #[error("fragment {index} of a shortened stripe is implied and holds nothing")]
+    #[error("fragment {index} of a shortened stripe is implicitly zero and not stored")]
     ImpliedFragment {
         /// The index given.
         index: usize,
@@ -73,7 +73,7 @@ pub enum ErasureError {
         index: usize,
     },
     /// The encoder from which the generator is read refused valid fragments: a bug, not bad input.
-    #[error("the encoder refused valid fragments")]
+    #[error("the encoder rejected valid fragments")]
     Encoder {
         /// What the encoder said.
         #[source]

@@ -137,7 +137,7 @@ impl FromStr for Kernel {
 #[non_exhaustive]
 pub enum KernelError {
     /// There is no such kernel.
-    #[error("there is no kernel '{name}'; this CPU runs {list}", list = runnable())]
+    #[error("unknown kernel '{name}'; this CPU supports {list}", list = runnable())]
     Unknown {
         /// The name given.
         name: String,
@@ -149,7 +149,7 @@ pub enum KernelError {
         kernel: Kernel,
     },
     /// A codec was made with another kernel before.
-    #[error("the process uses the kernel {kernel} already")]
+    #[error("the process already uses the kernel {kernel}")]
     TooLate {
         /// The kernel in use.
         kernel: Kernel,

@@ -143,7 +143,12 @@ fn a_drive_that_is_moved_is_absent_and_still_the_same() {
     assert!(drive.absence().unwrap().contains("old"));
     // Another one in its place is not written to.
     drop(FileDrive::format(&old, &block(6)).unwrap());
-    assert!(drive.absence().unwrap().contains("not there any more"));
+    assert!(
+        drive
+            .absence()
+            .unwrap()
+            .contains("unmounted, moved or removed")
+    );
     drive.create_folder("shards").unwrap();
     drive.open("shards/1-0.log", Open::New).unwrap();
     assert!(new.join("shards/1-0.log").exists() && !old.join("shards").exists());

@@ -86,7 +86,7 @@ impl Mirror {
         if let Some(mirror) = mirror {
             mirror
                 .make(id, change)
-                .expect("the folder of a volatile drive takes what is written to it");
+                .expect("mirror directory of the volatile drive is writable");
         }
     }
 
@@ -111,7 +111,7 @@ impl Mirror {
             let new = mirror.folder.join("names.new");
             fs::write(&new, lines.collect::<String>())
                 .and_then(|()| fs::rename(&new, mirror.folder.join("names")))
-                .expect("the folder of a volatile drive takes what is written to it");
+                .expect("mirror directory of the volatile drive is writable");
         }
     }
 }

@@ -277,7 +277,7 @@ impl OpenLog {
                 let new = &fragments[(stripe - first_stripe) as usize];
                 if old.get((run.skip + index) as usize) != Some(new) {
                     return Err(EngineError::Invalid(format!(
-                        "stripe {stripe} of blob {blob} is here with other bytes"
+                        "stripe {stripe} of blob {blob} already exists with different content"
                     )));
                 }
                 same += 1;

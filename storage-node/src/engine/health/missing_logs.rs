@@ -254,7 +254,7 @@ impl Engine {
             return Ok(false);
         }
         self.order(key, Work::Lost(epoch)).await?;
-        tracing::error!(drive = %self.id, ?key, "a log is gone; what it held is to be rebuilt");
+        tracing::error!(drive = %self.id, ?key, "shard log is missing and must be rebuilt");
         Ok(true)
     }
 
@@ -319,7 +319,7 @@ impl Engine {
             }
             error => self.fail_with(error.to_string()),
         })?;
-        tracing::error!(drive = %self.id, ?key, "a log is gone; what it held is to be rebuilt");
+        tracing::error!(drive = %self.id, ?key, "shard log is missing and must be rebuilt");
         if let Some(shard) = self.shard(key, true) {
             lock(&shard.unpunched).clear();
             shard.publish(log);

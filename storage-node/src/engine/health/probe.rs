@@ -45,7 +45,7 @@ impl Engine {
                 ));
             }
             Err(SuperblockError::Missing) => {
-                return Probe::Gone("the superblock is not there any more".to_owned());
+                return Probe::Gone("the superblock is missing".to_owned());
             }
             Err(SuperblockError::Drive(error)) if error.lacks_descriptors() => return Probe::There,
             Err(error) => {
@@ -58,7 +58,7 @@ impl Engine {
                 Ok(()) | Err(DriveError::NoSpace) => {}
                 Err(error) if error.lacks_descriptors() => {}
                 Err(error) => {
-                    self.fail_with(format!("write to try the drive: {error}"));
+                    self.fail_with(format!("health probe write: {error}"));
                     return Probe::There;
                 }
             }
@@ -67,7 +67,9 @@ impl Engine {
         let errors = self.pulse.read_errors();
         if errors >= READ_ERRORS_MAX {
             let last = self.pulse.last_error();
-            self.fail_with(format!("{errors} places cannot be read, the last: {last}"));
+            self.fail_with(format!(
+                "{errors} locations are unreadable; last error: {last}"
+            ));
         }
         Probe::There
     }
@@ -81,7 +83,7 @@ impl Engine {
         file: &'a dyn DriveFile,
     ) -> impl DriveFile + 'a {
         LenientFile::new(file, move |offset, error: &str| {
-            tracing::warn!(drive = %self.id, ?key, offset, error, "bytes of a log cannot be read");
+            tracing::warn!(drive = %self.id, ?key, offset, error, "unreadable block in shard log");
             self.pulse.place_lost(key, offset, error) < READ_ERRORS_MAX
         })
     }

@@ -31,7 +31,7 @@ impl Writer {
     /// Takes outcomes until so many batches are left.
     fn settle(&mut self, left: usize) -> Result<(), IndexError> {
         while self.open > left {
-            let stopped = || IndexError("the writer stopped".to_owned());
+            let stopped = || IndexError("the index writer thread stopped".to_owned());
             let outcome = self.outcomes.recv().map_err(|_| stopped())?;
             self.open -= 1;
             outcome?;
@@ -110,7 +110,7 @@ impl Index for WriteBehind<'_, '_> {
         };
         writer.settle(BATCHES_MAX)?;
         writer.open += 1;
-        let stopped = || IndexError("the writer stopped".to_owned());
+        let stopped = || IndexError("the index writer thread stopped".to_owned());
         writer.batches.send(batch).map_err(|_| stopped())
     }
 

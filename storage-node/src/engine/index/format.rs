@@ -75,7 +75,7 @@ fn decode(bytes: &[u8]) -> Format {
 }
 
 fn crc(bytes: &[u8]) -> u32 {
-    u32::try_from(checksum(CrcAlgorithm::Crc32Iscsi, bytes)).expect("a CRC of 32 bits")
+    u32::try_from(checksum(CrcAlgorithm::Crc32Iscsi, bytes)).expect("CRC32C fits in u32")
 }
 
 #[cfg(test)]

@@ -47,7 +47,7 @@ impl RocksIndex {
             if !is_damage(&error) {
                 return Err(error);
             }
-            tracing::warn!(?folder, %error, "the index is damaged; it is built from the logs");
+            tracing::warn!(?folder, %error, "index is corrupt; rebuilding it from the logs");
             DB::destroy(&Options::default(), folder)?;
             Self::try_open(folder, memory)
         });

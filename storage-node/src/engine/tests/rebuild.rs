@@ -274,7 +274,7 @@ async fn an_index_of_a_newer_program_is_refused_and_left_as_it_is() {
         let Some(EngineOpenError::Newer(text)) = error else {
             panic!("{error:?}")
         };
-        assert_eq!(text, "written by a newer program: an index of version 3");
+        assert_eq!(text, "written by a newer release: an index of version 3");
     }
     assert_eq!(files(), before);
 }
@@ -307,6 +307,6 @@ async fn a_record_of_a_newer_program_stops_the_drive_and_stays() {
     let Err(EngineOpenError::Newer(text)) = opened else {
         panic!("it opened")
     };
-    assert!(text.contains("a record of version 2"), "{text}");
+    assert!(text.contains("unsupported record version 2"), "{text}");
     assert_eq!(rig.drive.content(&file), before);
 }

@@ -102,7 +102,12 @@ async fn an_index_that_lost_a_fragment_fails_and_is_built_anew() {
         rig.engine.scrub(shard).await,
         Err(ScrubError::Engine(_))
     ));
-    assert!(rig.engine.failure().unwrap().contains("lacks 4 fragments"));
+    assert!(
+        rig.engine
+            .failure()
+            .unwrap()
+            .contains("missing 4 fragments")
+    );
     rig.reopen_without_index().await;
     assert_eq!(rig.read(shard, 2, 0).await, Ok(fragment(2, 0)));
 }
