@@ -16,13 +16,10 @@ groups:
             failures the cluster tolerates.
           runbook_url: docs/operations/alerts.md#enfiladeprocessdown
 
-      # The last term catches a counter that first appears with a nonzero value.
       - alert: EnfiladeWorkerUnhealthy
         expr: >-
           enfilade_cluster_worker_up == 0
           or increase(enfilade_cluster_worker_panics_total[15m]) > 0
-          or (enfilade_cluster_worker_panics_total > 0
-          unless enfilade_cluster_worker_panics_total offset 15m)
         labels:
           severity: warning
         annotations:
