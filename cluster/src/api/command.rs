@@ -307,16 +307,16 @@ pub enum KeyReply {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// A condition does not hold (412).
-    #[error("a condition on the key does not hold")]
+    #[error("a precondition on the key failed")]
     PreconditionFailed,
     /// `If-Match` on a key that has no object (404).
-    #[error("there is no such key")]
+    #[error("the key does not exist")]
     NoSuchKey,
     /// No such upload: never created, aborted, or completed more than 7 days ago (404).
-    #[error("there is no such upload")]
+    #[error("the multipart upload does not exist")]
     NoSuchUpload,
     /// A part that was named is missing or has another ETag or checksum (400).
-    #[error("part {0} is missing or is not the one named")]
+    #[error("part {0} is missing, or its ETag or checksum does not match")]
     InvalidPart(u16),
     /// The parts are not named in ascending order, or none is (400).
     #[error("the parts are not in ascending order")]
@@ -331,7 +331,7 @@ pub enum Refusal {
     #[error("the blob was condemned")]
     BlobCondemned,
     /// The blob is already referenced by another record: a defect of the proposer (500).
-    #[error("the blob is referenced already")]
+    #[error("the blob is already referenced")]
     BlobReferenced,
     /// The deadline has passed: the command was not and will not be applied (503).
     #[error("the request's deadline has passed")]
@@ -340,7 +340,7 @@ pub enum Refusal {
     #[error("the bucket is being deleted")]
     BucketFenced,
     /// The gateway acted on an older revision of the bucket: refresh and repeat with a new id.
-    #[error("the bucket's settings are newer: revision {0}")]
+    #[error("stale bucket settings: the current revision is {0}")]
     StaleRevision(u64),
     /// The key lies outside the partition's range, or the epoch is older than the range's: refresh
     /// the route and repeat.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
-pub enum Room {
+pub enum FillLevel {
     /// Enough for everything.
     #[default]
     Ample,
@@ -17,7 +17,10 @@ pub enum Room {
     Full,
 }
 
-impl Room {
+/// The former name of [`FillLevel`].
+pub use self::FillLevel as Room;
+
+impl FillLevel {
     /// From so many percent in use on it is [`Room::Tight`].
     pub const TIGHT_PERCENT: u64 = 85;
     /// From so many percent in use on it is [`Room::Full`].
@@ -57,7 +60,7 @@ pub struct DeviceStatus {
     /// Of those, bytes that are still there: fewer when there was none left.
     pub reserved: u64,
     /// What follows for writes.
-    pub room: Room,
+    pub room: FillLevel,
     /// Why the replicas of the process do not run; empty when they do.
     pub failure: String,
 }
@@ -68,17 +71,17 @@ mod tests {
 
     #[test]
     fn room_ends_at_its_limits_and_comes_back_a_little_below_them() {
-        let mut room = Room::default();
+        let mut room = FillLevel::default();
         let steps = [
-            (84, Room::Ample),
-            (85, Room::Tight),
-            (84, Room::Tight),
-            (82, Room::Ample),
-            (90, Room::Full),
-            (88, Room::Full),
-            (87, Room::Tight),
-            (95, Room::Full),
-            (10, Room::Ample),
+            (84, FillLevel::Ample),
+            (85, FillLevel::Tight),
+            (84, FillLevel::Tight),
+            (82, FillLevel::Ample),
+            (90, FillLevel::Full),
+            (88, FillLevel::Full),
+            (87, FillLevel::Tight),
+            (95, FillLevel::Full),
+            (10, FillLevel::Ample),
         ];
         for (percent, then) in steps {
             room = room.after(percent);

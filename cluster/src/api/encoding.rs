@@ -16,13 +16,13 @@ pub const VERSION: u8 = version(Format::Encoding, Level::FIRST);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EncodingError {
     /// No bytes at all.
-    #[error("{what}: empty")]
+    #[error("failed to decode {what}: empty input")]
     Empty {
         /// The type that was expected.
         what: &'static str,
     },
     /// Written by a newer (or unknown) version of this program.
-    #[error("{what}: version {version} is not known here (known: {VERSION})")]
+    #[error("failed to decode {what}: unsupported version {version} (supported: {VERSION})")]
     Version {
         /// The type that was expected.
         what: &'static str,
@@ -30,7 +30,7 @@ pub enum EncodingError {
         version: u8,
     },
     /// Not a value of this type.
-    #[error("{what}: {reason}")]
+    #[error("failed to decode {what}: {reason}")]
     Malformed {
         /// The type that was expected.
         what: &'static str,
@@ -45,7 +45,7 @@ pub enum EncodingError {
 /// Never for the types of this crate: they hold no sequences of unknown length and no types that
 /// postcard cannot write.
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_extend(value, vec![VERSION]).expect("every encoded type is plain data")
+    postcard::to_extend(value, vec![VERSION]).expect("postcard can serialize every encoded type")
 }
 
 /// Decodes what [`encode`] wrote. Trailing bytes are an error.

@@ -37,7 +37,7 @@ pub enum MetadataError {
     Undecodable(String),
     /// The cluster was restored, and is only read until an operator has ended that (PROTOCOLS 9):
     /// answer 503.
-    #[error("the cluster recovers from a restore: it is read, and not written to")]
+    #[error("the cluster is read-only while it recovers from a restore")]
     Recovering,
 }
 

@@ -17,9 +17,9 @@ pub struct Heartbeat {
     /// The enclosure.
     pub enclosure: EnclosureId,
     /// Its drives.
-    pub drives: Vec<DriveBeat>,
+    pub drives: Vec<DriveHeartbeat>,
     /// Its shards of volumes that are not yet sealed.
-    pub shards: Vec<ShardBeat>,
+    pub shards: Vec<ShardHeartbeat>,
     /// Whether it is about to stop, or its data port is unreachable: its volumes are to be taken
     /// out of service (PROTOCOLS 14).
     pub leaves: bool,
@@ -27,7 +27,7 @@ pub struct Heartbeat {
 
 /// The condition of one drive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DriveBeat {
+pub struct DriveHeartbeat {
     /// The drive.
     pub drive: DriveId,
     /// Its condition.
@@ -44,10 +44,13 @@ pub struct DriveBeat {
     /// (PROTOCOLS 26). At most [`TEXT_MAX`] bytes.
     pub twin: String,
     /// How far its scrub is; none while it is not served.
-    pub scrub: Option<ScrubBeat>,
+    pub scrub: Option<ScrubSummary>,
 }
 
-impl DriveBeat {
+/// The former name of [`DriveHeartbeat`].
+pub type DriveBeat = DriveHeartbeat;
+
+impl DriveHeartbeat {
     /// A drive of which there is nothing else to say.
     pub const fn new(drive: DriveId, state: DriveState, capacity: u64, used: u64) -> Self {
         Self {
@@ -68,7 +71,7 @@ pub const TEXT_MAX: usize = 400;
 
 /// How far the scrub of a drive is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct ScrubBeat {
+pub struct ScrubSummary {
     /// Within which every shard is to be scrubbed, in seconds.
     pub period_s: u64,
     /// How long ago every shard had been scrubbed, in seconds that the drive was served; none: it
@@ -79,12 +82,15 @@ pub struct ScrubBeat {
     /// How much of what it holds is not due for scrub, in percent; 100 when it holds nothing.
     pub percent: u8,
     /// What samples have shown.
-    pub samples: SampleBeat,
+    pub samples: SampleSummary,
 }
+
+/// The former name of [`ScrubSummary`].
+pub type ScrubBeat = ScrubSummary;
 
 /// What decoding blobs of a drive, by chance, has shown since its node runs (PROTOCOLS 18).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct SampleBeat {
+pub struct SampleSummary {
     /// Blobs that were decoded and compared with their records.
     pub blobs: u64,
     /// Fragments, on whichever drives, that held wrong bytes under right checksums.
@@ -92,6 +98,9 @@ pub struct SampleBeat {
     /// Blobs that are not what was written, and of which no fragment can be blamed.
     pub unclear: u64,
 }
+
+/// The former name of [`SampleSummary`].
+pub type SampleBeat = SampleSummary;
 
 /// What a node said last of one drive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,12 +110,12 @@ pub struct DriveReport {
     /// How long ago.
     pub age: Duration,
     /// What it said.
-    pub beat: DriveBeat,
+    pub beat: DriveHeartbeat,
 }
 
 /// The state of one shard.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ShardBeat {
+pub struct ShardHeartbeat {
     /// The volume.
     pub volume: VolumeId,
     /// The member index.
@@ -116,6 +125,9 @@ pub struct ShardBeat {
     /// Bytes of its log.
     pub bytes: u64,
 }
+
+/// The former name of [`ShardHeartbeat`].
+pub type ShardBeat = ShardHeartbeat;
 
 /// What the root leader answers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,7 +140,7 @@ pub struct HeartbeatReply {
 
 /// A sign of life of a gateway that reads, with the age of its oldest read (PROTOCOLS 20).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GatewayBeat {
+pub struct GatewayHeartbeat {
     /// The cluster that the gateway belongs to.
     pub cluster: ClusterId,
     /// Its incarnation.
@@ -138,3 +150,6 @@ pub struct GatewayBeat {
     /// How long ago its oldest read that still runs began; none: no read runs.
     pub oldest_read: Option<Duration>,
 }
+
+/// The former name of [`GatewayHeartbeat`].
+pub type GatewayBeat = GatewayHeartbeat;

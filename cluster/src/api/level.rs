@@ -73,7 +73,7 @@ pub const fn version(format: Format, _level: Level) -> u8 {
 pub enum LevelError {
     /// It is too early: nothing was proposed, sent or written.
     #[error(
-        "{what} comes with level {since}, and the cluster is at level {cluster}: upgrade all \
+        "{what} requires level {since}, but the cluster is at level {cluster}: upgrade all \
          processes, then run `enfilade upgrade finish`"
     )]
     TooEarly {
@@ -86,8 +86,8 @@ pub enum LevelError {
     },
     /// The process is too old for the cluster: it takes no part before it is upgraded.
     #[error(
-        "the cluster is at level {cluster}, and this program can do level {newest} at most: \
-         install the release that the other processes run, and start it again"
+        "the cluster is at level {cluster}, but this binary supports at most level {newest}: \
+         install the release that the other processes run, and restart"
     )]
     Outdated {
         /// The cluster's.

@@ -3,11 +3,12 @@
 //! For tests of the crates above. Linearizable, because one lock holds everything; durable not at
 //! all.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use enfilade_placement::{EnclosureId, Epoch, PartitionId, RequestId};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::Result;
@@ -15,7 +16,7 @@ use super::command::{GroupTime, PartitionCommand, PartitionEnvelope};
 use super::error::MetadataError;
 use super::heartbeat::HeartbeatReply;
 use super::query::{GroupStatus, Usage};
-use super::root::{Birth, RootCommand, RootEnvelope};
+use super::root::{BootstrapParams, RootCommand, RootEnvelope};
 use super::split::Split;
 use super::watch::WatchQuery;
 use crate::call::{Answer, Call};
@@ -23,7 +24,7 @@ use crate::client::{Client, ClientSettings, Transport};
 use crate::env::Env;
 use crate::partition::{self, GARBAGE_GRACE_MS};
 use crate::root;
-use crate::root::watch::Told;
+use crate::root::watch::ChangeHistory;
 use crate::rows::{MemoryRows, Rows, RowsError, Txn};
 use crate::server::read::{self, ReadSettings};
 use crate::server::reports::heartbeats::Beats;
@@ -36,7 +37,7 @@ pub struct MemoryGroups {
     rows: Mutex<MemoryRows>,
     beats: Beats,
     revision: watch::Sender<u64>,
-    told: Mutex<Told>,
+    told: Mutex<ChangeHistory>,
 }
 
 /// The one replica there is.
@@ -48,7 +49,7 @@ impl MemoryMetadata {
     ///
     /// # Panics
     /// When the birth is refused: a defect of the test that asks for it.
-    pub fn born(birth: Birth, env: Env) -> Self {
+    pub fn born(birth: BootstrapParams, env: Env) -> Self {
         let groups = MemoryGroups {
             rows: Mutex::default(),
             beats: Beats::default(),
@@ -63,8 +64,8 @@ impl MemoryMetadata {
             deadline,
             command,
         });
-        born.expect("rows in memory can be read")
-            .expect("a new cluster can be born");
+        born.expect("in-memory rows are always readable")
+            .expect("a new cluster accepts the bootstrap command");
         Self::new(groups, env, ClientSettings::default())
     }
 
@@ -75,7 +76,7 @@ impl MemoryMetadata {
     pub fn advance(&self, elapsed: Duration) {
         self.transport
             .advance(elapsed)
-            .expect("rows in memory can be read");
+            .expect("in-memory rows are always readable");
         // Deadlines must follow time at once.
         self.forget_times();
     }
@@ -115,16 +116,12 @@ fn carry_out(txn: &mut Txn<'_>, split: &Split) -> std::result::Result<(), RowsEr
 }
 
 impl MemoryGroups {
-    fn rows(&self) -> MutexGuard<'_, MemoryRows> {
-        self.rows.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Applies through a transaction and commits.
     fn commit<R>(
         &self,
         apply: impl FnOnce(&mut Txn<'_>) -> std::result::Result<R, RowsError>,
     ) -> Result<R> {
-        let mut rows = self.rows();
+        let mut rows = self.rows.lock();
         let mut txn = Txn::new(&*rows);
         let applied = apply(&mut txn).map_err(read::failed)?;
         let writes = txn.into_writes();
@@ -150,7 +147,7 @@ impl MemoryGroups {
 
     fn advance(&self, elapsed: Duration) -> Result<()> {
         let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
-        let partitions = root::read::view(&*self.rows())
+        let partitions = root::read::view(&*self.rows.lock())
             .map_err(read::failed)?
             .partitions;
         let request = RequestId::new(0);
@@ -186,15 +183,15 @@ impl MemoryGroups {
         // Whether it is newer or the time has passed: the view as it then is.
         let newer = revision.wait_for(|now| *now > query.since);
         let _ = tokio::time::timeout(query.wait, newer).await;
-        let rows = self.rows();
+        let rows = self.rows.lock();
         let view = Arc::new(root::read::view(&*rows).map_err(read::failed)?);
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = self.told.lock();
         told.see(&view);
         Ok(Answer::News(told.news(&view, query.have, view.time)))
     }
 
     fn groups(&self) -> Result<Vec<GroupStatus>> {
-        let rows = self.rows();
+        let rows = self.rows.lock();
         let view = root::read::view(&*rows).map_err(read::failed)?;
         let status = |group: PartitionId, epoch: Epoch| GroupStatus {
             group,
@@ -251,10 +248,10 @@ impl Transport for MemoryGroups {
                 let settings = ReadSettings {
                     garbage_grace_ms: GARBAGE_GRACE_MS,
                 };
-                let rows = self.rows();
+                let rows = self.rows.lock();
                 let rows: &dyn Rows = &*rows;
                 let answer = read::answer(rows, settings, call)?.ok_or_else(|| {
-                    MetadataError::Invalid(format!("{} is not a question", call.name()))
+                    MetadataError::Invalid(format!("{} is not a read request", call.name()))
                 })?;
                 Ok(match call {
                     Call::AllVolumes { .. } => self.beats.measured(answer),

@@ -44,10 +44,10 @@ use enfilade_placement::{
 use command::{Outcome, WriteRequest};
 use error::MetadataError;
 use garbage::{GarbageAck, GarbageEntry, GarbageQuery};
-use heartbeat::{DriveReport, GatewayBeat, Heartbeat, HeartbeatReply};
+use heartbeat::{DriveReport, GatewayHeartbeat, Heartbeat, HeartbeatReply};
 use key::{ObjectKey, RowPrefix};
 use query::{
-    BlobAt, Found, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
+    BlobAt, FetchedObject, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
     UploadsQuery, Usage, VersionsPage, VersionsQuery,
 };
 use record::{Blob, VersionId};
@@ -76,7 +76,11 @@ pub trait MetadataClient: Send + Sync + 'static {
 
     /// The record of an object: of its current version, or of the one named. `None` when there is
     /// none. A delete marker is returned as a record of its own kind.
-    async fn object(&self, at: &ObjectKey, version: Option<VersionId>) -> Result<Option<Found>>;
+    async fn object(
+        &self,
+        at: &ObjectKey,
+        version: Option<VersionId>,
+    ) -> Result<Option<FetchedObject>>;
 
     /// The blobs of a record whose content is kept in rows of its own, from the one that holds
     /// byte `offset` of the object; at most `limit`, empty past the end. Also of a version that is
@@ -157,7 +161,7 @@ pub trait MetadataClient: Send + Sync + 'static {
 
     /// Tells the root leader that a gateway lives, and of the oldest read that it runs. Kept in its
     /// memory.
-    async fn gateway_beat(&self, beat: GatewayBeat) -> Result<()>;
+    async fn gateway_beat(&self, beat: GatewayHeartbeat) -> Result<()>;
 
     /// What nodes said last of the drives that they have or look for, as the root leader heard it:
     /// of one drive several may have said something, of others nobody since the leader is one.
@@ -176,7 +180,7 @@ pub trait MetadataClient: Send + Sync + 'static {
     /// (PROTOCOLS 9). [`MetadataError::Invalid`] when the replica that began it knows it no more:
     /// the group is to be begun anew, under another id.
     async fn export(&self, _query: ExportQuery) -> Result<ExportPart> {
-        Err(MetadataError::Invalid("no rows are given out".to_owned()))
+        Err(MetadataError::Invalid("export is not supported".to_owned()))
     }
 
     /// Shards that nodes have found since the cluster was restored, with their drives, in order.

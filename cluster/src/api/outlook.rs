@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use enfilade_placement::plan::MOVE_LIMIT_PERCENT;
 use enfilade_placement::{DriveId, Volume, VolumeId};
 
-use super::heartbeat::DriveBeat;
+use super::heartbeat::DriveHeartbeat;
 use super::moves::Intent;
 use super::root::RootView;
 
 /// How things will be when what is under way is done.
 #[derive(Debug, Clone, Default)]
-pub struct Outlook {
+pub struct MoveForecast {
     /// Where members are on their way to.
     targets: BTreeMap<(VolumeId, u8), DriveId>,
     /// Bytes in use on drives, as last heard, and those of shard logs among them; none of these
@@ -23,16 +23,19 @@ pub struct Outlook {
     grain: u64,
 }
 
-impl Outlook {
+/// The former name of [`MoveForecast`].
+pub type Outlook = MoveForecast;
+
+impl MoveForecast {
     /// From what nodes said of their drives; intents that do not go on are none.
     pub fn new<'a>(
         view: &RootView,
         goes_on: impl Fn(&Intent) -> bool,
-        drives: impl IntoIterator<Item = &'a DriveBeat>,
+        drives: impl IntoIterator<Item = &'a DriveHeartbeat>,
     ) -> Self {
         let intents = view.moves.intents.iter().filter(|one| goes_on(one));
         let drives = drives.into_iter();
-        let logs = |drive: &DriveBeat| {
+        let logs = |drive: &DriveHeartbeat| {
             let percent = drive.capacity / 100;
             let shard = view.volume_target.clamp(2 * percent, 10 * percent);
             let fits = drive.used.saturating_add(shard) <= percent * MOVE_LIMIT_PERCENT;

@@ -14,13 +14,16 @@ pub const PAGE_MAX: u32 = 1000;
 
 /// A record, with its bytes when it is one inline blob.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Found {
+pub struct FetchedObject {
     /// The record.
     pub record: ObjectRecord,
     /// The object's bytes, when its content is exactly one inline blob; else empty.
     #[serde(with = "bytes_field")]
     pub inline: Bytes,
 }
+
+/// The former name of [`FetchedObject`].
+pub type Found = FetchedObject;
 
 /// A blob of an object, and where its bytes begin in it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

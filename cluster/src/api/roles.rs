@@ -37,7 +37,7 @@ impl fmt::Display for Role {
 
 /// A sign of life of a metadata service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MetaBeat {
+pub struct MetaHeartbeat {
     /// The cluster that it belongs to.
     pub cluster: ClusterId,
     /// Its incarnation.
@@ -47,6 +47,9 @@ pub struct MetaBeat {
     /// Its device; none: it has not been looked at yet, or metadata is kept in memory.
     pub device: Option<DeviceStatus>,
 }
+
+/// The former name of [`MetaHeartbeat`].
+pub type MetaBeat = MetaHeartbeat;
 
 /// What the root leader heard last of a role.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,12 +84,12 @@ pub fn behind(
         !heard.any(|report| report.role == *role)
     });
     let silent = silent.map(|role| {
-        format!("{role} is silent: start it with a new release, or give the enclosure up")
+        format!("{role} is silent: start it with a new release, or mark the enclosure out")
     });
     let old = reports.iter().filter(heard);
     let old = old.filter(|report| report.newest < level).map(|report| {
         let (role, newest) = (report.role, report.newest);
-        format!("{role} can do level {newest} at most: install a new release there")
+        format!("{role} supports at most level {newest}: install a new release there")
     });
     silent.chain(old).collect()
 }
@@ -173,8 +176,8 @@ mod tests {
         assert_eq!(found.lines().count(), 3, "{found}");
         for part in [
             "the node of enclosure 3 is silent",
-            "the node of enclosure 2 can do level 1",
-            "gateway 00000000000000000000000000000007 can do level 1",
+            "the node of enclosure 2 supports at most level 1",
+            "gateway 00000000000000000000000000000007 supports at most level 1",
         ] {
             assert!(found.contains(part), "{part}: {found}");
         }

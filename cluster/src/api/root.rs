@@ -33,7 +33,7 @@ pub struct RootEnvelope {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RootCommand {
     /// The birth of a cluster (PROTOCOLS 10); refused when it has been born.
-    Init(Birth),
+    Init(BootstrapParams),
     /// Enters an enclosure, at the end of its chain. Made again with the same request id, or by the
     /// same enclosure with new addresses, it answers the same id.
     JoinEnclosure {
@@ -370,7 +370,7 @@ impl RootCommand {
 
 /// What a cluster is born with.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Birth {
+pub struct BootstrapParams {
     /// Its id.
     pub cluster: ClusterId,
     /// Its erasure code for new volumes.
@@ -382,6 +382,9 @@ pub struct Birth {
     /// The replicas of the first partition, and the enclosures that they are in.
     pub replicas: Vec<EnclosureId>,
 }
+
+/// The former name of [`BootstrapParams`].
+pub type Birth = BootstrapParams;
 
 /// Where an enclosure's services listen, each `host:port` or empty.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -420,10 +423,10 @@ pub enum RootReply {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum RootRefusal {
     /// The cluster was born already.
-    #[error("the cluster exists already: {0}")]
+    #[error("the cluster already exists: {0}")]
     Born(ClusterId),
     /// The cluster was not born yet.
-    #[error("the cluster was not initialised")]
+    #[error("the cluster is not initialised")]
     NotBorn,
     /// The deadline has passed.
     #[error("the request's deadline has passed")]
@@ -448,16 +451,16 @@ pub enum RootRefusal {
         offered: Generation,
     },
     /// The members do not fit the profile or the topology.
-    #[error("unfit members: {0}")]
+    #[error("invalid volume members: {0}")]
     UnfitMembers(String),
     /// The bucket exists already.
-    #[error("the bucket exists already")]
+    #[error("the bucket already exists")]
     BucketExists(Bucket),
     /// The bucket is not empty.
     #[error("the bucket is not empty")]
     BucketNotEmpty,
     /// The bucket is in the midst of another change, or its revision is another.
-    #[error("the bucket is being changed")]
+    #[error("another change to the bucket is in progress")]
     BucketBusy,
     /// The drive works, and is not given up.
     #[error("drive {0} is in service: take it out first")]
@@ -472,15 +475,15 @@ pub enum RootRefusal {
     #[error("{0}")]
     Unfit(String),
     /// It was removed for good.
-    #[error("{0} was removed from the cluster for good: add it anew, with another id")]
+    #[error("{0} was permanently removed from the cluster: add it again with a new id")]
     Removed(String),
     /// The replicas cannot be those, or are no longer those that the proposer knew.
-    #[error("unfit replicas: {0}")]
+    #[error("invalid replica change: {0}")]
     UnfitReplicas(String),
     /// The cluster was restored, and is only read until an operator has ended that (PROTOCOLS 9).
     #[error(
-        "the cluster recovers from a restore: it is read, and not changed, until `enfilade meta \
-         restore finish`"
+        "the cluster is read-only while it recovers from a restore: run `enfilade meta restore \
+         finish` to end the recovery"
     )]
     Recovering,
 }

@@ -26,7 +26,7 @@ pub struct WatchQuery {
 
 /// The answer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum RootNews {
+pub enum RootUpdate {
     /// What the process has is the newest; the group's time.
     Same(GroupTime),
     /// What has changed since.
@@ -35,8 +35,14 @@ pub enum RootNews {
     Whole(RootView),
 }
 
+/// The former name of [`RootUpdate`].
+pub use self::RootUpdate as RootNews;
+
 /// New values by name; none: it is gone.
-pub type Changed<K, V> = Vec<(K, Option<V>)>;
+pub type MapDelta<K, V> = Vec<(K, Option<V>)>;
+
+/// The former name of [`MapDelta`].
+pub type Changed<K, V> = MapDelta<K, V>;
 
 /// What leads from one root state to a newer one.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -44,20 +50,20 @@ pub struct RootChanges {
     /// The new state but for what follows, of which there may be many.
     pub head: RootView,
     /// Enclosures.
-    pub enclosures: Changed<EnclosureId, Enclosure>,
+    pub enclosures: MapDelta<EnclosureId, Enclosure>,
     /// Drives.
-    pub drives: Changed<DriveId, Drive>,
+    pub drives: MapDelta<DriveId, Drive>,
     /// Volumes that are open, suspended or sealing.
-    pub volumes: Changed<VolumeId, Volume>,
+    pub volumes: MapDelta<VolumeId, Volume>,
     /// Buckets by name.
-    pub buckets: Changed<String, Bucket>,
+    pub buckets: MapDelta<String, Bucket>,
     /// Partitions.
-    pub partitions: Changed<PartitionId, Partition>,
+    pub partitions: MapDelta<PartitionId, Partition>,
     /// Intents by volume and member.
-    pub intents: Changed<(VolumeId, u8), Intent>,
+    pub intents: MapDelta<(VolumeId, u8), Intent>,
 }
 
-impl RootNews {
+impl RootUpdate {
     /// The newest state, of what the process had when it asked. None when the answer does not fit
     /// to that.
     pub fn view(self, had: Option<&RootView>) -> Option<RootView> {
@@ -95,7 +101,7 @@ pub(crate) fn by_shard(intents: &[Intent]) -> BTreeMap<(VolumeId, u8), Intent> {
 
 fn changed<K: Ord + Clone, V: Clone>(
     old: &BTreeMap<K, V>,
-    changes: Changed<K, V>,
+    changes: MapDelta<K, V>,
 ) -> BTreeMap<K, V> {
     let mut new = old.clone();
     for (name, value) in changes {

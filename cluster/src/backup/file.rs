@@ -40,7 +40,7 @@ fn checksum(number: u64, body: &[u8]) -> u32 {
     let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
     digest.update(&number.to_be_bytes());
     digest.update(body);
-    u32::try_from(digest.finalize() & u64::from(u32::MAX)).expect("masked")
+    u32::try_from(digest.finalize() & u64::from(u32::MAX)).expect("the value is masked to 32 bits")
 }
 
 impl Writer {
@@ -76,7 +76,7 @@ impl Writer {
         let body = encode(value);
         let len = u32::try_from(body.len()).ok();
         let len = len.filter(|len| *len <= FRAME_BYTES_MAX).ok_or_else(|| {
-            let text = format!("a frame of {} bytes", body.len());
+            let text = format!("frame of {} bytes exceeds the size limit", body.len());
             BackupError::io(&self.path)(io::Error::other(text))
         })?;
         self.write(&len.to_be_bytes())?;
@@ -120,7 +120,7 @@ impl Reader {
         let mut magic = [0; 8];
         reader.fill(&mut magic)?;
         if magic != *MAGIC {
-            return Err(BackupError::damaged(path, "it is no file of a backup"));
+            return Err(BackupError::damaged(path, "not a backup file"));
         }
         let version = reader.number()?;
         if version != VERSION {
@@ -137,7 +137,7 @@ impl Reader {
         match self.file.read_exact(bytes) {
             Ok(()) => {}
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
-                return Err(BackupError::damaged(&self.path, "it is cut off"));
+                return Err(BackupError::damaged(&self.path, "the file is truncated"));
             }
             Err(error) => return Err(BackupError::io(&self.path)(error)),
         }
@@ -174,7 +174,7 @@ impl Reader {
         }
         self.frames += 1;
         let value = decode(&body);
-        let value = value.map_err(|error| damaged(&format!("is not understood: {error}")))?;
+        let value = value.map_err(|error| damaged(&format!("is malformed: {error}")))?;
         Ok(Some(value))
     }
 

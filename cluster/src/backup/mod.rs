@@ -25,7 +25,7 @@ use crate::api::restore::{ExportHead, ExportPart};
 
 use file::Reader;
 
-pub use restore::{Restored, Target, restore};
+pub use restore::{RestoreSummary, Restored, Target, restore};
 pub use write::{Source, write};
 
 /// The file that says what there is; a folder without it holds no backup, or half a one.
@@ -69,13 +69,15 @@ pub enum BackupError {
         source: io::Error,
     },
     /// The folder holds something.
-    #[error("{0} is not empty: name a new folder")]
+    #[error("{0} is not empty: specify a new or empty directory")]
     NotEmpty(PathBuf),
     /// The folder holds no backup.
-    #[error("{0} holds no backup: there is no manifest, which is written last")]
+    #[error("{0} holds no backup, or an incomplete one: the manifest is missing")]
     None(PathBuf),
     /// A newer program wrote it.
-    #[error("{path} is of version {version}, known here: {known}; use the program that wrote it")]
+    #[error(
+        "{path} has format version {version} (supported: {known}): use the release that wrote it"
+    )]
     Newer {
         /// The file.
         path: PathBuf,
@@ -93,10 +95,10 @@ pub enum BackupError {
         reason: String,
     },
     /// The metadata service does not give its rows out.
-    #[error("the metadata service does not give its rows out")]
+    #[error("failed to export rows from the metadata service")]
     Service(#[source] MetadataError),
     /// The rows make no cluster, or not one that can be where it is to be.
-    #[error("the backup cannot be restored so")]
+    #[error("cannot restore the backup")]
     Unfit(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
@@ -147,23 +149,23 @@ pub fn manifest(folder: &Path) -> Result<Manifest, BackupError> {
     }
     let mut reader = Reader::open(&path)?;
     let manifest: Option<Manifest> = reader.next()?;
-    let manifest = manifest.ok_or_else(|| BackupError::damaged(&path, "it is empty"))?;
+    let manifest = manifest.ok_or_else(|| BackupError::damaged(&path, "the file is empty"))?;
     if reader.next::<Manifest>()?.is_some() {
-        return Err(BackupError::damaged(&path, "it goes on behind its end"));
+        return Err(BackupError::damaged(&path, "unexpected trailing data"));
     }
     Ok(manifest)
 }
 
 /// Is given rows of a table, by its index.
-type Take<'a> = dyn FnMut(u8, Vec<(Vec<u8>, Vec<u8>)>) -> Result<(), BackupError> + 'a;
+type RowVisitor<'a> = dyn FnMut(u8, Vec<(Vec<u8>, Vec<u8>)>) -> Result<(), BackupError> + 'a;
 
 /// Reads the rows of a group, which are as the manifest says when this returns `Ok`.
-fn read(folder: &Path, file: &GroupFile, take: &mut Take<'_>) -> Result<(), BackupError> {
+fn read(folder: &Path, file: &GroupFile, take: &mut RowVisitor<'_>) -> Result<(), BackupError> {
     let path = path_of(folder, file.head.group);
     let damaged = |reason: &str| BackupError::damaged(&path, reason);
     let mut reader = Reader::open(&path)?;
     if reader.next()? != Some(ExportPart::Begin(file.head.clone())) {
-        return Err(damaged("it does not begin as the manifest says"));
+        return Err(damaged("the header does not match the manifest"));
     }
     let mut count = 0;
     loop {
@@ -173,16 +175,16 @@ fn read(folder: &Path, file: &GroupFile, take: &mut Take<'_>) -> Result<(), Back
                 take(table, rows)?;
             }
             Some(ExportPart::End) => break,
-            Some(ExportPart::Begin(_)) => return Err(damaged("it begins twice")),
-            None => return Err(damaged("it ends before its end")),
+            Some(ExportPart::Begin(_)) => return Err(damaged("duplicate header")),
+            None => return Err(damaged("the end marker is missing")),
         }
     }
     if reader.next::<ExportPart>()?.is_some() {
-        return Err(damaged("it goes on behind its end"));
+        return Err(damaged("unexpected trailing data"));
     }
     let (bytes, digest) = reader.summary();
     if (count, bytes, digest) != (file.rows, file.bytes, file.digest) {
-        return Err(damaged("it is not the file that the manifest names"));
+        return Err(damaged("the contents do not match the manifest"));
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ use crate::partition;
 use crate::raft::bootstrap::lone_birth;
 use crate::raft::database::Database;
 use crate::raft::store::StateStore;
-use crate::root::restored::{NewLife, RestoredPartition, Restoring};
+use crate::root::restored::{NewIncarnation, RestoredPartition, RootRestorer};
 use crate::rows::{RowWrite, Table};
 use crate::settings::StorageSettings;
 
@@ -30,7 +30,7 @@ pub struct Target {
 
 /// What was restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Restored {
+pub struct RestoreSummary {
     /// The cluster.
     pub cluster: ClusterId,
     /// The life that it begins.
@@ -41,6 +41,9 @@ pub struct Restored {
     pub rows: u64,
 }
 
+/// The former name of [`RestoreSummary`].
+pub type Restored = RestoreSummary;
+
 /// Makes metadata of a backup, which is verified first. Durable when this returns `Ok`; else the
 /// folder of the target is to be removed. Blocks.
 ///
@@ -50,7 +53,7 @@ pub struct Restored {
 /// # Errors
 /// When the backup is damaged or newer than this program, does not fit to the target, or the device
 /// fails.
-pub fn restore(backup: &Path, target: &Target) -> Result<Restored, BackupError> {
+pub fn restore(backup: &Path, target: &Target) -> Result<RestoreSummary, BackupError> {
     let manifest = verify(backup)?;
     let database = Database::open(target.folder.join("db"), StorageSettings::default());
     let database = database.map_err(BackupError::io(&target.folder))?;
@@ -72,20 +75,20 @@ pub(super) fn fill(
     backup: &Path,
     manifest: &Manifest,
     target: &Target,
-) -> Result<Restored, BackupError> {
+) -> Result<RestoreSummary, BackupError> {
     if target.incarnation <= manifest.incarnation {
-        let text = format!("incarnation {} was lived already", target.incarnation);
+        let text = format!("incarnation {} was already used", target.incarnation);
         return Err(unfit(io::Error::other(text)));
     }
     let position = lone_birth(target.enclosure, &target.address);
     let position = encode(&position.map_err(BackupError::io(&target.folder))?);
-    let filling = Filling {
+    let importer = Importer {
         store,
         backup,
         folder: &target.folder,
         position,
     };
-    let mut root = Restoring::new(NewLife {
+    let mut root = RootRestorer::new(NewIncarnation {
         incarnation: target.incarnation,
         replica: target.enclosure,
         backup_ms: manifest.begun_ms,
@@ -94,7 +97,7 @@ pub(super) fn fill(
     let mut rows = 0;
     for file in manifest.files.iter().filter(is_root) {
         rows += file.rows;
-        filling.group(file, &mut |_, key, value| {
+        importer.group(file, &mut |_, key, value| {
             root.row(key, value).map_err(unfit)
         })?;
     }
@@ -102,17 +105,17 @@ pub(super) fn fill(
     for file in manifest.files.iter().filter(|file| !is_root(file)) {
         rows += file.rows;
         let buckets = root.buckets();
-        filling.group(file, &mut |table, key, value| {
+        importer.group(file, &mut |table, key, value| {
             partition::restored::row(buckets, table, key, value).map_err(unfit)
         })?;
         let id = file.head.group;
-        let (info, settings) = filling.look(id, buckets)?;
+        let (info, settings) = importer.look(id, buckets)?;
         partitions.push(info);
-        filling.add(id, settings)?;
+        importer.add(id, settings)?;
     }
     let count = partitions.len();
-    filling.add(PartitionId::ROOT, root.end(&partitions).map_err(unfit)?)?;
-    Ok(Restored {
+    importer.add(PartitionId::ROOT, root.end(&partitions).map_err(unfit)?)?;
+    Ok(RestoreSummary {
         cluster: manifest.cluster,
         incarnation: target.incarnation,
         partitions: count,
@@ -125,7 +128,7 @@ type Change<'a> = dyn FnMut(Table, &[u8], Vec<u8>) -> Result<Option<Vec<u8>>, Ba
 
 type Buckets = std::collections::BTreeMap<enfilade_placement::BucketId, crate::api::root::Bucket>;
 
-struct Filling<'a> {
+struct Importer<'a> {
     store: &'a dyn StateStore,
     backup: &'a Path,
     folder: &'a Path,
@@ -133,11 +136,11 @@ struct Filling<'a> {
     position: Vec<u8>,
 }
 
-impl Filling<'_> {
+impl Importer<'_> {
     /// Adds the rows of a group, changed.
     fn group(&self, file: &GroupFile, change: &mut Change<'_>) -> Result<(), BackupError> {
         read(self.backup, file, &mut |table, rows| {
-            let unknown = || unfit(io::Error::other("rows of a table that is not known here"));
+            let unknown = || unfit(io::Error::other("the backup contains an unknown table"));
             let table = Table::ALL.get(usize::from(table)).copied();
             let table = table.ok_or_else(unknown)?;
             let mut writes = Vec::with_capacity(rows.len());

@@ -23,7 +23,7 @@ use crate::api::error::MetadataError;
 use crate::api::key::{ObjectKey, RowPrefix};
 use crate::api::record::{Attributes, Blob, Place};
 use crate::api::restore::{ExportHead, ExportPart, ExportQuery};
-use crate::api::root::{Addresses, Birth, Partition, RootCommand, RootEnvelope};
+use crate::api::root::{Addresses, BootstrapParams, Partition, RootCommand, RootEnvelope};
 use crate::env::{Clock, Env};
 use crate::raft::memory::MemoryStore;
 use crate::raft::store::StateStore;
@@ -107,7 +107,7 @@ impl Sample {
             rows: MemoryRows::default(),
         };
         let enclosure = EnclosureId::new(1);
-        sample.root(RootCommand::Init(Birth {
+        sample.root(RootCommand::Init(BootstrapParams {
             cluster: CLUSTER,
             profile: Profile::new(2, 1).unwrap(),
             volume_target: 1 << 30,
@@ -304,7 +304,7 @@ async fn a_newer_version_is_refused_by_its_number() {
             matches!(error, BackupError::Newer { version: 7, .. }),
             "{error}"
         );
-        assert!(error.to_string().contains("use the program that wrote it"));
+        assert!(error.to_string().contains("use the release that wrote it"));
         fs::write(&file, &whole).unwrap();
     }
 }

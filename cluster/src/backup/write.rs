@@ -93,7 +93,7 @@ async fn group(
         let export = RequestId::new(env.random.next_u128());
         match attempt(source, folder, export, at.clone()).await {
             Err(BackupError::Service(error)) if tries < TRIES => {
-                tracing::info!(%error, "the rows of a group are read anew");
+                tracing::info!(%error, "failed to export a group; retrying from the start");
             }
             done => return done,
         }
@@ -112,7 +112,7 @@ async fn attempt(
         source.part(query).await.map_err(BackupError::Service)
     };
     let strange = || {
-        let text = "rows came in no order".to_owned();
+        let text = "export parts arrived out of order".to_owned();
         BackupError::Service(MetadataError::Undecodable(text))
     };
     let first = ask(0).await?;

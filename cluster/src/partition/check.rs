@@ -15,7 +15,8 @@ use crate::partition::apply::ack_garbage::bit;
 use crate::partition::keys::{self, Kind, Side};
 use crate::partition::read;
 use crate::partition::state::{
-    self, Completed, Condemned, Garbage, Owner, Range, Remains, Settings, StoredResult,
+    self, CompletedUpload, CondemnedBlob, Garbage, Owner, Range, RetainedVersion, Settings,
+    StoredResult,
 };
 use crate::rows::{Rows, RowsError, Table};
 use crate::typed;
@@ -208,7 +209,9 @@ impl<'r> Check<'r> {
             });
             let stamp = record.stamp.get();
             let given = stamp > 0 && stamp <= self.stamp;
-            self.expect(given, || format!("{row:?}: stamp {stamp} was not given"));
+            self.expect(given, || {
+                format!("{row:?}: stamp {stamp} was never allocated")
+            });
             self.content(row, record)?;
         }
         Ok(())
@@ -243,11 +246,11 @@ impl<'r> Check<'r> {
         // Counts of what was given away stay: only sums over partitions count then.
         let right = counted == self.usages || self.range.epoch > Epoch::FIRST;
         let usages = self.usages.clone();
-        self.expect(right, || format!("usage {counted:?}, in truth {usages:?}"));
+        self.expect(right, || format!("usage {counted:?}, actual {usages:?}"));
         let nulls: BTreeSet<_> = self.all::<Stamp>(Table::Nulls)?.into_iter().collect();
         let right = nulls == self.nulls;
         self.expect(right, || {
-            "null versions are not where they are said to be".to_owned()
+            "the null version index does not match the versions".to_owned()
         });
         Ok(())
     }
@@ -275,7 +278,7 @@ impl<'r> Check<'r> {
             let weight: usize = blobs.iter().map(Blob::weight).sum();
             let bounded = weight <= CONTENT_IN_RECORD_MAX || (is_rows && blobs.len() == 1);
             self.expect(bounded, || {
-                format!("{row:?}: {stamp} has a heavy content row")
+                format!("{row:?}: {stamp} has an oversized content row")
             });
             for blob in blobs {
                 self.reference(row, &blob, Owner::Record { stamp, offset });
@@ -356,7 +359,7 @@ impl<'r> Check<'r> {
         for (key, owner) in self.all::<Owner>(Table::Blobs)? {
             let named = left.remove(&key).is_some_and(|(_, by)| by == owner);
             self.expect(named, || {
-                format!("blob {}: nothing refers as it says", hex::encode(&key))
+                format!("blob {}: owner does not reference it", hex::encode(&key))
             });
         }
         self.expect(left.is_empty(), || {
@@ -369,7 +372,7 @@ impl<'r> Check<'r> {
         let inline: BTreeSet<Vec<u8>> = inline.collect();
         let same = inline == self.inline;
         self.expect(same, || {
-            "inline bytes are not those of the inline blobs".to_owned()
+            "inline rows do not match the inline blobs".to_owned()
         });
         Ok(())
     }
@@ -378,13 +381,13 @@ impl<'r> Check<'r> {
     /// bytes that may be there for the latter.
     fn remains(&mut self) -> Result<BTreeSet<Vec<u8>>, RowsError> {
         let (mut inline, mut gone) = (BTreeSet::new(), BTreeSet::new());
-        for (key, remains) in self.side::<Remains>(Kind::Remains)? {
+        for (key, remains) in self.side::<RetainedVersion>(Kind::Remains)? {
             let Some((row, stamp)) = Side::remains_of(&key) else {
                 continue;
             };
             let begin = keys::all_content(&row, stamp).0;
             let there = self.contents.contains(&begin);
-            self.expect(!there, || format!("{row:?}: {stamp} is there and gone"));
+            self.expect(!there, || format!("{row:?}: {stamp} is live and deleted"));
             gone.insert(begin);
             inline.extend(remains.inline.iter().map(|blob| keys::blob(&row, *blob)));
         }
@@ -392,7 +395,7 @@ impl<'r> Check<'r> {
             let begin = key.get(..key.len().saturating_sub(8)).unwrap_or_default();
             let known = self.contents.contains(begin) || gone.contains(begin);
             self.expect(known, || {
-                format!("content of nothing: {}", hex::encode(&key))
+                format!("orphaned content row: {}", hex::encode(&key))
             });
         }
         Ok(inline)
@@ -436,13 +439,13 @@ impl<'r> Check<'r> {
         for (key, result) in self.side::<StoredResult>(Kind::Result)? {
             until(&key, result.until);
         }
-        for (key, completed) in self.side::<Completed>(Kind::Completed)? {
+        for (key, completed) in self.side::<CompletedUpload>(Kind::Completed)? {
             until(&key, completed.until);
         }
-        for (key, remains) in self.side::<Remains>(Kind::Remains)? {
+        for (key, remains) in self.side::<RetainedVersion>(Kind::Remains)? {
             until(&key, remains.until);
         }
-        let condemned = self.side::<Condemned>(Kind::Condemned)?;
+        let condemned = self.side::<CondemnedBlob>(Kind::Condemned)?;
         for (key, row) in &condemned {
             until(key, row.until);
         }
@@ -473,7 +476,9 @@ impl<'r> Check<'r> {
                 format!("expiry left behind: {}", hex::encode(&entry))
             });
         }
-        self.expect(left.is_empty(), || format!("{} rows never go", left.len()));
+        self.expect(left.is_empty(), || {
+            format!("{} rows never expire", left.len())
+        });
         Ok(())
     }
 

@@ -6,7 +6,7 @@ use crate::api::key::RowPrefix;
 use crate::api::query::BlobAt;
 use crate::api::record::{Blob, CONTENT_IN_RECORD_MAX, Content, ObjectRecord, PartRecord};
 use crate::partition::keys::{self, Side};
-use crate::partition::state::{self, Owner, Remains};
+use crate::partition::state::{self, Owner, RetainedVersion};
 use crate::rows::{Rows, RowsError, Table, Txn};
 use crate::typed;
 
@@ -153,7 +153,7 @@ pub(super) fn forget(txn: &mut Txn<'_>, side: Side, target: &[u8]) -> Result<usi
     let Some((row, stamp)) = Side::remains_of(target) else {
         return Ok(0);
     };
-    let remains = typed::load::<Remains>(txn, Table::Side, target)?;
+    let remains = typed::load::<RetainedVersion>(txn, Table::Side, target)?;
     let range = state::range(txn, side)?;
     let Some(remains) = remains.filter(|_| range.is_some_and(|range| range.holds(&row))) else {
         return Ok(0);

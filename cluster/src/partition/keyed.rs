@@ -8,13 +8,13 @@ use crate::api::key::RowPrefix;
 use crate::api::query::Usage;
 use crate::api::record::{Blob, Content, ObjectRecord, PartRecord, Place, VersionKind};
 use crate::partition::keys::{self, Kind, Side};
-use crate::partition::state::{self, Condemned, Garbage, Owner, Remains, Settings};
+use crate::partition::state::{self, CondemnedBlob, Garbage, Owner, RetainedVersion, Settings};
 use crate::partition::{READS_MAX_MS, content};
 use crate::rows::{Rows, RowsError, Table, Txn};
 use crate::typed;
 
 /// The rows of one key.
-pub(super) struct Keyed<'t, 'a> {
+pub(super) struct KeyRows<'t, 'a> {
     /// Where they are read and written.
     pub(super) txn: &'t mut Txn<'a>,
     /// The partition's side rows.
@@ -29,7 +29,7 @@ pub(super) struct Keyed<'t, 'a> {
     pub(super) usage: Usage,
 }
 
-impl<'t, 'a> Keyed<'t, 'a> {
+impl<'t, 'a> KeyRows<'t, 'a> {
     /// The rows of a key, unchanged so far.
     pub(super) fn new(
         txn: &'t mut Txn<'a>,
@@ -198,7 +198,13 @@ impl<'t, 'a> Keyed<'t, 'a> {
         }
         let until = GroupTime(self.now.0.saturating_add(READS_MAX_MS));
         let key = self.side.remains(&self.row, record.stamp);
-        state::store_until(self.txn, self.side, key, until, &Remains { until, inline })
+        state::store_until(
+            self.txn,
+            self.side,
+            key,
+            until,
+            &RetainedVersion { until, inline },
+        )
     }
 
     /// Whether a new reference to a blob is refused: because it was condemned, or because it has
@@ -212,7 +218,7 @@ impl<'t, 'a> Keyed<'t, 'a> {
                 .map(|_| Refusal::BlobReferenced),
             Place::Striped { .. } => {
                 let condemned = self.side.condemned(&self.row, blob.id);
-                if typed::load::<Condemned>(self.txn, Table::Side, &condemned)?.is_some() {
+                if typed::load::<CondemnedBlob>(self.txn, Table::Side, &condemned)?.is_some() {
                     return Ok(Some(Refusal::BlobCondemned));
                 }
                 self.txn
@@ -285,7 +291,7 @@ pub(super) fn older_null(
     let record = typed::load(rows, Table::Versions, &keys::version(row, stamp))?;
     record
         .map(Some)
-        .ok_or_else(|| typed::broken(Table::Nulls, &key, "there is no such version"))
+        .ok_or_else(|| typed::broken(Table::Nulls, &key, "the version does not exist"))
 }
 
 /// Lengths are far below what is lost here.

@@ -25,8 +25,8 @@ use crate::api::root::Partition;
 use crate::rows::{RowWrite, Rows, RowsError, Table, Txn};
 use crate::typed;
 
-use self::validate::Door;
-use keyed::Keyed;
+use self::validate::Validator;
+use keyed::KeyRows;
 use keys::{Kind, Side};
 use state::{Clock, Range, Settings};
 
@@ -70,13 +70,13 @@ pub fn apply(
             op,
         } => {
             let row = ObjectKey::new(*bucket, key.as_str()).row_prefix();
-            let door = Door::new(side, envelope, row.clone());
-            door.pass(txn, Range::holds, |txn, now| {
+            let validator = Validator::new(side, envelope, row.clone());
+            validator.pass(txn, Range::holds, |txn, now| {
                 let settings = apply::bucket::settings(txn, side, *bucket)?;
                 if let Some(refusal) = validate::refuses(&settings, *revision, op) {
                     return Ok(Err(refusal));
                 }
-                let mut rows = Keyed::new(txn, side, row, settings, now);
+                let mut rows = KeyRows::new(txn, side, row, settings, now);
                 let outcome = apply::key(&mut rows, op)?;
                 if outcome.is_ok() {
                     rows.count(*bucket)?;
@@ -96,8 +96,8 @@ pub fn apply(
                 versioning: *versioning,
                 fenced: *fenced,
             };
-            let door = Door::new(side, envelope, RowPrefix::of_bucket(*bucket));
-            door.pass(txn, Range::touches, |txn, _| {
+            let validator = Validator::new(side, envelope, RowPrefix::of_bucket(*bucket));
+            validator.pass(txn, Range::touches, |txn, _| {
                 apply::bucket::apply(txn, side, *bucket, settings, *abort_uploads)
             })
         }

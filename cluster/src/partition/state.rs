@@ -78,7 +78,7 @@ pub(super) struct StoredResult {
 
 /// The result of a completed upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Completed {
+pub(super) struct CompletedUpload {
     /// When it goes.
     pub(super) until: GroupTime,
     /// What the completion answered.
@@ -87,7 +87,7 @@ pub(super) struct Completed {
 
 /// A condemned blob (PROTOCOLS 19).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Condemned {
+pub(super) struct CondemnedBlob {
     /// When it goes.
     pub(super) until: GroupTime,
 }
@@ -95,7 +95,7 @@ pub(super) struct Condemned {
 /// What is kept of a version that is gone, for reads that began before (PROTOCOLS 20): the rows
 /// that say where its blobs are, and the bytes of inline ones.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Remains {
+pub(super) struct RetainedVersion {
     /// When it goes.
     pub(super) until: GroupTime,
     /// Its inline blobs.

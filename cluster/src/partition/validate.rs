@@ -15,13 +15,13 @@ use crate::typed;
 const RESULTS_KEPT_MS: u64 = 60 * 60 * 1000;
 
 /// A request before the door.
-pub(super) struct Door<'e> {
+pub(super) struct Validator<'e> {
     side: Side,
     envelope: &'e PartitionEnvelope,
     row: RowPrefix,
 }
 
-impl<'e> Door<'e> {
+impl<'e> Validator<'e> {
     /// A request about the rows that begin with `row`.
     pub(super) const fn new(side: Side, envelope: &'e PartitionEnvelope, row: RowPrefix) -> Self {
         Self {

@@ -6,12 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use enfilade_placement::{EnclosureId, Epoch, IntentId, PartitionId};
 use openraft::BasicNode;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::groups::{FIRST_PARTITION, Group, Groups};
 use super::store::{RowRange, StateStore};
@@ -46,7 +47,7 @@ pub(super) struct Claims(Mutex<BTreeMap<u64, (PartitionId, Range)>>);
 
 impl Claims {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, (PartitionId, Range)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -200,7 +201,9 @@ fn free(
     range: &Range,
 ) -> io::Result<()> {
     let held = |by: &PartitionId| {
-        io::Error::other(format!("partition {by} holds keys of partition {group}"))
+        io::Error::other(format!(
+            "the key range of partition {group} overlaps local partition {by}"
+        ))
     };
     let mut claimed = claims.values();
     if let Some((by, _)) = claimed.find(|(by, one)| *by != group && overlap(one, range)) {

@@ -6,12 +6,12 @@
 //! hold when it was made, and an entry of the leader's own term; a mark that is as durable as its
 //! first rows says so after a restart.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use openraft::entry::RaftEntry;
 use openraft::raft::AppendEntriesRequest;
 use openraft::vote::RaftLeaderId;
+use parking_lot::Mutex;
 
 use super::types::{LogId, TypeConfig, Vote};
 
@@ -21,12 +21,12 @@ const HEARD_HEARTBEATS: u32 = 2;
 
 /// What an append says of how far the replica should be.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Heard {
+pub(super) struct LeaderProgress {
     vote: Vote,
     upto: Option<LogId>,
 }
 
-impl Heard {
+impl LeaderProgress {
     pub(super) fn of(request: &AppendEntriesRequest<TypeConfig>) -> Self {
         let last = request.entries.last().map(RaftEntry::log_id);
         let upto = request.prev_log_id.max(last).max(request.leader_commit);
@@ -37,7 +37,7 @@ impl Heard {
 
 /// How far the log is, how far it is durable, and how far it is applied.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Reached {
+pub(super) struct LogProgress {
     pub(super) last: Option<LogId>,
     pub(super) stored: Option<u64>,
     pub(super) applied: u64,
@@ -45,7 +45,7 @@ pub(super) struct Reached {
 
 /// What has been heard of one leader.
 #[derive(Debug)]
-struct Watch {
+struct LeaderWatch {
     vote: Vote,
     since: Duration,
     upto: Option<LogId>,
@@ -55,66 +55,62 @@ struct Watch {
 
 /// Whether a replica is young, and what it waits for.
 #[derive(Debug)]
-pub(super) struct Young(Mutex<State>);
+pub(super) struct CatchUpTracker(Mutex<State>);
 
 #[derive(Debug)]
 enum State {
-    Grown,
-    Young {
+    CaughtUp,
+    CatchingUp {
         /// The vote of a leader that a quorum without this replica has confirmed.
         confirmed: Option<Vote>,
-        watch: Option<Watch>,
+        watch: Option<LeaderWatch>,
     },
 }
 
-const EMPTY: State = State::Young {
+const EMPTY: State = State::CatchingUp {
     confirmed: None,
     watch: None,
 };
 
-impl Young {
+impl CatchUpTracker {
     pub(super) const fn new(young: bool) -> Self {
         Self(Mutex::new(match young {
             true => EMPTY,
-            false => State::Grown,
+            false => State::CaughtUp,
         }))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn is(&self) -> bool {
-        matches!(*self.state(), State::Young { .. })
+        matches!(*self.0.lock(), State::CatchingUp { .. })
     }
 
     /// Tells whether it is young, which does not change meanwhile.
     pub(super) fn tell(&self, act: impl FnOnce(bool)) {
-        let state = self.state();
-        act(matches!(*state, State::Young { .. }));
+        let state = self.0.lock();
+        act(matches!(*state, State::CatchingUp { .. }));
     }
 
     /// It has caught up, and that is durable.
     pub(super) fn grow(&self) {
-        *self.state() = State::Grown;
+        *self.0.lock() = State::CaughtUp;
     }
 
     /// It has lost what it held.
     pub(super) fn lose(&self) {
-        *self.state() = EMPTY;
+        *self.0.lock() = EMPTY;
     }
 
     /// Whether the replica may follow the leader with this vote.
     pub(super) fn accepts(&self, vote: Vote) -> bool {
-        match *self.state() {
-            State::Grown => true,
-            State::Young { confirmed, .. } => confirmed.is_some_and(|current| vote >= current),
+        match *self.0.lock() {
+            State::CaughtUp => true,
+            State::CatchingUp { confirmed, .. } => confirmed.is_some_and(|current| vote >= current),
         }
     }
 
     /// Records that the leader with this vote is current.
     pub(super) fn confirm(&self, vote: Vote) {
-        if let State::Young { confirmed, .. } = &mut *self.state() {
+        if let State::CatchingUp { confirmed, .. } = &mut *self.0.lock() {
             *confirmed = Some(vote);
         }
     }
@@ -122,16 +118,16 @@ impl Young {
     /// Notes an append that was not refused; whether the replica has caught up by now.
     pub(super) fn hear(
         &self,
-        heard: Heard,
-        reached: Reached,
+        heard: LeaderProgress,
+        reached: LogProgress,
         now: Duration,
         heartbeat: Duration,
     ) -> bool {
-        let mut state = self.state();
-        let State::Young { watch, .. } = &mut *state else {
+        let mut state = self.0.lock();
+        let State::CatchingUp { watch, .. } = &mut *state else {
             return false;
         };
-        let new = Watch {
+        let new = LeaderWatch {
             vote: heard.vote,
             since: now,
             upto: None,
@@ -178,15 +174,21 @@ mod tests {
         Vote::new_committed(term, 1)
     }
 
-    fn heard(term: u64, upto: Option<LogId>) -> Heard {
+    fn heard(term: u64, upto: Option<LogId>) -> LeaderProgress {
         let vote = vote(term);
-        Heard { vote, upto }
+        LeaderProgress { vote, upto }
     }
 
-    fn at(young: &Young, ms: u64, heard: Heard, last: Option<LogId>, stored: u64) -> bool {
+    fn at(
+        young: &CatchUpTracker,
+        ms: u64,
+        heard: LeaderProgress,
+        last: Option<LogId>,
+        stored: u64,
+    ) -> bool {
         let applied = stored;
         let stored = last.map(|_| stored);
-        let reached = Reached {
+        let reached = LogProgress {
             last,
             stored,
             applied,
@@ -196,7 +198,7 @@ mod tests {
 
     #[test]
     fn a_replica_grows_when_it_holds_what_its_leader_knew_it_to_hold() {
-        let young = Young::new(true);
+        let young = CatchUpTracker::new(true);
         let known = heard(3, Some(log(2, 40)));
         assert!(!at(&young, 0, known, None, 0));
         // The last ack of its former life came late.
@@ -216,7 +218,7 @@ mod tests {
 
     #[test]
     fn what_one_leader_knew_says_nothing_of_another() {
-        let young = Young::new(true);
+        let young = CatchUpTracker::new(true);
         let first = heard(3, None);
         assert!(!at(&young, 0, first, None, 0));
         let second = heard(4, Some(log(3, 9)));
@@ -227,7 +229,7 @@ mod tests {
 
     #[test]
     fn a_new_learner_that_nothing_is_known_of_grows_with_the_log() {
-        let young = Young::new(true);
+        let young = CatchUpTracker::new(true);
         assert!(!at(&young, 0, heard(1, None), None, 0));
         assert!(!at(&young, 500, heard(1, None), None, 0), "an empty log");
         assert!(at(&young, 600, heard(1, None), Some(log(1, 3)), 3));

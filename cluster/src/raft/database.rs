@@ -7,15 +7,16 @@
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::{PoisonError, RwLock, RwLockReadGuard, TryLockError};
 
 use bytes::Bytes;
 use enfilade_placement::PartitionId;
+use parking_lot::{RwLock, RwLockReadGuard};
 
 use super::integrity;
 use super::rocks::Rocks;
 use super::store::{
-    Born, Done, ExportBegin, LogStore, LogWrite, RowRange, RowSink, RowSource, StateStore, WithRows,
+    ChildGroup, ExportBegin, LogStore, LogWrite, RowRange, RowSink, RowSource, StateStore,
+    WithRows, WriteCallback,
 };
 use crate::rows::RowWrite;
 use crate::settings::StorageSettings;
@@ -72,20 +73,14 @@ impl Database {
     /// # Errors
     /// When it is just being opened again.
     pub(crate) fn hold(&self) -> io::Result<Held<'_>> {
-        match self.rocks.try_read() {
-            Ok(rocks) => Ok(Held(rocks)),
-            Err(TryLockError::Poisoned(poisoned)) => Ok(Held(poisoned.into_inner())),
-            Err(TryLockError::WouldBlock) => {
-                let text = "the metadata database is being opened again";
-                Err(io::Error::other(text))
-            }
-        }
+        let reopening = || io::Error::other("the metadata database is being reopened");
+        self.rocks.try_read().map(Held).ok_or_else(reopening)
     }
 
     /// Has all fail until it is opened again, as after a write that failed. Blocks.
     #[cfg(test)]
     pub(crate) fn fail(&self) {
-        *self.rocks.write().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.rocks.write() = None;
     }
 
     /// Closes the database once nobody uses it, and opens it again. Blocks. What was submitted
@@ -98,7 +93,7 @@ impl Database {
             // Whoever waits for tables to be merged would keep it open for long.
             rocks.abort_work();
         }
-        let mut rocks = self.rocks.write().unwrap_or_else(PoisonError::into_inner);
+        let mut rocks = self.rocks.write();
         // Two of one folder cannot be open.
         *rocks = None;
         let scan_bytes = match how {
@@ -121,7 +116,7 @@ impl Database {
 }
 
 impl LogStore for Database {
-    fn submit(&self, group: PartitionId, write: LogWrite, done: Done) {
+    fn submit(&self, group: PartitionId, write: LogWrite, done: WriteCallback) {
         let held = self.hold();
         match held.as_ref().map(Held::rocks) {
             Ok(Ok(rocks)) => rocks.submit(group, write, done),
@@ -178,7 +173,7 @@ impl StateStore for Database {
         group: PartitionId,
         writes: Vec<RowWrite>,
         position: &[u8],
-        born: &[Born],
+        born: &[ChildGroup],
     ) -> io::Result<()> {
         self.hold()?
             .rocks()?

@@ -9,8 +9,8 @@ mod transfer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,10 +20,11 @@ use openraft::errors::{ClientWriteError, ForwardToLeader, InitializeError, RaftE
 use openraft::raft::linearizable_read::LinearizerOption;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, ReadPolicy};
 use openraft::{BasicNode, Config, Instant as _, Raft, RaftMetrics, SnapshotPolicy};
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use super::bootstrap::Claims;
-use super::catch_up::Heard;
+use super::catch_up::LeaderProgress;
 use super::heartbeats::Heartbeats;
 use super::log::GroupLog;
 use super::network::Network;
@@ -39,8 +40,8 @@ use crate::rows::Rows;
 use crate::settings::RaftSettings;
 use crate::wire::Peers;
 
-use self::election::Standing;
-use timers::Rest;
+use self::election::Eligibility;
+use timers::IdleRounds;
 use transfer::Transfer;
 
 /// The partition that a cluster is born with: it covers the whole key space.
@@ -97,10 +98,10 @@ pub struct Group {
     state: GroupState,
     rows: Arc<dyn StateStore>,
     /// Whether it may vote, and stand for election.
-    standing: Standing,
+    eligibility: Eligibility,
     /// Whether a leader has spoken to it since it was opened.
     heard: AtomicBool,
-    rest: Rest,
+    rest: IdleRounds,
     transfer: Transfer,
     /// Locked while a young replica checks that a leader is current.
     pub(crate) leader_check: Arc<tokio::sync::Mutex<()>>,
@@ -169,16 +170,12 @@ impl Groups {
 
     /// The replica of a group, if there is one here.
     pub fn get(&self, group: PartitionId) -> Option<Arc<Group>> {
-        self.groups
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(&group)
-            .cloned()
+        self.groups.read().get(&group).cloned()
     }
 
     /// All replicas.
     pub fn all(&self) -> Vec<Arc<Group>> {
-        let groups = self.groups.read().unwrap_or_else(PoisonError::into_inner);
+        let groups = self.groups.read();
         groups.values().cloned().collect()
     }
 
@@ -211,13 +208,13 @@ impl Groups {
 
     fn insert(&self, group: Group) -> Arc<Group> {
         let group = Arc::new(group);
-        let mut groups = self.groups.write().unwrap_or_else(PoisonError::into_inner);
+        let mut groups = self.groups.write();
         groups.insert(group.id, Arc::clone(&group));
         group
     }
 
     fn clear(&self) {
-        let mut groups = self.groups.write().unwrap_or_else(PoisonError::into_inner);
+        let mut groups = self.groups.write();
         groups.clear();
     }
 
@@ -256,9 +253,9 @@ impl Groups {
             true => clock.now().saturating_add(parts.settings.election_max),
             false => Duration::ZERO,
         };
-        let standing = Standing::new(raft.clone(), young, votes_from, clock);
+        let eligibility = Eligibility::new(raft.clone(), young, votes_from, clock);
         if leased {
-            tokio::spawn(standing.clone().outlast_leases());
+            tokio::spawn(eligibility.clone().outlast_leases());
         } else if alone && !young {
             // A log that is not complete may say that it is alone: a young one does not stand.
             let elected = raft.trigger().elect(false).await;
@@ -270,9 +267,9 @@ impl Groups {
             log,
             state,
             rows,
-            standing,
+            eligibility,
             heard: AtomicBool::new(false),
-            rest: Rest::default(),
+            rest: IdleRounds::default(),
             transfer: Transfer::default(),
             leader_check: Arc::default(),
             env: parts.env.clone(),
@@ -314,7 +311,7 @@ impl Groups {
         log.clear().await?;
         let forgotten = env::spawn_blocking(move || state.forget()).await;
         forgotten.map_err(io::Error::other)??;
-        let mut groups = self.groups.write().unwrap_or_else(PoisonError::into_inner);
+        let mut groups = self.groups.write();
         groups.remove(&group);
         Ok(true)
     }
@@ -331,7 +328,8 @@ impl Groups {
     pub async fn shutdown(&self) {
         for group in self.all() {
             if let Err(error) = group.raft.shutdown().await {
-                tracing::warn!(group = %group.id, %error, "a replica did not stop cleanly");
+                tracing::warn!(group = %group.id, %error,
+                    "failed to shut down the replica cleanly");
             }
         }
         self.clear();
@@ -375,7 +373,7 @@ impl Group {
         &self,
         request: AppendEntriesRequest<TypeConfig>,
     ) -> std::result::Result<AppendEntriesResponse<TypeConfig>, RaftError<TypeConfig>> {
-        let heard = self.is_young().then(|| Heard::of(&request));
+        let heard = self.is_young().then(|| LeaderProgress::of(&request));
         let answer = {
             let _lease = self.may_grant_lease().await;
             self.raft.append_entries(request).await?
@@ -389,14 +387,15 @@ impl Group {
             let applied = *self.state.applied().borrow();
             let (now, reached) = (self.env.clock.now(), self.log.reached(applied));
             if self
-                .standing
+                .eligibility
                 .young
                 .hear(heard, reached, now, self.heartbeat)
             {
                 match self.grow() {
-                    Ok(()) => tracing::info!(group = %self.id, "a new replica has caught up"),
+                    Ok(()) => tracing::info!(group = %self.id, "replica has caught up"),
                     Err(error) => {
-                        tracing::warn!(group = %self.id, %error, "a replica is to catch up again");
+                        tracing::warn!(group = %self.id, %error,
+                            "failed to clear the catch-up marker; will retry");
                     }
                 }
             }
@@ -466,7 +465,11 @@ impl Group {
             Ok(())
         });
         read.map_err(|error| MetadataError::Unavailable(error.to_string()))?;
-        result.unwrap_or_else(|| Err(MetadataError::Unavailable("rows were not read".to_owned())))
+        result.unwrap_or_else(|| {
+            Err(MetadataError::Unavailable(
+                "the store did not run the read".to_owned(),
+            ))
+        })
     }
 
     /// Tells of every commit of rows.
@@ -525,7 +528,7 @@ impl Group {
     pub(crate) async fn purge_log(&self) {
         self.log.grown(true);
         if let Err(error) = self.raft.trigger().snapshot().await {
-            tracing::warn!(group = %self.id, %error, "the log cannot be purged");
+            tracing::warn!(group = %self.id, %error, "failed to purge the raft log");
         }
     }
 }

@@ -4,11 +4,12 @@
 //! hundred. Those that are due within a small part of that time travel together.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_placement::{EnclosureId, PartitionId};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
@@ -33,7 +34,7 @@ type Reports = Arc<Mutex<BTreeMap<EnclosureId, (Duration, bool)>>>;
 /// What becomes of one heartbeat.
 pub(crate) type Answer = Result<AppendEntriesResponse<TypeConfig>, Status>;
 
-struct Beat {
+struct PendingHeartbeat {
     group: PartitionId,
     request: AppendEntriesRequest<TypeConfig>,
     answer: oneshot::Sender<Answer>,
@@ -45,7 +46,7 @@ pub(crate) struct Heartbeats {
     /// How long a heartbeat waits for others: a small part of the time between two.
     window: Duration,
     env: Env,
-    queues: Mutex<BTreeMap<EnclosureId, mpsc::Sender<Beat>>>,
+    queues: Mutex<BTreeMap<EnclosureId, mpsc::Sender<PendingHeartbeat>>>,
     reports: Reports,
 }
 
@@ -64,7 +65,7 @@ impl Heartbeats {
     /// process.
     pub(crate) fn reports(&self, recent: Duration) -> Vec<(EnclosureId, bool)> {
         let now = self.env.clock.now();
-        let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reports = self.reports.lock();
         reports.retain(|_, (at, _)| now.saturating_sub(*at) < recent);
         let reports = reports.iter();
         reports.map(|(id, (_, failed))| (*id, *failed)).collect()
@@ -78,19 +79,23 @@ impl Heartbeats {
         request: AppendEntriesRequest<TypeConfig>,
     ) -> Answer {
         let (answer, answered) = oneshot::channel();
-        let beat = Beat {
+        let beat = PendingHeartbeat {
             group,
             request,
             answer,
         };
         let sent = self.queue(target).send(beat).await;
-        sent.map_err(|_| Status::unavailable("heartbeats have stopped"))?;
-        let lost = |_| Err(Status::unavailable("a heartbeat was lost"));
+        sent.map_err(|_| Status::unavailable("the heartbeat sender has stopped"))?;
+        let lost = |_| {
+            Err(Status::unavailable(
+                "the heartbeat was dropped without a response",
+            ))
+        };
         answered.await.unwrap_or_else(lost)
     }
 
-    fn queue(&self, target: EnclosureId) -> mpsc::Sender<Beat> {
-        let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
+    fn queue(&self, target: EnclosureId) -> mpsc::Sender<PendingHeartbeat> {
+        let mut queues = self.queues.lock();
         let open = queues.get(&target).filter(|queue| !queue.is_closed());
         if let Some(queue) = open {
             return queue.clone();
@@ -111,7 +116,7 @@ async fn gather(
     window: Duration,
     env: Env,
     reports: Reports,
-    mut beats: mpsc::Receiver<Beat>,
+    mut beats: mpsc::Receiver<PendingHeartbeat>,
 ) {
     while let Some(first) = beats.recv().await {
         env.clock.sleep(window).await;
@@ -124,7 +129,7 @@ async fn gather(
         let (clock, reports) = (Arc::clone(&env.clock), Arc::clone(&reports));
         tokio::spawn(async move {
             if let Some(unreachable) = exchange.await {
-                let mut reports = reports.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut reports = reports.lock();
                 reports.insert(target, (clock.now(), unreachable));
             }
         });
@@ -132,7 +137,11 @@ async fn gather(
 }
 
 /// Sends a batch; whether the follower cannot connect to this process, if it answers.
-async fn exchange(peers: Arc<Peers>, target: EnclosureId, batch: Vec<Beat>) -> Option<bool> {
+async fn exchange(
+    peers: Arc<Peers>,
+    target: EnclosureId,
+    batch: Vec<PendingHeartbeat>,
+) -> Option<bool> {
     let (mut beats, mut waiting) = (Beats::new(), Vec::new());
     for beat in batch {
         beats.push((beat.group, beat.request));
@@ -142,7 +151,7 @@ async fn exchange(peers: Arc<Peers>, target: EnclosureId, batch: Vec<Beat>) -> O
     match told {
         Ok((answers, unreachable)) => {
             for (waiting, answer) in waiting.into_iter().zip(answers) {
-                let silent = || Status::unavailable("the group does not answer");
+                let silent = || Status::unavailable("no heartbeat response from the group");
                 let _ = waiting.send(answer.ok_or_else(silent));
             }
             Some(unreachable)

@@ -4,17 +4,18 @@ use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use enfilade_placement::PartitionId;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
-use super::catch_up::Reached;
+use super::catch_up::LogProgress;
 use super::store::{LogStore, LogWrite};
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use crate::api::encoding::{decode, encode};
@@ -99,9 +100,9 @@ impl GroupLog {
     }
 
     /// How far the log is, and how far it is durable; with how far it is applied.
-    pub(super) fn reached(&self, applied: u64) -> Reached {
+    pub(super) fn reached(&self, applied: u64) -> LogProgress {
         let state = self.state();
-        Reached {
+        LogProgress {
             last: state.last,
             stored: state.stored,
             applied,
@@ -144,7 +145,7 @@ impl GroupLog {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 
     /// Submits a write and waits until it is durable.

@@ -11,8 +11,8 @@ use std::thread;
 use enfilade_placement::PartitionId;
 use rocksdb::{DB, WriteBatch};
 
-use super::rocks::{Kept, LOG, RAFT, family, kept_key, log_key};
-use super::store::{Done, LogWrite};
+use super::rocks::{LOG, RAFT, RaftRow, family, kept_key, log_key};
+use super::store::{LogWrite, WriteCallback};
 use super::watermark::Watermark;
 use crate::metrics::metrics;
 
@@ -25,7 +25,7 @@ const QUEUE_MAX: usize = 4096;
 struct Submission {
     group: PartitionId,
     write: LogWrite,
-    done: Done,
+    done: WriteCallback,
 }
 
 /// The handle of the thread; it ends when the last handle is dropped and its queue is empty.
@@ -56,7 +56,7 @@ impl LogWriter {
         })
     }
 
-    pub(super) fn submit(&self, group: PartitionId, write: LogWrite, done: Done) {
+    pub(super) fn submit(&self, group: PartitionId, write: LogWrite, done: WriteCallback) {
         let queue = self
             .queue
             .as_ref()
@@ -119,7 +119,7 @@ impl Writer {
 
     fn commit(&mut self, batch: WriteBatch) -> Result<(), String> {
         if let Some(failed) = &self.failed {
-            return Err(format!("the log failed before: {failed}"));
+            return Err(format!("an earlier raft log write failed: {failed}"));
         }
         let timer = metrics().log_sync_seconds.start_timer();
         let written = match &self.sync {
@@ -129,7 +129,10 @@ impl Writer {
         let written = written.map_err(|error| error.to_string());
         timer.observe_duration();
         if let Err(error) = &written {
-            tracing::error!(error, "writing the raft log failed");
+            tracing::error!(
+                error,
+                "failed to write the raft log; check the metadata device"
+            );
             self.failed = Some(error.clone());
         }
         written
@@ -148,9 +151,9 @@ impl Writer {
             }
             LogWrite::Purge(before, purged) => {
                 batch.delete_range_cf(log, log_key(group, 0), log_key(group, before));
-                batch.put_cf(raft, kept_key(group, Kept::Purged), purged);
+                batch.put_cf(raft, kept_key(group, RaftRow::Purged), purged);
             }
-            LogWrite::Vote(vote) => batch.put_cf(raft, kept_key(group, Kept::Vote), vote),
+            LogWrite::Vote(vote) => batch.put_cf(raft, kept_key(group, RaftRow::Vote), vote),
         }
     }
 }

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::{Bound, ControlFlow, Range};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use enfilade_placement::PartitionId;
+use parking_lot::Mutex;
 
 use super::store::{
-    Born, Done, ExportBegin, LogStore, LogWrite, RowRange, RowSink, RowSource, StateStore, WithRows,
+    ChildGroup, ExportBegin, LogStore, LogWrite, RowRange, RowSink, RowSource, StateStore,
+    WithRows, WriteCallback,
 };
 use crate::rows::{MemoryRows, RowWrite, Rows};
 
@@ -29,16 +30,10 @@ struct State {
     rows: MemoryRows,
 }
 
-impl MemoryStore {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl Clone for MemoryStore {
     /// The same, from now on apart.
     fn clone(&self) -> Self {
-        let state = Mutex::new(self.state().clone());
+        let state = Mutex::new(self.state.lock().clone());
         Self { state }
     }
 }
@@ -50,7 +45,7 @@ impl State {
         for range in ranges {
             let table = range
                 .table()
-                .ok_or_else(|| io::Error::other("no known table"))?;
+                .ok_or_else(|| io::Error::other("row range refers to an unknown table"))?;
             let to = range.to.as_deref();
             let scanned = self.rows.scan(table, &range.from, to, &mut |key, _| {
                 writes.push(RowWrite {
@@ -68,9 +63,9 @@ impl State {
 }
 
 impl LogStore for MemoryStore {
-    fn submit(&self, group: PartitionId, write: LogWrite, done: Done) {
+    fn submit(&self, group: PartitionId, write: LogWrite, done: WriteCallback) {
         {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             match write {
                 LogWrite::Append(entries) => {
                     let entries = entries.into_iter().map(|(index, e)| ((group, index), e));
@@ -106,7 +101,8 @@ impl LogStore for MemoryStore {
             return Ok(entries);
         }
         for ((_, index), entry) in self
-            .state()
+            .state
+            .lock()
             .logs
             .range((group, range.start)..(group, range.end))
         {
@@ -125,7 +121,8 @@ impl LogStore for MemoryStore {
             Bound::Included((group, u64::MAX)),
         );
         Ok(self
-            .state()
+            .state
+            .lock()
             .logs
             .range(all)
             .next_back()
@@ -133,33 +130,33 @@ impl LogStore for MemoryStore {
     }
 
     fn purged(&self, group: PartitionId) -> io::Result<Option<Bytes>> {
-        Ok(self.state().purged.get(&group).cloned())
+        Ok(self.state.lock().purged.get(&group).cloned())
     }
 
     fn vote(&self, group: PartitionId) -> io::Result<Option<Bytes>> {
-        Ok(self.state().votes.get(&group).cloned())
+        Ok(self.state.lock().votes.get(&group).cloned())
     }
 }
 
 impl StateStore for MemoryStore {
     fn read(&self, act: &mut WithRows<'_>) -> io::Result<()> {
-        act(&self.state().rows)
+        act(&self.state.lock().rows)
     }
 
     fn position(&self, group: PartitionId) -> io::Result<Option<Bytes>> {
-        Ok(self.state().positions.get(&group).cloned())
+        Ok(self.state.lock().positions.get(&group).cloned())
     }
 
     fn groups(&self) -> io::Result<Vec<PartitionId>> {
-        Ok(self.state().positions.keys().copied().collect())
+        Ok(self.state.lock().positions.keys().copied().collect())
     }
 
     fn is_young(&self, group: PartitionId) -> io::Result<bool> {
-        Ok(self.state().young.contains(&group))
+        Ok(self.state.lock().young.contains(&group))
     }
 
     fn set_young(&self, group: PartitionId, young: bool) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match young {
             true => state.young.insert(group),
             false => state.young.remove(&group),
@@ -172,9 +169,9 @@ impl StateStore for MemoryStore {
         group: PartitionId,
         writes: Vec<RowWrite>,
         position: &[u8],
-        born: &[Born],
+        born: &[ChildGroup],
     ) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.rows.commit(writes);
         let position = Bytes::copy_from_slice(position);
         state.positions.insert(group, position);
@@ -196,13 +193,13 @@ impl StateStore for MemoryStore {
         sink: &mut RowSink<'_>,
     ) -> io::Result<()> {
         let (rows, position) = {
-            let state = self.state();
+            let state = self.state.lock();
             (state.rows.clone(), state.positions.get(&group).cloned())
         };
         for (index, range) in begin(&rows, position)?.iter().enumerate() {
             let table = range
                 .table()
-                .ok_or_else(|| io::Error::other("no known table"))?;
+                .ok_or_else(|| io::Error::other("row range refers to an unknown table"))?;
             let (mut part, mut bytes, mut flow) = (Vec::new(), 0, ControlFlow::Continue(()));
             let scanned = rows.scan(
                 table,
@@ -233,18 +230,19 @@ impl StateStore for MemoryStore {
         source: &mut RowSource<'_>,
         position: &[u8],
     ) -> io::Result<()> {
-        self.state().clear(ranges)?;
+        self.state.lock().clear(ranges)?;
         while let Some(writes) = source()? {
-            self.state().rows.commit(writes);
+            self.state.lock().rows.commit(writes);
         }
-        self.state()
+        self.state
+            .lock()
             .positions
             .insert(group, Bytes::copy_from_slice(position));
         Ok(())
     }
 
     fn forget(&self, group: PartitionId, ranges: &[RowRange]) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.clear(ranges)?;
         state.logs.retain(|(of, _), _| *of != group);
         state.purged.remove(&group);

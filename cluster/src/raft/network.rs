@@ -1,7 +1,7 @@
 //! Raft's messages to other replicas, over gRPC.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_placement::{EnclosureId, PartitionId};
@@ -18,6 +18,7 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend};
+use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -42,35 +43,31 @@ pub(crate) struct Network {
     /// Where heartbeats go.
     pub(crate) heartbeats: Arc<Heartbeats>,
     /// What other replicas have acked.
-    pub(crate) acked: Arc<Acked>,
+    pub(crate) acked: Arc<AckedEntries>,
 }
 
 /// The last entry that each replica has acked to this one, and under which vote. Whoever lacks one
 /// before it has lost it.
 #[derive(Default)]
-pub(crate) struct Acked(Mutex<BTreeMap<u64, (Vote, LogId)>>);
+pub(crate) struct AckedEntries(Mutex<BTreeMap<u64, (Vote, LogId)>>);
 
-impl Acked {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, (Vote, LogId)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
+impl AckedEntries {
     fn note(&self, replica: u64, vote: Vote, last: Option<LogId>) {
         let Some(last) = last else { return };
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         let known = all.get(&replica).filter(|(of, _)| *of == vote);
         let last = known.map_or(last, |(_, before)| last.max(*before));
         all.insert(replica, (vote, last));
     }
 
     fn has(&self, replica: u64, vote: Vote, entry: Option<LogId>) -> bool {
-        let all = self.lock();
+        let all = self.0.lock();
         let known = all.get(&replica).filter(|(of, _)| *of == vote);
         known.is_some_and(|(_, last)| entry.is_some_and(|entry| entry <= *last))
     }
 
     fn forget(&self, replica: u64) {
-        self.lock().remove(&replica);
+        self.0.lock().remove(&replica);
     }
 }
 
@@ -85,7 +82,7 @@ pub(crate) struct Connection {
     peers: Arc<Peers>,
     rpc: Duration,
     heartbeats: Arc<Heartbeats>,
-    acked: Arc<Acked>,
+    acked: Arc<AckedEntries>,
 }
 
 impl Network {
@@ -316,7 +313,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let SnapshotData::Export(export) = snapshot.snapshot else {
             return Err(StreamingError::Network(NetworkError::from_string(
-                "no rows to send",
+                "the snapshot has no rows to send",
             )));
         };
         let meta = snapshot.meta;
@@ -355,7 +352,7 @@ async fn feed(
         let sent = parts
             .send_timeout(identity.seal(group, &part), SNAPSHOT_STALL)
             .await;
-        sent.map_err(|_| "the receiver of a snapshot stopped".to_owned())
+        sent.map_err(|_| "the snapshot receiver stopped or stalled".to_owned())
     };
     let mut count = 2;
     send(Part::Begin {
@@ -369,7 +366,7 @@ async fn feed(
             .rows
             .recv()
             .await
-            .ok_or("the reader of a snapshot stopped")?;
+            .ok_or("the snapshot reader stopped")?;
         let Some((range, rows)) = rows.map_err(|error| error.to_string())? else {
             break;
         };

@@ -25,11 +25,12 @@ use rocksdb::{
 };
 
 use self::rows::RocksRows;
-use self::tombstones::{Forgetter, forgets_removed};
+use self::tombstones::{TombstoneCompactor, forgets_removed};
 use super::integrity;
 use super::log_writer::LogWriter;
 use super::store::{
-    Born, Done, ExportBegin, LogStore, LogWrite, RowRange, RowSink, RowSource, StateStore, WithRows,
+    ChildGroup, ExportBegin, LogStore, LogWrite, RowRange, RowSink, RowSource, StateStore,
+    WithRows, WriteCallback,
 };
 use super::watermark::Watermark;
 use crate::descriptors::Reservation;
@@ -43,7 +44,7 @@ pub(super) const RAFT: &str = "raft";
 
 /// Rows of [`RAFT`].
 #[derive(Clone, Copy)]
-pub(super) enum Kept {
+pub(super) enum RaftRow {
     /// The vote.
     Vote = 1,
     /// The position of the last purged entry.
@@ -60,7 +61,7 @@ pub(super) enum Kept {
 pub struct Rocks {
     pub(super) db: Arc<DB>,
     writer: LogWriter,
-    pub(super) forgetter: Forgetter,
+    pub(super) compactor: TombstoneCompactor,
     watermark: Arc<Watermark>,
     /// Set when a read of rows has failed a checksum.
     pub(super) damaged: AtomicBool,
@@ -131,7 +132,7 @@ impl Rocks {
         let tables = usize::try_from(settings.open_files_max).unwrap_or(0);
         Ok(Self {
             writer: LogWriter::start(Arc::clone(&db), synced)?,
-            forgetter: Forgetter::start(Arc::clone(&db))?,
+            compactor: TombstoneCompactor::start(Arc::clone(&db))?,
             db,
             watermark,
             damaged: AtomicBool::new(false),
@@ -153,7 +154,7 @@ impl Rocks {
         self.damaged.load(Ordering::Relaxed)
     }
 
-    fn kept(&self, group: PartitionId, kept: Kept) -> io::Result<Option<Bytes>> {
+    fn kept(&self, group: PartitionId, kept: RaftRow) -> io::Result<Option<Bytes>> {
         let value = self
             .db
             .get_cf(family(&self.db, RAFT), kept_key(group, kept));
@@ -263,14 +264,14 @@ pub(super) fn log_key(group: PartitionId, index: u64) -> [u8; 12] {
 }
 
 /// The key of a row of [`RAFT`].
-pub(super) fn kept_key(group: PartitionId, kept: Kept) -> [u8; 5] {
+pub(super) fn kept_key(group: PartitionId, kept: RaftRow) -> [u8; 5] {
     let mut key = [kept as u8; 5];
     key[..4].copy_from_slice(&group.get().to_be_bytes());
     key
 }
 
 impl LogStore for Rocks {
-    fn submit(&self, group: PartitionId, write: LogWrite, done: Done) {
+    fn submit(&self, group: PartitionId, write: LogWrite, done: WriteCallback) {
         self.writer.submit(group, write, done);
     }
 
@@ -304,11 +305,11 @@ impl LogStore for Rocks {
     }
 
     fn purged(&self, group: PartitionId) -> io::Result<Option<Bytes>> {
-        self.kept(group, Kept::Purged)
+        self.kept(group, RaftRow::Purged)
     }
 
     fn vote(&self, group: PartitionId) -> io::Result<Option<Bytes>> {
-        self.kept(group, Kept::Vote)
+        self.kept(group, RaftRow::Vote)
     }
 }
 
@@ -317,7 +318,7 @@ fn log_index(key: &[u8]) -> io::Result<u64> {
         .get(4..12)
         .and_then(|index| index.try_into().ok())
         .map(u64::from_be_bytes);
-    index.ok_or_else(|| io::Error::other("a key of the log is not 12 bytes long"))
+    index.ok_or_else(|| io::Error::other("malformed raft log key: expected 12 bytes"))
 }
 
 impl StateStore for Rocks {
@@ -326,7 +327,7 @@ impl StateStore for Rocks {
     }
 
     fn position(&self, group: PartitionId) -> io::Result<Option<Bytes>> {
-        self.kept(group, Kept::Position)
+        self.kept(group, RaftRow::Position)
     }
 
     fn groups(&self) -> io::Result<Vec<PartitionId>> {
@@ -335,7 +336,7 @@ impl StateStore for Rocks {
         rows.seek_to_first();
         while let Some(key) = rows.key() {
             let position = key.split_first_chunk::<4>();
-            let position = position.filter(|(_, kind)| **kind == [Kept::Position as u8]);
+            let position = position.filter(|(_, kind)| **kind == [RaftRow::Position as u8]);
             groups.extend(position.map(|(g, _)| PartitionId::new(u32::from_be_bytes(*g))));
             rows.next();
         }
@@ -344,11 +345,11 @@ impl StateStore for Rocks {
     }
 
     fn is_young(&self, group: PartitionId) -> io::Result<bool> {
-        Ok(self.kept(group, Kept::Young)?.is_some())
+        Ok(self.kept(group, RaftRow::Young)?.is_some())
     }
 
     fn set_young(&self, group: PartitionId, young: bool) -> io::Result<()> {
-        let (raft, key) = (family(&self.db, RAFT), kept_key(group, Kept::Young));
+        let (raft, key) = (family(&self.db, RAFT), kept_key(group, RaftRow::Young));
         if young {
             let mut batch = WriteBatch::default();
             batch.put_cf(raft, key, []);
@@ -362,15 +363,15 @@ impl StateStore for Rocks {
         group: PartitionId,
         writes: Vec<RowWrite>,
         position: &[u8],
-        born: &[Born],
+        born: &[ChildGroup],
     ) -> io::Result<()> {
         let (mut batch, raft) = (WriteBatch::default(), family(&self.db, RAFT));
         fill(&self.db, &mut batch, writes);
-        batch.put_cf(raft, kept_key(group, Kept::Position), position);
+        batch.put_cf(raft, kept_key(group, RaftRow::Position), position);
         for one in born {
-            batch.put_cf(raft, kept_key(one.group, Kept::Position), &one.position);
+            batch.put_cf(raft, kept_key(one.group, RaftRow::Position), &one.position);
             if one.young {
-                batch.put_cf(raft, kept_key(one.group, Kept::Young), []);
+                batch.put_cf(raft, kept_key(one.group, RaftRow::Young), []);
             }
         }
         self.db.write(batch).map_err(io::Error::other)
@@ -378,7 +379,8 @@ impl StateStore for Rocks {
 
     fn size(&self, range: &RowRange) -> io::Result<u64> {
         let table = range.table();
-        let table = table.ok_or_else(|| io::Error::other("a range of no known table"))?;
+        let table =
+            table.ok_or_else(|| io::Error::other("row range refers to an unknown table"))?;
         // No key of a keyed table begins with as many: bucket ids are counted up from 1.
         let end = range.to.as_deref().unwrap_or(&[0xff; 9]);
         if range.from.as_slice() >= end {
@@ -399,7 +401,7 @@ impl StateStore for Rocks {
         sink: &mut RowSink<'_>,
     ) -> io::Result<()> {
         let rows = RocksRows::now(self);
-        let position = rows.kept(&kept_key(group, Kept::Position))?;
+        let position = rows.kept(&kept_key(group, RaftRow::Position))?;
         let ranges = begin(&rows, position)?;
         for (index, range) in ranges.iter().enumerate() {
             if rows
@@ -432,7 +434,7 @@ impl StateStore for Rocks {
         let mut end = WriteBatch::default();
         end.put_cf(
             family(&self.db, RAFT),
-            kept_key(group, Kept::Position),
+            kept_key(group, RaftRow::Position),
             position,
         );
         self.write_synced(end)
@@ -445,8 +447,8 @@ impl StateStore for Rocks {
         }
         let (log, raft) = (family(&self.db, LOG), family(&self.db, RAFT));
         batch.delete_range_cf(log, log_key(group, 0), log_key(group, u64::MAX));
-        batch.delete_cf(raft, kept_key(group, Kept::Purged));
-        batch.delete_cf(raft, kept_key(group, Kept::Position));
+        batch.delete_cf(raft, kept_key(group, RaftRow::Purged));
+        batch.delete_cf(raft, kept_key(group, RaftRow::Position));
         self.write_synced(batch)
     }
 }
@@ -460,7 +462,7 @@ impl Rocks {
     fn clear(&self, batch: &mut WriteBatch, range: &RowRange) -> io::Result<()> {
         let table = range
             .table()
-            .ok_or_else(|| io::Error::other("a range of no known table"))?;
+            .ok_or_else(|| io::Error::other("row range refers to an unknown table"))?;
         let family = family(&self.db, table.name());
         if let Some(to) = &range.to {
             if range.from < *to {

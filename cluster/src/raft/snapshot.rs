@@ -174,7 +174,9 @@ pub(super) async fn export(
         let _ = give(exported.map(|()| None));
     })?;
     let Ok((position, ranges)) = begun.await else {
-        return Err(io::Error::other("the rows of the group cannot be read"));
+        return Err(io::Error::other(
+            "failed to read the group's rows for a snapshot",
+        ));
     };
     if position.applied.is_none() {
         return Ok(None);
@@ -234,7 +236,7 @@ impl Staging {
         if has_room(free, self.bytes) {
             return Ok(());
         }
-        let text = format!("a snapshot needs more than the {free} bytes that are free here");
+        let text = format!("not enough space to install a snapshot: {free} bytes free");
         Err(io::Error::new(io::ErrorKind::StorageFull, text))
     }
 
@@ -243,7 +245,7 @@ impl Staging {
         if parts != self.parts {
             let came = self.parts;
             return Err(io::Error::other(format!(
-                "{came} of {parts} parts of a snapshot came"
+                "incomplete snapshot: received {came} of {parts} parts"
             )));
         }
         self.file.flush()?;
@@ -289,7 +291,7 @@ pub(super) async fn stage(
     let mut parts = 2;
     loop {
         let rows = export.rows.recv().await;
-        let rows = rows.ok_or_else(|| io::Error::other("the reader of a snapshot stopped"))??;
+        let rows = rows.ok_or_else(|| io::Error::other("the snapshot reader stopped"))??;
         let Some((range, rows)) = rows else { break };
         parts += 1;
         add(&Part::Rows { range, rows })?;
@@ -300,7 +302,7 @@ pub(super) async fn stage(
 
 fn checksum(bytes: &[u8]) -> u32 {
     let crc = crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, bytes);
-    u32::try_from(crc & u64::from(u32::MAX)).expect("masked")
+    u32::try_from(crc & u64::from(u32::MAX)).expect("the value is masked to 32 bits")
 }
 
 fn import_path(dir: &Path, group: PartitionId) -> PathBuf {
@@ -326,7 +328,8 @@ pub(super) fn install(
     staged: &Staged,
 ) -> io::Result<Position> {
     staged.persist(dir, group)?;
-    finish(dir, group, store)?.ok_or_else(|| io::Error::other("the file of a snapshot went away"))
+    finish(dir, group, store)?
+        .ok_or_else(|| io::Error::other("the staged snapshot file is missing"))
 }
 
 /// Finishes what [`install`] began before a crash or a failure. When the file is damaged, or its
@@ -337,7 +340,7 @@ pub(super) fn resume(dir: &Path, group: PartitionId, store: &dyn StateStore) -> 
         Err(error) if is_hopeless(&error) => error,
         finished => return finished.map(drop),
     };
-    tracing::error!(%group, %error, "a snapshot cannot be installed: the replica begins empty");
+    tracing::error!(%group, %error, "failed to install a snapshot; resetting the replica to empty");
     // First, since it makes room; and an empty file leads here again after a crash.
     File::create(import_path(dir, group))?.sync_all()?;
     store.set_young(group, true)?;
@@ -382,15 +385,14 @@ pub(super) fn finish(
         position, ranges, ..
     } = next(&mut file)?
     else {
-        return Err(io::Error::other(
-            "a snapshot does not begin with its position",
-        ));
+        return Err(io::Error::other("malformed snapshot: missing header"));
     };
     let tables: Vec<Option<Table>> = ranges.iter().map(RowRange::table).collect();
     let table = |range: u32| usize::try_from(range).ok().and_then(|r| *tables.get(r)?);
     let mut source = || match next(&mut file)? {
         Part::Rows { range, rows } => {
-            let table = table(range).ok_or_else(|| io::Error::other("rows of no known table"))?;
+            let table =
+                table(range).ok_or_else(|| io::Error::other("unknown table in snapshot"))?;
             let write = |(key, value)| RowWrite {
                 table,
                 key,
@@ -399,7 +401,7 @@ pub(super) fn finish(
             Ok(Some(rows.into_iter().map(write).collect()))
         }
         Part::End { .. } => Ok(None),
-        Part::Begin { .. } => Err(io::Error::other("a snapshot begins twice")),
+        Part::Begin { .. } => Err(io::Error::other("malformed snapshot: duplicate header")),
     };
     // A partition that was split since holds more here than it is sent.
     let mut cleared = held_ranges(group, store)?;
@@ -439,12 +441,12 @@ fn next(file: &mut impl Read) -> io::Result<Part> {
     let len = usize::try_from(u32::from_be_bytes(word)).map_err(io::Error::other)?;
     file.read_exact(&mut word)?;
     if len > FRAME_BYTES_MAX {
-        return Err(damaged("a frame of a snapshot is too long"));
+        return Err(damaged("snapshot frame exceeds the size limit"));
     }
     let mut bytes = vec![0; len];
     file.read_exact(&mut bytes)?;
     if checksum(&bytes) != u32::from_be_bytes(word) {
-        return Err(damaged("a frame of a snapshot is corrupt"));
+        return Err(damaged("snapshot frame is corrupt: checksum mismatch"));
     }
     decode(&bytes).map_err(io::Error::other)
 }

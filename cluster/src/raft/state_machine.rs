@@ -2,19 +2,20 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, TryLockError};
 
 use enfilade_placement::PartitionId;
 use futures::{Stream, TryStreamExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 
 use super::log::command_len;
 use super::snapshot::{self, SnapshotData};
-use super::store::{Born, StateStore};
+use super::store::{ChildGroup, StateStore};
 use super::types::{Command, Entry, LogId, Membership, Position, Reply, SnapshotMeta, TypeConfig};
 use crate::api::command::KeyReply;
 use crate::api::encoding::{decode, encode};
@@ -86,15 +87,8 @@ impl GroupState {
     /// # Errors
     /// When they were removed, or are just being replaced or removed, which may take long.
     pub(super) fn hold(&self) -> io::Result<RwLockReadGuard<'_, bool>> {
-        let own = match self.0.own.try_read() {
-            Ok(own) => own,
-            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-            Err(TryLockError::WouldBlock) => {
-                return Err(io::Error::other(
-                    "the rows of the replica are being replaced",
-                ));
-            }
-        };
+        let busy = || io::Error::other("the replica's rows are being replaced");
+        let own = self.0.own.try_read().ok_or_else(busy)?;
         if *own { Ok(own) } else { Err(gone()) }
     }
 
@@ -105,7 +99,7 @@ impl GroupState {
 
     /// Lets nothing be read or written here any more; waits for what is under way. Blocks.
     pub(super) fn retire(&self) {
-        *self.0.own.write().unwrap_or_else(PoisonError::into_inner) = false;
+        *self.0.own.write() = false;
     }
 
     /// Removes all that the replica holds but its vote, which has stopped and whose log is idle.
@@ -126,10 +120,7 @@ impl GroupState {
     }
 
     fn position(&self) -> MutexGuard<'_, Position> {
-        self.0
-            .position
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.0.position.lock()
     }
 
     fn publish(&self, position: Position) {
@@ -183,7 +174,7 @@ impl GroupState {
         let why = crate::server::read::report(error);
         let stuck = !matches!(error, ApplyError::Rows(RowsError::Storage { .. }));
         self.0.stuck.fetch_or(stuck, Ordering::Relaxed);
-        tracing::error!(%group, index, why, "a committed entry cannot be applied: replica stops");
+        tracing::error!(%group, index, why, "failed to apply committed entry; stopping replica");
         io::Error::other(format!("entry {index} of group {group}: {why}"))
     }
 
@@ -206,9 +197,9 @@ impl GroupState {
 }
 
 /// The child of a split, with the members that its parent has.
-fn birth(child: PartitionId, parent: &Position) -> Born {
+fn birth(child: PartitionId, parent: &Position) -> ChildGroup {
     let position = Position::birth(parent.membership.membership().clone());
-    Born {
+    ChildGroup {
         group: child,
         position: encode(&position),
         young: false,
@@ -218,9 +209,9 @@ fn birth(child: PartitionId, parent: &Position) -> Born {
 /// An entry that this replica cannot apply: it stops, and skips nothing (PROTOCOLS 10).
 #[derive(Debug, thiserror::Error)]
 enum ApplyError {
-    #[error("the command cannot be decoded")]
+    #[error("failed to decode the command")]
     Command(#[source] crate::api::encoding::EncodingError),
-    #[error("the rows cannot be read")]
+    #[error("failed to read rows")]
     Rows(#[source] RowsError),
 }
 
@@ -300,14 +291,12 @@ impl RaftStateMachine<TypeConfig> for GroupState {
             SnapshotData::Staged(staged) => staged,
             SnapshotData::Export(export) => snapshot::stage(dir, group, meta, export).await?,
             SnapshotData::Position => {
-                return Err(io::Error::other(
-                    "a snapshot without rows cannot be installed",
-                ));
+                return Err(io::Error::other("cannot install a snapshot without rows"));
             }
         };
         let shared = Arc::clone(&self.0);
         let install = move || {
-            let mut own = shared.own.write().unwrap_or_else(PoisonError::into_inner);
+            let mut own = shared.own.write();
             if !*own {
                 return Err(gone());
             }
@@ -322,7 +311,7 @@ impl RaftStateMachine<TypeConfig> for GroupState {
             .map_err(io::Error::other)??;
         if position.applied != meta.last_log_id {
             return Err(io::Error::other(
-                "a snapshot's rows are not at its position",
+                "snapshot rows do not match the snapshot's log position",
             ));
         }
         self.publish(position);
@@ -366,7 +355,7 @@ mod tests {
         let (group, store) = (PartitionId::ROOT, Arc::new(MemoryStore::default()));
         let state = GroupState::open(group, store, dir.path().to_owned()).unwrap();
         assert!(state.hold().is_ok());
-        let replacing = state.0.own.write().unwrap();
+        let replacing = state.0.own.write();
         let (sender, held) = std::sync::mpsc::sync_channel(1);
         let asked = state.clone();
         std::thread::spawn(move || sender.send(asked.hold().is_ok()));

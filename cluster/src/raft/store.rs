@@ -12,7 +12,10 @@ use enfilade_placement::PartitionId;
 use crate::rows::{Row, RowWrite, Rows, Table};
 
 /// What a write to the log is followed by, once it is durable or has failed.
-pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
+pub type WriteCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
+
+/// The former name of [`WriteCallback`].
+pub type Done = WriteCallback;
 
 /// A write to the log of one group.
 #[derive(Debug, Clone)]
@@ -33,7 +36,7 @@ pub enum LogWrite {
 /// and so are all before it, when its [`Done`] is called without an error. Reads see what was done.
 pub trait LogStore: Send + Sync + 'static {
     /// Queues a write. `done` is called from any thread.
-    fn submit(&self, group: PartitionId, write: LogWrite, done: Done);
+    fn submit(&self, group: PartitionId, write: LogWrite, done: WriteCallback);
 
     /// The encoded entries of a range of indices that are there, in order, until `bytes_max` bytes
     /// are read (at least one).
@@ -85,7 +88,7 @@ impl RowRange {
             .position(|t| *t == table)
             .expect("every table is listed");
         Self {
-            table: u8::try_from(table).expect("few tables"),
+            table: u8::try_from(table).expect("the table index fits in a byte"),
             from,
             to,
         }
@@ -108,7 +111,7 @@ pub type RowSource<'a> = dyn FnMut() -> io::Result<Option<Vec<RowWrite>>> + 'a;
 
 /// A group that another one brings forth (PROTOCOLS 5).
 #[derive(Debug, Clone)]
-pub struct Born {
+pub struct ChildGroup {
     /// The group.
     pub group: PartitionId,
     /// Its encoded position.
@@ -116,6 +119,9 @@ pub struct Born {
     /// Whether its replica has to catch up before it votes.
     pub young: bool,
 }
+
+/// The former name of [`ChildGroup`].
+pub type Born = ChildGroup;
 
 /// The rows of all groups of a process, and how far each group has come.
 pub trait StateStore: Send + Sync + 'static {
@@ -170,7 +176,7 @@ pub trait StateStore: Send + Sync + 'static {
         group: PartitionId,
         writes: Vec<RowWrite>,
         position: &[u8],
-        born: &[Born],
+        born: &[ChildGroup],
     ) -> io::Result<()>;
 
     /// About how many bytes the rows of a range take in files; 0 when that is not known.

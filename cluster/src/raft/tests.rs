@@ -284,7 +284,7 @@ fn a_command_that_cannot_be_decoded_stops_the_replica_and_changes_nothing() {
     let entries = futures::stream::iter([Ok((entry, None))]);
     let error = futures::executor::block_on(state.apply(entries)).unwrap_err();
     assert!(
-        error.to_string().contains("version 99 is not known"),
+        error.to_string().contains("unsupported version 99"),
         "{error}"
     );
     assert_eq!(

@@ -14,14 +14,14 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use crc_fast::{CrcAlgorithm, checksum};
 use enfilade_placement::PartitionId;
+use parking_lot::Mutex;
 use rocksdb::{DB, WriteBatch, WriteOptions};
 
 use super::frames;
-use super::rocks::{Kept, RAFT, family, kept_key};
+use super::rocks::{RAFT, RaftRow, family, kept_key};
 
 /// The name of the file in the database folder.
 pub(super) const FILE: &str = "WATERMARK";
@@ -77,7 +77,7 @@ pub(super) fn stored_count(db: &DB) -> Result<u64, rocksdb::Error> {
     let Some(raft) = db.cf_handle(RAFT) else {
         return Ok(0);
     };
-    let value = db.get_cf(raft, kept_key(PartitionId::ROOT, Kept::SyncedWrites))?;
+    let value = db.get_cf(raft, kept_key(PartitionId::ROOT, RaftRow::SyncedWrites))?;
     let value = value.and_then(|value| value.try_into().ok());
     Ok(value.map_or(0, u64::from_be_bytes))
 }
@@ -132,7 +132,8 @@ impl Watermark {
         let file = options.open(dir.join(FILE))?;
         file.set_len(WORDS as u64 * 8)?;
         let current = current_manifest(dir)?;
-        let (number, path) = current.ok_or_else(|| io::Error::other("no manifest is current"))?;
+        let (number, path) =
+            current.ok_or_else(|| io::Error::other("the file CURRENT names no manifest"))?;
         let manifest = Manifest {
             file: File::open(path)?,
             number,
@@ -162,10 +163,10 @@ impl Watermark {
     }
 
     fn advance(&self, db: &DB, mut batch: WriteBatch, closed: u64) -> io::Result<()> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let (count, manifest) = &mut *state;
         *count += 1;
-        let key = kept_key(PartitionId::ROOT, Kept::SyncedWrites);
+        let key = kept_key(PartitionId::ROOT, RaftRow::SyncedWrites);
         batch.put_cf(family(db, RAFT), key, count.to_be_bytes());
         let mut options = WriteOptions::default();
         options.set_sync(true);

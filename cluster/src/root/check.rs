@@ -86,12 +86,14 @@ impl Check<'_> {
             let free = places.insert((enclosure.chain, enclosure.position));
             self.expect(free, || format!("enclosure {id}: its position is taken"));
             let given = (1..self.head.next.enclosure).contains(&id.get());
-            self.expect(given, || format!("enclosure {id}: the id was not given"));
+            self.expect(given, || {
+                format!("enclosure {id}: the id was never allocated")
+            });
         }
         let enclosures: BTreeSet<EnclosureId> = enclosures.iter().map(|one| one.id).collect();
         let outs = read::view(self.rows)?.outs;
         let known = outs.keys().all(|id| enclosures.contains(id));
-        self.expect(known, || format!("out are {outs:?}"));
+        self.expect(known, || format!("unknown enclosure marked out: {outs:?}"));
         let drives = self.all(Kind::Drive, |row: &DriveRow| keys::drive(row.drive.id))?;
         for DriveRow { drive, .. } in drives {
             let sound = enclosures.contains(&drive.enclosure) && drive.generation.get() > 0;
@@ -116,7 +118,7 @@ impl Check<'_> {
                 format!("volume {id}: members {:?}", volume.members)
             });
             let given = (1..self.head.next.volume).contains(&id.get());
-            self.expect(given, || format!("volume {id}: the id was not given"));
+            self.expect(given, || format!("volume {id}: the id was never allocated"));
             let first = volume.epoch == Epoch::FIRST;
             let fresh = match volume.state {
                 VolumeState::Open | VolumeState::Suspended => {
@@ -144,7 +146,7 @@ impl Check<'_> {
         });
         let listed: Vec<VolumeId> = read::live(self.rows)?;
         self.expect(listed == live, || {
-            format!("live are {live:?}, listed {listed:?}")
+            format!("live volumes {live:?}, indexed {listed:?}")
         });
         Ok(())
     }
@@ -161,7 +163,9 @@ impl Check<'_> {
             let id = keys::retired_last(&key).unwrap_or_default();
             let volume = read::volumes(self.rows, &[id])?.pop();
             let sealed = volume.is_some_and(|volume| volume.state == VolumeState::Sealed);
-            self.expect(sealed, || format!("members of volume {id} are empty"));
+            self.expect(sealed, || {
+                format!("volume {id} has empty members but is not sealed")
+            });
         }
         let span = keys::all(Kind::Retired);
         let mut before: Option<VolumeId> = None;
@@ -170,12 +174,12 @@ impl Check<'_> {
             let apart = before.is_none_or(|before| before.get() + 1 < first.get());
             let given = first.get() > 0 && last.get() < self.head.next.volume;
             self.expect(apart && given && first <= last, || {
-                format!("retired are {first} to {last}, after {before:?}")
+                format!("invalid retired range {first} to {last}, after {before:?}")
             });
             let span = (keys::volume(first), keys::volumes_after(last).0);
             let none = typed::is_empty(self.rows, Table::Root, &(span.0, Some(span.1)))?;
             self.expect(none, || {
-                format!("there are volumes among {first} to {last}")
+                format!("retired range {first} to {last} contains volumes")
             });
             before = Some(last);
         }
@@ -320,7 +324,9 @@ impl Check<'_> {
             let change = view.replicas.changes.get(group);
             let there = view.replicas_of(*group).contains(id)
                 || change.is_some_and(|change| change.touched.contains(id));
-            self.expect(there, || format!("group {group}: none is placed at {id}"));
+            self.expect(there, || {
+                format!("group {group}: no pinned replica at {id}")
+            });
         }
         Ok(())
     }

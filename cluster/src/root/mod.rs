@@ -22,7 +22,7 @@ use crate::api::root::{RootCommand, RootEnvelope, RootOutcome, RootRefusal, Root
 use crate::rows::{RowsError, Table, Txn};
 use crate::typed;
 
-use state::{State, Stop, StoredResult};
+use state::{ApplyError, State, StoredResult};
 
 /// How long after its first proposal a command may be applied, in milliseconds of the group's time
 /// (PROTOCOLS 2).
@@ -56,8 +56,8 @@ pub fn apply(txn: &mut Txn<'_>, envelope: &RootEnvelope) -> Result<RootOutcome, 
     let mut own = Txn::new(txn);
     let outcome = match act(&mut own, envelope) {
         Ok(reply) => Ok(reply),
-        Err(Stop::Refused(refusal)) => Err(refusal),
-        Err(Stop::Rows(error)) => return Err(error),
+        Err(ApplyError::Refused(refusal)) => Err(refusal),
+        Err(ApplyError::Rows(error)) => return Err(error),
     };
     let writes = own.into_writes();
     match &outcome {
@@ -80,7 +80,7 @@ pub fn apply(txn: &mut Txn<'_>, envelope: &RootEnvelope) -> Result<RootOutcome, 
     Ok(outcome)
 }
 
-fn act(txn: &mut Txn<'_>, envelope: &RootEnvelope) -> Result<RootReply, Stop> {
+fn act(txn: &mut Txn<'_>, envelope: &RootEnvelope) -> Result<RootReply, ApplyError> {
     let head = state::head(txn)?;
     if let RootCommand::Init(birth) = &envelope.command {
         return match head {

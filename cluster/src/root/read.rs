@@ -14,7 +14,7 @@ use crate::api::restore::{FoundQuery, FoundShard};
 use crate::api::root::{Bucket, LedgerQuery, LedgerRange, LedgerRow, Partition, RootView};
 use crate::api::split::Split;
 use crate::root::keys::{self, Kind};
-use crate::root::state::{self, DriveRow, Found, Head};
+use crate::root::state::{self, DriveRow, FoundShardRow, Head};
 use crate::rows::{Rows, RowsError, Table};
 use crate::typed;
 
@@ -240,8 +240,8 @@ pub fn found_shards(
         Some((volume, member, drive)) => [keys::found(volume, member, drive), vec![0]].concat(),
         None => first,
     };
-    let page = typed::collect::<Found>(rows, Table::Root, &(first, end), limit)?;
-    let shard = |(key, Found { epoch, bytes }): (Vec<u8>, Found)| {
+    let page = typed::collect::<FoundShardRow>(rows, Table::Root, &(first, end), limit)?;
+    let shard = |(key, FoundShardRow { epoch, bytes }): (Vec<u8>, FoundShardRow)| {
         let (volume, member, drive) = keys::found_parts(&key)?;
         let shard = FoundShard {
             volume,

@@ -29,7 +29,7 @@ const FEW_IDS: u32 = 1000;
 
 /// The life that begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct NewLife {
+pub(crate) struct NewIncarnation {
     /// Its number: above all that there were.
     pub(crate) incarnation: Incarnation,
     /// The enclosure that has the only replica of every group, to begin with.
@@ -49,35 +49,35 @@ pub(crate) struct RestoredPartition {
 
 /// Why rows make no root state.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Unsound {
+pub(crate) enum RestoreError {
     /// A row cannot be decoded.
     #[error(transparent)]
     Rows(#[from] RowsError),
     /// There is a kind of row that this program does not know.
-    #[error("the root state holds rows of kind {0}, which a newer program wrote")]
+    #[error("the root state has rows of unknown kind {0}, written by a newer release")]
     Newer(u8),
     /// It is not the state of a cluster.
-    #[error("the backup holds no cluster")]
+    #[error("the backup contains no cluster state")]
     Empty,
     /// Metadata cannot be where it was told to be.
-    #[error("the backup knows no enclosure {0}: metadata cannot be restored there")]
+    #[error("enclosure {0} is not in the backup: restore the metadata to an enclosure that is")]
     NoEnclosure(EnclosureId),
     /// Some keys have no partition, or two.
-    #[error("the partitions of the backup do not fit together at {0:?}")]
+    #[error("the backup's partition ranges have a gap or overlap at {0:?}")]
     Ranges(RowPrefix),
 }
 
 /// A root state on its way from a backup.
-pub(crate) struct Restoring {
-    life: NewLife,
+pub(crate) struct RootRestorer {
+    life: NewIncarnation,
     head: Option<Head>,
     sealed: u64,
     is_known: bool,
     buckets: BTreeMap<BucketId, Bucket>,
 }
 
-impl Restoring {
-    pub(crate) const fn new(life: NewLife) -> Self {
+impl RootRestorer {
+    pub(crate) const fn new(life: NewIncarnation) -> Self {
         Self {
             life,
             head: None,
@@ -93,10 +93,14 @@ impl Restoring {
     }
 
     /// What becomes of a row; none: it is no more, or comes at the end.
-    pub(crate) fn row(&mut self, key: &[u8], value: Vec<u8>) -> Result<Option<Vec<u8>>, Unsound> {
+    pub(crate) fn row(
+        &mut self,
+        key: &[u8],
+        value: Vec<u8>,
+    ) -> Result<Option<Vec<u8>>, RestoreError> {
         let kind = key.first().copied().unwrap_or_default();
         if kind == 0 || kind > Kind::LAST as u8 {
-            return Err(Unsound::Newer(kind));
+            return Err(RestoreError::Newer(kind));
         }
         let is = |kinds: &[Kind]| kinds.iter().any(|one| *one as u8 == kind);
         let under_way = [
@@ -150,10 +154,13 @@ impl Restoring {
     }
 
     /// The rows that follow from all others.
-    pub(crate) fn end(self, partitions: &[RestoredPartition]) -> Result<Vec<RowWrite>, Unsound> {
-        let mut head = self.head.ok_or(Unsound::Empty)?;
+    pub(crate) fn end(
+        self,
+        partitions: &[RestoredPartition],
+    ) -> Result<Vec<RowWrite>, RestoreError> {
+        let mut head = self.head.ok_or(RestoreError::Empty)?;
         if !self.is_known {
-            return Err(Unsound::NoEnclosure(self.life.replica));
+            return Err(RestoreError::NoEnclosure(self.life.replica));
         }
         check_ranges(partitions)?;
         let last = partitions.iter().map(|one| one.id.get()).max();
@@ -200,16 +207,16 @@ fn write(key: Vec<u8>, value: Vec<u8>) -> RowWrite {
 }
 
 /// The partitions, in order, have all keys, each once.
-fn check_ranges(partitions: &[RestoredPartition]) -> Result<(), Unsound> {
+fn check_ranges(partitions: &[RestoredPartition]) -> Result<(), RestoreError> {
     let mut at = Some(RowPrefix::default());
     for one in partitions {
         if at.as_ref() != Some(&one.start) {
-            return Err(Unsound::Ranges(one.start.clone()));
+            return Err(RestoreError::Ranges(one.start.clone()));
         }
         at.clone_from(&one.end);
     }
     match at {
         None => Ok(()),
-        Some(at) => Err(Unsound::Ranges(at)),
+        Some(at) => Err(RestoreError::Ranges(at)),
     }
 }

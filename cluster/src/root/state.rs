@@ -48,8 +48,8 @@ pub(super) struct Head {
     /// What the last plan came to.
     pub(super) plan: PlanNote,
     /// How fast shards were made lately, for whatever reason, and to repair alone.
-    pub(super) work: Pace,
-    pub(super) repair: Pace,
+    pub(super) work: RateMeter,
+    pub(super) repair: RateMeter,
     /// The figures that operators may set.
     pub(super) tuning: Tuning,
     /// The replicas of the root group, and the last change of them that was begun.
@@ -64,7 +64,7 @@ pub(super) struct Head {
 
 /// How fast something was lately, by the group's time while any of it was under way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct Pace {
+pub(super) struct RateMeter {
     /// Bytes that were done.
     bytes: u64,
     /// Milliseconds that it took.
@@ -73,7 +73,7 @@ pub(super) struct Pace {
     counted: GroupTime,
 }
 
-impl Pace {
+impl RateMeter {
     /// After so much work what was before counts half.
     const MEMORY_MS: u64 = 30 * 60 * 1000;
     /// The group's time comes in steps of seconds: less says nothing.
@@ -144,7 +144,7 @@ pub(super) struct DriveRow {
 
 /// A shard that a drive was found to hold after a restore; the drive is in the key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Found {
+pub(super) struct FoundShardRow {
     /// The epoch below which it refuses.
     pub(super) epoch: Epoch,
     /// Bytes of the fragments that it holds.
@@ -153,7 +153,7 @@ pub(super) struct Found {
 
 /// Members of a sealed volume that hold nothing any more (PROTOCOLS 19).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Emptied {
+pub(super) struct EmptyMembers {
     /// The epoch under which they said so; of another one it says nothing.
     pub(super) epoch: Epoch,
     /// The members, in order.
@@ -171,27 +171,27 @@ pub(super) struct StoredResult {
 
 /// Why a command ends without a reply.
 #[derive(Debug)]
-pub(super) enum Stop {
+pub(super) enum ApplyError {
     /// It is refused.
     Refused(RootRefusal),
     /// The replica must stop.
     Rows(RowsError),
 }
 
-impl From<RootRefusal> for Stop {
+impl From<RootRefusal> for ApplyError {
     fn from(refusal: RootRefusal) -> Self {
         Self::Refused(refusal)
     }
 }
 
-impl From<RowsError> for Stop {
+impl From<RowsError> for ApplyError {
     fn from(error: RowsError) -> Self {
         Self::Rows(error)
     }
 }
 
 /// There is no such thing.
-pub(super) fn not_found(what: String) -> Stop {
+pub(super) fn not_found(what: String) -> ApplyError {
     RootRefusal::NotFound(what).into()
 }
 
@@ -315,7 +315,7 @@ impl<'t, 'a> State<'t, 'a> {
     }
 
     /// Something was removed for good, and is not accepted again.
-    pub(super) fn refuse_removed(&self, subject: Subject) -> Result<(), Stop> {
+    pub(super) fn refuse_removed(&self, subject: Subject) -> Result<(), ApplyError> {
         if self
             .txn
             .get(Table::Root, &keys::removed(subject))?
@@ -373,12 +373,12 @@ impl<'t, 'a> State<'t, 'a> {
         Ok(())
     }
 
-    pub(super) fn enclosure(&self, id: EnclosureId) -> Result<Enclosure, Stop> {
+    pub(super) fn enclosure(&self, id: EnclosureId) -> Result<Enclosure, ApplyError> {
         let found = self.load(&keys::enclosure(id))?;
         found.ok_or_else(|| not_found(format!("enclosure: {id}")))
     }
 
-    pub(super) fn drive(&self, id: DriveId) -> Result<DriveRow, Stop> {
+    pub(super) fn drive(&self, id: DriveId) -> Result<DriveRow, ApplyError> {
         let found = self.load(&keys::drive(id))?;
         found.ok_or_else(|| not_found(format!("drive: {id}")))
     }
@@ -407,13 +407,13 @@ impl<'t, 'a> State<'t, 'a> {
         Ok(false)
     }
 
-    pub(super) fn volume(&self, id: VolumeId) -> Result<Volume, Stop> {
+    pub(super) fn volume(&self, id: VolumeId) -> Result<Volume, ApplyError> {
         let found = volume(self.txn, self.head.profile, id)?;
         found.ok_or_else(|| not_found(format!("volume: {id}")))
     }
 
     /// A volume, when its epoch is the one that the proposer knew, and it is not retired.
-    pub(super) fn volume_at(&self, id: VolumeId, epoch: Epoch) -> Result<Volume, Stop> {
+    pub(super) fn volume_at(&self, id: VolumeId, epoch: Epoch) -> Result<Volume, ApplyError> {
         let volume = self.volume(id)?;
         if volume.state == VolumeState::Retired {
             Err(RootRefusal::WrongState(volume).into())

@@ -10,18 +10,21 @@ use enfilade_placement::{DriveId, EnclosureId, PartitionId, VolumeId};
 
 use crate::api::command::GroupTime;
 use crate::api::root::RootView;
-use crate::api::watch::{Changed, RootChanges, RootNews, by_shard};
+use crate::api::watch::{MapDelta, RootChanges, RootUpdate, by_shard};
 
 /// So many names are kept; who lacks more is told all.
 const NAMES_MAX: usize = 10_000;
 
 /// The newest state that was seen, and what changed before.
 #[derive(Debug, Default)]
-pub struct Told {
+pub struct ChangeHistory {
     newest: Option<Arc<RootView>>,
     steps: VecDeque<Step>,
     names: usize,
 }
+
+/// The former name of [`ChangeHistory`].
+pub type Told = ChangeHistory;
 
 /// What differs between two states.
 #[derive(Debug, Default)]
@@ -36,7 +39,7 @@ struct Step {
     intents: BTreeSet<(VolumeId, u8)>,
 }
 
-impl Told {
+impl ChangeHistory {
     /// The newest state that was seen.
     pub fn newest(&self) -> Option<&Arc<RootView>> {
         self.newest.as_ref()
@@ -64,24 +67,24 @@ impl Told {
     }
 
     /// What a process is told that has the state of revision `have`, when `view` was seen.
-    pub fn news(&self, view: &RootView, have: u64, time: GroupTime) -> RootNews {
+    pub fn news(&self, view: &RootView, have: u64, time: GroupTime) -> RootUpdate {
         // Another may have seen a newer one meanwhile.
         let view = self.newest.as_deref().unwrap_or(view);
         if have > 0 && have == view.revision {
-            return RootNews::Same(time);
+            return RootUpdate::Same(time);
         }
         // Between two states that were seen a value may have changed and changed back: no step
         // names it, and who has a state from between would keep what it was then.
         let Some(first) = self.steps.iter().position(|step| step.from == have) else {
             let view = view.clone();
-            return RootNews::Whole(RootView { time, ..view });
+            return RootUpdate::Whole(RootView { time, ..view });
         };
         let mut lacking = Step::default();
         self.steps
             .iter()
             .skip(first)
             .for_each(|step| lacking.add(step));
-        RootNews::Changes(lacking.of(view, time))
+        RootUpdate::Changes(lacking.of(view, time))
     }
 }
 
@@ -154,7 +157,7 @@ fn differing<K: Ord + Clone, V: PartialEq>(
     changed.chain(gone).cloned().collect()
 }
 
-fn values<K: Ord + Clone, V: Clone>(names: &BTreeSet<K>, of: &BTreeMap<K, V>) -> Changed<K, V> {
+fn values<K: Ord + Clone, V: Clone>(names: &BTreeSet<K>, of: &BTreeMap<K, V>) -> MapDelta<K, V> {
     let value = |name: &K| (name.clone(), of.get(name).cloned());
     names.iter().map(value).collect()
 }
@@ -189,7 +192,7 @@ mod tests {
 
     #[test]
     fn a_change_of_one_drive_is_told_in_few_bytes_whatever_there_is() {
-        let mut told = Told::default();
+        let mut told = ChangeHistory::default();
         let first = Arc::new(large());
         told.see(&first);
         let mut second = RootView::clone(&first);
@@ -208,26 +211,26 @@ mod tests {
             }
         );
         let same = told.news(&second, 2, GroupTime(10));
-        assert_eq!(same, RootNews::Same(GroupTime(10)));
+        assert_eq!(same, RootUpdate::Same(GroupTime(10)));
     }
 
     #[test]
     fn who_has_a_state_that_was_not_seen_is_told_all() {
-        let mut told = Told::default();
+        let mut told = ChangeHistory::default();
         let mut view = large();
         told.see(&Arc::new(view.clone()));
         // A drive was slow at revision 2, which another leader told, and is not at 3.
         view.revision = 3;
         told.see(&Arc::new(view.clone()));
         let news = told.news(&view, 2, GroupTime(0));
-        assert!(matches!(news, RootNews::Whole(_)));
+        assert!(matches!(news, RootUpdate::Whole(_)));
         let news = told.news(&view, 1, GroupTime(0));
-        assert!(matches!(news, RootNews::Changes(_)));
+        assert!(matches!(news, RootUpdate::Changes(_)));
     }
 
     #[test]
     fn who_is_too_far_behind_or_knows_nothing_is_told_all() {
-        let mut told = Told::default();
+        let mut told = ChangeHistory::default();
         let mut view = large();
         told.see(&Arc::new(view.clone()));
         for revision in 2..20 {
@@ -238,7 +241,7 @@ mod tests {
             }
             told.see(&Arc::new(view.clone()));
         }
-        let whole = |have| matches!(told.news(&view, have, GroupTime(0)), RootNews::Whole(_));
+        let whole = |have| matches!(told.news(&view, have, GroupTime(0)), RootUpdate::Whole(_));
         assert!(whole(0) && whole(1) && whole(5) && whole(20) && !whole(12) && !whole(19));
         assert!(told.names <= NAMES_MAX);
     }

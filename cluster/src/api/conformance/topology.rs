@@ -10,7 +10,9 @@ use enfilade_placement::{
 
 use super::Subject;
 use crate::api::garbage::{GarbageAck, GarbageQuery};
-use crate::api::heartbeat::{DriveBeat, Heartbeat, SampleBeat, ScrubBeat, ShardBeat};
+use crate::api::heartbeat::{
+    DriveHeartbeat, Heartbeat, SampleSummary, ScrubSummary, ShardHeartbeat,
+};
 use crate::api::key::ObjectKey;
 use crate::api::record::{Extent, Layout, Place};
 use crate::api::root::{
@@ -76,7 +78,7 @@ pub(super) async fn an_enclosure_and_its_drives_are_entered(subject: &Subject) {
             Some(enclosure)
         );
     }
-    let said = DriveBeat {
+    let said = DriveHeartbeat {
         drive: drives[0],
         state: DriveState::Healthy,
         capacity: 1 << 30,
@@ -84,12 +86,12 @@ pub(super) async fn an_enclosure_and_its_drives_are_entered(subject: &Subject) {
         logs: 5,
         reason: "a reason".to_owned(),
         twin: String::new(),
-        scrub: Some(ScrubBeat {
+        scrub: Some(ScrubSummary {
             period_s: 9,
             complete_s: Some(3),
             oldest_s: 3,
             percent: 50,
-            samples: SampleBeat {
+            samples: SampleSummary {
                 blobs: 7,
                 wrong: 2,
                 unclear: 1,
@@ -112,7 +114,7 @@ pub(super) async fn an_enclosure_and_its_drives_are_entered(subject: &Subject) {
         let told = reports
             .iter()
             .filter(|report| report.enclosure == enclosure);
-        let told: Vec<&DriveBeat> = told.map(|report| &report.beat).collect();
+        let told: Vec<&DriveHeartbeat> = told.map(|report| &report.beat).collect();
         if told == [&said] {
             return;
         }
@@ -126,7 +128,7 @@ pub(super) async fn an_open_volume_is_as_long_as_nodes_say(subject: &Subject) {
     let volume = open(subject).await;
     let view = view(subject).await;
     let drive = volume.members[0].unwrap();
-    let shard = ShardBeat {
+    let shard = ShardHeartbeat {
         volume: volume.id,
         member: 0,
         epoch: volume.epoch,

@@ -4,12 +4,12 @@ use enfilade_placement::UploadId;
 
 use crate::api::command::{KeyReply, Outcome, Refusal};
 use crate::api::record::PartRecord;
-use crate::partition::keyed::Keyed;
+use crate::partition::keyed::KeyRows;
 use crate::partition::keys;
 use crate::rows::{Rows, RowsError, Table};
 use crate::typed;
 
-pub(super) fn apply(rows: &mut Keyed<'_, '_>, upload: UploadId) -> Result<Outcome, RowsError> {
+pub(super) fn apply(rows: &mut KeyRows<'_, '_>, upload: UploadId) -> Result<Outcome, RowsError> {
     if rows
         .txn
         .get(Table::Uploads, &keys::upload(&rows.row, upload))?
@@ -22,7 +22,7 @@ pub(super) fn apply(rows: &mut Keyed<'_, '_>, upload: UploadId) -> Result<Outcom
 }
 
 /// Removes an upload with its parts; returns how many parts there were.
-pub(super) fn abort(rows: &mut Keyed<'_, '_>, upload: UploadId) -> Result<usize, RowsError> {
+pub(super) fn abort(rows: &mut KeyRows<'_, '_>, upload: UploadId) -> Result<usize, RowsError> {
     let span = keys::all_parts(&rows.row, upload);
     let parts = typed::collect::<PartRecord>(rows.txn, Table::Parts, &span, usize::MAX)?;
     for (_, part) in &parts {
@@ -34,7 +34,7 @@ pub(super) fn abort(rows: &mut Keyed<'_, '_>, upload: UploadId) -> Result<usize,
 }
 
 /// Removes the rows of an upload and its parts; what becomes of the blobs is the caller's affair.
-pub(super) fn remove_upload(rows: &mut Keyed<'_, '_>, upload: UploadId) -> Result<(), RowsError> {
+pub(super) fn remove_upload(rows: &mut KeyRows<'_, '_>, upload: UploadId) -> Result<(), RowsError> {
     rows.usage.uploads -= 1;
     rows.txn
         .delete(Table::Uploads, keys::upload(&rows.row, upload));

@@ -5,7 +5,7 @@ use enfilade_placement::BucketId;
 use crate::api::command::{KeyReply, Outcome, Refusal, Versioning};
 use crate::api::key::RowPrefix;
 use crate::api::record::UploadRecord;
-use crate::partition::keyed::Keyed;
+use crate::partition::keyed::KeyRows;
 use crate::partition::keys::{self, Kind, Side};
 use crate::partition::state::{self, Clock, Range, Settings};
 use crate::rows::{RowsError, Table, Txn};
@@ -99,7 +99,7 @@ fn abort_some(
         let Some((at, _)) = RowPrefix::split_row(&key) else {
             return Err(typed::broken(Table::Uploads, &key, "no object key"));
         };
-        let mut rows = Keyed::new(txn, side, at.row_prefix(), settings, clock.now);
+        let mut rows = KeyRows::new(txn, side, at.row_prefix(), settings, clock.now);
         let parts = abort(&mut rows, upload.id)?;
         rows.count(bucket)?;
         left = left.saturating_sub(1 + parts);

@@ -8,8 +8,8 @@ use crate::api::command::{
     ChosenPart, Conditions, GroupTime, KeyReply, Outcome, Refusal, Versioning,
 };
 use crate::api::record::{Blob, Checksum, ObjectRecord, PartRecord, UploadRecord, VersionKind};
-use crate::partition::keyed::Keyed;
-use crate::partition::state::{self, Completed, Owner};
+use crate::partition::keyed::KeyRows;
+use crate::partition::state::{self, CompletedUpload, Owner};
 use crate::partition::{content, keys};
 use crate::rows::{RowsError, Table};
 use crate::typed;
@@ -25,7 +25,7 @@ const PART_LEN_MIN: u64 = 5 * 1024 * 1024;
 const COMPLETED_KEPT_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 
 /// What the command says.
-pub(super) struct Complete<'c> {
+pub(super) struct Completion<'c> {
     pub(super) upload: UploadId,
     pub(super) parts: &'c [ChosenPart],
     pub(super) etag: &'c str,
@@ -35,14 +35,14 @@ pub(super) struct Complete<'c> {
 }
 
 pub(super) fn apply(
-    rows: &mut Keyed<'_, '_>,
-    complete: &Complete<'_>,
+    rows: &mut KeyRows<'_, '_>,
+    complete: &Completion<'_>,
 ) -> Result<Outcome, RowsError> {
     let upload_key = keys::upload(&rows.row, complete.upload);
     let upload = typed::load::<UploadRecord>(rows.txn, Table::Uploads, &upload_key)?;
     let Some(upload) = upload else {
         let key = rows.side.completed(&rows.row, complete.upload);
-        let completed = typed::load::<Completed>(rows.txn, Table::Side, &key)?;
+        let completed = typed::load::<CompletedUpload>(rows.txn, Table::Side, &key)?;
         return Ok(completed.map_or(Err(Refusal::NoSuchUpload), |done| Ok(done.reply)));
     };
     let span = keys::all_parts(&rows.row, complete.upload);
@@ -99,10 +99,10 @@ fn choose(
 
 /// Writes the object and the result.
 fn write(
-    rows: &mut Keyed<'_, '_>,
+    rows: &mut KeyRows<'_, '_>,
     upload: UploadRecord,
     blobs: Vec<Blob>,
-    complete: &Complete<'_>,
+    complete: &Completion<'_>,
 ) -> Result<KeyReply, RowsError> {
     let stamp = rows.next_stamp()?;
     let parts: Vec<u64> = blobs.iter().map(|blob| blob.len).collect();
@@ -132,7 +132,7 @@ fn write(
         len,
     };
     let until = GroupTime(rows.now.0.saturating_add(COMPLETED_KEPT_MS));
-    let completed = Completed {
+    let completed = CompletedUpload {
         until,
         reply: reply.clone(),
     };

@@ -4,8 +4,8 @@ use enfilade_placement::BlobId;
 
 use crate::api::command::{GroupTime, KeyReply, Outcome};
 use crate::api::record::Place;
-use crate::partition::keyed::Keyed;
-use crate::partition::state::{self, Condemned, Owner};
+use crate::partition::keyed::KeyRows;
+use crate::partition::state::{self, CondemnedBlob, Owner};
 use crate::partition::{content, keys};
 use crate::rows::{Rows, RowsError, Table};
 use crate::typed;
@@ -14,11 +14,11 @@ use crate::typed;
 /// that names it can be on its way.
 const CONDEMNED_KEPT_MS: u64 = 30 * 24 * 60 * 60 * 1000;
 
-pub(super) fn apply(rows: &mut Keyed<'_, '_>, blob: BlobId) -> Result<Outcome, RowsError> {
+pub(super) fn apply(rows: &mut KeyRows<'_, '_>, blob: BlobId) -> Result<Outcome, RowsError> {
     let reference = keys::blob(&rows.row, blob);
     if let Some(owner) = typed::load::<Owner>(rows.txn, Table::Blobs, &reference)? {
         let Some(blob) = content::of_owner(rows.txn, &rows.row, owner, blob)? else {
-            let reason = "what it names as the owner does not hold the blob";
+            let reason = "the recorded owner does not reference the blob";
             return Err(typed::broken(Table::Blobs, &reference, reason));
         };
         let Place::Striped { extents, .. } = blob.place else {
@@ -30,7 +30,7 @@ pub(super) fn apply(rows: &mut Keyed<'_, '_>, blob: BlobId) -> Result<Outcome, R
     let key = rows.side.condemned(&rows.row, blob);
     if rows.txn.get(Table::Side, &key)?.is_none() {
         let until = GroupTime(rows.now.0.saturating_add(CONDEMNED_KEPT_MS));
-        state::store_until(rows.txn, rows.side, key, until, &Condemned { until })?;
+        state::store_until(rows.txn, rows.side, key, until, &CondemnedBlob { until })?;
     }
     Ok(Ok(KeyReply::Condemned))
 }

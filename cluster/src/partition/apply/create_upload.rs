@@ -4,7 +4,7 @@ use enfilade_placement::UploadId;
 
 use crate::api::command::{KeyReply, Outcome, Refusal};
 use crate::api::record::{Attributes, ChecksumAlgorithm, ChecksumScope, UploadRecord};
-use crate::partition::keyed::Keyed;
+use crate::partition::keyed::KeyRows;
 use crate::partition::keys;
 use crate::rows::{Rows, RowsError, Table};
 use crate::typed;
@@ -12,7 +12,7 @@ use crate::typed;
 /// Ids are random and never used again: one that is open is this upload, asked for again; one that
 /// was completed stays so.
 pub(super) fn apply(
-    rows: &mut Keyed<'_, '_>,
+    rows: &mut KeyRows<'_, '_>,
     upload: UploadId,
     created_ms: u64,
     attributes: &Attributes,

@@ -2,7 +2,7 @@
 
 use crate::api::command::{Conditions, KeyReply, Outcome, Refusal, Versioning};
 use crate::api::record::{Attributes, Content, ObjectRecord, VersionId, VersionKind};
-use crate::partition::keyed::Keyed;
+use crate::partition::keyed::KeyRows;
 use crate::rows::RowsError;
 
 use super::put::make_room;
@@ -10,7 +10,7 @@ use super::{fails, locked};
 
 /// Deletes the current object as the bucket keeps versions: for good, or by a delete marker.
 pub(super) fn key(
-    rows: &mut Keyed<'_, '_>,
+    rows: &mut KeyRows<'_, '_>,
     conditions: &Conditions,
     modified_ms: u64,
 ) -> Result<Outcome, RowsError> {
@@ -45,7 +45,7 @@ pub(super) fn key(
 
 /// Deletes one version for good. When it was the current one, the next older takes its place.
 pub(super) fn version(
-    rows: &mut Keyed<'_, '_>,
+    rows: &mut KeyRows<'_, '_>,
     version: VersionId,
     conditions: &Conditions,
     at_ms: u64,

@@ -14,11 +14,11 @@ pub(super) mod tick;
 
 use crate::api::command::{Conditions, ETags, KeyOp, Outcome, Refusal};
 use crate::api::record::ObjectRecord;
-use crate::partition::keyed::Keyed;
+use crate::partition::keyed::KeyRows;
 use crate::rows::RowsError;
 
 /// Acts on one key. After a refusal the caller throws all writes away.
-pub(super) fn key(rows: &mut Keyed<'_, '_>, op: &KeyOp) -> Result<Outcome, RowsError> {
+pub(super) fn key(rows: &mut KeyRows<'_, '_>, op: &KeyOp) -> Result<Outcome, RowsError> {
     match op {
         KeyOp::Put { object, conditions } => put::apply(rows, object, conditions),
         KeyOp::Delete {
@@ -50,7 +50,7 @@ pub(super) fn key(rows: &mut Keyed<'_, '_>, op: &KeyOp) -> Result<Outcome, RowsE
             modified_ms,
             conditions,
         } => {
-            let complete = complete_upload::Complete {
+            let complete = complete_upload::Completion {
                 upload: *upload,
                 parts,
                 etag,

@@ -3,14 +3,14 @@
 use crate::api::command::{Conditions, KeyReply, NewObject, Outcome, Refusal, Versioning};
 use crate::api::record::{ObjectRecord, VersionKind};
 use crate::partition::content;
-use crate::partition::keyed::Keyed;
+use crate::partition::keyed::KeyRows;
 use crate::partition::state::Owner;
 use crate::rows::RowsError;
 
 use super::{fails, locked};
 
 pub(super) fn apply(
-    rows: &mut Keyed<'_, '_>,
+    rows: &mut KeyRows<'_, '_>,
     object: &NewObject,
     conditions: &Conditions,
 ) -> Result<Outcome, RowsError> {
@@ -47,7 +47,7 @@ pub(super) fn apply(
 /// Makes room for a new current version, as the bucket keeps versions: the current one becomes an
 /// older one, or the `null` version goes.
 pub(super) fn make_room(
-    rows: &mut Keyed<'_, '_>,
+    rows: &mut KeyRows<'_, '_>,
     latest: Option<&ObjectRecord>,
     at_ms: u64,
 ) -> Result<Result<(), Refusal>, RowsError> {

@@ -5,7 +5,7 @@ use enfilade_placement::UploadId;
 
 use crate::api::command::{KeyReply, Outcome, Refusal};
 use crate::api::record::PartRecord;
-use crate::partition::keyed::Keyed;
+use crate::partition::keyed::KeyRows;
 use crate::partition::keys;
 use crate::partition::state::Owner;
 use crate::rows::{Rows, RowsError, Table};
@@ -15,7 +15,7 @@ use crate::typed;
 const PART_MAX: u16 = 10_000;
 
 pub(super) fn apply(
-    rows: &mut Keyed<'_, '_>,
+    rows: &mut KeyRows<'_, '_>,
     upload: UploadId,
     part: &PartRecord,
     inline: &Bytes,

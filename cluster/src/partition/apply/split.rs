@@ -12,7 +12,8 @@ use crate::api::command::KeyReply;
 use crate::api::key::RowPrefix;
 use crate::partition::keys::{Kind, Side};
 use crate::partition::state::{
-    self, Clock, Completed, Condemned, Division, Range, Remains, StoredResult, child_copy,
+    self, Clock, CompletedUpload, CondemnedBlob, Division, Range, RetainedVersion, StoredResult,
+    child_copy,
 };
 use crate::rows::{Row, Rows as _, RowsError, Table, Txn};
 use crate::typed;
@@ -62,9 +63,11 @@ pub(in crate::partition) fn copy(
         for (key, value) in rows_after(txn, side, kind, &division, left)? {
             let until = match kind {
                 Kind::Result => typed::decode::<StoredResult>(Table::Side, &key, &value)?.until,
-                Kind::Completed => typed::decode::<Completed>(Table::Side, &key, &value)?.until,
-                Kind::Remains => typed::decode::<Remains>(Table::Side, &key, &value)?.until,
-                _ => typed::decode::<Condemned>(Table::Side, &key, &value)?.until,
+                Kind::Completed => {
+                    typed::decode::<CompletedUpload>(Table::Side, &key, &value)?.until
+                }
+                Kind::Remains => typed::decode::<RetainedVersion>(Table::Side, &key, &value)?.until,
+                _ => typed::decode::<CondemnedBlob>(Table::Side, &key, &value)?.until,
             };
             child_copy(txn, division.child, until, &key, value);
             division.copied = key;

@@ -5,13 +5,13 @@ use enfilade_placement::BucketId;
 use crate::api::key::{ObjectKey, RowPrefix};
 
 /// The keys of a bucket that begin with a prefix, folded at a delimiter.
-pub(super) struct Folding<'q> {
+pub(super) struct ListScope<'q> {
     bucket: BucketId,
     prefix: &'q str,
     delimiter: Option<&'q str>,
 }
 
-impl<'q> Folding<'q> {
+impl<'q> ListScope<'q> {
     pub(super) fn new(bucket: BucketId, prefix: &'q str, delimiter: Option<&'q str>) -> Self {
         let delimiter = delimiter.filter(|delimiter| !delimiter.is_empty());
         Self {

@@ -11,7 +11,7 @@ use crate::rows::{Rows, RowsError, Table};
 use crate::typed;
 
 use super::VISITED_MAX;
-use super::fold::Folding;
+use super::fold::ListScope;
 
 /// As [`crate::api::MetadataClient::list`], of the keys in this partition: a page without `next`
 /// ends the partition's range, which may end within the bucket.
@@ -27,7 +27,7 @@ pub fn list(
     bucket: BucketId,
     query: &ListQuery,
 ) -> Result<ListPage, RowsError> {
-    let folding = Folding::new(bucket, &query.prefix, query.delimiter.as_deref());
+    let folding = ListScope::new(bucket, &query.prefix, query.delimiter.as_deref());
     let limit = usize::try_from(query.limit.min(PAGE_MAX)).unwrap_or(usize::MAX);
     let mut page = ListPage::default();
     let mut from = first(&folding, bucket, query);
@@ -80,7 +80,7 @@ fn object_key(row: &[u8]) -> Result<ObjectKey, RowsError> {
 }
 
 /// Where a listing begins; none when there can be no more.
-fn first(folding: &Folding<'_>, bucket: BucketId, query: &ListQuery) -> Option<Vec<u8>> {
+fn first(folding: &ListScope<'_>, bucket: BucketId, query: &ListQuery) -> Option<Vec<u8>> {
     match &query.after {
         Some(after) if query.inside => {
             let next = ObjectKey::new(bucket, after.as_str())

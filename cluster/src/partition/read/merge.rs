@@ -11,7 +11,7 @@ const CHUNK_MIN: usize = 8;
 const CHUNK_MAX: usize = 256;
 
 /// A row that is there, or its key where it was removed.
-pub(super) struct Met {
+pub(super) struct MergedRow {
     /// The table.
     pub(super) table: Table,
     /// The key.
@@ -50,7 +50,7 @@ impl<'r> Merge<'r> {
     }
 
     /// The next row.
-    pub(super) fn next(&mut self) -> Result<Option<Met>, RowsError> {
+    pub(super) fn next(&mut self) -> Result<Option<MergedRow>, RowsError> {
         for head in &mut self.heads {
             head.fill(self.rows, self.end.as_ref())?;
         }
@@ -62,7 +62,7 @@ impl<'r> Merge<'r> {
         let met = first.and_then(|head| {
             let (key, value) = head.read.pop_front()?;
             let table = head.table;
-            Some(Met { table, key, value })
+            Some(MergedRow { table, key, value })
         });
         Ok(met)
     }

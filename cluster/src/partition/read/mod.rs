@@ -17,7 +17,7 @@ use enfilade_placement::{BlobId, BucketId, Epoch, IntentId, PartitionId, Stamp, 
 use crate::api::command::GroupTime;
 use crate::api::garbage::{GarbageEntry, GarbageQuery};
 use crate::api::key::{ObjectKey, RowPrefix};
-use crate::api::query::{BlobAt, Found, PartsPage, PartsQuery, Usage};
+use crate::api::query::{BlobAt, FetchedObject, PartsPage, PartsQuery, Usage};
 use crate::api::record::{Blob, Content, ObjectRecord, PartRecord, Place, UploadRecord, VersionId};
 use crate::partition::apply::ack_garbage::bit;
 use crate::partition::content;
@@ -123,7 +123,7 @@ pub fn object(
     rows: &dyn Rows,
     at: &ObjectKey,
     version: Option<VersionId>,
-) -> Result<Option<Found>, RowsError> {
+) -> Result<Option<FetchedObject>, RowsError> {
     let row = at.row_prefix();
     let latest: Option<ObjectRecord> = typed::load(rows, Table::Latest, &keys::latest(&row))?;
     let record = match (latest, version) {
@@ -148,14 +148,14 @@ pub fn object(
                 let bytes = inline(rows, at, blob.id)?;
                 bytes.ok_or_else(|| {
                     let key = keys::blob(&row, blob.id);
-                    typed::broken(Table::Inline, &key, "an object's bytes are not there")
+                    typed::broken(Table::Inline, &key, "the object's inline data is missing")
                 })?
             }
             _ => Bytes::new(),
         },
         Content::Rows { .. } => Bytes::new(),
     };
-    Ok(Some(Found { record, inline }))
+    Ok(Some(FetchedObject { record, inline }))
 }
 
 /// As [`crate::api::MetadataClient::blobs`].

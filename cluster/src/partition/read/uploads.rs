@@ -11,7 +11,7 @@ use crate::rows::{Rows, RowsError, Table};
 use crate::typed;
 
 use super::VISITED_MAX;
-use super::fold::Folding;
+use super::fold::ListScope;
 
 /// As [`crate::api::MetadataClient::uploads`], of the keys in this partition.
 ///
@@ -23,7 +23,7 @@ pub fn uploads(
     bucket: BucketId,
     query: &UploadsQuery,
 ) -> Result<UploadsPage, RowsError> {
-    let folding = Folding::new(bucket, &query.prefix, query.delimiter.as_deref());
+    let folding = ListScope::new(bucket, &query.prefix, query.delimiter.as_deref());
     let limit = usize::try_from(query.limit.min(PAGE_MAX)).unwrap_or(usize::MAX);
     let mut page = UploadsPage::default();
     let mut last: Option<(String, Option<UploadId>)> = None;
@@ -79,7 +79,7 @@ pub fn uploads(
 }
 
 /// The first row after one upload of a key.
-fn after_upload(folding: &Folding<'_>, bucket: BucketId, key: &str, upload: UploadId) -> Vec<u8> {
+fn after_upload(folding: &ListScope<'_>, bucket: BucketId, key: &str, upload: UploadId) -> Vec<u8> {
     let mut row = keys::upload(&ObjectKey::new(bucket, key).row_prefix(), upload);
     row.push(0);
     row.max(folding.first())

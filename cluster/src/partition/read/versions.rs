@@ -11,9 +11,9 @@ use crate::rows::{Rows, RowsError, Table};
 use crate::typed;
 
 use super::VISITED_MAX;
-use super::fold::Folding;
+use super::fold::ListScope;
 use super::list::listed;
-use super::merge::{Merge, Met};
+use super::merge::{Merge, MergedRow};
 
 /// As [`crate::api::MetadataClient::versions`], of the keys in this partition.
 ///
@@ -28,7 +28,7 @@ pub fn versions(
     bucket: BucketId,
     query: &VersionsQuery,
 ) -> Result<VersionsPage, RowsError> {
-    let folding = Folding::new(bucket, &query.prefix, query.delimiter.as_deref());
+    let folding = ListScope::new(bucket, &query.prefix, query.delimiter.as_deref());
     let limit = usize::try_from(query.limit.min(PAGE_MAX)).unwrap_or(usize::MAX);
     let mut page = VersionsPage::default();
     let from = match &query.after {
@@ -49,7 +49,7 @@ pub fn versions(
         _ => None,
     };
     let mut visited = 0;
-    while let Some(Met { table, key, value }) = merge.next()? {
+    while let Some(MergedRow { table, key, value }) = merge.next()? {
         if page.versions.len() + page.prefixes.len() >= limit || visited >= VISITED_MAX {
             page.next = last;
             break;
@@ -113,7 +113,7 @@ fn has_newer(
 }
 
 /// The first row after one version of a key.
-fn after_version(folding: &Folding<'_>, bucket: BucketId, key: &str, stamp: Stamp) -> Vec<u8> {
+fn after_version(folding: &ListScope<'_>, bucket: BucketId, key: &str, stamp: Stamp) -> Vec<u8> {
     let mut row = keys::version(&ObjectKey::new(bucket, key).row_prefix(), stamp);
     row.push(0);
     row.max(folding.first())

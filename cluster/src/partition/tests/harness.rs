@@ -12,7 +12,7 @@ use crate::api::command::{
     PartitionEnvelope, Refusal, Versioning,
 };
 use crate::api::key::{ObjectKey, RowPrefix};
-use crate::api::query::Found;
+use crate::api::query::FetchedObject;
 use crate::api::record::{Attributes, Blob, Extent, Layout, PartRecord, Place};
 use crate::api::root::Partition;
 use crate::partition::{DEADLINE_MS, check, read};
@@ -141,7 +141,7 @@ impl Machine {
         }
     }
 
-    pub(super) fn found(&self, key: &str) -> Option<Found> {
+    pub(super) fn found(&self, key: &str) -> Option<FetchedObject> {
         read::object(&self.rows, &at(key), None).unwrap()
     }
 

@@ -2,8 +2,8 @@
 //! (PROTOCOLS 1), nor while a lease may last that it gave before a restart (PROTOCOLS 3).
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use enfilade_placement::PartitionId;
@@ -13,23 +13,23 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 
 use super::{Group, Groups};
 use crate::env::Clock;
-use crate::raft::catch_up::Young;
+use crate::raft::catch_up::CatchUpTracker;
 use crate::raft::state_machine::GroupState;
 use crate::raft::types::{TypeConfig, Vote};
 
 /// Whether a replica may vote and stand. Both reasons why not come and go by themselves; openraft
 /// is told what follows from both, each time that one changes.
 #[derive(Clone)]
-pub(super) struct Standing {
+pub(super) struct Eligibility {
     raft: Raft<TypeConfig, GroupState>,
     /// Whether it was made empty, or has lost something, and has not caught up since.
-    pub(super) young: Arc<Young>,
+    pub(super) young: Arc<CatchUpTracker>,
     /// Before this moment leases may last that it gave before a restart.
     from: Duration,
     clock: Arc<dyn Clock>,
 }
 
-impl Standing {
+impl Eligibility {
     /// The standing of a replica that neither votes nor stands before a moment.
     pub(super) fn new(
         raft: Raft<TypeConfig, GroupState>,
@@ -37,15 +37,15 @@ impl Standing {
         from: Duration,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let young = Arc::new(Young::new(young));
-        let standing = Self {
+        let young = Arc::new(CatchUpTracker::new(young));
+        let eligibility = Self {
             raft,
             young,
             from,
             clock,
         };
-        standing.settle();
-        standing
+        eligibility.settle();
+        eligibility
     }
 
     /// Whether it may vote and stand.
@@ -78,40 +78,41 @@ impl Group {
     /// Whether the replica may vote, and stand for election: it has waited out leases of before its
     /// restart, and has caught up since it was made or lost something.
     pub(crate) fn may_vote(&self) -> bool {
-        self.standing.may_vote()
+        self.eligibility.may_vote()
     }
 
     /// Whether the replica was made empty, or has lost something, and has not caught up since.
     pub(crate) fn is_young(&self) -> bool {
-        self.standing.young.is()
+        self.eligibility.young.is()
     }
 
     /// Whether the replica may handle messages of the leader with this vote. A young one has
     /// forgotten which leaders were deposed, and needs [`Group::accept_from`] first.
     pub(crate) fn accepts(&self, vote: Vote) -> bool {
-        self.standing.young.accepts(vote)
+        self.eligibility.young.accepts(vote)
     }
 
     /// Lets a young replica follow the leader with this vote, and later ones.
     pub(crate) fn accept_from(&self, vote: Vote) {
-        self.standing.young.confirm(vote);
+        self.eligibility.young.confirm(vote);
     }
 
     /// From now on it votes and stands, as far as leases let it.
     pub(super) fn grow(&self) -> io::Result<()> {
         self.rows.set_young(self.id, false)?;
-        self.standing.young.grow();
-        self.standing.settle();
+        self.eligibility.young.grow();
+        self.eligibility.settle();
         Ok(())
     }
 
     /// What it has acked is gone, or may be: it is as one that was made empty from now on.
     fn lose(&self) {
-        self.standing.young.lose();
-        self.standing.settle();
+        self.eligibility.young.lose();
+        self.eligibility.settle();
         // It holds in this process all the same, also when the storage is opened again.
         if let Err(error) = self.rows.set_young(self.id, true) {
-            tracing::error!(group = %self.id, %error, "a loss cannot be written down");
+            tracing::error!(group = %self.id, %error,
+                "failed to persist the replica's catch-up marker; check the metadata device");
         }
     }
 
@@ -139,12 +140,13 @@ impl Groups {
         let grown = !group.is_young();
         let answer = group.append(request).await?;
         if grown && matches!(answer, AppendEntriesResponse::Conflict) {
-            tracing::error!(group = %group.id, "a replica lacks entries that it has acked: its \
-                device lost them; it does not vote before it was given them again");
+            tracing::error!(group = %group.id, "the metadata device lost acknowledged log \
+                entries; the replica will not vote until it has caught up");
             group.lose();
             for other in self.all().iter().filter(|other| other.is_in_doubt()) {
-                tracing::warn!(group = %other.id, "a replica may have lost entries, too, and has \
-                    heard no leader yet: it does not vote before one has brought it up to date");
+                tracing::warn!(group = %other.id, "replica on the same device may also have lost \
+                    log entries and has no leader contact yet; it will not vote until it has \
+                    caught up");
                 other.lose();
             }
         }
@@ -155,13 +157,13 @@ impl Groups {
     /// about to be opened again.
     pub(super) fn remember_young(&self, held: &[Arc<Group>]) {
         let young = held.iter().filter(|group| group.is_young());
-        let mut kept = self.young.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.young.lock();
         kept.extend(young.map(|group| group.id));
     }
 
     /// Whether the replica of a group has to catch up before it votes.
     pub(super) fn was_young(&self, group: PartitionId) -> io::Result<bool> {
-        let mut kept = self.young.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.young.lock();
         if kept.contains(&group) {
             self.parts.rows.set_young(group, true)?;
             kept.remove(&group);

@@ -70,7 +70,7 @@ impl Groups {
                     self.insert(started);
                 }
                 Err(error) => {
-                    tracing::error!(%group, %error, "a replica cannot be opened again");
+                    tracing::error!(%group, %error, "failed to reopen the replica");
                     failed = Err(error);
                 }
             }

@@ -19,9 +19,9 @@ const SILENT_ROUNDS: u32 = 2;
 
 /// For how many more rounds the last word of a leader lets a replica rest.
 #[derive(Debug, Default)]
-pub(super) struct Rest(AtomicU32);
+pub(super) struct IdleRounds(AtomicU32);
 
-impl Rest {
+impl IdleRounds {
     /// A leader has spoken.
     pub(super) fn renew(&self) {
         self.0.store(SILENT_ROUNDS, Ordering::Relaxed);

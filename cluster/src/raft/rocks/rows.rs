@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use rocksdb::{DB, ErrorKind, ReadOptions, Snapshot};
 
-use super::tombstones::Forgetter;
+use super::tombstones::TombstoneCompactor;
 use super::{Flow, RAFT, Rocks, family};
 use crate::raft::store::RowRange;
 use crate::rows::{Row, Rows, RowsError, Survey, Table, Visit};
@@ -19,7 +19,7 @@ use crate::rows::{Row, Rows, RowsError, Survey, Table, Visit};
 /// The rows of one moment.
 pub(crate) struct RocksRows<'a> {
     db: &'a DB,
-    forgetter: &'a Forgetter,
+    compactor: &'a TombstoneCompactor,
     damaged: &'a AtomicBool,
     snapshot: Snapshot<'a>,
 }
@@ -34,7 +34,7 @@ impl<'a> RocksRows<'a> {
     pub(crate) fn now(rocks: &'a Rocks) -> Self {
         Self {
             db: &rocks.db,
-            forgetter: &rocks.forgetter,
+            compactor: &rocks.compactor,
             damaged: &rocks.damaged,
             snapshot: rocks.db.snapshot(),
         }
@@ -68,7 +68,7 @@ impl<'a> RocksRows<'a> {
     ) -> io::Result<Flow> {
         let table = range
             .table()
-            .ok_or_else(|| io::Error::other("a range of no known table"))?;
+            .ok_or_else(|| io::Error::other("row range refers to an unknown table"))?;
         let (mut rows, mut bytes, mut flow) = (Vec::new(), 0usize, ControlFlow::Continue(()));
         let scanned = self.scan(
             table,
@@ -139,7 +139,7 @@ impl Rows for RocksRows<'_> {
             rows.next();
         }
         rows.status().map_err(|error| self.failed(table, error))?;
-        self.forgetter.met(table, from, removed);
+        self.compactor.met(table, from, removed);
         Ok(())
     }
 

@@ -36,7 +36,7 @@ struct Request {
 }
 
 /// The handle of the thread; it ends when this is dropped.
-pub(crate) struct Forgetter {
+pub(crate) struct TombstoneCompactor {
     db: Arc<DB>,
     queue: Option<SyncSender<Request>>,
     thread: Option<thread::JoinHandle<()>>,
@@ -55,7 +55,7 @@ pub(super) fn forgets_removed(options: &mut Options) {
     });
 }
 
-impl Forgetter {
+impl TombstoneCompactor {
     pub(crate) fn start(db: Arc<DB>) -> io::Result<Self> {
         let (queue, requests) = mpsc::sync_channel(QUEUE_MAX);
         let of_thread = Arc::clone(&db);
@@ -82,7 +82,7 @@ impl Forgetter {
     }
 }
 
-impl Drop for Forgetter {
+impl Drop for TombstoneCompactor {
     fn drop(&mut self) {
         self.queue = None;
         // Nobody reads or writes any more; a compaction under way is begun anew another time.

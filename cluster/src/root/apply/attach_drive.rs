@@ -9,7 +9,7 @@ use crate::api::moves::Subject;
 use crate::api::restore::FIRST_LIFE;
 use crate::api::root::{RootRefusal, RootReply};
 use crate::root::keys::{self, Kind};
-use crate::root::state::{DriveRow, State, Stop};
+use crate::root::state::{ApplyError, DriveRow, State};
 use crate::rows::Table;
 use crate::typed;
 
@@ -29,7 +29,7 @@ pub(super) fn apply(
     state: &mut State<'_, '_>,
     offer: &Offer,
     request: RequestId,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     for subject in [
         Subject::Drive(offer.drive),
         Subject::Enclosure(offer.enclosure),
@@ -115,7 +115,7 @@ fn too_late(drive: DriveId) -> RootRefusal {
 
 /// Whether a drive comes back after it was given up: what left with an enclosure that was, too, is
 /// a source for repair until it is reconciled.
-fn was_given_up(state: &State<'_, '_>, row: &DriveRow, offer: &Offer) -> Result<bool, Stop> {
+fn was_given_up(state: &State<'_, '_>, row: &DriveRow, offer: &Offer) -> Result<bool, ApplyError> {
     let was_in = state.enclosure(row.drive.enclosure)?.state;
     let is_in = state.enclosure(offer.enclosure)?.state;
     let given_up = [was_in, is_in].contains(&EnclosureState::Out);
@@ -124,7 +124,7 @@ fn was_given_up(state: &State<'_, '_>, row: &DriveRow, offer: &Offer) -> Result<
 }
 
 /// The slot of the drive that this one replaces, in the same enclosure.
-fn slot_of_replaced(state: &State<'_, '_>, offer: &Offer) -> Result<Option<u32>, Stop> {
+fn slot_of_replaced(state: &State<'_, '_>, offer: &Offer) -> Result<Option<u32>, ApplyError> {
     let span = keys::all(Kind::Drive);
     let rows = typed::collect::<DriveRow>(state.rows(), Table::Root, &span, usize::MAX)?;
     let replaced = rows.into_iter().find(|(_, row)| {

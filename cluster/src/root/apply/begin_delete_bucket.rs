@@ -4,10 +4,10 @@ use enfilade_placement::BucketId;
 
 use crate::api::root::{Bucket, RootRefusal, RootReply};
 use crate::root::keys;
-use crate::root::state::{State, Stop, not_found};
+use crate::root::state::{ApplyError, State, not_found};
 use crate::rows::RowsError;
 
-pub(super) fn apply(state: &mut State<'_, '_>, name: &str) -> Result<RootReply, Stop> {
+pub(super) fn apply(state: &mut State<'_, '_>, name: &str) -> Result<RootReply, ApplyError> {
     let found = named(state, name)?;
     let mut bucket = found.ok_or_else(|| not_found(format!("bucket: {name}")))?;
     if bucket.deleting || bucket.pending.is_some() {

@@ -5,7 +5,7 @@ use enfilade_placement::{DriveId, DriveState, EnclosureState, IntentId, Volume};
 use crate::api::moves::{Intent, MoveOrder, Reason, Stage, may_move};
 use crate::api::root::RootReply;
 use crate::root::keys::{self, Kind};
-use crate::root::state::{self, DriveRow, State, Stop};
+use crate::root::state::{self, ApplyError, DriveRow, State};
 use crate::rows::Table;
 use crate::typed;
 
@@ -13,7 +13,10 @@ use super::ledger;
 
 /// Begins those that are fit: what a plan was made for may have changed since, and the rest of it
 /// is as good as before.
-pub(super) fn apply(state: &mut State<'_, '_>, orders: &[MoveOrder]) -> Result<RootReply, Stop> {
+pub(super) fn apply(
+    state: &mut State<'_, '_>,
+    orders: &[MoveOrder],
+) -> Result<RootReply, ApplyError> {
     let span = keys::all(Kind::Intent);
     let under_way = typed::collect::<Intent>(state.rows(), Table::Root, &span, usize::MAX)?;
     let making = || under_way.iter().filter(|(_, one)| one.stage == Stage::Make);
@@ -47,7 +50,7 @@ pub(super) fn apply(state: &mut State<'_, '_>, orders: &[MoveOrder]) -> Result<R
 }
 
 /// The drive that has the member now (none: vacant), when the move can be begun.
-fn fit(state: &State<'_, '_>, order: &MoveOrder) -> Result<Option<Option<DriveId>>, Stop> {
+fn fit(state: &State<'_, '_>, order: &MoveOrder) -> Result<Option<Option<DriveId>>, ApplyError> {
     let key = keys::volume(order.volume);
     let Some(volume) = state.load::<Volume>(&key)? else {
         return Ok(None);
@@ -81,7 +84,7 @@ fn fit(state: &State<'_, '_>, order: &MoveOrder) -> Result<Option<Option<DriveId
 }
 
 /// Whether a drive has what it had, as far as is known.
-fn is_there(state: &State<'_, '_>, id: DriveId) -> Result<bool, Stop> {
+fn is_there(state: &State<'_, '_>, id: DriveId) -> Result<bool, ApplyError> {
     let Some(row) = state.load::<DriveRow>(&keys::drive(id))? else {
         return Ok(false);
     };

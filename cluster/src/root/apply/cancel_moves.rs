@@ -5,7 +5,7 @@ use enfilade_placement::IntentId;
 use crate::api::moves::{Intent, Stage};
 use crate::api::root::RootReply;
 use crate::root::keys::{self, Kind};
-use crate::root::state::{State, Stop};
+use crate::root::state::{ApplyError, State};
 use crate::rows::{RowsError, Table};
 use crate::typed;
 
@@ -13,7 +13,7 @@ pub(super) fn apply(
     state: &mut State<'_, '_>,
     intents: &[IntentId],
     stage: Stage,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     cancel(state, |intent| {
         intent.stage == stage && intents.contains(&intent.id)
     })?;

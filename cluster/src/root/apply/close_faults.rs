@@ -3,7 +3,7 @@
 use enfilade_placement::DriveId;
 
 use crate::api::root::{LedgerRow, RootReply};
-use crate::root::state::{State, Stop};
+use crate::root::state::{ApplyError, State};
 
 use super::ledger::{self, Shard};
 
@@ -11,7 +11,7 @@ pub(super) fn apply(
     state: &mut State<'_, '_>,
     faults: &[LedgerRow],
     drives: &[DriveId],
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     let mut own = Vec::new();
     for row in faults {
         let drive = ledger::drive_of(state, row.volume, row.member)?;

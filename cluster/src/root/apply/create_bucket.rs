@@ -5,7 +5,7 @@ use enfilade_placement::BucketId;
 use crate::api::command::Versioning;
 use crate::api::root::{Bucket, EtagKind, RootRefusal, RootReply};
 use crate::root::keys;
-use crate::root::state::{State, Stop};
+use crate::root::state::{ApplyError, State};
 
 use super::begin_delete_bucket::named;
 
@@ -15,7 +15,7 @@ pub(super) fn apply(
     name: &str,
     owner: &str,
     created_ms: u64,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     if let Some(bucket) = named(state, name)? {
         return Err(RootRefusal::BucketExists(bucket).into());
     }

@@ -7,7 +7,7 @@ use enfilade_placement::DriveId;
 use crate::api::moves::{Reason, Stage, Subject};
 use crate::api::root::RootReply;
 use crate::root::keys::{self, Kind};
-use crate::root::state::{DriveRow, State, Stop};
+use crate::root::state::{ApplyError, DriveRow, State};
 use crate::rows::Table;
 use crate::typed;
 
@@ -17,7 +17,7 @@ pub(super) fn apply(
     state: &mut State<'_, '_>,
     subject: Subject,
     on: bool,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     let drives: BTreeSet<DriveId> = match subject {
         Subject::Drive(id) => BTreeSet::from([state.drive(id)?.drive.id]),
         Subject::Enclosure(id) => {

@@ -4,14 +4,14 @@ use enfilade_placement::BucketId;
 
 use crate::api::root::{Bucket, RootRefusal, RootReply};
 use crate::root::keys;
-use crate::root::state::{State, Stop, not_found};
+use crate::root::state::{ApplyError, State, not_found};
 
 pub(super) fn apply(
     state: &mut State<'_, '_>,
     id: BucketId,
     revision: u64,
     empty: bool,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     let found = state.load::<Bucket>(&keys::bucket(id))?;
     let mut bucket = found.ok_or_else(|| not_found(format!("bucket: {id}")))?;
     if !bucket.deleting || bucket.revision != revision {

@@ -6,7 +6,7 @@ use enfilade_placement::{Chain, Drive, Enclosure, Topology, Volume};
 use crate::api::moves::{Flip, Intent, Reason, Stage, may_move};
 use crate::api::root::{RootRefusal, RootReply};
 use crate::root::keys::{self, Kind};
-use crate::root::state::{self, DriveRow, State, Stop};
+use crate::root::state::{self, ApplyError, DriveRow, State};
 use crate::rows::{RowsError, Table};
 use crate::typed;
 
@@ -14,7 +14,7 @@ use super::ledger;
 
 /// Compare-and-set on the volume's epoch and the intent. The old shard is nobody's from then on;
 /// its node keeps it for readers who do not know yet.
-pub(super) fn apply(state: &mut State<'_, '_>, flip: &Flip) -> Result<RootReply, Stop> {
+pub(super) fn apply(state: &mut State<'_, '_>, flip: &Flip) -> Result<RootReply, ApplyError> {
     let key = keys::intent(flip.volume, flip.member);
     let intent = state.load::<Intent>(&key)?;
     let making = |intent: &Intent| intent.id == flip.intent && intent.stage == Stage::Make;

@@ -6,17 +6,17 @@ use crate::api::key::RowPrefix;
 use crate::api::level::Level;
 use crate::api::moves::PlanNote;
 use crate::api::restore::FIRST_LIFE;
-use crate::api::root::{Birth, Partition, RootReply};
+use crate::api::root::{BootstrapParams, Partition, RootReply};
 use crate::api::tuning::Tuning;
 use crate::root::keys::{self, Kind};
-use crate::root::state::{Head, NextIds, Pace};
+use crate::root::state::{Head, NextIds, RateMeter};
 use crate::rows::{Table, Txn};
 use crate::typed;
 
 /// The first partition covers the whole key space.
 const FIRST_PARTITION: PartitionId = PartitionId::new(1);
 
-pub(in crate::root) fn apply(txn: &mut Txn<'_>, birth: &Birth) -> RootReply {
+pub(in crate::root) fn apply(txn: &mut Txn<'_>, birth: &BootstrapParams) -> RootReply {
     let mut replicas = birth.replicas.clone();
     replicas.sort_unstable();
     let head = Head {
@@ -41,8 +41,8 @@ pub(in crate::root) fn apply(txn: &mut Txn<'_>, birth: &Birth) -> RootReply {
         rebuilt_bytes: 0,
         moved_bytes: 0,
         plan: PlanNote::default(),
-        work: Pace::default(),
-        repair: Pace::default(),
+        work: RateMeter::default(),
+        repair: RateMeter::default(),
         tuning: Tuning::default(),
         root_replicas: (replicas.clone(), IntentId::new(0)),
         replicas_most: 0,

@@ -5,7 +5,7 @@ use enfilade_placement::{Chain, ChainId, Enclosure, EnclosureId, EnclosureState}
 use crate::api::moves::Subject;
 use crate::api::root::{Addresses, RootReply};
 use crate::root::keys::{self, Kind};
-use crate::root::state::{State, Stop, not_found};
+use crate::root::state::{ApplyError, State, not_found};
 use crate::rows::Table;
 use crate::typed;
 
@@ -16,7 +16,7 @@ pub(super) fn apply(
     id: Option<EnclosureId>,
     chain: ChainId,
     addresses: &Addresses,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     let id = id.unwrap_or(EnclosureId::new(state.head.next.enclosure));
     state.refuse_removed(Subject::Enclosure(id))?;
     // The allocator must have a next one.
@@ -53,7 +53,7 @@ pub(super) fn apply(
 }
 
 /// The first free position after the last enclosure of a chain.
-fn end_of(state: &State<'_, '_>, chain: ChainId) -> Result<u32, Stop> {
+fn end_of(state: &State<'_, '_>, chain: ChainId) -> Result<u32, ApplyError> {
     let span = keys::all(Kind::Enclosure);
     let all = typed::collect::<Enclosure>(state.rows(), Table::Root, &span, usize::MAX)?;
     let chained = all.iter().filter(|(_, enclosure)| enclosure.chain == chain);

@@ -6,7 +6,7 @@ use crate::api::command::GroupTime;
 use crate::api::root::RootReply;
 use crate::api::tuning::MAINTENANCE_MAX_MS;
 use crate::root::keys;
-use crate::root::state::{self, State, Stop};
+use crate::root::state::{self, ApplyError, State};
 
 /// No time ends it. The group's time is what counts, so that a leader that comes later ends it at
 /// the same moment.
@@ -14,7 +14,7 @@ pub(super) fn apply(
     state: &mut State<'_, '_>,
     id: EnclosureId,
     for_ms: u64,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     let id = state.enclosure(id)?.id;
     if for_ms == 0 {
         state.unset(keys::maintenance(id))?;
@@ -31,7 +31,7 @@ pub(super) fn end(
     state: &mut State<'_, '_>,
     id: EnclosureId,
     until: GroupTime,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     let key = keys::maintenance(id);
     if state.load::<GroupTime>(&key)? == Some(until) {
         state.unset(key)?;

@@ -40,14 +40,14 @@ mod volume_fenced;
 use crate::api::moves::Stage;
 use crate::api::root::{RootCommand, RootEnvelope, RootRefusal, RootReply};
 
-use super::state::{State, Stop};
+use super::state::{ApplyError, State};
 
 /// Acts. After a refusal the caller throws all writes away.
 #[expect(clippy::too_many_lines, reason = "an arm a command")]
 pub(super) fn command(
     state: &mut State<'_, '_>,
     envelope: &RootEnvelope,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     restore::admit(state, &envelope.command)?;
     match &envelope.command {
         RootCommand::Init(_) => Err(RootRefusal::Born(state.head.cluster).into()),

@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use enfilade_placement::{DriveId, Epoch, Profile, Volume, VolumeId, VolumeState};
 
 use crate::api::root::{RootRefusal, RootReply};
-use crate::root::state::{State, Stop};
+use crate::root::state::{ApplyError, State};
 
 pub(super) fn apply(
     state: &mut State<'_, '_>,
     profile: Profile,
     members: &[Option<DriveId>],
     violation: bool,
-) -> Result<RootReply, Stop> {
-    let unfit = |why: String| Stop::from(RootRefusal::UnfitMembers(why));
+) -> Result<RootReply, ApplyError> {
+    let unfit = |why: String| ApplyError::from(RootRefusal::UnfitMembers(why));
     if members.len() != profile.width() {
         let why = format!("{} for profile {profile}", members.len());
         return Err(unfit(why));

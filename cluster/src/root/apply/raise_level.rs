@@ -2,10 +2,10 @@
 
 use crate::api::level::Level;
 use crate::api::root::{RootRefusal, RootReply};
-use crate::root::state::{State, Stop};
+use crate::root::state::{ApplyError, State};
 
 /// A level never goes back: what came with it may have been written.
-pub(super) fn apply(state: &mut State<'_, '_>, to: Level) -> Result<RootReply, Stop> {
+pub(super) fn apply(state: &mut State<'_, '_>, to: Level) -> Result<RootReply, ApplyError> {
     let now = state.head.level;
     if to < now {
         return Err(RootRefusal::Unfit(format!("the cluster is at level {now} already")).into());

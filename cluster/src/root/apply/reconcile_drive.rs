@@ -5,14 +5,14 @@ use enfilade_placement::{DriveId, DriveState, Generation};
 use super::members;
 use crate::api::root::{RootRefusal, RootReply};
 use crate::root::keys;
-use crate::root::state::{State, Stop};
+use crate::root::state::{ApplyError, State};
 
 /// What is still in doubt, or was attached again meanwhile, is refused.
 pub(super) fn apply(
     state: &mut State<'_, '_>,
     drive: DriveId,
     generation: Generation,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     let mut row = state.drive(drive)?;
     if row.drive.generation != generation {
         let refusal = RootRefusal::StaleGeneration {

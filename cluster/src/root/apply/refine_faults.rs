@@ -3,7 +3,7 @@
 use enfilade_placement::{DriveId, VolumeId};
 
 use crate::api::root::{LedgerRange, RootReply};
-use crate::root::state::{State, Stop};
+use crate::root::state::{ApplyError, State};
 
 use super::ledger;
 
@@ -12,7 +12,7 @@ pub(super) fn apply(
     (volume, member): (VolumeId, u8),
     drive: DriveId,
     ranges: &[LedgerRange],
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     if ledger::drive_of(state, volume, member)? == Some(drive) {
         ledger::replace(state, (volume, member), ranges)?;
     }

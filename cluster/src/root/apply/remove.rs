@@ -8,14 +8,14 @@ use crate::api::moves::{Intent, Subject};
 use crate::api::replicas::ReplicaChange;
 use crate::api::root::{Partition, RootRefusal, RootReply};
 use crate::root::keys::{self, Kind};
-use crate::root::state::{DriveRow, State, Stop};
+use crate::root::state::{ApplyError, DriveRow, State};
 use crate::rows::{RowsError, Table};
 use crate::typed;
 
 /// Refused with the reason as long as anything is there, or is on its way there. What was removed
 /// is remembered, so that it does not come back by a restart. Looks through all volumes: a second a
 /// million, of an order that is rare.
-pub(super) fn apply(state: &mut State<'_, '_>, subject: Subject) -> Result<RootReply, Stop> {
+pub(super) fn apply(state: &mut State<'_, '_>, subject: Subject) -> Result<RootReply, ApplyError> {
     let rows = all::<DriveRow>(state, Kind::Drive)?;
     let drives: BTreeSet<DriveId> = match subject {
         Subject::Drive(id) => BTreeSet::from([state.drive(id)?.drive.id]),

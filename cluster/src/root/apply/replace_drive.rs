@@ -4,14 +4,14 @@ use enfilade_placement::{DriveId, DriveState, EnclosureState};
 
 use crate::api::root::{RootRefusal, RootReply};
 use crate::root::keys;
-use crate::root::state::{State, Stop, not_found};
+use crate::root::state::{ApplyError, State, not_found};
 
 /// Never one that can be read from: its shards would count as lost from one moment to the next.
 pub(super) fn apply(
     state: &mut State<'_, '_>,
     old: DriveId,
     new: DriveId,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     if old == new {
         return Err(not_found(format!("replacement: drive {old} for itself")));
     }

@@ -12,12 +12,12 @@ use enfilade_placement::{Enclosure, EnclosureId, IntentId, PartitionId};
 use crate::api::replicas::ReplicaChange;
 use crate::api::root::{Partition, RootRefusal, RootReply};
 use crate::root::keys;
-use crate::root::state::{State, Stop, not_found};
+use crate::root::state::{ApplyError, State, not_found};
 use crate::rows::{Rows as _, Table};
 
 use super::split;
 
-fn unfit(text: impl Into<String>) -> Stop {
+fn unfit(text: impl Into<String>) -> ApplyError {
     RootRefusal::UnfitReplicas(text.into()).into()
 }
 
@@ -25,7 +25,7 @@ fn unfit(text: impl Into<String>) -> Stop {
 fn replicas_of(
     state: &State<'_, '_>,
     group: PartitionId,
-) -> Result<(Vec<EnclosureId>, IntentId), Stop> {
+) -> Result<(Vec<EnclosureId>, IntentId), ApplyError> {
     if group == PartitionId::ROOT {
         return Ok(state.head.root_replicas.clone());
     }
@@ -33,7 +33,7 @@ fn replicas_of(
     Ok((partition.replicas, partition.change))
 }
 
-fn partition(state: &State<'_, '_>, group: PartitionId) -> Result<Partition, Stop> {
+fn partition(state: &State<'_, '_>, group: PartitionId) -> Result<Partition, ApplyError> {
     let found = state.load::<Partition>(&keys::partition(group))?;
     found.ok_or_else(|| not_found(format!("partition: {group}")))
 }
@@ -43,7 +43,7 @@ fn set_replicas(
     group: PartitionId,
     replicas: Vec<EnclosureId>,
     change: IntentId,
-) -> Result<(), Stop> {
+) -> Result<(), ApplyError> {
     if group == PartitionId::ROOT {
         state.set_root_replicas(replicas, change);
         return Ok(());
@@ -62,7 +62,7 @@ pub(super) fn begin(
     from: &[EnclosureId],
     to: &[EnclosureId],
     replaces: Option<IntentId>,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     let (current, _) = replicas_of(state, group)?;
     let running = state.load::<ReplicaChange>(&keys::replicas(group))?;
     if current != from || running.as_ref().map(|change| change.id) != replaces {
@@ -104,7 +104,7 @@ pub(super) fn place(
     from: &[EnclosureId],
     to: &[EnclosureId],
     placed: Option<EnclosureId>,
-) -> Result<(), Stop> {
+) -> Result<(), ApplyError> {
     let Some(id) = placed else { return Ok(()) };
     if !to.contains(&id) {
         return Err(unfit(format!("none is to come to enclosure {id}")));
@@ -118,7 +118,11 @@ pub(super) fn place(
 
 /// Whether a new replica of a group may come to an enclosure: it is there, and holds nothing that
 /// an earlier one left.
-fn may_come(state: &State<'_, '_>, group: PartitionId, id: EnclosureId) -> Result<bool, Stop> {
+fn may_come(
+    state: &State<'_, '_>,
+    group: PartitionId,
+    id: EnclosureId,
+) -> Result<bool, ApplyError> {
     let known = state.load::<Enclosure>(&keys::enclosure(id))?.is_some();
     let left = state.rows().get(Table::Root, &keys::leftover(group, id))?;
     Ok(known && left.is_none())
@@ -128,7 +132,7 @@ pub(super) fn end(
     state: &mut State<'_, '_>,
     group: PartitionId,
     change: IntentId,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     let running = state.load::<ReplicaChange>(&keys::replicas(group))?;
     let Some(running) = running.filter(|running| running.id == change) else {
         return Err(RootRefusal::IntentEnded(change).into());
@@ -147,7 +151,7 @@ pub(super) fn cleared(
     group: PartitionId,
     enclosure: EnclosureId,
     change: IntentId,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     let key = keys::leftover(group, enclosure);
     // What left by a later change was not cleared by what this says.
     if state.load::<IntentId>(&key)? == Some(change) {

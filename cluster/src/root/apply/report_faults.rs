@@ -3,11 +3,14 @@
 use crate::api::moves::{Intent, Stage};
 use crate::api::root::{LedgerRange, LedgerRow, RootReply};
 use crate::root::keys;
-use crate::root::state::{State, Stop};
+use crate::root::state::{ApplyError, State};
 
 use super::ledger::{self, SHARD_ROWS_MAX, Shard};
 
-pub(super) fn apply(state: &mut State<'_, '_>, faults: &[LedgerRow]) -> Result<RootReply, Stop> {
+pub(super) fn apply(
+    state: &mut State<'_, '_>,
+    faults: &[LedgerRow],
+) -> Result<RootReply, ApplyError> {
     ledger::change(state, faults, Shard::add)?;
     for fault in faults.iter().filter(|one| one.what != LedgerRange::Whole) {
         suspect(state, fault)?;
@@ -16,7 +19,7 @@ pub(super) fn apply(state: &mut State<'_, '_>, faults: &[LedgerRow]) -> Result<R
 }
 
 /// Tells whoever moves a shard what was found in it: it may have been copied by then.
-fn suspect(state: &mut State<'_, '_>, fault: &LedgerRow) -> Result<(), Stop> {
+fn suspect(state: &mut State<'_, '_>, fault: &LedgerRow) -> Result<(), ApplyError> {
     let key = keys::intent(fault.volume, fault.member);
     let intent = state.load::<Intent>(&key)?;
     let Some(mut intent) = intent.filter(|intent| intent.stage == Stage::Make) else {

@@ -12,7 +12,7 @@ use crate::api::restore::{KEPT_MS, Recovery, ShardReport};
 use crate::api::root::{LedgerRange, LedgerRow, RootCommand, RootRefusal, RootReply};
 use crate::root::keys::{self, Kind};
 use crate::root::restored::EPOCHS;
-use crate::root::state::{self, DriveRow, Found, State, Stop};
+use crate::root::state::{self, ApplyError, DriveRow, FoundShardRow, State};
 use crate::rows::{RowsError, Table};
 use crate::typed;
 
@@ -21,7 +21,7 @@ const FORGOTTEN_MAX: usize = 5_000;
 
 /// Refuses what may change or erase anything while the cluster recovers. What is not named here
 /// waits: also commands that come later.
-pub(super) fn admit(state: &State<'_, '_>, command: &RootCommand) -> Result<(), Stop> {
+pub(super) fn admit(state: &State<'_, '_>, command: &RootCommand) -> Result<(), ApplyError> {
     let Some(recovery) = state.head.recovery else {
         return Ok(());
     };
@@ -57,7 +57,7 @@ pub(super) fn admit(state: &State<'_, '_>, command: &RootCommand) -> Result<(), 
 }
 
 /// The recovery, while the cluster is only read.
-fn recovering(state: &State<'_, '_>) -> Result<Recovery, Stop> {
+fn recovering(state: &State<'_, '_>) -> Result<Recovery, ApplyError> {
     let recovery = state.head.recovery.filter(|one| one.kept_until.is_none());
     let text = "the cluster does not recover from a restore".to_owned();
     recovery.ok_or_else(|| RootRefusal::Unfit(text).into())
@@ -76,7 +76,10 @@ pub(super) fn untell(state: &mut State<'_, '_>) {
 ///
 /// Every shard is in doubt from then on, as those of a drive that comes back: what died after the
 /// backup, and is referenced by it, may have been dropped.
-pub(super) fn report(state: &mut State<'_, '_>, report: &ShardReport) -> Result<RootReply, Stop> {
+pub(super) fn report(
+    state: &mut State<'_, '_>,
+    report: &ShardReport,
+) -> Result<RootReply, ApplyError> {
     let recovery = recovering(state)?;
     let mut row = state.drive(report.drive)?;
     if row.drive.generation != report.generation {
@@ -91,7 +94,7 @@ pub(super) fn report(state: &mut State<'_, '_>, report: &ShardReport) -> Result<
     for shard in &report.shards {
         let (epoch, bytes) = (shard.epoch, shard.bytes);
         let key = keys::found(shard.volume, shard.member, report.drive);
-        state.set(key, &Found { epoch, bytes })?;
+        state.set(key, &FoundShardRow { epoch, bytes })?;
         state.pass_over_volume(shard.volume);
         volumes.insert(shard.volume);
         doubts.push(LedgerRow {
@@ -115,7 +118,7 @@ pub(super) fn report(state: &mut State<'_, '_>, report: &ShardReport) -> Result<
 
 /// Gives the members of a volume to the drives that have them, as far as is known by now. What is
 /// known at the end does not depend on the order in which it came.
-fn adopt(state: &mut State<'_, '_>, id: VolumeId) -> Result<(), Stop> {
+fn adopt(state: &mut State<'_, '_>, id: VolumeId) -> Result<(), ApplyError> {
     let volume = state.load::<Volume>(&keys::volume(id))?;
     // One that is not known is newer than the backup: no record names it.
     let Some(volume) = volume.filter(|volume| volume.state != VolumeState::Retired) else {
@@ -129,8 +132,8 @@ fn adopt(state: &mut State<'_, '_>, id: VolumeId) -> Result<(), Stop> {
         }
     };
     let span = keys::found_of_volume(id);
-    let found = typed::collect::<Found>(state.rows(), Table::Root, &span, usize::MAX)?;
-    let held: Vec<(u8, DriveId, Found)> = found
+    let found = typed::collect::<FoundShardRow>(state.rows(), Table::Root, &span, usize::MAX)?;
+    let held: Vec<(u8, DriveId, FoundShardRow)> = found
         .into_iter()
         .filter_map(|(key, found)| {
             let (_, member, drive) = keys::found_parts(&key)?;
@@ -160,7 +163,7 @@ fn adopt(state: &mut State<'_, '_>, id: VolumeId) -> Result<(), Stop> {
 ///
 /// What is older than the volume in the backup had been left behind before, and does not count,
 /// unless the backup names its drive. What nobody holds stays where the backup has it.
-fn choose(before: &Volume, held: &[(u8, DriveId, Found)]) -> Vec<Option<DriveId>> {
+fn choose(before: &Volume, held: &[(u8, DriveId, FoundShardRow)]) -> Vec<Option<DriveId>> {
     let epoch = Epoch::new(before.epoch.get().saturating_sub(EPOCHS));
     let mut best: BTreeMap<usize, (u64, bool, Epoch, DriveId)> = BTreeMap::new();
     for (member, drive, found) in held {
@@ -194,7 +197,7 @@ fn choose(before: &Volume, held: &[(u8, DriveId, Found)]) -> Vec<Option<DriveId>
 
 /// Has the cluster take writes again. Drives that are there have to have told their shards; others
 /// can be done without, and are reconciled when they come back.
-pub(super) fn end(state: &mut State<'_, '_>, without: &[DriveId]) -> Result<RootReply, Stop> {
+pub(super) fn end(state: &mut State<'_, '_>, without: &[DriveId]) -> Result<RootReply, ApplyError> {
     let ended = state
         .head
         .recovery
@@ -236,7 +239,7 @@ pub(super) fn end(state: &mut State<'_, '_>, without: &[DriveId]) -> Result<Root
 
 /// Removes what was noted, when the time has come. Shards that were left behind may be dropped from
 /// then on: not while any is in doubt, which could need them.
-pub(super) fn forget(state: &mut State<'_, '_>) -> Result<RootReply, Stop> {
+pub(super) fn forget(state: &mut State<'_, '_>) -> Result<RootReply, ApplyError> {
     let until = state.head.recovery.and_then(|one| one.kept_until);
     let now = state::clock(state.rows())?.now;
     if until.is_none_or(|until| now < until) || is_in_doubt(state)? {
@@ -289,11 +292,15 @@ mod tests {
     }
 
     fn chosen(held: &[(u8, u128, u64, u64)]) -> Vec<u128> {
-        let held: Vec<(u8, DriveId, Found)> = held
+        let held: Vec<(u8, DriveId, FoundShardRow)> = held
             .iter()
             .map(|(member, drive, epoch, bytes)| {
                 let (epoch, bytes) = (Epoch::new(*epoch), *bytes);
-                (*member, DriveId::new(*drive), Found { epoch, bytes })
+                (
+                    *member,
+                    DriveId::new(*drive),
+                    FoundShardRow { epoch, bytes },
+                )
             })
             .collect();
         let members = choose(&volume(), &held);

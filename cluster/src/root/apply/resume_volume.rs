@@ -4,7 +4,7 @@ use enfilade_placement::{Epoch, Volume, VolumeId, VolumeState};
 
 use crate::api::root::{RootRefusal, RootReply};
 use crate::root::keys;
-use crate::root::state::{State, Stop};
+use crate::root::state::{ApplyError, State};
 use crate::rows::Table;
 use crate::typed;
 
@@ -14,7 +14,7 @@ pub(super) fn apply(
     state: &mut State<'_, '_>,
     id: VolumeId,
     epoch: Epoch,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     let mut volume = state.volume_at(id, epoch)?;
     match volume.state {
         VolumeState::Open | VolumeState::Suspended => {}
@@ -36,7 +36,7 @@ pub(super) fn apply(
 }
 
 /// Why a sealed volume cannot take appends again.
-fn unfit(state: &State<'_, '_>, volume: &Volume) -> Result<Option<&'static str>, Stop> {
+fn unfit(state: &State<'_, '_>, volume: &Volume) -> Result<Option<&'static str>, ApplyError> {
     for member in &volume.members {
         let takes = match member {
             Some(drive) => state.takes_volumes(*drive)?,

@@ -3,14 +3,14 @@
 use enfilade_placement::{Epoch, VolumeId, VolumeState};
 
 use crate::api::root::{RootRefusal, RootReply};
-use crate::root::state::{State, Stop};
+use crate::root::state::{ApplyError, State};
 
 /// A volume that is being sealed, or is sealed, stays so: its epoch is raised once.
 pub(super) fn apply(
     state: &mut State<'_, '_>,
     id: VolumeId,
     epoch: Epoch,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     let mut volume = state.volume(id)?;
     match volume.state {
         VolumeState::Open | VolumeState::Suspended if volume.epoch == epoch => {

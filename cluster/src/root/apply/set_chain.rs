@@ -5,14 +5,14 @@ use enfilade_placement::{Chain, ChainId};
 use super::members;
 use crate::api::root::{RootRefusal, RootReply};
 use crate::root::keys;
-use crate::root::state::{State, Stop};
+use crate::root::state::{ApplyError, State};
 
 /// A ring is no failure domain: so volumes may be spread well now, or no longer.
 pub(super) fn apply(
     state: &mut State<'_, '_>,
     id: ChainId,
     closed: bool,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     let known = state.load::<Chain>(&keys::chain(id))?;
     let known = known.ok_or_else(|| RootRefusal::NotFound(format!("chain {id}")))?;
     if known.closed != closed {

@@ -4,13 +4,13 @@ use enfilade_placement::{DriveId, DriveState};
 
 use crate::api::root::RootReply;
 use crate::root::keys;
-use crate::root::state::{State, Stop};
+use crate::root::state::{ApplyError, State};
 
 pub(super) fn apply(
     state: &mut State<'_, '_>,
     id: DriveId,
     new: DriveState,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     let mut row = state.drive(id)?;
     // What was given up stays so until it is attached again.
     if row.drive.state != DriveState::Replaced {

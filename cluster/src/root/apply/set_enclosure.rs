@@ -7,7 +7,7 @@ use enfilade_placement::{DriveState, EnclosureId, EnclosureState};
 use super::members;
 use crate::api::root::{RootRefusal, RootReply};
 use crate::root::keys::{self, Kind};
-use crate::root::state::{self, DriveRow, State, Stop};
+use crate::root::state::{self, ApplyError, DriveRow, State};
 use crate::rows::Table;
 use crate::typed;
 
@@ -15,7 +15,7 @@ pub(super) fn apply(
     state: &mut State<'_, '_>,
     id: EnclosureId,
     new: EnclosureState,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     let mut enclosure = state.enclosure(id)?;
     let out = EnclosureState::Out;
     let (was_out, is_out) = (enclosure.state == out, new == out);
@@ -34,7 +34,7 @@ pub(super) fn judged(
     id: EnclosureId,
     from: EnclosureState,
     to: EnclosureState,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     let current = state.enclosure(id)?.state;
     if current != from {
         let text = format!("enclosure {id} is {current:?} by now, and was judged as {from:?}");
@@ -49,7 +49,7 @@ pub(super) fn judged(
 
 /// Gives the drives of an enclosure up; or, when it comes back, has them reconciled before they
 /// count again (PROTOCOLS 26).
-fn give_up(state: &mut State<'_, '_>, id: EnclosureId, out: bool) -> Result<(), Stop> {
+fn give_up(state: &mut State<'_, '_>, id: EnclosureId, out: bool) -> Result<(), ApplyError> {
     let span = keys::all(Kind::Drive);
     let rows = typed::collect::<DriveRow>(state.rows(), Table::Root, &span, usize::MAX)?;
     let inside = rows

@@ -2,7 +2,7 @@
 
 use crate::api::root::{EtagKind, RootRefusal, RootReply};
 use crate::root::keys;
-use crate::root::state::{State, Stop, not_found};
+use crate::root::state::{ApplyError, State, not_found};
 
 use super::begin_delete_bucket::named;
 
@@ -11,7 +11,7 @@ pub(super) fn apply(
     state: &mut State<'_, '_>,
     name: &str,
     etag: EtagKind,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     let found = named(state, name)?;
     let mut bucket = found.ok_or_else(|| not_found(format!("bucket: {name}")))?;
     if bucket.deleting {

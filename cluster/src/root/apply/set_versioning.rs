@@ -5,7 +5,7 @@ use enfilade_placement::BucketId;
 use crate::api::command::Versioning;
 use crate::api::root::{Bucket, RootRefusal, RootReply};
 use crate::root::keys;
-use crate::root::state::{State, Stop, not_found};
+use crate::root::state::{ApplyError, State, not_found};
 
 use super::begin_delete_bucket::named;
 
@@ -14,7 +14,7 @@ pub(super) fn begin(
     state: &mut State<'_, '_>,
     name: &str,
     versioning: Versioning,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     let found = named(state, name)?;
     let mut bucket = found.ok_or_else(|| not_found(format!("bucket: {name}")))?;
     let other = bucket.pending.is_some_and(|pending| pending != versioning);
@@ -34,7 +34,7 @@ pub(super) fn end(
     state: &mut State<'_, '_>,
     id: BucketId,
     revision: u64,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     let found = state.load::<Bucket>(&keys::bucket(id))?;
     let mut bucket = found.ok_or_else(|| not_found(format!("bucket: {id}")))?;
     let Some(pending) = bucket.pending.filter(|_| bucket.revision == revision) else {

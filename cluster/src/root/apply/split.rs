@@ -10,14 +10,14 @@ use crate::api::replicas::ReplicaChange;
 use crate::api::root::{Partition, RootRefusal, RootReply};
 use crate::api::split::Split;
 use crate::root::keys;
-use crate::root::state::{State, Stop, not_found};
+use crate::root::state::{ApplyError, State, not_found};
 
-fn unfit(text: impl Into<String>) -> Stop {
+fn unfit(text: impl Into<String>) -> ApplyError {
     RootRefusal::Unfit(text.into()).into()
 }
 
 /// The split of a partition that is under way.
-pub(super) fn running(state: &State<'_, '_>, id: PartitionId) -> Result<Option<Split>, Stop> {
+pub(super) fn running(state: &State<'_, '_>, id: PartitionId) -> Result<Option<Split>, ApplyError> {
     Ok(state.load(&keys::split(id))?)
 }
 
@@ -26,7 +26,7 @@ pub(super) fn begin(
     id: PartitionId,
     epoch: Epoch,
     at: &RowPrefix,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     let found = state.load::<Partition>(&keys::partition(id))?;
     let partition = found.ok_or_else(|| not_found(format!("partition: {id}")))?;
     if partition.epoch != epoch || running(state, id)?.is_some() {
@@ -57,8 +57,8 @@ pub(super) fn end(
     state: &mut State<'_, '_>,
     id: PartitionId,
     split: IntentId,
-) -> Result<RootReply, Stop> {
-    let ended = || Stop::from(RootRefusal::IntentEnded(split));
+) -> Result<RootReply, ApplyError> {
+    let ended = || ApplyError::from(RootRefusal::IntentEnded(split));
     let running = running(state, id)?.filter(|one| one.id == split);
     let Split { child, at, .. } = running.ok_or_else(ended)?;
     let parent = state.load::<Partition>(&keys::partition(id))?;

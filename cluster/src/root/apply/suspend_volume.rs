@@ -3,13 +3,13 @@
 use enfilade_placement::{Epoch, VolumeId, VolumeState};
 
 use crate::api::root::{RootRefusal, RootReply};
-use crate::root::state::{State, Stop};
+use crate::root::state::{ApplyError, State};
 
 pub(super) fn apply(
     state: &mut State<'_, '_>,
     id: VolumeId,
     epoch: Epoch,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     let mut volume = state.volume_at(id, epoch)?;
     match volume.state {
         VolumeState::Open | VolumeState::Suspended => volume.state = VolumeState::Suspended,

@@ -2,9 +2,9 @@
 
 use crate::api::root::{RootRefusal, RootReply};
 use crate::api::tuning::Tuning;
-use crate::root::state::{State, Stop};
+use crate::root::state::{ApplyError, State};
 
-pub(super) fn apply(state: &mut State<'_, '_>, tuning: &Tuning) -> Result<RootReply, Stop> {
+pub(super) fn apply(state: &mut State<'_, '_>, tuning: &Tuning) -> Result<RootReply, ApplyError> {
     tuning
         .check()
         .map_err(|error| RootRefusal::Unfit(error.to_string()))?;

@@ -4,7 +4,7 @@ use enfilade_placement::{Epoch, Volume, VolumeId, VolumeState};
 
 use crate::api::root::{LedgerRow, RootRefusal, RootReply};
 use crate::root::keys;
-use crate::root::state::{Emptied, State, Stop, not_found};
+use crate::root::state::{ApplyError, EmptyMembers, State, not_found};
 use crate::rows::{RowsError, Table};
 use crate::typed;
 
@@ -18,7 +18,7 @@ pub(super) fn apply(
     id: VolumeId,
     epoch: Epoch,
     member: u8,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     let volume = state.volume(id)?;
     if volume.state == VolumeState::Retired {
         return Ok(RootReply::Volume(volume));
@@ -33,11 +33,13 @@ pub(super) fn apply(
         return Err(RootRefusal::WrongState(volume).into());
     }
     let key = keys::emptied(id);
-    let said = state.load::<Emptied>(&key)?;
-    let mut said = said.filter(|said| said.epoch == epoch).unwrap_or(Emptied {
-        epoch,
-        members: Vec::new(),
-    });
+    let said = state.load::<EmptyMembers>(&key)?;
+    let mut said = said
+        .filter(|said| said.epoch == epoch)
+        .unwrap_or(EmptyMembers {
+            epoch,
+            members: Vec::new(),
+        });
     if let Err(place) = said.members.binary_search(&member) {
         said.members.insert(place, member);
     }

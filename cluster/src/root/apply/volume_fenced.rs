@@ -3,7 +3,7 @@
 use enfilade_placement::{Epoch, VolumeId, VolumeState};
 
 use crate::api::root::{RootRefusal, RootReply};
-use crate::root::state::{State, Stop, not_found};
+use crate::root::state::{ApplyError, State, not_found};
 
 /// The first member makes the volume sealed: by the rule of acks (PROTOCOLS 11) none is acked
 /// without it. The others may still raise the bytes.
@@ -13,7 +13,7 @@ pub(super) fn apply(
     epoch: Epoch,
     member: u8,
     bytes: u64,
-) -> Result<RootReply, Stop> {
+) -> Result<RootReply, ApplyError> {
     let mut volume = state.volume_at(id, epoch)?;
     if !matches!(volume.members.get(usize::from(member)), Some(Some(_))) {
         return Err(not_found(format!("member: {member} of volume {id}")));

@@ -2,7 +2,7 @@
 
 use enfilade_placement::{ClusterId, Epoch, PartitionId};
 
-use crate::api::root::{Birth, RootCommand, RootRefusal, RootReply};
+use crate::api::root::{BootstrapParams, RootCommand, RootRefusal, RootReply};
 use crate::root::DEADLINE_MS;
 use crate::root::read;
 
@@ -26,7 +26,7 @@ fn nothing_happens_before_the_birth_which_happens_once() {
     let envelope = root.envelope(RootCommand::Init(birth()));
     assert_eq!(root.apply(&envelope), Ok(RootReply::Done));
     assert_eq!(root.apply(&envelope), Ok(RootReply::Done));
-    let other = Birth {
+    let other = BootstrapParams {
         cluster: ClusterId::new(6),
         ..birth()
     };

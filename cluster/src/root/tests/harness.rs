@@ -7,7 +7,7 @@ use enfilade_placement::{
 
 use crate::api::command::GroupTime;
 use crate::api::root::{
-    Addresses, Birth, RootCommand, RootEnvelope, RootOutcome, RootReply, RootView,
+    Addresses, BootstrapParams, RootCommand, RootEnvelope, RootOutcome, RootReply, RootView,
 };
 use crate::root::{DEADLINE_MS, check, read};
 use crate::rows::{MemoryRows, Rows, Table, Txn};
@@ -176,8 +176,8 @@ fn facts(rows: &dyn Rows) -> Vec<(Vec<u8>, Vec<u8>)> {
     all
 }
 
-pub(super) fn birth() -> Birth {
-    Birth {
+pub(super) fn birth() -> BootstrapParams {
+    BootstrapParams {
         cluster: ClusterId::new(5),
         profile: Profile::new(4, 2).unwrap(),
         volume_target: 1 << 30,

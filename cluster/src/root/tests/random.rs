@@ -16,7 +16,7 @@ use crate::api::command::{GroupTime, Versioning};
 use crate::api::key::RowPrefix;
 use crate::api::moves::{Flip, MoveOrder, Reason, Subject};
 use crate::api::root::{Addresses, EtagKind, RootCommand, RootEnvelope};
-use crate::root::watch::Told;
+use crate::root::watch::ChangeHistory;
 use crate::rows::{MemoryRows, Rows, Table, Txn};
 
 use super::harness::{Root, attach, birth, emptied, fenced, open};
@@ -239,7 +239,7 @@ proptest! {
         commands in vec(command(), 1..80), batch in 1usize..7
     ) {
         let mut root = Root::with_drives();
-        let (start, mut told) = (root.rows.clone(), Told::default());
+        let (start, mut told) = (root.rows.clone(), ChangeHistory::default());
         let mut heard = root.view();
         told.see(&Arc::new(heard.clone()));
         let mut log: Vec<RootEnvelope> = Vec::new();

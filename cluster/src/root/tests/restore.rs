@@ -8,14 +8,14 @@ use enfilade_placement::{
 use super::harness::{Root, attach};
 use crate::api::restore::{FoundShard, KEPT_MS, ShardReport};
 use crate::api::root::{LedgerRange, LedgerRow, RootCommand, RootOutcome, RootRefusal, RootReply};
-use crate::root::restored::{NewLife, RestoredPartition, Restoring};
+use crate::root::restored::{NewIncarnation, RestoredPartition, RootRestorer};
 use crate::root::{check, read};
 use crate::rows::{MemoryRows, RowWrite, Rows, Table};
 
 /// The cluster restored from a backup of this moment, in its next life.
 fn restore(root: &Root) -> Root {
     let view = root.view();
-    let mut restoring = Restoring::new(NewLife {
+    let mut restoring = RootRestorer::new(NewIncarnation {
         incarnation: view.incarnation.next(),
         replica: EnclosureId::new(1),
         backup_ms: 1,
