@@ -1,7 +1,7 @@
-//! Commands of a partition, and what its state machine answers.
+//! Partition commands and the state machine's replies.
 //!
-//! Commands travel to the leader, lie in the Raft log and are applied in one encoding
-//! ([`super::encoding`]). Range, epoch and bucket revision are checked inside apply (PROTOCOLS 5).
+//! A command has the same encoding ([`super::encoding`]) on the wire and in the Raft log. Range,
+//! epoch and bucket revision are checked during apply (PROTOCOLS 5).
 
 use bytes::Bytes;
 use enfilade_placement::{
@@ -17,18 +17,18 @@ use super::record::{
     Attributes, Blob, Checksum, ChecksumAlgorithm, ChecksumScope, Extent, PartRecord, VersionId,
 };
 
-/// Milliseconds of partition time: elapsed monotonic time as the group's leaders counted it
-/// (PROTOCOLS 3). Not a wall clock.
+/// Partition time in milliseconds: the monotonic time accumulated by the group's leaders (PROTOCOLS
+/// 3). Not a wall clock.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 #[serde(transparent)]
 pub struct GroupTime(pub u64);
 
-/// What a gateway asks of the partition that holds a key.
+/// A gateway's write request to the partition that owns a key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteRequest {
-    /// Names the request: the blob id for writes of blobs, else random.
+    /// Idempotency id: the blob id for blob writes, otherwise random.
     pub request: RequestId,
     /// The bucket.
     pub bucket: BucketId,
@@ -36,18 +36,18 @@ pub struct WriteRequest {
     pub revision: u64,
     /// The key.
     pub key: String,
-    /// What to do.
+    /// The operation.
     pub op: KeyOp,
 }
 
-/// A command in the log of a partition.
+/// A command in a partition's Raft log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionEnvelope {
-    /// Names the request; repeats are answered with the first result for an hour (PROTOCOLS 2).
+    /// Idempotency id. For one hour, retries return the first result (PROTOCOLS 2).
     pub request: RequestId,
-    /// Refused when partition time has passed this.
+    /// The command is refused once partition time has passed this deadline.
     pub deadline: GroupTime,
-    /// The epoch of the partition's range that the proposer knew.
+    /// The range epoch known to the proposer.
     pub epoch: Epoch,
     /// The command.
     pub command: PartitionCommand,
@@ -60,7 +60,7 @@ pub struct PartitionEnvelope {
 )]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PartitionCommand {
-    /// Acts on one key.
+    /// A single-key operation.
     Key {
         /// The bucket.
         bucket: BucketId,
@@ -68,50 +68,50 @@ pub enum PartitionCommand {
         revision: u64,
         /// The key.
         key: String,
-        /// What to do.
+        /// The operation.
         op: KeyOp,
     },
-    /// Brings a bucket's settings to a revision (PROTOCOLS 6).
+    /// Updates a bucket's settings to a revision (PROTOCOLS 6).
     Bucket {
         /// The bucket.
         bucket: BucketId,
         /// The new revision; an older one is refused.
         revision: u64,
-        /// How versions are kept from now on.
+        /// The new versioning mode.
         versioning: Versioning,
-        /// Whether all further writes to it are refused.
+        /// Whether further writes to the bucket are refused.
         fenced: bool,
-        /// Whether its open uploads are aborted (a bucket about to be deleted).
+        /// Whether to abort the bucket's open uploads, ahead of its deletion.
         abort_uploads: bool,
     },
-    /// Members dropped dead blobs.
+    /// Acknowledges dead blobs that members have dropped.
     AckGarbage(Vec<GarbageAck>),
     /// Advances partition time; proposed by the leader.
     Tick {
-        /// Monotonic time since its last tick (or its election), in milliseconds.
+        /// Monotonic time since the leader's last tick or its election, in milliseconds.
         elapsed_ms: u64,
     },
-    /// The leader is about to change the group's replicas as root said; proposed by it. From now on
-    /// no leader acts on an earlier change (PROTOCOLS 1).
+    /// Proposed by the leader before it carries out a membership change ordered by the root group.
+    /// Afterwards no leader acts on an earlier change (PROTOCOLS 1).
     Replicas {
         /// The change.
         change: IntentId,
     },
-    /// Begins to divide the partition as root said; proposed by the leader (PROTOCOLS 5).
+    /// Starts a split ordered by the root group; proposed by the leader (PROTOCOLS 5).
     Divide {
         /// The split.
         split: IntentId,
         /// The new partition.
         child: PartitionId,
-        /// It gets all rows from this one on.
+        /// The first row key of the child.
         at: RowPrefix,
     },
-    /// Copies further rows of those that a split divides; proposed by the leader.
+    /// Copies the next batch of side rows to the child; proposed by the leader.
     CopyForChild {
         /// The split.
         split: IntentId,
     },
-    /// Gives the child its range, once all was copied; proposed by the leader.
+    /// Transfers the range to the child once copying is complete; proposed by the leader.
     Split {
         /// The split.
         split: IntentId,
@@ -119,25 +119,25 @@ pub enum PartitionCommand {
 }
 
 impl PartitionCommand {
-    /// The level since which it may be proposed (PROTOCOLS 10).
+    /// The minimum cluster level at which the command may be proposed (PROTOCOLS 10).
     pub const fn since(&self) -> Level {
         Level::FIRST
     }
 }
 
-/// How a bucket keeps versions.
+/// A bucket's versioning mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Versioning {
     /// Never enabled: an overwrite replaces.
     #[default]
     Off,
-    /// Every write makes a version.
+    /// Every write creates a version.
     Enabled,
-    /// Was enabled: writes replace the `null` version.
+    /// Previously enabled: writes replace the `null` version.
     Suspended,
 }
 
-/// Conditions on the current state of a key, decided inside apply.
+/// Preconditions on the current state of a key, evaluated during apply.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Conditions {
     /// `If-Match`: the current ETag must be among these.
@@ -146,7 +146,7 @@ pub struct Conditions {
     pub if_none_match: Option<ETags>,
 }
 
-/// What a condition names.
+/// The ETags that a precondition matches.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ETags {
     /// `*`: any object.
@@ -155,28 +155,28 @@ pub enum ETags {
     These(Vec<String>),
 }
 
-/// An object to be, as the gateway knows it.
+/// An object to write, as prepared by the gateway.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewObject {
     /// Its ETag, without quotes.
     pub etag: String,
     /// Wall time of the gateway, in milliseconds of Unix time.
     pub modified_ms: u64,
-    /// What the client said about it.
+    /// Client-supplied attributes.
     pub attributes: Attributes,
-    /// The checksum that the client asked for.
+    /// The checksum requested by the client.
     pub checksum: Option<Checksum>,
-    /// Its bytes.
+    /// The object's data.
     pub blob: Blob,
-    /// The bytes themselves, when `blob.place` is inline; else empty.
+    /// The data itself if `blob.place` is inline; otherwise empty.
     #[serde(with = "bytes_field")]
     pub inline: Bytes,
 }
 
-/// What to do with a key.
+/// An operation on a key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyOp {
-    /// Writes an object. Copies are puts too: of bytes of their own (PROTOCOLS 19).
+    /// Writes an object. A copy is also a put, with its own blob (PROTOCOLS 19).
     Put {
         /// The object.
         object: NewObject,
@@ -185,7 +185,8 @@ pub enum KeyOp {
     },
     /// Deletes the object, or writes a delete marker, or deletes one version.
     Delete {
-        /// The version to delete for good; none: the key, as the bucket keeps versions.
+        /// The version to delete permanently. `None` deletes the key according to the bucket's
+        /// versioning mode.
         version: Option<VersionId>,
         /// Conditions on the key.
         conditions: Conditions,
@@ -198,7 +199,7 @@ pub enum KeyOp {
         upload: UploadId,
         /// Wall time of the gateway, in milliseconds of Unix time.
         created_ms: u64,
-        /// What the client said about the object to come.
+        /// Client-supplied attributes of the final object.
         attributes: Attributes,
         /// The checksum that parts must carry.
         checksum: Option<(ChecksumAlgorithm, ChecksumScope)>,
@@ -209,19 +210,19 @@ pub enum KeyOp {
         upload: UploadId,
         /// The part.
         part: PartRecord,
-        /// The bytes themselves, when the part's blob is inline; else empty.
+        /// The data itself if the part's blob is inline; otherwise empty.
         #[serde(with = "bytes_field")]
         inline: Bytes,
     },
-    /// Makes an object of the parts of an upload. Answers again with its result for 7 days.
+    /// Assembles an upload's parts into an object. Retries return the same result for 7 days.
     CompleteUpload {
         /// The upload.
         upload: UploadId,
-        /// The parts that the client named, in order.
+        /// The parts listed by the client, in order.
         parts: Vec<ChosenPart>,
-        /// The ETag that follows from them, without quotes.
+        /// The ETag derived from the parts, without quotes.
         etag: String,
-        /// The checksum that follows from them.
+        /// The checksum derived from the parts.
         checksum: Option<Checksum>,
         /// Wall time of the gateway, in milliseconds of Unix time.
         modified_ms: u64,
@@ -233,70 +234,70 @@ pub enum KeyOp {
         /// The upload.
         upload: UploadId,
     },
-    /// Condemns a blob that no record references, or tells that one does (PROTOCOLS 19).
+    /// Condemns an unreferenced blob, or reports that it is referenced (PROTOCOLS 19).
     Condemn {
         /// The blob.
         blob: BlobId,
     },
 }
 
-/// A part as `CompleteMultipartUpload` names it.
+/// A part listed in a `CompleteMultipartUpload` request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChosenPart {
     /// Its number.
     pub number: u16,
-    /// The ETag that it must have, without quotes.
+    /// The expected ETag, without quotes.
     pub etag: String,
-    /// The checksum value that it must have, when the client named one.
+    /// The expected checksum value, if the client supplied one.
     pub checksum: Option<String>,
 }
 
-/// What a committed command came to.
+/// The result of a committed command.
 pub type Outcome = Result<KeyReply, Refusal>;
 
-/// What a command did.
+/// The reply to a successful command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyReply {
-    /// The object is written.
+    /// The object was written.
     Put {
         /// Its version.
         stamp: Stamp,
-        /// Whether the bucket keeps versions, so that the client is told the version id.
+        /// Whether the bucket is versioned, so that the client receives the version id.
         versioned: bool,
     },
-    /// The key or version is gone, or never was.
+    /// The key or version was deleted, or did not exist.
     Deleted {
-        /// The marker that was written, or that was itself deleted.
+        /// The delete marker that was written or deleted.
         marker: Option<Stamp>,
-        /// Whether anything was there.
+        /// Whether the key or version existed.
         existed: bool,
     },
     /// The upload is open.
     UploadCreated,
-    /// The part is written.
+    /// The part was written.
     PartPut,
-    /// The object is made.
+    /// The object was assembled.
     Completed {
         /// Its version.
         stamp: Stamp,
-        /// Whether the bucket keeps versions.
+        /// Whether the bucket is versioned.
         versioned: bool,
         /// Its ETag, without quotes.
         etag: String,
         /// Its checksum.
         checksum: Option<Checksum>,
-        /// Its bytes.
+        /// Its size in bytes.
         len: u64,
     },
-    /// The upload and its parts are gone.
+    /// The upload and its parts were removed.
     UploadAborted,
     /// The blob is referenced: only fragments outside these extents may be dropped.
     Referenced(Vec<Extent>),
     /// The blob is condemned: its fragments may be dropped.
     Condemned,
-    /// Done, and there is nothing to tell: bucket settings, garbage acks, ticks.
+    /// Success without a payload: bucket settings, garbage acks, ticks.
     Done,
-    /// The partition has given a part of its range away, just now: its child begins (PROTOCOLS 5).
+    /// This command transferred part of the range and created the child (PROTOCOLS 5).
     Split {
         /// The new partition.
         child: PartitionId,
@@ -306,7 +307,7 @@ pub enum KeyReply {
 /// Why the state machine refused a command. Committed and final: the command changed nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
-    /// A condition does not hold (412).
+    /// A precondition failed (412).
     #[error("a precondition on the key failed")]
     PreconditionFailed,
     /// `If-Match` on a key that has no object (404).
@@ -315,10 +316,10 @@ pub enum Refusal {
     /// No such upload: never created, aborted, or completed more than 7 days ago (404).
     #[error("the multipart upload does not exist")]
     NoSuchUpload,
-    /// A part that was named is missing or has another ETag or checksum (400).
+    /// A listed part is missing, or its ETag or checksum differs (400).
     #[error("part {0} is missing, or its ETag or checksum does not match")]
     InvalidPart(u16),
-    /// The parts are not named in ascending order, or none is (400).
+    /// The part list is empty or not in ascending order (400).
     #[error("the parts are not in ascending order")]
     InvalidPartOrder,
     /// A part other than the last is smaller than 5 MiB (400).
@@ -327,10 +328,10 @@ pub enum Refusal {
     /// The version is retained or on legal hold (403).
     #[error("the version is locked")]
     Locked,
-    /// The blob was condemned while the request was under way (503; the client starts over).
+    /// The blob was condemned while the request was in flight (503; the client starts over).
     #[error("the blob was condemned")]
     BlobCondemned,
-    /// The blob is already referenced by another record: a defect of the proposer (500).
+    /// Another record already references the blob: a bug in the proposer (500).
     #[error("the blob is already referenced")]
     BlobReferenced,
     /// The deadline has passed: the command was not and will not be applied (503).
@@ -339,11 +340,11 @@ pub enum Refusal {
     /// The bucket is fenced: it is being deleted (404 or 503).
     #[error("the bucket is being deleted")]
     BucketFenced,
-    /// The gateway acted on an older revision of the bucket: refresh and repeat with a new id.
+    /// The gateway acted on an older bucket revision: refresh and retry with a new id.
     #[error("stale bucket settings: the current revision is {0}")]
     StaleRevision(u64),
-    /// The key lies outside the partition's range, or the epoch is older than the range's: refresh
-    /// the route and repeat.
+    /// The key is outside the partition's range, or the epoch is stale: refresh the route and
+    /// retry.
     #[error("the route is stale: the partition's epoch is {0}")]
     StaleRoute(Epoch),
 }

@@ -1,5 +1,5 @@
-//! What is left of the redundancy of volumes, by the drives that are there and by the ledger
-//! (PROTOCOLS 22).
+//! Remaining redundancy of volumes, computed from the available drives and the ledger (PROTOCOLS
+//! 22).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,13 +8,13 @@ use enfilade_placement::{BlobId, DriveId, Topology, Volume, VolumeId};
 use super::root::{LedgerQuery, LedgerRange, LedgerRow};
 use super::{MetadataClient, Result};
 
-/// Rows of one page of the ledger.
+/// Ledger rows per page.
 const PAGE: u32 = 2000;
 
-/// All rows of the ledger that are of these volumes, ordered by volume.
+/// Returns all ledger rows of the given volumes, ordered by volume.
 ///
 /// # Errors
-/// When the root group does not answer.
+/// When the root group is unavailable.
 pub async fn rows_of(metadata: &dyn MetadataClient, volumes: &[&Volume]) -> Result<Vec<LedgerRow>> {
     let ids: BTreeSet<VolumeId> = volumes.iter().map(|volume| volume.id).collect();
     let members = volumes.iter().flat_map(|volume| volume.present());
@@ -38,8 +38,8 @@ pub async fn rows_of(metadata: &dyn MetadataClient, volumes: &[&Volume]) -> Resu
     }
 }
 
-/// How many more fragments the thinnest stripe of a volume can lose; none: it cannot be read. The
-/// rows are ordered by volume.
+/// How many more fragments the volume's weakest stripe can lose; `None` if it is unreadable. `rows`
+/// must be ordered by volume.
 pub fn spare(topology: &Topology, volume: &Volume, rows: &[LedgerRow]) -> Option<usize> {
     let there = volume
         .present()
@@ -56,7 +56,7 @@ pub fn spare(topology: &Topology, volume: &Volume, rows: &[LedgerRow]) -> Option
             }
         }
     }
-    // Where most runs overlap, one of them begins. Those of one member do not overlap.
+    // The maximum overlap occurs at the start of some run. Runs of one member are disjoint.
     let mut most = 0;
     for runs in blobs.values_mut() {
         runs.retain(|(member, _)| there.contains(member));

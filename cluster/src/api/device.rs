@@ -1,19 +1,19 @@
-//! The device that holds a process's metadata replicas, and how much room it has (PROTOCOLS 8).
+//! Status and fill level of the device that holds a process's metadata replicas (PROTOCOLS 8).
 
 use enfilade_placement::EnclosureId;
 use serde::{Deserialize, Serialize};
 
-/// How much room a metadata device has. More room is less.
+/// The fill level of a metadata device, ordered from emptiest to fullest.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 pub enum FillLevel {
-    /// Enough for everything.
+    /// No restrictions.
     #[default]
     Ample,
-    /// 85 % are in use: bytes of objects are kept elsewhere from now on.
+    /// 85 % used: object data is no longer stored inline.
     Tight,
-    /// 90 % are in use: nothing new is written, but deletes, moves and splits go on.
+    /// 90 % used: new writes are refused; deletes, moves and splits continue.
     Full,
 }
 
@@ -21,14 +21,14 @@ pub enum FillLevel {
 pub use self::FillLevel as Room;
 
 impl FillLevel {
-    /// From so many percent in use on it is [`Room::Tight`].
+    /// Usage threshold of [`FillLevel::Tight`], in percent.
     pub const TIGHT_PERCENT: u64 = 85;
-    /// From so many percent in use on it is [`Room::Full`].
+    /// Usage threshold of [`FillLevel::Full`], in percent.
     pub const FULL_PERCENT: u64 = 90;
-    /// It has more room again only when so many percent less are in use.
+    /// Hysteresis: usage must fall this many points below a threshold to leave its level.
     const BACK_PERCENT: u64 = 2;
 
-    /// The room while so many percent are in use, when it was this before.
+    /// The level that follows this one at the given usage.
     #[must_use]
     pub const fn after(self, percent: u64) -> Self {
         let eased = percent.saturating_add(Self::BACK_PERCENT);
@@ -49,19 +49,19 @@ impl FillLevel {
 pub struct DeviceStatus {
     /// The enclosure of the process.
     pub replica: EnclosureId,
-    /// The folder.
+    /// The metadata directory.
     pub folder: String,
-    /// Bytes that metadata may take there: as set, or as many as the file system has for it.
+    /// Bytes available to metadata: the configured limit, or what the file system offers.
     pub capacity: u64,
-    /// Bytes that it takes.
+    /// Bytes used by metadata.
     pub used: u64,
-    /// Bytes that are set aside for when there is no room left.
+    /// Size of the emergency reserve for a full device, in bytes.
     pub reserve: u64,
-    /// Of those, bytes that are still there: fewer when there was none left.
+    /// Bytes of the reserve still held; fewer after the device has filled up.
     pub reserved: u64,
-    /// What follows for writes.
+    /// The fill level, which restricts writes.
     pub room: FillLevel,
-    /// Why the replicas of the process do not run; empty when they do.
+    /// Why the process's replicas have stopped; empty while they run.
     pub failure: String,
 }
 

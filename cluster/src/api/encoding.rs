@@ -1,9 +1,8 @@
-//! The one encoding of rows, commands and messages: a version byte, then postcard.
+//! The encoding of rows, commands and messages: a version byte, then postcard.
 //!
 //! Postcard's wire format is stable and documented (<https://postcard.jamesmunns.com>). Enum
-//! variants are numbered in order: new ones go to the end, and nothing is removed or reordered
-//! while the version byte stays. A reader refuses versions that it does not know
-//! (PROTOCOLS 10): it never guesses.
+//! variants are numbered by position: append new ones, and never remove or reorder any within a
+//! version. Readers reject unknown versions (PROTOCOLS 10).
 
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -12,16 +11,16 @@ use super::level::{Format, Level, version};
 /// The version that this build writes, and the only one that it reads.
 pub const VERSION: u8 = version(Format::Encoding, Level::FIRST);
 
-/// Bytes that are not a value of the expected type and version.
+/// The input is not a value of the expected type and version.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EncodingError {
-    /// No bytes at all.
+    /// The input is empty.
     #[error("failed to decode {what}: empty input")]
     Empty {
         /// The type that was expected.
         what: &'static str,
     },
-    /// Written by a newer (or unknown) version of this program.
+    /// The input was written by a newer or unknown release.
     #[error("failed to decode {what}: unsupported version {version} (supported: {VERSION})")]
     Version {
         /// The type that was expected.
@@ -29,12 +28,12 @@ pub enum EncodingError {
         /// The version byte found.
         version: u8,
     },
-    /// Not a value of this type.
+    /// The input is not a value of this type.
     #[error("failed to decode {what}: {reason}")]
     Malformed {
         /// The type that was expected.
         what: &'static str,
-        /// What the decoder says.
+        /// The decoder's error message.
         reason: String,
     },
 }
@@ -78,7 +77,7 @@ pub mod bytes_field {
     /// Writes the bytes as one byte string.
     ///
     /// # Errors
-    /// Those of the serializer.
+    /// When the serializer fails.
     pub fn serialize<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(bytes)
     }
@@ -86,7 +85,7 @@ pub mod bytes_field {
     /// Reads one byte string.
     ///
     /// # Errors
-    /// Those of the deserializer.
+    /// When the deserializer fails.
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
         Vec::<u8>::deserialize(deserializer).map(Bytes::from)
     }

@@ -1,59 +1,59 @@
-//! Errors of the metadata service, by what the caller does next.
+//! Metadata service errors, classified by how the caller should react.
 
 use serde::{Deserialize, Serialize};
 
-/// Why a call to the metadata service has no answer.
+/// A failed metadata request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum MetadataError {
-    /// Nothing was changed: try again later (S3: 503).
+    /// The request had no effect: retry later (S3: 503).
     #[error("metadata service unavailable: {0}")]
     Unavailable(String),
-    /// The write may or may not be committed. Repeat it with the same request id, or answer 503;
-    /// never delete the blob that it names (PROTOCOLS 2).
+    /// The write may or may not be committed. Retry with the same request id, or return 503; never
+    /// delete the blob that it references (PROTOCOLS 2).
     #[error("outcome of the write unknown: {0}")]
     UnknownOutcome(String),
-    /// This replica does not lead the group; the leader, when known, is named. Clients follow it
-    /// and do not show it to their callers.
+    /// This replica is not the group's leader. Clients follow the redirect internally and do not
+    /// return this error.
     #[error("not the leader of the group (leader: {leader:?})")]
     NotLeader {
-        /// Raft id (enclosure id) of the leader.
+        /// Raft id (enclosure id) of the leader, if known.
         leader: Option<u64>,
     },
-    /// The route is stale: read the root state again. Clients do so themselves.
+    /// The route is stale: refresh the root state. Clients do so automatically.
     #[error("stale route: {0}")]
     StaleRoute(String),
-    /// The caller belongs to another cluster or incarnation, or lacks the cluster's credential:
-    /// do not try again.
+    /// The caller belongs to another cluster or incarnation, or lacks the cluster's credential: do
+    /// not retry.
     #[error("refused: {0}")]
     Forbidden(String),
-    /// The metadata device is at a fill limit (PROTOCOLS 8): answer 503 until it is relieved.
+    /// The metadata device has reached a fill limit (PROTOCOLS 8): return 503 until space is freed.
     #[error("metadata device full: {0}")]
     Full(String),
-    /// The request itself is wrong: do not try again.
+    /// The request is invalid: do not retry.
     #[error("invalid request: {0}")]
     Invalid(String),
-    /// A row or message could not be decoded: a defect or a newer format; do not try again.
+    /// A row or message could not be decoded, due to a bug or a newer format: do not retry.
     #[error("undecodable: {0}")]
     Undecodable(String),
-    /// The cluster was restored, and is only read until an operator has ended that (PROTOCOLS 9):
-    /// answer 503.
+    /// The cluster was restored and is read-only until an operator ends the recovery (PROTOCOLS 9):
+    /// return 503.
     #[error("the cluster is read-only while it recovers from a restore")]
     Recovering,
 }
 
-/// Whether and how to try again.
+/// Whether and how to retry a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Retry {
-    /// Nothing happened: try again, with any id.
+    /// The request had no effect: retry with any id.
     Later,
-    /// Try again with the same request id only.
+    /// Retry only with the same request id.
     SameRequest,
-    /// Trying again does not help.
+    /// Retrying does not help.
     Never,
 }
 
 impl MetadataError {
-    /// Whether trying again can help.
+    /// The retry policy for this error.
     pub const fn retry(&self) -> Retry {
         match self {
             Self::Unavailable(_) | Self::NotLeader { .. } | Self::StaleRoute(_) => Retry::Later,

@@ -1,4 +1,5 @@
-//! What nodes and gateways tell the root leader every few seconds, and what it tells of it.
+//! Heartbeats that nodes and gateways send to the root leader every few seconds, and the reports
+//! derived from them.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use enfilade_placement::{
 };
 use serde::{Deserialize, Serialize};
 
-/// A sign of life, with the condition of the drives.
+/// A node's heartbeat, with the health of its drives.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
     /// The cluster that the node belongs to.
@@ -20,30 +21,30 @@ pub struct Heartbeat {
     pub drives: Vec<DriveHeartbeat>,
     /// Its shards of volumes that are not yet sealed.
     pub shards: Vec<ShardHeartbeat>,
-    /// Whether it is about to stop, or its data port is unreachable: its volumes are to be taken
-    /// out of service (PROTOCOLS 14).
+    /// Whether the node is shutting down or its data port is unreachable, so that its volumes must
+    /// be taken out of service (PROTOCOLS 14).
     pub leaves: bool,
 }
 
-/// The condition of one drive.
+/// One drive's entry in a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DriveHeartbeat {
     /// The drive.
     pub drive: DriveId,
-    /// Its condition.
+    /// Its health.
     pub state: DriveState,
-    /// Bytes that it can hold.
+    /// Capacity in bytes.
     pub capacity: u64,
     /// Bytes in use.
     pub used: u64,
-    /// Of those, bytes of shard logs, with all that is dead in them or only waits to be dropped.
+    /// Used bytes that belong to shard logs, including dead data and logs awaiting removal.
     pub logs: u64,
-    /// Why it is not healthy, for people; empty when it is. At most [`TEXT_MAX`] bytes.
+    /// Human-readable reason why the drive is unhealthy, or empty. At most [`TEXT_MAX`] bytes.
     pub reason: String,
-    /// Where another drive with the same UUID was found, for people; empty when nowhere
-    /// (PROTOCOLS 26). At most [`TEXT_MAX`] bytes.
+    /// Human-readable location of another drive with the same UUID, or empty (PROTOCOLS 26). At
+    /// most [`TEXT_MAX`] bytes.
     pub twin: String,
-    /// How far its scrub is; none while it is not served.
+    /// Scrub progress; `None` while the drive is not served.
     pub scrub: Option<ScrubSummary>,
 }
 
@@ -51,7 +52,7 @@ pub struct DriveHeartbeat {
 pub type DriveBeat = DriveHeartbeat;
 
 impl DriveHeartbeat {
-    /// A drive of which there is nothing else to say.
+    /// Creates an entry with all optional details empty.
     pub const fn new(drive: DriveId, state: DriveState, capacity: u64, used: u64) -> Self {
         Self {
             drive,
@@ -66,50 +67,50 @@ impl DriveHeartbeat {
     }
 }
 
-/// The most bytes that a text of a heartbeat has: with all drives of an enclosure it stays small.
+/// Maximum length of a heartbeat text in bytes. Keeps a full enclosure's heartbeat small.
 pub const TEXT_MAX: usize = 400;
 
-/// How far the scrub of a drive is.
+/// Scrub progress of a drive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ScrubSummary {
-    /// Within which every shard is to be scrubbed, in seconds.
+    /// The period within which every shard must be scrubbed, in seconds.
     pub period_s: u64,
-    /// How long ago every shard had been scrubbed, in seconds that the drive was served; none: it
-    /// has never come to that, or has no shards.
+    /// Age of the last complete scrub, in seconds of drive service time. `None` if no scrub has
+    /// completed or the drive has no shards.
     pub complete_s: Option<u64>,
-    /// For how long the shard was not scrubbed that was not for longest; 0 without shards.
+    /// Longest time since any shard was scrubbed, in seconds; 0 without shards.
     pub oldest_s: u64,
-    /// How much of what it holds is not due for scrub, in percent; 100 when it holds nothing.
+    /// Percentage of the data that is not due for scrub; 100 for an empty drive.
     pub percent: u8,
-    /// What samples have shown.
+    /// Results of sampled verification.
     pub samples: SampleSummary,
 }
 
 /// The former name of [`ScrubSummary`].
 pub type ScrubBeat = ScrubSummary;
 
-/// What decoding blobs of a drive, by chance, has shown since its node runs (PROTOCOLS 18).
+/// Results of decoding randomly sampled blobs of a drive since its node started (PROTOCOLS 18).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SampleSummary {
     /// Blobs that were decoded and compared with their records.
     pub blobs: u64,
-    /// Fragments, on whichever drives, that held wrong bytes under right checksums.
+    /// Fragments, on any drive, with silent corruption: wrong data under a valid checksum.
     pub wrong: u64,
-    /// Blobs that are not what was written, and of which no fragment can be blamed.
+    /// Corrupt blobs for which the faulty fragment could not be identified.
     pub unclear: u64,
 }
 
 /// The former name of [`SampleSummary`].
 pub type SampleBeat = SampleSummary;
 
-/// What a node said last of one drive.
+/// A node's latest report on one drive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DriveReport {
-    /// The enclosure whose node said it.
+    /// The enclosure of the reporting node.
     pub enclosure: EnclosureId,
-    /// How long ago.
+    /// Age of the report.
     pub age: Duration,
-    /// What it said.
+    /// The reported state.
     pub beat: DriveHeartbeat,
 }
 
@@ -129,16 +130,16 @@ pub struct ShardHeartbeat {
 /// The former name of [`ShardHeartbeat`].
 pub type ShardBeat = ShardHeartbeat;
 
-/// What the root leader answers.
+/// The root leader's response to a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeartbeatReply {
-    /// The revision of the root state, so that a node knows when to ask for it.
+    /// The root state's revision, so that the node knows when to refresh it.
     pub revision: u64,
-    /// Dead blobs that are younger may still be read, and wait (PROTOCOLS 20).
+    /// Dead blobs younger than this may still be read and must not be dropped (PROTOCOLS 20).
     pub spare: Duration,
 }
 
-/// A sign of life of a gateway that reads, with the age of its oldest read (PROTOCOLS 20).
+/// Heartbeat of a gateway that serves reads, with the age of its oldest one (PROTOCOLS 20).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GatewayHeartbeat {
     /// The cluster that the gateway belongs to.
@@ -147,7 +148,7 @@ pub struct GatewayHeartbeat {
     pub incarnation: Incarnation,
     /// The gateway.
     pub gateway: GatewayId,
-    /// How long ago its oldest read that still runs began; none: no read runs.
+    /// Age of the oldest in-flight read, if any.
     pub oldest_read: Option<Duration>,
 }
 

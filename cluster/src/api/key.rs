@@ -1,9 +1,9 @@
-//! Keys of objects, and how they order in rows.
+//! Object keys and their order-preserving encoding as row keys.
 //!
-//! Row keys of everything that belongs to an object key begin with the same bytes: the bucket id
-//! (8 bytes, big endian), then the key with each `0x00` written as `0x00 0xff`, then `0x00 0x00`.
-//! So rows order as `(bucket, key)` do, no key's rows lie among another's, and a partition's range
-//! is a range of rows in every table (PROTOCOLS 5).
+//! All rows of an object key share one prefix: the bucket id (8 bytes, big endian), then the key
+//! with each `0x00` escaped as `0x00 0xff`, then `0x00 0x00`. Rows therefore sort like `(bucket,
+//! key)`, rows of different keys never interleave, and a partition's range is one contiguous row
+//! range in every table (PROTOCOLS 5).
 
 use std::fmt;
 
@@ -35,7 +35,7 @@ impl ObjectKey {
         }
     }
 
-    /// The bytes that all rows of this key begin with.
+    /// The prefix shared by all rows of this key.
     pub fn row_prefix(&self) -> RowPrefix {
         let mut bytes = RowPrefix::of_keys_from(self.bucket, &self.key).0;
         bytes.extend_from_slice(&[0, 0]);
@@ -50,12 +50,12 @@ impl fmt::Display for ObjectKey {
 }
 
 impl RowPrefix {
-    /// All rows of a bucket begin with this.
+    /// The prefix shared by all rows of a bucket.
     pub fn of_bucket(bucket: BucketId) -> Self {
         Self(bucket.get().to_be_bytes().to_vec())
     }
 
-    /// All rows of keys that begin with `prefix` begin with this.
+    /// The prefix shared by all rows of keys that start with `prefix`.
     pub fn of_keys_from(bucket: BucketId, prefix: &str) -> Self {
         let mut bytes = Vec::with_capacity(10 + prefix.len());
         bytes.extend_from_slice(&bucket.get().to_be_bytes());
@@ -78,12 +78,12 @@ impl RowPrefix {
         &self.0
     }
 
-    /// These bytes with a suffix: the key of one row.
+    /// Appends a suffix to form a row key.
     pub fn with(&self, suffix: &[u8]) -> Vec<u8> {
         [self.0.as_slice(), suffix].concat()
     }
 
-    /// The first row key after all that begin with this; `None` when there is none.
+    /// The smallest row key greater than all keys with this prefix, if there is one.
     pub fn after(&self) -> Option<Vec<u8>> {
         let last = self.0.iter().rposition(|byte| *byte != 0xff)?;
         let mut bytes = self.0[..=last].to_vec();
@@ -91,8 +91,8 @@ impl RowPrefix {
         Some(bytes)
     }
 
-    /// Whether a partition may end here: this is a bucket, a key, or what keys begin with, so that
-    /// no key has rows on both sides (PROTOCOLS 5).
+    /// Whether this is a valid partition boundary: a bucket, a key or a key prefix, so that no key
+    /// has rows on both sides (PROTOCOLS 5).
     pub fn is_boundary(&self) -> bool {
         let Some((_, mut rest)) = self.0.split_first_chunk::<8>() else {
             return false;
@@ -108,8 +108,7 @@ impl RowPrefix {
         true
     }
 
-    /// The bucket and the key (or what a key begins with) that this names, for people; `None` when
-    /// it names none.
+    /// Decodes the bucket and the key or key prefix, for display. `None` if there is no bucket id.
     pub fn parts(&self) -> Option<(BucketId, String)> {
         let (bucket, rest) = self.0.split_first_chunk::<8>()?;
         let mut key = Vec::with_capacity(rest.len());
@@ -124,8 +123,8 @@ impl RowPrefix {
         Some((bucket, String::from_utf8_lossy(&key).into_owned()))
     }
 
-    /// Splits the key of a row into the object key that it belongs to and the rest; `None` when it
-    /// does not begin with one.
+    /// Splits a row key into its object key and the remainder. `None` if it does not start with an
+    /// object key.
     pub fn split_row(row: &[u8]) -> Option<(ObjectKey, &[u8])> {
         let (bucket, mut rest) = row.split_first_chunk::<8>()?;
         let mut key = Vec::with_capacity(rest.len());

@@ -1,11 +1,12 @@
-//! Levels: what the processes of a cluster may propose, send and write (PROTOCOLS 10).
+//! Feature levels, which gate what a cluster's processes may propose, send and write (PROTOCOLS
+//! 10).
 //!
-//! The root state holds the level of a cluster. A release that brings something which older ones
-//! cannot read has a higher [`Level::NEWEST`], and says since which level that is there: `since` of
-//! [`super::root::RootCommand`], [`super::command::PartitionCommand`] and [`crate::call::Call`],
-//! [`version`] of formats. Until an operator has raised the cluster's level, which only goes when
-//! all processes can do it, nobody uses it: so releases may run beside each other, and any process
-//! may go back to the one before.
+//! The root state holds the cluster's level. A release that adds something older releases cannot
+//! read raises [`Level::NEWEST`] and declares the level that the addition requires: `since` on
+//! [`super::root::RootCommand`], [`super::command::PartitionCommand`] and [`crate::call::Call`], or
+//! [`version`] for formats. The addition stays unused until an operator raises the cluster's level,
+//! which requires every process to support it. Until then, releases can run side by side and any
+//! process can be rolled back.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use serde::{Deserialize, Serialize};
 
-/// A level.
+/// A feature level.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -21,9 +22,9 @@ use serde::{Deserialize, Serialize};
 pub struct Level(u32);
 
 impl Level {
-    /// That of the first release, and of every new cluster.
+    /// The level of the first release and of every new cluster.
     pub const FIRST: Self = Self(1);
-    /// The newest that this program can do; it can do all before.
+    /// The highest level that this binary supports. It also supports all lower ones.
     pub const NEWEST: Self = Self::FIRST;
 
     /// Wraps the number.
@@ -43,7 +44,7 @@ impl fmt::Display for Level {
     }
 }
 
-/// What is written or sent with a version in front.
+/// A versioned storage or wire format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
     /// Rows, commands and messages ([`super::encoding`]).
@@ -56,49 +57,49 @@ pub enum Format {
     Index,
 }
 
-/// The version in which a format is written at a level: every version constant asks this.
+/// The version in which a format is written at a level. Every version constant derives from this.
 ///
-/// All formats have one version so far, and are written in that of [`Level::FIRST`], whatever the
-/// cluster's level is. The first that gets another takes the level along where it is written.
+/// So far each format has one version and is written as at [`Level::FIRST`], regardless of the
+/// cluster's level. The first format to gain a version must pass the level to its writers.
 pub const fn version(format: Format, _level: Level) -> u8 {
     match format {
         Format::Encoding | Format::Superblock | Format::Record => 1,
-        // 1 did not tell of logs that were made in doubt; never released.
+        // Version 1, never released, did not mark logs created while in doubt.
         Format::Index => 2,
     }
 }
 
-/// Something belongs to a level that the cluster does not have, or a process cannot do.
+/// A feature requires a level that the cluster has not reached or the process does not support.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LevelError {
-    /// It is too early: nothing was proposed, sent or written.
+    /// The cluster's level is too low; nothing was proposed, sent or written.
     #[error(
         "{what} requires level {since}, but the cluster is at level {cluster}: upgrade all \
          processes, then run `enfilade upgrade finish`"
     )]
     TooEarly {
-        /// What it is.
+        /// The feature.
         what: &'static str,
-        /// The level that it comes with.
+        /// The level that it requires.
         since: Level,
-        /// The cluster's.
+        /// The cluster's level.
         cluster: Level,
     },
-    /// The process is too old for the cluster: it takes no part before it is upgraded.
+    /// The process is too old for the cluster and cannot take part until it is upgraded.
     #[error(
         "the cluster is at level {cluster}, but this binary supports at most level {newest}: \
          install the release that the other processes run, and restart"
     )]
     Outdated {
-        /// The cluster's.
+        /// The cluster's level.
         cluster: Level,
-        /// The newest that the process can do.
+        /// The highest level that the process supports.
         newest: Level,
     },
 }
 
-/// The cluster's level as a process knows it, and the newest that the process can do. Clones are
-/// the same.
+/// The cluster's level as known to a process, and the highest level that the process supports.
+/// Clones share their state.
 #[derive(Debug, Clone)]
 pub struct Levels {
     newest: Level,
@@ -112,8 +113,8 @@ impl Default for Levels {
 }
 
 impl Levels {
-    /// Those of a process that can do levels up to this; it knows nothing of its cluster yet, and
-    /// so does only what all can.
+    /// For a process that supports levels up to `newest`. It assumes the first level until it
+    /// learns the cluster's.
     pub(crate) fn up_to(newest: Level) -> Self {
         Self {
             newest,
@@ -121,17 +122,17 @@ impl Levels {
         }
     }
 
-    /// The newest that the process can do.
+    /// The highest level that the process supports.
     pub const fn newest(&self) -> Level {
         self.newest
     }
 
-    /// The cluster's, as far as is known. It never goes back.
+    /// The cluster's last known level. Never decreases.
     pub fn cluster(&self) -> Level {
         Level(self.cluster.load(Ordering::Relaxed))
     }
 
-    /// Notes the level that a cluster is known to have.
+    /// Records a level that the cluster is known to have reached.
     pub fn learn(&self, level: Level) {
         let before = Level(self.cluster.fetch_max(level.get(), Ordering::Relaxed));
         if level > before && level > self.newest {
@@ -140,10 +141,10 @@ impl Levels {
         }
     }
 
-    /// Whether the process can do what its cluster does.
+    /// Checks that the process supports the cluster's level.
     ///
     /// # Errors
-    /// That it is outdated, and what to do.
+    /// [`LevelError::Outdated`] if it does not.
     pub fn check(&self) -> Result<(), LevelError> {
         let (cluster, newest) = (self.cluster(), self.newest);
         if cluster > newest {
@@ -152,11 +153,11 @@ impl Levels {
         Ok(())
     }
 
-    /// Whether what came with a level may be proposed, sent or written: whoever has something that
-    /// an older release does not know asks this.
+    /// Checks that a feature introduced at level `since` may be proposed, sent or written. Call
+    /// this before using anything that older releases do not know.
     ///
     /// # Errors
-    /// That it is too early for it.
+    /// [`LevelError::TooEarly`] if the cluster's level is lower.
     pub fn allow(&self, what: &'static str, since: Level) -> Result<(), LevelError> {
         let cluster = self.cluster();
         if since > cluster {

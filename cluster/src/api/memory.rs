@@ -1,7 +1,6 @@
-//! The metadata service in memory: the state machines and the client's own logic, without Raft.
+//! An in-memory metadata service: the real state machines and client logic, without Raft.
 //!
-//! For tests of the crates above. Linearizable, because one lock holds everything; durable not at
-//! all.
+//! For tests of dependent crates. A single lock makes it linearizable; it is not durable.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +28,7 @@ use crate::rows::{MemoryRows, Rows, RowsError, Txn};
 use crate::server::read::{self, ReadSettings};
 use crate::server::reports::heartbeats::Beats;
 
-/// A metadata service in memory, as its users see it.
+/// A client of the in-memory metadata service.
 pub type MemoryMetadata = Client<MemoryGroups>;
 
 /// All groups of a cluster, in one map of rows.
@@ -40,15 +39,15 @@ pub struct MemoryGroups {
     told: Mutex<ChangeHistory>,
 }
 
-/// The one replica there is.
+/// The only replica.
 const REPLICA: EnclosureId = EnclosureId::new(1);
 
 impl MemoryMetadata {
-    /// A cluster that has just been born. It has no enclosures yet: enter them with
-    /// [`RootCommand::JoinEnclosure`], as nodes do.
+    /// Bootstraps a cluster without enclosures. Register them with [`RootCommand::JoinEnclosure`],
+    /// as nodes do.
     ///
     /// # Panics
-    /// When the birth is refused: a defect of the test that asks for it.
+    /// If the bootstrap is refused, which is a bug in the calling test.
     pub fn born(birth: BootstrapParams, env: Env) -> Self {
         let groups = MemoryGroups {
             rows: Mutex::default(),
@@ -69,20 +68,20 @@ impl MemoryMetadata {
         Self::new(groups, env, ClientSettings::default())
     }
 
-    /// Lets time of all groups pass, as the leaders' ticks do.
+    /// Advances the time of all groups, as leader ticks do.
     ///
     /// # Panics
-    /// Never: rows in memory can be read.
+    /// Never: in-memory rows are always readable.
     pub fn advance(&self, elapsed: Duration) {
         self.transport
             .advance(elapsed)
             .expect("in-memory rows are always readable");
-        // Deadlines must follow time at once.
+        // Deadlines must reflect the new time immediately.
         self.forget_times();
     }
 }
 
-/// Splits a partition at once, as its leader would.
+/// Performs a whole split synchronously, as the partition's leader would.
 fn carry_out(txn: &mut Txn<'_>, split: &Split) -> std::result::Result<(), RowsError> {
     let (id, partition) = (split.id, split.partition);
     let mut lead = |command| {
@@ -104,7 +103,7 @@ fn carry_out(txn: &mut Txn<'_>, split: &Split) -> std::result::Result<(), RowsEr
     while lead(PartitionCommand::CopyForChild { split: id })?.is_some_and(|(.., whole)| !whole) {}
     lead(PartitionCommand::Split { split: id })?;
     let end = RootEnvelope {
-        // Random ids are never as great.
+        // Random ids are never this large.
         request: RequestId::new(u128::MAX - u128::from(id.get())),
         deadline: GroupTime(u64::MAX),
         command: RootCommand::EndSplit {
@@ -180,7 +179,7 @@ impl MemoryGroups {
 
     async fn watch(&self, query: &WatchQuery) -> Result<Answer> {
         let mut revision = self.revision.subscribe();
-        // Whether it is newer or the time has passed: the view as it then is.
+        // Return the current view, whether it changed or the wait timed out.
         let newer = revision.wait_for(|now| *now > query.since);
         let _ = tokio::time::timeout(query.wait, newer).await;
         let rows = self.rows.lock();

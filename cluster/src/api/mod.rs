@@ -1,8 +1,8 @@
-//! What the metadata service offers, as plain data and one object-safe trait.
+//! The metadata service's interface: plain data types and one object-safe trait.
 //!
-//! [`MetadataClient`] has two implementations that callers cannot tell apart: in process, and
-//! remote over gRPC. Everything here is domain data; how it is encoded (in the Raft log, in rows,
-//! on the wire) is in [`encoding`], with a version byte in front of each.
+//! [`MetadataClient`] has two interchangeable implementations: in-process and remote over gRPC. The
+//! types here are domain data. [`encoding`] defines their versioned format in the Raft log, in rows
+//! and on the wire.
 
 pub mod command;
 #[cfg(any(test, feature = "test-util"))]
@@ -55,36 +55,36 @@ use restore::{ExportPart, ExportQuery, FoundQuery, FoundShard};
 use roles::RoleReport;
 use root::{LedgerQuery, LedgerRow, RootCommand, RootOutcome, RootView};
 
-/// A result of the metadata service.
+/// The result of a metadata request.
 pub type Result<T> = std::result::Result<T, MetadataError>;
 
-/// The metadata service, as its users see it.
+/// Client interface of the metadata service.
 ///
-/// All reads are linearizable: they see every write that was acked before they began, wherever it
-/// was acked. All writes are idempotent by their request id (PROTOCOLS 2): repeating one with the
-/// same id gives the first result again for an hour. When a method returns `Ok`, the command is
-/// committed on a majority of the group's replicas and synced there.
+/// Reads are linearizable: they observe every write acknowledged before they started, through any
+/// client. Writes are idempotent by request id (PROTOCOLS 2): for one hour, a retry with the same
+/// id returns the first result. When a write returns `Ok`, the command is committed and synced on a
+/// quorum of the group's replicas.
 ///
-/// Implementations retry by themselves while the outcome is certain to be none (no leader yet, a
-/// stale route), with the same request id also when it is unknown, for a bounded time.
+/// Implementations retry for a bounded time when a request certainly had no effect (no leader yet,
+/// stale route). When the outcome is unknown, they retry with the same request id.
 #[async_trait]
 pub trait MetadataClient: Send + Sync + 'static {
-    /// Proposes a command for one key to the partition that holds it.
+    /// Proposes a single-key command to the partition that owns the key.
     ///
-    /// `Ok(Err(refusal))` is an answer of the state machine: committed, and final.
+    /// `Ok(Err(refusal))` is the state machine's decision: committed and final.
     async fn write(&self, request: WriteRequest) -> Result<Outcome>;
 
-    /// The record of an object: of its current version, or of the one named. `None` when there is
-    /// none. A delete marker is returned as a record of its own kind.
+    /// Returns the record of the current or the given version of an object, or `None` if it does
+    /// not exist. A delete marker is returned as a record of its own kind.
     async fn object(
         &self,
         at: &ObjectKey,
         version: Option<VersionId>,
     ) -> Result<Option<FetchedObject>>;
 
-    /// The blobs of a record whose content is kept in rows of its own, from the one that holds
-    /// byte `offset` of the object; at most `limit`, empty past the end. Also of a version that is
-    /// gone, for a day: who reads it goes on (PROTOCOLS 20).
+    /// Returns up to `limit` blobs of a record whose content is stored in separate rows, starting
+    /// with the blob that contains byte `offset`. Empty past the end of the object. Deleted
+    /// versions keep these rows for one day so that in-flight reads can finish (PROTOCOLS 20).
     async fn blobs(
         &self,
         at: &ObjectKey,
@@ -93,103 +93,104 @@ pub trait MetadataClient: Send + Sync + 'static {
         limit: usize,
     ) -> Result<Vec<BlobAt>>;
 
-    /// The bytes of a blob that is kept inline under a key; `None` when it is gone. Those of an
-    /// object of several blobs outlive it for a day, as [`MetadataClient::blobs`].
+    /// Returns the data of an inline blob, or `None` if it was deleted. Inline data of a multi-blob
+    /// object is retained for one day after deletion, as for [`MetadataClient::blobs`].
     async fn inline(&self, at: &ObjectKey, blob: BlobId) -> Result<Option<Bytes>>;
 
-    /// A blob as the record or part under a key that references it holds it; `None` when nothing
-    /// does: it is dead, or its writer has not committed it yet. Asking changes nothing.
+    /// Looks up a blob in the record or part that references it. `None` if it is unreferenced:
+    /// either dead, or not yet committed by its writer. The lookup has no side effects.
     async fn blob(&self, at: &ObjectKey, blob: BlobId) -> Result<Option<Blob>>;
 
-    /// One page of the keys of a bucket, in order of their bytes.
+    /// Lists one page of a bucket's keys, in byte order.
     async fn list(&self, bucket: BucketId, query: ListQuery) -> Result<ListPage>;
 
-    /// One page of all versions and delete markers of a bucket.
+    /// Lists one page of a bucket's versions and delete markers.
     async fn versions(&self, bucket: BucketId, query: VersionsQuery) -> Result<VersionsPage>;
 
-    /// What a bucket holds, counted: exact, of one moment in each partition.
+    /// Returns a bucket's usage counters. They are exact, as of one point in time per partition.
     async fn usage(&self, bucket: BucketId) -> Result<Usage>;
 
-    /// One page of the open uploads of a bucket, ordered by key, then upload.
+    /// Lists one page of a bucket's open multipart uploads, ordered by key, then upload id.
     async fn uploads(&self, bucket: BucketId, query: UploadsQuery) -> Result<UploadsPage>;
 
-    /// One page of the parts of an upload, by number; `None` when there is no such upload.
+    /// Lists one page of an upload's parts by number. `None` if the upload does not exist.
     async fn parts(&self, at: &ObjectKey, query: PartsQuery) -> Result<Option<PartsPage>>;
 
-    /// Whether a bucket holds anything: an object, a version or a marker (open uploads do not
-    /// count).
+    /// Whether a bucket has no objects, versions or delete markers. Open uploads do not count.
     async fn is_empty(&self, bucket: BucketId) -> Result<bool>;
 
-    /// Dead blobs that a member's node has yet to drop (PROTOCOLS 20).
+    /// Returns the dead blobs that a member's node has yet to drop (PROTOCOLS 20).
     async fn garbage(&self, query: GarbageQuery) -> Result<Vec<GarbageEntry>>;
 
-    /// Where a partition may be split so that both halves hold about as much; `None` when it holds
-    /// fewer than two keys, or that is not known.
+    /// Returns a split point that divides a partition into halves of about equal size. `None` if
+    /// the partition has fewer than two keys or the point is unknown.
     async fn middle(&self, _partition: PartitionId) -> Result<Option<RowPrefix>> {
         Ok(None)
     }
 
-    /// Reports blobs as dropped. An entry goes when all members have acked.
+    /// Acknowledges dropped blobs. A garbage entry is removed once all members have acknowledged
+    /// it.
     async fn ack_garbage(&self, partition: PartitionId, acks: Vec<GarbageAck>) -> Result<()>;
 
     /// Proposes a command to the root group.
     async fn root(&self, request: RequestId, command: RootCommand) -> Result<RootOutcome>;
 
-    /// Waits until the root state is newer than revision `since`, or `wait` has passed, and returns
-    /// it. Sealed volumes are left out: ask for them by id.
+    /// Waits until the root state is newer than revision `since` or `wait` elapses, and returns it.
+    /// The view omits sealed volumes; fetch those by id.
     async fn watch(&self, since: u64, wait: Duration) -> Result<RootView>;
 
-    /// Volumes by id, in any state, also [what is left of retired ones](Volume::retired); those
-    /// that never were are left out.
+    /// Returns volumes by id, in any state, including [placeholders for retired
+    /// ones](Volume::retired). Ids that never existed are omitted.
     async fn volumes(&self, ids: &[VolumeId]) -> Result<Vec<Volume>>;
 
-    /// A page of all volumes but retired ones, ordered by id, after `after`; at most `limit`. Those
-    /// that are not sealed yet have the bytes that nodes said last.
+    /// Lists up to `limit` non-retired volumes with ids above `after`, in id order. Unsealed
+    /// volumes carry the size that nodes last reported.
     async fn all_volumes(&self, after: Option<VolumeId>, limit: usize) -> Result<Vec<Volume>>;
 
-    /// The ledger's rows: rot and partial shards (PROTOCOLS 22). Whole missing shards follow from
-    /// the volumes and the topology.
+    /// Returns ledger rows, which record corrupt fragments and partial shards (PROTOCOLS 22).
+    /// Entirely missing shards are derived from the volumes and the topology.
     async fn ledger(&self, limit: usize) -> Result<Vec<LedgerRow>>;
 
-    /// The rows of the ledger whose members are on these drives, as the volumes now are, in order;
-    /// all rows of a shard, or none.
+    /// Returns, in order, the ledger rows of the members currently on the given drives. A shard's
+    /// rows are never split across pages.
     async fn ledger_of(&self, query: LedgerQuery) -> Result<Vec<LedgerRow>>;
 
-    /// Tells the root leader that a node lives, and how its drives are. Kept in the leader's
-    /// memory; never committed.
+    /// Reports a node's liveness and drive health to the root leader. The report is kept in the
+    /// leader's memory and never committed.
     async fn heartbeat(&self, beat: Heartbeat) -> Result<HeartbeatReply>;
 
-    /// Tells the root leader that a gateway lives, and of the oldest read that it runs. Kept in its
-    /// memory.
+    /// Reports a gateway's liveness and its oldest in-flight read to the root leader, which keeps
+    /// the report in memory.
     async fn gateway_beat(&self, beat: GatewayHeartbeat) -> Result<()>;
 
-    /// What nodes said last of the drives that they have or look for, as the root leader heard it:
-    /// of one drive several may have said something, of others nobody since the leader is one.
+    /// Returns the latest reports that the root leader has received on drives that nodes serve or
+    /// are looking for. A drive may have reports from several nodes, or none since the last
+    /// election.
     async fn drive_reports(&self) -> Result<Vec<DriveReport>>;
 
-    /// What the root leader heard last of the roles that processes run: the level that each can do,
-    /// and the metadata devices. A new leader has heard of all within [`roles::SILENCE`].
+    /// Returns the root leader's latest report for each running role: its supported level and
+    /// metadata device. A new leader has all reports within [`roles::SILENCE`].
     async fn roles(&self) -> Result<Vec<RoleReport>> {
         Ok(Vec::new())
     }
 
-    /// The state of every Raft group on every replica that answers.
+    /// Returns the status of every Raft group on every replica that responds.
     async fn groups(&self) -> Result<Vec<GroupStatus>>;
 
-    /// The next part of the rows of a group, all of one moment after the first part was asked for
-    /// (PROTOCOLS 9). [`MetadataError::Invalid`] when the replica that began it knows it no more:
-    /// the group is to be begun anew, under another id.
+    /// Returns the next part of a group's rows. All parts come from one snapshot, taken after the
+    /// first part was requested (PROTOCOLS 9). Fails with [`MetadataError::Invalid`] if the replica
+    /// no longer has the export; restart it under a new id.
     async fn export(&self, _query: ExportQuery) -> Result<ExportPart> {
         Err(MetadataError::Invalid("export is not supported".to_owned()))
     }
 
-    /// Shards that nodes have found since the cluster was restored, with their drives, in order.
+    /// Lists, in order, the shards that nodes have reported since a restore, with their drives.
     async fn found_shards(&self, _query: FoundQuery) -> Result<Vec<(DriveId, FoundShard)>> {
         Ok(Vec::new())
     }
 
-    /// Blobs that died in a volume and that some member has yet to drop, as one partition knows
-    /// them; those that died last may be more than `limit`, and are left out then.
+    /// Returns one partition's dead blobs in a volume that some member has yet to drop. Beyond
+    /// `limit`, the most recently deleted are omitted.
     async fn dead(
         &self,
         _partition: PartitionId,

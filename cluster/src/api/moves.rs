@@ -1,4 +1,4 @@
-//! Moves: shards on their way to another drive, and what is to be emptied (PROTOCOLS 21).
+//! Shard moves between drives, and drains (PROTOCOLS 21).
 
 use std::collections::BTreeSet;
 
@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 
 use super::root::LedgerRange;
 
-/// Why a shard goes to another drive; the order is that of urgency.
+/// Why a shard is moved, most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Reason {
-    /// It is lost, and is rebuilt from others.
+    /// The shard is lost and is rebuilt from the others.
     Repair,
-    /// Its drive is to be emptied.
+    /// Its drive is being drained.
     Drain,
     /// Too many members of its volume are in one failure domain.
     Spread,
@@ -23,7 +23,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// The word in metrics and on the command line.
+    /// The label in metrics and on the command line.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Repair => "repair",
@@ -34,56 +34,56 @@ impl Reason {
     }
 }
 
-/// A move that root is asked to begin: of one member of a sealed volume.
+/// A request to the root group to move one member of a sealed volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MoveOrder {
     /// The volume.
     pub volume: VolumeId,
     /// The member.
     pub member: u8,
-    /// The drive that had it when the move was planned; none: it was vacant.
+    /// The source drive at planning time; `None` if the member was vacant.
     pub from: Option<DriveId>,
-    /// The drive that is to have it.
+    /// The target drive.
     pub to: DriveId,
-    /// Why.
+    /// The reason for the move.
     pub reason: Reason,
 }
 
-/// How far an intent is.
+/// The stage of an intent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Stage {
-    /// The shard is being made.
+    /// The shard is being built on the target drive.
     Make,
-    /// The member is flipped. What died meanwhile may be in the new shard: all its blobs are looked
-    /// up once (PROTOCOLS 20).
+    /// The member has been flipped. The new shard may contain blobs that died meanwhile, so each of
+    /// its blobs is looked up once (PROTOCOLS 20).
     Check,
 }
 
-/// A durable order to the node of a drive: make this shard, have the member flipped, then look for
-/// what died meanwhile. It may be carried out in part, and again, until it ends or is cancelled.
+/// A durable instruction to the target drive's node: build the shard, flip the member, then check
+/// for blobs that died meanwhile. Execution may be partial and repeated until the intent ends or is
+/// cancelled.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Intent {
-    /// Its id, never given again.
+    /// Its id, never reused.
     pub id: IntentId,
     /// The volume.
     pub volume: VolumeId,
     /// The member.
     pub member: u8,
-    /// The drive that has the member until the flip; none: it was vacant.
+    /// The drive that holds the member until the flip; `None` if it was vacant.
     pub from: Option<DriveId>,
-    /// The drive that is to have it, and whose node carries the intent out.
+    /// The target drive, whose node executes the intent.
     pub to: DriveId,
-    /// Why.
+    /// The reason for the move.
     pub reason: Reason,
-    /// How far it is.
+    /// The current stage.
     pub stage: Stage,
-    /// Fragments of the shard that were in the ledger when it was begun, or were entered since,
-    /// also when they have left it: copies of them may be wrong under right checksums (PROTOCOLS
-    /// 18). None after the flip.
+    /// Fragments of the shard that were in the ledger at any time since the move started. Copies of
+    /// them may be silently corrupt (PROTOCOLS 18). Empty after the flip.
     pub suspects: Vec<LedgerRange>,
 }
 
-/// What ends the first stage of an intent: the shard is whole on its new drive, synced, and fenced
+/// Ends an intent's first stage: the shard is complete, synced and fenced on the target drive
 /// (PROTOCOLS 21).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Flip {
@@ -91,19 +91,19 @@ pub struct Flip {
     pub intent: IntentId,
     /// The volume.
     pub volume: VolumeId,
-    /// The epoch under which the shard was made.
+    /// The epoch under which the shard was built.
     pub epoch: Epoch,
     /// The member.
     pub member: u8,
     /// Bytes of the shard's fragments.
     pub bytes: u64,
-    /// What the shard lacks of blobs that nothing references yet: its ledger from now on.
+    /// Missing fragments of blobs that are not referenced yet. Replaces the shard's ledger rows.
     pub lacks: Vec<LedgerRange>,
-    /// Of how many of the intent's suspects no copy is left.
+    /// The number of the intent's suspects of which no copy remains.
     pub suspects: u32,
 }
 
-/// A drive, or an enclosure with all drives that it has or gets.
+/// A drive, or an enclosure with all its current and future drives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Subject {
     /// A drive.
@@ -112,39 +112,39 @@ pub enum Subject {
     Enclosure(EnclosureId),
 }
 
-/// What the last plan came to, in numbers.
+/// Summary of a move plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PlanNote {
-    /// Bytes that it moves and rebuilds.
+    /// Bytes to move and rebuild.
     pub bytes: u64,
-    /// The least that any scheme must.
+    /// The lower bound on those bytes for any plan.
     pub bound_bytes: u64,
-    /// Members that have to go somewhere, and for which no drive has room.
+    /// Members that must move but fit on no drive.
     pub unplaced: u64,
-    /// Volumes of which too little can be read to rebuild what is lost.
+    /// Volumes with too few readable shards to be rebuilt.
     pub unreadable: u64,
-    /// Bytes that had been moved and rebuilt when the plan was noted; set by root.
+    /// Total bytes moved and rebuilt when the plan was recorded; set by the root group.
     pub done_before: u64,
 }
 
-/// Moves: those that are under way, and what they follow from.
+/// In-flight moves, their causes and their progress.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Moves {
     /// The intents, ordered by volume and member.
     pub intents: Vec<Intent>,
-    /// What an operator wants emptied.
+    /// Drains requested by an operator.
     pub drains: BTreeSet<Subject>,
-    /// Whether only repair goes on.
+    /// Whether all moves except repair are paused.
     pub paused: bool,
-    /// Bytes that were rebuilt since the cluster's birth, of shards that were lost.
+    /// Bytes of lost shards rebuilt since bootstrap.
     pub rebuilt_bytes: u64,
     /// Bytes that were moved for other reasons.
     pub moved_bytes: u64,
-    /// What the last plan came to.
+    /// Summary of the latest plan.
     pub plan: PlanNote,
-    /// Bytes a second that were moved and rebuilt lately, while any were; 0: not known.
+    /// Recent move and rebuild rate while active, in bytes per second; 0 if unknown.
     pub rate: u64,
-    /// Bytes a second that were rebuilt lately, while any were; 0: not known.
+    /// Recent rebuild rate while active, in bytes per second; 0 if unknown.
     pub repair_rate: u64,
 }
 
@@ -157,7 +157,7 @@ impl Moves {
         self.intents.get(place.ok()?)
     }
 
-    /// Bytes of the last plan that were moved and rebuilt since.
+    /// Bytes moved and rebuilt since the latest plan.
     pub fn done_bytes(&self) -> u64 {
         let done = self.rebuilt_bytes.saturating_add(self.moved_bytes);
         done.saturating_sub(self.plan.done_before)
@@ -168,7 +168,7 @@ impl Moves {
         self.plan.bytes.saturating_sub(self.done_bytes())
     }
 
-    /// The drives that are to be emptied.
+    /// The drives being drained.
     pub fn leaving(&self, topology: &Topology) -> BTreeSet<DriveId> {
         if self.drains.is_empty() {
             return BTreeSet::new();

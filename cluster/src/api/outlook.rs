@@ -1,6 +1,5 @@
-//! What plans of moves start from, beside the root state: how full drives are by what nodes say,
-//! and where shards will be when all moves that are under way are done. The root leader and dry
-//! runs plan from the same.
+//! Input to move planning beyond the root state: reported drive usage, and the placement of shards
+//! after all in-flight moves finish. The root leader and dry runs use the same input.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +10,13 @@ use super::heartbeat::DriveHeartbeat;
 use super::moves::Intent;
 use super::root::RootView;
 
-/// How things will be when what is under way is done.
+/// Drive usage and shard placement as expected once in-flight moves finish.
 #[derive(Debug, Clone, Default)]
 pub struct MoveForecast {
-    /// Where members are on their way to.
+    /// Target drives of the moving members.
     targets: BTreeMap<(VolumeId, u8), DriveId>,
-    /// Bytes in use on drives, as last heard, and those of shard logs among them; none of these
-    /// where a drive is so full that moves onto it may have to wait.
+    /// Last reported used bytes per drive, and the part taken by shard logs. The latter is `None`
+    /// if the drive is so full that moves onto it may have to wait.
     used: BTreeMap<DriveId, (u64, Option<u64>)>,
     /// Bytes of a shard of a full volume.
     grain: u64,
@@ -27,7 +26,7 @@ pub struct MoveForecast {
 pub type Outlook = MoveForecast;
 
 impl MoveForecast {
-    /// From what nodes said of their drives; intents that do not go on are none.
+    /// Builds the forecast from drive heartbeats, ignoring intents that `goes_on` rejects.
     pub fn new<'a>(
         view: &RootView,
         goes_on: impl Fn(&Intent) -> bool,
@@ -52,12 +51,12 @@ impl MoveForecast {
         }
     }
 
-    /// Bytes in use on a drive, as last heard; 0: nobody said.
+    /// A drive's last reported used bytes; 0 without a report.
     pub fn used(&self, drive: DriveId) -> u64 {
         self.used.get(&drive).map_or(0, |(used, _)| *used)
     }
 
-    /// Gives members that are on their way to the drives that get them.
+    /// Assigns a volume's moving members to their target drives.
     pub fn settle(&self, volume: &mut Volume) {
         let (first, last) = ((volume.id, 0), (volume.id, u8::MAX));
         for ((_, member), to) in self.targets.range(first..=last) {
@@ -67,10 +66,10 @@ impl MoveForecast {
         }
     }
 
-    /// Bytes in use that are no shards, beside the bytes of shards on each drive, in whole shards:
-    /// what is less says nothing. Dead fragments in logs and shards that were moved away count as
-    /// shards: both go by themselves, and a plan that made room for them would be undone by the
-    /// next. But not on a drive that is nearly full: nothing is to wait until they have gone.
+    /// Used bytes per drive that `shards` does not account for, rounded down to whole shards
+    /// because less is noise. Dead fragments and moved-away shards count as shard data: they are
+    /// reclaimed automatically, and a plan that made space for them would be undone by the next.
+    /// Nearly full drives are the exception, so that no move waits for that reclamation.
     pub fn other(&self, shards: &BTreeMap<DriveId, u64>) -> BTreeMap<DriveId, u64> {
         let more = |(drive, (used, logs)): (&DriveId, &(u64, Option<u64>))| {
             let own = shards.get(drive).copied().unwrap_or(0);

@@ -1,4 +1,4 @@
-//! Questions to partitions, and their answers.
+//! Read requests to partitions, and their responses.
 
 use bytes::Bytes;
 use enfilade_placement::{EnclosureId, Epoch, PartitionId, Stamp, UploadId};
@@ -9,10 +9,10 @@ use super::record::{
     Attributes, Blob, ChecksumAlgorithm, ChecksumScope, ObjectRecord, PartRecord, VersionKind,
 };
 
-/// The most entries of one page.
+/// Maximum number of entries in a page.
 pub const PAGE_MAX: u32 = 1000;
 
-/// A record, with its bytes when it is one inline blob.
+/// An object's record, with its data if that is a single inline blob.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchedObject {
     /// The record.
@@ -25,7 +25,7 @@ pub struct FetchedObject {
 /// The former name of [`FetchedObject`].
 pub type Found = FetchedObject;
 
-/// A blob of an object, and where its bytes begin in it.
+/// A blob and its offset in the object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlobAt {
     /// Offset of the blob's first byte in the object.
@@ -39,28 +39,27 @@ pub struct BlobAt {
 pub struct ListQuery {
     /// Only keys that begin with this.
     pub prefix: String,
-    /// Keys that share what follows the prefix up to and including this are folded into one.
+    /// Keys that are equal up to the first delimiter after the prefix are folded into one common
+    /// prefix.
     pub delimiter: Option<String>,
-    /// Only keys (and folded prefixes) after this one, in order of bytes. A folded prefix names
-    /// itself: all keys that begin with it are passed over.
+    /// Only keys and common prefixes after this one, in byte order. If it is a common prefix, all
+    /// keys under it are skipped.
     pub after: Option<String>,
-    /// The page before ended early, at the key `after`: the prefix that it is folded into has yet
-    /// to be listed.
+    /// The previous page ended early at the key `after`, whose common prefix is not yet listed.
     pub inside: bool,
-    /// At most so many entries, 0 to [`PAGE_MAX`].
+    /// Maximum number of entries, 0 to [`PAGE_MAX`].
     pub limit: u32,
 }
 
 /// One page of a listing.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ListPage {
-    /// Keys and folded prefixes, in one order of bytes.
+    /// Keys and common prefixes, merged in byte order.
     pub entries: Vec<ListEntry>,
-    /// Where the next page begins (as [`ListQuery::after`]); none at the end. A page may be short,
-    /// or empty, and still have a next one: it ends early when it has passed over many keys that
-    /// were deleted.
+    /// The next page's [`ListQuery::after`]; `None` at the end. A short or empty page can have a
+    /// successor: a page ends early after skipping many deleted keys.
     pub next: Option<String>,
-    /// As [`ListQuery::inside`] of the next page.
+    /// The next page's [`ListQuery::inside`].
     pub inside: bool,
 }
 
@@ -69,18 +68,18 @@ pub struct ListPage {
 pub enum ListEntry {
     /// A key with an object.
     Object(ListedObject),
-    /// A folded prefix, delimiter included.
+    /// A common prefix, including the delimiter.
     Prefix(String),
 }
 
-/// What a listing tells of an object.
+/// An object in a listing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedObject {
     /// Its key.
     pub key: String,
     /// Its version.
     pub stamp: Stamp,
-    /// Bytes.
+    /// Size in bytes.
     pub len: u64,
     /// ETag, without quotes.
     pub etag: String,
@@ -97,25 +96,25 @@ pub struct VersionsQuery {
     pub prefix: String,
     /// Folds as in [`ListQuery`].
     pub delimiter: Option<String>,
-    /// Only after this key or folded prefix; with a stamp: after that version of the key, also when
-    /// the key is folded (into a prefix that has yet to be listed).
+    /// Only entries after this key or common prefix. With a stamp: after that version of the key,
+    /// even if the key folds into a prefix that is not yet listed.
     pub after: Option<(String, Option<Stamp>)>,
-    /// At most so many entries, 0 to [`PAGE_MAX`].
+    /// Maximum number of entries, 0 to [`PAGE_MAX`].
     pub limit: u32,
 }
 
-/// One page of versions. It may be short as a [`ListPage`] may.
+/// One page of versions. Like a [`ListPage`], it may be short.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct VersionsPage {
     /// Versions and delete markers, by key, the newest of a key first.
     pub versions: Vec<ListedVersion>,
-    /// Folded prefixes.
+    /// Common prefixes.
     pub prefixes: Vec<String>,
     /// Where the next page begins; none at the end.
     pub next: Option<(String, Option<Stamp>)>,
 }
 
-/// What a listing tells of a version.
+/// A version in a listing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedVersion {
     /// The object, or the delete marker with the fields that it has.
@@ -124,21 +123,21 @@ pub struct ListedVersion {
     pub null_version: bool,
     /// Whether it is the current version of its key.
     pub current: bool,
-    /// What it is.
+    /// Object or delete marker.
     pub kind: VersionKind,
 }
 
-/// What a bucket holds, counted; of one partition it is that partition's share, which splits may
-/// make negative: only the sum over the partitions of a bucket says what there is.
+/// A bucket's usage counters. After a split, one partition's share may be negative; only the sum
+/// over the bucket's partitions is meaningful.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Usage {
     /// Keys with an object.
     pub objects: i64,
     /// Bytes of those objects.
     pub bytes: i64,
-    /// Objects that are older versions, or under a delete marker.
+    /// Noncurrent object versions, including those under a delete marker.
     pub older: i64,
-    /// Bytes of those.
+    /// Bytes of the noncurrent versions.
     pub older_bytes: i64,
     /// Delete markers.
     pub markers: i64,
@@ -170,25 +169,25 @@ pub struct UploadsQuery {
     pub prefix: String,
     /// Folds as in [`ListQuery`].
     pub delimiter: Option<String>,
-    /// Only after this key or folded prefix; with an upload: after that upload of the key, also
-    /// when the key is folded (into a prefix that has yet to be listed).
+    /// Only entries after this key or common prefix. With an upload id: after that upload of the
+    /// key, even if the key folds into a prefix that is not yet listed.
     pub after: Option<(String, Option<UploadId>)>,
-    /// At most so many entries, 0 to [`PAGE_MAX`].
+    /// Maximum number of entries, 0 to [`PAGE_MAX`].
     pub limit: u32,
 }
 
-/// One page of uploads. It may be short as a [`ListPage`] may.
+/// One page of uploads. Like a [`ListPage`], it may be short.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct UploadsPage {
     /// Uploads, by key, then id.
     pub uploads: Vec<ListedUpload>,
-    /// Folded prefixes.
+    /// Common prefixes.
     pub prefixes: Vec<String>,
     /// Where the next page begins; none at the end.
     pub next: Option<(String, Option<UploadId>)>,
 }
 
-/// What a listing tells of an upload.
+/// An upload in a listing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedUpload {
     /// Its key.
@@ -208,14 +207,14 @@ pub struct PartsQuery {
     pub upload: UploadId,
     /// Only parts with a greater number.
     pub after: u16,
-    /// At most so many, 0 to 10,000.
+    /// Maximum number of parts, 0 to 10,000.
     pub limit: u32,
 }
 
 /// One page of parts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartsPage {
-    /// What the client said when it created the upload.
+    /// The attributes supplied when the upload was created.
     pub attributes: Attributes,
     /// The checksum that parts carry.
     pub checksum: Option<(ChecksumAlgorithm, ChecksumScope)>,
@@ -232,23 +231,23 @@ pub struct GroupStatus {
     pub group: PartitionId,
     /// The enclosure of the replica that reports.
     pub replica: EnclosureId,
-    /// The enclosure of the leader, as far as it knows.
+    /// The leader's enclosure, as known to this replica.
     pub leader: Option<EnclosureId>,
     /// Raft's term.
     pub term: u64,
     /// The last applied log index.
     pub applied: u64,
-    /// The enclosures that vote.
+    /// The enclosures of the voters.
     pub voters: Vec<EnclosureId>,
-    /// The enclosures that learn, and do not vote yet.
+    /// The enclosures of the learners.
     pub learners: Vec<EnclosureId>,
-    /// What the buckets hold in it; nothing for the root group.
+    /// Usage of all buckets in the partition; zero for the root group.
     pub usage: Usage,
     /// The epoch of its range; [`Epoch::FIRST`] for the root group.
     pub epoch: Epoch,
-    /// Whether the replica would vote: it has caught up since it was made, and waits out no lease.
+    /// Whether the replica may vote: it has caught up and is not waiting for a lease to expire.
     pub votes: bool,
-    /// What one of its replicas costs a process, for evenness: 1000 when it is small and idle. 0 of
-    /// the root group, and where it is not known: only its leader knows.
+    /// The load of one replica, for rebalancing: 1000 for a small, idle partition. Only the leader
+    /// knows it; 0 elsewhere and for the root group.
     pub weight: u64,
 }

@@ -1,17 +1,17 @@
-//! Records: the metadata of object versions, uploads and parts, as rows and messages hold them.
+//! Metadata records of object versions, uploads and parts, as stored in rows and sent in messages.
 
 use std::collections::BTreeMap;
 
 use enfilade_placement::{BlobId, Profile, Stamp, UploadId, VolumeId};
 use serde::{Deserialize, Serialize};
 
-/// How many blobs and extents a record holds itself; more go to rows of their own.
+/// Maximum number of blobs and extents inside a record. Larger content goes to separate rows.
 pub const CONTENT_IN_RECORD_MAX: usize = 64;
 
 /// A run of consecutive stripes of one blob in one volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Extent {
-    /// Where the stripes are.
+    /// The volume that stores the stripes.
     pub volume: VolumeId,
     /// Number of the first stripe within the blob.
     pub first_stripe: u32,
@@ -29,7 +29,7 @@ pub enum Layout {
     Shortened,
 }
 
-/// Where the bytes of a blob are.
+/// Where a blob's data is stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Place {
     /// Beside the record, in the partition.
@@ -48,22 +48,22 @@ pub enum Place {
 /// The immutable bytes of one object or one part.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blob {
-    /// Its id: random, never used again.
+    /// Its id: random, never reused.
     pub id: BlobId,
-    /// Its bytes.
+    /// Size in bytes.
     pub len: u64,
     /// CRC-64/NVME over the client's bytes (PROTOCOLS 18).
     pub crc64: u64,
-    /// Where the bytes are.
+    /// Where the data is stored.
     pub place: Place,
 }
 
-/// The blobs whose bytes, one after another, are those of an object.
+/// The blobs whose concatenation is an object's data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Content {
-    /// Here.
+    /// Stored in the record.
     Blobs(Vec<Blob>),
-    /// In rows of their own, found by offset: more than [`CONTENT_IN_RECORD_MAX`].
+    /// Stored in separate rows keyed by offset, when [`CONTENT_IN_RECORD_MAX`] is exceeded.
     Rows {
         /// How many blobs.
         blobs: u32,
@@ -94,12 +94,12 @@ pub enum ChecksumScope {
     Composite,
 }
 
-/// A checksum that the client asked to be kept.
+/// A checksum stored at the client's request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checksum {
     /// Its algorithm.
     pub algorithm: ChecksumAlgorithm,
-    /// What it is over.
+    /// Its scope.
     pub scope: ChecksumScope,
     /// Its value as S3 writes it: base64, with `-N` for a composite.
     pub value: String,
@@ -114,7 +114,7 @@ pub struct Lock {
     pub legal_hold: bool,
 }
 
-/// What the client said about an object, apart from its bytes.
+/// Client-supplied metadata of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Attributes {
     /// Standard headers, by lower-case name: `content-type`, `cache-control`,
@@ -129,7 +129,7 @@ pub struct Attributes {
     pub lock: Lock,
 }
 
-/// Names one version of a key.
+/// Identifies one version of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VersionId {
     /// The one with this stamp, whether or not it is the `null` version.
@@ -144,7 +144,7 @@ impl From<Stamp> for VersionId {
     }
 }
 
-/// What a version is.
+/// The kind of a version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VersionKind {
     /// An object with bytes.
@@ -158,7 +158,7 @@ pub enum VersionKind {
 pub struct ObjectRecord {
     /// Its version, in Raft order; also the S3 version id where the bucket keeps versions.
     pub stamp: Stamp,
-    /// What it is.
+    /// Object or delete marker.
     pub kind: VersionKind,
     /// Whether its S3 version id is `null`: written while versioning was not enabled.
     pub null_version: bool,
@@ -168,13 +168,13 @@ pub struct ObjectRecord {
     pub etag: String,
     /// Last modified, in milliseconds of Unix time, by the gateway's wall clock.
     pub modified_ms: u64,
-    /// What the client said about it.
+    /// Client-supplied attributes.
     pub attributes: Attributes,
     /// The checksum that the client asked for.
     pub checksum: Option<Checksum>,
     /// The lengths of its parts in order, when it came by multipart; for `partNumber` reads.
     pub parts: Vec<u64>,
-    /// Its bytes.
+    /// The object's blobs.
     pub content: Content,
 }
 
@@ -185,9 +185,9 @@ pub struct UploadRecord {
     pub id: UploadId,
     /// When it was created, in milliseconds of Unix time.
     pub created_ms: u64,
-    /// What the client said about the object to come.
+    /// Client-supplied attributes of the final object.
     pub attributes: Attributes,
-    /// The checksum that parts must carry, and what the object's will be over.
+    /// The checksum algorithm that parts must use, and the scope of the object's checksum.
     pub checksum: Option<(ChecksumAlgorithm, ChecksumScope)>,
 }
 
@@ -202,12 +202,12 @@ pub struct PartRecord {
     pub modified_ms: u64,
     /// The checksum that the client asked for.
     pub checksum: Option<Checksum>,
-    /// Its bytes.
+    /// The part's data.
     pub blob: Blob,
 }
 
 impl Blob {
-    /// How many rows' worth this takes in a record: its extents, at least one.
+    /// The blob's count towards [`CONTENT_IN_RECORD_MAX`]: its extents, at least one.
     pub fn weight(&self) -> usize {
         match &self.place {
             Place::Inline => 1,

@@ -1,4 +1,4 @@
-//! Replicas of the groups: where they are, and where they are on their way to (PROTOCOLS 1).
+//! Replica placement and membership changes of the Raft groups (PROTOCOLS 1).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use super::root::RootView;
 
-/// A durable order to the leader of a group: bring its voters to `to`. It may be carried out in
-/// part, and again, by any leader, until it ends.
+/// A durable instruction to a group's leader to change its voters to `to`. Any leader may execute
+/// it, partially and repeatedly, until it ends.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaChange {
-    /// Its id, never given again; later ones are greater.
+    /// Its id: increasing, never reused.
     pub id: IntentId,
     /// The group.
     pub group: PartitionId,
@@ -19,31 +19,30 @@ pub struct ReplicaChange {
     pub from: Vec<EnclosureId>,
     /// The replicas afterwards, in order of their ids.
     pub to: Vec<EnclosureId>,
-    /// All enclosures where this change, or one that it took the place of, may have made something.
+    /// Every enclosure where this change, or one that it superseded, may have created a replica.
     pub touched: BTreeSet<EnclosureId>,
 }
 
-/// The replicas of all groups, beside those that partitions name.
+/// Replica placement state beyond what the partitions list.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Replicas {
-    /// Those of the root group, in order of their ids.
+    /// The root group's replicas, in id order.
     pub root: Vec<EnclosureId>,
-    /// The last change of the root group's.
+    /// The root group's latest membership change.
     pub root_change: IntentId,
-    /// Changes that are under way.
+    /// Changes in progress.
     pub changes: BTreeMap<PartitionId, ReplicaChange>,
-    /// Replicas that have left their group, and whose process has yet to clear what they held. None
-    /// of that group comes to their enclosure before. With the change by which they left.
+    /// Removed replicas whose data is not yet cleared, with the change that removed them. Until it
+    /// is, the group cannot get a replica in that enclosure.
     pub leftovers: BTreeMap<(PartitionId, EnclosureId), IntentId>,
-    /// No group is to have more than this; 0: as many as the profile asks for.
+    /// Maximum number of replicas per group; 0 derives it from the profile.
     pub most: u32,
-    /// Replicas that an operator placed: evenness leaves them where they are.
+    /// Replicas pinned by an operator; rebalancing does not move them.
     pub placed: BTreeSet<(PartitionId, EnclosureId)>,
 }
 
 impl RootView {
-    /// The replicas of a group, but for a change that is under way; none of a group that is not
-    /// known.
+    /// A group's replicas, ignoring a change in progress. Empty for an unknown group.
     pub fn replicas_of(&self, group: PartitionId) -> &[EnclosureId] {
         if group == PartitionId::ROOT {
             return &self.replicas.root;
@@ -52,7 +51,7 @@ impl RootView {
         partition.map_or(&[], |partition| partition.replicas.as_slice())
     }
 
-    /// The replicas that a group has or is to have, and the last change that says so.
+    /// A group's target replicas, and the latest change that set them.
     pub fn placed(&self, group: PartitionId) -> (&[EnclosureId], IntentId) {
         if let Some(change) = self.replicas.changes.get(&group) {
             return (&change.to, change.id);

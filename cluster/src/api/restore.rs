@@ -1,4 +1,4 @@
-//! Backups of the metadata, and what follows when a cluster is restored from one (PROTOCOLS 9).
+//! Types for metadata backups and for the recovery that follows a restore (PROTOCOLS 9).
 
 use enfilade_placement::{
     ClusterId, DriveId, Epoch, Generation, Incarnation, PartitionId, RequestId, VolumeId,
@@ -9,47 +9,46 @@ use super::command::GroupTime;
 use super::key::RowPrefix;
 use super::root::RootView;
 
-/// The first life of a cluster: it was never restored.
+/// The incarnation of a cluster that was never restored.
 pub const FIRST_LIFE: Incarnation = Incarnation::new(1);
 
-/// For how long after the end of a recovery nothing is erased only because no record names it, in
-/// milliseconds of the root group's time: a week.
+/// How long unreferenced data is retained after a recovery ends, in milliseconds of root group
+/// time: one week.
 pub const KEPT_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 
-/// What a restore leaves to be done.
+/// Progress of the recovery after a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {
-    /// When the backup was begun, in milliseconds of Unix time.
+    /// Start of the backup, in milliseconds of Unix time.
     pub backup_ms: u64,
-    /// Drives whose nodes have told all shards that they hold.
+    /// Number of drives that have reported all their shards.
     pub told: u32,
-    /// None: the cluster is recovering, can only be read, and nothing is erased. Then, until when
-    /// what no record names is kept.
+    /// `None` during recovery, when the cluster is read-only and nothing is erased. Afterwards, the
+    /// time until which unreferenced data is retained.
     pub kept_until: Option<GroupTime>,
 }
 
 impl RootView {
-    /// Whether the cluster can only be read, and nothing on drives may be erased: it was restored,
-    /// and no operator has ended that yet.
+    /// Whether the cluster was restored and no operator has ended the recovery. It is then
+    /// read-only, and nothing on drives may be erased.
     pub fn is_recovering(&self) -> bool {
         self.recovery.is_some_and(|one| one.kept_until.is_none())
     }
 
-    /// Whether what no record names may be newer than the backup that the cluster was restored
-    /// from, and is kept for that reason.
+    /// Whether unreferenced data is retained because it may be newer than the restored backup.
     pub const fn keeps_unnamed(&self) -> bool {
         self.recovery.is_some()
     }
 }
 
-/// A shard as its node finds it.
+/// A shard that a node reports after a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FoundShard {
     /// The volume.
     pub volume: VolumeId,
     /// The member index.
     pub member: u8,
-    /// The epoch below which it refuses.
+    /// The fence epoch: the shard rejects lower ones.
     pub epoch: Epoch,
     /// Bytes of the fragments that it holds.
     pub bytes: u64,
@@ -60,35 +59,35 @@ pub struct FoundShard {
 pub struct ShardReport {
     /// The drive.
     pub drive: DriveId,
-    /// Its generation: what was told under an earlier one is told again.
+    /// The drive's generation. A new generation requires a new report.
     pub generation: Generation,
     /// Some of its shards.
     pub shards: Vec<FoundShard>,
-    /// Whether all others were told before.
+    /// Whether this is the drive's last batch.
     pub complete: bool,
 }
 
-/// Asks for shards that were found after a restore, by volume, member and drive.
+/// A request for shards reported after a restore, ordered by volume, member and drive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct FoundQuery {
     /// Only those after this one.
     pub after: Option<(VolumeId, u8, DriveId)>,
-    /// At most so many.
+    /// Maximum number of shards.
     pub limit: u32,
 }
 
-/// Asks for the next part of a group's rows.
+/// A request for the next part of a group's rows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExportQuery {
-    /// Names the export; drawn by who asks. All its parts are of one moment.
+    /// Export id, chosen at random by the caller. All parts come from one snapshot.
     pub export: RequestId,
-    /// Which part, from 0. The last one may be asked for again.
+    /// The part number, from 0. The latest part may be requested again.
     pub part: u64,
-    /// The first row key of the partition; none: the root group.
+    /// The partition's first row key; `None` for the root group.
     pub at: Option<RowPrefix>,
 }
 
-/// Whose rows an export holds.
+/// Identifies the source of an export.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExportHead {
     /// The cluster.
@@ -103,7 +102,7 @@ pub struct ExportHead {
     pub end: Option<RowPrefix>,
 }
 
-/// A part of a group's rows, as it travels and as a backup holds it.
+/// A part of a group's rows, on the wire and in a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ExportPart {
     /// The first part.

@@ -1,5 +1,5 @@
-//! The roles that processes run, and what the root leader last heard of each: the level that it can
-//! do, and the metadata device (PROTOCOLS 8 and 10).
+//! The roles that processes run, and the root leader's latest report on each: supported level and
+//! metadata device (PROTOCOLS 8 and 10).
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -35,7 +35,7 @@ impl fmt::Display for Role {
     }
 }
 
-/// A sign of life of a metadata service.
+/// Heartbeat of a metadata service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MetaHeartbeat {
     /// The cluster that it belongs to.
@@ -44,34 +44,34 @@ pub struct MetaHeartbeat {
     pub incarnation: Incarnation,
     /// Its enclosure.
     pub enclosure: EnclosureId,
-    /// Its device; none: it has not been looked at yet, or metadata is kept in memory.
+    /// Its device; `None` before the first measurement, or if metadata is kept in memory.
     pub device: Option<DeviceStatus>,
 }
 
 /// The former name of [`MetaHeartbeat`].
 pub type MetaBeat = MetaHeartbeat;
 
-/// What the root leader heard last of a role.
+/// The latest report that the root leader has received from a role.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoleReport {
     /// The role.
     pub role: Role,
-    /// How long ago that was.
+    /// Age of the report.
     pub age: Duration,
-    /// The newest level that its process can do.
+    /// The highest level that its process supports.
     pub newest: Level,
-    /// Its metadata device, when it is a metadata service that has told of it.
+    /// The metadata device, if the role is a metadata service and has reported one.
     pub device: Option<DeviceStatus>,
 }
 
-/// Roles tell of themselves every 5 seconds at least: one that was silent for so long is gone.
+/// Timeout after which a silent role is considered gone. Roles report at least every 5 seconds.
 pub const SILENCE: Duration = Duration::from_secs(15);
 
-/// What keeps a cluster from being raised to a level, in words; empty: nothing.
+/// Describes everything that blocks raising the cluster to `level`; empty if nothing does.
 ///
-/// Nodes with drives and metadata services with replicas must have been heard within `silence`,
-/// unless their enclosure is out; gateways that were not are taken to be gone. Those that come back
-/// too old are refused then.
+/// Nodes with drives and metadata services with replicas must have reported within `silence`,
+/// unless their enclosure is out. Silent gateways are considered gone. A role that returns with an
+/// outdated release is refused then.
 pub fn behind(
     view: &RootView,
     reports: &[RoleReport],
@@ -94,7 +94,7 @@ pub fn behind(
     silent.chain(old).collect()
 }
 
-/// The roles that there must be.
+/// The roles that must be running.
 fn expected(view: &RootView) -> BTreeSet<Role> {
     let is_out = |id: &EnclosureId| {
         let enclosure = view.topology.enclosures.get(id);

@@ -1,4 +1,4 @@
-//! The root group: its commands, and the view of its state that all processes watch.
+//! Root group commands, and the view of the root state that every process watches.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -21,9 +21,9 @@ use super::tuning::Tuning;
 /// A command in the log of the root group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RootEnvelope {
-    /// Names the request; repeats are answered with the first result for an hour (PROTOCOLS 2).
+    /// Idempotency id. For one hour, retries return the first result (PROTOCOLS 2).
     pub request: RequestId,
-    /// Refused when the group's time has passed this.
+    /// The command is refused once the group's time has passed this deadline.
     pub deadline: GroupTime,
     /// The command.
     pub command: RootCommand,
@@ -32,15 +32,15 @@ pub struct RootEnvelope {
 /// A command of the root group. Each is applied atomically, or refused and changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RootCommand {
-    /// The birth of a cluster (PROTOCOLS 10); refused when it has been born.
+    /// Bootstraps the cluster (PROTOCOLS 10). Refused if it already exists.
     Init(BootstrapParams),
-    /// Enters an enclosure, at the end of its chain. Made again with the same request id, or by the
-    /// same enclosure with new addresses, it answers the same id.
+    /// Registers an enclosure at the end of its chain. A retry with the same request id, or a join
+    /// of the same enclosure with new addresses, returns the same id.
     JoinEnclosure {
-        /// The id, when the enclosure has one already: a restart, or one of the first replicas,
-        /// which have theirs from before the birth.
+        /// The enclosure's id if it has one: after a restart, or for the initial replicas, whose
+        /// ids precede the bootstrap.
         id: Option<EnclosureId>,
-        /// The chain; created when it is the first of it.
+        /// The chain; created with its first enclosure.
         chain: ChainId,
         /// Its addresses.
         addresses: Addresses,
@@ -52,9 +52,9 @@ pub enum RootCommand {
         /// Its new state.
         state: EnclosureState,
     },
-    /// Attaches a drive to an enclosure, by compare-and-set on its generation (PROTOCOLS 26): a new
-    /// drive has generation 0. Made again with the request id that attached it last, however late,
-    /// it answers the same generation.
+    /// Attaches a drive to an enclosure, by compare-and-set on its generation (PROTOCOLS 26). A new
+    /// drive has generation 0. A retry with the request id of the latest attach returns the same
+    /// generation, however late it comes.
     AttachDrive {
         /// The drive.
         drive: DriveId,
@@ -74,13 +74,13 @@ pub enum RootCommand {
         /// Its new state.
         state: DriveState,
     },
-    /// Opens a volume; its id is allocated in apply. Refused when a member's drive is not fit.
+    /// Opens a volume; its id is allocated during apply. Refused if a member's drive is ineligible.
     OpenVolume {
         /// The erasure code.
         profile: Profile,
         /// The members.
         members: Vec<Option<DriveId>>,
-        /// Whether they are spread less than the profile wants.
+        /// Whether the members violate the profile's failure-domain spread.
         violation: bool,
     },
     /// Takes an open volume out of service because a member was late (PROTOCOLS 14).
@@ -90,8 +90,8 @@ pub enum RootCommand {
         /// The epoch that the reporter knew.
         epoch: Epoch,
     },
-    /// Puts a suspended volume back in service; or a sealed one, under a new epoch, when all its
-    /// members are well and nothing of it is missing or on its way (PROTOCOLS 14).
+    /// Returns a suspended volume to service. Also reopens a sealed volume under a new epoch, if
+    /// all members are healthy and none is damaged or moving (PROTOCOLS 14).
     ResumeVolume {
         /// The volume.
         volume: VolumeId,
@@ -105,23 +105,23 @@ pub enum RootCommand {
         /// The epoch that the proposer knew.
         epoch: Epoch,
     },
-    /// A member has fenced a sealing volume, durably. The first one makes it sealed.
+    /// A member has durably fenced a sealing volume. The first such report seals the volume.
     VolumeFenced {
         /// The volume.
         volume: VolumeId,
-        /// The epoch that the member now insists on.
+        /// The epoch that the member now enforces.
         epoch: Epoch,
         /// The member.
         member: u8,
         /// Bytes of its shard.
         bytes: u64,
     },
-    /// A member of a sealed volume has fenced, and holds nothing any more. When the last one says
-    /// so the volume is retired: answered by what is left of it ([`Volume::retired`]).
+    /// A member of a sealed volume is fenced and empty. The last such report retires the volume and
+    /// returns its placeholder ([`Volume::retired`]).
     VolumeEmptied {
         /// The volume.
         volume: VolumeId,
-        /// The epoch that the member insists on.
+        /// The epoch that the member enforces.
         epoch: Epoch,
         /// The member.
         member: u8,
@@ -130,7 +130,7 @@ pub enum RootCommand {
     CreateBucket {
         /// Its name.
         name: String,
-        /// Who owns it: an access key.
+        /// The owner's access key.
         owner: String,
         /// Wall time of the gateway, in milliseconds of Unix time.
         created_ms: u64,
@@ -140,8 +140,8 @@ pub enum RootCommand {
         /// Its name.
         name: String,
     },
-    /// Ends what [`RootCommand::BeginDeleteBucket`] began: removes the bucket when it was found
-    /// empty everywhere, else puts it back in service with revision + 1.
+    /// Completes [`RootCommand::BeginDeleteBucket`]: removes the bucket if it was empty in every
+    /// partition, otherwise returns it to service with revision + 1.
     EndDeleteBucket {
         /// The bucket.
         bucket: BucketId,
@@ -150,215 +150,216 @@ pub enum RootCommand {
         /// Whether it was empty.
         empty: bool,
     },
-    /// Enters faults into the ledger (PROTOCOLS 22).
+    /// Records faults in the ledger (PROTOCOLS 22).
     ReportFaults(Vec<LedgerRow>),
     /// Removes ledger rows whose fragments were rebuilt, read back and verified.
     ///
-    /// Only of members that are still on the drives of the node that says so: a shard that moved
-    /// meanwhile is another's.
+    /// Applies only to members still on the reporting node's drives: a shard that has moved belongs
+    /// to another node.
     CloseFaults {
         /// The rows.
         rows: Vec<LedgerRow>,
-        /// The node's drives. None: the fragments are of blobs that are dead, whoever has them.
+        /// The node's drives. Empty if the fragments belong to dead blobs, wherever they are
+        /// stored.
         drives: Vec<DriveId>,
     },
     /// Advances the group's time; proposed by the leader.
     Tick {
-        /// Monotonic time since its last tick (or its election), in milliseconds.
+        /// Monotonic time since the leader's last tick or its election, in milliseconds.
         elapsed_ms: u64,
     },
-    /// Replaces all rows of a shard by these: it is known now what it lacks.
+    /// Replaces a shard's ledger rows with the exact ranges that it is missing.
     RefineFaults {
         /// The volume.
         volume: VolumeId,
         /// The member.
         member: u8,
-        /// The drive that has it, as the node knows; when another has it, nothing is changed.
+        /// The drive that the node believes holds the member. A mismatch makes this a no-op.
         drive: DriveId,
-        /// What it lacks.
+        /// The missing ranges.
         ranges: Vec<LedgerRange>,
     },
-    /// Changes what the ETags of a bucket's new objects are; answers the bucket.
+    /// Sets the ETag kind of a bucket's new objects and returns the bucket.
     SetEtag {
         /// The bucket's name.
         name: String,
-        /// What they are from now on.
+        /// The new ETag kind.
         etag: EtagKind,
     },
-    /// Gives a drive up: another one takes its slot, and its shards are to be rebuilt. Refused
-    /// while the drive is in service.
+    /// Marks a drive as replaced: another takes its slot, and its shards are rebuilt. Refused while
+    /// the drive is in service.
     ReplaceDrive {
-        /// The drive that is given up.
+        /// The drive being replaced.
         old: DriveId,
-        /// The one that takes its slot; it may not be attached yet.
+        /// The replacement; it need not be attached yet.
         new: DriveId,
     },
-    /// Begins to change how a bucket keeps versions: `pending`, revision + 1 (PROTOCOLS 6). Answers
-    /// the bucket; one that keeps them so already stays as it is.
+    /// Starts a change of a bucket's versioning mode: `pending`, revision + 1 (PROTOCOLS 6).
+    /// Returns the bucket, unchanged if it already has that mode.
     SetVersioning {
         /// The bucket's name.
         name: String,
-        /// How it is to keep them.
+        /// The new mode.
         versioning: Versioning,
     },
-    /// Ends what [`RootCommand::SetVersioning`] began, when every partition that covers the bucket
-    /// has committed the revision.
+    /// Completes [`RootCommand::SetVersioning`] once every partition that covers the bucket has
+    /// committed the revision.
     EndSetVersioning {
         /// The bucket.
         bucket: BucketId,
         /// The revision.
         revision: u64,
     },
-    /// Begins moves, as far as each is still fit: answers those that it began (PROTOCOLS 21).
+    /// Starts the moves that are still valid and returns their intents (PROTOCOLS 21).
     BeginMoves(Vec<MoveOrder>),
-    /// Gives a member to the drive that an intent made its shard on, by compare-and-set on epoch
-    /// and intent: the epoch is raised (PROTOCOLS 21).
+    /// Assigns a member to an intent's target drive, by compare-and-set on epoch and intent, and
+    /// raises the epoch (PROTOCOLS 21).
     FlipMember(Flip),
-    /// Ends intents whose members were flipped, and whose shards hold nothing dead any more.
+    /// Ends intents whose members were flipped and whose shards no longer hold dead blobs.
     EndMoves(Vec<IntentId>),
-    /// Ends intents without a flip; those that ended already are passed over.
+    /// Ends intents without a flip, skipping those that have already ended.
     CancelMoves(Vec<IntentId>),
-    /// Stops all moves but repair, or lets them go on.
+    /// Pauses or resumes all moves except repair.
     PauseMoves(bool),
-    /// Notes what a plan comes to, before its moves.
+    /// Records a plan's summary before its moves start.
     NotePlan(PlanNote),
-    /// Enters something to be emptied, or takes it out again; then its intents are cancelled.
+    /// Starts a drain, or stops one and cancels its intents.
     Drain {
-        /// What.
+        /// The drive or enclosure.
         subject: Subject,
-        /// Whether it is to be emptied.
+        /// Whether to start or stop the drain.
         on: bool,
     },
-    /// A drive that came back after it was given up holds what it should: it counts again, and may
-    /// be written to. Refused while one of its shards is in the ledger as a whole.
+    /// Returns a reconciled drive to service: its shards count again and it accepts writes. Refused
+    /// while the ledger lists any of its shards as a whole.
     ReconcileDrive {
         /// The drive.
         drive: DriveId,
-        /// The generation under which it was looked through.
+        /// The generation under which it was checked.
         generation: Generation,
     },
-    /// Holds an enclosure's automatic `out` off for a while (PROTOCOLS 23).
+    /// Temporarily prevents an enclosure from being marked `out` automatically (PROTOCOLS 23).
     Maintain {
         /// The enclosure.
         id: EnclosureId,
-        /// For so many milliseconds of the group's time from now, at most a week; 0 ends it.
+        /// Duration in milliseconds of group time, at most a week; 0 ends the maintenance.
         for_ms: u64,
     },
-    /// Takes a drive, or an enclosure with its drives, out of the topology for good; refused while
-    /// it has shards or metadata replicas. Its ids are never given or accepted again.
+    /// Permanently removes a drive, or an enclosure with its drives, from the topology. Refused
+    /// while it has shards or metadata replicas. Its ids are never reused or accepted again.
     Remove(Subject),
-    /// Sets the figures that operators may set; refused when they cannot work together.
+    /// Sets the runtime settings. Refused if they are inconsistent.
     Tune(Tuning),
-    /// Begins to change the replicas of a group (PROTOCOLS 1), in the place of a change that is
-    /// under way, if there is one.
+    /// Starts a membership change of a group, superseding any in progress (PROTOCOLS 1).
     BeginReplicas {
         /// The group.
         group: PartitionId,
         /// The replicas that the proposer knew.
         from: Vec<EnclosureId>,
-        /// Those that it is to have.
+        /// The target replicas.
         to: Vec<EnclosureId>,
-        /// The change that the proposer knew to be under way.
+        /// The change in progress, as known to the proposer.
         replaces: Option<IntentId>,
-        /// Where an operator wants a replica: evenness leaves it there. Where one is already, it
-        /// may go again.
+        /// An enclosure where an operator pins a replica against rebalancing. If it already has
+        /// one, that replica is unpinned.
         placed: Option<EnclosureId>,
     },
-    /// The group has the replicas that a change asked for: committed, and no others learn.
+    /// Completes a membership change: the target voters are committed and no learners remain.
     EndReplicas {
         /// The group.
         group: PartitionId,
         /// The change.
         change: IntentId,
     },
-    /// A process has cleared what a replica held that left its group.
+    /// A process has cleared the data of a removed replica.
     ReplicaCleared {
         /// The group.
         group: PartitionId,
         /// The enclosure of the process.
         enclosure: EnclosureId,
-        /// The change by which it left: of a later one this says nothing.
+        /// The change that removed it. A removal by a later change is unaffected.
         change: IntentId,
     },
-    /// Sets how many replicas a group has at most; 0: as many as the profile asks for.
+    /// Sets the maximum number of replicas per group; 0 derives it from the profile.
     SetReplicas {
-        /// How many.
+        /// The maximum.
         most: u32,
     },
-    /// Changes the state of an enclosure that the leader judged by its silence; refused when it is
-    /// another by now. When it goes out, that is noted for the brake (PROTOCOLS 23).
+    /// Changes an enclosure's state on behalf of the leader's failure detector. Refused if the
+    /// state has changed meanwhile. A transition to out is recorded for the rate limit (PROTOCOLS
+    /// 23).
     JudgeEnclosure {
         /// The enclosure.
         id: EnclosureId,
-        /// The state that it was judged from.
+        /// The state that the leader observed.
         from: EnclosureState,
         /// Its new state.
         to: EnclosureState,
     },
-    /// Ends maintenance whose time is over; nothing when it was prolonged meanwhile.
+    /// Ends expired maintenance; a no-op if it was extended meanwhile.
     EndMaintenance {
         /// The enclosure.
         id: EnclosureId,
-        /// Until when it was to last, as far as the proposer knew.
+        /// The end time known to the proposer.
         until: GroupTime,
     },
-    /// Begins to split a partition, by compare-and-set on its epoch (PROTOCOLS 5): answers the
-    /// split, with the id of the new partition.
+    /// Starts a partition split, by compare-and-set on its epoch (PROTOCOLS 5). Returns the split,
+    /// with the id of the new partition.
     BeginSplit {
         /// The partition.
         partition: PartitionId,
         /// The epoch that the proposer knew.
         epoch: Epoch,
-        /// The first row key of the new one: a bucket, or what a key of it begins with.
+        /// The child's first row key: a bucket, or a key prefix within one.
         at: RowPrefix,
     },
-    /// The partition has given the range away, and the new one has a leader.
+    /// Completes a split: the parent has transferred the range and the child has a leader.
     EndSplit {
         /// The partition.
         partition: PartitionId,
         /// The split.
         split: IntentId,
     },
-    /// Notes whether a metadata device is nearly full: no bytes of objects are kept with their
-    /// records then (PROTOCOLS 8).
+    /// Records whether any metadata device is nearly full, which disables inline data (PROTOCOLS
+    /// 8).
     NoteRoom {
-        /// Whether one is.
+        /// Whether a device is nearly full.
         tight: bool,
     },
-    /// Raises the level of the cluster (PROTOCOLS 10); one that it has already is no change. The
-    /// leader refuses it, before it proposes anything, while a process cannot do that level.
+    /// Raises the cluster's level (PROTOCOLS 10); a no-op at the current level. The leader refuses
+    /// it without proposing while any process does not support that level.
     RaiseLevel {
         /// The new level.
         to: Level,
     },
-    /// A node tells which shards a drive holds, after a restore: root finds out from it which drive
-    /// has which member. Repeating it changes nothing (PROTOCOLS 9).
+    /// Reports a drive's shards after a restore, from which the root group derives which drive
+    /// holds each member. Idempotent (PROTOCOLS 9).
     ReportShards(ShardReport),
-    /// Ends the recovery from a restore: the cluster takes writes again. Refused while a drive has
-    /// not told its shards, unless it is named here and is not there (PROTOCOLS 9).
+    /// Ends the recovery from a restore, so that the cluster accepts writes again. Refused while a
+    /// drive has not reported its shards, unless it is listed here and absent (PROTOCOLS 9).
     EndRecovery {
-        /// Drives that are done without.
+        /// Absent drives to proceed without.
         without: Vec<DriveId>,
     },
-    /// Forgets what was noted for a restore, a bounded number of rows at a time, once the time is
-    /// over for which what no record names is kept; nothing before.
+    /// Deletes a bounded number of recovery rows. A no-op until the retention period for
+    /// unreferenced data has ended.
     ForgetRecovery,
-    /// Says how a chain is cabled.
+    /// Records how a chain is cabled.
     SetChain {
         /// The chain.
         id: ChainId,
-        /// Whether it is closed to a ring, of which one cut strands nothing.
+        /// Whether the chain is a closed ring, in which a single cut isolates nothing.
         closed: bool,
     },
 }
 
 impl RootCommand {
-    /// So many replicas may be asked for from level 2 on only: nothing else has come later yet, and
-    /// tests need something.
+    /// A replica count that requires level 2. Tests need a gated command, and no real one exists
+    /// yet.
     #[cfg(test)]
     pub(crate) const LATER: u32 = 9_999;
 
-    /// The level since which it may be proposed (PROTOCOLS 10).
+    /// The minimum cluster level at which the command may be proposed (PROTOCOLS 10).
     pub const fn since(&self) -> Level {
         #[cfg(test)]
         if let Self::SetReplicas { most: Self::LATER } = self {
@@ -368,7 +369,7 @@ impl RootCommand {
     }
 }
 
-/// What a cluster is born with.
+/// The parameters with which a cluster is bootstrapped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BootstrapParams {
     /// Its id.
@@ -379,7 +380,7 @@ pub struct BootstrapParams {
     pub volume_target: u64,
     /// How many volumes are kept open for each profile.
     pub open_volumes: u32,
-    /// The replicas of the first partition, and the enclosures that they are in.
+    /// The enclosures that hold the first partition's replicas.
     pub replicas: Vec<EnclosureId>,
 }
 
@@ -397,35 +398,38 @@ pub struct Addresses {
     pub admin: String,
 }
 
-/// What a root command came to.
+/// The result of a committed root command.
 pub type RootOutcome = Result<RootReply, RootRefusal>;
 
-/// What a root command did.
+/// The reply to a successful root command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RootReply {
     /// Done.
     Done,
-    /// The enclosure is entered.
+    /// The enclosure is registered.
     Enclosure(EnclosureId),
     /// The drive is attached, under this generation from now on.
     Attached(Generation),
-    /// The volume, as it now is.
+    /// The volume's current state.
     Volume(Volume),
-    /// The bucket, as it now is.
+    /// The bucket's current state.
     Bucket(Bucket),
-    /// The intents that were begun.
+    /// The intents that were started.
     Intents(Vec<Intent>),
-    /// The split that was begun.
+    /// The split that was started.
     Split(Split),
 }
 
 /// Why the root state machine refused a command. Committed and final: it changed nothing.
+///
+/// Refusals are stored as request results, so the strings inside them are replicated state and must
+/// be identical across releases. Only the `Display` text may be reworded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum RootRefusal {
-    /// The cluster was born already.
+    /// The cluster is already bootstrapped.
     #[error("the cluster already exists: {0}")]
     Born(ClusterId),
-    /// The cluster was not born yet.
+    /// The cluster is not bootstrapped yet.
     #[error("the cluster is not initialised")]
     NotBorn,
     /// The deadline has passed.
@@ -434,10 +438,10 @@ pub enum RootRefusal {
     /// No such enclosure, drive, volume or bucket.
     #[error("there is no such {0}")]
     NotFound(String),
-    /// The volume's epoch is another; the volume as it is.
+    /// The volume's epoch differs; carries its current state.
     #[error("volume {} is at epoch {}", .0.id, .0.epoch)]
     StaleEpoch(Volume),
-    /// The volume's state does not allow it.
+    /// The volume's state does not allow the command.
     #[error("volume {} is {:?}", .0.id, .0.state)]
     WrongState(Volume),
     /// The drive is attached under another generation: a copy, or an older superblock.
@@ -459,28 +463,28 @@ pub enum RootRefusal {
     /// The bucket is not empty.
     #[error("the bucket is not empty")]
     BucketNotEmpty,
-    /// The bucket is in the midst of another change, or its revision is another.
+    /// Another change to the bucket is in progress, or its revision differs.
     #[error("another change to the bucket is in progress")]
     BucketBusy,
-    /// The drive works, and is not given up.
+    /// The drive is in service and cannot be replaced.
     #[error("drive {0} is in service: take it out first")]
     DriveInService(DriveId),
-    /// The intent ended: by its flip, or it was cancelled.
+    /// The intent has been flipped or cancelled.
     #[error("intent {0} has ended")]
     IntentEnded(IntentId),
-    /// What the drive holds was not compared with the other members yet.
+    /// The drive's shards have not been reconciled with the other members yet.
     #[error("drive {0} is not reconciled yet")]
     DriveInDoubt(DriveId),
-    /// What is asked for cannot be done now; the reason.
+    /// The command is not possible now, for the given reason.
     #[error("{0}")]
     Unfit(String),
-    /// It was removed for good.
+    /// The drive or enclosure was permanently removed.
     #[error("{0} was permanently removed from the cluster: add it again with a new id")]
     Removed(String),
-    /// The replicas cannot be those, or are no longer those that the proposer knew.
+    /// The target replicas are invalid, or the membership has changed since the proposal.
     #[error("invalid replica change: {0}")]
     UnfitReplicas(String),
-    /// The cluster was restored, and is only read until an operator has ended that (PROTOCOLS 9).
+    /// The cluster was restored and is read-only until an operator ends the recovery (PROTOCOLS 9).
     #[error(
         "the cluster is read-only while it recovers from a restore: run `enfilade meta restore \
          finish` to end the recovery"
@@ -495,30 +499,31 @@ pub struct Bucket {
     pub id: BucketId,
     /// Its name.
     pub name: String,
-    /// Who owns it: an access key.
+    /// The owner's access key.
     pub owner: String,
     /// When it was created, in milliseconds of Unix time.
     pub created_ms: u64,
     /// The version of its settings; commands carry it.
     pub revision: u64,
-    /// How it keeps versions.
+    /// Its versioning mode.
     pub versioning: Versioning,
     /// Whether it is being deleted.
     pub deleting: bool,
-    /// What the ETags of its new objects are. Only gateways act on it, so that its change is no
-    /// new revision.
+    /// The ETag kind of new objects. Only gateways use it, so changing it does not raise the
+    /// revision.
     pub etag: EtagKind,
-    /// How it is about to keep versions: not all partitions have heard of it yet.
+    /// The next versioning mode, until all partitions have committed it.
     pub pending: Option<Versioning>,
 }
 
-/// What the ETag of a new object or part is.
+/// How the ETag of a new object or part is computed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum EtagKind {
     /// MD5, as in S3.
     #[default]
     Md5,
-    /// Made of what is computed anyway, and marked so that no client takes it for an MD5.
+    /// Derived from values that are computed anyway, and marked so that no client mistakes it for
+    /// an MD5.
     Fast,
 }
 
@@ -533,9 +538,9 @@ pub struct Partition {
     pub start: RowPrefix,
     /// The first row key after its range; none for the last partition.
     pub end: Option<RowPrefix>,
-    /// Where its replicas are, but for a change that is under way; in order of their ids.
+    /// The enclosures of its replicas in id order, ignoring a change in progress.
     pub replicas: Vec<EnclosureId>,
-    /// The last change of them that was begun; 0: none.
+    /// The latest membership change started; 0 if none.
     pub change: IntentId,
 }
 
@@ -550,14 +555,14 @@ pub struct LedgerRow {
     pub what: LedgerRange,
 }
 
-/// Which rows of the ledger a node asks for.
+/// A node's request for ledger rows.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LedgerQuery {
     /// Its drives.
     pub drives: Vec<DriveId>,
     /// Only shards after this one, by volume and member.
     pub after: Option<(VolumeId, u8)>,
-    /// No further shard is begun when there are so many rows.
+    /// Row count after which the page starts no further shard.
     pub limit: u32,
 }
 
@@ -588,10 +593,10 @@ impl LedgerRange {
     }
 }
 
-/// What every process knows of the root state.
+/// The view of the root state that every process holds.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RootView {
-    /// Its revision: grows with every change. 0: nothing is known yet.
+    /// The revision, which increases with every change; 0 if no state is known yet.
     pub revision: u64,
     /// The cluster.
     pub cluster: ClusterId,
@@ -619,22 +624,21 @@ pub struct RootView {
     pub sealed_volumes: u64,
     /// How many ledger rows there are.
     pub ledger_rows: u64,
-    /// Shards on their way to other drives.
+    /// In-flight shard moves.
     pub moves: Moves,
-    /// Enclosures whose `out` is held off, and until when.
+    /// Enclosures under maintenance, with its end time.
     pub maintenance: BTreeMap<EnclosureId, GroupTime>,
-    /// The figures that operators may set.
+    /// Runtime settings.
     pub tuning: Tuning,
     /// Replicas of the groups.
     pub replicas: Replicas,
-    /// When enclosures went out by themselves last, by the group's time (PROTOCOLS 23).
+    /// When each enclosure was last marked out automatically, in group time (PROTOCOLS 23).
     pub outs: BTreeMap<EnclosureId, GroupTime>,
-    /// Partitions that are being split. The new ones are no partitions yet.
+    /// Splits in progress, by parent. Their children are not yet in `partitions`.
     pub splits: BTreeMap<PartitionId, Split>,
-    /// Whether a metadata device is nearly full, so that no bytes of objects are to be kept with
-    /// their records (PROTOCOLS 8).
+    /// Whether any metadata device is nearly full, which disables inline data (PROTOCOLS 8).
     pub tight: bool,
-    /// What a restore left to be done; none: nothing.
+    /// Progress of the recovery from a restore, if any.
     pub recovery: Option<Recovery>,
 }
 

@@ -1,20 +1,21 @@
-//! Splits of partitions: what root orders, and any leader carries out (PROTOCOLS 5).
+//! Partition splits, ordered by the root group and executed by the partition's leader (PROTOCOLS
+//! 5).
 
 use enfilade_placement::{IntentId, PartitionId};
 use serde::{Deserialize, Serialize};
 
 use super::key::RowPrefix;
 
-/// A durable order to the leader of a partition: give what is from a row on to a new one. It may be
-/// carried out in part, and again, by any leader, until it ends.
+/// A durable instruction to a partition's leader to transfer all rows from a key onwards to a new
+/// partition. Any leader may execute it, partially and repeatedly, until it ends.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Split {
-    /// Its id, never given again.
+    /// Its id, never reused.
     pub id: IntentId,
     /// The partition that is split.
     pub partition: PartitionId,
-    /// The new one.
+    /// The new partition.
     pub child: PartitionId,
-    /// The first row key of the new one.
+    /// The first row key of the new partition.
     pub at: RowPrefix,
 }

@@ -1,28 +1,27 @@
-//! Figures of a cluster that operators may set while it runs.
+//! Cluster settings that operators can change at runtime.
 
 use serde::{Deserialize, Serialize};
 
 /// The longest that an enclosure may be under maintenance, in milliseconds: a week.
 pub const MAINTENANCE_MAX_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 
-/// The lowest floor of the pace, in bytes a second; the default. Where many drives share a machine
-/// more would cost clients more than they are to lose (promise P6).
+/// The minimum and default of [`Tuning::pace_floor`], in bytes per second. With many drives per
+/// machine, a higher floor would slow clients more than moves are allowed to.
 pub const PACE_FLOOR_MIN: u64 = 256 << 10;
 
-/// Figures that operators may set; every process follows within seconds.
+/// Runtime settings. Every process applies a change within seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tuning {
-    /// Failures of a drive that are to be expected in a year, in millionths: 10,000 is one in a
-    /// hundred drives.
+    /// Annualized drive failure rate, in millionths: 10,000 is 1 %.
     pub drive_failures: u32,
-    /// Losses of a whole enclosure with all its drives, for good, in a year, in millionths.
+    /// Annual rate of permanently losing an enclosure with all its drives, in millionths.
     pub enclosure_losses: u32,
-    /// Bytes a second that each drive adds to repair, as long as nothing was measured.
+    /// Assumed repair rate per drive until one is measured, in bytes per second.
     pub repair_rate: u64,
-    /// Bytes a second that moves onto a drive, or from it, take whatever that costs clients. Beyond
-    /// that they have at least a fifth of the time, and more the less clients notice them.
+    /// Minimum move rate to or from a drive regardless of client load, in bytes per second. Above
+    /// it, moves get at least a fifth of the time, and more when they affect clients less.
     pub pace_floor: u64,
-    /// Bytes a second that moves onto a drive, or from it, take at most, however idle it is.
+    /// Maximum move rate to or from a drive, even an idle one, in bytes per second.
     pub pace_ceiling: u64,
 }
 
@@ -38,16 +37,16 @@ impl Default for Tuning {
     }
 }
 
-/// What is wrong with figures.
+/// Invalid settings. The text is stored in a refusal, so it is replicated state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct TuningError(&'static str);
 
 impl Tuning {
-    /// Checks that the figures can work together.
+    /// Validates the settings.
     ///
     /// # Errors
-    /// The first that cannot.
+    /// The first invalid setting.
     pub const fn check(&self) -> Result<(), TuningError> {
         if self.repair_rate == 0 {
             return Err(TuningError("the rate of repair must be positive"));

@@ -1,7 +1,7 @@
-//! What a process that follows the root state is told: all of it at first, then what has changed.
+//! Watching the root state: a full view first, then deltas.
 //!
-//! Sealed volumes are not part of it ([`crate::api::MetadataClient::volumes`]); so neither they nor
-//! an enclosure more or less cost whoever follows.
+//! Sealed volumes are excluded (see [`crate::api::MetadataClient::volumes`]), so neither their
+//! number nor that of the enclosures adds to the cost of an update.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,41 +13,41 @@ use super::command::GroupTime;
 use super::moves::Intent;
 use super::root::{Bucket, Partition, RootView};
 
-/// The question for the root state.
+/// A long-poll request for the root state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct WatchQuery {
-    /// It is answered when the state is newer than this revision, or `wait` has passed.
+    /// The request returns once the state is newer than this revision, or after `wait`.
     pub since: u64,
     /// How long to wait.
     pub wait: Duration,
-    /// The revision that the process has, to which changes may be told; 0: none.
+    /// The caller's cached revision, which a delta may be based on; 0 if none.
     pub have: u64,
 }
 
-/// The answer.
+/// The response to a [`WatchQuery`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RootUpdate {
-    /// What the process has is the newest; the group's time.
+    /// The caller's view is current; carries the group's time.
     Same(GroupTime),
-    /// What has changed since.
+    /// A delta from the caller's revision.
     Changes(RootChanges),
-    /// All of it.
+    /// The full view.
     Whole(RootView),
 }
 
 /// The former name of [`RootUpdate`].
 pub use self::RootUpdate as RootNews;
 
-/// New values by name; none: it is gone.
+/// New values by key; `None` marks a removal.
 pub type MapDelta<K, V> = Vec<(K, Option<V>)>;
 
 /// The former name of [`MapDelta`].
 pub type Changed<K, V> = MapDelta<K, V>;
 
-/// What leads from one root state to a newer one.
+/// The delta between two root states.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RootChanges {
-    /// The new state but for what follows, of which there may be many.
+    /// The new state without the potentially large collections below.
     pub head: RootView,
     /// Enclosures.
     pub enclosures: MapDelta<EnclosureId, Enclosure>,
@@ -64,8 +64,8 @@ pub struct RootChanges {
 }
 
 impl RootUpdate {
-    /// The newest state, of what the process had when it asked. None when the answer does not fit
-    /// to that.
+    /// Applies the update to the view that the caller had at request time. `None` if the update
+    /// needs a base view and there is none.
     pub fn view(self, had: Option<&RootView>) -> Option<RootView> {
         match self {
             Self::Same(time) => Some(RootView {

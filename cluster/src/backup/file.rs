@@ -1,12 +1,12 @@
-//! The files of a backup:
+//! The backup file format:
 //!
 //! ```text
 //! "ENFBKUP\n" | version: u32 | frames
-//! frame: length: u32 | CRC32C: u32 | body, as api::encoding has it
+//! frame: length: u32 | CRC32C: u32 | body, encoded by api::encoding
 //! ```
 //!
-//! Integers are big-endian. The CRC covers the frame's number (u64) and its body, so that frames
-//! that are missing, doubled or of another place are found.
+//! Integers are big-endian. The CRC covers the frame's number (u64) and its body, which detects
+//! missing, duplicated and misplaced frames.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead as _, BufReader, BufWriter, ErrorKind, Read as _, Write as _};
@@ -24,7 +24,7 @@ const MAGIC: &[u8; 8] = b"ENFBKUP\n";
 /// The version that this program writes, and the newest that it reads.
 pub(super) const VERSION: u32 = 1;
 
-/// The longest frame: a MiB of rows, and the one that made it overflow.
+/// Maximum frame size: a MiB of rows plus the row that overflowed it.
 const FRAME_BYTES_MAX: u32 = 64 << 20;
 
 /// A file that is being written.
@@ -44,7 +44,7 @@ fn checksum(number: u64, body: &[u8]) -> u32 {
 }
 
 impl Writer {
-    /// Begins a file that only its owner can read; one that is there is replaced.
+    /// Creates or truncates a file, readable only by its owner.
     pub(super) fn create(path: &Path) -> Result<Self, BackupError> {
         let file = OpenOptions::new()
             .write(true)
@@ -86,7 +86,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Makes the file durable; its length and digest.
+    /// Syncs the file and returns its length and digest.
     pub(super) fn finish(mut self) -> Result<(u64, u64), BackupError> {
         let synced = self
             .file

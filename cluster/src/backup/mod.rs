@@ -1,11 +1,10 @@
-//! Backups of the metadata, in a folder: the root group and every partition, each as it was at one
-//! moment, and a cluster that is restored from them (PROTOCOLS 9).
+//! Metadata backup and restore. A backup is a directory with a point-in-time snapshot of each
+//! partition and of the root group (PROTOCOLS 9).
 //!
-//! Partitions come first, the root group last. So every volume that a record names is known, with
-//! the members that it had last. Ranges are taken from the partitions: they follow one another, and
-//! each begins where the one before ended when it was read, whatever was split meanwhile. What the
-//! root state changed after a partition was read is made good when it is restored
-//! (`partition::restored`).
+//! Partitions are exported first and the root group last, so every volume that a record references
+//! is known, with its latest members. Ranges come from the partitions themselves: each export
+//! starts where the previous one ended, regardless of concurrent splits. Root state changes made
+//! after a partition was exported are reconciled during the restore (`partition::restored`).
 
 mod file;
 mod restore;
@@ -28,28 +27,28 @@ use file::Reader;
 pub use restore::{RestoreSummary, Restored, Target, restore};
 pub use write::{Source, write};
 
-/// The file that says what there is; a folder without it holds no backup, or half a one.
+/// The manifest's file name. A directory without it holds no backup, or an incomplete one.
 const MANIFEST: &str = "manifest";
 
-/// What a backup holds.
+/// The contents of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     /// The cluster.
     pub cluster: ClusterId,
     /// Its incarnation.
     pub incarnation: Incarnation,
-    /// When the backup was begun, in milliseconds of Unix time.
+    /// Start of the backup, in milliseconds of Unix time.
     pub begun_ms: u64,
     /// Its files: partitions in order of their keys, then the root group.
     pub files: Vec<GroupFile>,
 }
 
-/// The rows of one group.
+/// The file with one group's rows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupFile {
-    /// Whose they are.
+    /// The group and its range.
     pub head: ExportHead,
-    /// How many.
+    /// Number of rows.
     pub rows: u64,
     /// Bytes of the file.
     pub bytes: u64,
@@ -57,24 +56,24 @@ pub struct GroupFile {
     pub digest: u64,
 }
 
-/// Why there is no backup, or none to restore from.
+/// A failed backup or restore.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The device fails, or the folder cannot be used.
+    /// An I/O error on the device or directory.
     #[error("{path}")]
     Io {
         /// The file or folder.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// The folder holds something.
+    /// The target directory is not empty.
     #[error("{0} is not empty: specify a new or empty directory")]
     NotEmpty(PathBuf),
     /// The folder holds no backup.
     #[error("{0} holds no backup, or an incomplete one: the manifest is missing")]
     None(PathBuf),
-    /// A newer program wrote it.
+    /// A newer release wrote the backup.
     #[error(
         "{path} has format version {version} (supported: {known}): use the release that wrote it"
     )]
@@ -86,18 +85,18 @@ pub enum BackupError {
         /// The newest that this program reads.
         known: u32,
     },
-    /// It is not as it was written. Nothing is restored from it: take another backup.
+    /// A file is corrupt. Nothing is restored; use another backup.
     #[error("{path} is damaged: {reason}")]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// In what way.
+        /// The kind of corruption.
         reason: String,
     },
-    /// The metadata service does not give its rows out.
+    /// The export from the metadata service failed.
     #[error("failed to export rows from the metadata service")]
     Service(#[source] MetadataError),
-    /// The rows make no cluster, or not one that can be where it is to be.
+    /// The rows do not form a valid cluster, or do not match the restore target.
     #[error("cannot restore the backup")]
     Unfit(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
@@ -118,7 +117,7 @@ impl BackupError {
     }
 }
 
-/// Where the rows of a group are.
+/// The path of a group's file.
 fn path_of(folder: &Path, group: PartitionId) -> PathBuf {
     match group {
         PartitionId::ROOT => folder.join("root"),
@@ -126,10 +125,10 @@ fn path_of(folder: &Path, group: PartitionId) -> PathBuf {
     }
 }
 
-/// Reads a whole backup, and compares all of it with its checksums. Blocks.
+/// Reads a whole backup and verifies all checksums. Blocks.
 ///
 /// # Errors
-/// When it is incomplete, damaged or newer than this program.
+/// When the backup is incomplete, corrupt or from a newer release.
 pub fn verify(folder: &Path) -> Result<Manifest, BackupError> {
     let manifest = manifest(folder)?;
     for file in &manifest.files {
@@ -138,10 +137,10 @@ pub fn verify(folder: &Path) -> Result<Manifest, BackupError> {
     Ok(manifest)
 }
 
-/// What a backup says that it holds. Only this is read, and compared with its checksums.
+/// Reads and verifies only the manifest.
 ///
 /// # Errors
-/// When there is no backup, or its manifest is damaged or newer than this program.
+/// When the manifest is missing, corrupt or from a newer release.
 pub fn manifest(folder: &Path) -> Result<Manifest, BackupError> {
     let path = folder.join(MANIFEST);
     if !path.exists() {
@@ -156,10 +155,10 @@ pub fn manifest(folder: &Path) -> Result<Manifest, BackupError> {
     Ok(manifest)
 }
 
-/// Is given rows of a table, by its index.
+/// Receives a table index and a batch of its rows.
 type RowVisitor<'a> = dyn FnMut(u8, Vec<(Vec<u8>, Vec<u8>)>) -> Result<(), BackupError> + 'a;
 
-/// Reads the rows of a group, which are as the manifest says when this returns `Ok`.
+/// Reads a group's rows. They are known to match the manifest only once this returns `Ok`.
 fn read(folder: &Path, file: &GroupFile, take: &mut RowVisitor<'_>) -> Result<(), BackupError> {
     let path = path_of(folder, file.head.group);
     let damaged = |reason: &str| BackupError::damaged(&path, reason);

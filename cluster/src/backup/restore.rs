@@ -1,4 +1,4 @@
-//! Making the metadata of a cluster of a backup, in a folder that has none.
+//! Restores a cluster's metadata from a backup into an empty directory.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,25 +15,25 @@ use crate::root::restored::{NewIncarnation, RestoredPartition, RootRestorer};
 use crate::rows::{RowWrite, Table};
 use crate::settings::StorageSettings;
 
-/// What is to be made of a backup.
+/// The destination of a restore.
 #[derive(Debug, Clone)]
 pub struct Target {
     /// The folder of the metadata service; new or empty.
     pub folder: PathBuf,
-    /// The enclosure that it is of: it has the only replica of every group, to begin with.
+    /// The enclosure that initially holds the only replica of every group.
     pub enclosure: EnclosureId,
     /// Where other replicas reach it, `host:port`; empty when there are none.
     pub address: String,
-    /// The life that the cluster begins: above all that it had.
+    /// The new incarnation, higher than all earlier ones.
     pub incarnation: Incarnation,
 }
 
-/// What was restored.
+/// Summary of a completed restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RestoreSummary {
     /// The cluster.
     pub cluster: ClusterId,
-    /// The life that it begins.
+    /// The new incarnation.
     pub incarnation: Incarnation,
     /// Partitions.
     pub partitions: usize,
@@ -44,14 +44,14 @@ pub struct RestoreSummary {
 /// The former name of [`RestoreSummary`].
 pub type Restored = RestoreSummary;
 
-/// Makes metadata of a backup, which is verified first. Durable when this returns `Ok`; else the
-/// folder of the target is to be removed. Blocks.
+/// Verifies a backup and restores the metadata from it. The result is durable on `Ok`; on error,
+/// remove the target directory. Blocks.
 ///
-/// The service that is started on it is recovering: it is read, and not written to
-/// ([`crate::api::root::RootCommand::EndRecovery`]).
+/// A service started on the result is read-only until
+/// [`crate::api::root::RootCommand::EndRecovery`].
 ///
 /// # Errors
-/// When the backup is damaged or newer than this program, does not fit to the target, or the device
+/// When the backup is corrupt, from a newer release or does not match the target, or the device
 /// fails.
 pub fn restore(backup: &Path, target: &Target) -> Result<RestoreSummary, BackupError> {
     let manifest = verify(backup)?;
@@ -69,7 +69,7 @@ fn unfit(error: impl std::error::Error + Send + Sync + 'static) -> BackupError {
     BackupError::Unfit(Box::new(error))
 }
 
-/// Fills storage that holds nothing with the rows of a backup.
+/// Imports a backup's rows into empty storage.
 pub(super) fn fill(
     store: &dyn StateStore,
     backup: &Path,
@@ -123,7 +123,7 @@ pub(super) fn fill(
     })
 }
 
-/// What becomes of a row.
+/// Transforms a row; `None` drops it.
 type Change<'a> = dyn FnMut(Table, &[u8], Vec<u8>) -> Result<Option<Vec<u8>>, BackupError> + 'a;
 
 type Buckets = std::collections::BTreeMap<enfilade_placement::BucketId, crate::api::root::Bucket>;
@@ -132,12 +132,12 @@ struct Importer<'a> {
     store: &'a dyn StateStore,
     backup: &'a Path,
     folder: &'a Path,
-    /// Where all groups begin.
+    /// The encoded initial position of every group.
     position: Vec<u8>,
 }
 
 impl Importer<'_> {
-    /// Adds the rows of a group, changed.
+    /// Imports a group's rows, transformed by `change`.
     fn group(&self, file: &GroupFile, change: &mut Change<'_>) -> Result<(), BackupError> {
         read(self.backup, file, &mut |table, rows| {
             let unknown = || unfit(io::Error::other("the backup contains an unknown table"));
@@ -155,7 +155,7 @@ impl Importer<'_> {
         })
     }
 
-    /// Adds rows, and makes all that was written durable.
+    /// Adds rows and makes all writes so far durable.
     fn add(&self, group: PartitionId, writes: Vec<RowWrite>) -> Result<(), BackupError> {
         let mut writes = Some(writes);
         let mut source = || Ok(writes.take());
@@ -163,7 +163,7 @@ impl Importer<'_> {
         added.map_err(BackupError::io(self.folder))
     }
 
-    /// What the rows of a partition say of it, and the settings of its buckets.
+    /// Reads an imported partition's range and builds its bucket settings rows.
     fn look(
         &self,
         id: PartitionId,

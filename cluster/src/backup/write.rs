@@ -1,4 +1,4 @@
-//! Making a backup of a cluster that runs.
+//! Takes an online backup of a cluster's metadata.
 
 use std::fs::{self, File};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -14,23 +14,23 @@ use crate::api::key::RowPrefix;
 use crate::api::restore::{ExportHead, ExportPart, ExportQuery};
 use crate::env::Env;
 
-/// How often a group is begun anew: whoever gives its rows out may stop, or not lead any more.
+/// Export attempts per group: the exporting replica may stop or lose leadership.
 const TRIES: u32 = 5;
 
-/// Where rows come from: a metadata client, or whatever passes its answers on.
+/// A source of exported rows: a metadata client or a proxy for one.
 #[async_trait]
 pub trait Source: Send + Sync {
     /// As [`crate::api::MetadataClient::export`].
     async fn part(&self, query: ExportQuery) -> Result<ExportPart, MetadataError>;
 }
 
-/// Writes a backup to a new or empty folder, and reads it back. It is complete, durable and
-/// verified when this returns `Ok`; else the folder holds no backup, and can be removed.
+/// Writes a backup to a new or empty directory and reads it back. On `Ok` it is complete, durable
+/// and verified; on error the directory holds no backup and can be removed.
 ///
-/// Some MiB are in memory at a time, whatever the cluster holds.
+/// Uses a few MiB of memory, regardless of the cluster's size.
 ///
 /// # Errors
-/// When the folder is not empty or its device fails, or the service does not give its rows out.
+/// When the directory is not empty, its device fails, or the export fails.
 pub async fn write(source: &dyn Source, folder: &Path, env: &Env) -> Result<Manifest, BackupError> {
     let begun_ms = env.clock.wall_ms();
     prepare(folder)?;
@@ -50,7 +50,7 @@ pub async fn write(source: &dyn Source, folder: &Path, env: &Env) -> Result<Mani
         begun_ms,
         files,
     };
-    // All files have their names durably before the one that says that they are there.
+    // The files' directory entries must be durable before the manifest that lists them.
     sync(folder)?;
     let mut writer = Writer::create(&folder.join(MANIFEST))?;
     writer.add(&manifest)?;

@@ -1,4 +1,4 @@
-//! What holds of a partition's rows after every command: for tests and simulations.
+//! Invariants of a partition's rows after every command, for tests and simulations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ use crate::partition::state::{
 use crate::rows::{Rows, RowsError, Table};
 use crate::typed;
 
-/// What is wrong with the rows of a partition: nothing, unless there is a defect.
+/// Returns the violated invariants; empty unless there is a bug.
 ///
 /// # Errors
 /// When rows cannot be read or decoded.
@@ -41,7 +41,7 @@ pub fn check(rows: &dyn Rows, group: PartitionId) -> Result<Vec<String>, RowsErr
     Ok(check.wrong)
 }
 
-/// What must never go back between two states: counters, time and epoch.
+/// Checks that counters, time and epoch do not decrease between two states.
 ///
 /// # Errors
 /// When rows cannot be read or decoded.
@@ -68,7 +68,8 @@ pub fn check_progress(
     Ok(back.then_some(text).into_iter().collect())
 }
 
-/// What buckets hold in the partitions of a split, as counted and in truth: both must be the same.
+/// Bucket usage over the partitions of a split, from the counters and from a full scan. The two
+/// must be equal.
 ///
 /// # Errors
 /// When rows cannot be read or decoded.
@@ -103,15 +104,15 @@ struct Check<'r> {
     side: Side,
     range: Range,
     stamp: u64,
-    /// What references which striped blob, by row key in `Blobs`.
+    /// The owner of each striped blob, by row key in `Blobs`.
     references: BTreeMap<Vec<u8>, (BlobId, Owner)>,
-    /// Row keys in `Inline` that must be there.
+    /// Expected row keys in `Inline`.
     inline: BTreeSet<Vec<u8>>,
-    /// What rows of `Content` begin with: versions that are there.
+    /// The `Content` key prefixes of existing versions.
     contents: BTreeSet<Vec<u8>>,
-    /// What the buckets hold, counted by looking at everything.
+    /// Bucket usage computed by a full scan.
     usages: BTreeMap<BucketId, Usage>,
-    /// Row keys in `Nulls` that must be there, and their stamps.
+    /// Expected row keys in `Nulls`, with their stamps.
     nulls: BTreeSet<(Vec<u8>, Stamp)>,
     wrong: Vec<String>,
 }
@@ -238,12 +239,12 @@ impl<'r> Check<'r> {
         };
     }
 
-    /// Counts and bytes are exact, and `null` versions are found.
+    /// Usage counters are exact, and the index of `null` versions is correct.
     fn usage(&mut self) -> Result<(), RowsError> {
         let counted: BTreeMap<_, _> = read::usages(self.rows, self.side.group())?
             .into_iter()
             .collect();
-        // Counts of what was given away stay: only sums over partitions count then.
+        // Counters stay with the parent, so after a split only sums over partitions match.
         let right = counted == self.usages || self.range.epoch > Epoch::FIRST;
         let usages = self.usages.clone();
         self.expect(right, || format!("usage {counted:?}, actual {usages:?}"));
@@ -377,8 +378,8 @@ impl<'r> Check<'r> {
         Ok(())
     }
 
-    /// Only versions that are there, or were until lately, have rows in `Content`. Keys of inline
-    /// bytes that may be there for the latter.
+    /// Only existing or recently deleted versions have rows in `Content`. Returns the `Inline` keys
+    /// retained for the latter.
     fn remains(&mut self) -> Result<BTreeSet<Vec<u8>>, RowsError> {
         let (mut inline, mut gone) = (BTreeSet::new(), BTreeSet::new());
         for (key, remains) in self.side::<RetainedVersion>(Kind::Remains)? {
@@ -432,7 +433,7 @@ impl<'r> Check<'r> {
         Ok(())
     }
 
-    /// Every row that is to go has its entry, and every entry its row.
+    /// Expiring rows and expiry entries correspond one to one.
     fn expiry(&mut self) -> Result<(), RowsError> {
         let mut left: BTreeSet<Vec<u8>> = BTreeSet::new();
         let mut until = |key: &[u8], until: GroupTime| left.insert(self.side.expiry(until, key));

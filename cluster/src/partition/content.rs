@@ -1,4 +1,4 @@
-//! The blobs of a record: in the record, or in rows of their own when they are many.
+//! Stores a record's blobs in the record, or in separate rows if there are many.
 
 use enfilade_placement::{BlobId, Stamp};
 
@@ -10,8 +10,8 @@ use crate::partition::state::{self, Owner, RetainedVersion};
 use crate::rows::{Rows, RowsError, Table, Txn};
 use crate::typed;
 
-/// Keeps the blobs of a version: returns what its record holds, and writes rows when that is too
-/// little. A row holds blobs of at most [`CONTENT_IN_RECORD_MAX`] extents together, or one blob.
+/// Stores a version's blobs and returns the record's content field, writing rows if the blobs do
+/// not fit in it. A row holds at most [`CONTENT_IN_RECORD_MAX`] extents, or a single blob.
 pub(super) fn store(txn: &mut Txn<'_>, row: &RowPrefix, stamp: Stamp, blobs: Vec<Blob>) -> Content {
     let weight: usize = blobs.iter().map(Blob::weight).sum();
     if weight <= CONTENT_IN_RECORD_MAX {
@@ -55,7 +55,7 @@ pub(super) fn all(
     Ok(chunks.into_iter().flat_map(|(_, blobs)| blobs).collect())
 }
 
-/// The blobs that a version keeps in rows, from the one that holds byte `offset` on.
+/// Reads a version's blobs from its content rows, starting with the one that contains `offset`.
 pub(super) fn from(
     rows: &dyn Rows,
     row: &RowPrefix,
@@ -97,7 +97,7 @@ pub(super) fn from(
     Ok(found)
 }
 
-/// The blob of a record with this id, whose bytes begin at `offset`.
+/// Finds the record's blob with this id, which starts at `offset`.
 pub(super) fn find(
     rows: &dyn Rows,
     row: &RowPrefix,
@@ -120,7 +120,7 @@ pub(super) fn find(
     Ok(blobs.into_iter().find(|blob| blob.id == id))
 }
 
-/// A blob as what references it holds it.
+/// Loads a blob from the record or part that references it.
 pub(super) fn of_owner(
     rows: &dyn Rows,
     row: &RowPrefix,
@@ -147,8 +147,9 @@ pub(super) fn of_owner(
     }
 }
 
-/// Removes what was kept of a version that is gone, when a row of that kind expires; how many rows
-/// that were. What was given away by a split is the other partition's, which has the same row.
+/// If the expiring row `target` is a retained version, deletes its content and inline rows and
+/// returns their number. Rows transferred by a split are left to the child, which has a copy of
+/// `target`.
 pub(super) fn forget(txn: &mut Txn<'_>, side: Side, target: &[u8]) -> Result<usize, RowsError> {
     let Some((row, stamp)) = Side::remains_of(target) else {
         return Ok(0);

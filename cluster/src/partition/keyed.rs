@@ -1,4 +1,4 @@
-//! The rows of one key, as a command on it sees and changes them.
+//! The rows of one key, as read and modified by a command.
 
 use bytes::Bytes;
 use enfilade_placement::{BucketId, Stamp, VolumeId};
@@ -15,22 +15,22 @@ use crate::typed;
 
 /// The rows of one key.
 pub(super) struct KeyRows<'t, 'a> {
-    /// Where they are read and written.
+    /// The command's transaction.
     pub(super) txn: &'t mut Txn<'a>,
     /// The partition's side rows.
     pub(super) side: Side,
-    /// What all rows of the key begin with.
+    /// The prefix of all rows of the key.
     pub(super) row: RowPrefix,
     /// The settings of its bucket.
     pub(super) settings: Settings,
     /// Partition time.
     pub(super) now: GroupTime,
-    /// What has changed in the bucket's usage; written by [`Keyed::count`].
+    /// The change in the bucket's usage; written by [`KeyRows::count`].
     pub(super) usage: Usage,
 }
 
 impl<'t, 'a> KeyRows<'t, 'a> {
-    /// The rows of a key, unchanged so far.
+    /// Starts an operation on a key.
     pub(super) fn new(
         txn: &'t mut Txn<'a>,
         side: Side,
@@ -48,7 +48,7 @@ impl<'t, 'a> KeyRows<'t, 'a> {
         }
     }
 
-    /// Adds what has changed to the bucket's usage. Last, once.
+    /// Adds the accumulated change to the bucket's usage. Call once, at the end.
     pub(super) fn count(self, bucket: BucketId) -> Result<(), RowsError> {
         if self.usage == Usage::default() {
             return Ok(());
@@ -74,8 +74,8 @@ impl<'t, 'a> KeyRows<'t, 'a> {
         typed::load(self.txn, Table::Versions, &keys::version(&self.row, stamp))
     }
 
-    /// The `null` version among those that are not in `Latest`. There are none of these in a bucket
-    /// that never kept versions.
+    /// The `null` version, if it is in `Versions`. A bucket that was never versioned has none
+    /// there.
     pub(super) fn older_null(&self) -> Result<Option<ObjectRecord>, RowsError> {
         if self.settings.versioning == Versioning::Off {
             return Ok(None);
@@ -93,7 +93,7 @@ impl<'t, 'a> KeyRows<'t, 'a> {
         typed::store(self.txn, Table::Versions, key, record);
     }
 
-    /// Takes the row of such a version away, not its content.
+    /// Removes a row from `Versions`, keeping the version's content.
     fn take_older(&mut self, record: &ObjectRecord) {
         self.tally(record, false, -1);
         if record.null_version {
@@ -103,7 +103,7 @@ impl<'t, 'a> KeyRows<'t, 'a> {
         self.txn.delete(Table::Versions, key);
     }
 
-    /// Notes that a version comes (1) or goes (-1).
+    /// Counts a version as added (1) or removed (-1).
     fn tally(&mut self, record: &ObjectRecord, current: bool, times: i64) {
         let bytes = signed(record.len) * times;
         if record.kind == VersionKind::DeleteMarker {
@@ -117,7 +117,7 @@ impl<'t, 'a> KeyRows<'t, 'a> {
         }
     }
 
-    /// Notes that a part comes (1) or goes (-1).
+    /// Counts a part as added (1) or removed (-1).
     pub(super) fn tally_part(&mut self, part: &PartRecord, times: i64) {
         self.usage.parts += times;
         self.usage.part_bytes += signed(part.blob.len) * times;
@@ -128,7 +128,7 @@ impl<'t, 'a> KeyRows<'t, 'a> {
         state::count(self.txn, self.side, Kind::Stamp).map(Stamp::new)
     }
 
-    /// Makes room for a new current version: an object that stays becomes an older version.
+    /// Makes the current object a noncurrent version.
     pub(super) fn shelve(&mut self, latest: &ObjectRecord) {
         self.tally(latest, true, -1);
         self.txn.delete(Table::Latest, keys::latest(&self.row));
@@ -166,9 +166,9 @@ impl<'t, 'a> KeyRows<'t, 'a> {
         typed::is_empty(self.txn, Table::Versions, &newer)
     }
 
-    /// Makes the newest of the older versions current, when it is an object. Nothing must be
-    /// current, nor anything newer than the version `gone`, which has just been removed: so what
-    /// was removed before it, from the newest on, is not passed over again.
+    /// Makes the newest remaining version current if it is an object. No version may be current or
+    /// newer than the just-deleted `gone`. Seeking from `gone` avoids rescanning the newer rows
+    /// deleted earlier.
     pub(super) fn promote(&mut self, gone: Stamp) -> Result<(), RowsError> {
         let (_, end) = keys::all_of(&self.row);
         let span = (keys::version(&self.row, gone), end);
@@ -182,8 +182,8 @@ impl<'t, 'a> KeyRows<'t, 'a> {
         Ok(())
     }
 
-    /// Ends the references of a version that goes. What a read asks for after it has begun is kept
-    /// for a while: rows of blobs, and inline bytes that do not come with the record.
+    /// Releases a deleted version's blobs. Rows that in-flight reads may still request are retained
+    /// for a while: content rows, and inline data that is not returned with the record.
     fn remove_content(&mut self, record: &ObjectRecord) -> Result<(), RowsError> {
         let blobs = content::all(self.txn, &self.row, record)?;
         let (several, mut inline) = (blobs.len() > 1, Vec::new());
@@ -207,8 +207,7 @@ impl<'t, 'a> KeyRows<'t, 'a> {
         )
     }
 
-    /// Whether a new reference to a blob is refused: because it was condemned, or because it has
-    /// one already (PROTOCOLS 19).
+    /// Refuses a new reference to a blob that is condemned or already referenced (PROTOCOLS 19).
     pub(super) fn refuses(&self, blob: &Blob) -> Result<Option<Refusal>, RowsError> {
         let key = keys::blob(&self.row, blob.id);
         let refusal = match blob.place {
@@ -229,7 +228,7 @@ impl<'t, 'a> KeyRows<'t, 'a> {
         Ok(refusal)
     }
 
-    /// References a blob; the bytes are those of an inline one.
+    /// Adds a reference to a blob. `inline` is its data if the blob is inline.
     pub(super) fn reference(&mut self, blob: &Blob, inline: &Bytes, owner: Owner) {
         let key = keys::blob(&self.row, blob.id);
         match blob.place {
@@ -238,7 +237,7 @@ impl<'t, 'a> KeyRows<'t, 'a> {
         }
     }
 
-    /// References a blob by a record instead of by a part.
+    /// Transfers a blob's reference from a part to a record.
     pub(super) fn hand_over(&mut self, blob: &Blob, owner: Owner) {
         if matches!(blob.place, Place::Striped { .. }) {
             typed::store(
@@ -250,7 +249,7 @@ impl<'t, 'a> KeyRows<'t, 'a> {
         }
     }
 
-    /// Ends the reference to a blob: inline bytes go at once, fragments by the garbage queue.
+    /// Releases a blob. Inline data is deleted immediately; fragments go to the garbage queue.
     pub(super) fn release(&mut self, blob: &Blob) -> Result<(), RowsError> {
         let key = keys::blob(&self.row, blob.id);
         let Place::Striped {
@@ -294,12 +293,12 @@ pub(super) fn older_null(
         .ok_or_else(|| typed::broken(Table::Nulls, &key, "the version does not exist"))
 }
 
-/// Lengths are far below what is lost here.
+/// Saturates, but real lengths are far below the limit.
 fn signed(len: u64) -> i64 {
     i64::try_from(len).unwrap_or(i64::MAX)
 }
 
-/// A bit for each of so many members.
+/// A mask with one bit for each of `width` members.
 const fn all_members(width: usize) -> u128 {
     if width >= 128 {
         u128::MAX

@@ -1,9 +1,9 @@
-//! The keys of a partition's rows. Final format: what is written stays readable.
+//! Row keys of a partition. This is a stable format: existing rows must stay readable.
 //!
 //! Numbers are big endian. `row` is [`crate::api::key::ObjectKey::row_prefix`]; a bucket's `row` is
-//! its id. Rows of keyed tables begin with `row` and name no group, so that a split moves none of
-//! them (PROTOCOLS 5). Rows of [`Table::Side`](crate::rows::Table::Side) begin with the group and a
-//! kind; those that belong to a key have `row` next (or in their value, where noted), so that a
+//! its id. Keys of keyed tables start with `row` and contain no group id, so a split moves none of
+//! them (PROTOCOLS 5). Keys of [`Table::Side`](crate::rows::Table::Side) start with the group and a
+//! kind. Side rows of an object key have `row` next (or in their value, where noted), so that a
 //! split can divide them.
 
 use enfilade_placement::{BlobId, BucketId, PartitionId, RequestId, Stamp, UploadId, VolumeId};
@@ -22,7 +22,7 @@ pub(super) fn null(row: &RowPrefix) -> Vec<u8> {
     row.as_bytes().to_vec()
 }
 
-/// The stamp in what follows `row` in a key of `Versions`.
+/// Decodes the stamp that follows `row` in a key of `Versions`.
 pub(super) fn stamp(rest: &[u8]) -> Option<Stamp> {
     let inverted = u64::from_be_bytes(rest.try_into().ok()?);
     Some(Stamp::new(!inverted))
@@ -81,13 +81,13 @@ pub(super) fn all_of(row: &RowPrefix) -> Span {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub(super) enum Kind {
-    /// Nothing more: the range and its epoch.
+    /// Singleton: the range and its epoch.
     Range = 1,
-    /// Nothing more: partition time, and how far expiry has come.
+    /// Singleton: partition time and the expiry cursor.
     Clock = 2,
-    /// Nothing more: the last stamp given.
+    /// Singleton: the last allocated stamp.
     Stamp = 3,
-    /// Nothing more: the last number given in the garbage queue.
+    /// Singleton: the last allocated garbage sequence number.
     Sequence = 4,
     /// `bucket (8)`: a bucket's settings.
     Bucket = 5,
@@ -97,23 +97,23 @@ pub(super) enum Kind {
     Condemned = 7,
     /// `row, upload (16)`: the result of a completed upload.
     Completed = 8,
-    /// `until (8)`, then the key, from its kind on, of a row of one of the three kinds above, or of
-    /// `Remains`, which goes when partition time has passed `until`. No value.
+    /// `until (8)`, then the key, without the group, of a `Result`, `Condemned`, `Completed` or
+    /// `Remains` row that expires when partition time has passed `until`. No value.
     Expiry = 9,
     /// `volume (8), sequence (8)`: a dead blob; `row` is in the value.
     Garbage = 10,
-    /// `volume (8), member (1)`: below this number the member has acked everything.
+    /// `volume (8), member (1)`: the sequence number up to which the member has acked everything.
     Floor = 11,
     /// `bucket (8)`: its uploads are being aborted. No value.
     Aborting = 12,
-    /// `bucket (8)`: what it holds, counted. At a split these rows stay with the parent: only sums
-    /// over a bucket's partitions count.
+    /// `bucket (8)`: its usage counters. They stay with the parent in a split, so only sums over a
+    /// bucket's partitions are meaningful.
     Usage = 13,
-    /// Nothing more: the last change of the group's replicas that a leader acted on.
+    /// Singleton: the latest membership change that a leader acted on.
     Replicas = 14,
-    /// Nothing more: how far the partition is divided for a split.
+    /// Singleton: the progress of a split.
     Division = 15,
-    /// `row, stamp (8)`: what is kept of a version that is gone, for reads that began before.
+    /// `row, stamp (8)`: a deleted version retained for in-flight reads.
     Remains = 16,
 }
 
@@ -142,7 +142,7 @@ impl Side {
         key
     }
 
-    /// The row of a kind of which there is one.
+    /// The key of a singleton row.
     pub(super) fn single(self, kind: Kind) -> Vec<u8> {
         self.key(kind, &[])
     }
@@ -152,13 +152,13 @@ impl Side {
         starting_with(self.key(kind, &[]))
     }
 
-    /// All rows of a kind whose keys begin with an object's, from one on.
+    /// All rows of a kind keyed by object, starting at `row`.
     pub(super) fn of_kind_from(self, kind: Kind, row: &RowPrefix) -> Span {
         let (_, end) = self.all(kind);
         (self.key(kind, &[row.as_bytes()]), end)
     }
 
-    /// The key that a row of another group has in this one.
+    /// Translates another group's side key to this group.
     pub(super) fn of(self, key: &[u8]) -> Vec<u8> {
         let rest = key.get(4..).unwrap_or_default();
         [&self.0.get().to_be_bytes(), rest].concat()
@@ -184,12 +184,12 @@ impl Side {
         self.key(Kind::Completed, &[row.as_bytes(), &upload.to_bytes()])
     }
 
-    /// What is kept of a version that is gone.
+    /// A deleted version retained for in-flight reads.
     pub(super) fn remains(self, row: &RowPrefix, stamp: Stamp) -> Vec<u8> {
         self.key(Kind::Remains, &[row.as_bytes(), &stamp.get().to_be_bytes()])
     }
 
-    /// The version that a key of [`Kind::Remains`] names; none for another kind.
+    /// Decodes a key of [`Kind::Remains`]; `None` for other kinds.
     pub(super) fn remains_of(key: &[u8]) -> Option<(RowPrefix, Stamp)> {
         let (kind, rest) = key.get(4..)?.split_first()?;
         let (row, stamp) = rest.split_last_chunk::<8>()?;
@@ -200,19 +200,19 @@ impl Side {
         (*kind == Kind::Remains as u8).then(version)
     }
 
-    /// The entry that makes a row go after `until`.
+    /// The entry that expires `target` after `until`.
     pub(super) fn expiry(self, until: GroupTime, target: &[u8]) -> Vec<u8> {
         let target = target.get(4..).unwrap_or_default();
         self.key(Kind::Expiry, &[&until.0.to_be_bytes(), target])
     }
 
-    /// The entries of rows that go when partition time is `now`, of those from `from` on.
+    /// The expiry entries from `from` up to, but excluding, `now`.
     pub(super) fn expired(self, from: GroupTime, now: GroupTime) -> Span {
         let first = self.key(Kind::Expiry, &[&from.0.to_be_bytes()]);
         (first, Some(self.key(Kind::Expiry, &[&now.0.to_be_bytes()])))
     }
 
-    /// The row that an expiry entry names, and its time.
+    /// Decodes an expiry entry into its time and target row key.
     pub(super) fn expiry_target(self, entry: &[u8]) -> Option<(GroupTime, Vec<u8>)> {
         let (until, target) = entry.get(5..)?.split_first_chunk::<8>()?;
         let group = self.0.get().to_be_bytes();
@@ -228,7 +228,7 @@ impl Side {
         self.key(Kind::Garbage, &[&volume, &sequence.to_be_bytes()])
     }
 
-    /// The dead blobs of a volume after a number.
+    /// The dead blobs of a volume with sequence numbers above `floor`.
     pub(super) fn garbage_after(self, volume: VolumeId, floor: u64) -> Span {
         let (_, end) = starting_with(self.key(Kind::Garbage, &[&volume.get().to_be_bytes()]));
         (self.garbage(volume, floor.saturating_add(1)), end)
@@ -241,7 +241,7 @@ impl Side {
         Some((volume, u64::from_be_bytes(sequence.try_into().ok()?)))
     }
 
-    /// Below which number a member has acked everything.
+    /// The sequence number up to which a member has acked everything.
     pub(super) fn floor(self, volume: VolumeId, member: u8) -> Vec<u8> {
         self.key(Kind::Floor, &[&volume.get().to_be_bytes(), &[member]])
     }

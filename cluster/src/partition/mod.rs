@@ -1,8 +1,8 @@
-//! The state machine of a partition: a pure function from rows and a command to rows and an answer.
+//! The partition state machine: a pure function from rows and a command to rows and a reply.
 //!
-//! No clock, no I/O, no lock: everything that decides is in the command or in the rows, so that
-//! every replica comes to the same state. Row keys are in `keys`, what the rows hold in `state` and
-//! [`crate::api::record`], one file each command under `apply`, questions in [`read`].
+//! It uses no clock, I/O or lock. All inputs are in the command or the rows, so every replica
+//! reaches the same state. Row keys are in `keys`, row values in `state` and
+//! [`crate::api::record`], commands under `apply`, one per file, and queries in [`read`].
 
 mod apply;
 #[cfg(any(test, feature = "test-util"))]
@@ -34,28 +34,28 @@ use state::{Clock, Range, Settings};
 /// proposers set [`PartitionEnvelope::deadline`] to the group's time plus this (PROTOCOLS 2).
 pub const DEADLINE_MS: u64 = 10 * 60 * 1000;
 
-/// How long a dead blob waits before members drop it, unless set otherwise, in milliseconds of
-/// partition time: running reads finish in it (PROTOCOLS 20).
+/// Default grace period before members drop a dead blob, in milliseconds of partition time. It lets
+/// in-flight reads finish (PROTOCOLS 20).
 pub const GARBAGE_GRACE_MS: u64 = 10 * 60 * 1000;
 
-/// The longest that anything dead is kept for reads that began before, in milliseconds of partition
-/// time (PROTOCOLS 20).
+/// Maximum retention of deleted data for in-flight reads, in milliseconds of partition time
+/// (PROTOCOLS 20).
 const READS_MAX_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// Applies one command of the log to the rows of `group`.
+/// Applies one command from the log to the rows of `group`.
 ///
-/// A repeat of a request is answered with its first result and changes nothing. A refusal changes
-/// nothing either. [`Refusal::StaleRoute`] and [`Refusal::Expired`] are not kept as results: the
-/// first may be repeated with the same request id.
+/// A retried request returns its first result and changes nothing. A refusal changes nothing
+/// either. [`Refusal::StaleRoute`] and [`Refusal::Expired`] are not stored as results; the former
+/// may be retried with the same request id.
 ///
-/// Ticks, garbage acks, changes of replicas and steps of splits are applied whatever their deadline
-/// and epoch, and are no requests: all but ticks are idempotent, and a leader proposes a tick once.
+/// Ticks, garbage acks, membership changes and split steps ignore deadline and epoch and are not
+/// deduplicated: a leader proposes each tick once, and the others are idempotent.
 ///
 /// [`Refusal::StaleRoute`]: crate::api::command::Refusal::StaleRoute
 /// [`Refusal::Expired`]: crate::api::command::Refusal::Expired
 ///
 /// # Errors
-/// When rows cannot be read or decoded: the replica must stop, and the transaction be thrown away.
+/// When rows cannot be read or decoded. The replica must stop and discard the transaction.
 pub fn apply(
     txn: &mut Txn<'_>,
     group: PartitionId,
@@ -130,14 +130,14 @@ pub fn apply(
     }
 }
 
-/// Whether a write is of a row that goes by itself after a time, or of the entry that has it go.
+/// Whether a write is to a stored request result or an expiry entry.
 pub(crate) fn is_kept_for_a_while(write: &RowWrite) -> bool {
     let kinds = [Kind::Result, Kind::Expiry].map(|kind| kind as u8);
     write.table == Table::Side && write.key.get(4).is_some_and(|kind| kinds.contains(kind))
 }
 
-/// Writes the rows of a new, empty partition: its range, its epoch, time 0. Does nothing when the
-/// partition has them already, so that it may be repeated after a crash.
+/// Writes the initial rows of an empty partition: range, epoch and time 0. Idempotent, so that it
+/// can be repeated after a crash.
 ///
 /// # Errors
 /// When rows cannot be read.

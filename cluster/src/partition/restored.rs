@@ -1,5 +1,5 @@
-//! The rows that a partition is restored with: those of a backup, one after another, brought into
-//! line with the root state, which the backup has of a later moment (PROTOCOLS 9).
+//! Transforms a partition's backup rows to match the root state, which was backed up later
+//! (PROTOCOLS 9).
 
 use std::collections::BTreeMap;
 
@@ -13,14 +13,14 @@ use crate::partition::state::{self, Settings};
 use crate::rows::{RowWrite, Rows, RowsError, Table};
 use crate::typed;
 
-/// Versions that were written after the backup have stamps that are not to be given again
-/// (PROTOCOLS 4): as many as a million writes a second make in half a year.
+/// Stamp increment, so that stamps allocated after the backup are never reused (PROTOCOLS 4): half
+/// a year at a million writes per second.
 const STAMPS: u64 = 1 << 44;
 
-/// What becomes of a row of a partition; none: it is no more.
+/// Transforms a partition row; `None` if it is dropped.
 ///
-/// Keys of buckets that were deleted while the backup was made go. Settings of buckets come from
-/// the root state ([`settings`]), and no split is under way.
+/// Drops the keys of buckets deleted during the backup, and any split in progress. Bucket settings
+/// come from the root state instead ([`settings`]).
 pub(crate) fn row(
     buckets: &BTreeMap<BucketId, Bucket>,
     table: Table,
@@ -50,8 +50,8 @@ pub(crate) fn row(
     Ok(Some(value))
 }
 
-/// The settings of buckets, as the root state has them. What was being changed is taken up by the
-/// root leader, as after any crash (PROTOCOLS 6).
+/// Builds the bucket settings rows from the root state. The root leader resumes unfinished changes,
+/// as after a crash (PROTOCOLS 6).
 pub(crate) fn settings(
     rows: &dyn Rows,
     group: PartitionId,

@@ -1,4 +1,5 @@
-//! What the side rows of a partition and its references hold. Final formats, as the records are.
+//! Values of a partition's side rows and blob references. These are stable formats, like the
+//! records.
 
 use enfilade_placement::{BlobId, Epoch, IntentId, PartitionId, Stamp, UploadId};
 use serde::{Deserialize, Serialize};
@@ -22,12 +23,12 @@ pub(super) struct Range {
 }
 
 impl Range {
-    /// Whether the rows that begin with `row` are in it.
+    /// Whether the range contains the rows with prefix `row`.
     pub(super) fn holds(&self, row: &RowPrefix) -> bool {
         *row >= self.start && self.end.as_ref().is_none_or(|end| row < end)
     }
 
-    /// Whether some rows that begin with `row` can be in it.
+    /// Whether the range may contain any row with prefix `row`.
     pub(super) fn touches(&self, row: &RowPrefix) -> bool {
         let begins = self.end.as_ref().is_none_or(|end| row < end);
         begins
@@ -36,7 +37,7 @@ impl Range {
                 .is_none_or(|after| after.as_slice() > self.start.as_bytes())
     }
 
-    /// A span of rows of a keyed table, cut to this range.
+    /// Clamps a span of a keyed table to this range.
     pub(super) fn cut(&self, (from, to): typed::Span) -> typed::Span {
         let end = self.end.as_ref().map(|end| end.as_bytes().to_vec());
         let to = match (to, end) {
@@ -52,16 +53,16 @@ impl Range {
 pub(super) struct Clock {
     /// The time.
     pub(super) now: GroupTime,
-    /// All rows that were to go before this are gone.
+    /// All rows that expire before this time have been deleted.
     pub(super) expired: GroupTime,
 }
 
 /// The settings of a bucket, as this partition applies them (PROTOCOLS 6).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct Settings {
-    /// Their version.
+    /// The bucket's revision.
     pub(super) revision: u64,
-    /// How versions are kept. Never off again once it was on.
+    /// The versioning mode. Never returns to off.
     pub(super) versioning: Versioning,
     /// Whether writes are refused.
     pub(super) fenced: bool,
@@ -70,33 +71,33 @@ pub(super) struct Settings {
 /// The result of a request (PROTOCOLS 2).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredResult {
-    /// When it goes.
+    /// The expiry time.
     pub(super) until: GroupTime,
-    /// What the first one came to.
+    /// The outcome of the first attempt.
     pub(super) outcome: Outcome,
 }
 
 /// The result of a completed upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CompletedUpload {
-    /// When it goes.
+    /// The expiry time.
     pub(super) until: GroupTime,
-    /// What the completion answered.
+    /// The completion's reply.
     pub(super) reply: KeyReply,
 }
 
 /// A condemned blob (PROTOCOLS 19).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CondemnedBlob {
-    /// When it goes.
+    /// The expiry time.
     pub(super) until: GroupTime,
 }
 
-/// What is kept of a version that is gone, for reads that began before (PROTOCOLS 20): the rows
-/// that say where its blobs are, and the bytes of inline ones.
+/// A deleted version whose content rows and inline data are retained for in-flight reads (PROTOCOLS
+/// 20).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct RetainedVersion {
-    /// When it goes.
+    /// The expiry time.
     pub(super) until: GroupTime,
     /// Its inline blobs.
     pub(super) inline: Vec<BlobId>,
@@ -107,7 +108,7 @@ pub(super) struct RetainedVersion {
 pub(super) struct Garbage {
     /// The blob.
     pub(super) blob: BlobId,
-    /// When it died.
+    /// When it was released.
     pub(super) since: GroupTime,
     /// The members that have yet to drop it, a bit each.
     pub(super) pending: u128,
@@ -115,12 +116,12 @@ pub(super) struct Garbage {
     pub(super) row: RowPrefix,
 }
 
-/// What references a striped blob: exactly one thing does (PROTOCOLS 19).
+/// The single owner of a striped blob (PROTOCOLS 19).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Owner {
     /// A version.
     Record {
-        /// Which.
+        /// The version's stamp.
         stamp: Stamp,
         /// Where the blob's bytes begin in the object.
         offset: u64,
@@ -134,25 +135,25 @@ pub(super) enum Owner {
     },
 }
 
-/// How far a partition is divided for a split (PROTOCOLS 5).
+/// The progress of a split (PROTOCOLS 5).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Division {
     /// The split.
     pub(super) split: IntentId,
-    /// The partition that gets what is from a row on.
+    /// The new partition.
     pub(super) child: PartitionId,
-    /// That row.
+    /// The child's first row key.
     pub(super) at: RowPrefix,
-    /// How far expiry had come when it began: no copy goes before that.
+    /// The expiry cursor when the split started; no copied row expires earlier.
     pub(super) expired: GroupTime,
     /// The key of the last row that was copied; empty: none was.
     pub(super) copied: Vec<u8>,
-    /// Whether all were copied that were there when it began.
+    /// Whether all rows that existed at the start have been copied.
     pub(super) whole: bool,
 }
 
 impl Division {
-    /// The kinds of side rows that follow their keys, in order. All go by themselves.
+    /// The kinds of side rows that move with their object keys, in order. All of them expire.
     pub(super) const KINDS: [Kind; 4] = [
         Kind::Result,
         Kind::Condemned,
@@ -168,12 +169,12 @@ impl Division {
     }
 }
 
-/// How far the partition is divided; none when it is not to be.
+/// The progress of the split in progress, if any.
 pub(super) fn division(rows: &dyn Rows, side: Side) -> Result<Option<Division>, RowsError> {
     typed::load(rows, Table::Side, &side.single(Kind::Division))
 }
 
-/// Writes the copy of a side row that a child gets.
+/// Writes the child's copy of a side row.
 pub(super) fn child_copy(
     txn: &mut Txn<'_>,
     child: PartitionId,
@@ -197,21 +198,21 @@ pub(super) fn clock(rows: &dyn Rows, side: Side) -> Result<Clock, RowsError> {
     Ok(clock.unwrap_or_default())
 }
 
-/// The number that a counter gave last; 0 when it gave none.
+/// A counter's last allocated value; 0 if none.
 pub(super) fn counter(rows: &dyn Rows, side: Side, kind: Kind) -> Result<u64, RowsError> {
     let last = typed::load(rows, Table::Side, &side.single(kind))?;
     Ok(last.unwrap_or_default())
 }
 
-/// Takes the next number of a counter.
+/// Allocates a counter's next value.
 pub(super) fn count(txn: &mut Txn<'_>, side: Side, kind: Kind) -> Result<u64, RowsError> {
     let next = counter(txn, side, kind)? + 1;
     typed::store(txn, Table::Side, side.single(kind), &next);
     Ok(next)
 }
 
-/// Writes a row that goes when partition time has passed `until`; for the child, too, when the
-/// partition is being divided.
+/// Writes a row that expires when partition time has passed `until`. During a split, also writes
+/// the child's copy.
 pub(super) fn store_until<T: Serialize>(
     txn: &mut Txn<'_>,
     side: Side,

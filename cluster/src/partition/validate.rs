@@ -1,4 +1,4 @@
-//! The checks that every request passes before it acts, in their order.
+//! Request validation and deduplication, which precede every operation.
 
 use enfilade_placement::Epoch;
 
@@ -14,7 +14,7 @@ use crate::typed;
 /// How long the result of a request is kept (PROTOCOLS 2), in milliseconds of partition time.
 const RESULTS_KEPT_MS: u64 = 60 * 60 * 1000;
 
-/// A request before the door.
+/// Validates and deduplicates one request.
 pub(super) struct Validator<'e> {
     side: Side,
     envelope: &'e PartitionEnvelope,
@@ -22,7 +22,7 @@ pub(super) struct Validator<'e> {
 }
 
 impl<'e> Validator<'e> {
-    /// A request about the rows that begin with `row`.
+    /// Creates a validator for a request on the rows with prefix `row`.
     pub(super) const fn new(side: Side, envelope: &'e PartitionEnvelope, row: RowPrefix) -> Self {
         Self {
             side,
@@ -31,11 +31,12 @@ impl<'e> Validator<'e> {
         }
     }
 
-    /// Lets a request act once, and keeps what it came to.
+    /// Runs `act` at most once per request and stores its outcome.
     ///
-    /// The order matters. A partition that does not hold the key cannot know whether the request
-    /// was applied: it must not say that it was not. A repeat is answered whatever else holds now.
-    /// Only then the request itself is judged.
+    /// The order of checks matters. The range comes first: a partition that does not own the key
+    /// cannot know whether the request was applied, and must not claim that it was not. Next, a
+    /// retry gets its stored result regardless of the current state. Only then is the request
+    /// itself validated.
     pub(super) fn pass(
         self,
         txn: &mut Txn<'_>,
@@ -55,20 +56,20 @@ impl<'e> Validator<'e> {
         if now > self.envelope.deadline {
             return Ok(Err(Refusal::Expired));
         }
-        // What is about one key needs no more than the key: who knows the range of before a split
-        // goes on here without a new route. What is about a bucket must reach all of it.
+        // A single-key command only needs its key to be in range, so a route from before a split
+        // still works. A bucket command must reach all of the bucket's partitions.
         let of_key = matches!(self.envelope.command, PartitionCommand::Key { .. });
         if !of_key && self.envelope.epoch < epoch {
             return Ok(Err(Refusal::StaleRoute(epoch)));
         }
-        // Writes of its own, so that a refusal leaves none.
+        // A nested transaction, so that a refusal leaves no writes.
         let mut own = Txn::new(txn);
         let outcome = act(&mut own, now)?;
         let writes = own.into_writes();
         if outcome.is_ok() {
             typed::merge(txn, writes);
         }
-        // Never less than up to the deadline, after which a repeat is refused anyway.
+        // Keep the result at least until the deadline, after which a retry is refused anyway.
         let until = GroupTime(now.0.saturating_add(RESULTS_KEPT_MS)).max(self.envelope.deadline);
         let stored = StoredResult {
             until,
@@ -79,8 +80,9 @@ impl<'e> Validator<'e> {
     }
 }
 
-/// Why a command on a key is refused because of its bucket (PROTOCOLS 6). To condemn is no write to
-/// the bucket, and those who do it know nothing of buckets, which may be gone.
+/// Checks a single-key command against its bucket's settings (PROTOCOLS 6). Condemning is exempt:
+/// it is not a write to the bucket, and its senders do not track buckets, which may have been
+/// deleted.
 pub(super) fn refuses(settings: &Settings, revision: u64, op: &KeyOp) -> Option<Refusal> {
     if matches!(op, KeyOp::Condemn { .. }) {
         return None;

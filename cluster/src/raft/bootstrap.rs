@@ -1,8 +1,9 @@
-//! Groups that begin with rows and members: the first partition, and the children of splits
-//! (PROTOCOLS 5); and what keeps two partitions of one process from holding the same keys.
+//! Bootstrap of groups that start with rows and members: the first partition and the children of
+//! splits (PROTOCOLS 5). Also keeps the key ranges of local partitions disjoint.
 //!
-//! The rows of a partition are those of its range, whoever wrote them. So a replica is never given
-//! rows, by a snapshot, that another one here holds: it may be about to split them off itself.
+//! A partition owns all rows in its range, whichever group wrote them. A snapshot must therefore
+//! never install rows that another local replica holds: that replica may be about to split them off
+//! itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -25,7 +26,7 @@ use crate::api::root::Partition;
 use crate::partition;
 use crate::rows::{Table, Txn};
 
-/// A range of keys: from (inclusive) to (exclusive; none: to the end).
+/// A key range: inclusive start, exclusive end (`None`: unbounded).
 pub(crate) type Range = (RowPrefix, Option<RowPrefix>);
 
 fn overlap(a: &Range, b: &Range) -> bool {
@@ -33,7 +34,7 @@ fn overlap(a: &Range, b: &Range) -> bool {
     !before(a, b) && !before(b, a)
 }
 
-/// The range that the rows of a snapshot fill; none for the root group's.
+/// The key range that a snapshot covers; `None` for the root group.
 pub(crate) fn range_of(ranges: &[RowRange]) -> Option<Range> {
     let keyed = |range: &&RowRange| range.table().is_some_and(|one| Table::KEYED.contains(&one));
     let range = ranges.iter().find(keyed)?;
@@ -41,7 +42,7 @@ pub(crate) fn range_of(ranges: &[RowRange]) -> Option<Range> {
     Some((prefix(&range.from), range.to.as_ref().map(prefix)))
 }
 
-/// Ranges whose rows are being replaced by snapshots, each for a partition.
+/// Key ranges reserved for snapshot installation, with the receiving partition.
 #[derive(Debug, Default)]
 pub(super) struct Claims(Mutex<BTreeMap<u64, (PartitionId, Range)>>);
 
@@ -51,7 +52,7 @@ impl Claims {
     }
 }
 
-/// Where a group begins that has one replica.
+/// The initial position of a single-replica group.
 pub(crate) fn lone_birth(replica: EnclosureId, address: &str) -> io::Result<Position> {
     let own = u64::from(replica.get());
     let nodes = BTreeMap::from([(own, BasicNode::new(address))]);
@@ -59,7 +60,7 @@ pub(crate) fn lone_birth(replica: EnclosureId, address: &str) -> io::Result<Posi
     Ok(Position::birth(members.map_err(io::Error::other)?))
 }
 
-/// No other partition is given rows of a range while this is held.
+/// Reserves a key range against other partitions' snapshots until dropped.
 pub(crate) struct Claim {
     claims: Arc<Claims>,
     number: u64,
@@ -72,8 +73,7 @@ impl Drop for Claim {
 }
 
 impl Groups {
-    /// Begins the first partition, with this replica as its only member. Does nothing when it has
-    /// begun.
+    /// Bootstraps the first partition with this replica as its only member. Idempotent.
     ///
     /// # Errors
     /// When the storage fails.
@@ -101,10 +101,10 @@ impl Groups {
         self.hold(group).await
     }
 
-    /// The replica of a group that is here, also of one that has just begun: it is opened then.
+    /// Returns the local replica of a group, opening it if it was just created.
     ///
     /// # Errors
-    /// When the storage fails, or holds what cannot be decoded.
+    /// When the storage fails or holds undecodable data.
     pub(crate) async fn find(&self, group: PartitionId) -> io::Result<Option<Arc<Group>>> {
         if let Some(held) = self.get(group) {
             return Ok(Some(held));
@@ -115,10 +115,10 @@ impl Groups {
         self.open_held(group).await
     }
 
-    /// Opens the replicas of groups that have begun here since they were looked for last.
+    /// Opens the replicas of groups created here since the last call.
     ///
     /// # Errors
-    /// As those of [`Groups::find`].
+    /// As for [`Groups::find`].
     pub(crate) async fn open_born(&self) -> io::Result<()> {
         let mut opened = Ok(());
         for group in self.parts.rows.groups()? {
@@ -129,25 +129,25 @@ impl Groups {
         opened
     }
 
-    /// Whether a group here has begun and nobody has led it yet. Until then the logs of partitions
-    /// are kept as they are: replicas that have yet to apply the split must not be sent rows of
-    /// after it in its stead, or too few would know the child to elect its first leader.
+    /// Whether a new local group has not had a leader yet. Partition logs must not be purged until
+    /// it has: if replicas that have yet to apply the split got a later snapshot instead, too few
+    /// would know the child to elect its first leader.
     pub(crate) fn awaits_leader(&self) -> bool {
         self.all().iter().any(|group| group.is_newborn())
     }
 
-    /// Checks that no other partition here holds keys of a range, or is being given some.
+    /// Checks that no other local partition holds or has claimed keys in a range.
     ///
     /// # Errors
-    /// That one does, or that the storage fails.
+    /// On overlap, or when the storage fails.
     pub(crate) fn check_free(&self, group: PartitionId, range: &Range) -> io::Result<()> {
         free(&self.claims.lock(), &*self.parts.rows, group, range)
     }
 
-    /// Keeps a range for a partition whose rows are about to be replaced.
+    /// Reserves a range for a partition that is about to install a snapshot.
     ///
     /// # Errors
-    /// As those of [`Groups::check_free`].
+    /// As for [`Groups::check_free`].
     pub(crate) fn claim(&self, group: PartitionId, range: Range) -> io::Result<Claim> {
         let mut held = self.claims.lock();
         free(&held, &*self.parts.rows, group, &range)?;
@@ -159,8 +159,8 @@ impl Groups {
 }
 
 impl Group {
-    /// Has this replica stand for election if it may, and a majority would vote for it: asked
-    /// first, so that terms do not climb while others have yet to begin.
+    /// Campaigns if this replica is eligible. A pre-vote keeps terms from climbing while other
+    /// replicas do not exist yet.
     ///
     /// # Errors
     /// When the replica has stopped.
@@ -171,7 +171,7 @@ impl Group {
         stopped(self.raft.trigger().elect(true).await)
     }
 
-    /// Tells the others what is committed, without waiting for the next heartbeat.
+    /// Sends the commit index to the followers without waiting for the next heartbeat.
     ///
     /// # Errors
     /// When the replica has stopped.
@@ -179,7 +179,7 @@ impl Group {
         stopped(self.raft.trigger().heartbeat().await)
     }
 
-    /// Waits until the group has a leader, as far as is known here.
+    /// Waits until this replica knows of a leader.
     pub(crate) async fn until_led(&self) {
         let mut metrics = self.raft.metrics();
         while metrics.borrow_watched().current_leader.is_none() {

@@ -1,10 +1,10 @@
-//! Replicas that were made empty vote only when they have caught up.
+//! Keeps a replica that started empty from voting until it has caught up.
 //!
-//! A replica that has lost its folder comes back as a member that has forgotten what it acked: with
-//! its vote, one that lacks the same could lead, and what was acked would be gone. Nothing tells it
-//! from one that is new. So neither votes nor stands before it holds what its leader knew it to
-//! hold when it was made, and an entry of the leader's own term; a mark that is as durable as its
-//! first rows says so after a restart.
+//! A replica that lost its directory returns as a member that has forgotten what it acknowledged.
+//! Its vote could elect a leader that lacks the same entries, losing acknowledged writes. It is
+//! indistinguishable from a new replica, so neither votes nor campaigns until it holds everything
+//! that the leader believed it held, plus an entry of the leader's own term. A catch-up marker
+//! (`young` in the storage API), as durable as the first rows, preserves this across restarts.
 
 use std::time::Duration;
 
@@ -15,11 +15,11 @@ use parking_lot::Mutex;
 
 use super::types::{LogId, TypeConfig, Vote};
 
-/// For so many heartbeats after the first word of a leader its knowledge of this replica is noted:
-/// acks from before may still have been on their way.
+/// Heartbeat intervals after first contact during which the leader's view of this replica's
+/// progress is sampled: earlier acks may still be in flight.
 const HEARD_HEARTBEATS: u32 = 2;
 
-/// What an append says of how far the replica should be.
+/// The log position that an append request expects the replica to reach.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LeaderProgress {
     vote: Vote,
@@ -35,7 +35,7 @@ impl LeaderProgress {
     }
 }
 
-/// How far the log is, how far it is durable, and how far it is applied.
+/// The last, durable and applied positions of the local log.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LogProgress {
     pub(super) last: Option<LogId>,
@@ -43,17 +43,17 @@ pub(super) struct LogProgress {
     pub(super) applied: u64,
 }
 
-/// What has been heard of one leader.
+/// Observations of one leader.
 #[derive(Debug)]
 struct LeaderWatch {
     vote: Vote,
     since: Duration,
     upto: Option<LogId>,
-    /// What must be durable here, once that is known.
+    /// The entry that must be durable locally, once known.
     goal: Option<LogId>,
 }
 
-/// Whether a replica is young, and what it waits for.
+/// Tracks whether a replica is catching up, and its target.
 #[derive(Debug)]
 pub(super) struct CatchUpTracker(Mutex<State>);
 
@@ -84,18 +84,18 @@ impl CatchUpTracker {
         matches!(*self.0.lock(), State::CatchingUp { .. })
     }
 
-    /// Tells whether it is young, which does not change meanwhile.
+    /// Calls `act` with whether the replica is catching up, holding the lock meanwhile.
     pub(super) fn tell(&self, act: impl FnOnce(bool)) {
         let state = self.0.lock();
         act(matches!(*state, State::CatchingUp { .. }));
     }
 
-    /// It has caught up, and that is durable.
+    /// Marks the replica as durably caught up.
     pub(super) fn grow(&self) {
         *self.0.lock() = State::CaughtUp;
     }
 
-    /// It has lost what it held.
+    /// Restarts the catch-up after data loss.
     pub(super) fn lose(&self) {
         *self.0.lock() = EMPTY;
     }
@@ -115,7 +115,7 @@ impl CatchUpTracker {
         }
     }
 
-    /// Notes an append that was not refused; whether the replica has caught up by now.
+    /// Records an append that was not refused. Returns whether the replica has now caught up.
     pub(super) fn hear(
         &self,
         heard: LeaderProgress,
@@ -143,13 +143,13 @@ impl CatchUpTracker {
         if now.saturating_sub(watch.since) < heartbeat * HEARD_HEARTBEATS {
             return false;
         }
-        // All that was committed in earlier terms is before the first entry of this one.
+        // Everything committed in earlier terms precedes the first entry of this term.
         let own = watch.vote.leader_id.to_committed();
         let last = reached.last.filter(|last| last.leader_id == own);
         if watch.goal.is_none() && last.is_some() {
             watch.goal = last.max(watch.upto);
         }
-        // Also applied: a partition that is split off before that is young itself.
+        // The goal must also be applied: a child split off earlier would itself need to catch up.
         watch.goal.is_some_and(|goal| {
             let stored = reached.last >= Some(goal) && reached.stored >= Some(goal.index);
             stored && reached.applied >= goal.index

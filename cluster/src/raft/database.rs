@@ -1,8 +1,8 @@
-//! The RocksDB of a process, which can be opened again while the process runs.
+//! A process's RocksDB instance, which can be reopened at runtime.
 //!
-//! After a write that failed RocksDB takes no more, and nobody knows what that write left. To open
-//! the files again is what a restart would do, and is proven by every restart: what was acked is
-//! there, and nothing that memory alone held (PROTOCOLS 8, 25).
+//! After a failed write, RocksDB rejects further writes and the effect of that write is unknown.
+//! Reopening takes the same well-tested path as a restart: acknowledged writes survive, and
+//! memory-only state is discarded (PROTOCOLS 8, 25).
 
 use std::io;
 use std::ops::Range;
@@ -21,15 +21,15 @@ use super::store::{
 use crate::rows::RowWrite;
 use crate::settings::StorageSettings;
 
-/// A [`Rocks`] that can be opened again.
+/// A [`Rocks`] that can be reopened.
 pub struct Database {
     folder: PathBuf,
     settings: StorageSettings,
-    /// None: it was closed, and could not be opened again yet.
+    /// `None` after a close, until reopening succeeds.
     rocks: RwLock<Option<Rocks>>,
 }
 
-/// How a database is opened again.
+/// How to reopen a database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reopen {
     /// As at the start of a process.
@@ -40,7 +40,7 @@ pub(crate) enum Reopen {
     Empty,
 }
 
-/// The database, as long as it is used.
+/// Guard that keeps the database from being reopened.
 pub(crate) struct Held<'a>(RwLockReadGuard<'a, Option<Rocks>>);
 
 impl Held<'_> {
@@ -55,10 +55,10 @@ impl Held<'_> {
 }
 
 impl Database {
-    /// Opens the database in a folder, or makes it.
+    /// Opens or creates the database in a directory.
     ///
     /// # Errors
-    /// Those of [`Rocks::open`].
+    /// As for [`Rocks::open`].
     pub fn open(folder: PathBuf, settings: StorageSettings) -> io::Result<Self> {
         let rocks = RwLock::new(Some(Rocks::open(&folder, &settings)?));
         Ok(Self {
@@ -68,33 +68,33 @@ impl Database {
         })
     }
 
-    /// Keeps the database open while it is used. Never waits: tasks call this.
+    /// Keeps the database open until the guard is dropped. Never blocks, since async tasks call it.
     ///
     /// # Errors
-    /// When it is just being opened again.
+    /// While the database is being reopened.
     pub(crate) fn hold(&self) -> io::Result<Held<'_>> {
         let reopening = || io::Error::other("the metadata database is being reopened");
         self.rocks.try_read().map(Held).ok_or_else(reopening)
     }
 
-    /// Has all fail until it is opened again, as after a write that failed. Blocks.
+    /// Makes every operation fail until the next reopen, as after a failed write. Blocks.
     #[cfg(test)]
     pub(crate) fn fail(&self) {
         *self.rocks.write() = None;
     }
 
-    /// Closes the database once nobody uses it, and opens it again. Blocks. What was submitted
-    /// before is done by then, or has failed.
+    /// Waits for all users, then closes and reopens the database. Writes submitted earlier have
+    /// completed or failed by then. Blocks.
     ///
     /// # Errors
-    /// Those of [`Rocks::open`]; it stays closed then, and this can be tried again.
+    /// As for [`Rocks::open`]. The database then stays closed, and the call can be retried.
     pub(crate) fn reopen(&self, how: Reopen) -> io::Result<()> {
         if let Ok(Ok(rocks)) = self.hold().as_ref().map(Held::rocks) {
-            // Whoever waits for tables to be merged would keep it open for long.
+            // A caller waiting for a compaction would hold the database open for a long time.
             rocks.abort_work();
         }
         let mut rocks = self.rocks.write();
-        // Two of one folder cannot be open.
+        // A directory cannot be open twice.
         *rocks = None;
         let scan_bytes = match how {
             Reopen::Normally => integrity::SCAN_AT_START,

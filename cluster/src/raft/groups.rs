@@ -1,4 +1,4 @@
-//! The groups that this process holds replicas of.
+//! The Raft groups of which this process holds replicas.
 
 mod election;
 mod export;
@@ -44,20 +44,20 @@ use self::election::Eligibility;
 use timers::IdleRounds;
 use transfer::Transfer;
 
-/// The partition that a cluster is born with: it covers the whole key space.
+/// The partition created at bootstrap, covering the whole key space.
 pub const FIRST_PARTITION: PartitionId = PartitionId::new(1);
 
-/// The part of the time between two heartbeats that one waits for those of other groups.
+/// A heartbeat waits for those of other groups for the interval divided by this.
 const HEARTBEAT_PARTS: u32 = 8;
 
-/// The part of its lease that a leader trusts: followers count it by clocks of their own. Enough
-/// where the fastest clock gains less than a third on the slowest.
+/// The fraction of its lease that a leader relies on, since followers measure it on their own
+/// clocks. Safe while the fastest clock gains less than a third on the slowest.
 const LEASE_TRUSTED: (u32, u32) = (3, 4);
 
-/// How many times longer the log may get while a replica is brought up to date.
+/// Factor by which the log may grow while a replica catches up.
 const KEPT_FOR_OTHERS: u64 = 8;
 
-/// What groups are made of.
+/// Dependencies and settings shared by all groups.
 pub struct Parts {
     /// The enclosure of this process: the Raft id of its replicas.
     pub replica: EnclosureId,
@@ -65,7 +65,7 @@ pub struct Parts {
     pub logs: Arc<dyn LogStore>,
     /// The rows.
     pub rows: Arc<dyn StateStore>,
-    /// The folder where snapshots are staged; exists.
+    /// An existing directory for staging snapshots.
     pub staging: PathBuf,
     /// The other replicas.
     pub peers: Arc<Peers>,
@@ -80,12 +80,12 @@ pub struct Groups {
     pub(crate) parts: Parts,
     config: Arc<Config>,
     pub(crate) heartbeats: Arc<Heartbeats>,
-    /// Ranges that snapshots fill just now.
+    /// Key ranges reserved by snapshots being installed.
     pub(super) claims: Arc<Claims>,
     groups: RwLock<BTreeMap<PartitionId, Arc<Group>>>,
     /// Serialises opening, so that no group is opened twice.
     opening: tokio::sync::Mutex<()>,
-    /// Replicas that were young when their storage failed: that may not have been written down.
+    /// Replicas that were catching up when the storage failed; their marker may not be durable.
     young: Mutex<BTreeSet<PartitionId>>,
 }
 
@@ -97,17 +97,17 @@ pub struct Group {
     log: GroupLog,
     state: GroupState,
     rows: Arc<dyn StateStore>,
-    /// Whether it may vote, and stand for election.
+    /// Whether it may vote and campaign.
     eligibility: Eligibility,
-    /// Whether a leader has spoken to it since it was opened.
+    /// Whether a leader has contacted it since it was opened.
     heard: AtomicBool,
     rest: IdleRounds,
     transfer: Transfer,
-    /// Locked while a young replica checks that a leader is current.
+    /// Locked while a replica that is catching up checks that a leader is current.
     pub(crate) leader_check: Arc<tokio::sync::Mutex<()>>,
     env: Env,
     heartbeat: Duration,
-    /// How long a leader answers reads by a lease.
+    /// How long a leader serves lease reads.
     trusted_lease: Duration,
 }
 
@@ -119,9 +119,9 @@ fn config(settings: &RaftSettings) -> io::Result<Arc<Config>> {
         election_timeout_max: ms(settings.election_max),
         heartbeat_interval: ms(settings.heartbeat),
         install_snapshot_timeout: ms(settings.rpc).saturating_mul(4),
-        // Entries of 16 KiB and more: a message is also cut by bytes.
+        // Entries can be 16 KiB or more, so messages are also limited by size.
         max_payload_entries: 300,
-        // Taken by `Group::bound_log`.
+        // `Group::bound_log` triggers snapshots.
         snapshot_policy: SnapshotPolicy::Never,
         replication_lag_threshold: settings.snapshot_entries.saturating_mul(2),
         max_in_snapshot_log_to_keep: settings.keep_entries,
@@ -130,11 +130,11 @@ fn config(settings: &RaftSettings) -> io::Result<Arc<Config>> {
             .min(settings.snapshot_entries)
             .min(settings.keep_entries.max(1)),
         enable_pre_vote: Some(true),
-        // Not before it is known whether a replica may (`Standing`).
+        // `Eligibility` enables elections once the replica may campaign.
         enable_elect: false,
-        // A restarted leader may be behind what it had applied: it is elected again first.
+        // A restarted leader may be behind what it had applied, so it must be re-elected.
         enable_leader_restore: Some(false),
-        // A replica that has lost its log is given it again; it does not vote before (`young`).
+        // A replica that lost its log is refilled, and does not vote until then (`catch_up`).
         allow_log_reversion: Some(true),
         ..Config::default()
     };
@@ -142,10 +142,10 @@ fn config(settings: &RaftSettings) -> io::Result<Arc<Config>> {
 }
 
 impl Groups {
-    /// Opens the groups that the storage holds.
+    /// Opens all groups in the storage.
     ///
     /// # Errors
-    /// When the storage fails, or holds what cannot be decoded.
+    /// When the storage fails or holds undecodable data.
     pub async fn open(parts: Parts) -> io::Result<Arc<Self>> {
         snapshot::sweep(&parts.staging)?;
         let held = parts.rows.groups()?;
@@ -179,10 +179,10 @@ impl Groups {
         groups.values().cloned().collect()
     }
 
-    /// The replica of a group; makes an empty one when there is none.
+    /// Returns the local replica of a group, creating an empty one if necessary.
     ///
     /// # Errors
-    /// When the storage fails, or holds what cannot be decoded.
+    /// When the storage fails or holds undecodable data.
     pub async fn hold(&self, group: PartitionId) -> io::Result<Arc<Group>> {
         let _opening = self.opening.lock().await;
         if let Some(held) = self.get(group) {
@@ -192,13 +192,13 @@ impl Groups {
         Ok(self.insert(started))
     }
 
-    /// The replica of a group that the storage holds; none when it holds none.
+    /// Opens a group's replica if the storage holds one.
     pub(super) async fn open_held(&self, group: PartitionId) -> io::Result<Option<Arc<Group>>> {
         let _opening = self.opening.lock().await;
         if let Some(held) = self.get(group) {
             return Ok(Some(held));
         }
-        // It may have left meanwhile.
+        // The replica may have been removed meanwhile.
         if self.parts.rows.position(group)?.is_none() {
             return Ok(None);
         }
@@ -221,7 +221,7 @@ impl Groups {
     async fn start(&self, group: PartitionId) -> io::Result<Group> {
         let parts = &self.parts;
         let rows = Arc::clone(&parts.rows);
-        // First: it may find that the replica has to begin empty.
+        // Must come first: opening may reset the replica to empty.
         let (mut log, state) = self.storage_of(group)?;
         if rows.position(group)?.is_none() {
             rows.set_young(group, true)?;
@@ -245,8 +245,8 @@ impl Groups {
         let raft = Raft::new(replica, config, network, log.clone(), state.clone());
         let raft = raft.await.map_err(io::Error::other)?;
         let alone = raft.voter_ids().eq([replica]);
-        // It may have granted a leader a lease before it restarted: until that has run out it
-        // neither votes for another nor stands itself, or that leader could serve old reads.
+        // The replica may have granted a lease before it restarted. It must not vote for another or
+        // campaign until that expires, or the leaseholder could serve stale reads.
         let leased = voted && !young && !alone;
         let clock = Arc::clone(&parts.env.clock);
         let votes_from = match leased {
@@ -257,7 +257,7 @@ impl Groups {
         if leased {
             tokio::spawn(eligibility.clone().outlast_leases());
         } else if alone && !young {
-            // A log that is not complete may say that it is alone: a young one does not stand.
+            // An incomplete log may wrongly show a single voter, hence the check for `young`.
             let elected = raft.trigger().elect(false).await;
             elected.map_err(io::Error::other)?;
         }
@@ -278,9 +278,9 @@ impl Groups {
         })
     }
 
-    /// Stops the replica of a group that has left it, and removes all that it held but its vote.
-    /// Does the same again after a crash. `has_left` is asked when no replica can be made or come
-    /// back meanwhile; when it says no, nothing is done. Answers what it said.
+    /// Stops a replica that was removed from its group and deletes everything but its vote. Safe to
+    /// repeat after a crash. `has_left` is evaluated while no replica can be created or reopened;
+    /// if it returns false, nothing happens. Returns its result.
     ///
     /// # Errors
     /// When the storage fails.
@@ -307,7 +307,7 @@ impl Groups {
         if let Some(held) = held {
             held.raft.shutdown().await.map_err(io::Error::other)?;
         }
-        // Behind all that was submitted before.
+        // Ordered after all earlier writes.
         log.clear().await?;
         let forgotten = env::spawn_blocking(move || state.forget()).await;
         forgotten.map_err(io::Error::other)??;
@@ -324,7 +324,7 @@ impl Groups {
         Ok((log, state))
     }
 
-    /// Stops all replicas; what was acked is durable already.
+    /// Stops all replicas. Acknowledged writes are already durable.
     pub async fn shutdown(&self) {
         for group in self.all() {
             if let Err(error) = group.raft.shutdown().await {
@@ -337,14 +337,13 @@ impl Groups {
 }
 
 impl Group {
-    /// Begins the group's log with one voter, this replica, which leads at once. Does nothing when
-    /// it has begun.
+    /// Initializes the group with this replica as its only voter and immediate leader. Idempotent.
     ///
     /// # Errors
     /// When the replica has stopped.
     pub(crate) async fn begin(&self, address: &str) -> Result<()> {
         if self.is_blank() {
-            // What it begins it has not forgotten.
+            // The founding replica has nothing to catch up on.
             let grown = self.grow();
             grown.map_err(|error| MetadataError::Unavailable(error.to_string()))?;
         }
@@ -355,17 +354,17 @@ impl Group {
         }
     }
 
-    /// Whether the replica holds nothing, and has heard of nobody.
+    /// Whether the replica has no log entries and no vote.
     pub(crate) fn is_blank(&self) -> bool {
         self.log.reached(0).last.is_none() && !self.log.has_voted()
     }
 
-    /// Whether the group has begun, and nobody has led it yet, as far as is known here.
+    /// Whether the group was created and, as far as this replica knows, has not had a leader yet.
     pub(crate) fn is_newborn(&self) -> bool {
         self.log.is_unwritten()
     }
 
-    /// Takes entries, or the heartbeat, of a leader.
+    /// Handles entries or a heartbeat from a leader.
     ///
     /// # Errors
     /// When the replica has stopped.
@@ -403,10 +402,10 @@ impl Group {
         Ok(answer)
     }
 
-    /// Proposes an encoded command and waits until it is committed and applied here.
+    /// Proposes an encoded command and waits until it is committed and applied locally.
     ///
     /// # Errors
-    /// That this replica does not lead, or that the outcome is unknown.
+    /// When this replica is not the leader, or the outcome is unknown.
     pub async fn propose(&self, bytes: Bytes) -> Result<Reply> {
         match self.raft.client_write(Command { bytes }).await {
             Ok(written) => Ok(written.data),
@@ -428,11 +427,11 @@ impl Group {
         MetadataError::NotLeader { leader }
     }
 
-    /// Waits until reads of this replica's rows see all that was acked before: by the leader's
-    /// lease, or else by asking a majority.
+    /// Waits until local reads observe all previously acknowledged writes, using the leader lease
+    /// or else a quorum round (read index).
     ///
     /// # Errors
-    /// That this replica does not lead, or cannot reach a majority.
+    /// When this replica is not the leader or cannot reach a quorum.
     pub async fn linearize(&self) -> Result<()> {
         let trusted = LinearizerOption::new(Some(self.trusted_lease), false);
         let at_once = trusted.with_wait_timeout(Duration::ZERO);
@@ -452,10 +451,10 @@ impl Group {
             .map_err(|error| MetadataError::Unavailable(error.to_string()))
     }
 
-    /// Runs `act` over the rows as they are now.
+    /// Runs `act` on a snapshot of the current rows.
     ///
     /// # Errors
-    /// Those of `act`.
+    /// When `act` fails or the rows are unavailable.
     pub fn with_rows<R>(&self, act: impl FnOnce(&dyn Rows) -> Result<R>) -> Result<R> {
         let (mut act, mut result) = (Some(act), None);
         let own = self.state.hold();
@@ -472,18 +471,18 @@ impl Group {
         })
     }
 
-    /// Tells of every commit of rows.
+    /// Subscribes to the applied index, which is published after every commit of rows.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.state.applied()
     }
 
-    /// Whether this replica leads, as far as it knows.
+    /// Whether this replica believes that it is the leader.
     pub fn leads(&self) -> bool {
         self.raft.is_leader()
     }
 
-    /// Whether this replica leads, and a majority has said so of late. One that was taken out of
-    /// its group, and was not told, goes on believing that it leads.
+    /// Whether this replica is the leader and a quorum has recently confirmed it. A leader that was
+    /// removed from its group without being told keeps believing that it leads.
     pub(crate) fn is_followed(&self) -> bool {
         let state = self.metrics();
         let mut voters = state.membership_config.membership().voter_ids();
@@ -505,9 +504,9 @@ impl Group {
         self.raft.metrics().borrow_watched().clone()
     }
 
-    /// Takes a position, up to which the log may be purged, when the log has grown far enough.
-    /// While a replica is being brought up to date the log is kept longer, or what comes after the
-    /// rows that it is sent would be purged before it has them, and they would be sent again.
+    /// Takes a snapshot position, up to which the log may be purged, once the log is long enough.
+    /// The log is kept longer while a replica catches up. Otherwise the entries following its
+    /// snapshot would be purged before the transfer ends, forcing another one.
     pub(crate) async fn bound_log(&self, settings: &RaftSettings) {
         let state = self.metrics();
         let index = |position: Option<LogId>| position.map_or(0, |position| position.index);
@@ -524,7 +523,7 @@ impl Group {
         self.purge_log().await;
     }
 
-    /// Has the log purged, but for what replicas that lag a little need.
+    /// Triggers a log purge, keeping the entries that slightly lagging replicas need.
     pub(crate) async fn purge_log(&self) {
         self.log.grown(true);
         if let Err(error) = self.raft.trigger().snapshot().await {
@@ -533,7 +532,7 @@ impl Group {
     }
 }
 
-/// Whether a learner, or a voter that answers, lacks more than stays in the log.
+/// Whether a learner or a responsive voter lags by more entries than a purge keeps.
 fn is_catching_up(state: &RaftMetrics<TypeConfig>, settings: &RaftSettings) -> bool {
     let (Some(replication), Some(heard)) = (&state.replication, &state.heartbeat) else {
         return false;

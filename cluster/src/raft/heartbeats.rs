@@ -1,7 +1,7 @@
-//! Heartbeats of all groups to one process, in one message.
+//! Coalesces the heartbeats of all groups to one process into a single message.
 //!
-//! An idle group costs its leader a message to each follower every heartbeat; a hundred groups, a
-//! hundred. Those that are due within a small part of that time travel together.
+//! Otherwise every idle group would cost one message per follower and interval. Heartbeats due
+//! within a small fraction of the interval are sent together.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,19 +19,19 @@ use crate::wire::{Lane, Peers, open};
 
 /// The heartbeats of one message, each for a group.
 pub(crate) type Beats = Vec<(PartitionId, AppendEntriesRequest<TypeConfig>)>;
-/// Their answers, in the same order; none where the group does not answer.
+/// The responses in request order; `None` where the group did not respond.
 pub(crate) type BeatAnswers = Vec<Option<AppendEntriesResponse<TypeConfig>>>;
 
-/// Heartbeats that wait for one process; more would mean that none are sent.
+/// Queue limit per target process; reached only if nothing is being sent.
 const QUEUE_MAX: usize = 4096;
 
 /// Response header: the follower cannot connect to the sender of the heartbeats.
 pub(crate) const UNREACHABLE: &str = "enfilade-unreachable";
 
-/// When each follower answered last, and whether it reported this process as unreachable.
+/// Time of each follower's last response, and whether it reported this process as unreachable.
 type Reports = Arc<Mutex<BTreeMap<EnclosureId, (Duration, bool)>>>;
 
-/// What becomes of one heartbeat.
+/// The result of one heartbeat.
 pub(crate) type Answer = Result<AppendEntriesResponse<TypeConfig>, Status>;
 
 struct PendingHeartbeat {
@@ -40,10 +40,10 @@ struct PendingHeartbeat {
     answer: oneshot::Sender<Answer>,
 }
 
-/// Gathers heartbeats. Its tasks end when it is dropped.
+/// Batches heartbeats. Its tasks end when it is dropped.
 pub(crate) struct Heartbeats {
     peers: Arc<Peers>,
-    /// How long a heartbeat waits for others: a small part of the time between two.
+    /// The batching window: a small fraction of the heartbeat interval.
     window: Duration,
     env: Env,
     queues: Mutex<BTreeMap<EnclosureId, mpsc::Sender<PendingHeartbeat>>>,
@@ -61,7 +61,7 @@ impl Heartbeats {
         })
     }
 
-    /// The followers that answered within `recent`, and whether each cannot connect to this
+    /// The followers that responded within `recent`, and whether each cannot connect to this
     /// process.
     pub(crate) fn reports(&self, recent: Duration) -> Vec<(EnclosureId, bool)> {
         let now = self.env.clock.now();
@@ -71,7 +71,7 @@ impl Heartbeats {
         reports.map(|(id, (_, failed))| (*id, *failed)).collect()
     }
 
-    /// Sends a heartbeat with others, and waits for its answer.
+    /// Sends a heartbeat in the next batch and waits for its response.
     pub(crate) async fn send(
         &self,
         target: EnclosureId,
@@ -109,7 +109,7 @@ impl Heartbeats {
     }
 }
 
-/// Gathers heartbeats to one process until there can be no more.
+/// Batches heartbeats to one process until the queue closes.
 async fn gather(
     peers: Arc<Peers>,
     target: EnclosureId,
@@ -124,7 +124,7 @@ async fn gather(
         while let Ok(beat) = beats.try_recv() {
             batch.push(beat);
         }
-        // The next ones do not wait for the answer to these.
+        // The next batch does not wait for this response.
         let exchange = exchange(Arc::clone(&peers), target, batch);
         let (clock, reports) = (Arc::clone(&env.clock), Arc::clone(&reports));
         tokio::spawn(async move {
@@ -136,7 +136,7 @@ async fn gather(
     }
 }
 
-/// Sends a batch; whether the follower cannot connect to this process, if it answers.
+/// Sends a batch. If the follower responds, returns whether it cannot connect to this process.
 async fn exchange(
     peers: Arc<Peers>,
     target: EnclosureId,
@@ -165,7 +165,8 @@ async fn exchange(
     }
 }
 
-/// The answers to heartbeats, and whether the follower cannot connect to this process.
+/// Sends heartbeats. Returns the responses, and whether the follower cannot connect to this
+/// process.
 pub(crate) async fn ask(
     peers: &Peers,
     target: EnclosureId,
@@ -173,7 +174,7 @@ pub(crate) async fn ask(
 ) -> Result<(BeatAnswers, bool), Status> {
     let client = peers.client(target, Lane::Heartbeats);
     let mut client = client.map_err(|error| Status::unavailable(error.to_string()))?;
-    // Whoever waits stops waiting by its own time.
+    // Callers apply their own timeouts.
     let envelope = peers.identity().seal(PartitionId::ROOT, beats);
     let answer = client.beats(peers.identity().request(envelope)).await?;
     let unreachable = answer.metadata().contains_key(UNREACHABLE);

@@ -1,4 +1,4 @@
-//! The log of one group, as openraft uses it: a cache of recent entries over a [`LogStore`].
+//! openraft's log storage for one group: a cache of recent entries over a [`LogStore`].
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -33,7 +33,7 @@ struct Shared {
     state: Mutex<State>,
 }
 
-/// What is known without asking the store.
+/// Log state cached in memory.
 struct State {
     vote: Option<Vote>,
     purged: Option<LogId>,
@@ -51,10 +51,10 @@ struct Recent {
 }
 
 impl GroupLog {
-    /// The log of a group, as the store holds it.
+    /// Opens a group's log.
     ///
     /// # Errors
-    /// When the store fails, or holds what cannot be decoded.
+    /// When the store fails or holds undecodable data.
     pub(super) fn open(
         group: PartitionId,
         store: Arc<dyn LogStore>,
@@ -99,7 +99,7 @@ impl GroupLog {
         self.state().vote.is_some()
     }
 
-    /// How far the log is, and how far it is durable; with how far it is applied.
+    /// The last and durable positions of the log, together with `applied`.
     pub(super) fn reached(&self, applied: u64) -> LogProgress {
         let state = self.state();
         LogProgress {
@@ -109,14 +109,14 @@ impl GroupLog {
         }
     }
 
-    /// Whether nothing was ever written but what a group begins behind.
+    /// Whether the log holds nothing beyond the purged bootstrap entry.
     pub(super) fn is_unwritten(&self) -> bool {
         let state = self.state();
         state.last.is_some_and(|last| last.index == 0) && state.purged == state.last
     }
 
-    /// Removes the first entry, if it is the one that a group began with by itself: partitions
-    /// begin behind it, so that whoever joins is sent rows (PROTOCOLS 5).
+    /// Purges the group's initial entry if it is still present. A partition's log starts after it,
+    /// so that a joining replica receives a snapshot (PROTOCOLS 5).
     pub(super) async fn begin_behind_first(&mut self) -> io::Result<()> {
         let purged = self.state().purged.is_some();
         let first = if purged {
@@ -130,7 +130,7 @@ impl GroupLog {
         }
     }
 
-    /// Removes all entries, once all that was submitted before is done.
+    /// Removes all entries, after all earlier writes have completed.
     pub(super) async fn clear(&self) -> io::Result<()> {
         self.write(LogWrite::Truncate(0)).await
     }
@@ -160,7 +160,7 @@ impl GroupLog {
             .map_err(|_| io::Error::other("the log writer has stopped"))?
     }
 
-    /// Entries of a range; those that the cache has lost come from the store.
+    /// Reads a range of entries, from the store if the cache has evicted them.
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let (cached, cached_from) = self.state().cached(from, to);
         let to = cached_from.unwrap_or(to).min(to);
@@ -321,7 +321,7 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
             state.last = state.last.min(last);
         }
         self.write(LogWrite::Truncate(from)).await?;
-        // All appends before are done by now: none can raise this again.
+        // All earlier appends have completed, so none can raise `stored` again.
         let mut state = self.state();
         state.stored = state.stored.min(last.map(|last| last.index));
         Ok(())
@@ -343,7 +343,7 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
     }
 }
 
-/// The bytes that an entry's command takes, for bounds on messages.
+/// The size of an entry's command, for message size limits.
 pub(super) fn command_len(entry: &Entry) -> usize {
     match &entry.payload {
         EntryPayload::Normal(command) => command.bytes.len(),

@@ -1,7 +1,7 @@
 //! Group commit: one thread writes the logs of all groups of a process.
 //!
-//! It takes all writes that wait, puts them into one batch, syncs once, and then tells all of them.
-//! One syncing thread beats many by more than ten times (ext4 shares one journal).
+//! It puts all queued writes into one batch, syncs once, and then runs their callbacks. One syncing
+//! thread is over ten times faster than many, because ext4 shares one journal.
 
 use std::io;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use super::store::{LogWrite, WriteCallback};
 use super::watermark::Watermark;
 use crate::metrics::metrics;
 
-/// A batch is closed when it holds so many bytes: about what a device takes in one go.
+/// Batch size limit: about what a device writes at once.
 const BATCH_BYTES_MAX: usize = 8 << 20;
 
-/// Writes that may wait: openraft hands over few large ones; whoever comes later waits here.
+/// Queue limit, beyond which submitters block. openraft submits few, large writes.
 const QUEUE_MAX: usize = 4096;
 
 struct Submission {
@@ -70,8 +70,8 @@ impl LogWriter {
 impl Drop for LogWriter {
     fn drop(&mut self) {
         self.queue = None;
-        // The callbacks that run there hold no handle of this, but the last of the database may
-        // be dropped by one.
+        // Callbacks hold no handle to the writer, but one may drop the last database handle, which
+        // runs this on the writer thread.
         if let Some(thread) = self
             .thread
             .take()
@@ -86,8 +86,8 @@ struct Writer {
     db: Arc<DB>,
     sync: Option<Arc<Watermark>>,
     submissions: Receiver<Submission>,
-    /// Set by the first failure: nothing is written after it, as what it left is not known
-    /// (PROTOCOLS 25).
+    /// Set by the first failure. Its effect is unknown, so nothing is written after it (PROTOCOLS
+    /// 25).
     failed: Option<String>,
 }
 

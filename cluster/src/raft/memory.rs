@@ -1,4 +1,4 @@
-//! Storage in memory: the twin of [`super::rocks::Rocks`] for tests and simulation.
+//! In-memory counterpart of [`super::rocks::Rocks`], for tests and simulation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,7 +14,7 @@ use super::store::{
 };
 use crate::rows::{MemoryRows, RowWrite, Rows};
 
-/// Logs and rows in memory. Every write is done at once; dropping it loses all.
+/// Logs and rows in memory. Writes complete immediately and are lost on drop.
 #[derive(Default)]
 pub struct MemoryStore {
     state: Mutex<State>,
@@ -31,7 +31,7 @@ struct State {
 }
 
 impl Clone for MemoryStore {
-    /// The same, from now on apart.
+    /// Makes an independent copy.
     fn clone(&self) -> Self {
         let state = Mutex::new(self.state.lock().clone());
         Self { state }

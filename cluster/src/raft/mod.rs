@@ -1,6 +1,6 @@
-//! Raft by openraft, on RocksDB.
+//! Raft replication with openraft, stored in RocksDB.
 //!
-//! The rest of the crate sees groups ([`groups`]): propose a command, read rows linearizably.
+//! The rest of the crate uses [`groups`] to propose commands and to read rows linearizably.
 
 pub(crate) mod bootstrap;
 mod catch_up;

@@ -1,4 +1,4 @@
-//! Raft's messages to other replicas, over gRPC.
+//! Raft transport over gRPC.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,24 +30,24 @@ use super::snapshot::{Export, Part, SnapshotData};
 use super::types::{LogId, Position, TypeConfig, Vote};
 use crate::wire::{APPEND_BYTES_MAX, Envelope, GrpcClient, Lane, Link, Peers, open};
 
-/// The longest that sending a snapshot may stand still.
+/// Timeout for a stalled snapshot transfer.
 const SNAPSHOT_STALL: Duration = Duration::from_secs(30);
 
-/// Makes connections for one group.
+/// Connection factory for one group.
 pub(crate) struct Network {
     pub(crate) group: PartitionId,
     pub(crate) replica: u64,
     pub(crate) peers: Arc<Peers>,
-    /// The longest wait for the answer to one message.
+    /// RPC timeout.
     pub(crate) rpc: Duration,
-    /// Where heartbeats go.
+    /// The shared heartbeat batcher.
     pub(crate) heartbeats: Arc<Heartbeats>,
-    /// What other replicas have acked.
+    /// Entries acknowledged by other replicas.
     pub(crate) acked: Arc<AckedEntries>,
 }
 
-/// The last entry that each replica has acked to this one, and under which vote. Whoever lacks one
-/// before it has lost it.
+/// The last entry that each replica acknowledged to this one, and under which vote. A replica that
+/// lacks an entry up to that one has lost data.
 #[derive(Default)]
 pub(crate) struct AckedEntries(Mutex<BTreeMap<u64, (Vote, LogId)>>);
 
@@ -122,7 +122,7 @@ fn unreachable(text: impl ToString) -> Unreachable<TypeConfig> {
 }
 
 impl Connection {
-    /// The process, whose address is then known.
+    /// Returns the target process, registering its address if none is known.
     fn reach(&self) -> Result<EnclosureId, Unreachable<TypeConfig>> {
         let target = u32::try_from(self.target)
             .map(EnclosureId::new)
@@ -138,7 +138,7 @@ impl Connection {
         self.peers.client(target, self.lane).map_err(unreachable)
     }
 
-    /// A heartbeat goes with those of other groups.
+    /// Sends a heartbeat, batched with those of other groups.
     async fn beat(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
@@ -157,9 +157,10 @@ impl Connection {
         }
     }
 
-    /// Tells a replica that lacks an entry which it has acked to this leader, before it is given
-    /// that again: as a heartbeat does, of which it knows that it names what it has acked. openraft
-    /// begins anew with it at the first conflict, and its heartbeats name nothing then.
+    /// Notifies a replica that it lost an acknowledged entry, before the entry is resent. The
+    /// notice is a heartbeat, because replicas know that heartbeats reference acknowledged entries.
+    /// openraft's own would not do: it resets the replica's progress at the first conflict, after
+    /// which they reference nothing.
     async fn tell_loss(
         &self,
         refused: &AppendEntriesRequest<TypeConfig>,
@@ -176,8 +177,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends one message and waits for its answer, within the time that openraft allows.
-    /// Entries get longer: a heartbeat interval is too little for a large batch and its sync.
+    /// Sends one request and waits for the response within openraft's timeout. Appends get the full
+    /// RPC timeout: a heartbeat interval is too short for a large batch and its sync.
     async fn send<Q, A, F>(
         &self,
         action: RPCTypes,
@@ -210,7 +211,7 @@ impl Connection {
     }
 }
 
-/// Whoever does not answer is given time; another kind of error is a fault of one message.
+/// An unreachable peer triggers backoff; other errors affect only one message.
 fn rpc_error(status: &Status) -> RPCError<TypeConfig> {
     match status.code() {
         Code::Internal | Code::InvalidArgument | Code::OutOfRange => {
@@ -220,7 +221,7 @@ fn rpc_error(status: &Status) -> RPCError<TypeConfig> {
     }
 }
 
-/// Cuts a message to its first entries when they are too many bytes together.
+/// Truncates a request to the size limit. Also returns whether entries were removed.
 fn cut(mut request: AppendEntriesRequest<TypeConfig>) -> (AppendEntriesRequest<TypeConfig>, bool) {
     let mut bytes = 0usize;
     let fits = request.entries.iter().take_while(|entry| {

@@ -1,10 +1,10 @@
-//! One RocksDB for all groups of a process: their logs, their rows, and how far they have come.
+//! One RocksDB instance for the logs, rows and applied positions of all groups of a process.
 //!
 //! Column families: `log` (group and index, big endian -> entry), `raft` (group and kind -> vote,
-//! purge position, state position) and one for each [`Table`]. All share one write-ahead log, so
-//! that what is durable is always a prefix of what was written: the rows that a purge of the log
-//! relies on are durable before the purge is (PROTOCOLS 7). Flushing one column family syncs the
-//! closed write-ahead logs first, which keeps that true for flushed data.
+//! purge position, state position) and one per [`Table`]. They share one write-ahead log, so the
+//! durable state is always a prefix of the writes: the rows that a log purge relies on are durable
+//! before the purge (PROTOCOLS 7). Flushing a column family first syncs the closed write-ahead
+//! logs, which preserves this for flushed data.
 
 pub(super) mod rows;
 pub(super) mod tombstones;
@@ -49,9 +49,9 @@ pub(super) enum RaftRow {
     Vote = 1,
     /// The position of the last purged entry.
     Purged = 2,
-    /// The position of the rows.
+    /// The applied position.
     Position = 3,
-    /// No value: the replica was made empty, and has not caught up since.
+    /// The catch-up marker: the replica started empty and has not caught up. No value.
     Young = 4,
     /// The number of the last synced write; stored once, under the root group.
     SyncedWrites = 5,
@@ -86,15 +86,15 @@ fn lock(dir: &Path) -> io::Result<File> {
 }
 
 impl Rocks {
-    /// Opens the database in a folder, or makes it, after verifying it. The folder stays locked.
+    /// Verifies and opens the database in a directory, or creates it. The directory stays locked.
     ///
     /// # Errors
-    /// When it cannot be opened: another process has it, the device fails, or files are corrupt.
+    /// When another process has it open, the device fails, or files are corrupt.
     pub fn open(dir: &Path, settings: &StorageSettings) -> io::Result<Self> {
         Self::open_scanning(dir, settings, integrity::SCAN_AT_START)
     }
 
-    /// As [`Rocks::open`]; verifies the checksums of so many bytes of rows.
+    /// Like [`Rocks::open`], verifying the checksums of `scan_bytes` of rows.
     pub(super) fn open_scanning(
         dir: &Path,
         settings: &StorageSettings,
@@ -184,14 +184,13 @@ impl Rocks {
 }
 
 impl Rocks {
-    /// Ends all flushes and merges of tables. Nothing but closing the database works after it.
+    /// Cancels all flushes and compactions. Afterwards the database can only be closed.
     pub(super) fn abort_work(&self) {
         self.db.cancel_all_background_work(false);
     }
 
-    /// Gives room back: write-ahead logs go when all that they hold is in tables, and what was
-    /// removed when tables are merged, the smallest first. Takes long, and room for the tables that
-    /// are being merged. Blocks.
+    /// Reclaims space: flushes memtables to release write-ahead logs, then compacts each column
+    /// family, smallest first. Slow, and needs temporary space for the compaction. Blocks.
     ///
     /// # Errors
     /// When the device fails.
@@ -224,8 +223,8 @@ fn family_options(name: &str, cache: &Cache, settings: &StorageSettings) -> Opti
     blocks.set_cache_index_and_filter_blocks(true);
     blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
     blocks.set_format_version(5);
-    // In blocks of their own: the filter of a table with a million small rows is 1.25 MB in one,
-    // more than a shard of the cache keeps, and would be read anew for every look-up.
+    // Partition the filters: for a million small rows, a single filter block is 1.25 MB, more than
+    // a cache shard holds, and would be reread for every lookup.
     blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     blocks.set_partition_filters(true);
     let mut options = Options::default();
@@ -244,7 +243,7 @@ fn family_options(name: &str, cache: &Cache, settings: &StorageSettings) -> Opti
     options.set_block_based_table_factory(&blocks);
     options.set_write_buffer_size(settings.write_buffer);
     options.set_target_file_size_base(settings.table);
-    // The first level takes four of them, so that few are merged at once.
+    // Level 1 holds four files, which keeps compactions small.
     options.set_max_bytes_for_level_base(settings.table.saturating_mul(4));
     options
 }
@@ -381,7 +380,7 @@ impl StateStore for Rocks {
         let table = range.table();
         let table =
             table.ok_or_else(|| io::Error::other("row range refers to an unknown table"))?;
-        // No key of a keyed table begins with as many: bucket ids are counted up from 1.
+        // An upper bound for every keyed table: bucket ids count up from 1.
         let end = range.to.as_deref().unwrap_or(&[0xff; 9]);
         if range.from.as_slice() >= end {
             return Ok(0);
@@ -492,5 +491,5 @@ fn fill(db: &DB, batch: &mut WriteBatch, writes: Vec<RowWrite>) {
     }
 }
 
-/// What a visitor of chunks answers.
+/// Whether a chunk visitor continues.
 pub(super) type Flow = ControlFlow<()>;

@@ -1,11 +1,11 @@
-//! Snapshots: a position, and the group's rows streamed only when a replica needs them
+//! Raft snapshots. A snapshot is only a position; rows are streamed when a replica needs them
 //! (PROTOCOLS 7).
 //!
-//! A sender reads rows from one RocksDB snapshot, in a thread of its own, as fast as the receiver
-//! takes them. A receiver stages them in a file; only when that is complete and synced, it is
-//! renamed to what a restart finds and finishes. So a broken stream changes nothing, and a crash
-//! while rows are replaced is repaired by replacing them again. Where that cannot work either, the
-//! replica is given up, and begins empty as one that lost its folder.
+//! The sender reads from one RocksDB snapshot on a dedicated thread, with backpressure from the
+//! receiver. The receiver stages the rows in a file and, once it is complete and synced, renames it
+//! to the name that a restart resumes from. An aborted stream therefore changes nothing, and an
+//! install interrupted by a crash is repeated. If that cannot succeed either, the replica is reset
+//! to empty, as if it had lost its directory.
 //!
 //! A staged file is a series of frames: length (4 bytes, big endian), CRC-32C (4), an encoded
 //! [`Part`].
@@ -30,16 +30,16 @@ use crate::env;
 use crate::partition;
 use crate::rows::{Row, RowWrite, Rows, Table};
 
-/// Bytes of rows in one part, about.
+/// Approximate size of a part's rows, in bytes.
 const PART_BYTES: usize = 1 << 20;
 
-/// The largest frame that is read: a part, and a row that made it overflow.
+/// Maximum frame size on read: a part plus the row that overflowed it.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
-/// After so many bytes it is looked whether there still is room.
+/// Bytes received between checks of free space.
 const LOOK_BYTES: u64 = 64 << 20;
 
-/// Whether rows of a staged file have room beside it, with a quarter to spare.
+/// Whether the staged rows fit into the free space with 25 % headroom.
 const fn has_room(free: u64, staged: u64) -> bool {
     free >= staged + staged / 4
 }
@@ -47,13 +47,13 @@ const fn has_room(free: u64, staged: u64) -> bool {
 /// A piece of a snapshot, on the wire and in a staged file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Part {
-    /// The first.
+    /// The header.
     Begin {
         /// The vote of the leader that sends it.
         vote: Vote,
-        /// Where the rows are.
+        /// The applied position of the rows.
         position: Position,
-        /// Which ranges the rows fill; whatever else is in them goes.
+        /// The ranges that the snapshot replaces entirely.
         ranges: Vec<RowRange>,
     },
     /// Rows of one range.
@@ -63,43 +63,43 @@ pub(crate) enum Part {
         /// The rows.
         rows: Vec<Row>,
     },
-    /// The last.
+    /// The trailer.
     End {
         /// How many parts there were in all, this one included.
         parts: u64,
     },
 }
 
-/// What openraft carries about as the data of a snapshot.
+/// The snapshot payload passed through openraft.
 pub(crate) enum SnapshotData {
-    /// Only a position is wanted.
+    /// Only a position, without rows.
     Position,
-    /// To be sent.
+    /// An outgoing snapshot.
     Export(Export),
-    /// Received.
+    /// A received snapshot.
     Staged(Staged),
 }
 
-/// Rows and the index of their range; `None` when all have come.
+/// Rows and the index of their range; `None` at the end.
 pub(crate) type Exported = Option<(u32, Vec<Row>)>;
 
-/// Rows on their way to another replica.
+/// An outgoing stream of rows.
 pub(crate) struct Export {
-    /// The ranges that they are of.
+    /// The exported ranges.
     pub ranges: Vec<RowRange>,
-    /// The rows, by index of their range; `None` when all have come.
+    /// The rows, with the index of their range; `None` at the end.
     pub rows: mpsc::Receiver<io::Result<Exported>>,
 }
 
 /// A complete, synced file of a snapshot.
 pub(crate) struct Staged {
     path: PathBuf,
-    /// Keeps the range until it is installed.
+    /// Reserves the key range until the snapshot is installed.
     pub(crate) claim: Option<Claim>,
 }
 
 impl Staged {
-    /// Gives the file the name that a restart looks for: from now on it will be installed.
+    /// Renames the file to the name that a restart looks for, which commits to installing it.
     pub(super) fn persist(&self, dir: &Path, group: PartitionId) -> io::Result<()> {
         fs::rename(&self.path, import_path(dir, group))?;
         File::open(dir)?.sync_all()
@@ -107,7 +107,7 @@ impl Staged {
 }
 
 impl Drop for Staged {
-    /// One that was to be installed has another name by now.
+    /// A persisted file has been renamed and is unaffected.
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.path);
     }
@@ -128,7 +128,7 @@ pub(crate) fn ranges_of(group: PartitionId, rows: &dyn Rows) -> io::Result<Vec<R
     let info = partition::read::info(rows, group).map_err(io::Error::other)?;
     let info = info.ok_or_else(|| io::Error::other("the partition has no range"))?;
     let mut ranges = vec![side(group)];
-    // What was copied for a child belongs to the parent until it is given away.
+    // Rows copied for a child belong to the parent until the split completes.
     let division = partition::read::division(rows, group).map_err(io::Error::other)?;
     ranges.extend(division.map(|(_, child, _)| side(child)));
     let end = info.end.map(|end| end.as_bytes().to_vec());
@@ -156,7 +156,7 @@ pub(super) async fn export(
             &mut |rows, position| {
                 let position = position.map(|p| decode::<Position>(&p)).transpose();
                 let position = position.map_err(io::Error::other)?.unwrap_or_default();
-                // A replica that was made empty has none yet.
+                // An empty replica has no ranges yet.
                 let ranges = match position.applied {
                     Some(_) => ranges_of(group, rows)?,
                     None => Vec::new(),
@@ -193,13 +193,13 @@ pub(crate) struct Staging {
     path: PathBuf,
     file: BufWriter<File>,
     parts: u64,
-    /// Bytes that came, and at how many it is looked next whether there is room.
+    /// Bytes received, and the count at which free space is checked next.
     bytes: u64,
     look_at: u64,
 }
 
 impl Staging {
-    /// Begins a file of its own.
+    /// Creates a new staging file.
     pub(crate) fn begin(dir: &Path, group: PartitionId, nonce: u64) -> io::Result<Self> {
         let path = dir.join(format!("stage-{group}-{nonce:016x}"));
         let file = BufWriter::new(File::create(&path)?);
@@ -212,10 +212,10 @@ impl Staging {
         })
     }
 
-    /// Adds the encoded part that came next.
+    /// Appends the next encoded part.
     ///
     /// # Errors
-    /// Also when the rows would have no room beside the file: a database that fills up stops all
+    /// When the write fails, or the rows would not fit beside the file: a full database stops all
     /// replicas of the process.
     pub(crate) fn add(&mut self, part: &Bytes) -> io::Result<()> {
         self.bytes += part.len() as u64;
@@ -240,7 +240,7 @@ impl Staging {
         Err(io::Error::new(io::ErrorKind::StorageFull, text))
     }
 
-    /// Ends the file, when all parts have come.
+    /// Syncs the file after checking that all parts have arrived.
     pub(crate) fn end(mut self, parts: u64) -> io::Result<Staged> {
         if parts != self.parts {
             let came = self.parts;
@@ -309,7 +309,7 @@ fn import_path(dir: &Path, group: PartitionId) -> PathBuf {
     dir.join(format!("import-{group}"))
 }
 
-/// Removes what broken streams left.
+/// Removes staging files left by aborted streams.
 pub(super) fn sweep(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
@@ -332,34 +332,34 @@ pub(super) fn install(
         .ok_or_else(|| io::Error::other("the staged snapshot file is missing"))
 }
 
-/// Finishes what [`install`] began before a crash or a failure. When the file is damaged, or its
-/// rows have no room, the replica is emptied and young (PROTOCOLS 1): to try for ever would stop
-/// all others of the process, too. Blocks.
+/// Resumes an [`install`] interrupted by a crash or failure. If the file is corrupt or its rows do
+/// not fit, the replica is emptied and must catch up (PROTOCOLS 1): retrying forever would also
+/// stop the process's other replicas. Blocks.
 pub(super) fn resume(dir: &Path, group: PartitionId, store: &dyn StateStore) -> io::Result<()> {
     let error = match finish(dir, group, store) {
         Err(error) if is_hopeless(&error) => error,
         finished => return finished.map(drop),
     };
     tracing::error!(%group, %error, "failed to install a snapshot; resetting the replica to empty");
-    // First, since it makes room; and an empty file leads here again after a crash.
+    // Truncate first: it frees space, and after a crash an empty file leads back here.
     File::create(import_path(dir, group))?.sync_all()?;
     store.set_young(group, true)?;
-    // Side rows come first: where they name no range yet, no others have come.
+    // Side rows are imported first: if they hold no range yet, no other rows were imported.
     let mut ranges = held_ranges(group, store)?;
     ranges.push(side(group));
     store.forget(group, &ranges)?;
     remove_import(dir, group)
 }
 
-/// Whether to import the same file again would fail again.
+/// Whether retrying the import would fail again.
 fn is_hopeless(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidData, StorageFull, UnexpectedEof};
-    // RocksDB says it in words only.
+    // RocksDB reports a full device only in the error text.
     matches!(error.kind(), InvalidData | StorageFull | UnexpectedEof)
         || error.to_string().contains("No space left on device")
 }
 
-/// Durably: a file that came back after a power cut would take the rows back to its time.
+/// Removes the file durably: if it reappeared after a power cut, it would roll the rows back.
 fn remove_import(dir: &Path, group: PartitionId) -> io::Result<()> {
     match fs::remove_file(import_path(dir, group)) {
         Ok(()) => File::open(dir)?.sync_all(),
@@ -368,7 +368,7 @@ fn remove_import(dir: &Path, group: PartitionId) -> io::Result<()> {
     }
 }
 
-/// Imports the file that is to be; none when there is no such file. Blocks.
+/// Imports the persisted snapshot file, if there is one. Blocks.
 pub(super) fn finish(
     dir: &Path,
     group: PartitionId,
@@ -403,7 +403,7 @@ pub(super) fn finish(
         Part::End { .. } => Ok(None),
         Part::Begin { .. } => Err(io::Error::other("malformed snapshot: duplicate header")),
     };
-    // A partition that was split since holds more here than it is sent.
+    // If the partition has been split since, the local range is larger than the snapshot's.
     let mut cleared = held_ranges(group, store)?;
     cleared.extend(ranges);
     store.import(group, &cleared, &mut source, &encode(&position))?;
@@ -411,7 +411,7 @@ pub(super) fn finish(
     Ok(Some(position))
 }
 
-/// Removes all that a replica holds but its vote (PROTOCOLS 5). Blocks.
+/// Deletes all of a replica's state except its vote (PROTOCOLS 5). Blocks.
 pub(super) fn forget(dir: &Path, group: PartitionId, store: &dyn StateStore) -> io::Result<()> {
     remove_import(dir, group)?;
     store.forget(group, &held_ranges(group, store)?)

@@ -1,7 +1,7 @@
-//! Where a partition may be split so that both halves hold about as much.
+//! Finds the key that splits a partition into halves of about equal size.
 //!
-//! A small one is counted. Of a large one the storage knows about how many bytes lie in a range of
-//! rows; the middle is found by halving the range of keys.
+//! A small partition's rows are counted. For a large one, the key range is bisected using the
+//! storage's size estimates.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -14,16 +14,16 @@ use crate::api::key::RowPrefix;
 use crate::partition;
 use crate::rows::{Rows, Table};
 
-/// Rows of a partition with fewer bytes in files are counted: about a million, in a second.
+/// Partitions below this file size are counted exactly: about a million rows, in a second.
 const COUNTED_BYTES: u64 = 64 << 20;
 
-/// The range is halved so often at most: a key has no more bits.
+/// Maximum number of bisection steps: no key has more bits.
 const HALVINGS_MAX: usize = 8 * 1100;
 
-/// The tables in one of which every key has a row, the most telling first.
+/// Every key has a row in one of these tables; the most representative comes first.
 const TOLD_BY: [Table; 3] = [Table::Latest, Table::Versions, Table::Uploads];
 
-/// About how many bytes the keys of a partition take in files: what was written last may not count.
+/// Estimates a partition's size in files. Recent writes may be missing.
 ///
 /// # Errors
 /// When the storage fails.
@@ -37,10 +37,10 @@ pub(crate) fn size(store: &dyn StateStore, range: &Range) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// The range of a partition; none when it is not here.
+/// A partition's key range; `None` if it has no local replica.
 ///
 /// # Errors
-/// When the storage fails, or holds what cannot be decoded.
+/// When the storage fails or holds undecodable data.
 pub(crate) fn range(store: &dyn StateStore, group: PartitionId) -> io::Result<Option<Range>> {
     let mut range = None;
     store.read(&mut |rows| {
@@ -51,10 +51,10 @@ pub(crate) fn range(store: &dyn StateStore, group: PartitionId) -> io::Result<Op
     Ok(range)
 }
 
-/// The first key of the second half of a partition; none when it holds fewer than two. Blocks.
+/// The first key of a partition's second half; `None` if it has fewer than two keys. Blocks.
 ///
 /// # Errors
-/// When the storage fails, or holds what cannot be decoded.
+/// When the storage fails or holds undecodable data.
 pub(crate) fn middle(store: &dyn StateStore, group: PartitionId) -> io::Result<Option<RowPrefix>> {
     let Some(range) = range(store, group)? else {
         return Ok(None);
@@ -80,7 +80,7 @@ fn span(range: &Range) -> (&[u8], Option<&[u8]>) {
     )
 }
 
-/// The row after half of all.
+/// The median row, by counting.
 fn counted(store: &dyn StateStore, table: Table, range: &Range) -> io::Result<Option<Vec<u8>>> {
     let (from, to) = span(range);
     let mut middle = None;
@@ -108,7 +108,7 @@ fn counted(store: &dyn StateStore, table: Table, range: &Range) -> io::Result<Op
     Ok(middle)
 }
 
-/// The first row from where half of all bytes are passed, about.
+/// The first row past about half of the bytes, by bisection.
 fn halved(store: &dyn StateStore, table: Table, range: &Range) -> io::Result<Option<Vec<u8>>> {
     let Some((mut low, mut high)) = ends(store, table, range)? else {
         return Ok(None);
@@ -173,8 +173,7 @@ fn first(
     Ok(first)
 }
 
-/// What lies in the middle between two strings of bytes, as fractions; none when they are as good
-/// as equal.
+/// The midpoint of two byte strings read as fractions; `None` if they are too close.
 fn between(low: &[u8], high: &[u8]) -> Option<Vec<u8>> {
     let len = low.len().max(high.len()) + 1;
     let byte = |bytes: &[u8], index: usize| u16::from(bytes.get(index).copied().unwrap_or(0));
@@ -190,7 +189,7 @@ fn between(low: &[u8], high: &[u8]) -> Option<Vec<u8>> {
         half.push(u8::try_from(whole >> 1).unwrap_or(u8::MAX));
         carry = whole & 1;
     }
-    // No more digits than tell it apart from both.
+    // Keep the shortest prefix that lies strictly between the two.
     let apart = (0..len).find(|index| half[..=*index] > *low && half[..=*index] < *high)?;
     half.truncate(apart + 1);
     Some(half)

@@ -1,4 +1,5 @@
-//! The rows of one group, as openraft uses them: entries in, rows and position in one batch out.
+//! openraft's state machine for one group: applies entries and commits the rows and the applied
+//! position in one batch.
 
 use std::io;
 use std::path::PathBuf;
@@ -24,9 +25,9 @@ use crate::metrics::metrics;
 use crate::rows::{RowsError, Txn};
 use crate::{partition, root};
 
-/// Entries that one commit of rows takes at most.
+/// Maximum number of entries per commit.
 const BATCH_ENTRIES_MAX: usize = 512;
-/// Bytes of commands that one commit of rows takes at most, about.
+/// Approximate maximum of command bytes per commit.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// The rows of one group. Clones share them.
@@ -39,11 +40,11 @@ struct Shared {
     staging: PathBuf,
     position: Mutex<Position>,
     applied: watch::Sender<u64>,
-    /// Whether the rows are the group's. Held by whoever reads or writes them, and alone by whoever
-    /// replaces or removes all of them: who has found out that a read may be answered must not see
-    /// them in between.
+    /// Whether the rows still belong to the group. Readers and writers hold the lock shared;
+    /// replacing or removing all rows holds it exclusively, so that a linearized read never sees an
+    /// intermediate state.
     own: RwLock<bool>,
-    /// Set when an entry or a row could not be decoded: whoever applies it again stops again.
+    /// Set when an entry or row is undecodable, so that applying it again would fail again.
     stuck: AtomicBool,
 }
 
@@ -51,14 +52,14 @@ fn gone() -> io::Error {
     io::Error::other("the replica has left its group")
 }
 
-/// A snapshot of openraft's, with our data.
+/// openraft's snapshot type with this crate's payload.
 type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
 impl GroupState {
-    /// The rows of a group, as the store holds them; finishes what a crash interrupted.
+    /// Opens a group's state, finishing any snapshot install that a crash interrupted.
     ///
     /// # Errors
-    /// When the store fails, or holds what cannot be decoded.
+    /// When the store fails or holds undecodable data.
     pub(super) fn open(
         group: PartitionId,
         store: Arc<dyn StateStore>,
@@ -81,29 +82,29 @@ impl GroupState {
         })))
     }
 
-    /// Keeps the rows from being replaced or removed while it is held. Never waits: tasks call
-    /// this.
+    /// Keeps the rows from being replaced or removed until the guard is dropped. Never blocks,
+    /// since async tasks call it.
     ///
     /// # Errors
-    /// When they were removed, or are just being replaced or removed, which may take long.
+    /// When the rows were removed, or are being replaced or removed, which may take long.
     pub(super) fn hold(&self) -> io::Result<RwLockReadGuard<'_, bool>> {
         let busy = || io::Error::other("the replica's rows are being replaced");
         let own = self.0.own.try_read().ok_or_else(busy)?;
         if *own { Ok(own) } else { Err(gone()) }
     }
 
-    /// Whether the replica has met what it cannot decode.
+    /// Whether the replica has encountered undecodable data.
     pub(super) fn is_stuck(&self) -> bool {
         self.0.stuck.load(Ordering::Relaxed)
     }
 
-    /// Lets nothing be read or written here any more; waits for what is under way. Blocks.
+    /// Waits for in-flight access and rejects all further reads and writes. Blocks.
     pub(super) fn retire(&self) {
         *self.0.own.write() = false;
     }
 
-    /// Removes all that the replica holds but its vote, which has stopped and whose log is idle.
-    /// Blocks.
+    /// Deletes all of the replica's state except its vote. The replica must be stopped and its log
+    /// idle. Blocks.
     pub(super) fn forget(&self) -> io::Result<()> {
         self.retire();
         snapshot::forget(&self.0.staging, self.0.group, &*self.0.store)
@@ -114,7 +115,7 @@ impl GroupState {
         self.position().applied.is_some()
     }
 
-    /// Tells of every commit of rows: the index of the last applied entry.
+    /// Subscribes to the applied index, which is published after every commit of rows.
     pub(super) fn applied(&self) -> watch::Receiver<u64> {
         self.0.applied.subscribe()
     }
@@ -129,7 +130,7 @@ impl GroupState {
         self.0.applied.send_replace(index);
     }
 
-    /// Applies entries and commits what came of them, then answers.
+    /// Applies a batch of entries, commits the writes, then sends the replies.
     fn apply_batch(&self, batch: &mut Batch) -> io::Result<()> {
         let entries = std::mem::take(&mut batch.entries);
         batch.bytes = 0;
@@ -154,7 +155,7 @@ impl GroupState {
             Ok(())
         })?;
         if !born.is_empty() && store.is_young(group)? {
-            // What it acked it may have forgotten: of the child as well.
+            // A parent that is catching up may also have lost the child's acknowledged entries.
             born.iter_mut().for_each(|one| one.young = true);
         }
         store.commit_births(group, writes, &encode(&position), &born)?;
@@ -168,7 +169,7 @@ impl GroupState {
         Ok(())
     }
 
-    /// Notes that a committed entry cannot be applied, and why.
+    /// Logs and records a failure to apply a committed entry.
     fn refuse(&self, entry: &Entry, error: &ApplyError) -> io::Error {
         let (group, index) = (self.0.group, entry.index());
         let why = crate::server::read::report(error);
@@ -196,7 +197,7 @@ impl GroupState {
     }
 }
 
-/// The child of a split, with the members that its parent has.
+/// The child of a split, which inherits its parent's members.
 fn birth(child: PartitionId, parent: &Position) -> ChildGroup {
     let position = Position::birth(parent.membership.membership().clone());
     ChildGroup {
@@ -206,7 +207,7 @@ fn birth(child: PartitionId, parent: &Position) -> ChildGroup {
     }
 }
 
-/// An entry that this replica cannot apply: it stops, and skips nothing (PROTOCOLS 10).
+/// Failure to apply an entry. The replica stops rather than skipping it (PROTOCOLS 10).
 #[derive(Debug, thiserror::Error)]
 enum ApplyError {
     #[error("failed to decode the command")]
@@ -302,7 +303,7 @@ impl RaftStateMachine<TypeConfig> for GroupState {
             }
             let installed =
                 snapshot::install(&shared.staging, shared.group, &*shared.store, &staged);
-            // Half of the rows are nobody's.
+            // After a failed install the rows are incomplete and must not be used.
             *own = installed.is_ok();
             installed
         };
@@ -330,7 +331,7 @@ impl RaftStateMachine<TypeConfig> for GroupState {
 impl RaftSnapshotBuilder<TypeConfig> for GroupState {
     type SnapshotData = SnapshotData;
 
-    /// Only takes the position: the rows are on the drive already.
+    /// Records only the position: the rows are already stored.
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let position = self.position().clone();
         let meta = SnapshotMeta {

@@ -1,7 +1,7 @@
-//! The seams to storage: where log entries and rows are kept.
+//! Storage traits for log entries and rows.
 //!
-//! Each has two implementations, RocksDB and memory; the second is for tests and simulation, and a
-//! conformance suite holds both to the same behaviour.
+//! Each has a RocksDB implementation and an in-memory one for tests and simulation. A conformance
+//! suite checks that they behave alike.
 
 use std::io;
 use std::ops::{ControlFlow, Range};
@@ -11,7 +11,7 @@ use enfilade_placement::PartitionId;
 
 use crate::rows::{Row, RowWrite, Rows, Table};
 
-/// What a write to the log is followed by, once it is durable or has failed.
+/// Called when a log write is durable or has failed.
 pub type WriteCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// The former name of [`WriteCallback`].
@@ -24,22 +24,22 @@ pub enum LogWrite {
     Append(Vec<(u64, Bytes)>),
     /// Removes all entries from this index on.
     Truncate(u64),
-    /// Removes all entries before this index, and keeps the encoded position of the last one.
+    /// Removes all entries before this index, and stores the encoded position of the last one.
     Purge(u64, Bytes),
-    /// Keeps an encoded vote.
+    /// Stores an encoded vote.
     Vote(Bytes),
 }
 
 /// The logs of all groups of a process.
 ///
-/// Writes of one group take effect in the order in which they were submitted; a write is durable,
-/// and so are all before it, when its [`Done`] is called without an error. Reads see what was done.
+/// A group's writes take effect in submission order. When a write's [`WriteCallback`] is called
+/// without an error, it and all earlier writes are durable. Reads observe completed writes.
 pub trait LogStore: Send + Sync + 'static {
     /// Queues a write. `done` is called from any thread.
     fn submit(&self, group: PartitionId, write: LogWrite, done: WriteCallback);
 
-    /// The encoded entries of a range of indices that are there, in order, until `bytes_max` bytes
-    /// are read (at least one).
+    /// Reads the encoded entries in an index range, in order, until `bytes_max` bytes are read.
+    /// Returns at least one entry if any exists.
     ///
     /// # Errors
     /// When the storage fails.
@@ -100,16 +100,16 @@ impl RowRange {
     }
 }
 
-/// What is done with the rows of one moment.
+/// A callback on a point-in-time view of the rows.
 pub type WithRows<'a> = dyn FnMut(&dyn Rows) -> io::Result<()> + 'a;
-/// Is told the rows and the encoded position of one moment, and answers which ranges to export.
+/// Receives a snapshot's rows and encoded position, and returns the ranges to export.
 pub type ExportBegin<'a> = dyn FnMut(&dyn Rows, Option<Bytes>) -> io::Result<Vec<RowRange>> + 'a;
-/// Where exported rows go, in chunks of one range (by index) each.
+/// Receives exported rows in chunks, each with the index of its range.
 pub type RowSink<'a> = dyn FnMut(usize, Vec<Row>) -> ControlFlow<()> + 'a;
-/// Where imported rows come from; none at the end.
+/// Yields the rows to import; `None` at the end.
 pub type RowSource<'a> = dyn FnMut() -> io::Result<Option<Vec<RowWrite>>> + 'a;
 
-/// A group that another one brings forth (PROTOCOLS 5).
+/// A group created by a split of another (PROTOCOLS 5).
 #[derive(Debug, Clone)]
 pub struct ChildGroup {
     /// The group.
@@ -123,12 +123,12 @@ pub struct ChildGroup {
 /// The former name of [`ChildGroup`].
 pub type Born = ChildGroup;
 
-/// The rows of all groups of a process, and how far each group has come.
+/// The rows and applied positions of all groups of a process.
 pub trait StateStore: Send + Sync + 'static {
-    /// Runs `act` over the rows as they are now.
+    /// Runs `act` on a snapshot of the current rows.
     ///
     /// # Errors
-    /// Those of `act`.
+    /// When `act` fails.
     fn read(&self, act: &mut WithRows<'_>) -> io::Result<()>;
 
     /// The encoded position of a group; none when it was never here.
@@ -143,34 +143,34 @@ pub trait StateStore: Send + Sync + 'static {
     /// When the storage fails.
     fn groups(&self) -> io::Result<Vec<PartitionId>>;
 
-    /// Whether the replica of a group was made empty and has not caught up since.
+    /// Whether a group's catch-up marker is set.
     ///
     /// # Errors
     /// When the storage fails.
     fn is_young(&self, group: PartitionId) -> io::Result<bool>;
 
-    /// Notes whether the replica of a group was made empty, or has lost something, and has not
-    /// caught up since. Durable when this returns, when it is young; else before whatever is
-    /// committed later. Blocks.
+    /// Sets or clears a group's catch-up marker: the replica started empty or lost data, and has
+    /// not caught up since. Setting it is durable on return; clearing it is durable before any
+    /// later commit. Blocks.
     ///
     /// # Errors
-    /// When the storage fails: nothing is changed then.
+    /// When the storage fails; nothing is changed.
     fn set_young(&self, group: PartitionId, young: bool) -> io::Result<()>;
 
-    /// Commits writes and the position that they bring the group to, in one batch. Durable with
-    /// the next durable write to the log, in the order of both (PROTOCOLS 7).
+    /// Atomically commits writes and the group's new position. They become durable with the next
+    /// durable log write, in write order (PROTOCOLS 7).
     ///
     /// # Errors
-    /// When the storage fails: nothing is changed then.
+    /// When the storage fails; nothing is changed.
     fn commit(&self, group: PartitionId, writes: Vec<RowWrite>, position: &[u8]) -> io::Result<()> {
         self.commit_births(group, writes, position, &[])
     }
 
-    /// As [`StateStore::commit`], and notes the positions of groups that begin with these writes,
-    /// in the same batch.
+    /// Like [`StateStore::commit`], and stores the positions of newly created groups in the same
+    /// batch.
     ///
     /// # Errors
-    /// When the storage fails: nothing is changed then.
+    /// When the storage fails; nothing is changed.
     fn commit_births(
         &self,
         group: PartitionId,
@@ -179,7 +179,7 @@ pub trait StateStore: Send + Sync + 'static {
         born: &[ChildGroup],
     ) -> io::Result<()>;
 
-    /// About how many bytes the rows of a range take in files; 0 when that is not known.
+    /// Estimates the file size of a range's rows; 0 if unknown.
     ///
     /// # Errors
     /// When the storage fails.
@@ -187,11 +187,11 @@ pub trait StateStore: Send + Sync + 'static {
         Ok(0)
     }
 
-    /// Calls `begin` with the rows and the position of a group at one moment; it answers which
-    /// ranges to export. Then gives those rows to `sink`, in chunks of about `chunk` bytes.
+    /// Takes a snapshot and calls `begin` with its rows and the group's position. Then passes the
+    /// ranges that `begin` returns to `sink`, in chunks of about `chunk` bytes.
     ///
     /// # Errors
-    /// When the storage fails, and those of `begin`.
+    /// When the storage or `begin` fails.
     fn export(
         &self,
         group: PartitionId,
@@ -200,12 +200,12 @@ pub trait StateStore: Send + Sync + 'static {
         sink: &mut RowSink<'_>,
     ) -> io::Result<()>;
 
-    /// Clears ranges, then commits what `source` gives and the position, durably.
+    /// Clears `ranges`, then durably commits the rows from `source` and the position.
     ///
-    /// Not atomic: the caller keeps what it needs to do it again after a crash.
+    /// Not atomic: the caller must be able to repeat it after a crash.
     ///
     /// # Errors
-    /// When the storage fails, and those of `source`.
+    /// When the storage or `source` fails.
     fn import(
         &self,
         group: PartitionId,
@@ -214,10 +214,11 @@ pub trait StateStore: Send + Sync + 'static {
         position: &[u8],
     ) -> io::Result<()>;
 
-    /// Removes rows, position and log of a group in one batch, durably, but keeps its vote: a
-    /// replica that comes back votes in no term twice. All writes to its log must be done.
+    /// Atomically and durably removes a group's rows, position and log. The vote is kept, so that a
+    /// re-added replica never votes twice in a term. All of the group's log writes must have
+    /// completed.
     ///
     /// # Errors
-    /// When the storage fails: nothing is changed then.
+    /// When the storage fails; nothing is changed.
     fn forget(&self, group: PartitionId, ranges: &[RowRange]) -> io::Result<()>;
 }

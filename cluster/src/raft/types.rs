@@ -1,4 +1,4 @@
-//! What openraft is told about our types.
+//! Type configuration for openraft.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::command::Outcome;
 use crate::api::encoding::bytes_field;
 use crate::api::root::RootOutcome;
-// Tokio's too, but in a simulation its dice follow from the seed.
+// Also tokio, but in a simulation its randomness derives from the seed.
 #[cfg(test)]
 use crate::simulation::Runtime;
 
@@ -53,21 +53,21 @@ impl fmt::Display for Command {
     }
 }
 
-/// What applying an entry came to.
+/// The result of applying an entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// Nothing to tell: an entry of Raft's own.
+    /// An internal Raft entry, which has no result.
     None,
-    /// Of a partition's command.
+    /// The result of a partition command.
     Partition(Outcome),
-    /// Of a root command.
+    /// The result of a root command.
     Root(RootOutcome),
 }
 
 /// The members of a group.
 pub type Members = openraft::Membership<u64, BasicNode>;
 
-/// How far a group's rows have come: in the same batch as the rows (PROTOCOLS 7).
+/// A group's applied position, committed in the same batch as its rows (PROTOCOLS 7).
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Position {
     /// The last applied entry.
@@ -77,8 +77,9 @@ pub struct Position {
 }
 
 impl Position {
-    /// Where a partition begins: with rows and members, behind an entry that is in no log. So who
-    /// has nothing of it is sent rows, never a log that would begin with none (PROTOCOLS 5).
+    /// A partition's initial position: after an entry that is in no log. An empty replica therefore
+    /// receives a snapshot, never a log that would be replayed without the initial rows (PROTOCOLS
+    /// 5).
     pub(crate) fn birth(members: Members) -> Self {
         let leader = Vote::new_committed(0, 0).leader_id.to_committed();
         let first = Some(LogId::new(leader, 0));

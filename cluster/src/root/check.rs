@@ -1,4 +1,4 @@
-//! What holds of the root state after every command: for tests and simulations.
+//! Invariants of the root state after every command, for tests and simulations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use crate::root::state::{self, DriveRow, Head, StoredResult};
 use crate::rows::{Rows, RowsError, Table};
 use crate::typed;
 
-/// What is wrong with the root state: nothing, unless there is a defect.
+/// Returns the violated invariants; empty unless there is a bug.
 ///
 /// # Errors
 /// When rows cannot be read or decoded.
@@ -56,7 +56,7 @@ impl Check<'_> {
         }
     }
 
-    /// All rows of a kind; their keys must be those that their values call for.
+    /// Loads all rows of a kind and checks that each key matches its value.
     fn all<T: DeserializeOwned>(
         &mut self,
         kind: Kind,
@@ -151,8 +151,8 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// What members said counts for sealed volumes; ids of retired ones are kept, in as few runs as
-    /// can be, and no volume has one of them.
+    /// Only sealed volumes have empty-member reports. Retired ids are stored in maximal runs that
+    /// contain no existing volume.
     fn retired(&mut self) -> Result<(), RowsError> {
         for key in typed::keys(
             self.rows,
@@ -270,8 +270,8 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// Every intent is for a member of a sealed volume that is where it was when it began, or where
-    /// it was to go, and no drive gets two members of one volume.
+    /// Every intent is for a member of a sealed volume that is on its source or target drive, and
+    /// no drive receives two members of one volume.
     fn intents(&mut self) -> Result<(), RowsError> {
         let key = |one: &Intent| keys::intent(one.volume, one.member);
         let mut targets = BTreeSet::new();
@@ -292,7 +292,7 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// A change is the last of its group, and asks for nothing where something is left over.
+    /// A change is its group's latest, and targets no enclosure with a leftover replica.
     fn replicas(&mut self) -> Result<(), RowsError> {
         let view = read::view(self.rows)?;
         let key = |change: &ReplicaChange| keys::replicas(change.group);
@@ -317,7 +317,7 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// What an operator placed is a replica, or may become one.
+    /// Every pinned replica exists or is part of a change in progress.
     fn placed(&mut self) -> Result<(), RowsError> {
         let view = read::view(self.rows)?;
         for (group, id) in &view.replicas.placed {
@@ -331,7 +331,7 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// A split is of a partition whose range holds its boundary, and whose replicas stay.
+    /// A split's boundary lies inside its partition, whose membership is not changing.
     fn splits(&mut self) -> Result<(), RowsError> {
         let view = read::view(self.rows)?;
         for split in self.all(Kind::Split, |one: &Split| keys::split(one.partition))? {

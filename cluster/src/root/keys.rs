@@ -1,6 +1,6 @@
-//! The keys of the root group's rows. Final format: what is written stays readable.
+//! Row keys of the root group. This is a stable format: existing rows must stay readable.
 //!
-//! Numbers are big endian; every key begins with its kind.
+//! Every key starts with its kind. Numbers are big endian.
 
 use enfilade_placement::{
     BlobId, BucketId, ChainId, DriveId, EnclosureId, PartitionId, RequestId, VolumeId,
@@ -15,9 +15,9 @@ use crate::typed::{Span, starting_with};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub(super) enum Kind {
-    /// Nothing more: what there is one of.
+    /// Singleton: cluster-wide settings and counters.
     Head = 1,
-    /// Nothing more: the group's time, and how far expiry has come.
+    /// Singleton: the group's time and the expiry cursor.
     Clock = 2,
     /// `chain (4)`.
     Chain = 3,
@@ -40,38 +40,38 @@ pub(super) enum Kind {
     Ledger = 11,
     /// `request (16)`: its result.
     Result = 12,
-    /// `until (8), request (16)`: its result goes after that. No value.
+    /// `until (8), request (16)`: expiry index of the results. No value.
     Expiry = 13,
     /// `volume (8), member (1)`: the intent for a shard.
     Intent = 14,
-    /// `0, drive (16)` or `1, enclosure (4)`: it is to be emptied. No value.
+    /// `0, drive (16)` or `1, enclosure (4)`: a drain. No value.
     Drain = 15,
-    /// `enclosure (4)`: until when its `out` is held off.
+    /// `enclosure (4)`: the end time of its maintenance.
     Maintenance = 16,
-    /// As `Drain`: it was removed for good. No value.
+    /// Keyed like `Drain`: a permanent removal. No value.
     Removed = 17,
-    /// `group (4)`: the change of its replicas that is under way.
+    /// `group (4)`: its membership change in progress.
     Replicas = 18,
-    /// `group (4), enclosure (4)`: a replica has left, by which change, and was not cleared yet.
+    /// `group (4), enclosure (4)`: the change that removed a replica that is not yet cleared.
     Leftover = 19,
-    /// `enclosure (4)`: when it went out by itself last.
+    /// `enclosure (4)`: when it was last marked out automatically.
     Out = 20,
-    /// `partition (4)`: its split that is under way.
+    /// `partition (4)`: its split in progress.
     Split = 21,
-    /// `group (4), enclosure (4)`: an operator placed a replica there. No value.
+    /// `group (4), enclosure (4)`: a replica pinned by an operator. No value.
     Placed = 22,
-    /// `volume (8)`: which members of a sealed one hold nothing any more.
+    /// `volume (8)`: the empty members of a sealed volume.
     Emptied = 23,
-    /// `volume (8)`: the last of a run of retired ones; the first is the value.
+    /// `volume (8)`: the last id of a run of retired volumes; the value is the first.
     Retired = 24,
-    /// `volume (8), member (1), drive (16)`: a shard that was found after a restore.
+    /// `volume (8), member (1), drive (16)`: a shard reported after a restore.
     Found = 25,
-    /// `volume (8)`: the volume as the backup had it, before what was found changed it.
+    /// `volume (8)`: the volume as restored, before shard reports changed it.
     Restored = 26,
 }
 
 impl Kind {
-    /// The last one.
+    /// The highest kind.
     pub(super) const LAST: Self = Self::Restored;
 }
 
@@ -82,7 +82,7 @@ fn key(kind: Kind, rest: &[u8]) -> Vec<u8> {
     key
 }
 
-/// The row of a kind of which there is one.
+/// The key of a singleton row.
 pub(super) fn single(kind: Kind) -> Vec<u8> {
     key(kind, &[])
 }
@@ -108,7 +108,7 @@ pub(super) fn volume(id: VolumeId) -> Vec<u8> {
     key(Kind::Volume, &id.get().to_be_bytes())
 }
 
-/// All volumes after one.
+/// All volumes with ids above `id`.
 pub(super) fn volumes_after(id: VolumeId) -> Span {
     let (_, end) = all(Kind::Volume);
     let mut first = volume(id);
@@ -126,7 +126,7 @@ pub(super) fn live_id(key: &[u8]) -> Option<VolumeId> {
     Some(VolumeId::new(u64::from_be_bytes(id)))
 }
 
-/// Which members of a volume hold nothing any more.
+/// The empty members of a volume.
 pub(super) fn emptied(id: VolumeId) -> Vec<u8> {
     key(Kind::Emptied, &id.get().to_be_bytes())
 }
@@ -136,7 +136,7 @@ pub(super) fn retired(last: VolumeId) -> Vec<u8> {
     key(Kind::Retired, &last.get().to_be_bytes())
 }
 
-/// The runs of retired volumes that end with this one or a later one.
+/// The runs of retired volumes that end at or after `id`.
 pub(super) fn retired_from(id: VolumeId) -> Span {
     let (_, end) = all(Kind::Retired);
     (retired(id), end)
@@ -199,18 +199,18 @@ pub(super) fn intents_of_volume(volume: VolumeId) -> Span {
     starting_with(key(Kind::Intent, &volume.get().to_be_bytes()))
 }
 
-/// A shard that a drive was found to hold.
+/// A shard reported by a drive after a restore.
 pub(super) fn found(volume: VolumeId, member: u8, drive: DriveId) -> Vec<u8> {
     let shard = shard_bytes(volume, member);
     key(Kind::Found, &[&shard[..], &drive.to_bytes()].concat())
 }
 
-/// All shards of a volume that were found.
+/// All reported shards of a volume.
 pub(super) fn found_of_volume(volume: VolumeId) -> Span {
     starting_with(key(Kind::Found, &volume.get().to_be_bytes()))
 }
 
-/// What a key of [`Kind::Found`] names.
+/// Decodes a key of [`Kind::Found`].
 pub(super) fn found_parts(key: &[u8]) -> Option<(VolumeId, u8, DriveId)> {
     let (volume, rest) = key.get(1..)?.split_first_chunk::<8>()?;
     let (member, drive) = rest.split_first()?;
@@ -218,27 +218,27 @@ pub(super) fn found_parts(key: &[u8]) -> Option<(VolumeId, u8, DriveId)> {
     Some((volume, *member, DriveId::from_bytes(drive.try_into().ok()?)))
 }
 
-/// A volume as a backup had it.
+/// A volume as restored from a backup.
 pub(super) fn restored(volume: VolumeId) -> Vec<u8> {
     key(Kind::Restored, &volume.get().to_be_bytes())
 }
 
-/// What is to be emptied.
+/// A drain.
 pub(super) fn drain(subject: Subject) -> Vec<u8> {
     key(Kind::Drain, &subject_bytes(subject))
 }
 
-/// What was removed for good.
+/// A permanent removal.
 pub(super) fn removed(subject: Subject) -> Vec<u8> {
     key(Kind::Removed, &subject_bytes(subject))
 }
 
-/// Until when an enclosure's `out` is held off.
+/// The end time of an enclosure's maintenance.
 pub(super) fn maintenance(id: EnclosureId) -> Vec<u8> {
     key(Kind::Maintenance, &id.get().to_be_bytes())
 }
 
-/// When an enclosure went out by itself last.
+/// When an enclosure was last marked out automatically.
 pub(super) fn out(id: EnclosureId) -> Vec<u8> {
     key(Kind::Out, &id.get().to_be_bytes())
 }
@@ -264,7 +264,7 @@ fn subject_bytes(subject: Subject) -> Vec<u8> {
     rest
 }
 
-/// What a key of [`Kind::Drain`] names.
+/// Decodes a key of [`Kind::Drain`].
 pub(super) fn drained(key: &[u8]) -> Option<Subject> {
     let (kind, id) = key.get(1..)?.split_first()?;
     match kind {
@@ -296,12 +296,12 @@ pub(super) fn leftover(group: PartitionId, enclosure: EnclosureId) -> Vec<u8> {
     key(Kind::Leftover, &replica_bytes(group, enclosure))
 }
 
-/// A replica that an operator placed.
+/// A replica pinned by an operator.
 pub(super) fn placed(group: PartitionId, enclosure: EnclosureId) -> Vec<u8> {
     key(Kind::Placed, &replica_bytes(group, enclosure))
 }
 
-/// What a key of [`Kind::Leftover`] or [`Kind::Placed`] names.
+/// Decodes a key of [`Kind::Leftover`] or [`Kind::Placed`].
 pub(super) fn replica_of(key: &[u8]) -> Option<(PartitionId, EnclosureId)> {
     let (group, enclosure) = key.get(1..)?.split_first_chunk::<4>()?;
     let group = PartitionId::new(u32::from_be_bytes(*group));
@@ -319,7 +319,7 @@ pub(super) fn expiry(until: GroupTime, request: RequestId) -> Vec<u8> {
     key(Kind::Expiry, &rest)
 }
 
-/// The entries of results that go when the time is `now`, of those from `from` on.
+/// The expiry entries from `from` up to, but excluding, `now`.
 pub(super) fn expired(from: GroupTime, now: GroupTime) -> Span {
     let first = key(Kind::Expiry, &from.0.to_be_bytes());
     (first, Some(key(Kind::Expiry, &now.0.to_be_bytes())))

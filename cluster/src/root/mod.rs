@@ -1,7 +1,7 @@
-//! The state machine of the root group: topology, volumes, buckets, the table of partitions.
+//! The root group's state machine: topology, volumes, buckets and the partition table.
 //!
-//! Pure, like that of a partition. One file each command under `apply`, row keys in `keys`,
-//! questions in [`read`].
+//! Pure, like the partition state machine. Commands are under `apply`, one per file; row keys are
+//! in `keys` and queries in [`read`].
 
 mod apply;
 #[cfg(any(test, feature = "test-util"))]
@@ -31,15 +31,15 @@ pub const DEADLINE_MS: u64 = 10 * 60 * 1000;
 /// How long the result of a request is kept, in milliseconds of the group's time (PROTOCOLS 2).
 const RESULTS_KEPT_MS: u64 = 60 * 60 * 1000;
 
-/// Applies one command of the log.
+/// Applies one command from the log.
 ///
-/// A repeat of a request is answered with its first result and changes nothing. A refusal changes
-/// nothing either; [`RootRefusal::NotBorn`] and [`RootRefusal::Expired`] are not kept as results.
-/// Ticks are no requests: a leader proposes each once. The revision grows with every change of what
-/// [`read`] shows except the time, and only then.
+/// A retried request returns its first result and changes nothing. A refusal changes nothing
+/// either; [`RootRefusal::NotBorn`] and [`RootRefusal::Expired`] are not stored as results. Ticks
+/// are not deduplicated: a leader proposes each once. The revision increases exactly when something
+/// visible through [`read`], other than the time, changes.
 ///
 /// # Errors
-/// When rows cannot be read or decoded: the replica must stop, and the transaction be thrown away.
+/// When rows cannot be read or decoded. The replica must stop and discard the transaction.
 pub fn apply(txn: &mut Txn<'_>, envelope: &RootEnvelope) -> Result<RootOutcome, RowsError> {
     if let RootCommand::Tick { elapsed_ms } = &envelope.command {
         return apply::tick::apply(txn, *elapsed_ms);
@@ -52,7 +52,7 @@ pub fn apply(txn: &mut Txn<'_>, envelope: &RootEnvelope) -> Result<RootOutcome, 
     if now > envelope.deadline {
         return Ok(Err(RootRefusal::Expired));
     }
-    // Writes of its own, so that a refusal leaves none.
+    // A nested transaction, so that a refusal leaves no writes.
     let mut own = Txn::new(txn);
     let outcome = match act(&mut own, envelope) {
         Ok(reply) => Ok(reply),
@@ -65,7 +65,7 @@ pub fn apply(txn: &mut Txn<'_>, envelope: &RootEnvelope) -> Result<RootOutcome, 
         Err(RootRefusal::NotBorn) => return Ok(outcome),
         Err(_) => {}
     }
-    // Never less than up to the deadline, after which a repeat is refused anyway.
+    // Keep the result at least until the deadline, after which a retry is refused anyway.
     let until = GroupTime(now.0.saturating_add(RESULTS_KEPT_MS)).max(envelope.deadline);
     let stored = StoredResult {
         until,

@@ -1,4 +1,4 @@
-//! Questions to the root state: pure reads of its rows.
+//! Read-only queries on the root state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ use crate::root::state::{self, DriveRow, FoundShardRow, Head};
 use crate::rows::{Rows, RowsError, Table};
 use crate::typed;
 
-/// The whole view, without sealed and retired volumes. Revision 0 before the cluster is born.
+/// The full view, without sealed and retired volumes. Its revision is 0 before bootstrap.
 ///
 /// # Errors
 /// When rows cannot be read or decoded.
@@ -85,7 +85,7 @@ fn replicas(rows: &dyn Rows, head: Head) -> Result<Replicas, RowsError> {
     })
 }
 
-/// Times of enclosures.
+/// Loads a per-enclosure timestamp.
 fn times(rows: &dyn Rows, kind: Kind) -> Result<BTreeMap<EnclosureId, GroupTime>, RowsError> {
     let span = keys::all(kind);
     let found = typed::collect::<GroupTime>(rows, Table::Root, &span, usize::MAX)?;
@@ -122,7 +122,7 @@ pub(super) fn topology(rows: &dyn Rows) -> Result<Topology, RowsError> {
     })
 }
 
-/// The revision alone; 0 before the cluster is born.
+/// The revision alone; 0 before bootstrap.
 ///
 /// # Errors
 /// When rows cannot be read or decoded.
@@ -138,8 +138,8 @@ pub fn time(rows: &dyn Rows) -> Result<GroupTime, RowsError> {
     Ok(state::clock(rows)?.now)
 }
 
-/// Volumes by id, in any state, also [what is left of retired ones](Volume::retired); those that
-/// never were are left out.
+/// Volumes by id, in any state, including [placeholders for retired ones](Volume::retired). Ids
+/// that never existed are omitted.
 ///
 /// # Errors
 /// When rows cannot be read or decoded.

@@ -1,8 +1,8 @@
-//! The root state that a cluster is restored with: made of the rows of a backup, one after another,
-//! and of what the partitions in the backup say of themselves (PROTOCOLS 9).
+//! Builds the root state of a restored cluster from a stream of backup rows and the ranges recorded
+//! by the backed-up partitions (PROTOCOLS 9).
 //!
-//! Nobody knows what was given out after the backup: so every counter is raised by more than can
-//! have been. What was under way is not any more: moves, splits, changes of replicas.
+//! The ids allocated after the backup are unknown, so every counter skips more than could have been
+//! used. Moves, splits and membership changes in progress are discarded.
 
 use std::collections::BTreeMap;
 
@@ -20,25 +20,25 @@ use crate::root::state::{DriveRow, Head};
 use crate::rows::{RowWrite, RowsError, Table};
 use crate::typed;
 
-/// Volumes change their members and states some times, not a million.
+/// Epoch increment: far more than a volume's member and state changes.
 pub(super) const EPOCHS: u64 = 1 << 20;
-/// Volumes, buckets and intents: a thousand a second for weeks.
+/// Increment for volume, bucket and intent ids: a thousand per second for weeks.
 const IDS: u64 = 1 << 32;
-/// Enclosures and partitions: people see their ids.
+/// Increment for enclosure and partition ids: small, because operators see them.
 const FEW_IDS: u32 = 1000;
 
-/// The life that begins.
+/// Parameters of the restored cluster's incarnation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct NewIncarnation {
-    /// Its number: above all that there were.
+    /// Higher than all earlier incarnations.
     pub(crate) incarnation: Incarnation,
-    /// The enclosure that has the only replica of every group, to begin with.
+    /// The enclosure that initially holds the only replica of every group.
     pub(crate) replica: EnclosureId,
-    /// When the backup was begun, in milliseconds of Unix time.
+    /// Start of the backup, in milliseconds of Unix time.
     pub(crate) backup_ms: u64,
 }
 
-/// A partition as its rows in the backup have it.
+/// A partition as recorded by its own rows in the backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RestoredPartition {
     pub(crate) id: PartitionId,
@@ -47,27 +47,27 @@ pub(crate) struct RestoredPartition {
     pub(crate) end: Option<RowPrefix>,
 }
 
-/// Why rows make no root state.
+/// Why a backup's rows do not form a valid root state.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RestoreError {
     /// A row cannot be decoded.
     #[error(transparent)]
     Rows(#[from] RowsError),
-    /// There is a kind of row that this program does not know.
+    /// A row kind is unknown to this binary.
     #[error("the root state has rows of unknown kind {0}, written by a newer release")]
     Newer(u8),
-    /// It is not the state of a cluster.
+    /// The head row is missing.
     #[error("the backup contains no cluster state")]
     Empty,
-    /// Metadata cannot be where it was told to be.
+    /// The target enclosure is not in the backup.
     #[error("enclosure {0} is not in the backup: restore the metadata to an enclosure that is")]
     NoEnclosure(EnclosureId),
-    /// Some keys have no partition, or two.
+    /// The partition ranges have a gap or an overlap.
     #[error("the backup's partition ranges have a gap or overlap at {0:?}")]
     Ranges(RowPrefix),
 }
 
-/// A root state on its way from a backup.
+/// Transforms a backup's root rows into the restored state.
 pub(crate) struct RootRestorer {
     life: NewIncarnation,
     head: Option<Head>,
@@ -92,7 +92,7 @@ impl RootRestorer {
         &self.buckets
     }
 
-    /// What becomes of a row; none: it is no more, or comes at the end.
+    /// Transforms a row. `None` if it is dropped, or written later by [`Self::end`].
     pub(crate) fn row(
         &mut self,
         key: &[u8],
@@ -143,7 +143,7 @@ impl RootRestorer {
         Ok(Some(value))
     }
 
-    /// Nobody writes to a volume any more: nodes refuse whoever lives in another incarnation.
+    /// Seals a volume. No writer remains, since nodes refuse requests from other incarnations.
     fn volume(&mut self, mut volume: Volume) -> Volume {
         volume.epoch = Epoch::new(volume.epoch.get().saturating_add(EPOCHS));
         if volume.state != VolumeState::Retired {
@@ -153,7 +153,7 @@ impl RootRestorer {
         volume
     }
 
-    /// The rows that follow from all others.
+    /// Returns the rows derived from all others: the head and the partitions.
     pub(crate) fn end(
         self,
         partitions: &[RestoredPartition],
@@ -206,7 +206,7 @@ fn write(key: Vec<u8>, value: Vec<u8>) -> RowWrite {
     }
 }
 
-/// The partitions, in order, have all keys, each once.
+/// Checks that the partitions, in order, cover every key exactly once.
 fn check_ranges(partitions: &[RestoredPartition]) -> Result<(), RestoreError> {
     let mut at = Some(RowPrefix::default());
     for one in partitions {

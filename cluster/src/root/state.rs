@@ -1,4 +1,4 @@
-//! What the rows of the root group hold, and the state as a command sees and changes it.
+//! Row values of the root group, and the state that commands read and modify.
 
 use enfilade_placement::{
     ClusterId, Drive, DriveId, DriveState, Enclosure, EnclosureId, EnclosureState, Epoch,
@@ -17,10 +17,10 @@ use crate::root::keys::{self, Kind};
 use crate::rows::{Rows, RowsError, Table, Txn};
 use crate::typed;
 
-/// What there is one of. Final format, as the rows of all kinds are.
+/// The singleton row of cluster-wide settings and counters. A stable format, like all rows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Head {
-    /// Grows with every change.
+    /// Increases with every change.
     pub(super) revision: u64,
     /// The cluster.
     pub(super) cluster: ClusterId,
@@ -40,51 +40,51 @@ pub(super) struct Head {
     pub(super) sealed_volumes: u64,
     /// How many rows the ledger has.
     pub(super) ledger_rows: u64,
-    /// Whether only repair goes on.
+    /// Whether all moves except repair are paused.
     pub(super) moves_paused: bool,
     /// Bytes that were rebuilt, and that were moved for other reasons.
     pub(super) rebuilt_bytes: u64,
     pub(super) moved_bytes: u64,
-    /// What the last plan came to.
+    /// Summary of the latest plan.
     pub(super) plan: PlanNote,
-    /// How fast shards were made lately, for whatever reason, and to repair alone.
+    /// Recent rates of all moves and of repair alone.
     pub(super) work: RateMeter,
     pub(super) repair: RateMeter,
-    /// The figures that operators may set.
+    /// Runtime settings.
     pub(super) tuning: Tuning,
-    /// The replicas of the root group, and the last change of them that was begun.
+    /// The root group's replicas and its latest membership change.
     pub(super) root_replicas: (Vec<EnclosureId>, IntentId),
-    /// No group is to have more replicas; 0: as many as the profile asks for.
+    /// Maximum number of replicas per group; 0 derives it from the profile.
     pub(super) replicas_most: u32,
     /// Whether a metadata device is nearly full (PROTOCOLS 8).
     pub(super) tight: bool,
-    /// What a restore left to be done.
+    /// Progress of the recovery from a restore, if any.
     pub(super) recovery: Option<Recovery>,
 }
 
-/// How fast something was lately, by the group's time while any of it was under way.
+/// A decaying throughput average over the group time during which work was in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct RateMeter {
-    /// Bytes that were done.
+    /// Bytes completed.
     bytes: u64,
-    /// Milliseconds that it took.
+    /// Active time in milliseconds.
     took_ms: u64,
-    /// Up to when that was counted.
+    /// The time up to which activity is counted.
     counted: GroupTime,
 }
 
 impl RateMeter {
-    /// After so much work what was before counts half.
+    /// Active time after which the history is halved.
     const MEMORY_MS: u64 = 30 * 60 * 1000;
-    /// The group's time comes in steps of seconds: less says nothing.
+    /// Minimum active time for a meaningful rate: group time advances in steps of seconds.
     const KNOWN_MS: u64 = 5 * 1000;
 
-    /// Something begins, and nothing was under way: the time before does not count.
+    /// Starts an active period; the idle time before it is not counted.
     pub(super) const fn begin(&mut self, now: GroupTime) {
         self.counted = now;
     }
 
-    /// Something is done.
+    /// Records completed work.
     pub(super) const fn step(&mut self, now: GroupTime, bytes: u64) {
         self.took_ms += now.0.saturating_sub(self.counted.0);
         self.bytes = self.bytes.saturating_add(bytes);
@@ -95,7 +95,7 @@ impl RateMeter {
         }
     }
 
-    /// Bytes a second; 0: not known.
+    /// Bytes per second; 0 if unknown.
     pub(super) fn rate(&self) -> u64 {
         if self.took_ms < Self::KNOWN_MS {
             return 0;
@@ -105,7 +105,7 @@ impl RateMeter {
     }
 }
 
-/// Ids that were never given.
+/// The next unallocated ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct NextIds {
     pub(super) enclosure: u32,
@@ -120,7 +120,7 @@ pub(super) struct NextIds {
 pub(super) struct Clock {
     /// The time.
     pub(super) now: GroupTime,
-    /// All results that were to go before this are gone.
+    /// All results that expire before this time have been deleted.
     pub(super) expired: GroupTime,
 }
 
@@ -129,32 +129,32 @@ pub(super) struct Clock {
 pub(super) struct DriveRow {
     /// The drive.
     pub(super) drive: Drive,
-    /// A node that crashed before it wrote the new generation down asks again with this.
+    /// The request id with which a node retries if it crashed before persisting the generation.
     pub(super) attached_by: RequestId,
-    /// The drive that took its slot, when it was given up.
+    /// The drive that took its slot, if it was replaced.
     pub(super) replaced_by: Option<DriveId>,
-    /// It, or its enclosure, was given up: when it comes back, it is to be reconciled before it
-    /// takes anything (PROTOCOLS 26).
+    /// The drive or its enclosure was written off. If it returns, it must be reconciled before it
+    /// accepts writes (PROTOCOLS 26).
     pub(super) given_up: bool,
-    /// The life of the cluster in which it was attached last.
+    /// The cluster incarnation of its latest attach.
     pub(super) life: Incarnation,
-    /// Whether its node has told all its shards since it was attached, after a restore.
+    /// After a restore: whether all its shards were reported since it was attached.
     pub(super) told: bool,
 }
 
-/// A shard that a drive was found to hold after a restore; the drive is in the key.
+/// A shard reported after a restore; the drive is in the key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct FoundShardRow {
-    /// The epoch below which it refuses.
+    /// The fence epoch: the shard rejects lower ones.
     pub(super) epoch: Epoch,
     /// Bytes of the fragments that it holds.
     pub(super) bytes: u64,
 }
 
-/// Members of a sealed volume that hold nothing any more (PROTOCOLS 19).
+/// The members of a sealed volume that have reported empty (PROTOCOLS 19).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct EmptyMembers {
-    /// The epoch under which they said so; of another one it says nothing.
+    /// The epoch of the reports; they are void under any other.
     pub(super) epoch: Epoch,
     /// The members, in order.
     pub(super) members: Vec<u8>,
@@ -163,18 +163,18 @@ pub(super) struct EmptyMembers {
 /// The result of a request (PROTOCOLS 2).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredResult {
-    /// When it goes.
+    /// The expiry time.
     pub(super) until: GroupTime,
-    /// What the first one came to.
+    /// The outcome of the first attempt.
     pub(super) outcome: RootOutcome,
 }
 
 /// Why a command ends without a reply.
 #[derive(Debug)]
 pub(super) enum ApplyError {
-    /// It is refused.
+    /// The command is refused.
     Refused(RootRefusal),
-    /// The replica must stop.
+    /// Rows cannot be read or decoded; the replica must stop.
     Rows(RowsError),
 }
 
@@ -190,12 +190,12 @@ impl From<RowsError> for ApplyError {
     }
 }
 
-/// There is no such thing.
+/// Builds a not-found refusal.
 pub(super) fn not_found(what: String) -> ApplyError {
     RootRefusal::NotFound(what).into()
 }
 
-/// What there is one of; none before the cluster's birth.
+/// Loads the head row; `None` before bootstrap.
 pub(super) fn head(rows: &dyn Rows) -> Result<Option<Head>, RowsError> {
     typed::load(rows, Table::Root, &keys::single(Kind::Head))
 }
@@ -206,7 +206,7 @@ pub(super) fn clock(rows: &dyn Rows) -> Result<Clock, RowsError> {
     Ok(clock.unwrap_or_default())
 }
 
-/// The first run of retired volumes that ends with a volume or a later one: first and last.
+/// The first and last id of the first retired run that ends at or after `id`.
 pub(super) fn retired_run(
     rows: &dyn Rows,
     id: VolumeId,
@@ -216,7 +216,7 @@ pub(super) fn retired_run(
     Ok(run.and_then(|(key, first)| Some((first, keys::retired_last(&key)?))))
 }
 
-/// A volume in any state; of a retired one what is left of it.
+/// Loads a volume in any state, or the placeholder of a retired one.
 pub(super) fn volume(
     rows: &dyn Rows,
     profile: Profile,
@@ -234,7 +234,7 @@ pub(super) fn volume(
 /// The root state, as a command sees and changes it.
 pub(super) struct State<'t, 'a> {
     txn: &'t mut Txn<'a>,
-    /// What there is one of; written by [`State::finish`].
+    /// The head row; written by [`State::finish`].
     pub(super) head: Head,
     changed: bool,
 }
@@ -248,14 +248,14 @@ impl<'t, 'a> State<'t, 'a> {
         }
     }
 
-    /// Whether only repair goes on from now.
+    /// Pauses or resumes all moves except repair.
     pub(super) fn pause_moves(&mut self, paused: bool) -> RootReply {
         self.changed |= self.head.moves_paused != paused;
         self.head.moves_paused = paused;
         RootReply::Done
     }
 
-    /// Notes whether a metadata device is nearly full.
+    /// Records whether a metadata device is nearly full.
     pub(super) fn note_room(&mut self, tight: bool) -> RootReply {
         self.changed |= self.head.tight != tight;
         self.head.tight = tight;
@@ -268,33 +268,33 @@ impl<'t, 'a> State<'t, 'a> {
         self.head.level = level;
     }
 
-    /// Sets how many replicas a group has at most.
+    /// Sets the maximum number of replicas per group.
     pub(super) fn set_replicas_most(&mut self, most: u32) -> RootReply {
         self.changed |= self.head.replicas_most != most;
         self.head.replicas_most = most;
         RootReply::Done
     }
 
-    /// Notes what is left to be done of a restore.
+    /// Updates the recovery state.
     pub(super) fn set_recovery(&mut self, recovery: Option<Recovery>) {
         self.changed |= self.head.recovery != recovery;
         self.head.recovery = recovery;
     }
 
-    /// No volume gets an id that was seen.
+    /// Advances the volume id allocator past `seen`.
     pub(super) fn pass_over_volume(&mut self, seen: VolumeId) {
         let next = seen.get().saturating_add(1).max(self.head.next.volume);
         self.changed |= self.head.next.volume != next;
         self.head.next.volume = next;
     }
 
-    /// Notes the replicas of the root group, and the last change of them.
+    /// Records the root group's replicas and its latest membership change.
     pub(super) fn set_root_replicas(&mut self, replicas: Vec<EnclosureId>, change: IntentId) {
         self.head.root_replicas = (replicas, change);
         self.changed = true;
     }
 
-    /// Notes what a plan comes to.
+    /// Records a plan's summary.
     pub(super) fn note_plan(&mut self, note: PlanNote) -> RootReply {
         let done_before = self
             .head
@@ -308,13 +308,13 @@ impl<'t, 'a> State<'t, 'a> {
         RootReply::Done
     }
 
-    /// Sets the figures that operators may set.
+    /// Updates the runtime settings.
     pub(super) fn tune(&mut self, tuning: Tuning) {
         self.changed |= self.head.tuning != tuning;
         self.head.tuning = tuning;
     }
 
-    /// Something was removed for good, and is not accepted again.
+    /// Refuses a drive or enclosure that was permanently removed.
     pub(super) fn refuse_removed(&self, subject: Subject) -> Result<(), ApplyError> {
         if self
             .txn
@@ -346,7 +346,7 @@ impl<'t, 'a> State<'t, 'a> {
         typed::load(self.txn, Table::Root, key)
     }
 
-    /// Writes a row. It is a change only when the row was another.
+    /// Writes a row. An identical value does not count as a change.
     pub(super) fn set<T: Serialize>(&mut self, key: Vec<u8>, value: &T) -> Result<(), RowsError> {
         self.set_bytes(key, encoding::encode(value))
     }
@@ -394,7 +394,7 @@ impl<'t, 'a> State<'t, 'a> {
         Ok(fit && !self.is_drained(&row.drive)?)
     }
 
-    /// Whether a drive is to be emptied.
+    /// Whether a drive is being drained.
     fn is_drained(&self, drive: &Drive) -> Result<bool, RowsError> {
         for subject in [
             Subject::Drive(drive.id),
@@ -424,9 +424,9 @@ impl<'t, 'a> State<'t, 'a> {
         }
     }
 
-    /// Removes a sealed volume for good. Its id stays known, so that who still has a shard of it
-    /// can tell it from one that root has yet to hear of (PROTOCOLS 9). Runs of ids are joined:
-    /// with a volume between any two, there are hardly more rows than volumes.
+    /// Permanently removes a sealed volume. Its id stays recorded, so that a node with a leftover
+    /// shard can tell it from a volume unknown to the root group (PROTOCOLS 9). Adjacent runs of
+    /// ids are merged, so there are hardly more runs than volumes.
     pub(super) fn retire_volume(&mut self, id: VolumeId) -> Result<(), RowsError> {
         self.unset(keys::volume(id))?;
         self.unset(keys::emptied(id))?;
@@ -446,7 +446,7 @@ impl<'t, 'a> State<'t, 'a> {
         self.set(keys::retired(last), &first)
     }
 
-    /// Writes a volume, and keeps the list of those that are live and the count of sealed ones.
+    /// Writes a volume, maintaining the live index and the count of sealed volumes.
     pub(super) fn set_volume(&mut self, volume: &Volume) -> Result<(), RowsError> {
         let key = keys::volume(volume.id);
         let old = self.load::<Volume>(&key)?.map(|old| old.state);

@@ -1,7 +1,7 @@
-//! What has changed in the root state of late, for processes that follow it: pure.
+//! Recent changes to the root state, from which deltas for watchers are computed. Pure.
 //!
-//! Only names are kept, since the values are those of the newest state. So what is told leads there
-//! from every state that was seen and is not older than what is kept.
+//! Only changed keys are kept; values come from the newest state. A delta can thus lead from any
+//! observed state within the history to the newest.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use crate::api::command::GroupTime;
 use crate::api::root::RootView;
 use crate::api::watch::{MapDelta, RootChanges, RootUpdate, by_shard};
 
-/// So many names are kept; who lacks more is told all.
+/// Maximum number of keys in the history. A watcher that is further behind gets the full view.
 const NAMES_MAX: usize = 10_000;
 
-/// The newest state that was seen, and what changed before.
+/// The newest observed root state, and the changes that led to it.
 #[derive(Debug, Default)]
 pub struct ChangeHistory {
     newest: Option<Arc<RootView>>,
@@ -26,10 +26,10 @@ pub struct ChangeHistory {
 /// The former name of [`ChangeHistory`].
 pub type Told = ChangeHistory;
 
-/// What differs between two states.
+/// The keys that differ between two states.
 #[derive(Debug, Default)]
 struct Step {
-    /// The revision of the older one.
+    /// The revision of the older state.
     from: u64,
     enclosures: BTreeSet<EnclosureId>,
     drives: BTreeSet<DriveId>,
@@ -40,12 +40,12 @@ struct Step {
 }
 
 impl ChangeHistory {
-    /// The newest state that was seen.
+    /// The newest observed state.
     pub fn newest(&self) -> Option<&Arc<RootView>> {
         self.newest.as_ref()
     }
 
-    /// Notes a state, unless a newer one was seen.
+    /// Records a state, unless a newer one was already observed.
     pub fn see(&mut self, view: &Arc<RootView>) {
         let Some(old) = self.newest.as_ref().filter(|old| old.revision > 0) else {
             self.newest = Some(Arc::clone(view));
@@ -66,15 +66,15 @@ impl ChangeHistory {
         self.newest = Some(Arc::clone(view));
     }
 
-    /// What a process is told that has the state of revision `have`, when `view` was seen.
+    /// Computes the update for a watcher at revision `have`, after `view` was observed.
     pub fn news(&self, view: &RootView, have: u64, time: GroupTime) -> RootUpdate {
-        // Another may have seen a newer one meanwhile.
+        // Another caller may have recorded a newer state meanwhile.
         let view = self.newest.as_deref().unwrap_or(view);
         if have > 0 && have == view.revision {
             return RootUpdate::Same(time);
         }
-        // Between two states that were seen a value may have changed and changed back: no step
-        // names it, and who has a state from between would keep what it was then.
+        // A delta needs an observed base. Between two observed states a value may have changed and
+        // reverted; no step lists it, so a watcher in between would keep the stale value.
         let Some(first) = self.steps.iter().position(|step| step.from == have) else {
             let view = view.clone();
             return RootUpdate::Whole(RootView { time, ..view });
@@ -102,7 +102,7 @@ impl Step {
         }
     }
 
-    /// How many names it has, and one for itself.
+    /// The number of keys, plus one for the step itself.
     fn len(&self) -> usize {
         1 + self.enclosures.len()
             + self.drives.len()
@@ -121,7 +121,7 @@ impl Step {
         self.intents.extend(&other.intents);
     }
 
-    /// What it names, as it is in the newest state.
+    /// Builds the delta with the values of the newest state.
     fn of(&self, view: &RootView, time: GroupTime) -> RootChanges {
         let mut head = RootView {
             time,

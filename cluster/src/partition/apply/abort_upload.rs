@@ -33,7 +33,7 @@ pub(super) fn abort(rows: &mut KeyRows<'_, '_>, upload: UploadId) -> Result<usiz
     Ok(parts.len())
 }
 
-/// Removes the rows of an upload and its parts; what becomes of the blobs is the caller's affair.
+/// Removes the rows of an upload and its parts. The caller handles their blobs.
 pub(super) fn remove_upload(rows: &mut KeyRows<'_, '_>, upload: UploadId) -> Result<(), RowsError> {
     rows.usage.uploads -= 1;
     rows.txn

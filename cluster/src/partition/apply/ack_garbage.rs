@@ -1,4 +1,4 @@
-//! Members dropped dead blobs (PROTOCOLS 20).
+//! Applies members' acknowledgements of dropped blobs (PROTOCOLS 20).
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::partition::state::{self, Garbage};
 use crate::rows::{RowsError, Table, Txn};
 use crate::typed;
 
-/// Clears the members' bits; an entry without any goes.
+/// Clears the members' pending bits, and deletes entries that have none left.
 pub(in crate::partition) fn apply(
     txn: &mut Txn<'_>,
     side: Side,
@@ -46,7 +46,7 @@ pub(in crate::partition) fn apply(
     Ok(())
 }
 
-/// The bit of a member; none for one that no profile has.
+/// A member's bit; 0 for an index beyond any profile.
 pub(in crate::partition) const fn bit(member: u8) -> u128 {
     match 1u128.checked_shl(member as u32) {
         Some(bit) => bit,
@@ -54,8 +54,8 @@ pub(in crate::partition) const fn bit(member: u8) -> u128 {
     }
 }
 
-/// Moves the number below which the member has acked everything, so that questions for one member
-/// pass over what others have yet to ack only once.
+/// Advances the sequence number up to which the member has acknowledged everything, so that its
+/// queries skip entries pending for other members only once.
 fn raise_floor(
     txn: &mut Txn<'_>,
     side: Side,

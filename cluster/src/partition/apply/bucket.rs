@@ -1,4 +1,4 @@
-//! Brings a bucket's settings to a revision, and aborts its uploads (PROTOCOLS 6).
+//! Updates a bucket's settings to a revision, and aborts its uploads (PROTOCOLS 6).
 
 use enfilade_placement::BucketId;
 
@@ -13,8 +13,8 @@ use crate::typed;
 
 use super::abort_upload::abort;
 
-/// How many uploads and parts one command or tick aborts, more by at most one upload: what is left
-/// is the next tick's. 10,000 parts are the most that one upload has.
+/// Uploads and parts that one command or tick aborts; the next tick continues. May be exceeded by
+/// one upload, which has at most 10,000 parts.
 const ABORTED_MAX: usize = 20_000;
 
 /// The settings in force; the default when none were ever written.
@@ -39,7 +39,7 @@ pub(in crate::partition) fn apply(
     if new.revision < old.revision {
         return Ok(Err(Refusal::StaleRevision(old.revision)));
     }
-    // As in S3, what once kept versions keeps those it has.
+    // As in S3, a bucket that was ever versioned keeps its versions.
     let versioning = match (old.versioning, new.versioning) {
         (Versioning::Enabled | Versioning::Suspended, Versioning::Off) => Versioning::Suspended,
         (_, versioning) => versioning,
@@ -61,7 +61,7 @@ pub(in crate::partition) fn apply(
     Ok(Ok(KeyReply::Done))
 }
 
-/// Aborts uploads of buckets for which that was asked, a bounded number.
+/// Aborts a bounded number of uploads in the buckets marked for it.
 pub(super) fn go_on_aborting(txn: &mut Txn<'_>, side: Side) -> Result<(), RowsError> {
     let Some(range) = state::range(txn, side)? else {
         return Ok(());
@@ -84,7 +84,7 @@ pub(super) fn go_on_aborting(txn: &mut Txn<'_>, side: Side) -> Result<(), RowsEr
     Ok(())
 }
 
-/// Aborts uploads of a bucket in this partition; returns how many more may be.
+/// Aborts a bucket's uploads in this partition. Returns the remaining budget.
 fn abort_some(
     txn: &mut Txn<'_>,
     side: Side,

@@ -1,4 +1,4 @@
-//! Makes an object of the parts of an upload.
+//! Assembles the parts of an upload into an object.
 
 use std::collections::BTreeMap;
 
@@ -18,13 +18,14 @@ use super::abort_upload::remove_upload;
 use super::fails;
 use super::put::make_room;
 
-/// The least bytes of a part that is not the last, as in S3.
+/// Minimum size of every part but the last, as in S3.
 const PART_LEN_MIN: u64 = 5 * 1024 * 1024;
 
-/// How long a completion is answered again (PROTOCOLS 2), in milliseconds of partition time.
+/// How long a completion's result is kept for retries (PROTOCOLS 2), in milliseconds of partition
+/// time.
 const COMPLETED_KEPT_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 
-/// What the command says.
+/// The command's arguments.
 pub(super) struct Completion<'c> {
     pub(super) upload: UploadId,
     pub(super) parts: &'c [ChosenPart],
@@ -72,7 +73,7 @@ pub(super) fn apply(
     write(rows, upload, chosen, complete).map(Ok)
 }
 
-/// Takes the parts that were named out of those that there are.
+/// Validates the listed parts and removes them from `parts`.
 fn choose(
     parts: &mut BTreeMap<u16, PartRecord>,
     named: &[ChosenPart],

@@ -1,4 +1,4 @@
-//! Condemns a blob that nothing references, or tells what does (PROTOCOLS 19).
+//! Condemns an unreferenced blob, or returns the extents of a referenced one (PROTOCOLS 19).
 
 use enfilade_placement::BlobId;
 
@@ -11,7 +11,7 @@ use crate::rows::{Rows, RowsError, Table};
 use crate::typed;
 
 /// How long a blob stays condemned, in milliseconds of partition time: far longer than a command
-/// that names it can be on its way.
+/// that references it can be in flight.
 const CONDEMNED_KEPT_MS: u64 = 30 * 24 * 60 * 60 * 1000;
 
 pub(super) fn apply(rows: &mut KeyRows<'_, '_>, blob: BlobId) -> Result<Outcome, RowsError> {

@@ -9,8 +9,8 @@ use crate::partition::keys;
 use crate::rows::{Rows, RowsError, Table};
 use crate::typed;
 
-/// Ids are random and never used again: one that is open is this upload, asked for again; one that
-/// was completed stays so.
+/// Ids are random and never reused, so an open upload with this id means a retry. A completed
+/// upload is not reopened.
 pub(super) fn apply(
     rows: &mut KeyRows<'_, '_>,
     upload: UploadId,

@@ -8,7 +8,8 @@ use crate::rows::RowsError;
 use super::put::make_room;
 use super::{fails, locked};
 
-/// Deletes the current object as the bucket keeps versions: for good, or by a delete marker.
+/// Deletes the current object, permanently or with a delete marker, depending on the versioning
+/// mode.
 pub(super) fn key(
     rows: &mut KeyRows<'_, '_>,
     conditions: &Conditions,
@@ -43,7 +44,7 @@ pub(super) fn key(
     Ok(Ok(KeyReply::Deleted { marker, existed }))
 }
 
-/// Deletes one version for good. When it was the current one, the next older takes its place.
+/// Permanently deletes one version. If it was current, the next older one takes its place.
 pub(super) fn version(
     rows: &mut KeyRows<'_, '_>,
     version: VersionId,

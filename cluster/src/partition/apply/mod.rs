@@ -1,4 +1,4 @@
-//! The commands: one file each.
+//! Partition command handlers, one file per command.
 
 pub(super) mod abort_upload;
 pub(super) mod ack_garbage;
@@ -17,7 +17,7 @@ use crate::api::record::ObjectRecord;
 use crate::partition::keyed::KeyRows;
 use crate::rows::RowsError;
 
-/// Acts on one key. After a refusal the caller throws all writes away.
+/// Dispatches a single-key operation. After a refusal the caller discards all writes.
 pub(super) fn key(rows: &mut KeyRows<'_, '_>, op: &KeyOp) -> Result<Outcome, RowsError> {
     match op {
         KeyOp::Put { object, conditions } => put::apply(rows, object, conditions),
@@ -65,7 +65,7 @@ pub(super) fn key(rows: &mut KeyRows<'_, '_>, op: &KeyOp) -> Result<Outcome, Row
     }
 }
 
-/// Why conditions on a key whose current object is `current` do not hold.
+/// Evaluates preconditions against the current object. Returns the refusal if they fail.
 fn fails(conditions: &Conditions, current: Option<&ObjectRecord>) -> Option<Refusal> {
     let names = |etags: &ETags, current: &ObjectRecord| match etags {
         ETags::Any => true,
@@ -84,8 +84,8 @@ fn fails(conditions: &Conditions, current: Option<&ObjectRecord>) -> Option<Refu
     }
 }
 
-/// Whether a version may not be removed at a moment (wall time, in milliseconds of Unix time, as
-/// the gateway knows it).
+/// Whether object lock protects a version at `at_ms`, the gateway's wall time in milliseconds of
+/// Unix time.
 const fn locked(record: &ObjectRecord, at_ms: u64) -> bool {
     let lock = &record.attributes.lock;
     let retained = match lock.retain_until {

@@ -44,8 +44,8 @@ pub(super) fn apply(
     Ok(Ok(KeyReply::Put { stamp, versioned }))
 }
 
-/// Makes room for a new current version, as the bucket keeps versions: the current one becomes an
-/// older one, or the `null` version goes.
+/// Prepares for a new current version. Depending on the versioning mode, the current version
+/// becomes noncurrent or the `null` version is deleted.
 pub(super) fn make_room(
     rows: &mut KeyRows<'_, '_>,
     latest: Option<&ObjectRecord>,

@@ -11,7 +11,7 @@ use crate::partition::state::Owner;
 use crate::rows::{Rows, RowsError, Table};
 use crate::typed;
 
-/// The most parts of an upload, and the largest number of one, as in S3.
+/// The highest part number, as in S3.
 const PART_MAX: u16 = 10_000;
 
 pub(super) fn apply(

@@ -1,8 +1,8 @@
-//! Divides a partition in two (PROTOCOLS 5).
+//! Splits a partition in two (PROTOCOLS 5).
 //!
-//! First what goes by itself after a time is written for the child, too; then older rows of that
-//! kind are copied, a bounded number at a time; then the range is given away at once. What the
-//! parent has of these rows goes by its time. Dead blobs and counts stay with the parent.
+//! First, new expiring side rows are written for both parent and child. Then the existing ones are
+//! copied in bounded batches. Finally the range is transferred atomically. The parent's copies
+//! expire normally. Garbage entries and usage counters stay with the parent.
 
 use std::ops::ControlFlow;
 
@@ -21,7 +21,7 @@ use crate::typed;
 /// Rows that one command copies.
 pub(in crate::partition) const COPIED_MAX: usize = 5_000;
 
-/// Begins; nothing when it has begun, or the range does not hold the row inside.
+/// Starts the split. A no-op if one is in progress or `at` is not strictly inside the range.
 pub(in crate::partition) fn divide(
     txn: &mut Txn<'_>,
     side: Side,
@@ -48,7 +48,7 @@ pub(in crate::partition) fn divide(
     Ok(())
 }
 
-/// Copies further rows; nothing when all are.
+/// Copies the next batch of rows. A no-op once all are copied.
 pub(in crate::partition) fn copy(
     txn: &mut Txn<'_>,
     side: Side,
@@ -79,7 +79,7 @@ pub(in crate::partition) fn copy(
     Ok(())
 }
 
-/// Rows of a kind of keys that the child gets, after what was copied, in order.
+/// The child's rows of one kind that follow the copy cursor, in order.
 fn rows_after(
     txn: &Txn<'_>,
     side: Side,
@@ -106,7 +106,7 @@ fn rows_after(
     Ok(rows)
 }
 
-/// Gives the child its range, once all was copied; answers whether it did.
+/// Transfers the range to the child once copying is complete. The reply says whether it did.
 pub(in crate::partition) fn split(
     txn: &mut Txn<'_>,
     side: Side,

@@ -1,4 +1,4 @@
-//! Advances partition time, and does what is due by it, a bounded number of rows at a time.
+//! Advances partition time and performs a bounded amount of the work that is due.
 
 use crate::api::command::GroupTime;
 use crate::partition::keys::{Kind, Side};
@@ -8,9 +8,9 @@ use crate::typed;
 
 use super::bucket::go_on_aborting;
 
-/// How many rows expire in one tick, more by at most those of one version. While more are due the
-/// leader ticks in each turn of its keeper, some times a second: that takes more than the commands
-/// that a group can commit meanwhile, each of which leaves one.
+/// Rows expired per tick; may be exceeded by the rows of one version. While more are due, the
+/// leader ticks on every pass of its control loop, several times per second. That outpaces the
+/// group's commits, each of which adds one expiring row.
 pub(in crate::partition) const EXPIRED_MAX: usize = 20_000;
 
 pub(in crate::partition) fn apply(
@@ -37,7 +37,7 @@ pub(in crate::partition) fn apply(
         txn.delete(Table::Side, target);
         txn.delete(Table::Side, entry);
     }
-    // Entries are only ever added for a time to come, so none appear below this.
+    // Expiry entries are always added for a future time, so none appear below this.
     clock.expired = if all { clock.now } else { reached };
     typed::store(txn, Table::Side, side.single(Kind::Clock), &clock);
     go_on_aborting(txn, side)

@@ -1,4 +1,4 @@
-//! Prefix and delimiter: which rows a listing looks at, and which it passes over by seeking.
+//! Prefix and delimiter handling: which rows a listing visits, and which it skips by seeking.
 
 use enfilade_placement::BucketId;
 
@@ -21,14 +21,14 @@ impl<'q> ListScope<'q> {
         }
     }
 
-    /// What a key is folded into; `None` when it stands for itself.
+    /// The common prefix that a key folds into; `None` if the key is listed itself.
     pub(super) fn folded<'k>(&self, key: &'k str) -> Option<&'k str> {
         let (delimiter, rest) = (self.delimiter?, key.strip_prefix(self.prefix)?);
         let end = self.prefix.len() + rest.find(delimiter)? + delimiter.len();
         key.get(..end)
     }
 
-    /// The first row that may be of a listing from its beginning.
+    /// The listing's first possible row key.
     pub(super) fn first(&self) -> Vec<u8> {
         RowPrefix::of_keys_from(self.bucket, self.prefix)
             .as_bytes()
@@ -40,14 +40,14 @@ impl<'q> ListScope<'q> {
         RowPrefix::of_keys_from(self.bucket, self.prefix).after()
     }
 
-    /// The first row that may be of a listing after `after`, a key or a folded prefix. `None` when
-    /// there can be no more.
+    /// The first possible row key after `after`, which is a key or a common prefix. `None` if
+    /// nothing can follow.
     pub(super) fn first_after(&self, after: &str) -> Option<Vec<u8>> {
         if after.as_bytes() < self.prefix.as_bytes() {
             return Some(self.first());
         }
         match self.folded(after) {
-            // What folds as `after` does comes before it, or is it.
+            // The common prefix of `after` sorts at or before it, so all its keys are skipped.
             Some(folded) => self.past_folded(folded),
             None => ObjectKey::new(self.bucket, after).row_prefix().after(),
         }

@@ -13,11 +13,11 @@ use crate::typed;
 use super::VISITED_MAX;
 use super::fold::ListScope;
 
-/// As [`crate::api::MetadataClient::list`], of the keys in this partition: a page without `next`
-/// ends the partition's range, which may end within the bucket.
+/// Implements [`crate::api::MetadataClient::list`] for this partition's keys. A page without `next`
+/// marks the end of the partition's range, which may lie within the bucket.
 ///
-/// Every row that is there makes an entry, and keys that are folded are passed over by seeking.
-/// What was removed counts too: a page looks at [`VISITED_MAX`] rows at most, and then ends early.
+/// Every live row visited yields an entry; folded keys are skipped by seeking. A page ends early
+/// after visiting [`VISITED_MAX`] rows, including deleted ones.
 ///
 /// # Errors
 /// When rows cannot be read or decoded.
@@ -35,7 +35,7 @@ pub fn list(
         return Ok(page);
     };
     let mut visited = 0;
-    // The last name that was listed, and the last row that was passed over after it.
+    // The last name listed, and the last deleted row skipped after it.
     let mut last: Option<String> = None;
     let mut passed: Vec<u8> = Vec::new();
     while let Some(first) = from.take() {
@@ -79,7 +79,7 @@ fn object_key(row: &[u8]) -> Result<ObjectKey, RowsError> {
     split.ok_or_else(|| typed::broken(Table::Latest, row, "no object key"))
 }
 
-/// Where a listing begins; none when there can be no more.
+/// The row key at which a listing starts; `None` if nothing can follow.
 fn first(folding: &ListScope<'_>, bucket: BucketId, query: &ListQuery) -> Option<Vec<u8>> {
     match &query.after {
         Some(after) if query.inside => {
@@ -93,7 +93,7 @@ fn first(folding: &ListScope<'_>, bucket: BucketId, query: &ListQuery) -> Option
     }
 }
 
-/// What a listing tells of a record.
+/// Converts a record to a listing entry.
 pub(super) fn listed(key: String, record: ObjectRecord) -> ListedObject {
     ListedObject {
         key,

@@ -1,16 +1,16 @@
-//! Rows of several tables in one order of keys, a few at a time.
+//! A merging iterator over several tables, which reads them in chunks.
 
 use std::collections::VecDeque;
 
 use crate::rows::{Rows, RowsError, Table};
 use crate::typed::{self, Span};
 
-/// How many rows of a table are read at first, and after rows were passed over.
+/// Rows read from a table at first, and after a seek.
 const CHUNK_MIN: usize = 8;
-/// How many rows of a table are read at most at a time.
+/// Maximum number of rows read from a table at once.
 const CHUNK_MAX: usize = 256;
 
-/// A row that is there, or its key where it was removed.
+/// A live row, or the key of a deleted one.
 pub(super) struct MergedRow {
     /// The table.
     pub(super) table: Table,
@@ -20,14 +20,14 @@ pub(super) struct MergedRow {
     pub(super) value: Option<Vec<u8>>,
 }
 
-/// Reads the rows of tables in one order.
+/// Iterates over the rows of several tables in key order.
 pub(super) struct Merge<'r> {
     rows: &'r dyn Rows,
     end: Option<Vec<u8>>,
     heads: Vec<Head>,
 }
 
-/// Where the reading of one table stands.
+/// The cursor of one table.
 struct Head {
     table: Table,
     read: VecDeque<(Vec<u8>, Option<Vec<u8>>)>,
@@ -37,7 +37,7 @@ struct Head {
 }
 
 impl<'r> Merge<'r> {
-    /// Begins at the first row of the span. Of equal keys that in the first table comes first.
+    /// Starts at the first row of the span. For equal keys, the earlier table comes first.
     pub(super) fn new(rows: &'r dyn Rows, tables: &[Table], (from, end): Span) -> Self {
         let head = |table: &Table| Head {
             table: *table,
@@ -67,7 +67,7 @@ impl<'r> Merge<'r> {
         Ok(met)
     }
 
-    /// Passes over all rows before `to`.
+    /// Skips all rows before `to`.
     pub(super) fn skip_to(&mut self, to: &[u8]) {
         for head in &mut self.heads {
             while head

@@ -1,8 +1,7 @@
-//! Questions to a partition: pure reads of its rows.
+//! Read-only queries on a partition.
 //!
-//! Callers check the route first, with [`check_range`] on the same snapshot of the rows: the other
-//! functions answer from whatever rows there are. Those that take a group look only at rows in its
-//! range.
+//! Callers must first check the route with [`check_range`] on the same snapshot; the other
+//! functions read whatever rows exist. Those that take a group read only rows in its range.
 
 mod fold;
 mod list;
@@ -32,12 +31,12 @@ pub use old::{garbage_numbers, old_garbage};
 pub use uploads::uploads;
 pub use versions::versions;
 
-/// The most rows, there or removed, that a page looks at: it may end short, also empty, so that
-/// its time is bounded whatever was deleted before. A little more than the most entries of a page:
-/// to pass over a removed row takes longer than to list one.
+/// Maximum number of rows, live or deleted, that a page visits. A page may end short or empty,
+/// which bounds its latency regardless of earlier deletions. Only slightly above the page size,
+/// because skipping a deleted row takes longer than listing a live one.
 pub const VISITED_MAX: usize = 1_500;
 
-/// What a partition is at one moment.
+/// A partition's range, epoch and time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionInfo {
     /// The version of its range.
@@ -48,12 +47,12 @@ pub struct PartitionInfo {
     pub end: Option<RowPrefix>,
     /// Partition time (PROTOCOLS 3).
     pub time: GroupTime,
-    /// Whether the last tick left work that was due: the next should come soon, also when the
-    /// group is idle.
+    /// Whether the last tick left work that was due, so that the next should follow soon even if
+    /// the group is idle.
     pub behind: bool,
 }
 
-/// The key is not in the partition's range; the epoch that the range has.
+/// The key is outside the partition's range. Carries the range's epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the route is stale: the partition's epoch is {0}")]
 pub struct StaleRoute(pub Epoch);
@@ -78,7 +77,7 @@ pub fn info(rows: &dyn Rows, group: PartitionId) -> Result<Option<PartitionInfo>
     }))
 }
 
-/// The last change of the group's replicas that a leader acted on; 0: none.
+/// The latest membership change that a leader acted on; 0 if none.
 ///
 /// # Errors
 /// When rows cannot be read or decoded.
@@ -87,7 +86,7 @@ pub fn replica_change(rows: &dyn Rows, group: PartitionId) -> Result<IntentId, R
     Ok(IntentId::new(last))
 }
 
-/// The split for which a partition is divided, its child, and whether all is copied.
+/// The split in progress: its id, the child, and whether copying is complete.
 ///
 /// # Errors
 /// When rows cannot be read or decoded.
@@ -227,7 +226,7 @@ pub fn parts(
     }))
 }
 
-/// Whether this partition holds nothing of a bucket: no object, version or marker.
+/// Whether this partition has no object, version or delete marker of a bucket.
 ///
 /// # Errors
 /// When rows cannot be read or decoded.
@@ -240,7 +239,7 @@ pub fn is_empty(rows: &dyn Rows, group: PartitionId, bucket: BucketId) -> Result
     Ok(latest && typed::is_empty(rows, Table::Versions, &span)?)
 }
 
-/// This partition's share of what a bucket holds.
+/// This partition's share of a bucket's usage.
 ///
 /// # Errors
 /// When rows cannot be read or decoded.
@@ -249,7 +248,7 @@ pub fn usage(rows: &dyn Rows, group: PartitionId, bucket: BucketId) -> Result<Us
     Ok(typed::load(rows, Table::Side, &key)?.unwrap_or_default())
 }
 
-/// What all buckets hold in this partition, by bucket.
+/// This partition's share of every bucket's usage.
 ///
 /// # Errors
 /// When rows cannot be read or decoded.
@@ -263,7 +262,7 @@ pub fn usages(rows: &dyn Rows, group: PartitionId) -> Result<Vec<(BucketId, Usag
     Ok(named.collect())
 }
 
-/// Blobs that died in a volume and were not dropped everywhere, the first to die first.
+/// A volume's dead blobs that some member has yet to drop, oldest first.
 ///
 /// # Errors
 /// When rows cannot be read or decoded.
@@ -278,9 +277,9 @@ pub fn dead(
     Ok(dead.into_iter().map(|(_, garbage)| garbage.blob).collect())
 }
 
-/// Dead blobs that are due: those that died at least `grace_ms` of partition time ago
-/// ([`crate::partition::GARBAGE_GRACE_MS`]), and the time that the query spares. Ascending numbers
-/// for each shard.
+/// Dead blobs that are due: older, in partition time, than both `grace_ms`
+/// ([`crate::partition::GARBAGE_GRACE_MS`]) and the query's `spare`. Each shard's entries are in
+/// sequence order.
 ///
 /// # Errors
 /// When rows cannot be read or decoded.

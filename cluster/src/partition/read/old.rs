@@ -1,4 +1,4 @@
-//! Dead blobs that were due long ago: most often a member is away, or their volume is no more.
+//! Long-overdue garbage, usually because a member is absent or the volume no longer exists.
 
 use enfilade_placement::{PartitionId, VolumeId};
 
@@ -7,8 +7,9 @@ use crate::partition::state::{self, Garbage};
 use crate::rows::{Rows, RowsError, Table};
 use crate::typed;
 
-/// Volumes after one of which a dead blob waits that died at least `age_ms` of partition time ago,
-/// in order; at most so many are looked at. And the last that was; none: there are no more.
+/// Examines up to `limit` volumes after `after`, and returns, in order, those with a dead blob at
+/// least `age_ms` old in partition time. Also returns the last volume examined, or `None` at the
+/// end.
 ///
 /// # Errors
 /// When rows cannot be read or decoded.
@@ -25,7 +26,7 @@ pub fn old_garbage(
     for _ in 0..limit {
         let (all, end) = side.all(Kind::Garbage);
         let from = last.map_or(all, |last| side.garbage(last, u64::MAX));
-        // The first of a volume is its oldest.
+        // A volume's first entry is its oldest.
         let span = (from, end);
         let Some((key, garbage)) = typed::collect::<Garbage>(rows, Table::Side, &span, 1)?.pop()
         else {
@@ -42,7 +43,7 @@ pub fn old_garbage(
     Ok((found, last))
 }
 
-/// The numbers of the dead blobs of a volume, at most so many.
+/// The sequence numbers of up to `limit` dead blobs of a volume.
 ///
 /// # Errors
 /// When rows cannot be read.

@@ -13,7 +13,7 @@ use crate::typed;
 use super::VISITED_MAX;
 use super::fold::ListScope;
 
-/// As [`crate::api::MetadataClient::uploads`], of the keys in this partition.
+/// Implements [`crate::api::MetadataClient::uploads`] for this partition's keys.
 ///
 /// # Errors
 /// When rows cannot be read or decoded.

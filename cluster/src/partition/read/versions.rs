@@ -15,10 +15,10 @@ use super::fold::ListScope;
 use super::list::listed;
 use super::merge::{Merge, MergedRow};
 
-/// As [`crate::api::MetadataClient::versions`], of the keys in this partition.
+/// Implements [`crate::api::MetadataClient::versions`] for this partition's keys.
 ///
-/// The row of the current object and those of its older versions and markers lie in two tables, in
-/// one order: read side by side, they are the listing.
+/// Current objects are in one table, noncurrent versions and markers in another with the same
+/// order. The listing is their merge.
 ///
 /// # Errors
 /// When rows cannot be read or decoded.
@@ -43,7 +43,7 @@ pub fn versions(
     let tables = [Table::Latest, Table::Versions];
     let mut merge = Merge::new(rows, &tables, range.cut((from, folding.end())));
     let mut last = None;
-    // The key whose newest version comes no more.
+    // The key whose newest version has already been listed.
     let mut begun = match &query.after {
         Some((key, Some(stamp))) if has_newer(rows, bucket, key, *stamp)? => Some(key.clone()),
         _ => None,
@@ -83,7 +83,7 @@ pub fn versions(
     Ok(page)
 }
 
-/// The key that a row belongs to, and after which version of it the rows behind this one are.
+/// A row's object key, and the stamp from which a listing resumes after the row.
 fn place(table: Table, row: &[u8]) -> Result<(ObjectKey, Stamp), RowsError> {
     let (at, rest) =
         RowPrefix::split_row(row).ok_or_else(|| typed::broken(table, row, "no object key"))?;
@@ -95,8 +95,8 @@ fn place(table: Table, row: &[u8]) -> Result<(ObjectKey, Stamp), RowsError> {
     Ok((at, stamp))
 }
 
-/// Whether a key has that version or a newer one: a page may also end at a row that was removed,
-/// before any version that is there.
+/// Whether a key has the given version or a newer one. A page may also end at a deleted row, before
+/// any live version.
 fn has_newer(
     rows: &dyn Rows,
     bucket: BucketId,

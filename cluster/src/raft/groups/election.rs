@@ -1,5 +1,5 @@
-//! When a replica votes, and stands for election: not before it holds what it has acked
-//! (PROTOCOLS 1), nor while a lease may last that it gave before a restart (PROTOCOLS 3).
+//! Election eligibility. A replica neither votes nor campaigns until it holds what it has
+//! acknowledged (PROTOCOLS 1) and any lease granted before a restart has expired (PROTOCOLS 3).
 
 use std::io;
 use std::sync::Arc;
@@ -17,20 +17,20 @@ use crate::raft::catch_up::CatchUpTracker;
 use crate::raft::state_machine::GroupState;
 use crate::raft::types::{TypeConfig, Vote};
 
-/// Whether a replica may vote and stand. Both reasons why not come and go by themselves; openraft
-/// is told what follows from both, each time that one changes.
+/// Whether a replica may vote and campaign. The two conditions change independently; each change
+/// passes their combination to openraft.
 #[derive(Clone)]
 pub(super) struct Eligibility {
     raft: Raft<TypeConfig, GroupState>,
-    /// Whether it was made empty, or has lost something, and has not caught up since.
+    /// Whether the replica started empty or lost data, and has not caught up since.
     pub(super) young: Arc<CatchUpTracker>,
-    /// Before this moment leases may last that it gave before a restart.
+    /// The time at which leases granted before the restart have expired.
     from: Duration,
     clock: Arc<dyn Clock>,
 }
 
 impl Eligibility {
-    /// The standing of a replica that neither votes nor stands before a moment.
+    /// Creates the state of a replica that is ineligible until `from`.
     pub(super) fn new(
         raft: Raft<TypeConfig, GroupState>,
         young: bool,
@@ -48,13 +48,13 @@ impl Eligibility {
         eligibility
     }
 
-    /// Whether it may vote and stand.
+    /// Whether the replica may vote and campaign.
     pub(super) fn may_vote(&self) -> bool {
         self.clock.now() >= self.from && !self.young.is()
     }
 
-    /// Has the replica stand by itself, or not, as things are now. To be called after each change:
-    /// one at a time, so that whoever comes last has seen all of them.
+    /// Enables or disables automatic elections. Call after each change. Calls are serialized, so
+    /// the last one sees every change.
     pub(super) fn settle(&self) {
         self.young.tell(|young| {
             let waits = self.clock.now() < self.from;
@@ -62,7 +62,7 @@ impl Eligibility {
         });
     }
 
-    /// Waits until no lease can last any more that was given before the restart.
+    /// Waits until all leases granted before the restart have expired.
     pub(super) async fn outlast_leases(self) {
         loop {
             let left = self.from.saturating_sub(self.clock.now());
@@ -75,29 +75,30 @@ impl Eligibility {
 }
 
 impl Group {
-    /// Whether the replica may vote, and stand for election: it has waited out leases of before its
-    /// restart, and has caught up since it was made or lost something.
+    /// Whether the replica may vote and campaign: its pre-restart leases have expired and it has
+    /// caught up.
     pub(crate) fn may_vote(&self) -> bool {
         self.eligibility.may_vote()
     }
 
-    /// Whether the replica was made empty, or has lost something, and has not caught up since.
+    /// Whether the replica started empty or lost data, and has not caught up since.
     pub(crate) fn is_young(&self) -> bool {
         self.eligibility.young.is()
     }
 
-    /// Whether the replica may handle messages of the leader with this vote. A young one has
-    /// forgotten which leaders were deposed, and needs [`Group::accept_from`] first.
+    /// Whether the replica may handle messages from the leader with this vote. A replica that is
+    /// catching up has forgotten which leaders were deposed, and needs [`Group::accept_from`]
+    /// first.
     pub(crate) fn accepts(&self, vote: Vote) -> bool {
         self.eligibility.young.accepts(vote)
     }
 
-    /// Lets a young replica follow the leader with this vote, and later ones.
+    /// Lets a replica that is catching up follow the leader with this vote, and later ones.
     pub(crate) fn accept_from(&self, vote: Vote) {
         self.eligibility.young.confirm(vote);
     }
 
-    /// From now on it votes and stands, as far as leases let it.
+    /// Marks the replica as caught up. It may vote and campaign once its leases have expired.
     pub(super) fn grow(&self) -> io::Result<()> {
         self.rows.set_young(self.id, false)?;
         self.eligibility.young.grow();
@@ -105,19 +106,19 @@ impl Group {
         Ok(())
     }
 
-    /// What it has acked is gone, or may be: it is as one that was made empty from now on.
+    /// Marks the replica as catching up, because acknowledged entries are or may be lost.
     fn lose(&self) {
         self.eligibility.young.lose();
         self.eligibility.settle();
-        // It holds in this process all the same, also when the storage is opened again.
+        // If this fails, the in-memory state still applies, even after the storage is reopened.
         if let Err(error) = self.rows.set_young(self.id, true) {
             tracing::error!(group = %self.id, %error,
                 "failed to persist the replica's catch-up marker; check the metadata device");
         }
     }
 
-    /// Whether nobody can have told it yet that it has lost something: no leader has spoken to it
-    /// since it was opened, and it leads no group itself.
+    /// Whether a loss could have gone undetected: no leader has contacted the replica since it was
+    /// opened, and it is not a leader itself.
     fn is_in_doubt(&self) -> bool {
         let alone = self.raft.voter_ids().eq([*self.raft.node_id()]);
         !self.heard.load(Ordering::Relaxed) && !self.leads() && !alone && !self.is_young()
@@ -125,10 +126,10 @@ impl Group {
 }
 
 impl Groups {
-    /// As [`Group::append`], of a heartbeat: it names the last entry that this replica has acked to
-    /// its leader. When it lacks that, its device has lost it, and with it maybe what other groups
-    /// wrote: their logs are in one. Those whose leader speaks to them are told by it; the others
-    /// do not vote either before they were given all again.
+    /// Like [`Group::append`], for a heartbeat, which references the last entry that this replica
+    /// acknowledged to the leader. If that entry is missing, the device lost it, and possibly
+    /// writes of other groups, which share the write-ahead log. Groups in contact with a leader
+    /// detect their own loss; the others also stop voting until they have caught up.
     ///
     /// # Errors
     /// When the replica has stopped.
@@ -153,8 +154,8 @@ impl Groups {
         Ok(answer)
     }
 
-    /// Keeps in mind which replicas are young, whatever could be written down of it: the storage is
-    /// about to be opened again.
+    /// Remembers which replicas are catching up before the storage is reopened, in case their
+    /// markers were not persisted.
     pub(super) fn remember_young(&self, held: &[Arc<Group>]) {
         let young = held.iter().filter(|group| group.is_young());
         let mut kept = self.young.lock();

@@ -1,4 +1,4 @@
-//! Giving out all rows of a group, for a backup (PROTOCOLS 9).
+//! Exports all rows of a group for a backup (PROTOCOLS 9).
 
 use std::io;
 use std::sync::Arc;
@@ -7,13 +7,13 @@ use super::Group;
 use crate::raft::snapshot::{self, Export};
 
 impl Group {
-    /// The rows as they are at one moment, after this was called: read from a snapshot of the
-    /// storage, so that the group goes on meanwhile. None when it has none yet.
+    /// Streams the rows from a storage snapshot taken during this call, so the group keeps running.
+    /// `None` if the replica has no rows yet.
     ///
     /// # Errors
     /// When the storage fails.
     pub(crate) async fn export(&self) -> io::Result<Option<Export>> {
-        // Held only until the snapshot is taken: rows that are replaced later do not show in it.
+        // Not held during the export: later replacements are invisible to the snapshot.
         drop(self.state.hold()?);
         let exported = snapshot::export(self.id, Arc::clone(&self.rows)).await?;
         Ok(exported.map(|(_, export)| export))

@@ -1,5 +1,5 @@
-//! Replicas whose storage failed: they have stepped down, and come back without a restart of the
-//! process (PROTOCOLS 8).
+//! Restarts replicas that stopped after a storage failure, without restarting the process
+//! (PROTOCOLS 8).
 
 use std::io;
 
@@ -9,7 +9,7 @@ use super::{Group, Groups};
 use crate::env;
 
 impl Group {
-    /// Why the replica has stopped by itself; none while it runs, and when it was told to stop.
+    /// The error that stopped the replica; `None` while it runs or after a requested shutdown.
     pub(crate) fn failure(&self) -> Option<String> {
         match self.metrics().running_state {
             Ok(()) | Err(Fatal::Stopped) => None,
@@ -17,16 +17,15 @@ impl Group {
         }
     }
 
-    /// Whether it has stopped for something that would stop it again: a command or a row that
-    /// cannot be decoded here (PROTOCOLS 10).
+    /// Whether a restart would fail again, because a command or row is undecodable (PROTOCOLS 10).
     pub(crate) fn is_stuck(&self) -> bool {
         self.state.is_stuck()
     }
 }
 
 impl Groups {
-    /// Why a replica has stopped by itself, and whether it may go on when the storage is opened
-    /// again. Of several one that may.
+    /// The error of a failed replica, and whether reopening the storage may recover it. Recoverable
+    /// failures take precedence.
     pub(crate) fn failure(&self) -> Option<(String, bool)> {
         let groups = self.all();
         let failed = groups.iter().filter_map(|group| {
@@ -36,26 +35,25 @@ impl Groups {
         failed.max_by_key(|(_, may_go_on)| *may_go_on)
     }
 
-    /// Stops all replicas, has the storage opened again, and resumes what it holds: each is then as
-    /// after a restart of its process.
+    /// Stops all replicas, reopens the storage and starts them again, as a process restart would.
     ///
     /// # Errors
-    /// Those of `reopen`, and when the storage fails again: to be tried again.
+    /// When `reopen` or the storage fails. The call can be retried.
     pub(crate) async fn restart(
         &self,
         reopen: impl FnOnce() -> io::Result<()> + Send + 'static,
     ) -> io::Result<()> {
-        // No replica is made meanwhile.
+        // Prevents replicas from being created meanwhile.
         let _opening = self.opening.lock().await;
         let held = self.all();
         self.remember_young(&held);
         for group in &held {
-            // One that has failed has stopped already.
+            // A failed replica has already stopped.
             let _ = group.raft.shutdown().await;
         }
         let stop_and_reopen = move || {
             for group in &held {
-                // What it may still be applying ends first, and nothing begins after it.
+                // Waits for a running apply and prevents further ones.
                 group.state.retire();
             }
             reopen()
@@ -75,7 +73,7 @@ impl Groups {
                 }
             }
         }
-        // Where one can be opened, the storage works: the others are tried again by themselves.
+        // If any replica opened, the storage works; the others are retried separately.
         if self.all().is_empty() {
             failed
         } else {

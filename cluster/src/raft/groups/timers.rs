@@ -1,11 +1,11 @@
-//! One timer for all groups of a process.
+//! One shared timer for all groups of a process.
 //!
-//! openraft wakes each replica five times a heartbeat to look at the time, each at moments of its
-//! own: for idle groups that is nearly all that they cost. A leader needs that only to send
-//! heartbeats, and a follower only to miss them. So their timers stand still: once a heartbeat all
-//! leaders are told to send theirs, and a replica that has missed some gets its timer back, before
-//! an election is due. Leases and votes are decided by the clock, not by timers: nothing here can
-//! do more harm than to make an election early or late.
+//! openraft ticks each replica five times per heartbeat interval, on independent schedules, which
+//! is nearly the whole cost of an idle group. A leader needs ticks only to send heartbeats, and a
+//! follower only to detect their absence. Ticks are therefore disabled: once per interval all
+//! leaders are told to send heartbeats, and a replica that has missed some gets its ticks back
+//! before an election is due. Leases and votes depend on the clock, not on ticks, so the worst
+//! effect is an early or late election.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -13,21 +13,21 @@ use futures::FutureExt as _;
 
 use super::{Group, Groups};
 
-/// After so many rounds without a word of a leader a replica looks at the time by itself. One may
-/// pass without by chance, since leader and follower have rounds of the same length.
+/// Rounds without leader contact after which a replica's ticks resume. One round can be missed by
+/// chance, since leader and follower rounds have the same length.
 const SILENT_ROUNDS: u32 = 2;
 
-/// For how many more rounds the last word of a leader lets a replica rest.
+/// The remaining rounds for which a follower's ticks stay disabled.
 #[derive(Debug, Default)]
 pub(super) struct IdleRounds(AtomicU32);
 
 impl IdleRounds {
-    /// A leader has spoken.
+    /// Records contact from a leader.
     pub(super) fn renew(&self) {
         self.0.store(SILENT_ROUNDS, Ordering::Relaxed);
     }
 
-    /// Counts a round; whether the replica may rest until the next one.
+    /// Consumes a round. Returns whether ticks may stay disabled until the next one.
     fn take(&self) -> bool {
         let less = |left: u32| left.checked_sub(1);
         let counted = self
@@ -38,8 +38,8 @@ impl IdleRounds {
 }
 
 impl Groups {
-    /// Has leaders send their heartbeats, and stops the timers of all replicas that need none. Who
-    /// calls this once must call it every heartbeat. Waits for no group.
+    /// Triggers leader heartbeats and disables the ticks of replicas that need none. Once called,
+    /// it must be called every heartbeat interval. Never waits for a group.
     pub(crate) fn keep_time(&self) {
         for group in self.all() {
             let led = group.rest.take();
@@ -53,10 +53,10 @@ impl Groups {
 }
 
 impl Group {
-    /// Whether the order was taken at once; a leader whose queue is full goes by its own timer.
+    /// Whether the trigger was queued immediately. A leader with a full queue uses its own ticks.
     fn send_heartbeat(&self) -> bool {
         let trigger = self.raft.trigger();
-        // Else the runtime would have this task give way after some groups.
+        // Otherwise tokio's cooperative budget would run out after a few groups.
         let sent = tokio::task::unconstrained(trigger.heartbeat()).now_or_never();
         matches!(sent, Some(Ok(())))
     }

@@ -1,8 +1,8 @@
-//! [`Rows`] over a RocksDB snapshot: what was committed when it was taken.
+//! [`Rows`] over a RocksDB snapshot.
 //!
-//! RocksDB passes over tombstones without telling: a page behind a million of them would take as
-//! long as it takes. So a removed row of a listed table is a row without value, which a survey
-//! counts, until [`super::rocks_forget`] has it gone.
+//! RocksDB iterators skip tombstones silently, so a page behind a million of them would take
+//! unbounded time. A deleted row of a listed table is therefore stored with an empty value, which a
+//! survey can count, until [`super::tombstones`] compacts it away.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -16,7 +16,7 @@ use super::{Flow, RAFT, Rocks, family};
 use crate::raft::store::RowRange;
 use crate::rows::{Row, Rows, RowsError, Survey, Table, Visit};
 
-/// The rows of one moment.
+/// A point-in-time view of the rows.
 pub(crate) struct RocksRows<'a> {
     db: &'a DB,
     compactor: &'a TombstoneCompactor,
@@ -24,13 +24,13 @@ pub(crate) struct RocksRows<'a> {
     snapshot: Snapshot<'a>,
 }
 
-/// Whether a value stands for a removed row.
+/// Whether a value marks a deleted row.
 pub(super) const fn is_removed(table: Table, value: &[u8]) -> bool {
     table.is_listed() && value.is_empty()
 }
 
 impl<'a> RocksRows<'a> {
-    /// The rows as they are now.
+    /// Takes a snapshot of the current rows.
     pub(crate) fn now(rocks: &'a Rocks) -> Self {
         Self {
             db: &rocks.db,
@@ -59,7 +59,7 @@ impl<'a> RocksRows<'a> {
         Ok(value.map(Bytes::from))
     }
 
-    /// Gives the rows of a range in chunks of about `chunk` bytes.
+    /// Passes the rows of a range to `sink` in chunks of about `chunk` bytes.
     pub(crate) fn chunks(
         &self,
         range: &RowRange,

@@ -1,10 +1,9 @@
-//! Forgets the rows that were removed from listed tables (see [`super::rocks_rows`]).
+//! Compacts away the deleted rows of listed tables (see [`super::rows`]).
 //!
-//! A compaction of the last level drops them; above it they stay as they are. Dropped there, each
-//! would leave a tombstone of RocksDB's own, for what may lie below: a scan passes over those
-//! without a word, however many there are. RocksDB compacts the last level once in 30 days; where
-//! scans meet many removed rows, one thread has the range compacted at once, so that what was
-//! deleted slows listings down for seconds, not for ever.
+//! Only compactions into the bottommost level drop them. Dropping one higher up would leave a
+//! native tombstone to cover lower levels, and scans skip those silently and without bound. RocksDB
+//! compacts the bottommost level once in 30 days, so a background thread compacts a range as soon
+//! as a scan meets many deleted rows in it. Deletions then slow listings only for seconds.
 
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, SyncSender};
@@ -18,33 +17,33 @@ use super::rows::is_removed;
 use crate::metrics::metrics;
 use crate::rows::Table;
 
-/// A scan that met so many removed rows asks for a compaction.
+/// Deleted rows in one scan that trigger a compaction.
 const MANY: usize = 1_000;
-/// Of so many rows in a row at least half must be removed for the compaction to go on over them.
+/// The compacted range extends while at least half of this many consecutive rows are deleted.
 const WINDOW: usize = 4_096;
-/// The most rows that one compaction is made to cover.
+/// Maximum number of rows in one compaction.
 const RANGE_ROWS_MAX: usize = 4_000_000;
-/// RocksDB's levels are 0 to 6; what leaves the last but one goes to the last.
+/// RocksDB has levels 0 to 6; compactions from level 5 write to the bottommost level.
 const LAST_BUT_ONE: u32 = 5;
-/// Requests that wait; more are dropped, as the next scan repeats them.
+/// Queue limit. Further requests are dropped, since the next scan repeats them.
 const QUEUE_MAX: usize = 16;
 
-/// Where scans met many removed rows, and from where on.
+/// The start of a scan that met many deleted rows.
 struct Request {
     table: Table,
     from: Vec<u8>,
 }
 
-/// The handle of the thread; it ends when this is dropped.
+/// Handle of the compaction thread, which ends when this is dropped.
 pub(crate) struct TombstoneCompactor {
     db: Arc<DB>,
     queue: Option<SyncSender<Request>>,
     thread: Option<thread::JoinHandle<()>>,
 }
 
-/// Has the compactions of a listed table drop removed rows when they come to the last level, or are
-/// there. `level` is the one that they come from: those that go from 0 to the last at once are
-/// dropped the next time.
+/// Installs a compaction filter that drops deleted rows entering or already in the bottommost
+/// level. `level` is the input level, so rows that go straight from level 0 to the bottom are
+/// dropped by the next compaction.
 pub(super) fn forgets_removed(options: &mut Options) {
     options.set_compaction_filter("removed-rows", |level, _, value| {
         if value.is_empty() && level >= LAST_BUT_ONE {
@@ -69,7 +68,7 @@ impl TombstoneCompactor {
         })
     }
 
-    /// Is told that a scan from a row on met so many removed rows.
+    /// Reports that a scan starting at `from` met `removed` deleted rows.
     pub(crate) fn met(&self, table: Table, from: &[u8], removed: usize) {
         if removed < MANY {
             return;
@@ -85,7 +84,7 @@ impl TombstoneCompactor {
 impl Drop for TombstoneCompactor {
     fn drop(&mut self) {
         self.queue = None;
-        // Nobody reads or writes any more; a compaction under way is begun anew another time.
+        // The database is no longer in use; a cancelled compaction is requested again later.
         self.db.cancel_all_background_work(false);
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
@@ -95,7 +94,7 @@ impl Drop for TombstoneCompactor {
 
 fn run(db: &DB, requests: &Receiver<Request>) {
     while let Ok(Request { table, from }) = requests.recv() {
-        // Gone meanwhile: an earlier request covered it.
+        // `None` if an earlier request already covered the range.
         let Some(to) = extent(db, table, &from) else {
             continue;
         };
@@ -109,7 +108,7 @@ fn run(db: &DB, requests: &Receiver<Request>) {
     }
 }
 
-/// The last row of a stretch of mostly removed rows; none when there are few.
+/// The last row of a run of mostly deleted rows; `None` if there are few.
 fn extent(db: &DB, table: Table, from: &[u8]) -> Option<Vec<u8>> {
     let mut rows = db.raw_iterator_cf(family(db, table.name()));
     rows.seek(from);

@@ -13,7 +13,7 @@ use crate::root::state::{ApplyError, DriveRow, State};
 use crate::rows::Table;
 use crate::typed;
 
-/// What the node offers.
+/// The node's attach request.
 pub(super) struct Offer {
     pub(super) drive: DriveId,
     pub(super) enclosure: EnclosureId,
@@ -23,8 +23,8 @@ pub(super) struct Offer {
     pub(super) generation: Generation,
 }
 
-/// A node that crashed between the answer and its superblock offers the generation before: it is
-/// answered again, however late, if it asks with the same request id. Otherwise it may be a copy.
+/// A node that crashed before updating its superblock offers the previous generation. With the same
+/// request id it gets the same reply, however late. With another id, the drive may be a copy.
 pub(super) fn apply(
     state: &mut State<'_, '_>,
     offer: &Offer,
@@ -52,8 +52,8 @@ pub(super) fn apply(
     {
         return Ok(RootReply::Attached(attached));
     }
-    // A backup may be older than the last attachments: the first one in a new life of the cluster
-    // goes on from the superblock (PROTOCOLS 9).
+    // The backup may predate the latest attach, so the first attach in a new incarnation continues
+    // from the superblock's generation (PROTOCOLS 9).
     let life = state.head.incarnation;
     let first = life > FIRST_LIFE && known.as_ref().is_none_or(|row| row.life < life);
     let fits = offer.generation == attached || (first && offer.generation > attached);
@@ -66,7 +66,7 @@ pub(super) fn apply(
     if known.is_none() && first && !recovers && offer.generation > attached {
         return Err(too_late(offer.drive).into());
     }
-    // One that comes later was not looked at while the cluster recovered.
+    // A drive that first attaches after the recovery was not checked during it.
     let left = match &known {
         Some(row) => was_given_up(state, row, offer)? || (first && !recovers),
         None => false,
@@ -104,7 +104,7 @@ pub(super) fn apply(
     Ok(RootReply::Attached(generation))
 }
 
-/// What only such a drive holds was not found, and would be dropped as if nothing named it.
+/// Shards held only by such a drive were never reported, and would be dropped as unreferenced.
 fn too_late(drive: DriveId) -> RootRefusal {
     RootRefusal::Unfit(format!(
         "drive {drive} was added after the backup that the cluster was restored from, and was not \
@@ -113,8 +113,8 @@ fn too_late(drive: DriveId) -> RootRefusal {
     ))
 }
 
-/// Whether a drive comes back after it was given up: what left with an enclosure that was, too, is
-/// a source for repair until it is reconciled.
+/// Whether the drive returns after being written off, alone or with its enclosure. It then serves
+/// only as a repair source until it is reconciled.
 fn was_given_up(state: &State<'_, '_>, row: &DriveRow, offer: &Offer) -> Result<bool, ApplyError> {
     let was_in = state.enclosure(row.drive.enclosure)?.state;
     let is_in = state.enclosure(offer.enclosure)?.state;

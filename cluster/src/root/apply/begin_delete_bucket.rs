@@ -19,7 +19,7 @@ pub(super) fn apply(state: &mut State<'_, '_>, name: &str) -> Result<RootReply, 
     Ok(RootReply::Bucket(bucket))
 }
 
-/// The bucket with a name.
+/// Looks up a bucket by name.
 pub(super) fn named(state: &State<'_, '_>, name: &str) -> Result<Option<Bucket>, RowsError> {
     match state.load::<BucketId>(&keys::bucket_name(name))? {
         Some(id) => state.load(&keys::bucket(id)),

@@ -11,8 +11,8 @@ use crate::typed;
 
 use super::ledger;
 
-/// Begins those that are fit: what a plan was made for may have changed since, and the rest of it
-/// is as good as before.
+/// Starts the valid moves and skips the others: the state may have changed since planning, which
+/// does not invalidate the rest of the plan.
 pub(super) fn apply(
     state: &mut State<'_, '_>,
     orders: &[MoveOrder],
@@ -49,7 +49,7 @@ pub(super) fn apply(
     Ok(RootReply::Intents(begun))
 }
 
-/// The drive that has the member now (none: vacant), when the move can be begun.
+/// If the move is valid, returns the member's current drive (inner `None`: vacant).
 fn fit(state: &State<'_, '_>, order: &MoveOrder) -> Result<Option<Option<DriveId>>, ApplyError> {
     let key = keys::volume(order.volume);
     let Some(volume) = state.load::<Volume>(&key)? else {
@@ -65,7 +65,7 @@ fn fit(state: &State<'_, '_>, order: &MoveOrder) -> Result<Option<Option<DriveId
     }
     let span = keys::intents_of_volume(order.volume);
     let intents = typed::collect::<Intent>(state.rows(), Table::Root, &span, usize::MAX)?;
-    // What is lost is not given up lightly: its node may be back by now.
+    // Repair only a shard that is still lost: its node may have returned.
     let lost = match from {
         None => true,
         Some(drive) => !is_there(state, drive)?,
@@ -73,8 +73,8 @@ fn fit(state: &State<'_, '_>, order: &MoveOrder) -> Result<Option<Option<DriveId
     if order.reason == Reason::Repair && !lost {
         return Ok(None);
     }
-    // What has come and is lost again, or has to go on, does not wait to be looked through: that is
-    // done where it ends up. For evenness alone nothing moves twice in a row.
+    // A just-moved shard that is lost again or must move on does not wait for its check stage,
+    // which runs at the final target. Rebalancing alone never moves a shard twice in a row.
     let goes_on = lost || order.reason != Reason::Rebalance;
     let taken = |(_, one): &(_, Intent)| {
         let over = goes_on && one.stage == Stage::Check;
@@ -83,7 +83,7 @@ fn fit(state: &State<'_, '_>, order: &MoveOrder) -> Result<Option<Option<DriveId
     Ok((!intents.iter().any(taken)).then_some(from))
 }
 
-/// Whether a drive has what it had, as far as is known.
+/// Whether a drive's data is believed to be available.
 fn is_there(state: &State<'_, '_>, id: DriveId) -> Result<bool, ApplyError> {
     let Some(row) = state.load::<DriveRow>(&keys::drive(id))? else {
         return Ok(false);

@@ -1,4 +1,4 @@
-//! Ends intents. What was made for one whose member was not flipped is dropped by its node.
+//! Ends intents. The target node drops a shard whose member was not flipped.
 
 use enfilade_placement::IntentId;
 
@@ -20,7 +20,7 @@ pub(super) fn apply(
     Ok(RootReply::Done)
 }
 
-/// Ends those that something holds of.
+/// Ends the intents that match `which`.
 pub(super) fn cancel(
     state: &mut State<'_, '_>,
     which: impl Fn(&Intent) -> bool,

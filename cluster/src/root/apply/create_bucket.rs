@@ -9,7 +9,7 @@ use crate::root::state::{ApplyError, State};
 
 use super::begin_delete_bucket::named;
 
-/// A name that was used before gets a new id, so that nothing of the former bucket shows.
+/// A reused name gets a new id, so that nothing of the former bucket is visible.
 pub(super) fn apply(
     state: &mut State<'_, '_>,
     name: &str,

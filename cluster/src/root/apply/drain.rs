@@ -1,4 +1,4 @@
-//! Enters a drive or an enclosure to be emptied, or takes it out again.
+//! Starts or stops draining a drive or an enclosure.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +33,7 @@ pub(super) fn apply(
     };
     if on {
         state.mark(keys::drain(subject))?;
-        // What was on its way there goes elsewhere.
+        // Moves onto the drained drives must be replanned.
         cancel(state, |intent| {
             intent.stage == Stage::Make && drives.contains(&intent.to)
         })?;

@@ -1,4 +1,4 @@
-//! Ends the deletion of a bucket, one way or the other (PROTOCOLS 6).
+//! Completes or rolls back the deletion of a bucket (PROTOCOLS 6).
 
 use enfilade_placement::BucketId;
 

@@ -1,4 +1,4 @@
-//! Gives a member to the drive that its shard was made on (PROTOCOLS 21).
+//! Assigns a member to the drive on which its shard was built (PROTOCOLS 21).
 
 use enfilade_placement::spread::violations;
 use enfilade_placement::{Chain, Drive, Enclosure, Topology, Volume};
@@ -12,8 +12,8 @@ use crate::typed;
 
 use super::ledger;
 
-/// Compare-and-set on the volume's epoch and the intent. The old shard is nobody's from then on;
-/// its node keeps it for readers who do not know yet.
+/// Compare-and-set on the volume's epoch and the intent. The old shard is orphaned; its node keeps
+/// it for readers with a stale view.
 pub(super) fn apply(state: &mut State<'_, '_>, flip: &Flip) -> Result<RootReply, ApplyError> {
     let key = keys::intent(flip.volume, flip.member);
     let intent = state.load::<Intent>(&key)?;
@@ -58,7 +58,7 @@ pub(super) fn apply(state: &mut State<'_, '_>, flip: &Flip) -> Result<RootReply,
     Ok(RootReply::Volume(volume))
 }
 
-/// Whether a volume's members are spread less than its profile wants.
+/// Whether a volume's members violate its profile's failure-domain spread.
 pub(super) fn violated(state: &State<'_, '_>, volume: &Volume) -> Result<bool, RowsError> {
     let mut topology = Topology::default();
     for (_, chain) in all::<Chain>(state, Kind::Chain)? {

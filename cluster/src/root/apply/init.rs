@@ -1,4 +1,4 @@
-//! The birth of a cluster (PROTOCOLS 10).
+//! Bootstraps a cluster (PROTOCOLS 10).
 
 use enfilade_placement::{Epoch, IntentId, PartitionId};
 
@@ -23,7 +23,7 @@ pub(in crate::root) fn apply(txn: &mut Txn<'_>, birth: &BootstrapParams) -> Root
         revision: 1,
         cluster: birth.cluster,
         incarnation: FIRST_LIFE,
-        // Whatever this program can do: all replicas must come to the same state.
+        // Independent of what this binary supports: all replicas must reach the same state.
         level: Level::FIRST,
         profile: birth.profile,
         volume_target: birth.volume_target,

@@ -1,4 +1,4 @@
-//! Enters an enclosure, or its new addresses.
+//! Registers an enclosure, or updates its addresses.
 
 use enfilade_placement::{Chain, ChainId, Enclosure, EnclosureId, EnclosureState};
 
@@ -9,8 +9,8 @@ use crate::root::state::{ApplyError, State, not_found};
 use crate::rows::Table;
 use crate::typed;
 
-/// A known enclosure keeps its place and its state. An id that is not known yet is entered as it
-/// is: the first replicas have theirs from before the birth of the cluster.
+/// A known enclosure keeps its position and state. An unknown id is accepted as given, since the
+/// initial replicas have ids from before the bootstrap.
 pub(super) fn apply(
     state: &mut State<'_, '_>,
     id: Option<EnclosureId>,
@@ -19,7 +19,7 @@ pub(super) fn apply(
 ) -> Result<RootReply, ApplyError> {
     let id = id.unwrap_or(EnclosureId::new(state.head.next.enclosure));
     state.refuse_removed(Subject::Enclosure(id))?;
-    // The allocator must have a next one.
+    // The id allocator needs a successor.
     let Some(next) = id.get().checked_add(1).filter(|_| id.get() > 0) else {
         return Err(not_found(format!("enclosure: {id}")));
     };

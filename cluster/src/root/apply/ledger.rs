@@ -1,4 +1,5 @@
-//! The ledger of one shard: rot and partial shards, as few rows as say it (PROTOCOLS 22).
+//! The ledger of one shard: its corrupt and missing fragments, in as few rows as possible
+//! (PROTOCOLS 22).
 
 use std::collections::BTreeMap;
 
@@ -10,10 +11,10 @@ use crate::root::state::State;
 use crate::rows::{RowsError, Table};
 use crate::typed;
 
-/// A shard with more rows than this counts as whole.
+/// A shard with more rows than this is recorded as wholly damaged.
 pub(in crate::root) const SHARD_ROWS_MAX: usize = 1000;
 
-/// Stripes of one blob: disjoint runs that do not touch, first to last, by their first.
+/// Disjoint, non-adjacent stripe runs of one blob: first stripe to last stripe.
 type Runs = BTreeMap<u32, u32>;
 
 /// The ledger of a shard.
@@ -33,7 +34,7 @@ impl Shard {
         Ok(shard)
     }
 
-    /// Enters a range; runs that overlap or touch become one.
+    /// Adds a range, merging runs that overlap or touch.
     pub(super) fn add(&mut self, what: &LedgerRange) {
         let (blob, mut first, mut last) = match what {
             LedgerRange::Whole => {
@@ -65,7 +66,7 @@ impl Shard {
         }
     }
 
-    /// Removes a range. A shard that is entered as whole is removed as whole.
+    /// Removes a range. A whole-shard entry can only be removed as a whole.
     pub(super) fn remove(&mut self, what: &LedgerRange) {
         let (blob, first, last) = match what {
             LedgerRange::Whole => {
@@ -97,7 +98,7 @@ impl Shard {
         }
     }
 
-    /// The ranges that say it.
+    /// The minimal list of ranges.
     pub(super) fn ranges(&self) -> Vec<LedgerRange> {
         if self.whole {
             return vec![LedgerRange::Whole];
@@ -111,8 +112,8 @@ impl Shard {
     }
 }
 
-/// Changes the ledgers of the shards that rows name. Rows of volumes that never were or are
-/// retired, and of members that they do not have, name nothing that could be lost.
+/// Applies `act` to the ledger of each shard in `rows`. Skips unknown and retired volumes and
+/// nonexistent members, which have nothing to lose.
 pub(super) fn change(
     state: &mut State<'_, '_>,
     rows: &[LedgerRow],
@@ -138,7 +139,7 @@ pub(super) fn change(
     Ok(())
 }
 
-/// The fragments in the ledger of a shard; none when it is there as a whole.
+/// A shard's fragment ranges in the ledger; empty if the whole shard is listed.
 pub(super) fn fragments(
     state: &State<'_, '_>,
     id: VolumeId,
@@ -165,7 +166,7 @@ pub(super) fn replace(
     write(state, id, member, &shard)
 }
 
-/// The drive that has a member now.
+/// The drive that currently holds a member.
 pub(super) fn drive_of(
     state: &State<'_, '_>,
     id: VolumeId,
@@ -176,13 +177,13 @@ pub(super) fn drive_of(
     Ok(members.get(usize::from(member)).copied().flatten())
 }
 
-/// Whether there is such a shard.
+/// Whether the shard exists.
 fn can_lose(state: &State<'_, '_>, id: VolumeId, member: u8) -> Result<bool, RowsError> {
     let volume = state.load::<Volume>(&keys::volume(id))?;
     Ok(volume.is_some_and(|volume| usize::from(member) < volume.members.len()))
 }
 
-/// Makes the rows of a shard say what `shard` says.
+/// Rewrites a shard's ledger rows to match `shard`.
 fn write(
     state: &mut State<'_, '_>,
     volume: VolumeId,
@@ -215,7 +216,7 @@ fn write(
     Ok(())
 }
 
-/// Removes a row that is there.
+/// Removes an existing row.
 pub(super) fn remove(state: &mut State<'_, '_>, key: Vec<u8>) -> Result<(), RowsError> {
     state.head.ledger_rows -= 1;
     state.unset(key)

@@ -1,4 +1,4 @@
-//! Holds an enclosure's `out` off for a while (PROTOCOLS 23).
+//! Maintenance: temporarily prevents an enclosure from being marked `out` (PROTOCOLS 23).
 
 use enfilade_placement::EnclosureId;
 
@@ -8,7 +8,7 @@ use crate::api::tuning::MAINTENANCE_MAX_MS;
 use crate::root::keys;
 use crate::root::state::{self, ApplyError, State};
 
-/// No time ends it. The group's time is what counts, so that a leader that comes later ends it at
+/// A duration of zero ends the maintenance. Group time is used, so that a later leader ends it at
 /// the same moment.
 pub(super) fn apply(
     state: &mut State<'_, '_>,
@@ -26,7 +26,7 @@ pub(super) fn apply(
     Ok(RootReply::Done)
 }
 
-/// Ends what has run out, unless it was prolonged after the proposer looked.
+/// Ends expired maintenance, unless it was extended after the proposal.
 pub(super) fn end(
     state: &mut State<'_, '_>,
     id: EnclosureId,

@@ -1,4 +1,4 @@
-//! What follows for the volumes of a drive that moves, or that comes back.
+//! Updates the volumes of a drive that is relocated or returns.
 
 use std::collections::BTreeSet;
 
@@ -13,8 +13,8 @@ use crate::root::state::State;
 use crate::rows::{RowsError, Table};
 use crate::typed;
 
-/// The volumes that drives have members of, with their indices. A scan of all of them, which takes
-/// a second for a million: drives move and come back rarely, and those of an enclosure together.
+/// The volumes with members on `drives`, with the member indices. Scans all volumes, at about a
+/// million per second: drives rarely move or return, and an enclosure's are handled together.
 fn of_drives(
     state: &State<'_, '_>,
     drives: &BTreeSet<DriveId>,
@@ -35,8 +35,7 @@ fn of_drives(
     Ok(found)
 }
 
-/// Drives are linked otherwise now: the volumes that this `concerns` may be spread less than they
-/// should be, or as they should be again.
+/// Recomputes the spread violation flag of the volumes matching `concerns` after a topology change.
 pub(super) fn respread(
     state: &mut State<'_, '_>,
     concerns: impl Fn(&Volume) -> bool,
@@ -58,8 +57,8 @@ pub(super) fn respread(
     Ok(())
 }
 
-/// Drives came back after they were given up: what they hold counts for nothing until their nodes
-/// have compared it with what the other members hold (PROTOCOLS 26).
+/// Lists all shards of returned drives in the ledger. They do not count until their nodes have
+/// reconciled them with the other members (PROTOCOLS 26).
 pub(super) fn doubt(
     state: &mut State<'_, '_>,
     drives: &BTreeSet<DriveId>,
@@ -73,7 +72,7 @@ pub(super) fn doubt(
     ledger::change(state, &rows, Shard::add)
 }
 
-/// Whether a shard of a drive is entered in the ledger as a whole.
+/// Whether the ledger lists any of a drive's shards as a whole.
 pub(super) fn is_doubted(state: &State<'_, '_>, drive: DriveId) -> Result<bool, RowsError> {
     for (volume, member) in of_drives(state, &[drive].into())? {
         let key = keys::ledger(volume.id, member, &LedgerRange::Whole);

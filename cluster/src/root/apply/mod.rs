@@ -1,4 +1,4 @@
-//! The commands: one file each.
+//! Root command handlers, one file per command.
 
 mod attach_drive;
 mod begin_delete_bucket;
@@ -42,7 +42,7 @@ use crate::api::root::{RootCommand, RootEnvelope, RootRefusal, RootReply};
 
 use super::state::{ApplyError, State};
 
-/// Acts. After a refusal the caller throws all writes away.
+/// Dispatches a command. After a refusal the caller discards all writes.
 #[expect(clippy::too_many_lines, reason = "an arm a command")]
 pub(super) fn command(
     state: &mut State<'_, '_>,

@@ -4,7 +4,7 @@ use crate::api::level::Level;
 use crate::api::root::{RootRefusal, RootReply};
 use crate::root::state::{ApplyError, State};
 
-/// A level never goes back: what came with it may have been written.
+/// The level never decreases: data in the newer formats may already exist.
 pub(super) fn apply(state: &mut State<'_, '_>, to: Level) -> Result<RootReply, ApplyError> {
     let now = state.head.level;
     if to < now {

@@ -1,4 +1,4 @@
-//! Takes a drive that came back into service again, once it was reconciled (PROTOCOLS 26).
+//! Puts a returned drive back in service once it is reconciled (PROTOCOLS 26).
 
 use enfilade_placement::{DriveId, DriveState, Generation};
 
@@ -7,7 +7,7 @@ use crate::api::root::{RootRefusal, RootReply};
 use crate::root::keys;
 use crate::root::state::{ApplyError, State};
 
-/// What is still in doubt, or was attached again meanwhile, is refused.
+/// Refused if a shard is still in doubt or the drive was reattached meanwhile.
 pub(super) fn apply(
     state: &mut State<'_, '_>,
     drive: DriveId,

@@ -1,4 +1,4 @@
-//! Replaces what the ledger says of a shard by what it is now known to lack (PROTOCOLS 22).
+//! Replaces a shard's ledger rows with the exact ranges that it is missing (PROTOCOLS 22).
 
 use enfilade_placement::{DriveId, VolumeId};
 

@@ -1,4 +1,4 @@
-//! Takes a drive, or an enclosure with its drives, out of the topology for good.
+//! Permanently removes a drive, or an enclosure with its drives, from the topology.
 
 use std::collections::BTreeSet;
 
@@ -12,9 +12,9 @@ use crate::root::state::{ApplyError, DriveRow, State};
 use crate::rows::{RowsError, Table};
 use crate::typed;
 
-/// Refused with the reason as long as anything is there, or is on its way there. What was removed
-/// is remembered, so that it does not come back by a restart. Looks through all volumes: a second a
-/// million, of an order that is rare.
+/// Refused, with the reason, while the subject holds or is about to receive anything. The removal
+/// is recorded so that a restart cannot undo it. This rare command scans all volumes, at about a
+/// million per second.
 pub(super) fn apply(state: &mut State<'_, '_>, subject: Subject) -> Result<RootReply, ApplyError> {
     let rows = all::<DriveRow>(state, Kind::Drive)?;
     let drives: BTreeSet<DriveId> = match subject {
@@ -40,7 +40,7 @@ pub(super) fn apply(state: &mut State<'_, '_>, subject: Subject) -> Result<RootR
         state.unset(keys::maintenance(id))?;
         state.unset(keys::out(id))?;
         state.mark(keys::removed(subject))?;
-        // What replicas left there stays known: its process may run for long, and has voted.
+        // Leftover replica rows stay: the process may keep running, and it has voted.
         let others = all::<Enclosure>(state, Kind::Enclosure)?;
         if !others.iter().any(|other| other.chain == chain) {
             state.unset(keys::chain(chain))?;
@@ -49,7 +49,7 @@ pub(super) fn apply(state: &mut State<'_, '_>, subject: Subject) -> Result<RootR
     Ok(RootReply::Done)
 }
 
-/// What is still there.
+/// Describes what blocks the removal, if anything.
 fn held(
     state: &State<'_, '_>,
     subject: Subject,

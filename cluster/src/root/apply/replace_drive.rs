@@ -1,4 +1,4 @@
-//! Gives a drive up, so that another takes its slot (PROTOCOLS 26).
+//! Marks a drive as replaced, so that another takes its slot (PROTOCOLS 26).
 
 use enfilade_placement::{DriveId, DriveState, EnclosureState};
 
@@ -6,7 +6,7 @@ use crate::api::root::{RootRefusal, RootReply};
 use crate::root::keys;
 use crate::root::state::{ApplyError, State, not_found};
 
-/// Never one that can be read from: its shards would count as lost from one moment to the next.
+/// Refused for a readable drive: its shards would abruptly count as lost.
 pub(super) fn apply(
     state: &mut State<'_, '_>,
     old: DriveId,

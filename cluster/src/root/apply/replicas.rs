@@ -1,8 +1,8 @@
-//! Changes the replicas of groups (PROTOCOLS 1).
+//! Membership changes of Raft groups (PROTOCOLS 1).
 //!
-//! A change is an intent: the group's leader carries it out and says so. What has left is kept in
-//! mind until its process has cleared it: until then no replica of the group comes back there, so
-//! that none ever votes that has forgotten what it acked.
+//! A change is an intent that the group's leader executes and then reports complete. A removed
+//! replica is tracked until its process has cleared it. Until then the group cannot return to that
+//! enclosure, so a replica that has forgotten what it acknowledged never votes.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ fn unfit(text: impl Into<String>) -> ApplyError {
     RootRefusal::UnfitReplicas(text.into()).into()
 }
 
-/// The replicas of a group, and the last change of them that was begun.
+/// A group's replicas and its latest membership change.
 fn replicas_of(
     state: &State<'_, '_>,
     group: PartitionId,
@@ -96,8 +96,8 @@ pub(super) fn begin(
     Ok(RootReply::Done)
 }
 
-/// Notes that a replica is where an operator wants it; or, when it was there before, that it may go
-/// again. Whoever is refused has changed nothing.
+/// Pins a new replica at an operator's request, or unpins an existing one. A refusal changes
+/// nothing.
 pub(super) fn place(
     state: &mut State<'_, '_>,
     group: PartitionId,
@@ -116,8 +116,8 @@ pub(super) fn place(
     }
 }
 
-/// Whether a new replica of a group may come to an enclosure: it is there, and holds nothing that
-/// an earlier one left.
+/// Whether an enclosure can take a new replica of a group: it exists and has no leftover of an
+/// earlier one.
 fn may_come(
     state: &State<'_, '_>,
     group: PartitionId,
@@ -153,7 +153,7 @@ pub(super) fn cleared(
     change: IntentId,
 ) -> Result<RootReply, ApplyError> {
     let key = keys::leftover(group, enclosure);
-    // What left by a later change was not cleared by what this says.
+    // This report does not cover a replica removed by a later change.
     if state.load::<IntentId>(&key)? == Some(change) {
         state.unset(key)?;
     }

@@ -1,4 +1,4 @@
-//! Enters faults into the ledger (PROTOCOLS 22).
+//! Records faults in the ledger (PROTOCOLS 22).
 
 use crate::api::moves::{Intent, Stage};
 use crate::api::root::{LedgerRange, LedgerRow, RootReply};
@@ -18,7 +18,7 @@ pub(super) fn apply(
     Ok(RootReply::Done)
 }
 
-/// Tells whoever moves a shard what was found in it: it may have been copied by then.
+/// Adds the fault to the shard's move intent: the fragment may already have been copied.
 fn suspect(state: &mut State<'_, '_>, fault: &LedgerRow) -> Result<(), ApplyError> {
     let key = keys::intent(fault.volume, fault.member);
     let intent = state.load::<Intent>(&key)?;

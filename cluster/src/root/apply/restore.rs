@@ -1,5 +1,5 @@
-//! What follows a restore (PROTOCOLS 9): nodes tell which shards they have, an operator ends the
-//! recovery, and in the end what was noted for it goes.
+//! Recovery after a restore (PROTOCOLS 9): nodes report their shards, an operator ends the
+//! recovery, and finally the recovery rows are deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,16 +16,16 @@ use crate::root::state::{self, ApplyError, DriveRow, FoundShardRow, State};
 use crate::rows::{RowsError, Table};
 use crate::typed;
 
-/// How many rows go at once.
+/// Maximum number of rows that one command deletes.
 const FORGOTTEN_MAX: usize = 5_000;
 
-/// Refuses what may change or erase anything while the cluster recovers. What is not named here
-/// waits: also commands that come later.
+/// Refuses commands that could change or erase data during recovery. This is an allowlist, so
+/// commands added in the future are refused by default.
 pub(super) fn admit(state: &State<'_, '_>, command: &RootCommand) -> Result<(), ApplyError> {
     let Some(recovery) = state.head.recovery else {
         return Ok(());
     };
-    // It may hold what is newer than the backup.
+    // The volume may hold data newer than the backup.
     if matches!(command, RootCommand::VolumeEmptied { .. }) {
         return Err(RootRefusal::Recovering.into());
     }
@@ -56,14 +56,14 @@ pub(super) fn admit(state: &State<'_, '_>, command: &RootCommand) -> Result<(), 
     }
 }
 
-/// The recovery, while the cluster is only read.
+/// The recovery state; refused unless the cluster is in the read-only phase.
 fn recovering(state: &State<'_, '_>) -> Result<Recovery, ApplyError> {
     let recovery = state.head.recovery.filter(|one| one.kept_until.is_none());
     let text = "the cluster does not recover from a restore".to_owned();
     recovery.ok_or_else(|| RootRefusal::Unfit(text).into())
 }
 
-/// A drive that told all its shards was attached again: it tells them anew.
+/// Discounts a drive's complete report after a reattach; it must report again.
 pub(super) fn untell(state: &mut State<'_, '_>) {
     let less = |one: Recovery| Recovery {
         told: one.told.saturating_sub(1),
@@ -72,10 +72,10 @@ pub(super) fn untell(state: &mut State<'_, '_>) {
     state.set_recovery(state.head.recovery.map(less));
 }
 
-/// Notes shards of a drive, and finds out anew which drives have the members of their volumes.
+/// Records a drive's shards and recomputes the members of their volumes.
 ///
-/// Every shard is in doubt from then on, as those of a drive that comes back: what died after the
-/// backup, and is referenced by it, may have been dropped.
+/// Every shard is then in doubt, as on a returned drive: blobs that the backup references may have
+/// been deleted and dropped since.
 pub(super) fn report(
     state: &mut State<'_, '_>,
     report: &ShardReport,
@@ -116,11 +116,11 @@ pub(super) fn report(
     Ok(RootReply::Done)
 }
 
-/// Gives the members of a volume to the drives that have them, as far as is known by now. What is
-/// known at the end does not depend on the order in which it came.
+/// Assigns a volume's members to drives from the reports so far. The final result is independent of
+/// the report order.
 fn adopt(state: &mut State<'_, '_>, id: VolumeId) -> Result<(), ApplyError> {
     let volume = state.load::<Volume>(&keys::volume(id))?;
-    // One that is not known is newer than the backup: no record names it.
+    // An unknown volume is newer than the backup, so no record references it.
     let Some(volume) = volume.filter(|volume| volume.state != VolumeState::Retired) else {
         return Ok(());
     };
@@ -145,7 +145,7 @@ fn adopt(state: &mut State<'_, '_>, id: VolumeId) -> Result<(), ApplyError> {
     let seen = Epoch::new(seen.unwrap_or_default().saturating_add(1));
     let mut new = volume.clone();
     if new.members != members {
-        // Who read by the old ones is told so.
+        // Invalidates readers that use the old members.
         new.epoch = new.epoch.next();
         new.members = members;
         new.violation = violated(state, &new)?;
@@ -157,12 +157,11 @@ fn adopt(state: &mut State<'_, '_>, id: VolumeId) -> Result<(), ApplyError> {
     Ok(())
 }
 
-/// Which drives have the members of a volume: of those that hold a shard of one the one that holds
-/// most of it. So a shard that was only being made when the cluster ended does not take the place
-/// of the one that it was made from, though its epoch may be higher.
+/// Picks, for each member, the drive that holds most of its shard. A partly built copy thus does
+/// not displace its source, even with a higher epoch.
 ///
-/// What is older than the volume in the backup had been left behind before, and does not count,
-/// unless the backup names its drive. What nobody holds stays where the backup has it.
+/// A shard older than the volume in the backup was already orphaned and is ignored, unless the
+/// backup lists its drive. An unreported member stays on its drive from the backup.
 fn choose(before: &Volume, held: &[(u8, DriveId, FoundShardRow)]) -> Vec<Option<DriveId>> {
     let epoch = Epoch::new(before.epoch.get().saturating_sub(EPOCHS));
     let mut best: BTreeMap<usize, (u64, bool, Epoch, DriveId)> = BTreeMap::new();
@@ -177,7 +176,7 @@ fn choose(before: &Volume, held: &[(u8, DriveId, FoundShardRow)]) -> Vec<Option<
             *most = one.max(*most);
         }
     }
-    // No drive has two members. Those that are where the backup has them go first.
+    // No drive may hold two members. Assignments that match the backup take precedence.
     let mut members = vec![None; before.members.len()];
     let mut taken = BTreeSet::new();
     for named in [true, false] {
@@ -195,8 +194,8 @@ fn choose(before: &Volume, held: &[(u8, DriveId, FoundShardRow)]) -> Vec<Option<
     members
 }
 
-/// Has the cluster take writes again. Drives that are there have to have told their shards; others
-/// can be done without, and are reconciled when they come back.
+/// Makes the cluster writable again. Present drives must have reported their shards; absent ones
+/// can be skipped, and are reconciled when they return.
 pub(super) fn end(state: &mut State<'_, '_>, without: &[DriveId]) -> Result<RootReply, ApplyError> {
     let ended = state
         .head
@@ -237,8 +236,8 @@ pub(super) fn end(state: &mut State<'_, '_>, without: &[DriveId]) -> Result<Root
     Ok(RootReply::Done)
 }
 
-/// Removes what was noted, when the time has come. Shards that were left behind may be dropped from
-/// then on: not while any is in doubt, which could need them.
+/// Deletes the recovery rows once the retention period has ended, after which orphaned shards may
+/// be dropped. Waits while any shard is in doubt, since its repair could need them.
 pub(super) fn forget(state: &mut State<'_, '_>) -> Result<RootReply, ApplyError> {
     let until = state.head.recovery.and_then(|one| one.kept_until);
     let now = state::clock(state.rows())?.now;
@@ -259,8 +258,8 @@ pub(super) fn forget(state: &mut State<'_, '_>) -> Result<RootReply, ApplyError>
     Ok(RootReply::Done)
 }
 
-/// Whether any shard is in the ledger as a whole. Rows of fragments do not count: some stay as long
-/// as a record names what died after the backup.
+/// Whether the ledger lists any shard as a whole. Fragment rows do not count: some remain for as
+/// long as a record references a blob deleted after the backup.
 fn is_in_doubt(state: &State<'_, '_>) -> Result<bool, RowsError> {
     let mut doubt = false;
     let span = keys::all(Kind::Ledger);

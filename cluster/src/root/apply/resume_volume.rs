@@ -8,8 +8,8 @@ use crate::root::state::{ApplyError, State};
 use crate::rows::Table;
 use crate::typed;
 
-/// A sealed one gets a new epoch, so that nobody who wrote to it before goes on. Refused with the
-/// reason unless all of it is there, and stays where it is.
+/// A sealed volume gets a new epoch to fence earlier writers. It is refused, with the reason,
+/// unless it is intact and no member is moving.
 pub(super) fn apply(
     state: &mut State<'_, '_>,
     id: VolumeId,

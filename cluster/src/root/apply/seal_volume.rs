@@ -5,7 +5,7 @@ use enfilade_placement::{Epoch, VolumeId, VolumeState};
 use crate::api::root::{RootRefusal, RootReply};
 use crate::root::state::{ApplyError, State};
 
-/// A volume that is being sealed, or is sealed, stays so: its epoch is raised once.
+/// Idempotent for a sealing or sealed volume: the epoch is raised only once.
 pub(super) fn apply(
     state: &mut State<'_, '_>,
     id: VolumeId,

@@ -1,4 +1,4 @@
-//! Notes that a chain was closed to a ring, or opened again.
+//! Records that a chain was closed into a ring, or opened again.
 
 use enfilade_placement::{Chain, ChainId};
 
@@ -7,7 +7,7 @@ use crate::api::root::{RootRefusal, RootReply};
 use crate::root::keys;
 use crate::root::state::{ApplyError, State};
 
-/// A ring is no failure domain: so volumes may be spread well now, or no longer.
+/// A ring is not a failure domain, so the volumes' spread violations are recomputed.
 pub(super) fn apply(
     state: &mut State<'_, '_>,
     id: ChainId,

@@ -12,10 +12,10 @@ pub(super) fn apply(
     new: DriveState,
 ) -> Result<RootReply, ApplyError> {
     let mut row = state.drive(id)?;
-    // What was given up stays so until it is attached again.
+    // A replaced drive keeps that state until it is reattached.
     if row.drive.state != DriveState::Replaced {
         row.drive.state = match new {
-            // Read from, and no more, until it is reconciled.
+            // Read-only until it is reconciled.
             served if row.given_up && served.is_served() => DriveState::Returned,
             new => new,
         };

@@ -27,8 +27,8 @@ pub(super) fn apply(
     Ok(RootReply::Done)
 }
 
-/// As the leader judged. An `out` of its own is remembered by the group's time, for whoever leads
-/// later: the brake counts those of an hour (PROTOCOLS 23).
+/// Applies the failure detector's verdict. An automatic `out` is recorded in group time, so that
+/// later leaders can also enforce the hourly rate limit (PROTOCOLS 23).
 pub(super) fn judged(
     state: &mut State<'_, '_>,
     id: EnclosureId,
@@ -47,7 +47,7 @@ pub(super) fn judged(
     apply(state, id, to)
 }
 
-/// Gives the drives of an enclosure up; or, when it comes back, has them reconciled before they
+/// Writes off an enclosure's drives or, when it returns, requires them to be reconciled before they
 /// count again (PROTOCOLS 26).
 fn give_up(state: &mut State<'_, '_>, id: EnclosureId, out: bool) -> Result<(), ApplyError> {
     let span = keys::all(Kind::Drive);

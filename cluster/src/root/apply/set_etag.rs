@@ -1,4 +1,4 @@
-//! Changes what the ETags of a bucket's new objects are.
+//! Sets the ETag kind of a bucket's new objects.
 
 use crate::api::root::{EtagKind, RootRefusal, RootReply};
 use crate::root::keys;
@@ -6,7 +6,7 @@ use crate::root::state::{ApplyError, State, not_found};
 
 use super::begin_delete_bucket::named;
 
-/// No partition acts on it, so that the revision stays (PROTOCOLS 6).
+/// Partitions do not use the setting, so the revision is unchanged (PROTOCOLS 6).
 pub(super) fn apply(
     state: &mut State<'_, '_>,
     name: &str,

@@ -1,4 +1,4 @@
-//! Changes how a bucket keeps versions, in two steps (PROTOCOLS 6).
+//! Changes a bucket's versioning mode in two phases (PROTOCOLS 6).
 
 use enfilade_placement::BucketId;
 
@@ -9,7 +9,8 @@ use crate::root::state::{ApplyError, State, not_found};
 
 use super::begin_delete_bucket::named;
 
-/// Whoever asks for what is under way already is answered as the first was: it may drive it too.
+/// A request for the change already in progress gets the same reply, so its sender can drive it
+/// too.
 pub(super) fn begin(
     state: &mut State<'_, '_>,
     name: &str,
@@ -29,7 +30,8 @@ pub(super) fn begin(
     Ok(RootReply::Bucket(bucket))
 }
 
-/// What once kept versions keeps those it has: then off is suspended, as in the partitions.
+/// A bucket that was ever versioned keeps its versions: off becomes suspended, as in the
+/// partitions.
 pub(super) fn end(
     state: &mut State<'_, '_>,
     id: BucketId,

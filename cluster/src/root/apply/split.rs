@@ -1,7 +1,7 @@
-//! Splits a partition, in two steps: the order, and its end (PROTOCOLS 5).
+//! Starts and completes a partition split (PROTOCOLS 5).
 //!
-//! Between them the partition's leader divides it, and parent and child have the same replicas: so
-//! these do not change meanwhile, and no split begins while they do.
+//! In between, the partition's leader performs the split. Parent and child must have the same
+//! replicas, so splits and membership changes exclude each other.
 
 use enfilade_placement::{Epoch, IntentId, PartitionId};
 
@@ -16,7 +16,7 @@ fn unfit(text: impl Into<String>) -> ApplyError {
     RootRefusal::Unfit(text.into()).into()
 }
 
-/// The split of a partition that is under way.
+/// The partition's split in progress, if any.
 pub(super) fn running(state: &State<'_, '_>, id: PartitionId) -> Result<Option<Split>, ApplyError> {
     Ok(state.load(&keys::split(id))?)
 }
@@ -63,7 +63,7 @@ pub(super) fn end(
     let Split { child, at, .. } = running.ok_or_else(ended)?;
     let parent = state.load::<Partition>(&keys::partition(id))?;
     let parent = parent.ok_or_else(ended)?;
-    // As the partition itself has them since it gave the range away.
+    // Mirrors the epoch and ranges that the partition set when it transferred the range.
     let epoch = parent.epoch.next();
     let given = Partition {
         id: child,

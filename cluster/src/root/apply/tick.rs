@@ -1,4 +1,4 @@
-//! Advances the group's time, and lets old results go.
+//! Advances the group's time and expires stored results.
 
 use crate::api::command::GroupTime;
 use crate::api::root::{RootOutcome, RootRefusal, RootReply};
@@ -7,7 +7,7 @@ use crate::root::state;
 use crate::rows::{RowsError, Table, Txn};
 use crate::typed;
 
-/// How many results go in one tick; far more than the requests of a second.
+/// Maximum number of results expired per tick; far more than one second's requests.
 pub(in crate::root) const EXPIRED_MAX: usize = 1000;
 
 pub(in crate::root) fn apply(txn: &mut Txn<'_>, elapsed_ms: u64) -> Result<RootOutcome, RowsError> {
@@ -28,7 +28,7 @@ pub(in crate::root) fn apply(txn: &mut Txn<'_>, elapsed_ms: u64) -> Result<RootO
         txn.delete(Table::Root, keys::result(request));
         txn.delete(Table::Root, entry);
     }
-    // Entries are only ever added for a time to come, so none appear below this.
+    // Expiry entries are always added for a future time, so none appear below this.
     clock.expired = if all { clock.now } else { reached };
     typed::store(txn, Table::Root, keys::single(Kind::Clock), &clock);
     Ok(Ok(RootReply::Done))

@@ -1,4 +1,4 @@
-//! Sets the figures that operators may set.
+//! Updates the runtime settings.
 
 use crate::api::root::{RootRefusal, RootReply};
 use crate::api::tuning::Tuning;

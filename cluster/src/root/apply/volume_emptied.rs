@@ -1,4 +1,4 @@
-//! A member of a sealed volume holds nothing any more (PROTOCOLS 19).
+//! Records that a member of a sealed volume is empty (PROTOCOLS 19).
 
 use enfilade_placement::{Epoch, Volume, VolumeId, VolumeState};
 
@@ -10,9 +10,9 @@ use crate::typed;
 
 use super::ledger;
 
-/// The volume is retired when all members have said so under its epoch, and nothing of it is
-/// missing. What one has said stays true while the epoch does: no append comes after the fence, and
-/// a member drops only what is dead.
+/// The volume is retired once all members have reported empty under its epoch and nothing is
+/// missing. A report stays valid for the epoch: no append follows the fence, and a member drops
+/// only dead blobs.
 pub(super) fn apply(
     state: &mut State<'_, '_>,
     id: VolumeId,
@@ -53,8 +53,8 @@ pub(super) fn apply(
     Ok(RootReply::Volume(Volume::retired(id, volume.profile)))
 }
 
-/// Whether the ledger lists anything of a member that is not vacant: then something that is
-/// referenced may be lost, and is not to be forgotten.
+/// Whether the ledger has rows for a non-vacant member. Referenced data may then be lost, and the
+/// volume must not be forgotten.
 fn lacks_something(state: &State<'_, '_>, volume: &Volume) -> Result<bool, RowsError> {
     let mut lacks = false;
     let span = keys::ledger_of_volume(volume.id);

@@ -5,8 +5,8 @@ use enfilade_placement::{Epoch, VolumeId, VolumeState};
 use crate::api::root::{RootRefusal, RootReply};
 use crate::root::state::{ApplyError, State, not_found};
 
-/// The first member makes the volume sealed: by the rule of acks (PROTOCOLS 11) none is acked
-/// without it. The others may still raise the bytes.
+/// The first member's fence seals the volume, since no append is acknowledged without that member
+/// (PROTOCOLS 11). Later reports may still raise the size.
 pub(super) fn apply(
     state: &mut State<'_, '_>,
     id: VolumeId,
