@@ -391,7 +391,7 @@ impl Group {
                 .hear(heard, reached, now, self.heartbeat)
             {
                 match self.grow() {
-                    Ok(()) => tracing::info!(group = %self.id, "replica has caught up"),
+                    Ok(()) => tracing::debug!(group = %self.id, "replica has caught up"),
                     Err(error) => {
                         tracing::warn!(group = %self.id, %error,
                             "failed to clear the catch-up marker; will retry");
