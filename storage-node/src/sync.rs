@@ -1,8 +1,8 @@
-//! Locks, threads and waiting as the engine uses them: the seam at which tests choose the schedule.
+//! The engine's locks, threads and waits: the seam through which tests control scheduling.
 //!
-//! Outside tests these are the plain ones of std and tokio. In a test that runs under shuttle, all
-//! threads of an engine are coroutines of one thread, and every lock, wait and access to a drive is
-//! a place where another one may go on: a run follows from its seed.
+//! In production these are the std and tokio primitives. Under shuttle, all engine threads are
+//! coroutines on one thread, and every lock, wait and drive access is a preemption point, so a run
+//! is determined by its seed.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{io, thread};
@@ -10,24 +10,24 @@ use std::{io, thread};
 #[cfg(test)]
 pub(crate) mod schedule;
 
-/// Takes a lock.
+/// Acquires a lock, ignoring poisoning.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     #[cfg(test)]
     schedule::before_lock(mutex);
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A place where another thread may go on, in tests that choose the schedule.
+/// A preemption point for tests that control scheduling.
 #[cfg(any(test, feature = "test-util"))]
 pub(crate) fn point() {
     #[cfg(test)]
     schedule::point();
 }
 
-/// Starts a thread that ends by itself.
+/// Spawns a detached thread.
 ///
 /// # Errors
-/// When the system has no more of them.
+/// If the operating system cannot create the thread.
 pub(crate) fn spawn(name: String, act: impl FnOnce() + Send + 'static) -> io::Result<()> {
     #[cfg(test)]
     if schedule::is_chosen() {
@@ -38,7 +38,7 @@ pub(crate) fn spawn(name: String, act: impl FnOnce() + Send + 'static) -> io::Re
     Ok(())
 }
 
-/// Waits for a future, on a thread that may block.
+/// Blocks the current thread on a future.
 pub(crate) fn wait<F: Future>(future: F) -> F::Output {
     #[cfg(test)]
     if schedule::is_chosen() {
@@ -47,7 +47,7 @@ pub(crate) fn wait<F: Future>(future: F) -> F::Output {
     futures::executor::block_on(future)
 }
 
-/// Does what blocks on a thread that may; none when it did not come to an end.
+/// Runs `act` on a blocking thread. Returns `None` if it panicked or was cancelled.
 pub(crate) async fn blocking<T: Send + 'static>(
     act: impl FnOnce() -> T + Send + 'static,
 ) -> Option<T> {

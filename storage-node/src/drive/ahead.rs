@@ -1,4 +1,4 @@
-//! A file whose readers go through it from front to back, in small steps or in strides.
+//! Read-ahead for forward scans of a file, in small steps or regular strides.
 
 use std::io::IoSlice;
 use std::sync::mpsc::{Receiver, sync_channel};
@@ -9,20 +9,21 @@ use parking_lot::Mutex;
 
 use super::{DriveFile, Result};
 
-/// Steps up to this are served from a window that is read at once.
+/// Steps up to this size are served from a buffered window.
 const NEAR: u64 = 64 * 1024;
-/// Bytes of a window.
+/// Window size in bytes.
 const WINDOW: usize = 1024 * 1024;
-/// The last bytes of a window are in the next one, too: else the header that lies on the border
-/// would be read by itself, behind all that the device was asked for.
+/// Overlap between consecutive windows. Without it, a header that spans the boundary would need its
+/// own read, queued behind all outstanding read-ahead.
 const OVERLAP: usize = 4096;
-/// In strides, so many places ahead are asked for before they are read.
+/// Prefetch distance of a strided scan, in strides.
 const STRIDES: u64 = 8;
-/// After so many windows in small steps, a thread of its own reads the next ones, so many ahead.
+/// After this many consecutive windows, a background thread stays `WINDOWS_AHEAD` windows ahead.
 const WINDOWS_BEFORE: u32 = 2;
 const WINDOWS_AHEAD: usize = 2;
 
-/// Reads ahead of its readers. For walks by one thread, while nobody writes what it has passed.
+/// A file with read-ahead, for single-threaded scans. Data that it has buffered must not be written
+/// through another handle.
 pub(crate) struct ReadAhead<'scope, 'env> {
     file: &'env dyn DriveFile,
     scope: &'scope Scope<'scope, 'env>,
@@ -31,15 +32,15 @@ pub(crate) struct ReadAhead<'scope, 'env> {
 
 #[derive(Default)]
 struct State {
-    /// Where the last read began, and how far it was from the one before.
+    /// Offset of the last read, and its distance from the previous one.
     last: u64,
     stride: u64,
-    /// Bytes that were read ahead, and where they begin.
+    /// File offset of `window`.
     start: u64,
     window: Bytes,
-    /// How many windows were read one after another.
+    /// Number of consecutive windows read.
     windows: u32,
-    /// The windows from the thread.
+    /// Windows from the background thread.
     next: Option<Receiver<(u64, Bytes)>>,
 }
 
@@ -49,7 +50,7 @@ impl State {
         self.window.get(from..from.checked_add(len)?)
     }
 
-    /// Takes the windows of the thread up to the one that reaches as far as a place.
+    /// Receives windows from the background thread until one reaches `place`.
     fn take_window(&mut self, place: u64) {
         while let Some((start, window)) = self.next.as_ref().and_then(|next| next.recv().ok()) {
             let end = start + window.len() as u64;
@@ -77,13 +78,13 @@ impl<'scope, 'env> ReadAhead<'scope, 'env> {
         }
     }
 
-    /// Starts a thread that reads windows from an offset on, until there are no more or nobody
-    /// wants them; none when the system has no more threads.
+    /// Starts a thread that reads windows from `from` until the file ends or the receiver is
+    /// dropped. Returns `None` if the thread cannot be spawned.
     fn start(&self, from: u64) -> Option<Receiver<(u64, Bytes)>> {
         let (file, (sender, receiver)) = (self.file, sync_channel(WINDOWS_AHEAD));
         let read = move || {
             let mut at = from;
-            // What fails here is read again by the walk, and told there.
+            // On error, the scan repeats the read itself and reports the failure.
             while let Ok(window) = file.read_bytes(at, WINDOW) {
                 let last = window.len() < WINDOW;
                 if sender.send((at, window)).is_err() || last {
@@ -98,7 +99,7 @@ impl<'scope, 'env> ReadAhead<'scope, 'env> {
         started.ok().map(|_| receiver)
     }
 
-    /// Gets the window that has so many bytes from an offset on, as far as the file has them.
+    /// Loads the window that covers `len` bytes at `offset`, or as many as the file has.
     fn window(&self, state: &mut State, offset: u64, len: usize) -> Result<()> {
         if state.next.is_some() {
             state.take_window(offset + len as u64);
@@ -138,7 +139,7 @@ impl DriveFile for ReadAhead<'_, '_> {
             return self.file.read_at(offset, buffer);
         }
         if state.next.is_some() && buffer.len() > OVERLAP {
-            // No window may have all of it.
+            // The range may span two windows.
             drop(state);
             return self.file.read_at(offset, buffer);
         }

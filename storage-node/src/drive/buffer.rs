@@ -1,6 +1,6 @@
-//! Memory for reads: blocks at addresses that suit reads past the page cache, out of huge pages
-//! that are kept for them. A device fills those several times as quickly as ordinary pages, and
-//! nobody asks the system for memory, which it would zero, for each read.
+//! Read buffers aligned for direct I/O, allocated from a pool of huge pages. Devices fill huge
+//! pages several times faster than ordinary ones, and pooling avoids allocating and zeroing memory
+//! for every read.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,15 +12,15 @@ use parking_lot::Mutex;
 
 use super::huge::{HUGE_PAGE, HugePages};
 
-/// Bytes of a block: no drive or file system asks for more alignment.
+/// Block size in bytes: the strictest alignment that a drive or file system requires.
 pub(super) const BLOCK: usize = 4096;
 
-/// What is kept for reads, in the whole process: 16 of a MiB at once, and as many small ones. What
-/// finds no room there goes into memory that is asked of the system, and given back.
+/// Size of the process-wide pool: enough for 16 concurrent 1 MiB reads and as many small ones.
+/// Reads that do not fit fall back to the heap.
 pub(crate) const KEPT_BYTES_MAX: usize = 12 * HUGE_PAGE;
 
-/// Buffers of so many blocks, or fewer, are taken from the end, so that those that somebody holds
-/// for long do not cut the rest into pieces.
+/// Buffers of at most this many blocks are allocated from the end of the pool, so that long-lived
+/// ones do not fragment it.
 const FEW: usize = 18;
 
 static KEPT: LazyLock<Option<BufferPool>> = LazyLock::new(BufferPool::new);
@@ -29,7 +29,7 @@ static KEPT: LazyLock<Option<BufferPool>> = LazyLock::new(BufferPool::new);
 #[repr(C, align(4096))]
 struct Block([u8; BLOCK]);
 
-/// Memory that is never given back, and which of it is free.
+/// The pool's memory, which is never unmapped, and its free list.
 struct BufferPool {
     pages: HugePages,
     free: Mutex<FreeList>,
@@ -46,12 +46,12 @@ impl BufferPool {
     }
 }
 
-/// Ranges of free blocks, how many by where they begin. None touches the next one.
+/// Free ranges, as first block to block count. Adjacent ranges are merged.
 #[derive(Debug, PartialEq, Eq)]
 struct FreeList(BTreeMap<usize, usize>);
 
 impl FreeList {
-    /// Takes so many that lie side by side; where they begin.
+    /// Allocates `count` contiguous blocks and returns the first.
     fn take(&mut self, count: usize) -> Option<usize> {
         let fits = |(start, free): (&usize, &usize)| (*free >= count).then_some((*start, *free));
         let few = count <= FEW;
@@ -81,22 +81,22 @@ impl FreeList {
     }
 }
 
-/// Some blocks of memory, always with some bytes in them: zeros, or of an earlier read.
+/// An aligned buffer. It is always initialized, with zeros or with data from an earlier read.
 pub(super) struct Buffer(Memory);
 
 enum Memory {
-    /// So many blocks of what is kept, from that one on.
+    /// Pooled memory: first block and block count.
     Kept(&'static BufferPool, usize, usize),
     Own(Box<[Block]>),
 }
 
-/// The memory that a read of so many bytes takes, wherever it begins.
+/// Returns the buffer size that a read of `len` bytes needs at any alignment.
 pub(crate) fn room_for(len: usize) -> usize {
     (len + BLOCK - 1).div_ceil(BLOCK) * BLOCK
 }
 
 impl Buffer {
-    /// One for that many bytes, or more.
+    /// Allocates at least `len` bytes.
     pub(super) fn take(len: usize) -> Self {
         Self::take_kept(len).unwrap_or_else(|| {
             let count = len.div_ceil(BLOCK).max(1);
@@ -104,7 +104,7 @@ impl Buffer {
         })
     }
 
-    /// As [`Buffer::take`], of what is kept; none when there is no room.
+    /// Like [`Buffer::take`], but returns `None` if the pool is exhausted.
     pub(super) fn take_kept(len: usize) -> Option<Self> {
         let kept = KEPT.as_ref()?;
         let count = len.div_ceil(BLOCK).max(1);
@@ -112,8 +112,7 @@ impl Buffer {
         Some(Self(Memory::Kept(kept, first, count)))
     }
 
-    /// Where it begins, for whoever writes to it while it lives: the address stays when the buffer
-    /// moves.
+    /// Returns the start address, which stays valid until the buffer is dropped, even if it moves.
     pub(super) fn address(&mut self) -> NonNull<u8> {
         match &mut self.0 {
             Memory::Kept(kept, first, _) => kept.pages.address(*first * BLOCK),
@@ -121,7 +120,6 @@ impl Buffer {
         }
     }
 
-    /// Its bytes.
     pub(super) fn bytes(&self) -> &[u8] {
         let (start, count) = match &self.0 {
             Memory::Kept(kept, first, count) => {
@@ -130,28 +128,27 @@ impl Buffer {
             }
             Memory::Own(blocks) => (blocks.as_ptr().cast(), blocks.len()),
         };
-        // SAFETY: a block is bytes and nothing else (`repr(C)`, as large as its alignment), blocks
-        // lie side by side, and all are initialised: when the box was made, or by the system. Those
-        // that are kept are this buffer's alone until it is dropped.
+        // SAFETY: a block is plain bytes without padding (`repr(C)`, size equal to alignment). The
+        // blocks are contiguous and were initialized by the allocation or the kernel. Pooled blocks
+        // belong exclusively to this buffer until it is dropped.
         #[expect(unsafe_code, reason = "views the blocks as bytes")]
         unsafe {
             std::slice::from_raw_parts(start, count * BLOCK)
         }
     }
 
-    /// Its bytes, to be filled.
     pub(super) fn bytes_mut(&mut self) -> &mut [u8] {
         let len = self.bytes().len();
         let start = self.address();
-        // SAFETY: as for `bytes`; they are borrowed as long as the buffer is.
+        // SAFETY: as in `bytes`; the slice borrows the buffer mutably.
         #[expect(unsafe_code, reason = "views the blocks as bytes")]
         unsafe {
             std::slice::from_raw_parts_mut(start.as_ptr(), len)
         }
     }
 
-    /// A part of it to be handed on; none when it is not that large. The memory is kept for another
-    /// read when all who hold it are done.
+    /// Converts `range` into `Bytes`, or `None` if it is out of bounds. The memory is released when
+    /// the last clone is dropped.
     pub(super) fn share(self, range: Range<usize>) -> Option<Bytes> {
         self.bytes().get(range.clone())?;
         Some(Bytes::from_owner(SharedSlice {

@@ -1,4 +1,4 @@
-//! Writes past the page cache, through a huge page that is kept for them.
+//! Direct I/O writes, staged through a thread-local huge page.
 
 use std::cell::RefCell;
 use std::fs::{File, OpenOptions};
@@ -12,15 +12,14 @@ use rustix::io::Errno;
 use super::buffer::BLOCK;
 use super::huge::{HUGE_PAGE, HugePages};
 
-/// Writes past the page cache begin and end at multiples of this, in the file and in memory: no
-/// drive or file system asks for more.
+/// Alignment of file offsets, lengths and memory for direct I/O. No drive or file system requires
+/// more.
 pub(super) const DIRECT_ALIGN: u64 = BLOCK as u64;
 
-/// The most bytes of one write. As much is held by each thread that writes: one a committer.
+/// Maximum size of one write, and the size of the staging buffer. Each committer has one.
 pub(super) const PIECE_MAX: usize = HUGE_PAGE;
 
-/// Opens a file that exists for reads and writes past the page cache; none where they are not to be
-/// had.
+/// Opens an existing file with `O_DIRECT`. Returns `None` if that fails.
 pub(super) fn open_direct(path: &Path) -> Option<File> {
     let mut options = OpenOptions::new();
     options.read(true).write(true);
@@ -28,8 +27,8 @@ pub(super) fn open_direct(path: &Path) -> Option<File> {
     options.open(path).ok()
 }
 
-/// Writes all slices, whole blocks in sum, past the page cache. `false`: this file does not take
-/// such writes after all, or there is no memory for them, and nothing was written.
+/// Writes all slices, which must total whole blocks, with direct I/O. Returns `false` without
+/// writing if the file rejects direct I/O or the staging buffer cannot be allocated.
 pub(super) fn write_direct(file: &File, offset: u64, slices: &[IoSlice<'_>]) -> io::Result<bool> {
     thread_local! {
         static BUFFER: RefCell<Option<HugePages>> = const { RefCell::new(None) };
@@ -52,15 +51,15 @@ pub(super) fn is_unsupported(error: &io::Error) -> bool {
     Errno::from_io_error(error) == Some(Errno::INVAL)
 }
 
-/// Slices, as far as they were copied.
+/// A cursor over the slices still to be copied.
 struct Source<'a> {
     slices: &'a [IoSlice<'a>],
-    /// Bytes of the first slice that were copied.
+    /// Bytes already copied from the first slice.
     copied: usize,
 }
 
 impl Source<'_> {
-    /// Copies what comes next; how many bytes, fewer than there is room for only at the end.
+    /// Copies the next bytes into `buffer` and returns the count, which is short only at the end.
     fn fill(&mut self, buffer: &mut [u8]) -> usize {
         let mut filled = 0;
         while let Some((first, others)) = self.slices.split_first() {
@@ -102,7 +101,7 @@ fn write_pieces(
     }
 }
 
-/// Writes blocks; `false` when the first of all are refused for how they are written.
+/// Writes blocks. Returns `false` if the very first write is rejected with `EINVAL`.
 fn write_blocks(
     mut blocks: &[u8],
     offset: u64,

@@ -1,4 +1,4 @@
-//! A drive that is a directory of a file system (XFS, ext4).
+//! A drive backed by a file system directory (XFS, ext4).
 
 mod next;
 mod open;
@@ -23,13 +23,13 @@ const INDEX: &str = "index";
 /// The folder of a drive that holds metadata backups. The engine never opens it.
 pub const BACKUPS: &str = "meta-backups";
 
-/// What an unformatted folder may hold: a file system's own folder, and what a crash leaves of a
-/// format that did not get to its superblock.
+/// Entries allowed in an unformatted directory: `lost+found`, and the leftovers of a format that
+/// crashed before writing the superblock.
 const UNFORMATTED: [&str; 3] = [LOST_AND_FOUND, LOCK, "superblock.new"];
 
 const LOST_AND_FOUND: &str = "lost+found";
 
-/// What a drive consists of beside its superblock.
+/// Entries that belong to a drive, besides the superblock.
 const CONTENT: [&str; 9] = [
     BACKUPS,
     LOST_AND_FOUND,
@@ -42,10 +42,10 @@ const CONTENT: [&str; 9] = [
     "probe",
 ];
 
-/// Where the system lists block devices by the UUID of their file system.
+/// Directory of block devices by file system UUID.
 const BY_UUID: &str = "/dev/disk/by-uuid";
 
-/// The UUID of the file system that a folder is on; 0 when the system does not tell.
+/// Returns the UUID of the file system that holds `folder`, or 0 if unknown.
 pub fn file_system_of(folder: &Path) -> u128 {
     let device = fs::metadata(folder).map(|folder| folder.dev());
     device.map_or(0, |device| uuid_of_device(Path::new(BY_UUID), device))
@@ -67,82 +67,82 @@ fn uuid_of_device(by_uuid: &Path, device: u64) -> u128 {
 /// Why a drive could not be opened or formatted.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The folder is missing or empty, or holds something else: the drive is unplugged or not
-    /// mounted. It is never initialised because of that (PROTOCOLS 26).
+    /// The directory is missing, empty or holds something else: the drive is unplugged or not
+    /// mounted. Such a directory is never formatted automatically (PROTOCOLS 26).
     #[error("{}: drive not found: {reason}", path.display())]
     Gone {
-        /// The folder.
+        /// The drive directory.
         path: PathBuf,
-        /// What is there instead.
+        /// Why the directory is not a drive.
         reason: String,
     },
-    /// The folder holds another drive than the one that was expected. It is left as it is.
+    /// The directory holds a different drive, which is left untouched.
     #[error("{}: holds drive {found}, not {expected}", path.display())]
     Other {
-        /// The folder.
+        /// The drive directory.
         path: PathBuf,
-        /// The drive that was expected there.
+        /// The expected drive.
         expected: DriveId,
-        /// The one that is there.
+        /// The drive found.
         found: DriveId,
     },
-    /// The superblock was made on another file system: this is a copy of the drive, which may
-    /// still be somewhere. It is not served.
+    /// The superblock was written on another file system. This is a copy and the original may still
+    /// exist, so it is not served.
     #[error(
         "{}: copy of drive {drive}: formatted on file system {made_on:x}, found on {found_on:x}",
         path.display()
     )]
     Copy {
-        /// The folder.
+        /// The drive directory.
         path: PathBuf,
         /// The drive.
         drive: DriveId,
-        /// The file system in the superblock.
+        /// The file system UUID in the superblock.
         made_on: u128,
-        /// The one that the folder is on.
+        /// The UUID of the file system that holds the directory.
         found_on: u128,
     },
-    /// To be wiped, but it holds what no drive does.
+    /// The directory cannot be wiped because it contains unrelated files.
     #[error("{}: '{found}' is not part of a drive; refusing to wipe", path.display())]
     NoDrive {
-        /// The folder.
+        /// The drive directory.
         path: PathBuf,
-        /// What was found.
+        /// The unrelated entry.
         found: String,
     },
-    /// Another process serves it.
+    /// Another process holds the drive's lock.
     #[error("{}: the drive is in use by another process", .0.display())]
     Locked(PathBuf),
-    /// To be formatted, but not empty.
+    /// The directory cannot be formatted because it is not empty.
     #[error("{}: directory is not empty; refusing to format it", .0.display())]
     NotEmpty(PathBuf),
-    /// The superblock is rotten or newer than this program.
+    /// The superblock is corrupt or was written by a newer release.
     #[error("{}: {source}", path.display())]
     Superblock {
-        /// The folder.
+        /// The drive directory.
         path: PathBuf,
-        /// What is wrong.
+        /// The cause.
         source: SuperblockError,
     },
     /// The device failed.
     #[error("{}: {source}", path.display())]
     Io {
-        /// The folder.
+        /// The drive directory.
         path: PathBuf,
-        /// What it says.
+        /// The cause.
         source: io::Error,
     },
 }
 
-/// A directory that stands for a drive; locked against other processes while this lives.
+/// A drive backed by a directory, locked against other processes until dropped.
 #[derive(Debug)]
 pub struct FileDrive {
     path: PathBuf,
-    /// The same folder wherever it is moved or mounted: names are looked up from here, never in
-    /// what takes its place at `path`.
+    /// A path that follows the directory if it is moved or unmounted. Names resolve from here,
+    /// never in whatever replaces the directory at `path`.
     root: PathBuf,
     folder: File,
-    /// The subfolder that was synced last. A sync follows a write and cannot be refused, so it
+    /// The most recently synced subdirectory. A sync follows a write and cannot be refused, so it
     /// must not depend on a free descriptor.
     synced_folder: Mutex<Option<Arc<File>>>,
     file_system: FileSystemId,
@@ -150,11 +150,11 @@ pub struct FileDrive {
 }
 
 impl FileDrive {
-    /// Opens a drive that is known by its UUID, and locks it. Nothing is created.
+    /// Opens and locks the drive with the expected UUID. Never formats.
     ///
     /// # Errors
-    /// [`OpenError::Gone`] unless the folder holds a drive, [`OpenError::Other`] unless it is that
-    /// one; the others as they say.
+    /// [`OpenError::Gone`] if the directory holds no drive, [`OpenError::Other`] if it holds a
+    /// different one; see [`OpenError`] for the rest.
     pub fn open(
         path: &Path,
         expected: DriveId,
@@ -170,10 +170,10 @@ impl FileDrive {
         Ok((drive, superblock))
     }
 
-    /// Opens whatever drive a folder holds, and locks it. Nothing is created.
+    /// Opens and locks whichever drive the directory holds. Never formats.
     ///
     /// # Errors
-    /// [`OpenError::Gone`] unless the folder holds a drive; the others as they say.
+    /// [`OpenError::Gone`] if the directory holds no drive; see [`OpenError`] for the rest.
     pub fn open_any(path: &Path) -> std::result::Result<(Self, Superblock), OpenError> {
         let gone = |reason: String| OpenError::Gone {
             path: path.to_owned(),
@@ -215,14 +215,14 @@ impl FileDrive {
         Ok((drive, superblock))
     }
 
-    /// Which drive a folder holds, without opening it or taking its lock; none when it holds none
-    /// that can be told.
+    /// Reads a directory's superblock without opening or locking the drive. Returns `None` if there
+    /// is no valid superblock.
     pub fn look(path: &Path) -> Option<Superblock> {
         let copy = |name: &str| fs::read(path.join(name)).ok();
         superblock::of_bytes(superblock::names().into_iter().map(copy)).ok()
     }
 
-    /// The folders in a folder, sorted; none when it cannot be read.
+    /// Lists the subdirectories of `shelf`, sorted. Empty if it cannot be read.
     pub fn folders(shelf: &Path) -> Vec<PathBuf> {
         let Ok(entries) = fs::read_dir(shelf) else {
             return Vec::new();
@@ -236,11 +236,11 @@ impl FileDrive {
         folders
     }
 
-    /// Empties the folder of a drive that is named by its UUID, the superblock last, so that it can
-    /// be formatted. Anything that is nothing of a drive stops it before it begins.
+    /// Erases the drive with the given UUID, superblock last, so that the directory can be
+    /// formatted again. Deletes nothing if the directory contains unrelated files.
     ///
     /// # Errors
-    /// As for [`FileDrive::open`]; [`OpenError::NoDrive`].
+    /// As for [`FileDrive::open`], and [`OpenError::NoDrive`].
     pub fn wipe(path: &Path, drive: DriveId) -> std::result::Result<(), OpenError> {
         let failed = |source| OpenError::Io {
             path: path.to_owned(),
@@ -270,7 +270,7 @@ impl FileDrive {
             }
             names.push(name);
         }
-        // What says which drive it was goes when nothing else is left.
+        // Remove the superblock last, so that a partly wiped drive can still be identified.
         names.sort_by_key(|name| superblock::names().contains(&name.as_str()));
         for name in names {
             let kept = name == LOCK || name == LOST_AND_FOUND;
@@ -284,10 +284,10 @@ impl FileDrive {
         held.folder.sync_all().map_err(failed)
     }
 
-    /// Makes a drive of an empty folder, creating the folder if need be, and locks it.
+    /// Formats and locks an empty directory, creating it if necessary.
     ///
     /// # Errors
-    /// [`OpenError::NotEmpty`] when anything is there; the others as they say.
+    /// [`OpenError::NotEmpty`] if it has content; see [`OpenError`] for the rest.
     pub fn format(path: &Path, superblock: &Superblock) -> std::result::Result<Self, OpenError> {
         let failed = |source| OpenError::Io {
             path: path.to_owned(),
@@ -329,13 +329,13 @@ impl FileDrive {
         let held = PathBuf::from(format!("/proc/self/fd/{}", folder.as_raw_fd()));
         let same =
             |found: &fs::Metadata| (found.dev(), found.ino()) == (identity.dev(), identity.ino());
-        // A lock that was taken while another folder came to the path is not that of this one.
+        // If the directory was replaced while we took the lock, the lock belongs to the old one.
         let locked = fs::metadata(path.join(LOCK)).map_err(failed)?;
         let lock_file = lock.metadata().map_err(failed)?;
         if (locked.dev(), locked.ino()) != (lock_file.dev(), lock_file.ino()) {
             return Err(OpenError::Locked(path.to_owned()));
         }
-        // Without /proc names are looked up at the path.
+        // Without /proc, fall back to the plain path.
         let root = match fs::metadata(&held) {
             Ok(found) if same(&found) => held,
             _ => path.to_owned(),
@@ -371,7 +371,7 @@ impl FileDrive {
     }
 }
 
-/// Makes the name of a folder durable, and those of all folders above it that may be new.
+/// Syncs all ancestors of `path`, so that newly created directory entries are durable.
 fn sync_above(path: &Path) -> io::Result<()> {
     for folder in path.ancestors().skip(1) {
         let folder = match folder.as_os_str().is_empty() {
@@ -379,7 +379,7 @@ fn sync_above(path: &Path) -> io::Result<()> {
             false => folder,
         };
         match File::open(folder).and_then(|folder| folder.sync_all()) {
-            // Not ours, so we made nothing in it.
+            // We have no access to this directory, so we created nothing in it.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => break,
             synced => synced?,
         }
@@ -387,7 +387,7 @@ fn sync_above(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether an error says that there is nothing, rather than that a device failed.
+/// Whether an error means that the path does not exist, as opposed to a device failure.
 fn is_absence(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -471,7 +471,7 @@ impl Drive for FileDrive {
             Ok(there) => identity(there),
             Err(error) => return Some(format!("{}: {error}", self.path.display())),
         };
-        // When it cannot be told what is held, the next read or write will fail.
+        // If the open directory cannot be inspected, the next read or write will fail anyway.
         let held = self.folder.metadata().map(identity).ok()?;
         let moved = there != held;
         moved.then(|| {

@@ -1,24 +1,24 @@
-//! Memory that a device is handed in one piece.
+//! Physically contiguous I/O memory, backed by transparent huge pages.
 //!
-//! To the device a mebibyte in ordinary pages is 256 pieces, more than many take at once: it is
-//! split then, and the parts are written one after another. A huge page is one piece.
+//! A mebibyte of ordinary pages is 256 segments, more than many devices accept per request. The
+//! request is then split and its parts are written serially. A huge page is one segment.
 
 use std::ptr::{self, NonNull};
 
 use rustix::mm::{self, Advice, MapFlags, ProtFlags};
 
-/// Bytes of a huge page: of x86-64, and of 64-bit ARM with pages of 4 KiB.
+/// Huge page size on x86-64, and on 64-bit ARM with 4 KiB pages.
 pub(super) const HUGE_PAGE: usize = 2 * 1024 * 1024;
 
-/// So many bytes at a multiple of [`HUGE_PAGE`]: huge pages, where the system has them to give. It
-/// gives each when something is first written to it.
+/// An anonymous mapping aligned to [`HUGE_PAGE`]. The kernel backs it with huge pages on first
+/// write, if it has any.
 pub(super) struct HugePages {
     start: NonNull<u8>,
     len: usize,
 }
 
-// SAFETY: plain memory that nothing else knows of; it is lent out by the rules of borrowing, but
-// for `address`, whose users answer for what they do there.
+// SAFETY: the mapping is exclusively owned plain memory. Access follows the borrow rules, except
+// through `address`, whose callers are responsible for their own accesses.
 #[expect(unsafe_code, reason = "the pointer is to an owned mapping")]
 unsafe impl Send for HugePages {}
 // SAFETY: as above.
@@ -27,43 +27,41 @@ unsafe impl Sync for HugePages {}
 
 #[expect(unsafe_code, reason = "raw memory mappings")]
 impl HugePages {
-    /// So many of them, of zeros; none when there is no memory.
+    /// Maps `count` zeroed huge pages. Returns `None` if `count` is 0 or memory is exhausted.
     pub(super) fn new(count: usize) -> Option<Self> {
         let (access, kind) = (ProtFlags::READ | ProtFlags::WRITE, MapFlags::PRIVATE);
         let len = count.checked_mul(HUGE_PAGE).filter(|len| *len > 0)?;
-        // One more: as many whole ones are in it, wherever it begins.
-        // SAFETY: a new mapping, at an address that the system chooses.
+        // Map one extra page, so that an aligned range of `len` bytes fits at any start address.
+        // SAFETY: this creates a new mapping at an address that the kernel chooses.
         let start = unsafe { mm::mmap_anonymous(ptr::null_mut(), len + HUGE_PAGE, access, kind) };
         let start = start.ok()?;
         let before = start.addr().next_multiple_of(HUGE_PAGE) - start.addr();
-        // SAFETY: at most a page after the beginning of a mapping that has one more than `len`.
+        // SAFETY: the offset is less than the extra page, so it is inside the mapping.
         let first = unsafe { start.byte_add(before) };
         for (from, len) in [
             (start, before),
-            // SAFETY: the end of the last page, which is inside of the mapping or its end.
+            // SAFETY: the end of the aligned range is inside the mapping or at its end.
             (unsafe { first.byte_add(len) }, HUGE_PAGE - before),
         ] {
             if len > 0 {
-                // SAFETY: a part of the mapping that nothing uses, in whole pages.
+                // SAFETY: this is an unused, page-aligned part of the mapping.
                 let _ = unsafe { mm::munmap(from, len) };
             }
         }
-        // Where there are no huge pages, ordinary ones serve as well.
-        // SAFETY: the pages are mapped, and their content stays as it is.
+        // If huge pages are unavailable, ordinary pages work too.
+        // SAFETY: the range is mapped, and this advice does not change its content.
         let _ = unsafe { mm::madvise(first, len, Advice::LinuxHugepage) };
         let start = NonNull::new(first.cast())?;
         Some(Self { start, len })
     }
 
-    /// Its bytes.
     pub(super) fn bytes_mut(&mut self) -> &mut [u8] {
-        // SAFETY: so many bytes are mapped and initialised (to zero) as long as `self` lives, which
-        // is borrowed.
+        // SAFETY: `len` bytes are mapped and initialized for the lifetime of `self`, which is
+        // borrowed mutably.
         unsafe { std::slice::from_raw_parts_mut(self.start.as_ptr(), self.len) }
     }
 
-    /// Where some of its bytes are, for whoever lends them out part by part; the end when there are
-    /// not as many.
+    /// Returns the address at `offset`, clamped to the end of the mapping, for sub-allocators.
     pub(super) fn address(&self, offset: usize) -> NonNull<u8> {
         // SAFETY: within the mapping, or its end.
         unsafe { self.start.add(offset.min(self.len)) }
@@ -73,7 +71,7 @@ impl HugePages {
 #[expect(unsafe_code, reason = "unmaps the owned mapping")]
 impl Drop for HugePages {
     fn drop(&mut self) {
-        // SAFETY: `new` mapped so many bytes there, and nobody borrows them.
+        // SAFETY: `new` mapped this range, and no borrow of it remains.
         let _ = unsafe { mm::munmap(self.start.as_ptr().cast(), self.len) };
     }
 }

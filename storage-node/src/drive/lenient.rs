@@ -1,7 +1,7 @@
-//! A file of which reads as zeros what the device cannot give.
+//! A file wrapper that returns zeros for unreadable blocks.
 //!
-//! Whoever compares what is read with checksums takes such a place for rot, and goes past it: one
-//! sector takes nothing with it but what it holds.
+//! Checksum verification then treats those blocks as corrupt and continues, so a bad sector loses
+//! only the data that it holds.
 
 use std::io::IoSlice;
 
@@ -9,11 +9,11 @@ use bytes::Bytes;
 
 use super::{DriveError, DriveFile, Result};
 
-/// What is tried by itself when a longer read fails: a device's sector, or a page of the cache.
+/// Retry granularity after a longer read fails: one device sector or cache page.
 pub(crate) const BLOCK: u64 = 4096;
 
-/// A file whose unreadable blocks are passed over, as far as `passes` says so: it is told the
-/// offset of each, and what the drive said.
+/// A file whose unreadable blocks read as zeros. `passes` receives each block's offset and error,
+/// and decides whether to tolerate it.
 pub(crate) struct LenientFile<'a, F> {
     file: &'a dyn DriveFile,
     passes: F,
@@ -24,7 +24,7 @@ impl<'a, F: Fn(u64, &str) -> bool + Send + Sync> LenientFile<'a, F> {
         Self { file, passes }
     }
 
-    /// Reads block by block: for most of them this is the second attempt.
+    /// Retries a failed read block by block.
     fn read_blocks(&self, offset: u64, buffer: &mut [u8]) -> Result<usize> {
         let mut filled = 0;
         while filled < buffer.len() {

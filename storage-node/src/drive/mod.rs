@@ -1,8 +1,8 @@
-//! The seam to a drive: files in a few folders, synced one by one.
+//! The drive abstraction: files in a few directories, with explicit syncs.
 //!
-//! [`file`] is a real directory; `memory` (tests) a twin that can lose what was not synced, fail,
-//! and rot. Everything that is done to a drive goes through [`Drive`], so that a simulation can do
-//! the same. Calls block: they belong on threads that may.
+//! [`file`] uses a real directory. `memory`, for tests, can lose unsynced writes, fail and corrupt
+//! data. All drive access goes through [`Drive`], so that it can be simulated. Calls block and must
+//! run on blocking threads.
 
 mod ahead;
 mod buffer;
@@ -29,22 +29,22 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use rustix::io::Errno;
 
-/// Why a drive did not do what it was asked.
+/// An error from a drive operation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DriveError {
-    /// No room: the caller undoes what it began, and refuses.
+    /// Out of space. The caller rolls back and rejects the request.
     #[error("no space left")]
     NoSpace,
     /// No such file.
     #[error("{0} does not exist")]
     NotFound(String),
-    /// The file is there already.
+    /// The file already exists.
     #[error("{0} already exists")]
     Exists(String),
-    /// The device is there, and cannot give these bytes. Only reads fail like that.
+    /// A media error: the device responds but cannot read these bytes. Only reads return this.
     #[error("i/o error: {0}")]
     Unreadable(String),
-    /// The drive failed: nothing is tried again in place (PROTOCOLS 25).
+    /// The drive failed. The operation is not retried in place (PROTOCOLS 25).
     #[error("i/o error: {0}")]
     Io(String),
 }
@@ -62,7 +62,7 @@ impl DriveError {
         matches!(self, Self::Io(message) if lacks_descriptors(message))
     }
 
-    /// The error of a read.
+    /// Classifies a read error.
     fn of_read(error: io::Error) -> Self {
         match Errno::from_io_error(&error) {
             Some(Errno::IO | Errno::NODATA | Errno::ILSEQ) => Self::Unreadable(error.to_string()),
@@ -82,51 +82,51 @@ impl From<io::Error> for DriveError {
     }
 }
 
-/// A result of a drive.
+/// The result of a drive operation.
 pub type Result<T> = std::result::Result<T, DriveError>;
 
-/// Names a file system: drives with the same one share a committer (PROTOCOLS 25).
+/// Identifies a file system. Drives on the same one share a committer (PROTOCOLS 25).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FileSystemId(pub u64);
 
-/// Room on a drive, in bytes.
+/// File system space, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Space {
-    /// What the file system can hold.
+    /// Total size.
     pub total: u64,
-    /// What is still free for us.
+    /// Free space available to this process.
     pub available: u64,
 }
 
 /// How to open a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Open {
-    /// It must be there.
+    /// The file must exist.
     Existing,
-    /// It must not be there; it is created, and durable once its folder is synced.
+    /// Creates the file, which must not exist. It is durable once its directory is synced.
     New,
 }
 
-/// Memory that is kept for reads, whoever reads, in bytes, of the whole process.
+/// Size of the process-wide read buffer pool, in bytes.
 pub const READ_MEMORY_KEPT: usize = buffer::KEPT_BYTES_MAX;
 
-/// Open files of the process that reads are handed to the system through.
+/// Maximum number of io_uring descriptors in the process.
 pub const READ_RINGS: usize = ring::RINGS_MAX;
 
-/// Memory through which the committer of a file system writes, in bytes.
+/// Size of each committer's write staging buffer, in bytes.
 pub const WRITE_MEMORY: usize = direct::PIECE_MAX;
 
-/// How bytes come from the device.
+/// Whether a read uses the page cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadMode {
-    /// Through memory that keeps them for the next reader.
+    /// Buffered I/O: the data stays cached for later reads.
     Kept,
-    /// As directly as can be.
+    /// Direct I/O, where supported.
     Past,
 }
 
-/// A read that was begun: its bytes, or none when they are to be read in another way. What it holds
-/// is let go of when the device is done with it, even if nobody waits any more.
+/// An asynchronous read. Resolves to `None` if the caller must fall back to a blocking read. Its
+/// resources are released when the device completes it, even if the future was dropped.
 pub type QueuedRead = BoxFuture<'static, Option<Bytes>>;
 
 /// The former name of [`ReadMode`].
@@ -138,10 +138,10 @@ pub type Hold = ReadGuard;
 /// The former name of [`QueuedRead`].
 pub type Queued = QueuedRead;
 
-/// One drive: a folder of files.
+/// One drive: a directory of files.
 ///
-/// File names are relative, with `/`. A file that was created, renamed or removed is so for good
-/// only when [`Drive::sync_folder`] returned (PROTOCOLS 25).
+/// File names are relative and use `/`. A creation, rename or removal is durable only after
+/// [`Drive::sync_folder`] returns (PROTOCOLS 25).
 pub trait Drive: Send + Sync + 'static {
     /// The file system that the drive is on.
     fn file_system(&self) -> FileSystemId;
@@ -149,58 +149,59 @@ pub trait Drive: Send + Sync + 'static {
     /// Opens or creates a file.
     ///
     /// # Errors
-    /// `NotFound` or `Exists` as [`Open`] says; those of the device.
+    /// `NotFound` or `Exists`, depending on [`Open`]; device errors.
     fn open(&self, name: &str, how: Open) -> Result<Arc<dyn DriveFile>>;
 
-    /// The names of the files in a folder (`""`: the drive's own), sorted; none when there is no
-    /// such folder.
+    /// Lists the files in a directory (`""` is the drive's root), sorted. Empty if the directory
+    /// does not exist.
     ///
     /// # Errors
-    /// Those of the device.
+    /// Device errors.
     fn list(&self, folder: &str) -> Result<Vec<String>>;
 
-    /// Creates a folder unless it exists, durably.
+    /// Durably creates a directory unless it exists.
     ///
     /// # Errors
-    /// Those of the device.
+    /// Device errors.
     fn create_folder(&self, folder: &str) -> Result<()>;
 
-    /// Renames a file over whatever has the new name, in one step.
+    /// Atomically renames a file, replacing any existing target.
     ///
     /// # Errors
-    /// `NotFound`; those of the device.
+    /// `NotFound`; device errors.
     fn rename(&self, from: &str, to: &str) -> Result<()>;
 
     /// Removes a file.
     ///
     /// # Errors
-    /// `NotFound`; those of the device.
+    /// `NotFound`; device errors.
     fn remove(&self, name: &str) -> Result<()>;
 
-    /// Makes the entries of a folder durable.
+    /// Makes the entries of a directory durable.
     ///
     /// # Errors
-    /// Those of the device.
+    /// Device errors.
     fn sync_folder(&self, folder: &str) -> Result<()>;
 
-    /// Makes everything durable that was written to any file of the file system, names included.
-    /// `false`: not done, because it could not be told whether it worked; sync file by file.
+    /// Syncs the whole file system, including directory entries. Returns `false` without syncing if
+    /// failures could not be detected; the caller must then sync each file.
     ///
-    /// A file system that has turned read-only reports success here. The caller must confirm
-    /// `true` with [`DriveFile::sync`] on a file that it wrote.
+    /// A file system that has turned read-only reports success here. The caller must confirm `true`
+    /// with [`DriveFile::sync`] on a file that it wrote.
     ///
     /// # Errors
-    /// Those of the device, of any file since the last time; as for [`DriveFile::sync`].
+    /// Device errors on any file since the previous call, with the same consequences as for
+    /// [`DriveFile::sync`].
     fn sync_file_system(&self) -> Result<bool>;
 
-    /// The room that there is.
+    /// Returns the total and available space.
     ///
     /// # Errors
-    /// Those of the device.
+    /// Device errors.
     fn space(&self) -> Result<Space>;
 
-    /// Why the drive is not any more where it was opened, if so: unplugged, unmounted, moved. What
-    /// is open of it may work on all the same.
+    /// Returns the reason if the drive was unplugged, unmounted or moved since it was opened. Open
+    /// files may keep working regardless.
     fn absence(&self) -> Option<String> {
         None
     }
@@ -210,22 +211,22 @@ pub trait Drive: Send + Sync + 'static {
         None
     }
 
-    /// Where an index may keep files of its own; none: it lives in memory, and is rebuilt.
+    /// The directory for index files. `None` means that the index is kept in memory and rebuilt.
     fn index_folder(&self) -> Option<PathBuf>;
 }
 
 /// An open file of a drive.
 pub trait DriveFile: Send + Sync {
-    /// Fills the buffer from an offset; returns how many bytes there were before the end.
+    /// Fills `buffer` from `offset` and returns the count, which is short only at end of file.
     ///
     /// # Errors
-    /// Those of the device.
+    /// Device errors.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<usize>;
 
-    /// Reads that many bytes from an offset, or as many as there are before the end.
+    /// Reads `len` bytes at `offset`, or fewer at end of file.
     ///
     /// # Errors
-    /// Those of the device.
+    /// Device errors.
     fn read_vec(&self, offset: u64, len: usize) -> Result<Vec<u8>> {
         let mut buffer = vec![0; len];
         let count = self.read_at(offset, &mut buffer)?;
@@ -233,22 +234,22 @@ pub trait DriveFile: Send + Sync {
         Ok(buffer)
     }
 
-    /// As [`DriveFile::read_vec`], for bytes that are handed on.
+    /// Like [`DriveFile::read_vec`], but returns a shareable buffer.
     ///
     /// # Errors
-    /// Those of the device.
+    /// Device errors.
     fn read_bytes(&self, offset: u64, len: usize) -> Result<Bytes> {
         self.read_vec(offset, len).map(Bytes::from)
     }
 
-    /// Reads as many bytes, when they are all in memory: without waiting. None when they are not;
-    /// then the device may have been asked for them.
+    /// Reads without blocking if the whole range is cached. Otherwise returns `None`, and may have
+    /// started device reads for it.
     fn read_held(&self, _offset: u64, _len: usize) -> Option<Vec<u8>> {
         None
     }
 
-    /// Begins to read that many bytes, for whoever awaits them: no thread waits for the device.
-    /// None: not here, or not now; then [`DriveFile::read_vec`] does it.
+    /// Starts an asynchronous read that blocks no thread. Returns `None` if that is unsupported or
+    /// currently impossible; use [`DriveFile::read_vec`] instead.
     fn read_queued(
         &self,
         _offset: u64,
@@ -259,61 +260,62 @@ pub trait DriveFile: Send + Sync {
         None
     }
 
-    /// Says that a range is about to be read. A hint.
+    /// Hints that a range is about to be read.
     fn will_need(&self, _offset: u64, _len: u64) {}
 
-    /// Writes all the slices, one after another, from an offset. After an error, any part of it
-    /// may have been written.
+    /// Writes all slices contiguously at `offset`. After an error, any part may have been written.
     ///
     /// # Errors
-    /// `NoSpace`; those of the device.
+    /// `NoSpace`; device errors.
     fn write_at(&self, offset: u64, slices: &[IoSlice<'_>]) -> Result<()>;
 
-    /// Bytes of the file.
+    /// Returns the file length in bytes.
     ///
     /// # Errors
-    /// Those of the device.
+    /// Device errors.
     fn size(&self) -> Result<u64>;
 
-    /// Asks that written bytes go to the device soon. A hint.
+    /// Hints that writeback of a range should start.
     fn start_write_back(&self, offset: u64, len: u64);
 
-    /// Makes the bytes and the length of the file durable.
+    /// Makes the file's data and length durable.
     ///
     /// # Errors
-    /// Those of the device. What was written since the last success may be lost then, even if a
-    /// later sync succeeds.
+    /// Device errors. Writes since the last successful sync may then be lost, even if a later sync
+    /// succeeds.
     fn sync(&self) -> Result<()>;
 
-    /// Lets go of what is in memory of a range, so that it is read from the device. A hint.
+    /// Hints that a range should be evicted from the cache, so that it is next read from the
+    /// device.
     fn drop_cached(&self, _offset: u64, _len: u64) {}
 
-    /// Cuts or extends the file.
+    /// Truncates or extends the file.
     ///
     /// # Errors
-    /// Those of the device.
+    /// Device errors.
     fn set_len(&self, len: u64) -> Result<()>;
 
-    /// Gives the room of a range back; it reads as zeros from then on. Returns how many bytes
-    /// became free: none where holes are not supported.
+    /// Punches a hole, which then reads as zeros. Returns the bytes freed: 0 if the file system
+    /// does not support holes.
     ///
     /// # Errors
-    /// Those of the device.
+    /// Device errors.
     fn punch(&self, offset: u64, len: u64) -> Result<u64>;
 }
 
-/// Reads exactly `len` bytes, or as many as there are before the end of the file.
+/// Reads `len` bytes, or fewer at end of file.
 ///
 /// # Errors
-/// Those of the device.
+/// Device errors.
 pub(crate) fn read_up_to(file: &dyn DriveFile, offset: u64, len: usize) -> Result<Vec<u8>> {
     file.read_vec(offset, len)
 }
 
-/// Replaces a small file in one durable step: a temporary file, synced, renamed, the folder synced.
+/// Atomically and durably replaces a small file: writes and syncs a temporary file, renames it, and
+/// syncs the directory.
 ///
 /// # Errors
-/// Those of the device; the old content stays then, or the new one is in place.
+/// Device errors. The file then has either its old or its new content.
 pub(crate) fn replace(drive: &dyn Drive, name: &str, content: &[u8]) -> Result<()> {
     let temporary = format!("{name}.new");
     match drive.remove(&temporary) {

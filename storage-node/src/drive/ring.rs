@@ -1,19 +1,17 @@
-//! Reads that complete by themselves: io_uring, whose completions wake the tasks that wait for
-//! them. No thread waits for the device, and a read changes threads once, as one of a thread that
-//! blocks does.
+//! Asynchronous reads with io_uring. Completions wake the waiting tasks, so no thread blocks on the
+//! device and a read changes threads only once, like a blocking read.
 //!
-//! The caller submits, to a ring that its thread has for itself as long as there are no more
-//! threads than processors: the kernel locks a ring while it hands a read to the device, and others
-//! would wait for that. A task of the runtime that reads first watches the ring; when that runtime
-//! ends, one of another takes over. Where the system has no io_uring, or forbids it, there is no
-//! ring, and callers read on threads that may block.
+//! The caller submits to its own thread's ring, because the kernel locks a ring during submission.
+//! Rings are shared only when threads outnumber CPUs. A watcher task on the first runtime to read
+//! reaps completions; if that runtime shuts down, another takes over. If io_uring is unavailable or
+//! forbidden, callers fall back to blocking threads.
 //!
-//! When a thread has nothing else to do, it waits for its only read itself, for a short while: the
-//! way over the runtime wakes another thread, or two. Such reads have rings of their own, which
-//! nobody watches as long as they are quick.
+//! An otherwise idle thread briefly waits inline for its only read, because going through the
+//! runtime would wake one or two more threads. These reads use separate rings, which need no
+//! watcher while reads complete quickly.
 //!
-//! What the kernel writes to belongs to the ring until it is done: a caller that goes away leaves
-//! its buffer, its file and its hold (room in memory, a turn at the drive) there.
+//! The ring owns a read's resources until it completes. A cancelled caller leaves its buffer, file
+//! and guard (memory budget, drive permit) with the ring.
 
 use std::any::Any;
 use std::fs::File;
@@ -38,43 +36,42 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::buffer::Buffer;
 
-/// Threads that have rings of their own; others share them.
+/// Maximum number of threads with their own rings. Further threads share them.
 const THREADS_MAX: usize = 16;
 
-/// Rings of the process, each an open file.
+/// Maximum number of rings in the process. Each uses a file descriptor.
 pub(super) const RINGS_MAX: usize = 2 * THREADS_MAX;
 
-/// Reads in flight on a ring; more go to threads that may block.
+/// Maximum reads in flight per ring. Further reads fall back to blocking threads.
 const READS_MAX: u32 = 256;
 
-/// For so long a thread that has nothing else to do waits for its only read: some times what a
-/// quick drive takes. Then it goes on, and so many reads are not waited for.
+/// Timeout of an inline wait: a few times the latency of a fast drive. After a timeout, the next
+/// `HASTY_READS` reads do not wait inline.
 const PATIENCE: Duration = Duration::from_micros(200);
 const HASTY_READS: u32 = 16;
-/// For reads up to this it does not go to sleep: that and to be woken take a tenth of their time.
+/// Reads up to this size are busy-polled: sleeping and waking would cost a tenth of their latency.
 const AWAKE_BYTES_MAX: usize = 8 * 1024;
-/// Longer reads are not waited for.
+/// Larger reads never wait inline.
 const ALONE_BYTES_MAX: usize = 256 * 1024;
 
-/// After so many runtimes without I/O of their own there is no ring.
+/// A ring is no longer used after this many consecutive runtimes without an I/O driver.
 const UNWATCHABLE_MAX: u32 = 8;
 
-/// Something that is to live as long as a read does, whoever waits for it.
+/// A resource that stays alive until a read completes, even if the caller is cancelled.
 pub type ReadGuard = Arc<dyn Any + Send + Sync>;
 
-/// What a ring is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RingKind {
-    /// Any reads.
+    /// General reads.
     Many,
-    /// The only read of a thread.
+    /// A thread's only read, awaited inline.
     Alone,
 }
 
-/// The ring of the calling thread; none where there is no io_uring.
+/// Returns the calling thread's ring, or `None` without io_uring.
 fn ring(of: RingKind) -> Option<&'static Ring> {
     static RINGS: [OnceLock<Option<Ring>>; RINGS_MAX] = [const { OnceLock::new() }; RINGS_MAX];
-    /// As many as threads can run at once.
+    /// One ring of each kind per CPU.
     static COUNT: LazyLock<usize> = LazyLock::new(|| {
         thread::available_parallelism().map_or(1, |all| all.get().min(THREADS_MAX))
     });
@@ -85,14 +82,14 @@ fn ring(of: RingKind) -> Option<&'static Ring> {
     let ring = |number: usize| RINGS[number].get_or_init(|| Ring::new(of)).as_ref();
     let mine = MINE.with(|mine| *mine);
     match of {
-        // When the system has no more of them, the first serves all.
+        // If no further ring can be created, share the first.
         RingKind::Many => ring(mine).or_else(|| ring(0)),
         RingKind::Alone => ring(THREADS_MAX + mine),
     }
 }
 
-/// The ring for a read that the calling thread may wait for, when it has nothing else to do. A
-/// small one may come with another: that of its header.
+/// Returns the ring for an inline wait if the calling thread is otherwise idle. A small read may
+/// share it with one other read, that of its record header.
 fn ring_alone(len: usize) -> Option<&'static Ring> {
     let flying = |ring: &Ring| ring.flying.load(Ordering::Relaxed);
     if !runtime_is_idle() || ring(RingKind::Many).is_none_or(|many| flying(many) > 0) {
@@ -100,7 +97,7 @@ fn ring_alone(len: usize) -> Option<&'static Ring> {
     }
     let alone = ring(RingKind::Alone)?;
     if flying(alone) > u32::from(len <= AWAKE_BYTES_MAX) {
-        // Of a reader that went away, perhaps, which nobody watches for.
+        // The read in flight may belong to a cancelled caller, and the ring may have no watcher.
         alone.drain();
         return None;
     }
@@ -131,18 +128,17 @@ struct Ring {
     uring: IoUring,
     of: RingKind,
     table: Mutex<Table>,
-    /// Reads that the kernel has.
+    /// Number of reads in flight.
     flying: AtomicU32,
-    /// So many reads will not be waited for, because one took long.
+    /// Number of upcoming reads that skip the inline wait after a timeout.
     hasty: AtomicU32,
-    /// Whether a task watches it.
+    /// Whether a watcher task is running.
     watched: AtomicBool,
-    /// How often in a row a runtime could not watch it.
+    /// Consecutive failures to register the ring with a runtime.
     unwatchable: AtomicU32,
 }
 
-/// The reads that were submitted, by the number that the kernel knows them by. Whoever touches the
-/// queues of the ring holds its lock.
+/// Submitted reads, indexed by their `user_data`. Its lock also guards the ring's queues.
 #[derive(Default)]
 struct Table {
     slots: Vec<Slot>,
@@ -151,29 +147,29 @@ struct Table {
 
 enum Slot {
     Free,
-    /// The kernel has it.
+    /// In flight.
     Flying {
         buffer: Buffer,
         file: Arc<File>,
         hold: ReadGuard,
         waker: Option<Waker>,
-        /// Whether somebody still waits.
+        /// Whether the caller is still waiting.
         wanted: bool,
     },
-    /// The kernel is done.
+    /// Completed.
     Landed {
         buffer: Buffer,
         result: i32,
     },
 }
 
-/// What came of a read.
+/// The result of a read.
 pub(super) enum Outcome {
-    /// All that was asked for.
+    /// All requested bytes.
     Read(Bytes),
-    /// The file does not take reads like this one.
+    /// The file rejects this kind of read (`EINVAL`).
     Refused,
-    /// It failed, or ended early: to be read again where a thread may wait, to find out why.
+    /// A failed or short read. The caller repeats it on a blocking thread to learn the cause.
     Failed,
 }
 
@@ -216,8 +212,7 @@ impl Ring {
         self.table.lock()
     }
 
-    /// Begins a read of `len` bytes into a buffer; none when that has no room, or there are too
-    /// many reads.
+    /// Queues a read of `len` bytes. Returns `None` if the buffer is too small or the ring is full.
     fn begin(
         &self,
         file: &Arc<File>,
@@ -242,9 +237,9 @@ impl Ring {
             .offset(offset)
             .build()
             .user_data(key as u64);
-        // SAFETY: the buffer has `len` bytes or more, and stands in the table, which is never
-        // dropped, with the open file, until the kernel completes the entry: only `drain` takes it
-        // out. The lock is held, so nobody else touches the submission queue.
+        // SAFETY: the buffer holds at least `len` bytes. It stays in the table with the open file
+        // until the kernel completes the entry: the table is never dropped, and only `drain`
+        // removes them. The table lock gives exclusive access to the submission queue.
         #[expect(unsafe_code, reason = "the kernel writes to the buffer")]
         let pushed = unsafe { self.uring.submission_shared().push(&entry) };
         if pushed.is_err() {
@@ -262,7 +257,7 @@ impl Ring {
         Some(key)
     }
 
-    /// Hands what was begun to the kernel.
+    /// Submits the queued reads to the kernel.
     fn submit(&self) -> bool {
         loop {
             match self.uring.submitter().submit() {
@@ -273,7 +268,7 @@ impl Ring {
         }
     }
 
-    /// Waits for a read of so many bytes, not for long.
+    /// Waits inline, for at most `PATIENCE`, for a read of `len` bytes.
     fn wait(&self, len: usize) {
         if len <= AWAKE_BYTES_MAX {
             // tidy: allow environment: the time of a real device, which no simulation has
@@ -284,7 +279,7 @@ impl Ring {
         } else {
             let patience = PATIENCE.into();
             let args = types::SubmitArgs::new().timespec(&patience);
-            // That it took too long, or was interrupted, is told by what is still flying.
+            // A timeout or interruption shows up below as a read still in flight.
             let _ = self.uring.submitter().submit_with_args(1, &args);
         }
         self.drain();
@@ -293,11 +288,11 @@ impl Ring {
         }
     }
 
-    /// Takes what the kernel completed, and wakes who waits for it.
+    /// Reaps completions and wakes their waiters.
     fn drain(&self) {
         let (mut wakers, mut unwanted) = (Vec::new(), Vec::new());
         let mut table = self.table();
-        // SAFETY: the lock is held, so nobody else touches the completion queue.
+        // SAFETY: the table lock gives exclusive access to the completion queue.
         #[expect(unsafe_code, reason = "the queue is shared under a lock")]
         let completions = unsafe { self.uring.completion_shared() };
         for completion in completions {
@@ -320,7 +315,7 @@ impl Ring {
                 let result = completion.result();
                 *place = Slot::Landed { buffer, result };
                 wakers.extend(waker);
-                // File and hold go here: who finds the read done finds them gone.
+                // The file and guard are dropped here, before the waiter can see the completion.
             } else {
                 table.free.push(key);
                 unwanted.push((buffer, file, hold));
@@ -331,8 +326,8 @@ impl Ring {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Has a task of the caller's runtime watch the ring, unless one does already; whether one
-    /// does.
+    /// Spawns a watcher on the caller's runtime unless one is running. Returns whether the ring is
+    /// watched.
     fn watch(&'static self) -> bool {
         if self.watched.load(Ordering::Acquire) {
             return true;
@@ -340,7 +335,7 @@ impl Ring {
         let Ok(runtime) = Handle::try_current() else {
             return false;
         };
-        // One without threads of its own may stand still as long as it likes.
+        // A current-thread runtime may go undriven indefinitely.
         let works = runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
         if !works || self.unwatchable.load(Ordering::Relaxed) >= UNWATCHABLE_MAX {
             return false;
@@ -350,7 +345,7 @@ impl Ring {
         }
         let watching = WatchGuard(self);
         runtime.spawn(async move {
-            // All of it: what ends with the task is told by its end.
+            // Capture the whole guard, so that it is dropped when the task ends.
             let watching = watching;
             let ring = watching.0;
             ring.unwatchable.fetch_add(1, Ordering::Relaxed);
@@ -361,7 +356,7 @@ impl Ring {
             let Ok(fd) = fd else { return };
             ring.unwatchable.store(0, Ordering::Relaxed);
             while let Ok(mut ready) = fd.readable().await {
-                // First: what completes while the queue is emptied makes it ready again.
+                // Clear first, so that a completion during the drain sets readiness again.
                 ready.clear_ready();
                 ring.drain();
                 if ring.of == RingKind::Alone && ring.flying.load(Ordering::Relaxed) == 0 {
@@ -373,7 +368,7 @@ impl Ring {
     }
 }
 
-/// The ring as something that becomes readable when a read is complete.
+/// The ring's descriptor, which is readable when a completion is pending.
 struct Descriptor(&'static Ring);
 
 impl AsRawFd for Descriptor {
@@ -382,11 +377,12 @@ impl AsRawFd for Descriptor {
     }
 }
 
-/// Held by the task that watches the ring.
+/// Held by the watcher task.
 struct WatchGuard(&'static Ring);
 
 impl Drop for WatchGuard {
-    /// The runtime ends, or nothing is left to be watched: whoever waits has it watched anew.
+    /// Runs when the runtime shuts down or nothing is left to watch. Wakes the waiters so that they
+    /// start a new watcher.
     fn drop(&mut self) {
         self.0.watched.store(false, Ordering::Release);
         let mut waiting = Vec::new();
@@ -404,11 +400,12 @@ pub(super) struct PendingRead {
     ring: &'static Ring,
     key: Option<usize>,
     part: Range<usize>,
-    /// Whether it is to be waited for.
+    /// Whether the first poll waits inline.
     waits: bool,
 }
 
-/// Begins to read `len` bytes of a file, of which a part is wanted; none where that cannot be done.
+/// Starts reading `place` (offset, length), of which `part` is returned. `None` if the read cannot
+/// be queued.
 pub(super) fn read(
     file: &Arc<File>,
     place: (u64, usize),
@@ -424,7 +421,7 @@ pub(super) fn read(
     begin(alone, file, place, part, buffer)
 }
 
-/// As [`read`], for nobody yet, and into memory that is kept for reads: none when that is used up.
+/// Like [`read`], but prefetches into a pooled buffer. `None` if the pool is exhausted.
 pub(super) fn read_for_later(file: &Arc<File>, place: (u64, usize)) -> Option<PendingRead> {
     let buffer = |len| Some((Buffer::take_kept(len)?, Arc::new(()) as ReadGuard));
     begin(None, file, place, 0..0, buffer)
@@ -449,7 +446,7 @@ fn begin(
         waits: alone.is_some(),
     };
     if !ring.submit() {
-        // The system is short of memory for a moment. The entry stays in the queue.
+        // The kernel is temporarily short of memory. The entry stays queued, so retry.
         let again = async move {
             while !ring.submit() {
                 tokio::task::yield_now().await;
@@ -461,7 +458,7 @@ fn begin(
 }
 
 impl PendingRead {
-    /// Somebody wants a part of it now, and has that hold.
+    /// Claims a prefetch: sets the range to return and attaches the caller's guard.
     pub(super) fn wanted(mut self, part: Range<usize>, by: &ReadGuard) -> Self {
         self.part = part;
         if let Some(key) = self.key
@@ -491,7 +488,7 @@ impl Future for PendingRead {
             return Poll::Ready(Outcome::Failed);
         };
         let ring = self.ring;
-        // Else somebody has taken the completion already, and no other one comes.
+        // With nothing in flight, the completion was already reaped and a wait would time out.
         if std::mem::take(&mut self.waits) && ring.flying.load(Ordering::Relaxed) > 0 {
             ring.wait(self.part.len());
         }
@@ -503,7 +500,7 @@ impl Future for PendingRead {
                     waker => *waker = Some(context.waker().clone()),
                 }
                 drop(table);
-                // After the waker is there: the task that watches may just have ended.
+                // Check after storing the waker, because the watcher may have just exited.
                 if ring.watch() {
                     return Poll::Pending;
                 }
@@ -535,7 +532,8 @@ impl Drop for PendingRead {
                 *waker = None;
                 drop(table);
                 if self.waits {
-                    // Nobody has waited for it, and nobody may watch: its hold is to be let go of.
+                    // The read was never polled and may have no watcher. One is needed to release
+                    // the guard.
                     self.ring.watch();
                 }
             }

@@ -1,10 +1,10 @@
-//! The superblock: which drive this is, of which cluster (PROTOCOLS 26).
+//! The superblock, which identifies a drive and its cluster (PROTOCOLS 26).
 //!
-//! Two files, written one after the other, each replaced in one durable step. A rotten one is
-//! written anew from the other; two rotten ones are refused, never reformatted. On the drive:
+//! Two copies are written in turn, each replaced atomically. A corrupt copy is restored from the
+//! other. If both are corrupt, the drive is rejected and never reformatted. Layout:
 //!
 //! ```text
-//! "ENFSUPER" | version: u32 | length: u32 | body, as cluster::api::encoding has it | CRC32C: u32
+//! "ENFSUPER" | version: u32 | length: u32 | body, in cluster::api::encoding | CRC32C: u32
 //! ```
 //!
 //! Integers are little-endian; the CRC covers everything before it.
@@ -25,35 +25,35 @@ const LEN_MAX: usize = 4096;
 /// The identity of a drive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Superblock {
-    /// How often it was written: of two copies, the higher one counts.
+    /// Incremented on every write. The copy with the higher revision wins.
     pub revision: u64,
     /// The cluster.
     pub cluster: ClusterId,
-    /// Its incarnation.
+    /// The cluster's incarnation.
     pub incarnation: Incarnation,
     /// The drive's UUID.
     pub drive: DriveId,
-    /// The UUID of the file system that it was formatted on; 0 when unknown, or when it is free to
-    /// be copied with everything else, as the drives of an embedded cluster are.
+    /// The UUID of the file system that the drive was formatted on. 0 if unknown, or if the drive
+    /// may be copied along with its cluster, as in an embedded cluster.
     pub file_system: u128,
-    /// The attach generation that the root group gave last.
+    /// The latest attach generation granted by the root group.
     pub generation: Generation,
-    /// The request that was about to ask for the next generation when this was written. If the
-    /// root group has granted it already, the crash came between its commit and our writing it
-    /// down; a copy of the drive that was made earlier does not know it.
+    /// The request for the next generation, recorded before it is sent. If the root group has
+    /// already granted it, the node crashed before storing the result. An earlier copy of the drive
+    /// does not know this ID.
     pub pending: Option<RequestId>,
 }
 
-/// Why there is no superblock to go by.
+/// An error reading or writing the superblock.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SuperblockError {
-    /// No copy is there.
+    /// Neither copy exists.
     #[error("no superblock found")]
     Missing,
-    /// No copy is whole: restore one, or take the drive out and rebuild it elsewhere.
+    /// Neither copy is valid. Restore one, or remove the drive and rebuild its data elsewhere.
     #[error("both copies of the superblock are corrupt: {0}")]
     Corrupt(String),
-    /// Written by a newer program.
+    /// Written by a newer release.
     #[error("unsupported superblock version {0}; this release reads version {VERSION}")]
     Version(u32),
     /// The drive failed.
@@ -72,10 +72,10 @@ pub(crate) const fn names() -> [&'static str; 2] {
     NAMES
 }
 
-/// Reads the superblock; restores a copy that is rotten, missing or behind.
+/// Reads the superblock and restores any copy that is corrupt, missing or stale.
 ///
 /// # Errors
-/// When no copy is whole, or any is of a newer version; see [`SuperblockError`].
+/// If no copy is valid, or either has a newer version; see [`SuperblockError`].
 pub fn load(drive: &dyn Drive) -> Result<Superblock, SuperblockError> {
     let copies = NAMES.into_iter().map(|name| read(drive, name));
     let Selection {
@@ -90,18 +90,18 @@ pub fn load(drive: &dyn Drive) -> Result<Superblock, SuperblockError> {
     Ok(best)
 }
 
-/// Reads the superblock, and leaves copies as they are.
+/// Reads the superblock without repairing copies.
 ///
 /// # Errors
-/// As those of [`load`].
+/// As for [`load`].
 pub fn peek(drive: &dyn Drive) -> Result<Superblock, SuperblockError> {
     choose(NAMES.into_iter().map(|name| read(drive, name))).map(|found| found.best)
 }
 
-/// The superblock in the bytes of its files, without a drive.
+/// Decodes the superblock from the contents of its files.
 ///
 /// # Errors
-/// As those of [`load`].
+/// As for [`load`].
 pub(crate) fn of_bytes(
     files: impl Iterator<Item = Option<Vec<u8>>>,
 ) -> Result<Superblock, SuperblockError> {
@@ -111,7 +111,7 @@ pub(crate) fn of_bytes(
 
 struct Selection {
     best: Superblock,
-    /// Whether all copies are that one.
+    /// Whether all copies equal `best`.
     whole: bool,
     rotten: Vec<String>,
 }
@@ -147,10 +147,10 @@ fn choose(
     })
 }
 
-/// Writes both copies, durably.
+/// Durably writes both copies.
 ///
 /// # Errors
-/// Those of the drive; at least one copy is whole then, old or new.
+/// Drive errors. At least one copy, old or new, then remains valid.
 pub fn store(drive: &dyn Drive, superblock: &Superblock) -> Result<(), SuperblockError> {
     let bytes = encode(superblock);
     for name in NAMES {
@@ -165,7 +165,7 @@ fn read(drive: &dyn Drive, name: &str) -> Result<CopyState, SuperblockError> {
         Err(DriveError::NotFound(_)) => return Ok(CopyState::Absent),
         Err(error) => return Err(error.into()),
     };
-    // An unreadable sector is rot of this copy; the other one may do.
+    // Treat an unreadable sector as corruption of this copy. The other may be intact.
     match read_up_to(file.as_ref(), 0, LEN_MAX) {
         Ok(bytes) => decode(&bytes),
         Err(error) => Ok(CopyState::Rotten(error.to_string())),
@@ -204,7 +204,7 @@ fn decode(bytes: &[u8]) -> Result<CopyState, SuperblockError> {
     if sum != crc(&bytes[..16 + len]).to_le_bytes() {
         return rotten("checksum mismatch");
     }
-    // Whole, so the version is what was written, not rot.
+    // The checksum matches, so an unknown version is genuine and not corruption.
     match u32::from_le_bytes(*version) {
         VERSION => {}
         newer => return Err(SuperblockError::Version(newer)),

@@ -14,7 +14,7 @@ use rustix::io::{Errno, pwritev, retry_on_intr};
 
 use super::Space;
 
-/// Reads that many bytes, or as many as there are, into memory that is not zeroed before.
+/// Reads `len` bytes, or fewer at end of file, without zeroing the buffer first.
 pub(super) fn read_vec(file: &File, offset: u64, len: usize) -> io::Result<Vec<u8>> {
     let mut bytes: Vec<u8> = Vec::with_capacity(len);
     while bytes.len() < len {
@@ -28,8 +28,8 @@ pub(super) fn read_vec(file: &File, offset: u64, len: usize) -> io::Result<Vec<u
     Ok(bytes)
 }
 
-/// Reads that many bytes if they are all in the page cache. If not, the device is asked for the
-/// first ones that are missing.
+/// Reads `len` bytes if they are all in the page cache. Otherwise the kernel starts reading the
+/// first missing pages.
 pub(super) fn read_held(file: &File, offset: u64, len: usize) -> Option<Vec<u8>> {
     let mut bytes: Vec<u8> = Vec::with_capacity(len);
     while bytes.len() < len {
@@ -39,7 +39,7 @@ pub(super) fn read_held(file: &File, offset: u64, len: usize) -> Option<Vec<u8>>
     Some(bytes)
 }
 
-/// Reads once, to the end of `bytes`, which stand at an offset and are to become `len`.
+/// Appends the result of one read to `bytes`, which start at `offset`, up to a total of `len`.
 fn read_more(
     file: &File,
     offset: u64,
@@ -62,7 +62,7 @@ fn read_more(
     // them and is borrowed for the call; the descriptor is open as long as `file` is.
     let result = unsafe { libc::preadv2(file.as_raw_fd(), &raw const slice, 1, at, flags) };
     let read = usize::try_from(result).map_err(|_| io::Error::last_os_error())?;
-    // SAFETY: preadv2 filled so many bytes of the spare capacity after the length.
+    // SAFETY: preadv2 initialized the first `read` bytes of the spare capacity.
     #[expect(unsafe_code, reason = "the kernel initialized the bytes")]
     unsafe {
         bytes.set_len(bytes.len() + read);
@@ -70,7 +70,7 @@ fn read_more(
     Ok(read)
 }
 
-/// Asks that a range be read into the page cache, without waiting.
+/// Starts reading a range into the page cache, without waiting.
 pub(super) fn will_need(file: &File, offset: u64, len: u64) {
     advise(file, offset, len, Advice::WillNeed);
 }
@@ -99,7 +99,7 @@ pub(super) fn write_all_at(file: &File, mut offset: u64, slices: &[IoSlice<'_>])
     Ok(())
 }
 
-/// Starts writing dirty pages of a range to the device, without waiting. Errors show at the sync.
+/// Starts writeback of a range, without waiting. Errors surface at the next sync.
 pub(super) fn start_write_back(file: &File, offset: u64, len: u64) {
     let (Ok(offset), Ok(len)) = (signed(offset), signed(len)) else {
         return;
@@ -111,13 +111,13 @@ pub(super) fn start_write_back(file: &File, offset: u64, len: u64) {
     };
 }
 
-/// Lets go of clean pages of a range. Errors cost nothing but memory.
+/// Evicts the clean pages of a range. Errors are ignored, since they only cost memory.
 pub(super) fn drop_cached(file: &File, offset: u64, len: u64) {
     advise(file, offset, len, Advice::DontNeed);
 }
 
-/// File systems whose `syncfs` makes everything durable. Of others it is not known; the kernel does
-/// not even pass it on to one in user space (FUSE), and answers that all is well.
+/// File systems whose `syncfs` is known to make everything durable. On FUSE, for example, the
+/// kernel reports success without forwarding the call.
 const SYNCFS_HOLDS: [FsWord; 5] = [
     libc::EXT4_SUPER_MAGIC,
     libc::XFS_SUPER_MAGIC,
@@ -126,8 +126,8 @@ const SYNCFS_HOLDS: [FsWord; 5] = [
     libc::TMPFS_MAGIC,
 ];
 
-/// Syncs the file system that a file is on. `false`, with nothing done: where that would not hold,
-/// and on kernels before 5.17, which drop errors.
+/// Syncs the file system that holds `file`. Returns `false` without syncing on other file systems
+/// than [`SYNCFS_HOLDS`], and on kernels before 5.17, which drop errors.
 pub(super) fn sync_file_system(file: &File) -> io::Result<bool> {
     static REPORTS: LazyLock<bool> = LazyLock::new(syncfs_reports);
     if !*REPORTS || !SYNCFS_HOLDS.contains(&kind(file)?) {
@@ -138,7 +138,7 @@ pub(super) fn sync_file_system(file: &File) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Which kind of file system a file is on: its magic number.
+/// Returns the magic number of the file system that holds `file`.
 fn kind(file: &File) -> io::Result<FsWord> {
     Ok(retry_on_intr(|| fs::fstatfs(file))?.f_type)
 }
@@ -157,7 +157,7 @@ fn release_reports_syncfs_errors(release: &str) -> bool {
     version >= (5, 17)
 }
 
-/// Frees the blocks of a range, keeping the length; `false` where the file system cannot.
+/// Deallocates a range, keeping the file length. Returns `false` if holes are unsupported.
 pub(super) fn punch(file: &File, offset: u64, len: u64) -> io::Result<bool> {
     let mode = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
     match retry_on_intr(|| fs::fallocate(file, mode, offset, len)) {
@@ -167,7 +167,7 @@ pub(super) fn punch(file: &File, offset: u64, len: u64) -> io::Result<bool> {
     }
 }
 
-/// The room of the file system that a file is on.
+/// Returns the space of the file system that holds `file`.
 pub(super) fn space(file: &File) -> io::Result<Space> {
     let stat = retry_on_intr(|| fs::fstatvfs(file))?;
     Ok(Space {

@@ -1,9 +1,9 @@
-//! Group commit: one committer a file system takes what all its drives have to write, writes it,
-//! syncs each log once, and only then acks (PROTOCOLS 25).
+//! Group commit. One committer per file system writes the requests of all its drives, syncs each
+//! log once, and only then acknowledges them (PROTOCOLS 25).
 //!
-//! One committer with group commit beats many that sync by more than ten times on ext4, whose
-//! journal serves one commit at a time. It has two threads, so that a group can be written while
-//! the one before it is synced (`pipeline`).
+//! On ext4, whose journal serializes commits, this is over ten times faster than many threads
+//! syncing independently. A committer has two threads, so that it can write one group while it
+//! syncs the previous one (`pipeline`).
 
 mod pipeline;
 
@@ -26,10 +26,10 @@ use crate::drive::FileSystemId;
 use crate::host::Lease;
 use crate::sync;
 
-/// Orders that wait for a committer. Appends are bounded by their budgets before.
+/// Capacity of a committer's queue. Appends are already limited by their memory budgets.
 const QUEUE_ORDERS: usize = 4096;
 
-/// Something to be written into the log of a shard.
+/// An operation on a shard log.
 #[derive(Debug)]
 pub(crate) enum Work {
     Append {
@@ -45,28 +45,27 @@ pub(crate) enum Work {
         blob: BlobId,
         runs: Vec<Run>,
     },
-    /// Fragments found corrupt: stripe, and where its bytes were read, in the log with that
-    /// incarnation.
+    /// Records corrupt fragments, as (stripe, offset read) in the log with this incarnation.
     Bad {
         incarnation: u64,
         blob: BlobId,
         found: Vec<(u32, u64)>,
     },
     Fence(Epoch),
-    /// What the shard held before its log was made is lost; epochs below this one are refused.
+    /// Records that the shard's earlier data is lost, and fences lower epochs.
     Lost(Epoch),
     Commit {
         marks: Vec<BlobId>,
     },
     /// Removes the log.
     Drop,
-    /// Something else that no group may be amid.
+    /// A task that must run between commit groups.
     Alone(ExclusiveTask),
-    /// Nothing: is answered when all before it is done.
+    /// A no-op that completes after all earlier requests.
     Barrier,
 }
 
-/// Something to be done on the committer's thread.
+/// A closure that runs on the committer's thread, between groups.
 pub(crate) struct ExclusiveTask(Box<dyn FnOnce() + Send>);
 
 impl ExclusiveTask {
@@ -81,35 +80,35 @@ impl std::fmt::Debug for ExclusiveTask {
     }
 }
 
-/// What came of an order, once it is durable.
+/// The response to a request, sent once it is durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct CommitAck {
     pub(crate) epoch: Epoch,
-    /// Bytes of the shard's log.
+    /// Length of the shard log.
     pub(crate) log_bytes: u64,
-    /// For [`Work::Bad`]: how many fragments were still where they were read.
+    /// For [`Work::Bad`]: the number of fragments still at the offset where they were read.
     pub(crate) entered: usize,
 }
 
 pub(crate) type Reply = oneshot::Sender<Result<CommitAck, EngineError>>;
 
-/// Work with all that belongs to it.
+/// An operation with its target, reply channel and memory leases.
 pub(crate) struct CommitRequest {
     pub(crate) engine: Arc<Engine>,
     pub(crate) shard: ShardKey,
     pub(crate) work: Work,
     pub(crate) reply: Reply,
-    /// Held until the order is answered.
+    /// Held until the request completes.
     pub(crate) _leases: Vec<Lease>,
 }
 
 impl CommitRequest {
-    /// Whether it is not part of a group.
+    /// Whether the request runs outside a commit group.
     fn is_alone(&self) -> bool {
         matches!(self.work, Work::Drop | Work::Alone(_) | Work::Barrier)
     }
 
-    /// Bytes of its fragments.
+    /// Payload size in bytes.
     pub(super) fn bytes(&self) -> u64 {
         match &self.work {
             Work::Append { payload, .. } => payload.iter().map(|bytes| bytes.len() as u64).sum(),
@@ -118,7 +117,7 @@ impl CommitRequest {
     }
 
     pub(crate) fn answer(self, outcome: Result<CommitAck, EngineError>) {
-        // A caller that went away does not want to know.
+        // The caller may have been cancelled.
         let _ = self.reply.send(outcome);
     }
 }
@@ -129,7 +128,7 @@ pub(crate) struct Committers {
     threads: Mutex<BTreeMap<FileSystemId, Weak<Committer>>>,
 }
 
-/// What commits. It ends when all drives that use it are closed.
+/// A handle to a committer. Its threads exit when all drives that use it are closed.
 pub(crate) struct Committer {
     orders: mpsc::Sender<CommitRequest>,
     busy: Arc<ThreadActivity>,
@@ -143,10 +142,10 @@ impl Committers {
         }
     }
 
-    /// The committer of a file system; started when there is none.
+    /// Returns the committer of a file system, starting it if necessary.
     ///
     /// # Errors
-    /// When its threads cannot be started.
+    /// If its threads cannot be spawned.
     pub(crate) fn of(&self, file_system: FileSystemId) -> std::io::Result<Arc<Committer>> {
         let mut threads = sync::lock(&self.threads);
         let running = threads.get(&file_system).and_then(Weak::upgrade);
@@ -163,12 +162,12 @@ impl Committers {
 }
 
 impl Committer {
-    /// For how long it has been at the oldest group that is not done.
+    /// Returns the time spent on the oldest unfinished group.
     pub(crate) fn busy_for(&self, now: Duration) -> Duration {
         self.busy.longest(now)
     }
 
-    /// Hands in an order that may be refused.
+    /// Enqueues a request, or fails if the queue is full.
     pub(crate) fn offer(&self, order: CommitRequest) -> Result<(), EngineError> {
         self.orders.try_send(order).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => EngineError::Busy,
@@ -176,7 +175,7 @@ impl Committer {
         })
     }
 
-    /// Hands in an order that waits for its turn.
+    /// Enqueues a request, waiting for queue capacity.
     pub(crate) async fn send(&self, order: CommitRequest) -> Result<(), EngineError> {
         self.orders
             .send(order)

@@ -1,16 +1,15 @@
-//! Compaction: writing a shard's log anew, without what is dead in it (PROTOCOLS 24).
+//! Compaction: rewrites a shard log without its dead data (PROTOCOLS 24).
 //!
-//! A successor is written beside the log, with an incarnation and rows of its own: first what the
-//! index says is live below some point, each fragment compared with its checksums; then what came
-//! into the log from that point on, in order. Appends, reads and deletes go on meanwhile. When
-//! little is left, the committer's thread takes that over, syncs, and renames the successor over
-//! the log. Before the rename the successor is nothing, after it the log is nothing, and which rows
-//! count follows from the file that is there: no crash leaves a mixture. Readers of the old file
-//! read on; what they miss then they look up again.
+//! A successor log is written beside the old one, with its own incarnation and index rows. It first
+//! receives the live fragments below a start offset, each verified against its checksums, and then
+//! the records appended since, in order. Appends, reads and deletes continue meanwhile. When little
+//! remains, the committer's thread copies the rest, syncs, and renames the successor over the log.
+//! The rename is the commit point: the file in place determines which rows are valid, so a crash
+//! never leaves a mixture. Readers of the old file continue, and retry their lookup on a miss.
 //!
-//! What goes: dead fragments, and the records that killed them, because no older copy stays. What
-//! stays: fence and epoch, who owns a blob, whether it is committed and when it came
-//! (PROTOCOLS 19), and what is known to be corrupt.
+//! Compaction drops dead fragments and their delete records, since no older copy remains. It
+//! preserves the fence and epoch, each blob's owner, commit mark and arrival time (PROTOCOLS 19),
+//! and known corruption.
 
 mod choose;
 mod copy;
@@ -30,42 +29,42 @@ use super::{Engine, EngineError, SHARDS, Shard, lock};
 use crate::api::Cause;
 use crate::drive::{DriveError, DriveFile};
 
-/// Bytes that one step copies, about.
+/// Approximate bytes copied per step.
 const STEP_BYTES: u64 = 1024 * 1024;
-/// The successor is synced after so many bytes, so that the last sync is short.
+/// The successor is synced at this interval, to keep the final sync short.
 const SYNC_BYTES: u64 = 32 * 1024 * 1024;
-/// Bytes of the log that may be left for the committer's thread, and how often it is tried to get
-/// there before a log that grows as fast as it is copied is taken over all the same.
+/// Bytes that may be left for the committer's thread to copy, and the number of catch-up attempts
+/// before switching anyway when the log grows as fast as it is copied.
 const SWITCH_BYTES: u64 = 1024 * 1024;
 const SWITCH_TRIES: u32 = 16;
-/// Runs of the index that are looked at together.
+/// Index runs fetched per page.
 const PAGE: usize = 8;
 
-/// Why a log was not compacted. Nothing has changed then.
+/// A compaction error. The log is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CompactError {
     /// The drive failed.
     #[error(transparent)]
     Engine(#[from] EngineError),
-    /// The log cannot be read now: to be tried again later.
+    /// The log is currently unreadable. Retry later.
     #[error("failed to read the shard log: {0}")]
     Unreadable(String),
-    /// Synced records cannot be read, so that what the log holds is not known: the shard is
-    /// repaired as a whole.
+    /// Synced records are unreadable, so the log's content is unknown. The shard needs a full
+    /// repair.
     #[error("the shard log is damaged and must be repaired")]
     Damaged,
-    /// There is less room than what is live takes.
+    /// The live data does not fit in the free space.
     #[error("not enough free space to copy {0} bytes")]
     NoRoom(u64),
-    /// The shard was dropped meanwhile, or there is none.
+    /// The shard does not exist or was dropped during compaction.
     #[error("the shard does not exist")]
     Gone,
-    /// Somebody else compacts it now.
+    /// Another compaction of this log is running.
     #[error("the log is being compacted")]
     Busy,
 }
 
-/// The right to write the successor of a log, of which there is one, while this lives.
+/// Holds the exclusive right to compact a shard.
 struct CompactionGuard {
     engine: Arc<Engine>,
     key: ShardKey,
@@ -89,51 +88,51 @@ impl Drop for CompactionGuard {
     }
 }
 
-/// What compaction did.
+/// The result of a compaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct CompactionStats {
-    /// Bytes that the log took before, and takes now.
+    /// Bytes allocated to the log before compaction.
     pub before: u64,
-    /// As above.
+    /// Bytes allocated to the log after compaction.
     pub after: u64,
 }
 
-/// Corrupt fragments that were come across: where they were read.
+/// Corrupt fragments by blob, as (stripe, offset read).
 type CorruptFragments = Vec<(BlobId, Vec<(u32, u64)>)>;
 
-/// What came of a step.
+/// The result of one compaction step.
 #[derive(Debug, Default)]
 pub(crate) struct Step {
     /// Bytes that were copied.
     pub(crate) bytes: u64,
-    /// To be entered in the log before the switch.
+    /// Corruption to record in the log before the switch.
     pub(crate) rot: CorruptFragments,
-    /// Whether all that was live at first is copied.
+    /// Whether all initially live data has been copied.
     pub(crate) copied: bool,
     /// Whether little enough is left for the switch.
     pub(crate) ready: bool,
 }
 
-/// A compaction under way. Dropped before the switch, it leaves a file that the next one, or the
-/// next opening, removes.
+/// A compaction in progress. If dropped before the switch, it leaves a file that the next
+/// compaction or engine open removes.
 pub(crate) struct Compaction {
     engine: Arc<Engine>,
     shard: Arc<Shard>,
     old: LogId,
     source: Arc<dyn DriveFile>,
     next: Successor,
-    /// Where in the index the copying is; none when it is done.
+    /// Position of the copy in the index, or `None` once that phase is done.
     cursor: Option<(BlobId, u32)>,
-    /// Runs of records from here on are not taken from the index, but from the log.
+    /// Records from this offset on are copied by scanning the log instead of the index.
     start: u64,
-    /// The log is copied below this.
+    /// The log has been copied up to this offset.
     caught_up: u64,
     synced: u64,
     _turn: CompactionGuard,
 }
 
 impl Compaction {
-    /// Begins to compact a shard's log. Blocks, as all of this does.
+    /// Starts compacting a shard log. Blocks, like every method of this type.
     ///
     /// # Errors
     /// [`CompactError`].
@@ -178,7 +177,7 @@ impl Compaction {
         })
     }
 
-    /// Copies about so many bytes.
+    /// Copies approximately `bytes`.
     ///
     /// # Errors
     /// [`CompactError`].
@@ -201,7 +200,7 @@ impl Compaction {
         })
     }
 
-    /// The log as it is now; none when the shard was dropped.
+    /// Returns the log's current state, or `Gone` if it was dropped or replaced.
     fn current(&self) -> Result<Log, CompactError> {
         self.engine.check_alive()?;
         let now = self.engine.shard(self.old.key, false);
@@ -213,7 +212,7 @@ impl Compaction {
         }
     }
 
-    /// Copies some runs that the index names, until the successor is so long.
+    /// Copies one page of index runs, stopping when the successor reaches length `until`.
     fn copy_page(&mut self, until: u64, rot: &mut CorruptFragments) -> Result<(), CompactError> {
         let Some((blob, stripe)) = self.cursor else {
             return Ok(());
@@ -224,7 +223,7 @@ impl Compaction {
             self.cursor = None;
         }
         for (blob, first, run) in page {
-            // Whatever becomes of this run meanwhile: these stripes are done.
+            // Advance past these stripes, even if the run changes concurrently.
             let end = first.checked_add(run.count());
             self.cursor = match end {
                 Some(end) => Some((blob, end)),
@@ -240,7 +239,7 @@ impl Compaction {
         Ok(())
     }
 
-    /// Takes over what came into the log, up to an offset, or until the successor is so long.
+    /// Copies newly appended records up to offset `to`, or until the successor reaches `until`.
     fn catch_up(
         &mut self,
         to: u64,
@@ -274,18 +273,19 @@ impl Compaction {
         Ok(())
     }
 
-    /// Makes the successor durable but for what the switch adds, with a record that proves it.
+    /// Syncs the successor and appends a record that proves the sync.
     ///
     /// # Errors
     /// [`CompactError`].
     pub(crate) fn prepare(&mut self) -> Result<(), CompactError> {
         self.next.sync()?;
         self.synced = self.next.log.tail;
-        // Without it recovery would look at all payload, and take what is corrupt for a torn tail.
+        // Without the proof, recovery would verify all payloads and mistake corruption for a torn
+        // tail.
         self.next.prove()
     }
 
-    /// Puts the successor in the log's place; on the committer's thread, between groups.
+    /// Replaces the log with its successor. Runs on the committer's thread, between groups.
     pub(crate) fn switch(&mut self) -> Result<CompactionStats, CompactError> {
         let log = self.current()?;
         let (begun, mut rot) = (self.next.log.tail, CorruptFragments::new());
@@ -300,7 +300,7 @@ impl Compaction {
             self.next.prove()?;
         }
         let (engine, key) = (&self.engine, self.old.key);
-        // It may have ended meanwhile.
+        // The doubt may have been resolved during compaction.
         self.next.log.row.doubtful &= log.row.doubtful;
         self.next.sync()?;
         let renamed = engine
@@ -324,7 +324,7 @@ impl Compaction {
         Ok(CompactionStats { before, after })
     }
 
-    /// Gives up: the log stays as it is.
+    /// Aborts the compaction, leaving the log unchanged.
     fn abandon(self) {
         let Self {
             engine, old, next, ..
@@ -345,10 +345,11 @@ impl Compaction {
 }
 
 impl Engine {
-    /// The shard to compact next; none when it does not pay, or those that pay are to be left out.
+    /// Returns the best shard to compact, skipping those that `leave` matches, or `None` if none is
+    /// worthwhile.
     ///
     /// # Errors
-    /// When the drive fails to tell its room.
+    /// If the drive's free space cannot be read.
     pub(crate) fn wasteful(
         &self,
         leave: impl Fn(ShardKey) -> bool,
@@ -360,18 +361,19 @@ impl Engine {
         Ok(choose::choose(shards, &self.fill_now()?, limits))
     }
 
-    /// Compacts a shard's log, as fast as it goes.
+    /// Compacts a shard log without throttling.
     ///
     /// # Errors
-    /// [`CompactError`]; the log is as it was, unless the drive failed: then it may be either.
+    /// [`CompactError`]. The log is unchanged, unless the drive failed: then either the old or the
+    /// new log is in place.
     pub async fn compact(self: &Arc<Self>, key: ShardKey) -> Result<CompactionStats, CompactError> {
         self.compact_at(key, &Throttle::default()).await
     }
 
-    /// Compacts a shard's log at some rate.
+    /// Compacts a shard log at a throttled rate.
     ///
     /// # Errors
-    /// As [`Engine::compact`].
+    /// As for [`Engine::compact`].
     pub(crate) async fn compact_at(
         self: &Arc<Self>,
         key: ShardKey,
@@ -438,7 +440,7 @@ impl Engine {
         lock(&outcome).clone()
     }
 
-    /// Counts bytes that were copied: what is read is what is written.
+    /// Counts copied bytes as both read and written.
     fn count_compacted(&self, bytes: u64) {
         let metrics = &self.host.metrics;
         metrics.upkeep.compacted.inc_by(bytes);
@@ -446,7 +448,7 @@ impl Engine {
         metrics.count_write(Cause::Compaction, bytes);
     }
 
-    /// Does something with a compaction, on a thread that may block.
+    /// Runs `act` on the compaction, on a blocking thread.
     async fn with<T: Send + 'static>(
         self: &Arc<Self>,
         held: &Arc<Mutex<Option<Compaction>>>,

@@ -1,31 +1,31 @@
-//! How much of a drive scrub has been through, and how long ago.
+//! Scrub coverage of a drive.
 
 use std::time::Duration;
 
 use super::{Engine, EngineError};
 
-/// How far the scrub of a drive is, by the time that it was served.
+/// Scrub coverage, with ages measured in the drive's service time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Coverage {
-    /// How long ago every shard had been scrubbed; none: never yet, or there are no shards.
+    /// Age of the last complete scrub. `None` if there was none, or there are no shards.
     pub(crate) complete: Option<Duration>,
-    /// For how long the shard was not scrubbed that was not for longest.
+    /// Time since the least recently scrubbed shard was scrubbed.
     pub(crate) oldest: Duration,
-    /// How much of what the drive holds was scrubbed within the time asked for, in percent.
+    /// Percentage of the drive's data scrubbed within the requested period.
     pub(crate) percent: u8,
 }
 
 impl Engine {
-    /// How much was scrubbed within some time, and how old the rest is.
+    /// Returns how much was scrubbed within the period, and the age of the rest.
     ///
     /// # Errors
-    /// When the index fails.
+    /// If the index fails.
     pub(crate) fn scrub_coverage(&self, within: Duration) -> Result<Coverage, EngineError> {
         let now = self.clock_ms();
         let (mut all, mut fresh) = (0u128, 0u128);
         let (mut oldest, mut every) = (None::<u64>, true);
         for shard in self.shards() {
-            // One that was never scrubbed counts from the beginning.
+            // A shard that was never scrubbed counts from time zero.
             let at = self.told(self.rows().scrubbed(shard.key))?;
             every &= at.is_some();
             let at = at.unwrap_or(0);

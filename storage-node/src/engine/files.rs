@@ -9,10 +9,10 @@ use super::lock;
 use super::rows::{LogId, ShardKey};
 use crate::drive::{DriveFile, Result};
 
-/// Open files, the least recently used of which is closed when there are too many.
+/// An LRU cache of open log files.
 ///
-/// A file is kept under the incarnation of its log: the name of a shard's log leads to another file
-/// after compaction, and what was opened before must never be taken for it.
+/// Entries carry the log's incarnation. After compaction the same name refers to a new file, and a
+/// handle to the old one must never be returned for it.
 pub(super) struct Files {
     most: usize,
     open: Mutex<FileCache>,
@@ -38,8 +38,8 @@ impl Files {
         }
     }
 
-    /// The file of a log; opened when it is not, and kept when the log still is its shard's: a file
-    /// that has no name any more takes room as long as it is open.
+    /// Returns a log's file, opening it if necessary. It is cached only if the log is still
+    /// current, because an unlinked file occupies space while it is open.
     pub(super) fn get(
         &self,
         log: LogId,
@@ -70,12 +70,12 @@ impl Files {
         Some(Arc::clone(&held.file))
     }
 
-    /// Keeps the file of a shard's log, instead of that of an earlier one.
+    /// Caches a log's file, replacing that of an earlier incarnation.
     pub(super) fn put(&self, log: LogId, file: &Arc<dyn DriveFile>) {
         lock(&self.open).put(log, file, self.most);
     }
 
-    /// Lets go of a shard's file. To be called when the log is no longer its shard's.
+    /// Evicts a shard's file. Must be called when its log is removed.
     pub(super) fn forget(&self, key: ShardKey) {
         lock(&self.open).files.remove(&key);
     }

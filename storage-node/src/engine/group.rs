@@ -1,5 +1,5 @@
-//! One commit group: written in one or more parts, then every log synced, then the index told in
-//! one batch a drive, then acked. The next one may be written while this one is synced: see
+//! A commit group. It is written in one or more batches, synced, indexed in one batch per drive,
+//! and then acknowledged. The next group may be written while this one syncs; see
 //! [`PreviousGroup`].
 
 mod ahead;
@@ -25,15 +25,15 @@ use super::rows::ShardKey;
 use super::{Engine, EngineError, SHARDS, lock};
 use crate::drive::{DriveError, DriveFile, Open};
 
-/// Syncing the file system as a whole also writes what others left dirty on it. When that takes
-/// long, logs are synced one by one for a while.
+/// `syncfs` also flushes other processes' dirty data. If it takes longer than this, logs are synced
+/// individually for the `APART` period.
 const TOGETHER_MAX: Duration = Duration::from_millis(300);
 const APART: Duration = Duration::from_secs(10);
 
-/// What a committer learns from its groups.
+/// Chooses between `syncfs` and per-file syncs, based on recent latency.
 #[derive(Default)]
 pub(super) struct SyncPolicy {
-    /// Until then, by the clock, in milliseconds, logs are synced one by one.
+    /// Logs are synced individually until this clock time, in milliseconds.
     apart_until: AtomicU64,
 }
 
@@ -50,18 +50,18 @@ impl SyncPolicy {
     }
 }
 
-/// How logs were synced.
+/// How a group's logs were synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SyncOutcome {
-    /// Each for itself, or not when its drive failed.
+    /// Individually, skipping failed drives.
     Apart,
-    /// With all that is on the file system.
+    /// With one `syncfs`.
     Together,
-    /// Not: anything on the file system that was not synced before may be lost.
+    /// `syncfs` failed: any unsynced data on the file system may be lost.
     Lost,
 }
 
-/// A group in the making.
+/// A commit group in progress.
 #[derive(Default)]
 pub(super) struct Group {
     logs: Vec<OpenLog>,
@@ -70,7 +70,7 @@ pub(super) struct Group {
     bytes: u64,
 }
 
-/// A record of the group, and the order that it is for.
+/// A record of the group, with its request.
 struct WrittenRecord {
     log: usize,
     order: CommitRequest,
@@ -78,19 +78,19 @@ struct WrittenRecord {
 }
 
 impl Group {
-    /// How many orders it took.
+    /// Number of requests in the group.
     pub(super) const fn orders(&self) -> usize {
         self.orders
     }
 
-    /// Bytes of their fragments.
+    /// Total payload size.
     pub(super) const fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Writes orders, each log in one go. Those that need nothing, or are refused, are answered.
-    /// Returns some that take no room to speak of, shared a log with appends for which there was
-    /// none, and are to be tried without them (PROTOCOLS 15).
+    /// Writes a batch of requests, with one write per log. No-ops and rejected requests are
+    /// answered immediately. Returns the small requests that shared a log with appends that ran out
+    /// of space; the caller retries them without the appends (PROTOCOLS 15).
     pub(super) fn write(
         &mut self,
         orders: Vec<CommitRequest>,
@@ -117,8 +117,8 @@ impl Group {
         again
     }
 
-    /// Answers the orders, from one on, whose logs had no room for them, but for those that are to
-    /// be tried again.
+    /// Rejects the requests from index `first` on whose logs ran out of space, except those that it
+    /// returns for a retry.
     fn take_back(&mut self, first: usize, full: &[usize]) -> Vec<CommitRequest> {
         let mut again = Vec::new();
         for written in self.written.split_off(first) {
@@ -134,7 +134,7 @@ impl Group {
         again
     }
 
-    /// What the next group has to know of this one, while it is synced; `done` tells the end.
+    /// Summarizes this group for the next one to use during the sync. `done` delivers the outcome.
     pub(super) fn ahead(&self, done: oneshot::Receiver<GroupOutcome>) -> PreviousGroup {
         let mut logs: Vec<_> = self.logs.iter().map(WrittenLog::new).collect();
         for WrittenRecord { log, staged, .. } in &self.written {
@@ -145,7 +145,7 @@ impl Group {
         PreviousGroup::new(done, logs)
     }
 
-    /// Lets the drives fail that it writes to: what was written may be lost without a word.
+    /// Fails every drive that the group wrote to, because its writes may have been lost silently.
     pub(super) fn lose(&self) {
         for open in self.logs.iter().filter(|open| open.is_dirty()) {
             let error = DriveError::Io("written while another sync failed".to_owned());
@@ -153,8 +153,8 @@ impl Group {
         }
     }
 
-    /// Syncs what was written and, when that is durable, tells the indexes, publishes the logs and
-    /// answers. All groups before are settled.
+    /// Syncs the group, then updates the indexes, publishes the logs and acknowledges the requests.
+    /// All earlier groups must have completed.
     pub(super) fn settle(mut self, env: &Env, pace: &SyncPolicy) -> GroupOutcome {
         self.logs.iter_mut().for_each(OpenLog::catch_up);
         let began = env.clock.now();
@@ -204,8 +204,8 @@ impl Group {
         }
     }
 
-    /// The log of an order's shard in this group; none when there is no log and none is to be
-    /// created.
+    /// Returns the index in `logs` of a request's log, opening it if necessary. `None` if the shard
+    /// has no log and the request does not create one.
     fn open(
         &mut self,
         order: &CommitRequest,
@@ -224,7 +224,7 @@ impl Group {
             return Ok(Some(index));
         }
         let mut log = shard.log();
-        // As far as it is known: of the group ahead it is not.
+        // The published tail, which excludes the previous group while that is still syncing.
         let synced = log.tail.max(HEAD_LEN);
         let file = if let Some((written, file)) = ahead.log(&shard) {
             log = written;
@@ -243,7 +243,7 @@ impl Group {
         Ok(Some(self.logs.len() - 1))
     }
 
-    /// Syncs every log of the group, and the folders of new ones.
+    /// Syncs every log of the group, and the directories of new logs.
     fn sync(&self, may_together: bool) -> SyncOutcome {
         let dirty = || self.logs.iter().filter(|open| open.is_dirty());
         for open in dirty() {
@@ -263,8 +263,8 @@ impl Group {
             let mut synced = open.file.sync();
             open.engine.pulse.note(clock.now().saturating_sub(began));
             let engine = Arc::as_ptr(&open.engine) as usize;
-            // One sync of the folder serves all new logs of the drive, if it comes after theirs;
-            // it makes names durable, and their content is synced by itself before the ack.
+            // One directory sync covers all new logs of a drive. It only makes their names durable;
+            // each log's content is synced separately before the acknowledgement.
             if synced.is_ok() && !open.log.named && folders.insert(engine) {
                 synced = open.engine.drive().sync_folder(SHARDS);
             }
@@ -275,9 +275,8 @@ impl Group {
         SyncOutcome::Apart
     }
 
-    /// Syncs the file system that all logs of a committer are on; none where that cannot be done.
-    /// On ext4 six logs that grew take one flush of the device then instead of six: 4 to 12 ms
-    /// instead of 27.
+    /// Syncs the committer's whole file system. Returns `None` if that is unsupported. On ext4, six
+    /// grown logs then need one device flush instead of six: 4 to 12 ms instead of 27.
     fn sync_together(&self) -> Option<SyncOutcome> {
         let mut alive = self
             .logs
@@ -297,7 +296,7 @@ impl Group {
         match first.engine.drive().sync_file_system().and_then(confirm) {
             Ok(done) => {
                 let took = clock.now().saturating_sub(began);
-                // The file system is that of all; if it could not, each log tells for itself.
+                // The latency applies to every drive. On fallback, each log records its own.
                 if done {
                     self.logs
                         .iter()
@@ -306,7 +305,7 @@ impl Group {
                 done.then_some(SyncOutcome::Together)
             }
             Err(error) => {
-                // It is not told whose writes were lost.
+                // `syncfs` does not report whose writes were lost.
                 for open in &self.logs {
                     open.engine.fail_at("sync of the file system", &error);
                 }
@@ -315,7 +314,7 @@ impl Group {
         }
     }
 
-    /// Tells the index, publishes the logs, answers.
+    /// Updates the indexes, publishes the logs and acknowledges the requests.
     fn finish(mut self) {
         self.tell_indexes();
         for open in self.logs.iter_mut().filter(|open| open.is_dirty()) {
@@ -343,7 +342,7 @@ impl Group {
         }
     }
 
-    /// Takes what is durable into the indexes, one batch a drive; a drive whose index fails fails.
+    /// Indexes the durable records, in one batch per drive. An index error fails its drive.
     fn tell_indexes(&mut self) {
         let mut engines: Vec<Arc<Engine>> = Vec::new();
         for open in &self.logs {
@@ -356,7 +355,7 @@ impl Group {
             for WrittenRecord { log, staged, .. } in &self.written {
                 let open = &mut self.logs[*log];
                 if Arc::ptr_eq(&open.engine, &engine) && engine.check_alive().is_ok() {
-                    // A failure is the drive's, and seen there.
+                    // An error fails the drive, which is checked below.
                     let _ = open.apply(staged, &overlay);
                 }
             }
@@ -374,7 +373,7 @@ fn entered(work: &Work) -> usize {
     }
 }
 
-/// Makes the file of a new log, with its head; not yet durable.
+/// Creates a new log file and writes its head, without syncing.
 fn create(
     engine: &Engine,
     key: ShardKey,
@@ -392,7 +391,7 @@ fn create(
     };
     let make = || {
         let name = key.file();
-        // Left by a creation that failed in this process, and held nothing.
+        // A failed creation in this process may have left a file without records.
         match engine.drive().remove(&name) {
             Ok(()) | Err(DriveError::NotFound(_)) => {}
             Err(error) => return Err(error),

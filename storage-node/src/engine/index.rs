@@ -1,8 +1,8 @@
-//! The index of a drive: where in the logs the fragments are. A cache of the logs, which are the
-//! truth: it may point only at synced bytes, and can be rebuilt from them (DESIGN §7).
+//! The drive's index, which locates fragments in the logs. The logs are the source of truth: the
+//! index may point only at synced bytes and can be rebuilt from them (DESIGN §7).
 //!
-//! [`Index`] is an ordered map of bytes, with twins in memory and on RocksDB; what the rows mean is
-//! in `rows`.
+//! [`Index`] is an ordered byte map, implemented in memory and on RocksDB. `rows` defines its
+//! schema.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -23,12 +23,12 @@ pub(crate) use self::packed::PackedRows;
 /// A row: key and value.
 pub(crate) type Row = (Vec<u8>, Vec<u8>);
 
-/// The index's store failed: the drive is failing.
+/// An error of the index store. It fails the drive.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("index: {0}")]
 pub struct IndexError(pub(crate) String);
 
-/// Changes that are made together.
+/// An atomic batch of changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Batch {
     pub(crate) changes: Vec<Change>,
@@ -41,12 +41,12 @@ pub(crate) enum Change {
     /// Many rows, in order.
     PutAll(PackedRows),
     Delete(Vec<u8>),
-    /// All keys from the first on, below the second.
+    /// Deletes the half-open key range.
     DeleteRange(Vec<u8>, Vec<u8>),
 }
 
 impl Batch {
-    /// How many changes there are; of many rows that are put, each is one.
+    /// Returns the number of changes, counting each row of a `PutAll`.
     pub(crate) fn len(&self) -> usize {
         let count = |change: &Change| match change {
             Change::PutAll(rows) => rows.len(),
@@ -70,8 +70,8 @@ impl Batch {
 
 /// An ordered map of bytes.
 ///
-/// Batches are atomic. What survives a crash is what was there after some batch, not before the
-/// last [`Index::flush`]: a prefix of the writes.
+/// Batches are atomic. A crash preserves a prefix of the batches that includes everything before
+/// the last [`Index::flush`].
 pub trait Index: Send + Sync {
     /// The value of a key.
     ///
@@ -79,19 +79,19 @@ pub trait Index: Send + Sync {
     /// When the store fails.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, IndexError>;
 
-    /// The last row with a key not below `from` and not above `to`.
+    /// Returns the last row with a key in `from..=to`.
     ///
     /// # Errors
     /// When the store fails.
     fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<Row>, IndexError>;
 
-    /// The first rows with keys not below `from` and below `to`, in order.
+    /// Returns up to `limit` rows with keys in `from..to`, in order.
     ///
     /// # Errors
     /// When the store fails.
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, IndexError>;
 
-    /// Makes changes, visible at once, durable later.
+    /// Applies a batch. It is visible immediately and durable after the next flush.
     ///
     /// # Errors
     /// When the store fails.
@@ -103,14 +103,13 @@ pub trait Index: Send + Sync {
     /// When the store fails.
     fn flush(&self) -> Result<(), IndexError>;
 
-    /// The same rows, by a reader that fails where it would have to wait for the device; none when
-    /// there is no such reader.
+    /// Returns a cache-only view whose reads fail instead of blocking on I/O, if supported.
     fn held(&self) -> Option<Box<dyn Index + '_>> {
         None
     }
 }
 
-/// An index in memory; after [`MemoryIndex::crash`] it is as after some earlier write.
+/// An in-memory index. [`MemoryIndex::crash`] rolls it back to an earlier write.
 #[derive(Default)]
 pub struct MemoryIndex(Mutex<Memory>);
 
@@ -123,7 +122,7 @@ struct Memory {
 }
 
 impl MemoryIndex {
-    /// An empty index that can crash: it remembers what was written since the last flush.
+    /// Creates an empty index that tracks unflushed writes, to simulate crashes.
     pub fn crashable() -> Self {
         Self(Mutex::new(Memory {
             keep_pending: true,
@@ -183,7 +182,7 @@ fn range<'a>(
     from: &[u8],
     to: &[u8],
 ) -> impl Iterator<Item = (&'a Vec<u8>, &'a Vec<u8>)> {
-    // An empty range the wrong way round would panic.
+    // A reversed range would panic.
     let to = to.max(from);
     rows.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)))
 }

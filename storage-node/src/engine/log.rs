@@ -1,7 +1,7 @@
-//! The log of one shard: a file with a head of its own, then records.
+//! A shard log: a file head followed by records.
 //!
-//! The head is written twice, at 0 and 2048, so that one rotten sector does not take the log's
-//! incarnation away; records begin at 4096. Integers are little-endian:
+//! The head is stored twice, at 0 and 2048, so that one corrupt sector cannot destroy the log's
+//! incarnation. Records begin at 4096. Integers are little-endian:
 //!
 //! ```text
 //! "ENFLOG" | version u16 | incarnation u64 | drive 16 B | volume u64 | member u8 | CRC32C u32
@@ -30,34 +30,33 @@ const HEAD_MAGIC: &[u8; 6] = b"ENFLOG";
 const HEAD_VERSION: u16 = 1;
 const HEAD_BYTES: usize = 6 + 2 + 8 + 16 + 8 + 1 + 4;
 
-/// Bytes that the search for a record after a damaged place reads at a time.
+/// Read size when searching for the next record after damage.
 const SEARCH_BYTES: usize = 1024 * 1024;
 
-/// Bytes that are read for a header at first: enough for one of a full append of 1 MiB that begins
-/// at a block.
+/// Initial read size for a header: enough for a full, block-aligned 1 MiB append.
 const HEADER_GUESS: usize = 4096;
 
-/// A log as the committer knows it.
+/// The committer's state of a log.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Log {
-    /// What the index holds of it.
+    /// The log's index row.
     pub(crate) row: ShardRow,
-    /// Where the next record goes; above `row.position` what is written and not synced.
+    /// Offset of the next record. Bytes above `row.position` are written but not yet synced.
     pub(crate) tail: u64,
     /// The next record's sequence number.
     pub(crate) sequence: u64,
     /// Epochs below this are refused.
     pub(crate) epoch: Epoch,
-    /// Everything below this is proven to be synced by a record that is synced itself.
+    /// A synced record proves that everything below this offset is synced.
     pub(crate) proven: u64,
-    /// Whether the file is there.
+    /// Whether the file exists.
     pub(crate) exists: bool,
-    /// Whether its name is durable in its folder.
+    /// Whether its directory entry is durable.
     pub(crate) named: bool,
 }
 
 impl Log {
-    /// One that has nothing but its head, and no durable name yet.
+    /// Returns a log that has only its head, and no durable directory entry yet.
     pub(crate) fn new(incarnation: u64) -> Self {
         Self {
             row: ShardRow {
@@ -72,13 +71,13 @@ impl Log {
     }
 }
 
-/// What can be wrong with a log as a whole.
+/// An error that affects a whole log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LogError {
     /// The drive failed.
     #[error(transparent)]
     Drive(#[from] DriveError),
-    /// Written by a newer program: never skipped, never overwritten (PROTOCOLS 10).
+    /// Written by a newer release. Never skipped or overwritten (PROTOCOLS 10).
     #[error("written by a newer release: {0}")]
     Newer(String),
 }
@@ -99,25 +98,25 @@ pub(crate) fn encode_head(incarnation: u64, drive: DriveId, key: ShardKey) -> Ve
     bytes
 }
 
-/// What the beginning of a log says.
+/// A decoded or recovered log head.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) incarnation: u64,
-    /// Whether both copies are whole.
+    /// Whether both copies are intact.
     pub(crate) whole: bool,
-    /// Whether what is left of a copy names this incarnation.
+    /// Whether a copy, even a partly corrupt one, confirms this incarnation.
     pub(crate) named: bool,
 }
 
-/// Bytes of a head that follow from the incarnation by chance only: itself, and the checksum.
+/// The head bytes that depend on the incarnation: the field itself and the checksum.
 const TELLING: [std::ops::Range<usize>; 2] = [8..16, HEAD_BYTES - 4..HEAD_BYTES];
-/// So many of those twelve, zeros not counted, are left of a head that rotted. What was never
-/// written has none of them, and what belonged to another log has that many once in 2^38 or so.
+/// How many of those twelve bytes, excluding zeros, must match to recognize a corrupt head.
+/// Unwritten space matches none; another log's head matches with a probability of about 2^-38.
 const TELLING_LEAST: usize = 6;
 
-/// The incarnation of a log: by its head, or else by the first record that is valid under the one
-/// that it claims, which may have been left by an earlier file in recycled space; none when there
-/// is nothing valid in the file at all.
+/// Determines a log's incarnation from its head, or else from the first record that is valid under
+/// the incarnation it claims. Such a record may be a leftover of an earlier file in recycled space.
+/// Returns `None` if the file contains nothing valid.
 pub(crate) fn find_head(
     file: &dyn DriveFile,
     drive: DriveId,
@@ -137,7 +136,7 @@ pub(crate) fn find_head(
             named: true,
         }));
     }
-    // Any record tells: what cannot be read matters only when there is none.
+    // Any record will do, so unreadable blocks matter only if none is found.
     let unread = AtomicBool::new(false);
     let lenient = LenientFile::new(file, |_, _: &str| {
         unread.store(true, Ordering::Relaxed);
@@ -164,7 +163,7 @@ pub(crate) fn find_head(
     }))
 }
 
-/// Whether bytes are what rot left of a copy of a head.
+/// Whether `copy` is a partly corrupt copy of `head`.
 fn is_left_of(copy: &[u8], head: &[u8]) -> bool {
     let places = TELLING.into_iter().flatten();
     let same = places.filter(|place| {
@@ -190,7 +189,7 @@ fn decode_head(bytes: &[u8], drive: DriveId, key: ShardKey) -> Result<Option<u64
         .split_first_chunk::<8>()
         .expect("the length was checked");
     let incarnation = u64::from_le_bytes(*incarnation);
-    // A file of another drive or shard that was put in this place is not this log.
+    // Reject a file that belongs to another drive or shard.
     Ok((rest == &encode_head(incarnation, drive, key)[16..HEAD_BYTES - 4]).then_some(incarnation))
 }
 
@@ -224,7 +223,8 @@ pub(crate) fn read_record(
     })
 }
 
-/// The header that begins at an offset, and what was read behind it; none when none begins there.
+/// Reads a record header through `read`, possibly with trailing bytes. Returns `None` if no header
+/// starts there.
 pub(crate) fn header_by<E>(
     read: impl Fn(usize) -> Result<Vec<u8>, E>,
     guess: usize,
@@ -252,17 +252,17 @@ impl ScannedRecord {
     }
 }
 
-/// What a walk through a log comes across.
+/// A region found by a log scan.
 #[derive(Debug, Clone)]
 pub(crate) enum Stretch {
     /// A valid record.
     Record(ScannedRecord),
-    /// No valid record: from here to the next one, or to the end of the file.
+    /// Invalid bytes, up to the next valid record or the end of the file.
     Damage { from: u64, to: u64 },
 }
 
 impl Stretch {
-    /// Its first byte.
+    /// Returns the start offset.
     pub(crate) const fn start(&self) -> u64 {
         match self {
             Self::Record(found) => found.offset,
@@ -270,7 +270,7 @@ impl Stretch {
         }
     }
 
-    /// The first byte after it.
+    /// Returns the exclusive end offset.
     pub(crate) fn end(&self) -> u64 {
         match self {
             Self::Record(found) => found.end(),
@@ -279,18 +279,18 @@ impl Stretch {
     }
 }
 
-/// Walks through a log.
+/// A sequential log scanner.
 pub(crate) struct Scan<'a> {
     pub(crate) file: &'a dyn DriveFile,
-    /// Bytes of the file.
+    /// The offset at which the scan ends.
     pub(crate) len: u64,
     pub(crate) key: ShardKey,
-    /// The log's incarnation; none: whatever a record claims that is else valid.
+    /// The log's incarnation. `None` accepts whichever an otherwise valid record claims.
     pub(crate) incarnation: Option<u64>,
 }
 
 impl Scan<'_> {
-    /// What there is from an offset on; none at the end of the file.
+    /// Returns the region at `offset`, or `None` at the end of the file.
     pub(crate) fn next(&self, offset: u64) -> Result<Option<Stretch>, LogError> {
         if offset >= self.len {
             return Ok(None);
@@ -311,7 +311,7 @@ impl Scan<'_> {
     fn search(&self, from: u64) -> Result<Option<ScannedRecord>, LogError> {
         let mut start = from.next_multiple_of(ALIGN);
         while start < self.len {
-            // Overlapping, so that a header is not cut in two.
+            // Windows overlap so that no header is split.
             let window = read_up_to(self.file, start, SEARCH_BYTES + HEADER_LEN_MAX)?;
             let places = window.len().min(SEARCH_BYTES);
             for at in (0..places).step_by(ALIGN as usize) {
@@ -347,7 +347,7 @@ impl Scan<'_> {
         }
     }
 
-    /// Whether the payload of a record is whole.
+    /// Whether a record's payload matches its checksums.
     pub(crate) fn payload_is_whole(&self, found: &ScannedRecord) -> Result<bool, LogError> {
         let Body::Append {
             blob,

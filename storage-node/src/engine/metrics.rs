@@ -1,4 +1,4 @@
-//! Metrics of the work behind the scenes: compaction and scrub.
+//! Metrics of background maintenance: compaction and scrub.
 
 use prometheus::core::Collector;
 use prometheus::{GaugeVec, IntCounter, IntGauge, IntGaugeVec, Opts};
@@ -86,7 +86,7 @@ impl Default for Upkeep {
 }
 
 impl Upkeep {
-    /// All of them, to be registered.
+    /// Returns the collectors to register.
     pub(crate) fn all(&self) -> [Box<dyn Collector>; 12] {
         [
             Box::new(self.compactions.clone()),

@@ -1,6 +1,6 @@
-//! The engine of one drive: shard logs, their index, group commit.
+//! The storage engine of one drive: shard logs, their index and group commit.
 //!
-//! The logs are the truth (`record`, `log`); the index (`rows`) says where things are in them and
+//! The logs (`record`, `log`) are the source of truth. The index (`rows`) locates data in them and
 //! is rebuilt from them (`recover`). Writes go through a committer (`commit`, `group`); reads go
 //! straight to the files (`read`).
 
@@ -74,86 +74,86 @@ pub type Fill = SpaceUsage;
 /// The folder of the logs.
 const SHARDS: &str = "shards";
 
-/// Says that the index of the drive failed, and is to be built anew.
+/// Marker file that makes the next open rebuild the index.
 const DAMAGED_INDEX: &str = "index-damaged";
 
-/// Room is freed in blocks of the file system.
+/// Granularity of hole punching: one file system block.
 const PUNCH_BYTES: u64 = 4096;
 
-/// For how long what is known of the room on a drive is good enough.
+/// How long a space measurement is cached.
 const SPACE_AGE: Duration = Duration::from_millis(500);
 
-/// Why an engine did not do something.
+/// An error from an engine operation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EngineError {
-    /// The shard insists on a newer epoch.
+    /// The request's epoch is older than the shard's.
     #[error("the shard is at epoch {0}")]
     Stale(Epoch),
-    /// The request contradicts itself or what is stored.
+    /// The request is inconsistent, or conflicts with stored data.
     #[error("{0}")]
     Invalid(String),
-    /// No room.
+    /// The drive is out of space.
     #[error("the drive is full")]
     Full,
-    /// The queue is full, or the process is out of descriptors: nothing was begun.
+    /// The queue is full, or the process is out of descriptors. The operation was not started.
     #[error("the drive's queue is full")]
     Busy,
-    /// The drive failed: it takes nothing until it is opened again (PROTOCOLS 25).
+    /// The drive failed and accepts nothing until it is reopened (PROTOCOLS 25).
     #[error("{0}")]
     Failed(String),
 }
 
-/// Room on a drive, as its users see it.
+/// Space usage of a drive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SpaceUsage {
     /// Bytes that the drive can hold.
     pub capacity: u64,
-    /// Bytes in use, by us or by others.
+    /// Bytes in use, including by other users of the file system.
     pub used: u64,
     /// Bytes of shard logs.
     pub logs: u64,
-    /// Bytes of dropped fragments that still take room.
+    /// Bytes of deleted fragments not yet reclaimed.
     pub dead: u64,
 }
 
-/// A shard in numbers.
+/// Statistics of a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ShardStats {
-    /// Which.
+    /// The shard.
     pub key: ShardKey,
-    /// The epoch below which it refuses.
+    /// The lowest epoch that the shard accepts.
     pub epoch: Epoch,
-    /// The highest epoch that it was fenced for, durably; 0: never.
+    /// The highest durable fence epoch, or 0 if never fenced.
     pub fence: Epoch,
-    /// Bytes of its log.
+    /// Length of the log.
     pub log_bytes: u64,
-    /// Bytes of the fragments that it holds.
+    /// Bytes of live fragments.
     pub live: u64,
-    /// Bytes of fragments that it dropped, and has not given back.
+    /// Bytes of deleted fragments not yet reclaimed.
     pub dead: u64,
-    /// Of the log's bytes, those that were given back.
+    /// Bytes reclaimed by hole punching.
     pub punched: u64,
-    /// Bytes that compaction would give back, about: dead fragments, and headers of no use.
+    /// Estimated bytes that compaction would reclaim: dead fragments and obsolete headers.
     pub waste: u64,
-    /// Places where synced records cannot be read.
+    /// Number of regions with unreadable synced records.
     pub damaged: u32,
-    /// Whether its log may have taken the place of one that is gone: nobody has found out yet.
+    /// Whether the log may have replaced a missing one, which is still unresolved.
     pub doubtful: bool,
 }
 
 impl ShardStats {
-    /// Bytes that the log takes on the drive.
+    /// Returns the bytes allocated to the log on the drive.
     pub const fn allocated(&self) -> u64 {
         self.log_bytes.saturating_sub(self.punched)
     }
 
-    /// Whether it holds nothing, and knows all that it was given.
+    /// Whether the shard has no live fragments and no damage.
     pub const fn is_empty(&self) -> bool {
         self.live == 0 && self.damaged == 0
     }
 }
 
-/// What is damaged of a shard's log: more places, or another log, are other damage.
+/// A snapshot of a log's damage. It changes with further damage or a new log incarnation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Damage {
     incarnation: u64,
@@ -169,19 +169,19 @@ impl Damage {
     }
 }
 
-/// Something in a shard that cannot be read.
+/// Unreadable data in a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fault {
     /// The shard.
     pub key: ShardKey,
-    /// Blob and stripe of the fragment; none: it is not known what was there.
+    /// Blob and stripe of the fragment, or `None` if the lost content is unknown.
     pub fragment: Option<(BlobId, u32)>,
 }
 
 /// The engine of one drive.
 pub struct Engine {
     id: DriveId,
-    // Fields are dropped in order: the index lets go of its files before the drive is unlocked.
+    // Fields are dropped in order: the index closes its files before the drive is unlocked.
     index: Arc<dyn Index>,
     files: Files,
     _descriptors: Reservation,
@@ -190,7 +190,7 @@ pub struct Engine {
     committer: Arc<Committer>,
     appends: Budget,
     reads: Arc<Semaphore>,
-    /// Whether somebody reads where nobody may wait.
+    /// Set while a reader attempts a cache-only read on an async thread.
     trying: AtomicBool,
     recent: read::HeaderCache,
     shards: Mutex<BTreeMap<ShardKey, Arc<Shard>>>,
@@ -199,32 +199,32 @@ pub struct Engine {
     /// Shards whose logs are being compacted.
     compacting: Mutex<BTreeSet<ShardKey>>,
     failure: OnceLock<String>,
-    /// Cancelled when it failed, or is to be let go.
+    /// Cancelled when the drive fails or is being released.
     ended: CancellationToken,
-    /// Counts the records of corrupt fragments since it was opened.
+    /// Incremented for each corruption or loss record.
     faults_found: AtomicU64,
-    /// What was found in the logs when it was opened.
+    /// The recovery report from opening the drive.
     recovered: Report,
     pulse: IoStats,
     pacer: throttle::moves::Pacer,
-    /// Bytes that it may use; none: all of the file system.
+    /// Capacity limit in bytes. `None` uses the whole file system.
     capacity: Option<u64>,
-    /// Bytes of logs in the making, by compaction.
+    /// Bytes of successor logs being written by compaction.
     successors: AtomicU64,
     /// Bytes of metadata backups on the drive.
     backups: AtomicU64,
     space: Mutex<Option<(Duration, SpaceUsage)>>,
-    /// The drive's clock when it was opened, and the machine's.
+    /// The drive's service time and the process clock at open.
     clock: (u64, Duration),
 }
 
-/// A shard as the engine holds it in memory.
+/// The in-memory state of a shard.
 pub(crate) struct Shard {
     log: Mutex<Log>,
-    /// Ranges to be given back once a later record proves that the ones before are synced.
+    /// Freed ranges to punch once a later record proves that they are synced.
     unpunched: Mutex<Vec<FreedRange>>,
-    /// Whether any of its fragments was known to be corrupt since the drive was opened: set before
-    /// the index says so, so that readers need not ask the index when it is not.
+    /// Whether the shard has had known corruption since the drive was opened. It is set before the
+    /// index is updated, so readers can skip the lookup while it is clear.
     spoilt: AtomicBool,
 }
 
@@ -237,7 +237,7 @@ impl Shard {
         })
     }
 
-    /// The log, as far as it is durable.
+    /// Returns the durable state of the log.
     fn log(&self) -> Log {
         lock(&self.log).clone()
     }
@@ -248,7 +248,7 @@ impl Shard {
 }
 
 impl Engine {
-    /// The drive.
+    /// Returns the drive's ID.
     pub fn id(&self) -> DriveId {
         self.id
     }
@@ -265,25 +265,25 @@ impl Engine {
         Rows(self.index.as_ref())
     }
 
-    /// Milliseconds that this drive has been served, over restarts; monotonic.
+    /// Returns the drive's service time in milliseconds, which is monotonic across restarts.
     fn clock_ms(&self) -> u64 {
         let (base, opened) = self.clock;
         let elapsed = self.host.env.clock.now().saturating_sub(opened);
         base.saturating_add(u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX))
     }
 
-    /// Whether the drive has failed since it was opened, and how.
+    /// Returns the reason if the drive has failed since it was opened.
     pub fn failure(&self) -> Option<&str> {
         self.failure.get().map(String::as_str)
     }
 
-    /// Whoever walks over its shards is to let go of it: see [`Engine::ended`].
+    /// Tells background tasks to release the engine; see [`Engine::ended`].
     pub(crate) fn leave(&self) {
         self.ended.cancel();
     }
 
-    /// Waits until it failed, or is to be let go: its drive is opened again only when nobody holds
-    /// it any more.
+    /// Waits until the drive fails or is being released. Callers must then drop their references,
+    /// or the drive cannot be reopened.
     pub(crate) async fn ended(&self) {
         self.ended.cancelled().await;
     }
@@ -295,8 +295,8 @@ impl Engine {
         }
     }
 
-    /// The drive failed: nothing is written to it until it is opened and verified again
-    /// (PROTOCOLS 25). A lack of descriptors only refuses the operation, so a caller that has
+    /// Marks the drive failed: nothing is written to it until it is reopened and verified
+    /// (PROTOCOLS 25). Descriptor exhaustion only rejects the operation, so a caller that has
     /// already changed the drive must use [`Engine::fail_at`].
     fn fail(&self, error: &DriveError) -> EngineError {
         if error.lacks_descriptors() {
@@ -320,10 +320,10 @@ impl Engine {
         EngineError::Failed(reason.clone())
     }
 
-    /// What the index says; when it fails, the drive does, and the next opening builds a new one.
+    /// Checks an index result. An error fails the drive and marks the index for a rebuild.
     fn told<T>(&self, outcome: Result<T, IndexError>) -> Result<T, EngineError> {
         outcome.map_err(|error| {
-            // When this fails too, the next opening may find the same index, and fail again.
+            // Without the marker, the next open may reuse the index and fail again.
             match self.drive.open(DAMAGED_INDEX, Open::New) {
                 Ok(_) | Err(DriveError::Exists(_)) => {}
                 Err(error) => {
@@ -334,17 +334,18 @@ impl Engine {
         })
     }
 
-    /// What was found in the logs when it was opened.
+    /// Returns the recovery report from opening the drive.
     const fn recovered(&self) -> &Report {
         &self.recovered
     }
 
-    /// For how long the committer has been at its present group: a drive that hangs does not fail.
+    /// Returns how long the committer has spent on its current group. This detects a hung drive,
+    /// which returns no errors.
     pub fn stuck_for(&self) -> Duration {
         self.committer.busy_for(self.host.env.clock.now())
     }
 
-    /// The committer's thread is gone, which only a defect can do.
+    /// Fails the drive because the committer's thread has exited, which indicates a bug.
     fn stopped(&self) -> EngineError {
         self.fail_with("the committer stopped".to_owned())
     }
@@ -373,19 +374,19 @@ impl Engine {
             .collect()
     }
 
-    /// One shard, when it has a log.
+    /// Returns a shard's statistics, if it has a log.
     pub fn shard_stats(&self, key: ShardKey) -> Option<ShardStats> {
         stats(key, &self.shard(key, false)?.log())
     }
 
-    /// The log that a shard has now.
+    /// Returns the shard's current log.
     fn log_id(&self, key: ShardKey) -> Option<LogId> {
         let log = self.shard(key, false)?.log();
         log.exists.then(|| key.log(log.row.incarnation))
     }
 
-    /// Asks the index about a shard's log; again when the log was compacted meanwhile, because the
-    /// rows of the old one go. None when there is no log.
+    /// Runs an index query on a shard's log. Retries if compaction replaced the log meanwhile,
+    /// since that deletes the old rows. Returns `None` if there is no log.
     fn while_compacted<T>(&self, key: ShardKey, ask: impl Fn(LogId) -> T) -> Option<T> {
         let mut log = self.log_id(key)?;
         loop {
@@ -408,10 +409,10 @@ impl Engine {
         self.files.put(log, file);
     }
 
-    /// The room on the drive; at most half a second old.
+    /// Returns the drive's space usage, at most half a second old.
     ///
     /// # Errors
-    /// When the drive fails to tell; it is failing then.
+    /// If the file system query fails, which also fails the drive.
     pub fn fill(&self) -> Result<SpaceUsage, EngineError> {
         let now = self.host.env.clock.now();
         let mut space = lock(&self.space);
@@ -449,7 +450,7 @@ impl Engine {
         }
     }
 
-    /// The room on the drive at this moment.
+    /// Measures the drive's space usage, bypassing the cache.
     fn fill_now(&self) -> Result<SpaceUsage, EngineError> {
         let device = self.drive.space().map_err(|error| self.fail(&error))?;
         Ok(self.measure(device))
@@ -476,8 +477,8 @@ impl Engine {
         }
     }
 
-    /// Gives room of dropped fragments back, where it is safe: a punched payload above the last
-    /// proven position would look like a torn tail after a crash, and take acked records with it.
+    /// Punches holes for deleted fragments below the proven offset. Above it, a punched payload
+    /// would look like a torn tail after a crash, and truncation would lose acknowledged records.
     fn reclaim(&self, shard: &Shard, file: &dyn DriveFile, freed: Vec<FreedRange>) {
         let mut waiting = lock(&shard.unpunched);
         waiting.extend(freed);
@@ -511,13 +512,14 @@ impl Engine {
     /// Removes a shard's log and rows, durably; on the committer's thread.
     fn remove_log(&self, key: ShardKey) -> Result<CommitAck, EngineError> {
         self.check_alive()?;
-        // Durably, and first: rows without a log say that it was lost, and a log without rows is
-        // taken in again, to be dropped later.
+        // Clear the rows first, durably. Rows without a log mean data loss, whereas a log without
+        // rows is merely reindexed and dropped again later.
         self.told(self.rows().clear(key).and_then(|()| self.index.flush()))?;
         lock(&self.shards).remove(&key);
         lock(&self.suspects.shards).remove(&key);
         self.files.forget(key);
-        // Cut first: whoever still reads the file would hold its room. An empty log is none.
+        // Truncate first, or an open reader would keep the space allocated. An empty file does not
+        // count as a log.
         let cut = |name: &str| {
             match self.drive.open(name, Open::Existing) {
                 Err(error) if error.lacks_descriptors() => {}
@@ -538,13 +540,13 @@ impl Engine {
         Ok(CommitAck::default())
     }
 
-    /// What is damaged of a shard's log now.
+    /// Returns the current damage of a shard's log.
     pub fn damage(&self, key: ShardKey) -> Damage {
         let row = self.shard(key, false).map(|shard| shard.log().row);
         row.map_or_else(Damage::default, |row| Damage::of(&row))
     }
 
-    /// Forgets the damage of a shard's log, unless there is more; on the committer's thread.
+    /// Clears a log's damage if it still equals `damage`. Runs on the committer's thread.
     fn account(&self, key: ShardKey, damage: Damage) -> Result<bool, EngineError> {
         self.check_alive()?;
         let Some(shard) = self.shard(key, false) else {
@@ -560,13 +562,13 @@ impl Engine {
         Ok(true)
     }
 
-    /// Changes whenever [`Engine::faults`] has something new to tell.
+    /// Returns a counter that changes whenever [`Engine::faults`] has new entries.
     pub fn faults_found(&self) -> u64 {
         self.faults_found.load(Ordering::Acquire)
     }
 
-    /// What the ledger has to know (PROTOCOLS 22): the corrupt fragments that are known, at most so
-    /// many a shard, and the shards with damage that cannot be named.
+    /// Returns the faults to report to the ledger (PROTOCOLS 22): up to `limit` corrupt fragments
+    /// per shard, and the shards with damage of unknown content.
     ///
     /// # Errors
     /// When the index fails.
@@ -592,7 +594,7 @@ impl Engine {
         Ok(faults)
     }
 
-    /// Makes the index durable, so that the next opening is quick.
+    /// Flushes the index, to shorten the next recovery.
     ///
     /// # Errors
     /// When the index fails.

@@ -21,7 +21,7 @@ use super::{DAMAGED_INDEX, Engine, SHARDS, Shard};
 use crate::drive::{Drive, DriveError, DriveFile, Open, read_up_to};
 use crate::host::{Budget, Host};
 
-/// Where logs go that hold nothing which proves itself.
+/// Quarantine directory for logs without a valid head.
 const SET_ASIDE: &str = "set-aside";
 
 /// Descriptors that a drive always holds: its lock and folders, and those of its index.
@@ -30,10 +30,10 @@ const FIXED_FILES: usize = 10;
 /// Why a drive's engine could not be opened.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EngineOpenError {
-    /// The drive failed: it is failing.
+    /// The drive failed.
     #[error("the drive failed: {0}")]
     Failed(String),
-    /// Something on it was written by a newer program: use that one.
+    /// The drive holds data from a newer release, which must be used to open it.
     #[error("{0}")]
     Newer(String),
 }
@@ -61,10 +61,10 @@ impl From<IndexError> for EngineOpenError {
 }
 
 impl Engine {
-    /// Opens a drive's engine and recovers its logs. Blocks, for as long as it takes to read what
-    /// was written since the last checkpoint.
+    /// Opens a drive's engine and recovers its logs. Blocks while it replays everything written
+    /// since the last checkpoint.
     ///
-    /// `capacity` bounds the bytes that it uses; none: all of the file system.
+    /// `capacity` limits the bytes used; `None` allows the whole file system.
     ///
     /// # Errors
     /// [`EngineOpenError`].
@@ -78,7 +78,7 @@ impl Engine {
         Self::open_with(host, drive, id, capacity, index)
     }
 
-    /// As [`Engine::open`], with an index of the caller's.
+    /// Like [`Engine::open`], with a caller-supplied index.
     ///
     /// # Errors
     /// [`EngineOpenError`].
@@ -97,7 +97,7 @@ impl Engine {
         let (mut shards, mut recovered) = (BTreeMap::new(), Report::default());
         for name in drive.list(SHARDS)? {
             if ShardKey::is_successor(&name) {
-                // Compaction was broken off: the log itself is whole.
+                // Left by an interrupted compaction. The log itself is intact.
                 drive.remove(&format!("{SHARDS}/{name}"))?;
                 continue;
             }
@@ -122,20 +122,20 @@ impl Engine {
             }
             let known = rows.shard(log)?.unwrap_or_default();
             if held.is_none() && !known.successor {
-                // Dropping one makes the index forget it first, durably.
+                // A deliberate drop durably clears the rows first, so this log was lost.
                 tracing::error!(drive = %id, ?log, "shard log is missing and must be rebuilt");
                 let epoch = known.epoch.max(known.fence);
                 let new = log.key.log(host.env.random.next_u64());
                 let (log, _) = begin_anew(drive.as_ref(), &rows, (id, new), epoch, base)?;
                 shards.insert(new.key, Shard::new(log));
             }
-            // Else a crash came while it was compacted, or its successor was dropped.
+            // Otherwise the rows were left by a crash during compaction or a discarded successor.
             tracing::info!(drive = %id, ?log, "removing index rows of an obsolete shard log");
             rows.clear_log(log)?;
         }
         let committer = host.committers.of(drive.file_system());
         let settings = &host.settings;
-        // A log is open twice: with and without the page cache.
+        // Each log is open twice: for buffered and for direct I/O.
         let cached_files = 2 * settings.open_logs as usize + usize::from(settings.open_index_files);
         Ok(Arc::new(Self {
             id,
@@ -197,7 +197,7 @@ fn open_index(
     Ok(Arc::new(index))
 }
 
-/// The format of the index that is there, unless a newer program made it.
+/// Returns the index format, or an error if a newer release wrote it.
 pub(super) fn refuse_newer(drive: &dyn Drive) -> Result<Format, EngineOpenError> {
     match format::read(drive)? {
         Format::Newer(version) => Err(EngineOpenError::Newer(format!(
@@ -207,7 +207,7 @@ pub(super) fn refuse_newer(drive: &dyn Drive) -> Result<Format, EngineOpenError>
     }
 }
 
-/// Recovers one log; none when there is none after all.
+/// Recovers one log. Returns `None` if the file was removed or quarantined instead.
 fn open_log(
     drive: &dyn Drive,
     rows: &Rows<'_>,
@@ -220,8 +220,8 @@ fn open_log(
         let row = rows.shard(key.log(incarnation))?;
         Ok(row.is_some_and(|row| row.position > HEAD_LEN))
     };
-    // Without a head, a record alone says nothing: it may be of a log that was here before. The
-    // index knows only logs that were synced, head and all, and were not dropped.
+    // Without a head, a valid record may be a leftover of an earlier log. Trust it only if the
+    // index knows its incarnation: indexed logs were synced, head included, and not dropped.
     let head = match found {
         Some(head) if head.named || synced(head.incarnation)? => head,
         _ => {
@@ -238,8 +238,8 @@ fn open_log(
     }
     let (log, report) = recover(rows, file, key.log(incarnation), now_ms)?;
     if log.tail <= HEAD_LEN {
-        // A crash came before its first record was synced. Kept, it would hide that an earlier log
-        // is gone: that would have been said by the first record.
+        // The node crashed before the first record was synced. Keeping the file could hide the loss
+        // of an earlier log, which that record would have reported.
         drive.remove(&key.file())?;
         drive.sync_folder(SHARDS)?;
         return Ok(None);
@@ -252,10 +252,10 @@ fn open_log(
     Ok(Some((log, report)))
 }
 
-/// A file without a head: a crash came while it was created, and nothing in it was acked, because
-/// the head is synced with the first record. If there is something where the head should be, or the
-/// index knows a log (`known`), it is kept aside for people to see; what the shard should hold is
-/// found out in any case.
+/// Disposes of a file without a head. Normally a crash interrupted its creation, and nothing in it
+/// was acknowledged, because the head is synced with the first record. If the head area is not
+/// blank, or the index knows a log (`known`), a file that extends past the head is quarantined for
+/// inspection. The shard's expected content is determined in either case.
 fn drop_unborn(
     drive: &dyn Drive,
     file: &dyn DriveFile,

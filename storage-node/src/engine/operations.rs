@@ -1,4 +1,4 @@
-//! What an engine does on request, apart from reading fragments.
+//! The engine's operations, except fragment reads.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -17,19 +17,19 @@ use crate::erasure::checksum::{FragmentSeed, verify};
 use crate::host::Lease;
 use crate::sync;
 
-/// Blobs that one step of a walk over a shard looks at.
+/// Blobs examined per step of a shard scan.
 const WALK_BLOBS: usize = 512;
 
-/// Room in memory for one append, held until it is durable.
+/// The memory reservation of one append, held until it is durable.
 #[derive(Debug)]
 pub struct Admission {
     leases: Vec<Lease>,
 }
 
-/// Fragments for a shard.
+/// Fragments to append to a shard.
 #[derive(Debug, Clone)]
 pub struct Append {
-    /// The epoch that the writer knows.
+    /// The writer's epoch.
     pub epoch: Epoch,
     /// The blob.
     pub blob: BlobId,
@@ -37,9 +37,9 @@ pub struct Append {
     pub first_stripe: u32,
     /// Lengths and checksums.
     pub fragments: Vec<FragmentHeader>,
-    /// Whom the blob is for.
+    /// The blob's owner.
     pub owner: Option<Owner>,
-    /// Blobs that are committed.
+    /// Commit marks: blobs known to be committed.
     pub marks: Vec<BlobId>,
     /// The bytes of the fragments.
     pub payload: Vec<Bytes>,
@@ -50,20 +50,20 @@ pub struct Append {
 pub struct Orphan {
     /// The blob.
     pub blob: BlobId,
-    /// Whom it was written for.
+    /// The owner that it was written for.
     pub owner: Owner,
 }
 
 impl Engine {
-    /// Takes an append on, before its bytes are read: leases room for them.
+    /// Admits an append by reserving memory for it, before its payload is received.
     ///
     /// # Errors
-    /// [`EngineError::Failed`], [`EngineError::Full`] (PROTOCOLS 15), [`EngineError::Busy`]
-    /// (PROTOCOLS 16). Nothing was begun.
+    /// [`EngineError::Failed`], [`EngineError::Full`] (PROTOCOLS 15) or [`EngineError::Busy`]
+    /// (PROTOCOLS 16). Nothing is reserved then.
     pub fn admit(&self, bytes: u64) -> Result<Admission, EngineError> {
         self.check_alive()?;
         let fill = self.fill()?;
-        // What was taken on and may not be on the drive yet counts as well.
+        // Include admitted appends that may not have reached the drive yet.
         let taken = fill.used.saturating_add(self.appends.leased());
         if taken.saturating_add(bytes) > self.host.settings.append_limit(fill.capacity) {
             return Err(EngineError::Full);
@@ -74,7 +74,8 @@ impl Engine {
             .appends
             .try_lease(bytes)
             .ok_or(EngineError::Busy)?;
-        // Until the room is measured again: a quick drive would fill its reserve meanwhile.
+        // Charge the cached measurement, or a fast drive could fill its reserve before the next
+        // one.
         if let Some((_, fill)) = &mut *super::lock(&self.space) {
             fill.used = fill.used.saturating_add(bytes);
         }
@@ -83,11 +84,11 @@ impl Engine {
         })
     }
 
-    /// Appends fragments. When this returns `Ok` they are synced.
+    /// Appends fragments, and returns `Ok` once they are synced.
     ///
     /// # Errors
-    /// [`EngineError`]; nothing is durable, but for [`EngineError::Failed`] when the drive failed
-    /// in between: then they may be in the log, unacked.
+    /// [`EngineError`]. Nothing is durable, except that after [`EngineError::Failed`] the fragments
+    /// may be in the log unacknowledged.
     pub async fn append(
         self: &Arc<Self>,
         key: ShardKey,
@@ -152,8 +153,7 @@ impl Engine {
         answer.await.map_err(|_| self.stopped())?
     }
 
-    /// Drops a blob, or runs of its stripes (first and last), durably. What is not here is no
-    /// error: the drop may be repeated.
+    /// Durably deletes a blob, or inclusive runs of its stripes. Idempotent.
     ///
     /// # Errors
     /// When the drive failed.
@@ -180,16 +180,16 @@ impl Engine {
         Ok(())
     }
 
-    /// Refuses epochs below this one from now on, for ever, over restarts (PROTOCOLS 12). A shard
-    /// that has no log gets one. Returns the bytes of the log.
+    /// Permanently rejects epochs below `epoch`, across restarts (PROTOCOLS 12). Creates the
+    /// shard's log if necessary, and returns its length.
     ///
     /// # Errors
-    /// When the drive failed or has no room.
+    /// If the drive has failed or is full.
     pub async fn fence(self: &Arc<Self>, key: ShardKey, epoch: Epoch) -> Result<u64, EngineError> {
         Ok(self.order(key, Work::Fence(epoch)).await?.log_bytes)
     }
 
-    /// Removes a shard, log and all.
+    /// Removes a shard with its log and index rows.
     ///
     /// # Errors
     /// When the drive failed.
@@ -198,9 +198,9 @@ impl Engine {
         Ok(())
     }
 
-    /// What a shard lost by some damage is whole again, or is known fragment by fragment: the
-    /// damage is no fault any more. An index that is built anew counts it again. False: there is
-    /// more of it by now, and all stays as it is.
+    /// Clears `damage` once the lost data is repaired or identified fragment by fragment.
+    /// Rebuilding the index counts it again. Returns `false` and changes nothing if further damage
+    /// has appeared.
     ///
     /// # Errors
     /// When the index failed.
@@ -217,8 +217,8 @@ impl Engine {
         super::lock(&outcome).clone()
     }
 
-    /// Gives back the room of what was dropped last: writes the record that proves that what came
-    /// before is synced, where that is missing.
+    /// Reclaims the space of recent deletes, by appending a record that proves the synced offset to
+    /// each log that needs one.
     ///
     /// # Errors
     /// When the drive failed.
@@ -233,7 +233,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Waits until all that was handed in is done, and makes the index durable.
+    /// Waits for all queued requests and flushes the index.
     ///
     /// # Errors
     /// When the drive failed.
@@ -246,7 +246,7 @@ impl Engine {
         self.blocking(|engine| engine.checkpoint()).await
     }
 
-    /// A page of what a shard holds, in order of blobs, and whether there is more.
+    /// Returns a page of a shard's blobs, in order, and whether more follow.
     ///
     /// # Errors
     /// When the index failed.
@@ -301,7 +301,7 @@ impl Engine {
         Ok((blobs, more))
     }
 
-    /// The stripes of a blob that a shard holds, as runs: first and last.
+    /// Returns the stripes of a blob that a shard holds, as inclusive runs.
     ///
     /// # Errors
     /// When the index failed.
@@ -323,8 +323,7 @@ impl Engine {
         Ok(self.runs_in(log, blob)?.0)
     }
 
-    /// The stripes of a blob as runs (first and last), and the lengths of their fragments (how
-    /// many, of how many bytes).
+    /// Returns a blob's stripes as (first, last) and its fragment lengths as (count, length).
     #[expect(clippy::type_complexity, reason = "two lists of pairs")]
     fn runs_in(
         &self,
@@ -348,8 +347,8 @@ impl Engine {
         Ok((stripes, lens))
     }
 
-    /// Blobs of a shard without a commit mark that came at least `age` ago, by the time that the
-    /// drive was served; looks at some blobs after one, and says where to go on.
+    /// Scans a page of blobs for those without a commit mark that are at least `age` old in drive
+    /// service time. Also returns the cursor for the next page.
     ///
     /// # Errors
     /// When the index failed.
@@ -380,7 +379,7 @@ impl Engine {
     }
 }
 
-/// The bytes against the header, and against their checksums (PROTOCOLS 18).
+/// Validates a payload against its declared lengths and checksums (PROTOCOLS 18).
 fn check(key: ShardKey, append: &Append) -> Result<(), EngineError> {
     let Append {
         blob,

@@ -1,4 +1,4 @@
-//! Reading fragments, each block compared with its checksum before it leaves (P5).
+//! Fragment reads. Every block is verified against its checksum before it is returned (P5).
 
 mod fetch;
 mod plan;
@@ -22,23 +22,23 @@ use crate::drive::{DriveError, DriveFile, ReadGuard, ReadMode, lacks_descriptors
 use crate::erasure::checksum::CHECKSUM_BLOCK_BYTES;
 use crate::sync::{self, lock};
 
-/// So often a reader looks whether another one is done with its attempt, and lets others go on
-/// meanwhile. Mostly one is enough, and much less than a change of threads.
+/// How often a reader yields while waiting for another's cache-only attempt. One yield is usually
+/// enough, and is much cheaper than a thread handoff.
 const TURNS_MAX: u32 = 64;
 
-/// The blocks of a fragment that hold a range, verified, with what it takes to verify them again.
+/// The verified blocks that cover a fragment range, with checksums for the receiver to verify.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Blocks {
     /// Number of the first block within the fragment.
     pub first: u32,
     /// The bytes of the blocks.
     pub bytes: Bytes,
-    /// One CRC32C a block.
+    /// One CRC32C per block.
     pub checksums: Vec<u32>,
 }
 
 impl Blocks {
-    /// The bytes of the range that was asked for.
+    /// Trims the blocks to the requested range.
     pub fn cut(self, range: &FragmentRange) -> Option<Bytes> {
         let skipped = u64::from(self.first) * CHECKSUM_BLOCK_BYTES as u64;
         let start = usize::try_from(u64::from(range.offset).checked_sub(skipped)?).ok()?;
@@ -47,27 +47,27 @@ impl Blocks {
     }
 }
 
-/// A fault of one range, and where the bytes were that it was found in.
+/// The failure of one range.
 #[derive(Clone)]
 enum Fault {
     Plain(FragmentFault),
-    /// Found now, and not in the log yet.
+    /// Newly detected corruption, not yet recorded in the log. `payload` is the fragment's offset.
     Rot {
         stripe: u32,
         payload: u64,
     },
 }
 
-/// The log that was read, if there is one, and what came of each range.
+/// The log that was read, if any, and the result of each range.
 type Read = (Option<LogId>, RangeResults);
 
-/// A shard as a read finds it.
+/// A shard's state at the start of a read.
 #[derive(Clone, Copy)]
 struct ShardSnapshot {
     log: LogId,
-    /// How far the log goes; the index knows no less.
+    /// The log's position. The index covers at least this much.
     position: u64,
-    /// Whether any fragment may be known to be corrupt.
+    /// Whether the index may list corrupt fragments.
     spoilt: bool,
 }
 
@@ -95,9 +95,9 @@ impl From<DriveError> for Fault {
 }
 
 impl Engine {
-    /// Reads ranges of fragments of a blob; one answer each.
+    /// Reads ranges of a blob's fragments, and returns one result per range.
     ///
-    /// What is found corrupt is entered in the log, durably, before it is told (PROTOCOLS 22).
+    /// Corruption is recorded durably in the log before it is reported (PROTOCOLS 22).
     pub async fn read(
         self: &Arc<Self>,
         key: ShardKey,
@@ -114,7 +114,7 @@ impl Engine {
                 Some(log) if !rotten.is_empty() => self.enter_rot(log, blob, rotten).await,
                 _ => Ok(0),
             };
-            // What a log lacks that was compacted away meanwhile is in the one after it.
+            // If compaction replaced the log during a failed read, retry on its successor.
             if answers.iter().any(Result::is_err) && self.log_id(key) != log {
                 continue;
             }
@@ -139,7 +139,7 @@ impl Engine {
         })
     }
 
-    /// Reads once, from the log that the shard has then.
+    /// Makes one read attempt on the shard's current log.
     async fn attempt(
         self: &Arc<Self>,
         key: ShardKey,
@@ -163,7 +163,7 @@ impl Engine {
         read.await.ok_or_else(stopped)
     }
 
-    /// Reads on the caller's thread, which may not block; none where that does not do.
+    /// Reads without blocking the caller's thread. Returns `None` if a blocking read is needed.
     async fn read_here(
         &self,
         key: ShardKey,
@@ -173,7 +173,7 @@ impl Engine {
         let found = self.find(key)?;
         let ShardSnapshot { log, position, .. } = found;
         let file = self.files.held(log)?;
-        // What is corrupt of a run only the index knows.
+        // Only the index records which fragments are corrupt.
         if !found.spoilt
             && let Some(fetch) = self.recent.plan((log, position), blob, ranges)
         {
@@ -203,8 +203,8 @@ impl Engine {
         Some((Some(log), answers))
     }
 
-    /// Tries what is in memory, one reader at a time: if a drive hangs and the system makes us wait
-    /// all the same, it is not for all callers.
+    /// Runs cache-only attempts one at a time. If the kernel blocks one on a hung drive anyway, it
+    /// stalls only one runtime thread.
     async fn one_at_a_time<T>(&self, attempt: impl FnOnce() -> Option<T>) -> Option<T> {
         for _ in 0..TURNS_MAX {
             if !self.trying.swap(true, Ordering::Acquire) {
@@ -217,7 +217,7 @@ impl Engine {
         None
     }
 
-    /// Has the device read, in the drive's turn.
+    /// Reads asynchronously, holding one of the drive's read permits.
     async fn queue(&self, fetch: &Fetch, file: &dyn DriveFile) -> Option<RangeResults> {
         if fetch.is_long() {
             return None;
@@ -252,7 +252,7 @@ impl Engine {
             .collect()
     }
 
-    /// Enters fragments of a log as corrupt; how many of them are still there.
+    /// Durably marks fragments as corrupt. Returns how many of them the log still holds.
     pub(super) async fn enter_rot(
         self: &Arc<Self>,
         log: LogId,

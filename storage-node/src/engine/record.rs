@@ -1,7 +1,7 @@
-//! Log records: version 1 of the format on drives (PROTOCOLS 24).
+//! Log records: version 1 of the stored format (PROTOCOLS 24).
 //!
-//! A record is a header and, for an append, the fragments' bytes after it. It begins at a multiple
-//! of 8 in its log, and its header is a multiple of 8 long. Integers are little-endian:
+//! A record is a header, followed by the fragments' bytes if it is an append. Its offset and its
+//! header length are multiples of 8. Integers are little-endian:
 //!
 //! ```text
 //!  0  magic "EFLR"            32  synced        u64    72  first stripe u32
@@ -12,19 +12,18 @@
 //! 12  payload length u32                               92  padding      u32
 //! 16  incarnation    u64
 //! 24  sequence       u64
-//! 96  fragments: (length u32, CRC32C u32 a block of 4 KiB) | runs: (first, last: u32)
+//! 96  fragments: (length u32, CRC32C u32 per 4 KiB block) | runs: (first, last: u32)
 //!     | marks: blob 16 B | owner | zeros to a multiple of 8, less 4 | header CRC32C u32
 //! ```
 //!
-//! The header of a large append has so many zeros that the fragments begin at a block of the drive:
-//! whoever reads a block of one past the page cache reads that block, and not two.
+//! The header of a large append is zero-padded so that the payload is block-aligned. A direct read
+//! of one checksum block then touches one device block instead of two.
 //!
-//! The header's CRC covers (incarnation u64 | offset of the record in its log u64 | header): bytes
-//! of another life of the file, in another place, or inside a payload are never a valid record.
-//! The payload is covered by the fragments' own checksums. After it come so many zeros as `padding`
-//! says: the last of those that are written in one go is padded to a block of the drive, so that no
-//! group writes to a block that an earlier one synced, and so that groups can be written without
-//! the page cache (PROTOCOLS 17).
+//! The header CRC covers (incarnation u64 | record offset u64 | header), so bytes from another
+//! incarnation, at another offset or inside a payload never form a valid record. The fragment
+//! checksums cover the payload, which is followed by `padding` zeros. The last record of each write
+//! is padded to a block boundary, so that a group never rewrites a block that an earlier one synced
+//! and can use direct I/O (PROTOCOLS 17).
 
 mod lookup;
 
@@ -43,16 +42,16 @@ pub(crate) use self::lookup::Lookup;
 pub(crate) const MAGIC: [u8; 4] = *b"EFLR";
 /// Records begin at multiples of this.
 pub(crate) const ALIGN: u64 = 8;
-/// Commit groups begin and end at multiples of this, unless a log was cut elsewhere.
+/// Commit groups begin and end at multiples of this, unless the log was truncated elsewhere.
 pub(crate) const BLOCK: u64 = 4096;
-/// Fragments of so many bytes in sum begin at a multiple of [`BLOCK`]: at most a 64th of them is
-/// spent on that, and nothing where a record is written alone, which ends in padding otherwise.
+/// Payloads of at least this size are aligned to [`BLOCK`]. The overhead is at most 1/64, and none
+/// for a record written alone, which would be padded at the end anyway.
 const APART_BYTES_MIN: u64 = 256 * 1024;
 /// The part of a header that every record has.
 pub(crate) const FIXED_LEN: usize = 96;
-/// Where in a header the padding stands.
+/// Offset of the `padding` field in a header.
 const PADDING_AT: usize = 92;
-/// No header is longer: fragments, marks and an owner within their bounds take far less.
+/// Upper bound on a header's length, far above what valid fragments, marks and owners need.
 pub(crate) const HEADER_LEN_MAX: usize = 1024 * 1024;
 
 const VERSION: u16 = version(Format::Record, Level::FIRST) as u16;
@@ -60,10 +59,10 @@ const VERSION: u16 = version(Format::Record, Level::FIRST) as u16;
 /// A run of stripes: first and last.
 pub(crate) type Run = (u32, u32);
 
-/// What a record says, without the bytes of fragments.
+/// A decoded record, without its payload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Record {
-    /// Numbers the records of a log, from 0, without gaps.
+    /// Sequence number within the log, from 0 and without gaps.
     pub(crate) sequence: u64,
     /// Every byte of the log below this was synced when the record was written.
     pub(crate) synced: u64,
@@ -87,33 +86,33 @@ pub(crate) enum Body {
         owner: Option<Owner>,
         marks: Vec<BlobId>,
     },
-    /// Stripes of a blob are dropped; all of it when no run is named.
+    /// Deletes runs of a blob's stripes, or the whole blob if `runs` is empty.
     Delete { blob: BlobId, runs: Vec<Run> },
     /// The fragments of these stripes are corrupt.
     Bad { blob: BlobId, runs: Vec<Run> },
     /// Epochs below the record's are refused from here on.
     Fence,
-    /// Blobs are committed. Without any: only proves what is synced.
+    /// Marks blobs as committed. Without marks, it only proves the synced offset.
     Commit { marks: Vec<BlobId> },
-    /// An earlier log of the shard is gone, and what it held is not known; a fence as well, because
-    /// that log may have held one.
+    /// An earlier log of the shard is lost and its content unknown. Also acts as a fence, because
+    /// the lost log may have held one.
     Lost,
-    /// When this log was made it was not known whether an earlier one is gone.
+    /// When this log was created, it was unknown whether an earlier one had been lost.
     Doubt,
 }
 
-/// Why bytes are not a record here.
+/// Why bytes do not decode as a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RecordError {
-    /// Not a whole, valid record of this log at this offset.
+    /// Not a complete, valid record of this log at this offset.
     #[error("no valid record")]
     Invalid,
-    /// Whole and valid, of a newer version of the format: never skipped (PROTOCOLS 10).
+    /// A valid record in a newer format version. Never skipped (PROTOCOLS 10).
     #[error("unsupported record version {0}; this release reads version {VERSION}")]
     Version(u16),
 }
 
-/// What a header has room for, whatever its kind.
+/// The union of the fields of all record kinds.
 #[derive(Default)]
 struct Parts<'a> {
     blob: BlobId,
@@ -181,7 +180,7 @@ impl Record {
         header_len as u64 + self.body.payload_len() + u64::from(self.padding)
     }
 
-    /// Pads the record, and its header as [`Record::encode`] made it, so that it ends at a block.
+    /// Pads the record to end at a block boundary, and updates its encoded `header` to match.
     pub(crate) fn pad(&mut self, header: &mut [u8], incarnation: u64, offset: u64) {
         let end = offset + self.span(header.len());
         self.padding += size(end.next_multiple_of(BLOCK) - end);
@@ -190,7 +189,7 @@ impl Record {
         sum.copy_from_slice(&header_crc(incarnation, offset, covered).to_le_bytes());
     }
 
-    /// The header as it stands at an offset of a log.
+    /// Encodes the header for the given log incarnation and offset.
     pub(crate) fn encode(&self, incarnation: u64, offset: u64) -> Vec<u8> {
         let Parts {
             blob,
@@ -249,8 +248,8 @@ impl Record {
         out
     }
 
-    /// Reads a header. `bytes` are what a log of that incarnation holds from that offset on; more
-    /// than the header is fine. Returns the record and the length of its header.
+    /// Decodes the header at the start of `bytes`, which were read at `offset` and may extend past
+    /// it. Returns the record and its header length.
     pub(crate) fn decode(
         bytes: &[u8],
         incarnation: u64,
@@ -264,7 +263,7 @@ impl Record {
         }
         let mut reader = Reader(covered);
         let record = reader.record(incarnation)?;
-        // Nothing that was synced before a record lies after it, and there is a next one.
+        // The synced offset cannot lie beyond the record, and the sequence must not overflow.
         if record.synced > offset || record.sequence > u64::MAX >> 1 {
             return Err(RecordError::Invalid);
         }
@@ -272,8 +271,7 @@ impl Record {
     }
 }
 
-/// The length of the header that begins here, as it says itself; none when this is no beginning of
-/// a record.
+/// Returns the length that a header declares, or `None` if `bytes` do not start a record.
 pub(crate) fn header_len(bytes: &[u8]) -> Option<usize> {
     let fixed = bytes.get(..FIXED_LEN)?;
     if !fixed.starts_with(&MAGIC) {
@@ -301,7 +299,7 @@ fn size(len: u64) -> u32 {
     u32::try_from(len).expect("records are bounded by APPEND_BYTES_MAX and HEADER_LEN_MAX")
 }
 
-/// Takes a header apart; every length is checked, though the CRC says that we wrote it.
+/// A header parser. It checks every length, even though the CRC has been verified.
 struct Reader<'a>(&'a [u8]);
 
 impl Reader<'_> {
@@ -322,7 +320,7 @@ impl Reader<'_> {
         self.take().map(u64::from_le_bytes)
     }
 
-    /// A count of things of which each takes at least `least` bytes of what is left.
+    /// Checks that `count` items of at least `least` bytes each fit in the remaining input.
     fn fits(&self, count: u32, least: usize) -> Result<usize, RecordError> {
         let count = count as usize;
         if count.saturating_mul(least) > self.0.len() {
@@ -361,7 +359,7 @@ impl Reader<'_> {
         })
     }
 
-    /// The body, and the padding, which stands among its counts.
+    /// Parses the body and the padding length, which is stored among its counts.
     fn body(&mut self, kind: u8) -> Result<(Body, u32), RecordError> {
         let blob = BlobId::from_bytes(self.take()?);
         let first_stripe = self.u32()?;

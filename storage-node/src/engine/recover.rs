@@ -1,9 +1,9 @@
-//! Opening a log after a stop or a crash (PROTOCOLS 24).
+//! Log recovery after a shutdown or crash (PROTOCOLS 24).
 //!
-//! The walk begins where the index ends. An invalid record below what is proven to be synced (by
-//! the index, or by any later valid record) is corruption: it is passed over and kept. Above it
-//! lies what was never acked; there the first record that is not whole, payload included, and all
-//! after it, is a torn tail and cut.
+//! The scan starts where the index ends. The index and later valid records prove an offset below
+//! which the log was synced. An invalid record below it is corruption, and is skipped and kept.
+//! Above it, the first record with an invalid header or payload starts a torn tail, which was never
+//! acknowledged and is truncated.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::IoSlice;
@@ -16,27 +16,27 @@ use super::record::{ALIGN, BLOCK};
 use super::rows::{BlobTracker, LogId, PlacedRecord, Rows, ShardRow};
 use crate::drive::{DriveError, DriveFile, LenientFile, ReadAhead, read_up_to};
 
-/// Bytes of the tail of a log that are written again at a time.
+/// Chunk size for rewriting a log's tail.
 const AGAIN_BYTES: usize = 1024 * 1024;
-/// So many rows go to the index at a time.
+/// Rows per index batch.
 const BATCH_ROWS: usize = 4096;
-/// As long as an index is built from the very beginning of a log, rows are looked up in memory, up
-/// to so many: about 32 MiB.
+/// When a log is indexed from its start, up to this many rows (about 32 MiB) stay in memory for
+/// lookups.
 const ALONE_ROWS: usize = 128 * 1024;
 
-/// What was found while opening a log.
+/// The result of recovering a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Report {
-    /// Records taken into the index.
+    /// Records indexed.
     pub(crate) records: u64,
-    /// Bytes of torn tail that were cut off.
+    /// Bytes of torn tail truncated.
     pub(crate) cut: u64,
-    /// Places below the proven position without a valid record.
+    /// Regions below the proven offset without a valid record.
     pub(crate) damaged: u32,
 }
 
 impl Report {
-    /// Adds what was found in another log.
+    /// Adds another log's report.
     pub(crate) const fn add(&mut self, other: &Self) {
         self.records += other.records;
         self.cut += other.cut;
@@ -59,7 +59,7 @@ impl From<DriveError> for RecoverError {
     }
 }
 
-/// Brings the index up to the end of a log, and the log to its last whole record.
+/// Replays a log into the index and truncates any torn tail.
 pub(crate) fn recover(
     rows: &Rows<'_>,
     file: &dyn DriveFile,
@@ -94,7 +94,7 @@ fn recover_into(
     let row = match rows.shard(id)? {
         Some(row) => row,
         None => {
-            // Rows come with that of their log, but for a log that was being compacted into.
+            // Other rows imply a shard row, except in an unfinished compaction successor.
             if rows.blobs(id, None, 1)?.is_empty() {
                 overlay.set_alone();
             }
@@ -136,19 +136,19 @@ struct Recovery<'a> {
     overlay: &'a Overlay<'a>,
     id: LogId,
     row: ShardRow,
-    /// Where the log ends, as far as it was walked.
+    /// End of the records accepted so far.
     tail: u64,
     proven: u64,
     proven_by_records: u64,
     now_ms: u64,
-    /// As long as all rows of the log are in memory.
+    /// Present while all rows of the log are in memory.
     seen: Option<BlobTracker>,
     report: Report,
     unread: &'a UnreadableBlocks,
 }
 
-/// Blocks that the device could not give: below what is proven to be synced they are corruption,
-/// above it nobody can say what they were.
+/// Unreadable blocks, with their errors. Below the proven offset they are corruption. Above it,
+/// they cannot be told apart from a torn tail.
 #[derive(Default)]
 struct UnreadableBlocks(Mutex<BTreeMap<u64, String>>);
 
@@ -158,7 +158,7 @@ impl UnreadableBlocks {
         true
     }
 
-    /// What the drive said of those that do not end below an offset.
+    /// Returns the error of the first unreadable block that extends past `offset`.
     fn from(&self, offset: u64) -> Option<String> {
         let unread = lock(&self.0);
         let (_, error) = unread.range((offset / BLOCK * BLOCK)..).next()?;
@@ -167,8 +167,8 @@ impl UnreadableBlocks {
 }
 
 impl Recovery<'_> {
-    /// Walks to the end of the file; returns the stretches that nothing proves to be synced: at
-    /// most about two commit groups.
+    /// Scans to the end of the file. Returns the regions not proven to be synced, which are at most
+    /// about two commit groups.
     fn walk(&mut self, scan: &Scan<'_>) -> Result<VecDeque<Stretch>, RecoverError> {
         let mut open: VecDeque<Stretch> = VecDeque::new();
         let mut at = self.tail;
@@ -212,8 +212,8 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Writes what there is when it is much. Only what is synced is kept, so that any part of it
-    /// may go to the index, with the row that says how far it goes.
+    /// Writes buffered rows once enough have accumulated. They cover only synced records, so any
+    /// prefix may go to the index together with the shard row that records its position.
     fn write_some(&mut self) -> Result<(), RecoverError> {
         let alone = self.overlay.is_alone();
         let most = if alone { ALONE_ROWS } else { BATCH_ROWS };
@@ -237,7 +237,7 @@ impl Recovery<'_> {
         for stretch in open {
             let torn = match &stretch {
                 Stretch::Damage { .. } => true,
-                // What was synced has its whole length, padding included.
+                // A synced record has its full length, including padding.
                 Stretch::Record(found) => {
                     found.end() > scan.len || !scan.payload_is_whole(found)?
                 }
@@ -249,7 +249,7 @@ impl Recovery<'_> {
             whole.push(stretch);
         }
         if let Some(from) = cut {
-            // It may be a torn tail, and it may have been acked.
+            // An unreadable tail may hold acknowledged records, so it must not be truncated.
             if let Some(error) = self.unread.from(from) {
                 return Err(DriveError::Unreadable(error).into());
             }
@@ -259,15 +259,15 @@ impl Recovery<'_> {
         if let (Some(first), Some(last)) = (whole.first(), whole.last()) {
             write_again(scan, first.start(), last.end())?;
         }
-        // A head that may not be durable would be missed after the next crash, when what comes
-        // after it is, and acked.
+        // The head may not be durable yet. A later crash could then lose it while acknowledged
+        // records after it survive.
         let unborn = self.proven <= HEAD_LEN;
         if unborn {
             write_again(scan, 0, HEAD_LEN)?;
         }
         if unborn || cut.is_some() || !whole.is_empty() {
-            // They may have been read from the page cache only, when the process died and not the
-            // machine: the index may not point at them before this.
+            // After a process crash, these records may exist only in the page cache. Sync them
+            // before the index points at them.
             scan.file.sync()?;
         }
         for stretch in whole {
@@ -294,8 +294,8 @@ impl Recovery<'_> {
     }
 }
 
-/// Writes what is there once more. After a sync that failed, the page cache holds bytes that the
-/// device may not have, and no later sync writes what has not changed since (PROTOCOLS 25).
+/// Rewrites a range in place. After a failed sync, the page cache holds clean pages that the device
+/// may lack, and no later sync writes them unless they are dirtied again (PROTOCOLS 25).
 fn write_again(scan: &Scan<'_>, from: u64, to: u64) -> Result<(), DriveError> {
     let mut at = from;
     while at < to {

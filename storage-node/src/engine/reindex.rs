@@ -1,4 +1,4 @@
-//! Building the index of a drive anew, whole, from its logs: offline.
+//! Offline rebuild of a drive's index from its logs.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::{DAMAGED_INDEX, Engine};
 use crate::drive::{Drive, DriveError};
 use crate::host::Host;
 
-/// What was found in the logs while the index was built.
+/// The result of an index rebuild.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ReindexStats {
     /// Shards that have a log.
@@ -25,31 +25,31 @@ pub struct ReindexStats {
     pub bytes: u64,
     /// Fragments among them that are known to be corrupt.
     pub corrupt: u64,
-    /// Places where synced records cannot be read, so that what is missing is not known.
+    /// Regions with unreadable synced records, whose content is unknown.
     pub damaged: u64,
-    /// Bytes that were never acked, and were cut off the ends of logs.
+    /// Unacknowledged bytes truncated from log tails.
     pub cut: u64,
 }
 
 impl Engine {
-    /// Throws the index of a drive away and builds a new one from all of its logs; durable when
-    /// this returns. A crash on the way leaves a part of it, which the next opening completes. The
-    /// age of blobs begins anew, so that none is taken for an orphan too early. Blocks.
+    /// Discards a drive's index and durably rebuilds it from the logs. After a crash, the next open
+    /// completes the rebuild. Blob ages are reset, so that none is treated as an orphan too early.
+    /// Blocks.
     ///
     /// # Errors
-    /// [`EngineOpenError`]; an index of a newer program is left as it is.
+    /// [`EngineOpenError`]. An index from a newer release is left untouched.
     pub fn rebuild_index(
         host: &Host,
         drive: Arc<dyn Drive>,
         id: DriveId,
     ) -> Result<ReindexStats, EngineOpenError> {
         refuse_newer(drive.as_ref())?;
-        // Let go of last: the index finds its folder through the drive.
+        // Dropped last, because the index's path resolves through the drive's open directory.
         let _held = Arc::clone(&drive);
         let index: Arc<dyn Index> = match drive.index_folder() {
             None => Arc::new(MemoryIndex::default()),
             Some(folder) => {
-                // The drive's clock goes on where it was, if that can still be read.
+                // Preserve the drive's service time if it is still readable.
                 let clock = RocksIndex::open(&folder, &host.index_memory)
                     .and_then(|index| Rows(&index).clock())
                     .unwrap_or(0);

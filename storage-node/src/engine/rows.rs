@@ -1,18 +1,18 @@
-//! The rows of the index, and how records change them.
+//! The index schema, and how log records update it.
 //!
 //! | key | value |
 //! |---|---|
-//! | `s` log | [`ShardRow`]: how far the log is covered, and its sums |
+//! | `s` log | [`ShardRow`]: indexed position and totals |
 //! | `r` log, blob, first stripe | [`RunRow`]: fragments in one record; runs are disjoint |
 //! | `m` log, blob | [`BlobRow`] |
-//! | `b` log, blob, stripe | nothing: the fragment is corrupt |
-//! | `v` shard | when it was scrubbed last, by the drive's clock, in milliseconds |
-//! | `p` | [`ScrubPlace`]: where scrub was left |
-//! | `c` | milliseconds of the drive's clock: the time it was served |
+//! | `b` log, blob, stripe | empty: marks the fragment as corrupt |
+//! | `v` shard | time of the last scrub, in milliseconds of drive service time |
+//! | `p` | [`ScrubPlace`]: the scrub cursor |
+//! | `c` | the drive's service time, in milliseconds |
 //!
-//! A log ([`LogId`]) is the volume (u64), the member (u8) and the log's incarnation (u64): a log
-//! that is being compacted has rows of its own beside those of its successor, and which of them
-//! count follows from the file. All integers are big-endian, so that rows sort.
+//! A log ([`LogId`]) is encoded as volume (u64), member (u8) and incarnation (u64). During
+//! compaction a log and its successor have separate rows, and the file in place determines which
+//! are valid. Key integers are big-endian, so that rows sort.
 
 mod edit;
 mod scrubs;
@@ -30,7 +30,7 @@ use super::index::{Batch, Index, IndexError, Row};
 use super::record::{Body, Record, Run};
 use crate::api::Owner;
 
-/// Which shard of a drive.
+/// Identifies a shard on a drive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShardKey {
     /// The volume.
@@ -39,61 +39,60 @@ pub struct ShardKey {
     pub member: u8,
 }
 
-/// One life of a shard's log: compaction begins a new one.
+/// One incarnation of a shard's log. Compaction creates a new one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct LogId {
     pub(crate) key: ShardKey,
     pub(crate) incarnation: u64,
 }
 
-/// What is known of a shard's log.
+/// The indexed state of a shard's log.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct ShardRow {
     pub(crate) incarnation: u64,
-    /// The rows follow from the log below this, all of it synced.
+    /// The rows reflect the log below this offset, all of which is synced.
     pub(crate) position: u64,
     /// The next record's sequence number.
     pub(crate) sequence: u64,
     pub(crate) epoch: Epoch,
     /// The highest epoch of a fence record.
     pub(crate) fence: Epoch,
-    /// Bytes of fragments that are held, and that were held.
+    /// Bytes of live fragments and of deleted fragments.
     pub(crate) live: u64,
     pub(crate) dead: u64,
-    /// Of the dead bytes, those given back to the file system.
+    /// Dead bytes returned to the file system.
     pub(crate) punched: u64,
-    /// Bytes of headers that a compacted log would do without.
+    /// Bytes of headers and padding that compaction would remove.
     pub(crate) waste: u64,
-    /// Places where synced records could not be read, and earlier logs that are gone: what is
-    /// missing is not known.
+    /// Number of unreadable synced regions and lost earlier logs, whose content is unknown.
     pub(crate) damaged: u32,
-    /// Whether it is only to become the shard's log, by compaction: that it is gone means nothing.
+    /// Whether this is an unfinished compaction successor, whose disappearance is not a loss.
     pub(crate) successor: bool,
-    /// Whether it may have taken the place of a log that is gone: nobody has found out yet.
+    /// Whether the log may have replaced a missing one, which is still unresolved.
     pub(crate) doubtful: bool,
 }
 
-/// Fragments of consecutive stripes whose bytes lie one after another.
+/// Fragments of consecutive stripes, stored contiguously.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RunRow {
     /// Where the record begins.
     pub(crate) record: u64,
-    /// Bytes of its header that are of no use when this run is gone.
+    /// Header bytes that become waste when this run is deleted.
     pub(crate) header_len: u32,
     /// Where the bytes of the first fragment begin.
     pub(crate) payload: u64,
-    /// How many fragments of the record come before.
+    /// Number of the record's fragments that precede this run.
     pub(crate) skip: u32,
-    /// Lengths: (how many fragments, of how many bytes).
+    /// Run-length encoded fragment lengths: (count, length).
     pub(crate) lens: Vec<(u32, u32)>,
 }
 
-/// What is known of a blob in a shard.
+/// A blob's metadata in a shard.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct BlobRow {
     pub(crate) owner: Option<Owner>,
     pub(crate) committed: bool,
-    /// When its first record came, by the drive's clock, in milliseconds.
+    /// Arrival of its first record, in milliseconds of drive service time.
     pub(crate) seen_ms: u64,
 }
 
@@ -110,18 +109,18 @@ impl ShardKey {
         format!("shards/{}-{}.log", self.volume, self.member)
     }
 
-    /// The name of the file that is to become the shard's log.
+    /// The file name of the log's compaction successor.
     pub(crate) fn successor(self) -> String {
         format!("{}{SUCCESSOR}", self.file())
     }
 
-    /// Whether a name, without its folder, is that of such a file.
+    /// Whether a base name is that of a compaction successor.
     pub(crate) fn is_successor(name: &str) -> bool {
         let log = name.strip_suffix(SUCCESSOR);
         log.and_then(Self::of_file).is_some()
     }
 
-    /// The shard of a log's name, without its folder.
+    /// Parses the base name of a log file.
     pub(crate) fn of_file(name: &str) -> Option<Self> {
         let (volume, member) = name.strip_suffix(".log")?.split_once('-')?;
         let key = Self {
@@ -139,7 +138,7 @@ impl ShardKey {
         }
     }
 
-    /// What the rows of all logs of the shard begin with.
+    /// Returns the key prefix shared by all logs of the shard.
     fn rows(self, tag: u8) -> Vec<u8> {
         let mut key = Vec::with_capacity(40);
         key.push(tag);
@@ -170,17 +169,17 @@ impl LogId {
 }
 
 impl RunRow {
-    /// How many fragments.
+    /// Returns the number of fragments.
     pub(crate) fn count(&self) -> u32 {
         self.lens.iter().map(|(count, _)| count).sum()
     }
 
-    /// Whether it ends after a stripe, or with it, when it begins at another one.
+    /// Whether the run, starting at stripe `start`, extends to `stripe` or beyond.
     fn reaches(&self, start: u32, stripe: u32) -> bool {
         u64::from(start) + u64::from(self.count()) > u64::from(stripe)
     }
 
-    /// Bytes of all of them.
+    /// Returns the total size of the fragments.
     pub(crate) fn bytes(&self) -> u64 {
         self.lens
             .iter()
@@ -188,7 +187,7 @@ impl RunRow {
             .sum()
     }
 
-    /// Where a fragment's bytes are, and how many; `index` counts from the first of this run.
+    /// Returns the offset and length of the run's fragment at `index`.
     pub(crate) fn fragment(&self, index: u32) -> Option<(u64, u32)> {
         let (mut at, mut left) = (self.payload, index);
         for (count, len) in &self.lens {
@@ -201,7 +200,7 @@ impl RunRow {
         None
     }
 
-    /// The part of it from one fragment on, so many; none when that is nothing.
+    /// Returns the sub-run of `count` fragments starting at `from`, or `None` if it is empty.
     fn part(&self, from: u32, count: u32) -> Option<Self> {
         let (payload, _) = self.fragment(from)?;
         let mut lens = Vec::new();
@@ -224,7 +223,7 @@ impl RunRow {
     }
 }
 
-/// Runs of equal lengths.
+/// Run-length encodes fragment lengths.
 pub(crate) fn lens_of(lens: impl Iterator<Item = u32>) -> Vec<(u32, u32)> {
     let mut runs: Vec<(u32, u32)> = Vec::new();
     for len in lens {
@@ -236,10 +235,10 @@ pub(crate) fn lens_of(lens: impl Iterator<Item = u32>) -> Vec<(u32, u32)> {
     runs
 }
 
-/// What the name of a log's successor ends in.
+/// File name suffix of a compaction successor.
 const SUCCESSOR: &str = ".new";
 
-/// Where the blob and the stripe stand in the key of a row.
+/// Positions of the blob and the stripe in a row key.
 const BLOB: std::ops::Range<usize> = 18..34;
 const STRIPE: std::ops::Range<usize> = 34..38;
 
@@ -284,7 +283,7 @@ impl Rows<'_> {
         self.read(&log.blob_row(b'm', blob))
     }
 
-    /// The blobs of a shard after one, in order.
+    /// Returns up to `limit` blobs that follow `after`, in order.
     pub(crate) fn blobs(
         &self,
         log: LogId,
@@ -313,8 +312,8 @@ impl Rows<'_> {
     ) -> Result<Vec<(u32, RunRow)>, IndexError> {
         let lowest = log.stripe_row(b'r', blob, 0);
         let highest = log.stripe_row(b'r', blob, last);
-        // Runs are disjoint: where the last one that begins in time begins no later than the first
-        // stripe, no other one holds any of them. Mostly there is none at all that holds any.
+        // Runs are disjoint, so if the last run starting at or before `last` also starts at or
+        // before `first`, no other can overlap. Usually none overlaps at all.
         let Some((row, value)) = self.0.last(&lowest, &highest)? else {
             return Ok(Vec::new());
         };
@@ -341,8 +340,7 @@ impl Rows<'_> {
         Ok(runs)
     }
 
-    /// The runs of a log from a blob and stripe on, in order: those that begin there or later; at
-    /// most so many.
+    /// Returns up to `limit` runs that start at or after the given blob and stripe, in order.
     pub(crate) fn runs_from(
         &self,
         log: LogId,
@@ -377,7 +375,7 @@ impl Rows<'_> {
             .collect()
     }
 
-    /// All corrupt fragments of a shard, in order; at most so many.
+    /// Returns up to `limit` corrupt fragments of a log, in order.
     pub(crate) fn all_bad(
         &self,
         log: LogId,
@@ -395,7 +393,7 @@ impl Rows<'_> {
             .collect()
     }
 
-    /// The drive's clock when it was last kept, in milliseconds.
+    /// Returns the drive's last stored service time, in milliseconds.
     pub(crate) fn clock(&self) -> Result<u64, IndexError> {
         Ok(self.read(b"c")?.unwrap_or(0))
     }
@@ -412,7 +410,7 @@ impl Rows<'_> {
         self.0.write(batch)
     }
 
-    /// Forgets one log of a shard.
+    /// Deletes the rows of one log.
     pub(crate) fn clear_log(&self, log: LogId) -> Result<(), IndexError> {
         let mut batch = Batch::default();
         for tag in *b"srmb" {
@@ -421,7 +419,7 @@ impl Rows<'_> {
         self.0.write(batch)
     }
 
-    /// Forgets a shard, all logs of it.
+    /// Deletes the rows of all logs of a shard.
     pub(crate) fn clear(&self, key: ShardKey) -> Result<(), IndexError> {
         let mut batch = Batch::default();
         for tag in *b"srmbv" {
@@ -430,8 +428,8 @@ impl Rows<'_> {
         self.0.write(batch)
     }
 
-    /// Takes a synced record of a log into the rows, in one batch with the position after it.
-    /// `shard` becomes what it then is. Returns the ranges of the log that are no longer needed.
+    /// Applies a synced record and the new log position in one batch, and updates `shard`. Returns
+    /// the log ranges that it frees.
     pub(crate) fn apply(
         &self,
         shard: &mut ShardRow,
@@ -441,8 +439,8 @@ impl Rows<'_> {
         self.take_in(shard, placed, (now_ms, true), None)
     }
 
-    /// As [`Rows::apply`], for one of many records that are written together: the caller puts the
-    /// log's row when it is the last of them. `seen` knows of all records before, if there is one.
+    /// Like [`Rows::apply`], for bulk indexing: the caller writes the shard row after the last
+    /// record. `seen`, if given, must have tracked all earlier records.
     pub(crate) fn apply_one(
         &self,
         shard: &mut ShardRow,
@@ -532,7 +530,7 @@ impl Rows<'_> {
     }
 }
 
-/// A record and where it stands in its log.
+/// A record with its position in the log.
 pub(crate) struct PlacedRecord<'a> {
     pub(crate) record: &'a Record,
     pub(crate) offset: u64,
@@ -540,7 +538,7 @@ pub(crate) struct PlacedRecord<'a> {
 }
 
 impl PlacedRecord<'_> {
-    /// The run of all its fragments, of these lengths.
+    /// Returns the run that covers all its fragments, given their lengths.
     fn run(&self, lens: impl Iterator<Item = u32>) -> RunRow {
         RunRow {
             record: self.offset,
@@ -557,7 +555,7 @@ impl PlacedRecord<'_> {
     }
 }
 
-/// The first key after all that begin with this one.
+/// Returns the smallest key greater than every key with this prefix.
 fn after_all(mut prefix: Vec<u8>) -> Vec<u8> {
     // A tag is a letter, so the carry ends there at the latest.
     while prefix.last() == Some(&0xff) {

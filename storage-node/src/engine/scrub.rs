@@ -1,11 +1,10 @@
-//! Scrub: everything that a shard holds is read and verified (PROTOCOLS 22).
+//! Scrub: reads and verifies everything that a shard holds (PROTOCOLS 22).
 //!
-//! First the log is walked, header by header: what it holds and the index does not know must have
-//! been dropped or replaced later in the log. Then the index is walked: every fragment that it
-//! names must be where it says, with the checksums that its header tells. What is corrupt is
-//! entered in the log before anybody is told, as for reads; a drive that does not answer says
-//! nothing about its bytes. Damage between records that costs no fragment is healed by compaction,
-//! for which the index still knows everything.
+//! The first pass scans the log's headers. A fragment missing from the index must have been deleted
+//! or replaced later in the log. The second pass scans the index and verifies each fragment against
+//! the checksums in its header. As with reads, corruption is recorded in the log before it is
+//! reported, and a drive that does not respond is no evidence of corruption. Damage between records
+//! that affects no fragment is repaired by compaction, which works from the index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,44 +23,44 @@ use crate::api::Cause;
 use crate::drive::{DriveError, DriveFile, read_up_to};
 use crate::erasure::checksum::{FragmentSeed, verify};
 
-/// Bytes that one step reads, about.
+/// Approximate bytes read per step.
 const STEP_BYTES: u64 = 1024 * 1024;
-/// Runs of the index that are looked at together.
+/// Index runs fetched per page.
 const PAGE: usize = 8;
-/// Fragments that the log holds and the index does not, for which it is looked why; what is beyond
-/// is looked at another time, after compaction.
+/// Maximum number of unindexed fragments tracked per scan. The rest are checked by a later scrub,
+/// after compaction.
 const UNEXPLAINED_MAX: usize = 65_536;
 
-/// Why a shard was not scrubbed to its end.
+/// Why a scrub did not complete.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ScrubError {
     /// The drive failed.
     #[error(transparent)]
     Engine(#[from] EngineError),
-    /// The drive did not give the bytes: that is no rot. To be tried again later.
+    /// The read failed, which does not imply corruption. Retry later.
     #[error("failed to read the shard log: {0}")]
     Unreadable(String),
 }
 
-/// What scrub found in a shard.
+/// The result of scrubbing a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ScrubStats {
     /// Bytes that were read and verified.
     pub bytes: u64,
-    /// Fragments that were found corrupt, and are entered as such now.
+    /// Fragments newly marked as corrupt.
     pub corrupt: u64,
-    /// Places of the log without a valid record.
+    /// Log regions without a valid record.
     pub damaged: u64,
 }
 
-/// How far a drive is with its scrub.
+/// Scrub progress of a drive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ScrubState {
-    /// The shard that was not scrubbed for longest, if there is any.
+    /// The least recently scrubbed shard, if any.
     pub oldest: Option<ShardKey>,
-    /// For how long it was not, in milliseconds that the drive was served.
+    /// Time since its last scrub, in milliseconds of drive service time.
     pub oldest_ms: u64,
-    /// How long ago every shard had been scrubbed; none: not yet.
+    /// Age of the last complete scrub, or `None` if there was none.
     pub round_ms: Option<u64>,
 }
 
@@ -75,37 +74,37 @@ pub(crate) struct Scrub {
 
 enum Stage {
     Log(Walk),
-    /// From this blob and stripe on.
+    /// Verifying fragments, from this blob and stripe on.
     Fragments(BlobId, u32),
 }
 
-/// A walk through a log.
+/// State of the log scan.
 struct Walk {
     log: LogId,
     at: u64,
-    /// Stripes that the log held and the index did not know, which nothing has explained yet.
+    /// Stripes in the log but not in the index, with no later delete or replacement seen yet.
     unexplained: BTreeMap<BlobId, BTreeSet<u32>>,
     count: usize,
     damaged: bool,
 }
 
-/// Corrupt fragments of a blob in a log: stripes, and where they were read.
+/// Corrupt fragments of a blob in a log, as (stripe, offset read).
 type CorruptFragments = (LogId, BlobId, Vec<(u32, u64)>);
 
-/// What came of a step.
+/// The result of one scrub step.
 #[derive(Debug, Default)]
 pub(crate) struct Step {
     pub(crate) bytes: u64,
-    /// Corrupt fragments to be entered, of that log.
+    /// Corrupt fragments for the caller to record.
     pub(crate) rot: Option<CorruptFragments>,
-    /// Whether the walk through the log ended: the committer is to be waited for, and
-    /// [`Scrub::settle`] to be called.
+    /// Whether the log scan reached the end. The caller must then wait for the committer and call
+    /// [`Scrub::settle`].
     pub(crate) walked: bool,
     pub(crate) done: bool,
 }
 
 impl Scrub {
-    /// Begins, or goes on where the index says that it was left. Blocks, as all of this does.
+    /// Starts a scrub, or resumes from the saved cursor. Blocks, like every method of this type.
     ///
     /// # Errors
     /// When the index fails.
@@ -125,7 +124,7 @@ impl Scrub {
         })
     }
 
-    /// Reads about so many bytes.
+    /// Reads approximately `bytes`.
     ///
     /// # Errors
     /// [`ScrubError`].
@@ -147,7 +146,7 @@ impl Scrub {
                     ..Step::default()
                 })
             }
-            // It was written anew meanwhile, from what the index knows.
+            // Compaction has rewritten the log from the index, so the scan is moot.
             Stage::Log(_) => {
                 self.stage = Stage::Fragments(BlobId::new(0), 0);
                 Ok(Step::default())
@@ -156,10 +155,10 @@ impl Scrub {
         }
     }
 
-    /// Ends the walk through the log, once the committer has done all that came before.
+    /// Finishes the log scan, after the committer has completed all earlier requests.
     ///
     /// # Errors
-    /// [`ScrubError`]. An index that lacks what the log holds fails, and is built anew.
+    /// [`ScrubError`]. If the index is missing logged fragments, it fails and is rebuilt.
     pub(crate) fn settle(&mut self) -> Result<(), ScrubError> {
         let Stage::Log(walk) = &mut self.stage else {
             return Ok(());
@@ -185,7 +184,7 @@ impl Scrub {
         self.engine.told(self.engine.rows().put_scrub_place(&place))
     }
 
-    /// Verifies some fragments that the index names.
+    /// Verifies approximately `bytes` of indexed fragments.
     fn read(&mut self, log: LogId, bytes: u64) -> Result<Step, ScrubError> {
         let Stage::Fragments(mut blob, mut stripe) = self.stage else {
             return Ok(Step::default());
@@ -197,7 +196,7 @@ impl Scrub {
             let page = self.engine.rows().runs_from(log, blob, stripe, PAGE);
             let page = self.engine.told(page)?;
             if self.engine.log_id(self.key) != Some(log) {
-                // The rows of the old log are gone: the same place of the new one comes next.
+                // Compaction deleted the old rows. The next step resumes here in the new log.
                 break;
             }
             step.done = page.is_empty();
@@ -224,7 +223,7 @@ impl Scrub {
     }
 }
 
-/// The fragments of a run that are not what they should be, and where they were read.
+/// Returns the newly corrupt fragments of a run, as (stripe, offset read).
 fn verify_run(
     engine: &Engine,
     file: &dyn DriveFile,
@@ -277,7 +276,7 @@ impl Walk {
         }
     }
 
-    /// Walks on, reading about so many bytes of headers; whether it came to the end.
+    /// Scans approximately `bytes` of headers. Returns the bytes read and whether the log ended.
     fn step(
         &mut self,
         engine: &Engine,
@@ -330,7 +329,8 @@ impl Walk {
                 let runs = engine.rows().runs(self.log, *blob, (*first_stripe, last));
                 let runs = engine.told(runs)?;
                 for stripe in *first_stripe..=last {
-                    // A later record of the same stripe is compared by itself.
+                    // This record supersedes earlier ones of the stripe, and is checked in their
+                    // place.
                     self.explain(*blob, stripe, stripe);
                     let known = runs.iter().any(|(start, run)| {
                         let here = stripe.checked_sub(*start).is_some_and(|i| i < run.count());
@@ -364,9 +364,9 @@ impl Walk {
         }
     }
 
-    /// At the end of the log: what is not explained by then, the index has lost.
+    /// Fails the index if fragments remain unexplained at the end of the log.
     fn judge(&self, engine: &Engine) -> Result<(), EngineError> {
-        // What explains it may be in what cannot be read.
+        // The missing delete may be in a damaged region.
         if self.damaged || self.unexplained.is_empty() {
             return Ok(());
         }
@@ -379,7 +379,7 @@ impl Walk {
 }
 
 impl Engine {
-    /// Scrubs a shard, as fast as it goes.
+    /// Scrubs a shard without throttling.
     ///
     /// # Errors
     /// [`ScrubError`].
@@ -387,7 +387,7 @@ impl Engine {
         self.scrub_at(key, &Throttle::default()).await
     }
 
-    /// Scrubs a shard at some rate, from where it was left.
+    /// Scrubs a shard at a throttled rate, resuming from the saved cursor.
     ///
     /// # Errors
     /// [`ScrubError`].
@@ -438,7 +438,7 @@ impl Engine {
         Ok(scrub.found)
     }
 
-    /// Damage is written out of the log, as long as the index knows what was there.
+    /// Compacts a damaged log while the index still knows its content.
     async fn write_out(self: &Arc<Self>, key: ShardKey, found: &ScrubStats) {
         if found.damaged == 0 {
             return;
@@ -451,7 +451,7 @@ impl Engine {
         }
     }
 
-    /// How far the scrub of the drive is.
+    /// Returns the drive's scrub progress.
     ///
     /// # Errors
     /// When the index fails.
@@ -459,7 +459,7 @@ impl Engine {
         let (now, rows) = (self.clock_ms(), self.rows());
         let mut oldest: Option<(u64, ShardKey)> = None;
         for shard in self.shards() {
-            // One that was never scrubbed counts from the beginning.
+            // A shard that was never scrubbed counts from time zero.
             let at = self.told(rows.scrubbed(shard.key))?.unwrap_or(0);
             if oldest.is_none_or(|(least, _)| at < least) {
                 oldest = Some((at, shard.key));

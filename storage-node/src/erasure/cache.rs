@@ -1,4 +1,4 @@
-//! The matrices of recent erasure patterns, ready for the kernel.
+//! An LRU cache of kernel-ready matrices, by erasure pattern.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,14 +10,14 @@ use super::kernel::Product;
 use super::matrix::Matrix;
 use super::{FRAGMENTS_MAX, Inner, field};
 
-/// Patterns kept for one profile: all single losses of 20+4 with each of its parities, and room for
-/// double ones. Making one anew costs microseconds.
+/// Patterns cached per profile: every single loss of 20+4 with each parity fragment, plus some
+/// double losses. A miss costs microseconds.
 pub(super) const PATTERNS_MAX: usize = 256;
 
-/// Bytes of matrices kept for one profile; binding only for very wide profiles.
+/// Cache size limit per profile, in bytes. Only very wide profiles reach it.
 pub(super) const PATTERN_BYTES_MAX: usize = 2 << 20;
 
-/// The most bytes that one coefficient takes in any kernel's form: itself and two tables of 16.
+/// Maximum bytes per coefficient in any kernel's format: the value and two 16-byte tables.
 pub(super) const COEFFICIENT_BYTES: usize = 33;
 
 /// A set of fragment indices.
@@ -54,7 +54,7 @@ impl IndexSet {
         self.0[index / 64] |= 1 << (index % 64);
     }
 
-    /// What is in `self` and not in `other`.
+    /// Returns the set difference.
     pub(super) fn without(self, other: Self) -> Self {
         Self(std::array::from_fn(|word| self.0[word] & !other.0[word]))
     }
@@ -67,7 +67,7 @@ impl IndexSet {
         self.iter().take(count).collect()
     }
 
-    /// How many indices of the set are lower.
+    /// Returns the number of members below `index`.
     pub(super) fn rank(&self, index: usize) -> usize {
         let whole = self.0[..index / 64].iter().map(|word| word.count_ones());
         let part = self.0[index / 64] & ((1 << (index % 64)) - 1);
@@ -96,16 +96,16 @@ impl FromIterator<usize> for IndexSet {
     }
 }
 
-/// What the fragments that are not named are.
+/// How a pattern treats the fragments that it does not list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Method {
-    /// Lost or not needed: `k` sources give everything.
+    /// They are lost or unneeded. `k` sources determine the stripe.
     Whole,
-    /// Zero, but for this data fragment and parity: one source gives everything.
+    /// All data fragments except this one are zero. One source determines the stripe.
     Column(usize),
 }
 
-/// Which fragments are used, and which are made of them, both in ascending order.
+/// The source fragments and the fragments to compute, both in ascending order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Pattern {
     pub(super) method: Method,
@@ -132,7 +132,7 @@ impl Pattern {
     }
 }
 
-/// What the data fragment at `index` is multiplied by to give its part of `fragment`.
+/// Returns the coefficient of the data fragment at `index` in `fragment`.
 fn coefficient(codec: &Inner, index: usize, fragment: usize) -> u8 {
     match fragment.checked_sub(codec.k) {
         Some(row) => codec.generator.row(row)[index],
@@ -140,7 +140,7 @@ fn coefficient(codec: &Inner, index: usize, fragment: usize) -> u8 {
     }
 }
 
-/// The matrices of the patterns used last, at most `capacity`. Threads share it.
+/// A thread-safe LRU cache of at most `capacity` matrices.
 pub(super) struct PatternCache {
     capacity: usize,
     entries: Mutex<Entries>,
@@ -168,7 +168,7 @@ impl PatternCache {
         if let Some(product) = self.entries.lock().get(&pattern) {
             return product;
         }
-        // Outside the lock: two threads may both make it, with the same result.
+        // Computed outside the lock. Two threads may race, with the same result.
         let product = Arc::new(Product::new(codec.kernel, &pattern.matrix(codec)));
         self.entries
             .lock()

@@ -31,17 +31,17 @@ pub struct FragmentSeed {
     pub index: u8,
 }
 
-/// Bytes do not have the checksums that they came with.
+/// A checksum verification failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ChecksumError {
-    /// A block is rotten or belongs elsewhere: treat the fragment as an erasure.
+    /// A block is corrupt or misplaced. Treat the fragment as an erasure.
     #[error("checksum mismatch in block {block}")]
     Mismatch {
         /// The first block that differs, counted from the start of the fragment.
         block: u32,
     },
-    /// There is not one checksum for each block: refuse the message or record.
+    /// The number of checksums differs from the number of blocks. Reject the message or record.
     #[error("{actual} checksums for {expected} blocks")]
     Count {
         /// Blocks of the bytes given.
@@ -68,12 +68,12 @@ pub fn fragment_checksums(seed: FragmentSeed, fragment: &[u8]) -> impl Iterator<
     checksums_from(seed, 0, fragment)
 }
 
-/// Compares a whole fragment with its checksums.
+/// Verifies a whole fragment against its checksums.
 ///
 /// # Errors
 ///
-/// [`ChecksumError::Count`] unless there is one checksum a block, [`ChecksumError::Mismatch`] with
-/// the first block that differs.
+/// [`ChecksumError::Count`] unless there is one checksum per block; [`ChecksumError::Mismatch`]
+/// with the first block that differs.
 pub fn verify(seed: FragmentSeed, fragment: &[u8], expected: &[u32]) -> Result<(), ChecksumError> {
     verify_blocks(seed, 0, fragment, expected)
 }
@@ -119,13 +119,13 @@ fn checksums_from(
         .map(move |(bytes, block)| continue_checksum(digest, block, bytes))
 }
 
-/// Block numbers. They wrap, since a number that came with a message must not panic here: past the
-/// last one nothing can match.
+/// Block numbers. They wrap, so that an untrusted `first_block` cannot cause a panic. Nothing can
+/// match past the last valid block.
 fn numbers_from(first_block: u32) -> impl Iterator<Item = u32> {
     std::iter::successors(Some(first_block), |block| Some(block.wrapping_add(1)))
 }
 
-/// A digest that has taken in the seed but for the block's number, the same for a whole fragment.
+/// Returns a digest over the seed without the block number, shared by all blocks of a fragment.
 fn seeded(seed: FragmentSeed) -> Digest {
     let mut bytes = [0; 29];
     bytes[..8].copy_from_slice(&seed.volume.to_le_bytes());

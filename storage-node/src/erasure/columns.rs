@@ -1,8 +1,8 @@
-//! Encoding with `reed-solomon-simd`, column by column: for many parity fragments its transform
-//! takes fewer look-ups than a matrix.
+//! Column-wise encoding with `reed-solomon-simd`, whose transform needs fewer lookups than a matrix
+//! when there are many parity fragments.
 //!
-//! Columns are of 4 KiB, because the encoder walks its work area several times and that area must
-//! stay in the cache: whole fragments take up to twice as long. It copies them there and back.
+//! The encoder copies its input and output, and makes several passes over its work area. Columns of
+//! 4 KiB keep that area in the CPU cache; whole fragments take up to twice as long.
 
 use parking_lot::Mutex;
 use reed_solomon_simd::ReedSolomonEncoder;
@@ -13,15 +13,16 @@ use super::kernel::{CHUNK_BYTES, Kernel};
 /// Bytes of a fragment that are encoded at a time.
 const COLUMN_BYTES: usize = 4096;
 
-/// From so many parity fragments on, the crate is faster than tables of nibbles. Measured on AVX2:
-/// 16+6 at 5.8 GB/s of user data against 6.8, 16+7 at 6.2 against 5.9, 16+16 at 3.4 against 2.6.
+/// The parity count from which the crate beats nibble tables. Measured on AVX2, in GB/s of user
+/// data (crate against tables): 16+6 at 5.8 against 6.8, 16+7 at 6.2 against 5.9, 16+16 at 3.4
+/// against 2.6.
 const PARITY_LEAST: usize = 7;
 
-/// Encoders that wait for the next stripe. Each holds a work area of about `k + m` columns (128 KiB
-/// for 20+4); more than this many at once are made and dropped.
+/// Maximum idle encoders in the pool. Each holds a work area of about `k + m` columns (128 KiB for
+/// 20+4). Further encoders are dropped after use.
 const IDLE_ENCODERS_MAX: usize = 8;
 
-/// The encoders of one profile: one for every thread that encodes at the moment.
+/// A pool of encoders for one profile, with one in use per encoding thread.
 pub(super) struct EncoderPool {
     k: usize,
     m: usize,
@@ -35,7 +36,7 @@ struct Encoder {
 }
 
 impl EncoderPool {
-    /// The encoders of a profile, where they are faster than the kernel.
+    /// Returns a pool if the crate is faster than `kernel` for this profile.
     pub(super) fn if_faster(k: usize, m: usize, kernel: Kernel) -> Option<Self> {
         let look_ups = matches!(kernel, Kernel::Avx2 | Kernel::Neon);
         (look_ups && m >= PARITY_LEAST).then(|| Self {
@@ -45,8 +46,8 @@ impl EncoderPool {
         })
     }
 
-    /// Whether fragments of this length can be encoded: the crate arranges the last bytes of other
-    /// lengths in a way of its own.
+    /// Whether fragments of this length are supported. The crate lays out a partial last chunk
+    /// differently.
     pub(super) fn takes(length: usize) -> bool {
         length.is_multiple_of(CHUNK_BYTES)
     }

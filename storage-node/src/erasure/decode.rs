@@ -52,7 +52,7 @@ pub(super) fn reconstruct(
     Ok(())
 }
 
-/// Adds what a change of one data fragment does to parity; see `Codec::update_parity`.
+/// Applies a data fragment's delta to parity; see `Codec::update_parity`.
 pub(super) fn update_parity(
     codec: &Inner,
     index: usize,
@@ -82,7 +82,7 @@ pub(super) fn update_parity(
     Ok(())
 }
 
-/// Room for the outputs of any profile, on the stack.
+/// Returns a stack array of empty outputs, large enough for any profile.
 pub(super) fn no_outputs<'a>() -> [&'a mut [u8]; FRAGMENTS_MAX] {
     std::array::from_fn(|_| <&mut [u8]>::default())
 }

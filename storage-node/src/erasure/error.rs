@@ -1,10 +1,10 @@
-//! Why the codec refuses.
+//! Codec errors.
 
 use super::FRAGMENTS_MAX;
 
 /// Errors of [`Codec`](super::Codec). Only [`ErasureError::TooFewFragments`] depends on the state
-/// of the cluster: the caller fetches more fragments, or reports the stripe as lost. All others
-/// say that the caller's arguments do not belong together; repeating the call does not help.
+/// of the cluster: the caller fetches more fragments, or reports the stripe as lost. The others
+/// indicate inconsistent arguments and are not retryable.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ErasureError {
@@ -16,7 +16,7 @@ pub enum ErasureError {
         /// Fragments given.
         present: usize,
     },
-    /// No code of ours exists for this profile.
+    /// The profile is not supported.
     #[error(
         "unsupported profile {k}+{m}: both at least 1, at most {FRAGMENTS_MAX} together when the \
          smaller is rounded up to a power of two"
@@ -35,7 +35,7 @@ pub enum ErasureError {
         /// Fragments given.
         actual: usize,
     },
-    /// The fragments hold no bytes.
+    /// The fragments are empty.
     #[error("fragments are empty")]
     Empty,
     /// The fragments of one stripe differ in length.
@@ -46,7 +46,7 @@ pub enum ErasureError {
         /// Bytes of the first fragment that differs.
         actual: usize,
     },
-    /// A fragment index that the profile does not have, or not for data.
+    /// A fragment index is outside the profile, or is not a data index where one is required.
     #[error("fragment index {index} is not below {limit}")]
     IndexOutOfRange {
         /// The index given.
@@ -60,22 +60,22 @@ pub enum ErasureError {
         /// The index that appears again.
         index: usize,
     },
-    /// A data fragment that a shortened stripe implies to be zero was given as its content.
+    /// An implicitly zero data fragment of a shortened stripe was given as the source.
     #[error("fragment {index} of a shortened stripe is implicitly zero and not stored")]
     ImpliedFragment {
         /// The index given.
         index: usize,
     },
-    /// Parity was to be updated, and a data fragment is named.
+    /// A parity update lists a data fragment.
     #[error("fragment {index} is not parity")]
     NotParity {
         /// The index given.
         index: usize,
     },
-    /// The encoder from which the generator is read refused valid fragments: a bug, not bad input.
+    /// The underlying encoder rejected valid fragments. This is a bug, not bad input.
     #[error("the encoder rejected valid fragments")]
     Encoder {
-        /// What the encoder said.
+        /// The encoder's error.
         #[source]
         source: reed_solomon_simd::Error,
     },

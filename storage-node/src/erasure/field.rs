@@ -58,7 +58,7 @@ pub(super) fn products() -> &'static [ByteMap; 256] {
     })
 }
 
-/// What a high byte adds to its low byte; see the module.
+/// Returns the map from a high byte to its contribution to the low byte; see the module docs.
 pub(super) fn twist() -> ByteMap {
     std::array::from_fn(|bit| narrow(multiply_wide(1 << 8, 1 << bit) ^ 1 << (8 + bit)))
 }

@@ -1,8 +1,7 @@
-//! The seam between the code and the instructions: which kernel this CPU runs, and fragments times
-//! a matrix by any of them.
+//! Kernel selection, and multiplication of fragments by a matrix with any kernel.
 //!
-//! Safe code only; what needs instructions of one CPU is in `simd`. All kernels read the caller's
-//! fragments and write the caller's outputs, once each: no copies, no scratch space, no allocation.
+//! This module is safe code; CPU-specific instructions are in `simd`. Kernels read the caller's
+//! fragments and write the caller's outputs directly, without copies, scratch space or allocation.
 
 use std::fmt;
 use std::ops::Range;
@@ -16,14 +15,14 @@ use super::{portable, simd};
 /// The elements' grouping in a fragment: 32 low bytes, then 32 high bytes.
 pub(super) const CHUNK_BYTES: usize = 64;
 
-/// So many fragments are read at the same time: prefetchers follow no more than that.
+/// Maximum fragments read concurrently. Hardware prefetchers track no more streams than this.
 const COLUMNS_AT_ONCE: usize = 16;
 
-/// When the rows or the columns of a matrix are taken in groups, so many bytes of each fragment are
-/// worked on before the next, that sources or outputs are still in the cache.
+/// Bytes of each fragment processed per pass when a matrix is split into row or column groups, so
+/// that sources and outputs stay in the CPU cache.
 const BLOCK_BYTES: usize = 32 * 1024;
 
-/// A way to multiply fragments: which instructions it takes. All give the same bytes.
+/// A multiplication routine for one instruction set. All kernels produce the same bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Kernel {
@@ -35,13 +34,12 @@ pub enum Kernel {
     Avx2,
     /// Table look-ups of nibbles, 16 bytes at a time: 64-bit ARM.
     Neon,
-    /// Plain code, bit by bit over whole chunks, which compilers turn into whatever vectors the
-    /// target promises.
+    /// Portable bitwise code over whole chunks, which the compiler vectorizes for the target.
     Scalar,
 }
 
 impl Kernel {
-    /// All kernels, those that are faster where they run first.
+    /// All kernels, fastest first.
     pub const ALL: [Self; 5] = [
         Self::Avx512Gfni,
         Self::Avx2Gfni,
@@ -79,11 +77,11 @@ impl Kernel {
         *IN_USE.get_or_init(|| Self::available().next().unwrap_or(Self::Scalar))
     }
 
-    /// Makes this the kernel of the process. To be called before the first codec is made.
+    /// Selects this kernel for the process. Must be called before the first codec is created.
     ///
     /// # Errors
-    /// [`KernelError::NotHere`] when this CPU lacks the instructions, and [`KernelError::TooLate`]
-    /// when the process uses another already.
+    /// [`KernelError::NotHere`] if this CPU lacks the instructions, and [`KernelError::TooLate`] if
+    /// the process already uses another kernel.
     pub fn choose(self) -> Result<(), KernelError> {
         if !self.runs_here() {
             return Err(KernelError::NotHere { kernel: self });
@@ -102,7 +100,7 @@ impl Kernel {
         }
     }
 
-    /// Bytes of a fragment in one step of the inner loop. What is left over goes to plain code.
+    /// Bytes of a fragment per iteration of the inner loop. The portable kernel handles the rest.
     pub(super) fn step(self) -> usize {
         match self {
             Self::Avx512Gfni => 2 * CHUNK_BYTES,
@@ -111,7 +109,7 @@ impl Kernel {
     }
 }
 
-/// The choice of the process, made once.
+/// The process-wide kernel, set once.
 static IN_USE: OnceLock<Kernel> = OnceLock::new();
 
 impl fmt::Display for Kernel {
@@ -132,7 +130,7 @@ impl FromStr for Kernel {
     }
 }
 
-/// Why a kernel cannot be chosen: correct the name, or leave the choice to the process.
+/// Why a kernel cannot be selected. Correct the name, or rely on automatic selection.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum KernelError {
@@ -142,13 +140,13 @@ pub enum KernelError {
         /// The name given.
         name: String,
     },
-    /// The CPU lacks instructions that the kernel takes.
+    /// The CPU lacks instructions that the kernel requires.
     #[error("this CPU cannot run the kernel {kernel}; it runs {list}", list = runnable())]
     NotHere {
         /// The kernel asked for.
         kernel: Kernel,
     },
-    /// A codec was made with another kernel before.
+    /// A codec was already created with another kernel.
     #[error("the process already uses the kernel {kernel}")]
     TooLate {
         /// The kernel in use.
@@ -161,16 +159,16 @@ fn runnable() -> String {
     names.join(", ")
 }
 
-/// What becomes of the bytes that an output holds.
+/// How a product is combined with the existing output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// They are replaced.
+    /// Overwrite the output.
     Set,
-    /// The product is added to them.
+    /// Add (XOR) the product to the output.
     Add,
 }
 
-/// A matrix, in the form that a kernel takes. Fragments are multiplied by it.
+/// A matrix in a kernel's format.
 pub(super) struct Product {
     kernel: Kernel,
     columns: usize,
@@ -180,8 +178,7 @@ pub(super) struct Product {
     tables: Tables,
 }
 
-/// One entry a coefficient, in the order in which the inner loop takes them: for each group of
-/// rows, for each column, for each row of the group.
+/// One entry per coefficient, in inner-loop order: by row group, then column, then row.
 enum Tables {
     /// Scalar: the factors are enough.
     None,
@@ -205,8 +202,8 @@ impl Nibbles {
     }
 }
 
-/// The bit matrix that `gf2p8affineqb` takes: its byte 7 - i has the bits of the input that bit i
-/// of the output is the sum of.
+/// Builds the bit matrix for `gf2p8affineqb`. Byte 7 - i selects the input bits that sum to output
+/// bit i.
 pub(super) fn bit_matrix(map: &ByteMap) -> u64 {
     let row = |out: usize| {
         let bits = map.iter().enumerate();
@@ -242,10 +239,10 @@ impl Product {
         }
     }
 
-    /// Outputs = matrix * sources: one output a row, one source a column.
+    /// Computes outputs = matrix * sources, with one output per row and one source per column.
     ///
     /// # Panics
-    /// When the counts are not the matrix's or the lengths differ, which the callers have checked.
+    /// If the counts do not match the matrix or the lengths differ. Callers check both.
     pub(super) fn apply(&self, sources: &[&[u8]], outputs: &mut [&mut [u8]], mode: Mode) {
         assert_eq!((outputs.len(), sources.len()), (self.rows, self.columns));
         let length = sources.first().map_or(0, |source| source.len());
@@ -306,7 +303,7 @@ impl Product {
     }
 }
 
-/// What there is `count` of, in groups of about the same size, of `most` at most.
+/// Splits `0..count` into ranges of about equal length, each at most `most` long.
 fn groups(count: usize, most: usize) -> impl Iterator<Item = Range<usize>> {
     let size = count.div_ceil(count.div_ceil(most).max(1)).max(1);
     let starts = (0..count).step_by(size);

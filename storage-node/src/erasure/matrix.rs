@@ -21,18 +21,18 @@ impl Matrix {
         }
     }
 
-    /// A matrix of so many columns, given row by row.
+    /// Creates a matrix from cells in row-major order.
     pub(super) fn new(columns: usize, cells: Vec<u8>) -> Self {
         debug_assert!(cells.len().is_multiple_of(columns));
         Self { columns, cells }
     }
 
-    /// The `m` rows of `k` coefficients that make parity of data, read out of the crate by encoding
-    /// the unit vectors: fragment `j` has the element 1, all others 0.
+    /// Extracts the `m` by `k` generator from the crate by encoding unit vectors: fragment `j`
+    /// holds the element 1 and all others 0.
     ///
     /// # Errors
-    /// [`ErasureError::UnsupportedProfile`] when the crate has no code, or one with factors outside
-    /// of the subfield that the kernels multiply in.
+    /// [`ErasureError::UnsupportedProfile`] if the crate has no code for the profile, or its
+    /// coefficients lie outside the subfield that the kernels use.
     pub(super) fn generator(k: usize, m: usize) -> Result<Self, ErasureError> {
         let refused = |source| ErasureError::Encoder { source };
         let mut encoder = ReedSolomonEncoder::new(k, m, CHUNK_BYTES).map_err(refused)?;
@@ -70,7 +70,7 @@ impl Matrix {
         &mut self.cells[row * self.columns..(row + 1) * self.columns]
     }
 
-    /// With `self` as the generator: the rows that make the `wanted` fragments of the `survivors`.
+    /// With `self` as the generator, returns the rows that compute `wanted` from `survivors`.
     ///
     /// Both lists hold distinct indices below `k + m` in ascending order; there are `k` survivors.
     pub(super) fn decode_rows(&self, survivors: &[usize], wanted: &[usize]) -> Self {

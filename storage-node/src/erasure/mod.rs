@@ -1,57 +1,54 @@
-//! The erasure codec and the checksums of fragments: plain functions over borrowed bytes, no I/O.
+//! The erasure codec and fragment checksums: plain functions over borrowed bytes, without I/O.
 //!
 //! # The code
 //!
 //! A stripe of `k` data fragments gets `m` parity fragments from a systematic Reed-Solomon code
-//! over GF(2^16). The code is defined by the crate `reed-solomon-simd` 3.1, which implements the
-//! one of Lin, Al-Naffouri, Han and Chung, "Novel Polynomial Basis With Fast Fourier Transform
-//! and Its Application to Reed-Solomon Erasure Codes" (IEEE Trans. Inf. Theory 62, 2016), as C.
-//! Taylor's Leopard-RS does: polynomial 0x1002D, Cantor basis. It is maximum distance separable:
-//! any `k` of the `k + m` fragments hold the whole stripe. Each 64 bytes of a fragment are 32
-//! elements: their 32 low bytes, then their 32 high bytes.
+//! over GF(2^16). The code is defined by the crate `reed-solomon-simd` 3.1, which implements that
+//! of Lin, Al-Naffouri, Han and Chung, "Novel Polynomial Basis With Fast Fourier Transform and Its
+//! Application to Reed-Solomon Erasure Codes" (IEEE Trans. Inf. Theory 62, 2016), as C. Taylor's
+//! Leopard-RS does: polynomial 0x1002D, Cantor basis. It is maximum distance separable: any `k` of
+//! the `k + m` fragments determine the stripe. Each 64 bytes of a fragment are 32 elements: their
+//! 32 low bytes, then their 32 high bytes.
 //!
-//! Parity on drives is these bytes for ever. A golden test pins the generator, so that an upgrade
-//! of the crate that changes the code fails before it is shipped.
+//! The parity bytes are a permanent stored format. A golden test pins the generator, so a crate
+//! upgrade that changes the code fails before it is shipped.
 //!
 //! # Matrices
 //!
-//! The code is linear, so its generator matrix is read out of the crate once, by encoding unit
-//! vectors. Encoding multiplies data by it. Decoding inverts it for the erasure pattern by Gauss
-//! elimination, keeps the rows that are wanted in a bounded cache, and multiplies the fragments
-//! that are there by them; this restores parity in the same pass as data. The crate's decoder,
-//! which transforms 65,536 points (about 270 us) before the first byte, is never called. Its
-//! encoder is a third as fast as a matrix and less, but for many parity fragments without GFNI,
-//! where `columns` calls it; for all others the crate defines the code and checks it in tests.
+//! The code is linear, so its generator matrix is extracted from the crate once, by encoding unit
+//! vectors. Encoding multiplies the data by it. Decoding inverts it for the erasure pattern by
+//! Gaussian elimination, caches the wanted rows, and multiplies the surviving fragments by them,
+//! which restores data and parity in one pass. The crate's decoder is never called: it transforms
+//! 65,536 points (about 270 us) before producing a byte. Its encoder runs at a third of the
+//! matrix's speed or less, except for many parity fragments without GFNI, where `columns` uses it.
+//! Elsewhere the crate only defines the code and serves as the reference in tests.
 //!
-//! All coefficients lie in a subfield of 256 elements; what that is worth stands in `field`.
+//! All coefficients lie in a subfield of 256 elements; `field` explains how that halves the work.
 //!
 //! # Lengths
 //!
-//! A fragment may have any length but zero; all of one call have the same. If it is no multiple of
-//! 64 bytes, the fragments count as padded with zeros to the next one. What parity would have past
-//! the same length is then zero too, so that it is not stored and not needed: parity of `n` bytes
-//! is the first `n` bytes of the parity of the padded fragments, and the same holds for all that is
-//! restored. A range of columns may be coded on its own when it begins at a multiple of 64 bytes,
-//! and ends at one or with the fragment.
+//! All fragments of one call have the same nonzero length. If it is not a multiple of 64 bytes,
+//! they are treated as zero-padded to the next multiple. Parity beyond that length is then zero
+//! too, and is neither stored nor needed: parity of `n` bytes is the first `n` bytes of the parity
+//! of the padded fragments, and likewise for restored fragments. A column range may be coded on its
+//! own if it begins at a multiple of 64 bytes, and ends at one or at the end of the fragment.
 //!
 //! # Shortened stripes
 //!
-//! A small blob fills one data fragment; the others are zero, implied and not stored (PROTOCOLS
-//! 17). [`Codec::encode_shortened`] and [`Codec::reconstruct_shortened`] give exactly the bytes
-//! of the full code with zero fragments, but touch only what exists.
+//! A small blob fills one data fragment; the others are implicitly zero and not stored (PROTOCOLS
+//! 17). [`Codec::encode_shortened`] and [`Codec::reconstruct_shortened`] produce the same bytes as
+//! the full code, but touch only the stored fragments.
 //!
 //! # Checksums
 //!
-//! [`checksum`] computes and compares the CRC32C of every 4 KiB block of a fragment (PROTOCOLS 18).
+//! [`checksum`] computes and verifies the CRC32C of every 4 KiB block of a fragment (PROTOCOLS 18).
 //!
 //! # Kernels
 //!
-//! The multiplication is done by one of several [`Kernel`]s, which take instructions of different
-//! CPUs and give the same bytes. The process uses the fastest that its CPU runs, unless another is
-//! chosen at the start.
+//! Each [`Kernel`] multiplies with a different instruction set, with identical results. The process
+//! uses the fastest that its CPU supports, unless another is selected at startup.
 //!
-//! Architecture invariant: everything that knows how bytes are multiplied is behind `kernel`; what
-//! is unsafe is in `simd`, and nowhere else.
+//! Architecture invariant: all multiplication is behind `kernel`, and all unsafe code is in `simd`.
 
 mod cache;
 pub mod checksum;
@@ -83,10 +80,10 @@ pub const FRAGMENTS_MAX: usize = 256;
 
 /// Encoder and decoder of one profile `k + m`.
 ///
-/// A clone is a pointer to the same codec: it shares the generator and the cache of matrices. No
-/// call allocates unless its erasure pattern is new, and none copies fragments but where `columns`
-/// is used. Fragment indices are member indices: data `0..k`, parity `k..k + m`.
-/// Arguments are checked before any output is written. An error leaves every output as it was.
+/// Clones share the generator and the matrix cache. Calls allocate only for a new erasure pattern,
+/// and copy fragments only where `columns` is used. Fragment indices are member indices: data
+/// `0..k`, parity `k..k + m`. Arguments are checked before any output is written, so an error
+/// leaves the outputs unchanged.
 #[derive(Clone)]
 pub struct Codec {
     inner: Arc<Inner>,
@@ -104,28 +101,27 @@ struct Inner {
 }
 
 impl Codec {
-    /// Prepares the code of a profile with `k` data and `m` parity fragments, for the kernel of
-    /// this process. Costs `k` encodes of 64 bytes, and in the first call of a process the crate's
-    /// tables (8 MiB).
+    /// Creates the codec for `k` data and `m` parity fragments, using the process's kernel. Costs
+    /// `k` encodes of 64 bytes. The first call in a process also builds the crate's tables (8 MiB).
     ///
     /// # Errors
     ///
-    /// [`ErasureError::UnsupportedProfile`] when `k` or `m` is zero, or their sum passes
-    /// [`FRAGMENTS_MAX`] once the smaller of them is rounded up to a power of two: all profiles to
-    /// 100+16 and more are below.
+    /// [`ErasureError::UnsupportedProfile`] if `k` or `m` is zero, or their sum exceeds
+    /// [`FRAGMENTS_MAX`] once the smaller is rounded up to a power of two. Profiles up to 100+16
+    /// are well within the limit.
     pub fn new(k: usize, m: usize) -> Result<Self, ErasureError> {
         Self::with_kernel(k, m, Kernel::in_use())
     }
 
-    /// As [`Codec::new`], with a kernel that need not be that of the process.
+    /// Like [`Codec::new`], with an explicit kernel.
     ///
     /// # Errors
     ///
-    /// As [`Codec::new`].
+    /// As for [`Codec::new`].
     ///
     /// # Panics
     ///
-    /// The codec panics when the CPU does not run the kernel ([`Kernel::runs_here`]).
+    /// The codec panics if the CPU does not support the kernel ([`Kernel::runs_here`]).
     pub fn with_kernel(k: usize, m: usize, kernel: Kernel) -> Result<Self, ErasureError> {
         let total = k.saturating_add(m);
         if k == 0 || m == 0 || total > FRAGMENTS_MAX {
@@ -183,14 +179,14 @@ impl Codec {
         Ok(())
     }
 
-    /// Changes parity fragments, any of them, by what a change of the data fragment at `index` does
-    /// to them. `delta` is the XOR of the fragment's bytes before and after.
+    /// Updates any subset of the parity fragments after a change to the data fragment at `index`.
+    /// `delta` is the XOR of its old and new bytes.
     ///
     /// # Errors
     ///
-    /// [`ErasureError::IndexOutOfRange`] unless `index` is that of a data fragment and the others
-    /// exist, [`ErasureError::NotParity`] and [`ErasureError::DuplicateIndex`] for the list, and
-    /// the errors of length that [`Codec::encode`] has.
+    /// [`ErasureError::IndexOutOfRange`] unless `index` is a data fragment and the others exist,
+    /// [`ErasureError::NotParity`] and [`ErasureError::DuplicateIndex`] for the list, and the
+    /// length errors of [`Codec::encode`].
     pub fn update_parity(
         &self,
         index: usize,

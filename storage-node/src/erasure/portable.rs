@@ -1,14 +1,14 @@
-//! The kernel of plain code. It also does the last bytes of fragments for all other kernels.
+//! The portable kernel. It also handles fragment tails for all other kernels.
 
 use std::ops::Range;
 
 use super::field::{self, ByteMap};
 use super::kernel::{CHUNK_BYTES, Mode};
 
-/// Bytes of a chunk of one kind, low or high.
+/// Number of low (or high) bytes in a chunk.
 const HALF: usize = CHUNK_BYTES / 2;
 
-/// Eight bytes at a time.
+/// Words per half chunk.
 const WORDS: usize = HALF / size_of::<u64>();
 
 /// The low or the high bytes of a chunk.
@@ -68,8 +68,8 @@ fn rows<const N: usize>(
     }
 }
 
-/// Adds the image of `source` under each map to the sum of that map: a bit's image where the bit is
-/// set, for all bytes at once.
+/// Adds the image of `source` under each map to the matching sum, one bit position at a time for
+/// all bytes in parallel.
 #[inline]
 fn add_images<const N: usize>(mut sums: [&mut Half; N], source: &Half, maps: [&ByteMap; N]) {
     for bit in 0..8 {
@@ -92,7 +92,7 @@ fn load(bytes: &[u8]) -> (Half, Half) {
     (half(0), half(WORDS))
 }
 
-/// What would be stored past the end is zero, as the sources are there.
+/// Stores a chunk. Bytes past the end are dropped; they are zero, like the padded sources.
 fn store(bytes: &mut [u8], low: &Half, high: &Half, mode: Mode) {
     let mut values = [0; CHUNK_BYTES];
     let words = values.chunks_exact_mut(size_of::<u64>());

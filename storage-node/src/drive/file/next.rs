@@ -1,9 +1,8 @@
-//! The next read of whoever reads a file in order, begun before it is asked for. What goes past the
-//! page cache does without the system's read-ahead.
+//! Prefetching for sequential direct reads, which get no kernel read-ahead.
 //!
-//! Nobody has taken on this memory: it is of what is kept for reads, and no more is begun when that
-//! is used up. What was read early may be older than what was written since. So it is only for
-//! readers that verify, and read again what does not hold.
+//! No request accounts for this memory, so it comes only from the buffer pool, and prefetching
+//! stops when the pool is exhausted. Prefetched data may predate a later write: readers must verify
+//! checksums and read again on a mismatch.
 
 use std::fs::File;
 use std::sync::Arc;
@@ -15,11 +14,11 @@ use crate::drive::ReadGuard;
 use crate::drive::direct::DIRECT_ALIGN;
 use crate::drive::ring::{self, PendingRead};
 
-/// Reads that wait to be asked for, in the whole process: a third of the memory that is kept.
+/// Process-wide limit on unclaimed prefetches: a third of the buffer pool.
 const NEXT_MAX: usize = 8;
 
-/// One that nobody has asked for while so many others were to begin gives its place up. If any did,
-/// more readers than places would read for nothing.
+/// An unclaimed prefetch may be evicted after this many newer attempts. With immediate eviction,
+/// more readers than slots would waste every prefetch.
 const PASSED_MAX: u64 = 4 * NEXT_MAX as u64;
 
 static NEXT: Mutex<Table> = Mutex::new(Table {
@@ -28,21 +27,21 @@ static NEXT: Mutex<Table> = Mutex::new(Table {
 });
 
 struct Table {
-    /// How many there were to be.
+    /// Number of prefetch attempts so far.
     begun: u64,
     reads: Vec<Prefetch>,
 }
 
 struct Prefetch {
     file: FileKey,
-    /// What `begun` was.
+    /// Value of `begun` when this prefetch started.
     number: u64,
     offset: u64,
     len: usize,
     reading: PendingRead,
 }
 
-/// Names an open file for as long as the process lives.
+/// Identifies an open file uniquely within the process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct FileKey(u64);
 
@@ -53,7 +52,7 @@ impl FileKey {
     }
 }
 
-/// The read that holds `len` bytes from an offset on, if it was begun.
+/// Claims the prefetch that covers `len` bytes at `offset`, if any.
 pub(super) fn take(
     file: FileKey,
     offset: u64,
@@ -73,7 +72,7 @@ pub(super) fn take(
     Some(next.reading.wanted(part, hold))
 }
 
-/// Begins to read so many bytes from an offset on, whole blocks, if there is room.
+/// Starts prefetching a range, rounded to whole blocks, if a slot and memory are available.
 pub(super) fn begin(file: FileKey, direct: &Arc<File>, offset: u64, len: u64) {
     let start = offset / DIRECT_ALIGN * DIRECT_ALIGN;
     let end = offset.saturating_add(len).next_multiple_of(DIRECT_ALIGN);
@@ -106,7 +105,7 @@ pub(super) fn begin(file: FileKey, direct: &Arc<File>, offset: u64, len: u64) {
     NEXT.lock().reads.push(next);
 }
 
-/// Lets go of what was begun for a file that is closed.
+/// Discards the prefetches of a closed file.
 pub(super) fn forget(file: FileKey) {
     let mut table = NEXT.lock();
     let gone: Vec<Prefetch> = table

@@ -1,4 +1,4 @@
-//! A file: which writes go past the page cache, and what is read ahead.
+//! An open file: the choice between buffered and direct I/O, and read-ahead.
 
 use std::fs::File;
 use std::io::{self, IoSlice};
@@ -14,28 +14,29 @@ use crate::drive::direct::{self, DIRECT_ALIGN};
 use crate::drive::ring::{self, Outcome, PendingRead};
 use crate::drive::{DriveError, DriveFile, QueuedRead, ReadGuard, ReadMode, Result, sys};
 
-/// Writes of whole blocks, from so many bytes on, go past the page cache. Smaller ones gain little,
-/// and logs that get little each are written back together when they are synced.
+/// Block-aligned writes of at least this size use direct I/O. Smaller ones gain little, and
+/// buffering lets small writes to several logs be written back together at the sync.
 const DIRECT_BYTES_MIN: u64 = 64 * 1024;
 
-/// Reads of so many bytes may go on where the last one ended, but for so many: headers.
+/// Reads of at least this size count as sequential if they start within `AHEAD_GAP_MAX` of the
+/// previous read's end. The gap allows for record headers.
 const AHEAD_BYTES_MIN: u64 = 128 * 1024;
 const AHEAD_GAP_MAX: u64 = 8 * 1024;
 
-/// Reads of so many bytes go into memory that is kept for others.
+/// Reads of at least this size use pooled buffers.
 const KEPT_MEMORY_MIN: usize = 32 * 1024;
 
-/// Reads of so many bytes that are handed on go past the page cache. Their readers have no use for
-/// what it would read ahead and keep.
+/// `read_bytes` calls of at least this size use direct I/O. Their callers gain nothing from kernel
+/// read-ahead or caching.
 const PAST_BYTES_MIN: usize = 256 * 1024;
 
 /// A file of a drive.
 pub(super) struct OpenFile {
     key: FileKey,
     file: Arc<File>,
-    /// The same file, opened to be read and written past the page cache, where that can be done.
+    /// The same file opened with `O_DIRECT`, if supported.
     direct: Option<Arc<File>>,
-    /// Whether it does not take reads past the page cache after all.
+    /// Set once the file has rejected a direct read.
     refuses: Arc<AtomicBool>,
     /// Where the last large read ended.
     read: AtomicU64,
@@ -59,7 +60,8 @@ impl OpenFile {
         len as u64 >= AHEAD_BYTES_MIN && last > 0 && gap.is_some_and(|gap| gap <= AHEAD_GAP_MAX)
     }
 
-    /// Lets the device go on while a large read that follows another is copied and verified.
+    /// Prefetches the next range of a sequential read, to overlap I/O with copying and
+    /// verification.
     fn read_ahead(&self, offset: u64, len: usize) {
         let follows = self.follows(offset, len);
         let len = len as u64;
@@ -73,7 +75,7 @@ impl OpenFile {
         }
     }
 
-    /// Reads past the page cache; none when that did not work, or ended before the file does.
+    /// Reads with direct I/O. Returns `None` on failure or a short read.
     fn read_direct(&self, offset: u64, len: usize) -> Option<Bytes> {
         let direct = self.past(ReadMode::Past)?;
         let skip = offset % DIRECT_ALIGN;
@@ -101,13 +103,13 @@ impl OpenFile {
         (filled >= end).then(|| buffer.share(start..end))?
     }
 
-    /// The file to read past the page cache with, when that suits the way.
+    /// Returns the direct I/O handle if `way` asks for it and the file supports it.
     fn past(&self, way: ReadMode) -> Option<&Arc<File>> {
         let suits = way == ReadMode::Past && !self.refuses.load(Ordering::Relaxed);
         self.direct.as_ref().filter(|_| suits)
     }
 
-    /// Begins a read past the page cache, and the next one if this follows another.
+    /// Starts a direct read, and prefetches the next range if access is sequential.
     fn read_past(
         &self,
         direct: &Arc<File>,
@@ -136,7 +138,7 @@ impl OpenFile {
         Some(reading)
     }
 
-    /// The file to write past the page cache with, when that suits a write.
+    /// Returns the direct I/O handle if the write is aligned and large enough.
     fn direct(&self, offset: u64, slices: &[IoSlice<'_>]) -> Option<&File> {
         let direct = self.direct.as_ref()?;
         let len: u64 = slices.iter().map(|slice| slice.len() as u64).sum();
@@ -205,7 +207,7 @@ impl DriveFile for OpenFile {
         let direct = self.past(way);
         let reading = match direct {
             Some(direct) => self.read_past(direct, (offset, len), hold)?,
-            // A thread reads it, and asks for what comes next: the page cache has it by then.
+            // Leave sequential buffered reads to the blocking path, which issues read-ahead.
             None if self.follows(offset, len) => return None,
             None => ring::read(&self.file, (offset, len), 0..len, hold)?,
         };

@@ -1,9 +1,9 @@
-//! The two threads of a committer: one writes groups, the other syncs them, so that the device has
-//! something to write while it syncs.
+//! The committer's two threads: one writes groups and the other syncs them, which keeps the device
+//! busy during a sync.
 //!
-//! There are two groups at most: one that is being synced, and one that is being written. The
-//! second one takes what comes until the first is done. Who writes alone, or little, is served by
-//! the first thread throughout: a change of threads would take longer than it gains.
+//! At most two groups exist, one syncing and one being written. The second accepts requests until
+//! the first completes. Single or small writes are synced on the writer thread, because the handoff
+//! would cost more than it gains.
 
 use std::io;
 use std::sync::Arc;
@@ -18,21 +18,21 @@ use crate::drive::FileSystemId;
 use crate::engine::group::{Group, GroupOutcome, PreviousGroup, SyncPolicy};
 use crate::sync;
 
-/// Orders in one group, and bytes after which it is closed: keeps a sync under some 50 ms.
+/// Request and byte limits of a group. They keep a sync under about 50 ms.
 const GROUP_ORDERS_MAX: usize = 1024;
 const GROUP_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
-/// Bytes that are written in one go; then it is asked whether the group ahead is synced.
+/// Bytes written in one batch, before checking whether the previous group has synced.
 const PART_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// While the group ahead is being synced, fewer bytes wait for others, to share writes and blocks
-/// with them. In tests, where all is small, few do.
+/// While the previous group syncs, smaller batches wait for more requests to share writes and
+/// blocks with. The threshold is lower in tests, which use small payloads.
 const PART_BYTES_MIN: u64 = if cfg!(test) { 4 * 1024 } else { 256 * 1024 };
 
-/// Groups of fewer bytes are not worth another thread.
+/// Smaller groups are synced on the writer thread.
 const OVERLAP_BYTES_MIN: u64 = if cfg!(test) { 1 } else { 256 * 1024 };
 
-/// When the threads began what they are at, in milliseconds of the clock, plus 1; 0: nothing.
+/// When each thread began its current work, in clock milliseconds plus 1. 0 means idle.
 #[derive(Default)]
 pub(super) struct ThreadActivity {
     writer: AtomicU64,
@@ -40,7 +40,7 @@ pub(super) struct ThreadActivity {
 }
 
 impl ThreadActivity {
-    /// For how long the one has been at it that began first.
+    /// Returns the longer of the two threads' busy times.
     pub(super) fn longest(&self, now: Duration) -> Duration {
         let begun = |thread: &AtomicU64| thread.load(Ordering::Relaxed).checked_sub(1);
         let threads = [&self.writer, &self.syncer].into_iter();
@@ -51,7 +51,7 @@ impl ThreadActivity {
     }
 }
 
-/// Does something that a thread is busy with.
+/// Marks a thread as busy while it runs `act`.
 fn during<T>(thread: &AtomicU64, env: &Env, act: impl FnOnce() -> T) -> T {
     let begun = u64::try_from(env.clock.now().as_millis()).unwrap_or(u64::MAX - 1);
     thread.store(begun + 1, Ordering::Relaxed);
@@ -60,13 +60,13 @@ fn during<T>(thread: &AtomicU64, env: &Env, act: impl FnOnce() -> T) -> T {
     done
 }
 
-/// A group that is written, and how to say what became of it.
+/// A written group, and the channel for its outcome.
 type SyncRequest = (Group, oneshot::Sender<GroupOutcome>);
 
-/// Starts the threads; they end when there will be no more orders.
+/// Spawns both threads. They exit when the request queue closes.
 ///
 /// # Errors
-/// When the system has no more threads.
+/// If a thread cannot be spawned.
 pub(super) fn start(
     orders: mpsc::Receiver<CommitRequest>,
     env: &Env,
@@ -86,14 +86,14 @@ pub(super) fn start(
     sync::spawn(format!("sync-{}", file_system.0), move || {
         while let Some((group, told)) = sync::wait(groups.recv()) {
             let settled = during(&busy.syncer, &env, || group.settle(&env, &pace));
-            // The writer may have ended.
+            // The writer may have exited.
             let _ = told.send(settled);
         }
     })?;
     sync::spawn(format!("commit-{}", file_system.0), move || writer.run())
 }
 
-/// Orders that are written in one go.
+/// A batch of requests that are written together.
 #[derive(Default)]
 struct Part {
     orders: Vec<CommitRequest>,
@@ -111,7 +111,7 @@ impl Part {
     }
 }
 
-/// The thread that takes orders.
+/// State of the writer thread.
 struct Writer {
     orders: mpsc::Receiver<CommitRequest>,
     syncer: mpsc::Sender<SyncRequest>,
@@ -130,17 +130,17 @@ impl Writer {
         }
     }
 
-    /// The next order; none when there will be no more.
+    /// Waits for the next request. Returns `None` when the queue is closed.
     fn wait(&mut self) -> Option<CommitRequest> {
         if let Some(order) = self.wait_amid() {
             return Some(order);
         }
-        // Nothing was written since, and the files of the group ahead are let go of.
+        // Nothing was written since the previous group. Waiting for it releases its files.
         self.ahead.wait();
         sync::wait(self.orders.recv())
     }
 
-    /// The next order that comes before the group ahead is done, if any.
+    /// Returns the next request if it arrives before the previous group completes.
     fn wait_amid(&mut self) -> Option<CommitRequest> {
         let (orders, ahead) = (&mut self.orders, &mut self.ahead);
         sync::wait(async {
@@ -152,7 +152,8 @@ impl Writer {
         })
     }
 
-    /// Serves an order, and others that come; returns one that came and is not part of a group.
+    /// Commits `first` together with requests that arrive meanwhile. Returns a dequeued request
+    /// that must run outside a group, if any.
     fn serve(&mut self, first: CommitRequest) -> Option<CommitRequest> {
         if first.is_alone() {
             self.ahead.wait();
@@ -164,7 +165,7 @@ impl Writer {
         let alone = loop {
             let alone = self.gather(&mut part);
             let again = group.write(std::mem::take(&mut part).orders, &mut self.ahead);
-            // Without appends none of them is left over.
+            // The retry contains no appends, so it returns nothing to retry.
             group.write(again, &mut self.ahead);
             let full = group.orders() >= GROUP_ORDERS_MAX || group.bytes() >= GROUP_BYTES_MAX;
             if alone.is_some() || full || !self.ahead.is_under_way() {
@@ -175,8 +176,8 @@ impl Writer {
         alone
     }
 
-    /// Takes what is there, and what comes as long as it is too early to write; returns an order
-    /// that is not part of a group.
+    /// Adds queued requests to `part`, waiting for more while it is too small to write. Returns a
+    /// dequeued request that must run outside a group, if any.
     fn gather(&mut self, part: &mut Part) -> Option<CommitRequest> {
         while !part.is_full() {
             let order = match self.orders.try_recv() {
@@ -192,7 +193,7 @@ impl Writer {
         None
     }
 
-    /// Has a group synced, told to the index and answered, once the one ahead is done.
+    /// Waits for the previous group, then has this one synced, indexed and acknowledged.
     fn settle(&mut self, group: Group, waited_for: bool) {
         if self.ahead.wait() == GroupOutcome::Lost {
             group.lose();
@@ -204,7 +205,7 @@ impl Writer {
         }
         let (told, done) = oneshot::channel();
         self.ahead = group.ahead(done);
-        // Only a defect ends that thread. Nobody is answered then, and the drives fail.
+        // The sync thread exits only on a bug. The requests then get no reply and the drives fail.
         let _ = self.syncer.try_send((group, told));
     }
 }

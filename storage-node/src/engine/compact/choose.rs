@@ -1,24 +1,24 @@
-//! Which log is compacted next: the one that gives back most for what it costs, once that pays.
+//! Compaction policy: picks the log that reclaims the most space per byte copied.
 
 use crate::engine::{ShardKey, ShardStats, SpaceUsage};
 
-/// Gaining less is not worth the files that are made and synced.
+/// Smaller gains do not justify creating and syncing a file.
 const GAIN_MIN: u64 = 64 * 1024;
-/// On a drive without room, everything that frees a block is.
+/// On a full drive, any gain of one block is worthwhile.
 const GAIN_MIN_FULL: u64 = 4096;
-/// A drive this close to its limit, in percent of its capacity, counts as without room.
+/// A drive within this percentage of its capacity from the limit counts as full.
 const NEARLY_FULL_PERCENT: u8 = 3;
-/// Waste in percent of a log: below it is left alone; above it pays for itself, however much waste
-/// the drive has in all.
+/// Waste thresholds, in percent of a log. Below the first it is left alone. Above the second it is
+/// compacted regardless of the drive's total waste.
 const WORTHLESS_PERCENT: u128 = 5;
 const PAYS_PERCENT: u128 = 50;
-/// A log so many times longer than what it takes is mostly holes: each costs the file system, and
-/// whoever walks through the log.
+/// A log this many times longer than its allocation is mostly holes, which burden the file system
+/// and slow down scans.
 const HOLES: u64 = 8;
 const HOLES_MIN: u64 = 1024 * 1024;
 
-/// Chooses the shard to compact next; none when the waste does not pay for it. `waste_percent`:
-/// what a drive tolerates, of all its logs; `full_percent`: where appends are refused.
+/// Chooses the next shard to compact, if any is worthwhile. `waste_percent` is the waste tolerated
+/// across the drive; `full_percent` is the usage at which appends are rejected.
 pub(crate) fn choose(
     shards: impl Iterator<Item = ShardStats>,
     fill: &SpaceUsage,

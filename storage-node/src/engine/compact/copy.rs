@@ -1,4 +1,4 @@
-//! The successor of a log, and copying into it.
+//! The successor log that compaction writes, and the copying of records into it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,7 +15,7 @@ use crate::engine::rows::{FreedRange, LogId, PlacedRecord, RunRow, ShardKey, Sha
 use crate::engine::{Engine, EngineError};
 use crate::erasure::checksum::{FragmentSeed, fragment_checksums, verify};
 
-/// A log in the making.
+/// The output log of a compaction in progress.
 pub(super) struct Successor {
     engine: Arc<Engine>,
     pub(super) id: LogId,
@@ -23,18 +23,18 @@ pub(super) struct Successor {
     pub(super) log: Log,
     /// Everything below this is synced.
     synced: u64,
-    /// Bytes that the engine counts as in use for it.
+    /// Bytes charged to the engine's space accounting.
     counted: u64,
     freed: Vec<FreedRange>,
 }
 
 impl Successor {
-    /// Makes the file, with its head; nothing of it is durable yet.
+    /// Creates the file and writes its head, without syncing.
     pub(super) fn create(engine: &Arc<Engine>, key: ShardKey) -> Result<Self, CompactError> {
         let id = key.log(engine.host().env.random.next_u64());
         let name = key.successor();
         let make = || {
-            // Left by a compaction that was given up.
+            // An aborted compaction may have left the file behind.
             match engine.drive().remove(&name) {
                 Ok(()) | Err(DriveError::NotFound(_)) => {}
                 Err(error) => return Err(error),
@@ -70,12 +70,12 @@ impl Successor {
         Ok(successor)
     }
 
-    /// Accepts an epoch from here on.
+    /// Raises the log's epoch to at least `epoch`.
     pub(super) fn raise(&mut self, epoch: Epoch) {
         self.log.epoch = self.log.epoch.max(epoch);
     }
 
-    /// Writes a record and takes it into the rows. `seen_ms`: when its blob came.
+    /// Writes and indexes a record. `seen_ms` is its blob's arrival time.
     pub(super) fn write(
         &mut self,
         body: Body,
@@ -85,7 +85,7 @@ impl Successor {
         self.write_padded(body, payload.to_vec(), seen_ms, false)
     }
 
-    /// Writes a record that says what is synced, and ends at a block, where groups begin.
+    /// Writes a record that proves the synced offset, padded to a block so that a group can follow.
     pub(super) fn prove(&mut self) -> Result<(), CompactError> {
         let body = Body::Commit { marks: Vec::new() };
         self.write_padded(body, Vec::new(), 0, true)
@@ -143,16 +143,16 @@ impl Successor {
         Ok(())
     }
 
-    /// Whether a blob is here, and if so, whether it is committed.
+    /// Returns whether a blob is committed, or `None` if the successor does not hold it.
     fn knows(&self, blob: BlobId) -> Result<Option<bool>, CompactError> {
         let row = self.engine.rows().blob(self.id, blob);
         Ok(self.engine.told(row)?.map(|row| row.committed))
     }
 
-    /// The log that it is from now on, and what of it can be given back.
+    /// Marks the successor as the shard's log. Returns its state and its reclaimable ranges.
     ///
     /// # Errors
-    /// When the index fails.
+    /// If the index fails.
     pub(super) fn done(&mut self) -> Result<(Log, Vec<FreedRange>), CompactError> {
         self.log.row.successor = false;
         let kept = self.engine.rows().put_shard(self.id, &self.log.row);
@@ -163,7 +163,7 @@ impl Successor {
 
 impl Drop for Successor {
     fn drop(&mut self) {
-        // As a log it is counted with the logs.
+        // After a switch, these bytes are counted with the shard logs.
         self.engine
             .successors
             .fetch_sub(self.counted, Ordering::Relaxed);
@@ -178,8 +178,8 @@ fn failed(engine: &Engine, error: &DriveError) -> CompactError {
 }
 
 impl Compaction {
-    /// Copies the fragments of a run, each compared with its checksums. What is corrupt is copied
-    /// as it is: that it is corrupt stays known.
+    /// Copies a run, verifying each fragment. Corrupt fragments are copied unchanged and stay
+    /// marked as corrupt.
     pub(super) fn copy_run(
         &mut self,
         blob: BlobId,
@@ -244,8 +244,7 @@ impl Compaction {
         Ok(())
     }
 
-    /// What the record of a run says of its fragments; nothing when its header is no longer what
-    /// was written.
+    /// Reads the fragment headers of a run. Empty if the record header is corrupt.
     fn headers(
         &self,
         source: &dyn DriveFile,
@@ -269,7 +268,7 @@ impl Compaction {
         }
     }
 
-    /// Takes a record of the log over, or what is live of it.
+    /// Copies the live part of a log record.
     pub(super) fn take_over(
         &mut self,
         found: &ScannedRecord,
@@ -306,7 +305,7 @@ impl Compaction {
         }
     }
 
-    /// Marks those blobs as committed that are here and not marked.
+    /// Writes commit marks for the blobs that the successor holds uncommitted.
     fn mark(&mut self, marks: &[BlobId]) -> Result<(), CompactError> {
         let mut new = Vec::new();
         for mark in marks {
@@ -321,7 +320,7 @@ impl Compaction {
     }
 }
 
-/// The header of a fragment whose own is lost: its checksums fit to nothing.
+/// Builds a replacement for a lost fragment header, with checksums that deliberately fail.
 fn spoilt(seed: FragmentSeed, bytes: &[u8]) -> FragmentHeader {
     let checksums: Vec<u32> = fragment_checksums(seed, bytes).map(|sum| !sum).collect();
     FragmentHeader {

@@ -1,4 +1,4 @@
-//! The group ahead, as the one that is written meanwhile has to know it.
+//! The state of the group being synced, as seen by the group being written.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,18 +17,18 @@ use crate::sync;
 /// All stripes of a blob.
 const ALL: Run = (0, u32::MAX);
 
-/// What became of a group, to those that follow it.
+/// A group's outcome, as it affects the next group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(in crate::engine) enum GroupOutcome {
-    /// It is done. A drive that failed with it refuses what follows.
+    /// The group completed. Any drive that it failed rejects later requests.
     #[default]
     Done,
-    /// What was written meanwhile may be lost, on whatever drive.
+    /// Writes made during the sync may be lost, on any drive.
     Lost,
 }
 
-/// A group that is written, and being synced: its logs go on where it ends, and the index does not
-/// know yet what it changes.
+/// A written group that is still syncing. The next group appends after its records, and the index
+/// does not reflect them yet.
 #[derive(Default)]
 pub(in crate::engine) struct PreviousGroup {
     done: Option<oneshot::Receiver<GroupOutcome>>,
@@ -36,13 +36,13 @@ pub(in crate::engine) struct PreviousGroup {
     logs: Vec<WrittenLog>,
 }
 
-/// A log that it writes to.
+/// A log written by the previous group.
 pub(super) struct WrittenLog {
     shard: Arc<Shard>,
     file: Arc<dyn DriveFile>,
-    /// As it will be when the group is durable.
+    /// The log's state once the group is durable.
     log: Log,
-    /// The stripes that it adds or takes away, by blob.
+    /// The stripes that the group changes, by blob.
     changes: BTreeMap<BlobId, Vec<Run>>,
 }
 
@@ -73,7 +73,7 @@ impl WrittenLog {
 }
 
 impl PreviousGroup {
-    /// One that says through `done` what became of it.
+    /// Tracks a group whose outcome arrives on `done`.
     pub(super) fn new(done: oneshot::Receiver<GroupOutcome>, logs: Vec<WrittenLog>) -> Self {
         Self {
             done: Some(done),
@@ -82,7 +82,7 @@ impl PreviousGroup {
         }
     }
 
-    /// Whether it is not done yet.
+    /// Whether the group is still syncing.
     pub(in crate::engine) fn is_under_way(&mut self) -> bool {
         let Some(done) = &mut self.done else {
             return false;
@@ -95,21 +95,21 @@ impl PreviousGroup {
         false
     }
 
-    /// Waits until it is done, as far as there is one.
+    /// Waits for the group to complete, if there is one.
     pub(in crate::engine) async fn done(&mut self) {
         if let Some(done) = &mut self.done {
-            // Who was to say it is gone, and what it had in hand as well.
+            // If the sync thread is gone, so is the group that it held.
             let settled = done.await.unwrap_or(GroupOutcome::Lost);
             self.end(settled);
         }
     }
 
-    /// Waits until it is done.
+    /// Blocks until the group completes, keeping its outcome for [`Self::wait`].
     pub(super) fn wait_amid(&mut self) {
         sync::wait(self.done());
     }
 
-    /// Waits until it is done; what became of it, once.
+    /// Blocks until the group completes, and consumes its outcome.
     pub(in crate::engine) fn wait(&mut self) -> GroupOutcome {
         self.wait_amid();
         std::mem::take(&mut self.settled)
@@ -122,7 +122,7 @@ impl PreviousGroup {
         };
     }
 
-    /// A log as it leaves it, if it writes to it.
+    /// Returns a shard's log as the group leaves it, if the group wrote to it.
     pub(super) fn log(&self, shard: &Arc<Shard>) -> Option<(Log, Arc<dyn DriveFile>)> {
         let written = self.written(shard)?;
         Some((written.log.clone(), Arc::clone(&written.file)))
@@ -134,7 +134,7 @@ impl PreviousGroup {
             .find(|written| Arc::ptr_eq(&written.shard, shard))
     }
 
-    /// Whether it changes what the index is asked for an order.
+    /// Whether the group changes index rows that `work` depends on.
     pub(super) fn concerns(&self, shard: &Arc<Shard>, work: &Work) -> bool {
         let (blob, (first, last)) = match work {
             Work::Append {
@@ -151,7 +151,7 @@ impl PreviousGroup {
     }
 }
 
-/// So many stripes.
+/// Returns the run of `count` stripes starting at `first`.
 fn run(first: u32, count: usize) -> Run {
     let count = u32::try_from(count).unwrap_or(u32::MAX);
     (first, first.saturating_add(count.saturating_sub(1)))

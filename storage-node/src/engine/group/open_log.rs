@@ -1,4 +1,4 @@
-//! A log that a commit group writes to: what orders need in it, and the writing.
+//! One log within a commit group: validates requests, stages their records and writes them.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub(super) struct OpenLog {
     pub(super) engine: Arc<Engine>,
     pub(super) shard: Arc<Shard>,
     pub(super) file: Arc<dyn DriveFile>,
-    /// The log as it will be when the group is durable.
+    /// The log's state once the group is durable.
     pub(super) log: Log,
     /// Where the group's records begin.
     pub(super) start: u64,
@@ -31,18 +31,18 @@ pub(super) struct OpenLog {
     part: Part,
 }
 
-/// What is written to a log in one go.
+/// The records that go to a log in one write.
 #[derive(Default)]
 struct Part {
-    /// The log without it.
+    /// The log's state before the write, for rollback.
     before: Log,
-    /// Which of the group's records are its, in order.
+    /// Indices of its records in the group, in order.
     records: Vec<usize>,
     /// Whether any of them is an append.
     appends: bool,
 }
 
-/// What a group is padded with.
+/// Padding source.
 const ZEROS: [u8; BLOCK as usize] = [0; BLOCK as usize];
 
 /// A record with its place in the log.
@@ -50,30 +50,30 @@ pub(super) struct StagedRecord {
     pub(super) record: Record,
     pub(super) offset: u64,
     pub(super) header: Vec<u8>,
-    /// Whether the index has none of its stripes, apart from what the group changes.
+    /// Whether the index has none of the record's stripes, apart from this group's changes.
     fresh: bool,
 }
 
-/// What there is already of the fragments of an append.
+/// How many of an append's fragments are already stored.
 #[derive(PartialEq)]
 enum Presence {
     Nothing,
-    /// Some, or rotten ones.
+    /// Some, or some are corrupt.
     Parts,
-    /// All of them, whole: it is a repeat.
+    /// All, intact: the append is a retry.
     Whole,
 }
 
-/// What an order needs.
+/// The action that a request requires.
 pub(super) enum Requirement {
-    /// A record; whether the index has none of its stripes.
+    /// Write a record. The flag says that the index has none of its stripes.
     Record(Body, Epoch, bool),
-    /// Nothing: it is done.
+    /// The request is already satisfied.
     Nothing(CommitAck),
 }
 
 impl OpenLog {
-    /// One that goes on where `log` ends, and is synced below `synced`.
+    /// Opens a log for appending at its tail. It is known to be synced below `synced`.
     pub(super) fn new(
         engine: Arc<Engine>,
         (shard, file): (Arc<Shard>, Arc<dyn DriveFile>),
@@ -97,27 +97,27 @@ impl OpenLog {
         self.log.tail > self.start
     }
 
-    /// Whether there are appends in the part that is being written.
+    /// Whether the current batch contains appends.
     pub(super) const fn has_appends(&self) -> bool {
         self.part.appends
     }
 
-    /// Nothing more goes with what was written last.
+    /// Ends the current batch.
     pub(super) fn end_part(&mut self) {
         self.part = Part::default();
     }
 
-    /// Takes up what the groups ahead made of the log: they are settled now.
+    /// Refreshes the log's state with the results of earlier groups, which have now completed.
     pub(super) fn catch_up(&mut self) {
         let now = self.shard.log();
-        // Otherwise this group made it.
+        // Otherwise this group created the log.
         if now.exists {
             (self.log.row, self.log.proven) = (now.row, now.proven);
             self.log.named = now.named;
         }
     }
 
-    /// What an order needs in this log, or why it is refused.
+    /// Determines the record that a request needs, or rejects the request.
     pub(super) fn need(&self, key: ShardKey, work: &mut Work) -> Result<Requirement, EngineError> {
         let log = &self.log;
         let (rows, id) = (self.engine.rows(), self.id(key));
@@ -177,7 +177,7 @@ impl OpenLog {
                 let body = Body::Bad { blob: *blob, runs };
                 Ok(Requirement::Record(body, log.epoch, false))
             }
-            // As it is durable: a fence of this very group may still be lost.
+            // Compare with the durable fence: one staged in this group may still be lost.
             Work::Fence(epoch) if *epoch <= self.shard.log().row.fence => {
                 Ok(Requirement::Nothing(self.done()))
             }
@@ -203,7 +203,7 @@ impl OpenLog {
         }
     }
 
-    /// Keeps those of the fragments that are still where they were read.
+    /// Retains the fragments that are still at the offset where they were read.
     fn retain_present(
         &self,
         id: LogId,
@@ -237,7 +237,7 @@ impl OpenLog {
         }
     }
 
-    /// What is here of fragments already. Other bytes under the same name are refused.
+    /// Checks which fragments are already stored. Rejects different content for the same stripe.
     fn held(
         &self,
         key: ShardKey,
@@ -258,7 +258,7 @@ impl OpenLog {
         let file = self.engine.lenient(key, self.file.as_ref());
         for (start, run) in runs {
             let read = read_record(&file, run.record, self.log.row.incarnation);
-            // A header that rotted is no reason to refuse: the repeat takes its place.
+            // A corrupt header is no reason to reject: the retry replaces the record.
             let Ok((record, _)) = read.map_err(|error| self.engine.fail(&error))? else {
                 continue;
             };
@@ -271,7 +271,7 @@ impl OpenLog {
                     continue;
                 }
                 if bad.contains(&stripe) {
-                    // Its header may be lost, and nothing be known of what it was.
+                    // The fragment's original header may be lost, so it cannot be compared.
                     continue;
                 }
                 let new = &fragments[(stripe - first_stripe) as usize];
@@ -289,7 +289,7 @@ impl OpenLog {
         })
     }
 
-    /// Gives a record its place in the log; `index`: in the group.
+    /// Assigns a record its offset in the log. `index` is its position in the group.
     pub(super) fn stage(
         &mut self,
         key: ShardKey,
@@ -323,11 +323,11 @@ impl OpenLog {
         }
     }
 
-    /// Writes the records that were staged since the last part, the last one padded to a block, in
-    /// one go: all of them fail together.
+    /// Writes the current batch with one call, padding the last record to a block. The records fail
+    /// together.
     ///
     /// # Errors
-    /// [`EngineError::Full`]: the log is as it was before, and none of them is in it.
+    /// [`EngineError::Full`] after rolling back the whole batch.
     pub(super) fn write(
         &mut self,
         written: &mut [WrittenRecord],
@@ -362,12 +362,12 @@ impl OpenLog {
         }
     }
 
-    /// There was no room: takes back what was written last to this log, none of which is acked.
+    /// Rolls back the current, unacknowledged batch after running out of space.
     fn undo(&mut self, ahead: &mut PreviousGroup) -> EngineError {
-        // An error of a sync is told once: it must be told to the group that it belongs to.
+        // A sync error is reported only once, so the previous group must get to see its own.
         ahead.wait_amid();
         self.log = self.part.before.clone();
-        // Synced, so that it does not come back after a crash.
+        // Sync the truncation, so that the records cannot reappear after a crash.
         let cut = self
             .file
             .set_len(self.log.tail)
@@ -378,7 +378,7 @@ impl OpenLog {
         }
     }
 
-    /// Takes a durable record into the index.
+    /// Applies a durable record to the index.
     pub(super) fn apply(
         &mut self,
         staged: &StagedRecord,

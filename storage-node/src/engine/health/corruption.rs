@@ -1,4 +1,4 @@
-//! Fragments that hold wrong bytes under right checksums, as the others of their stripes show.
+//! Silent corruption: fragments with valid checksums that decoding has shown to be wrong.
 
 use std::sync::Arc;
 
@@ -8,11 +8,11 @@ use crate::engine::rows::LogId;
 use crate::engine::{Engine, EngineError, ShardKey};
 
 impl Engine {
-    /// Enters fragments of a blob as corrupt, whatever their checksums say; durable when this
-    /// returns. How many of them are here.
+    /// Durably marks fragments as corrupt, regardless of their checksums. Returns how many of them
+    /// the shard holds.
     ///
     /// # Errors
-    /// When the drive failed.
+    /// If the drive has failed.
     pub(crate) async fn enter_wrong(
         self: &Arc<Self>,
         key: ShardKey,
@@ -27,7 +27,7 @@ impl Engine {
                 true => 0,
                 false => self.enter_rot(log, blob, found).await?,
             };
-            // Else it was compacted meanwhile, and they are in another place.
+            // Otherwise compaction moved the fragments meanwhile, so retry.
             if self.log_id(key) == Some(log) {
                 return Ok(entered);
             }
@@ -35,7 +35,7 @@ impl Engine {
         Ok(0)
     }
 
-    /// Where the fragments of some stripes begin, of those that a log holds.
+    /// Returns (stripe, offset) for each of `stripes` that the log holds.
     fn places(
         &self,
         log: LogId,

@@ -1,4 +1,4 @@
-//! How quickly a drive does what it is asked, and how often it cannot read.
+//! Latency and read error statistics of a drive.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -10,48 +10,46 @@ use enfilade_placement::BlobId;
 use crate::engine::ShardKey;
 use crate::sync::lock;
 
-/// Counts since the last look.
+/// Latency since the last sample, and read errors since the drive was opened.
 #[derive(Debug, Default)]
 pub(crate) struct IoStats {
     done: AtomicU64,
     micros: AtomicU64,
-    /// What the drive failed to read; never reset, and no more than are counted.
+    /// Distinct read failures, up to `UNREAD_MAX`. Never reset.
     unread: Mutex<BTreeSet<ReadFailure>>,
-    /// What the drive said of the last of them.
+    /// Message of the latest read failure.
     last_error: Mutex<String>,
 }
 
-/// Beyond so many it does not matter how many they are.
+/// The count of read failures saturates here.
 const UNREAD_MAX: usize = 64;
 
-/// Bytes of a log, aligned, that count as one place: a bad sector, or what a device loses with it.
+/// Errors within one aligned region of this size count once: a bad sector and its neighbors.
 const PLACE: u64 = 64 * 1024;
 
-/// What a drive failed to read.
+/// The location of a failed read.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum ReadFailure {
-    /// A fragment, because it did not answer: shard, blob, stripe.
+    /// A fragment whose read failed: shard, blob, stripe.
     Fragment(ShardKey, BlobId, u32),
-    /// A place of a log, the bytes of which are lost: shard, and number.
+    /// A log region with a media error: shard and region number.
     Place(ShardKey, u64),
 }
 
 impl IoStats {
-    /// Something took so long.
+    /// Records the latency of one operation.
     pub(crate) fn note(&self, took: Duration) {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.micros.fetch_add(micros, Ordering::Relaxed);
         self.done.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A fragment (shard, blob, stripe) could not be read, and what the drive said; again and again
-    /// counts once.
+    /// Records a failed fragment read. Repeated failures of one fragment count once.
     pub(crate) fn read_failed(&self, (key, blob, stripe): (ShardKey, BlobId, u32), error: &str) {
         self.count(key, ReadFailure::Fragment(key, blob, stripe), error);
     }
 
-    /// The bytes at an offset of a shard's log are lost, as the drive said; how many places are not
-    /// readable by now.
+    /// Records a media error at a log offset. Returns the number of distinct read failures.
     pub(super) fn place_lost(&self, key: ShardKey, offset: u64, error: &str) -> u64 {
         self.count(key, ReadFailure::Place(key, offset / PLACE), error)
     }
@@ -74,7 +72,7 @@ impl IoStats {
         lock(&self.unread).len() as u64
     }
 
-    /// The mean time since this was asked last; none when nothing was done.
+    /// Returns and resets the mean latency. `None` if there were no operations.
     pub(crate) fn take(&self) -> Option<Duration> {
         let done = self.done.swap(0, Ordering::Relaxed);
         let micros = self.micros.swap(0, Ordering::Relaxed);

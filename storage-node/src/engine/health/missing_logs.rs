@@ -1,14 +1,14 @@
-//! Logs that are gone: removed under the node, lost by a file system check, without a head that can
-//! be read.
+//! Missing logs: deleted externally, lost in a file system check, or without a readable head.
 //!
-//! That a log is gone is made durable by a new one, whose first record says so (`Body::Lost`):
-//! it counts as damaged until the other members told what the shard should hold, and that was
-//! rebuilt (PROTOCOLS 22). It is noticed by the index, which forgets a log before it is dropped, by
-//! a look at the folder, and by the node, which knows from the root group what a drive should have.
+//! A loss is recorded durably by a new log that starts with `Body::Lost`. The shard then counts as
+//! damaged until the other members have reported what it should hold and that data is rebuilt
+//! (PROTOCOLS 22). Losses are detected in three ways: from index rows without a log (a deliberate
+//! drop clears the rows first), by listing the directory, and by the node, which knows the drive's
+//! shards from the root group.
 //!
-//! The node has to ask others whether a shard without a log ever had one, and nobody waits for that
-//! with a write. So a log that is made meanwhile says first that this was not known
-//! (`Body::Doubt`): the new log hides no loss, whatever becomes of the index and the node.
+//! The node must ask its peers whether a shard without a log ever had one, and writes do not wait
+//! for the answer. A log created meanwhile starts with `Body::Doubt`, so it cannot hide a loss,
+//! whatever happens to the index or the node.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,8 +25,7 @@ use crate::engine::recover::RecoverError;
 use crate::engine::rows::{LogId, PlacedRecord, Rows, ShardKey, ShardRow};
 use crate::engine::{Engine, EngineError, SHARDS, ShardStats, lock};
 
-/// Makes the log of a shard whose earlier one is gone; durable when this returns. Epochs below that
-/// of the earlier one are refused.
+/// Durably creates the replacement for a missing log, fenced at `epoch`.
 pub(crate) fn begin_anew(
     drive: &dyn Drive,
     rows: &Rows<'_>,
@@ -63,7 +62,8 @@ pub(crate) fn begin_anew(
     Ok((log, file))
 }
 
-/// The head and the first record of a log, which holds no fragments; and the length of its header.
+/// Encodes a log head and a first record without fragments. Also returns the record and its header
+/// length.
 fn beginning(
     (id, LogId { key, incarnation }): (DriveId, LogId),
     epoch: Epoch,
@@ -87,8 +87,8 @@ fn beginning(
     (bytes, record, header.len())
 }
 
-/// The beginning of a log that may take the place of one that is gone, and the log with it; to be
-/// synced with what comes after it.
+/// Returns the initial bytes and the state of a log that may be replacing a missing one. The bytes
+/// are synced with the first records that follow.
 pub(crate) fn in_doubt(id: DriveId, log: LogId) -> (Vec<u8>, Log) {
     let (bytes, record, _) = beginning((id, log), Epoch::default(), Body::Doubt);
     let mut log = Log::new(log.incarnation);
@@ -103,33 +103,33 @@ pub(crate) fn in_doubt(id: DriveId, log: LogId) -> (Vec<u8>, Log) {
 #[derive(Default)]
 pub(crate) struct Suspects {
     pub(crate) shards: Mutex<BTreeSet<ShardKey>>,
-    /// Shards in doubt that lack nothing that is referenced. Found out again after a restart.
+    /// Shards in doubt that hold all referenced blobs. Recomputed after a restart.
     narrowed: Mutex<BTreeSet<ShardKey>>,
     /// Whether the logs were compared with all volumes since the drive was opened.
     compared: AtomicBool,
 }
 
-/// A shard whose log is not where it should be.
+/// A shard whose log file is missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MissingLog {
     /// The shard.
     pub key: ShardKey,
-    /// The log that the engine believes it has; none: it knows of none.
+    /// The log that the engine has on record, if any.
     log: Option<LogId>,
 }
 
 impl MissingLog {
-    /// A shard of which the engine knows no log.
+    /// A shard for which the engine has no log on record.
     pub const fn unknown(key: ShardKey) -> Self {
         Self { key, log: None }
     }
 }
 
 impl Engine {
-    /// The shards whose logs are not in their folder any more.
+    /// Returns the shards whose log files have disappeared.
     ///
     /// # Errors
-    /// When the drive failed.
+    /// If the drive has failed.
     pub async fn gone(self: &Arc<Self>) -> Result<Vec<MissingLog>, EngineError> {
         self.blocking(|engine| {
             engine.check_alive()?;
@@ -156,27 +156,27 @@ impl Engine {
         .await
     }
 
-    /// Notes shards without a log that may have had one: a log that is made of one of them says so,
-    /// durably, until [`Engine::trust`] or [`Engine::lose`] ends the doubt.
+    /// Registers shards without a log that may have had one. A log created for one of them records
+    /// the doubt durably, until [`Engine::trust`] or [`Engine::lose`] resolves it.
     pub fn suspect(&self, shards: impl IntoIterator<Item = ShardKey>) {
         lock(&self.suspects.shards).extend(shards);
     }
 
-    /// Every volume's shards on this drive were compared with its logs, and those without one
-    /// noted.
+    /// Records that the drive's logs were compared with all volumes, and that shards without a log
+    /// were registered as suspects.
     pub(crate) fn set_compared(&self) {
         self.suspects.compared.store(true, Ordering::Release);
     }
 
-    /// Before a fence may make the log of a shard: as long as the drive was not compared, that log
-    /// may take the place of one that is gone.
+    /// Call before a fence that may create a log. Until the drive has been compared with the
+    /// volumes, the new log may be replacing a missing one.
     pub(crate) fn suspect_unseen(&self, key: ShardKey) {
         if !self.suspects.compared.load(Ordering::Acquire) && self.shard_stats(key).is_none() {
             self.suspect([key]);
         }
     }
 
-    /// Shards of which it is not known whether a log is gone: without a log, or with a new one.
+    /// Returns the shards that may have lost a log, whether or not they have a new one.
     pub fn in_doubt(&self) -> Vec<ShardKey> {
         let suspects: Vec<ShardKey> = lock(&self.suspects.shards).iter().copied().collect();
         let holds_nothing = |key: &ShardKey| {
@@ -189,12 +189,12 @@ impl Engine {
         suspects.chain(doubtful).collect()
     }
 
-    /// These shards, and no others, are in doubt only for blobs that nothing references.
+    /// Replaces the set of shards that are in doubt only for unreferenced blobs.
     pub(crate) fn set_narrowed(&self, shards: BTreeSet<ShardKey>) {
         *lock(&self.suspects.narrowed) = shards;
     }
 
-    /// How much a shard of this drive knows of what it was given.
+    /// Returns how complete a shard's knowledge of its past writes is.
     pub(crate) fn knows(&self, shard: &ShardStats) -> Knows {
         if shard.damaged > 0 {
             Knows::Part
@@ -207,10 +207,11 @@ impl Engine {
         }
     }
 
-    /// No log of a shard is gone, as all know who could. An index that is built anew doubts again.
+    /// Clears a shard's doubt once its peers confirm that no log was lost. Rebuilding the index
+    /// restores the doubt.
     ///
     /// # Errors
-    /// When the drive failed.
+    /// If the drive has failed.
     pub async fn trust(self: &Arc<Self>, key: ShardKey) -> Result<(), EngineError> {
         self.alone(key, move |engine| {
             engine.check_alive()?;
@@ -232,12 +233,12 @@ impl Engine {
         .await
     }
 
-    /// Enters a shard's log as gone, durably, unless it is there after all; whether it was entered.
-    /// One that was made when this was in doubt goes on, and what it lacks is entered. Epochs below
-    /// this one, and below that of the log, are refused from then on.
+    /// Durably records a log as lost unless it turns out to exist, and returns whether it did so. A
+    /// log created while in doubt is kept, and the loss is appended to it. The shard is fenced at
+    /// the higher of `epoch` and the log's epoch.
     ///
     /// # Errors
-    /// When the drive failed, or has no room.
+    /// If the drive has failed or is full.
     pub async fn lose(
         self: &Arc<Self>,
         gone: MissingLog,
@@ -258,7 +259,7 @@ impl Engine {
         Ok(true)
     }
 
-    /// Does something on the committer's thread, amid no group.
+    /// Runs `act` on the committer's thread, between groups.
     async fn alone<T: Clone + Default + Send + 'static>(
         self: &Arc<Self>,
         key: ShardKey,
@@ -272,7 +273,7 @@ impl Engine {
         lock(&outcome).clone()
     }
 
-    /// On the committer's thread.
+    /// Must run on the committer's thread.
     fn lose_now(
         &self,
         MissingLog { key, log: old }: MissingLog,
@@ -284,7 +285,7 @@ impl Engine {
         }
         match self.drive.open(&key.file(), Open::Existing) {
             Ok(_) if old.is_some() => return Ok(false),
-            // Left by a creation that failed, and holds nothing: else the engine would know it.
+            // Left by a failed creation. It holds no data, or the engine would know the log.
             Ok(_) => self
                 .drive
                 .remove(&key.file())
@@ -305,7 +306,7 @@ impl Engine {
             self.clock_ms(),
         );
         if begun.is_err() {
-            // What is half made would be taken for the log.
+            // A partial file would be mistaken for the log.
             let _ = self.drive().remove(&key.file());
         }
         let (log, file) = begun.map_err(|error| match error {

@@ -1,4 +1,4 @@
-//! Health.
+//! Drive and log health: probes, I/O statistics, missing logs and silent corruption.
 
 pub(super) mod corruption;
 pub(super) mod io_stats;

@@ -1,4 +1,4 @@
-//! Looking after a drive that may be idle: is it there, is it the same, does it read and write.
+//! Health probes, which check even an idle drive for presence, identity and working I/O.
 
 use std::io::IoSlice;
 
@@ -8,28 +8,28 @@ use crate::drive::superblock::{self, SuperblockError};
 use crate::drive::{DriveError, DriveFile, LenientFile, Open};
 use crate::engine::{Engine, ShardKey};
 
-/// The file that is written to try a drive, and how much of it.
+/// Name and length of the file that a probe writes.
 const NAME: &str = "probe";
 const LEN: usize = 512;
 
-/// Fragments, or places of logs, that the drive may fail to read before it is failing: one bad
-/// sector is rot, more are a pattern.
+/// Distinct read errors at which the drive is marked failed. A single bad sector is treated as
+/// corruption; several indicate a failing device.
 pub(super) const READ_ERRORS_MAX: u64 = 3;
 
-/// What was found.
+/// The result of a probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Probe {
-    /// The drive is there; it may have failed, which [`Engine::failure`] says.
+    /// The drive is present. It may still have failed; see [`Engine::failure`].
     There,
-    /// It is gone.
+    /// The drive is missing.
     Gone(String),
-    /// Another one is in its place.
+    /// A different drive is at its path.
     Foreign(String),
 }
 
 impl Engine {
-    /// Looks for the drive, reads its superblock, and writes a little when that is asked for. What
-    /// it takes counts for its speed. Blocks, for as long as the drive hangs.
+    /// Checks that the drive is present, reads its superblock and, if `writes` is set, writes and
+    /// syncs a small file. The duration counts as a latency sample. Blocks while the drive hangs.
     pub(crate) fn probe(&self, cluster: ClusterId, writes: bool) -> Probe {
         if let Some(reason) = self.drive.absence() {
             return Probe::Gone(reason);
@@ -74,9 +74,9 @@ impl Engine {
         Probe::There
     }
 
-    /// A log of which what the device cannot give reads as zeros, so that it is found corrupt by
-    /// its checksums, and entered (PROTOCOLS 22). From so many places on it is the drive that
-    /// fails, and no more is taken for rot: what cannot be read now may be there all the same.
+    /// Wraps a log so that unreadable blocks read as zeros, fail their checksums and are recorded
+    /// as corrupt (PROTOCOLS 22). From [`READ_ERRORS_MAX`] errors on, the drive is failing and
+    /// errors are returned instead, because the data may still be intact.
     pub(crate) fn lenient<'a>(
         &'a self,
         key: ShardKey,
@@ -97,12 +97,12 @@ impl Engine {
         file.sync()
     }
 
-    /// The mean time of what the drive did since this was asked last; none when it did nothing.
+    /// Returns the mean I/O latency since the last call, or `None` if the drive was idle.
     pub(crate) fn latency(&self) -> Option<std::time::Duration> {
         self.pulse.take()
     }
 
-    /// Fragments and places of logs that the drive failed to read since it was opened.
+    /// Returns the number of distinct read errors since the drive was opened.
     pub(crate) fn read_errors(&self) -> u64 {
         self.pulse.read_errors()
     }

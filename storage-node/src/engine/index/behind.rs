@@ -1,4 +1,4 @@
-//! An index whose writes are made by a thread of their own, in order, while the caller goes on.
+//! A write-behind index wrapper: a background thread applies batches in order.
 
 use std::sync::Mutex;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -7,12 +7,12 @@ use std::thread::{Builder, Scope};
 use super::{Batch, Index, IndexError, Row};
 use crate::sync::lock;
 
-/// Batches that may wait for the thread.
+/// Maximum number of queued batches.
 const BATCHES_MAX: usize = 2;
 /// Smaller batches are not worth a thread.
 const CHANGES_MIN: usize = 1024;
 
-/// Writes behind. Whoever reads through it waits until all is written.
+/// An index with asynchronous writes. Reads first wait for all pending writes.
 pub(crate) struct WriteBehind<'scope, 'env> {
     base: &'env dyn Index,
     scope: &'scope Scope<'scope, 'env>,
@@ -21,14 +21,14 @@ pub(crate) struct WriteBehind<'scope, 'env> {
 
 struct Writer {
     batches: SyncSender<Batch>,
-    /// What came of each, in order.
+    /// The result of each batch, in order.
     outcomes: Receiver<Result<(), IndexError>>,
-    /// Batches whose outcome was not looked at.
+    /// Number of batches whose result has not been received.
     open: usize,
 }
 
 impl Writer {
-    /// Takes outcomes until so many batches are left.
+    /// Receives results until at most `left` batches are outstanding.
     fn settle(&mut self, left: usize) -> Result<(), IndexError> {
         while self.open > left {
             let stopped = || IndexError("the index writer thread stopped".to_owned());
@@ -49,7 +49,7 @@ impl<'scope, 'env> WriteBehind<'scope, 'env> {
         }
     }
 
-    /// Waits until all is written.
+    /// Waits for all pending writes.
     pub(crate) fn settle(&self) -> Result<(), IndexError> {
         match lock(&self.writer).as_mut() {
             Some(writer) => writer.settle(0),
@@ -57,17 +57,17 @@ impl<'scope, 'env> WriteBehind<'scope, 'env> {
         }
     }
 
-    /// Starts the thread; none when the system has no more of them.
+    /// Spawns the writer thread. Returns `None` if that fails.
     fn start(&self) -> Option<Writer> {
         let base = self.base;
         let (batches, queue) = sync_channel::<Batch>(BATCHES_MAX);
-        // Room for all that can be open, so that the thread never waits to tell.
+        // Sized for every outstanding batch, so that the thread never blocks on a result.
         let (tell, outcomes) = sync_channel(BATCHES_MAX + 2);
         let write = move || {
             for batch in queue {
                 let outcome = base.write(batch);
                 let failed = outcome.is_err();
-                // After a failure nothing is written any more: what is there stays a prefix.
+                // Stop after a failure, so that the index holds a prefix of the writes.
                 if tell.send(outcome).is_err() || failed {
                     break;
                 }

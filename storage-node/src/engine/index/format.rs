@@ -1,10 +1,10 @@
-//! Which version of rows an index holds: a file beside it, looked at before the index is opened.
+//! The index format version, stored in a separate file and checked before the index is opened.
 //!
-//! An index is built anew when it is damaged; one of a newer program must not be taken for that
-//! (PROTOCOLS 10). The file, integers little-endian:
+//! A corrupt index is rebuilt, and one written by a newer release must not be mistaken for corrupt
+//! (PROTOCOLS 10). Layout, with little-endian integers:
 //!
 //! ```text
-//! "ENFINDEX" | version: u32 | CRC32C of what is before it: u32
+//! "ENFINDEX" | version: u32 | CRC32C of the preceding bytes: u32
 //! ```
 
 use crc_fast::{CrcAlgorithm, checksum};
@@ -17,23 +17,23 @@ const MAGIC: &[u8; 8] = b"ENFINDEX";
 const VERSION: u32 = level::version(level::Format::Index, Level::FIRST) as u32;
 const LEN: usize = 16;
 
-/// What the file says of the index.
+/// The index format according to the version file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Format {
-    /// Of this program.
+    /// The current version.
     Ours,
-    /// There is no index yet, or it is of an earlier build: it is built anew.
+    /// No index exists, or it has an older format. It is rebuilt.
     Unnamed,
-    /// The file is rotten, so the index may be of anybody.
+    /// The version file is corrupt, so the format is unknown.
     Rotten,
-    /// Of a newer program, with this version.
+    /// A newer version.
     Newer(u32),
 }
 
-/// Reads the file.
+/// Reads the version file.
 ///
 /// # Errors
-/// Those of the device.
+/// Device errors.
 pub(crate) fn read(drive: &dyn Drive) -> Result<Format, DriveError> {
     let file = match drive.open(NAME, Open::Existing) {
         Ok(file) => file,
@@ -43,10 +43,10 @@ pub(crate) fn read(drive: &dyn Drive) -> Result<Format, DriveError> {
     Ok(decode(&read_up_to(file.as_ref(), 0, LEN)?))
 }
 
-/// Writes the file, durably.
+/// Durably writes the version file.
 ///
 /// # Errors
-/// Those of the device.
+/// Device errors.
 pub(crate) fn write(drive: &dyn Drive) -> Result<(), DriveError> {
     replace(drive, NAME, &encode(VERSION))
 }

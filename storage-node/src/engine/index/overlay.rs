@@ -1,4 +1,4 @@
-//! Changes on top of an index, seen by whoever reads through them, and written as one batch.
+//! A write buffer over an index, with read-your-writes semantics and a single-batch commit.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -8,19 +8,19 @@ use std::sync::{Mutex, MutexGuard};
 use super::{Batch, Change, Index, IndexError, PackedRows, Row};
 use crate::sync::lock;
 
-/// An index as it will be: what is written stays in memory until [`Overlay::commit`].
+/// An index whose changes stay in memory until [`Overlay::commit`].
 pub(crate) struct Overlay<'a> {
     base: &'a dyn Index,
-    /// New values by key; none: deleted.
+    /// New values by key. `None` is a tombstone.
     changes: Mutex<Changes>,
-    /// Rows that were put after those while it is alone, by the first byte of their keys. They are
-    /// sorted in when somebody asks for their kind: for most, nobody does.
+    /// Unsorted rows put while `alone` is set, by the first key byte. They are newer than `changes`
+    /// and are merged only when that prefix is queried, which is rare.
     heaps: Mutex<BTreeMap<Option<u8>, PackedRows>>,
-    /// Whether the base has no rows of those that are asked for, so that it need not be asked.
+    /// Whether the base is known to have none of the queried rows, so that lookups skip it.
     alone: AtomicBool,
-    /// Of the changes, those that were not written yet, in order, while they are kept.
+    /// While `alone` is set, the changes not yet written to the base, in order.
     unwritten: Mutex<PendingBatch>,
-    /// Whether the base has nothing for whoever asks for the last row of some.
+    /// Whether [`Index::last`] may skip the base.
     fresh: AtomicBool,
 }
 
@@ -62,8 +62,8 @@ impl<'a> Overlay<'a> {
         }
     }
 
-    /// Takes the caller's word that the base has none of the rows that will be asked for; until the
-    /// first commit.
+    /// Declares that the base has none of the rows that will be queried. Lasts until the first
+    /// commit.
     pub(crate) fn set_alone(&self) {
         self.alone.store(true, Ordering::Relaxed);
     }
@@ -72,8 +72,8 @@ impl<'a> Overlay<'a> {
         self.alone.load(Ordering::Relaxed)
     }
 
-    /// Takes the caller's word that the base has none of the runs that the next records change: to
-    /// ask it takes longer than all the rest.
+    /// Declares that the base has none of the runs that the next records change. That lookup would
+    /// dominate the cost of indexing.
     pub(crate) fn set_fresh(&self, fresh: bool) {
         self.fresh.store(fresh, Ordering::Relaxed);
     }
@@ -83,20 +83,20 @@ impl<'a> Overlay<'a> {
         lock(&self.unwritten).count
     }
 
-    /// Writes the changes so far, in one batch, and keeps them all the same: as long as the base
-    /// need not be asked.
+    /// Writes the pending changes in one batch but keeps them in memory, so that lookups can still
+    /// skip the base.
     pub(crate) fn write_kept(&self) -> Result<(), IndexError> {
         let unwritten = std::mem::take(&mut *lock(&self.unwritten));
         self.base.write(unwritten.batch)
     }
 
-    /// How many rows are held.
+    /// Returns the number of buffered rows.
     pub(crate) fn len(&self) -> usize {
         let heaped: usize = lock(&self.heaps).values().map(PackedRows::len).sum();
         lock(&self.changes).len() + heaped
     }
 
-    /// The changes, with all of keys from one to another.
+    /// Locks the changes, after merging in the unsorted rows that may fall in `from..=to`.
     fn changes(&self, from: &[u8], to: &[u8]) -> MutexGuard<'_, Changes> {
         let mut changes = lock(&self.changes);
         let kinds = from.first().copied()..=to.first().copied();
@@ -150,7 +150,7 @@ fn within<'c>(
     from: &[u8],
     to: Bound<&[u8]>,
 ) -> impl DoubleEndedIterator<Item = (&'c Vec<u8>, &'c Option<Vec<u8>>)> {
-    // An empty range the wrong way round would panic.
+    // A reversed range would panic.
     let to = match to {
         Bound::Included(to) if to < from => Bound::Excluded(from),
         Bound::Excluded(to) => Bound::Excluded(to.max(from)),
@@ -180,11 +180,11 @@ impl Index for Overlay<'_> {
         let deleted = |row: &Row| changes.get(&row.0).is_some_and(Option::is_none);
         let mut theirs = self.base.last(from, to)?;
         if let Some(row) = theirs.take_if(|row| deleted(row)) {
-            // The one before, which there is no quicker way to find.
+            // Finding the preceding live row takes a scan.
             let rows = self.base.scan(from, &row.0, usize::MAX)?;
             theirs = rows.into_iter().rev().find(|row| !deleted(row));
         }
-        // Of equal keys ours is the new one.
+        // On equal keys, the overlay wins.
         Ok(match (ours, theirs) {
             (Some(ours), Some(theirs)) if theirs.0 > ours.0 => Some(theirs),
             (ours, theirs) => ours.or(theirs),
@@ -238,7 +238,7 @@ impl Index for Overlay<'_> {
         Ok(())
     }
 
-    /// Nothing here is durable before it is committed, and the base flushed.
+    /// Commits the overlay and flushes the base.
     fn flush(&self) -> Result<(), IndexError> {
         self.commit()?;
         self.base.flush()

@@ -1,5 +1,5 @@
-//! Rows one after another in one piece of memory: thousands of them are on their way to the index
-//! when it is built, and each by itself would be two allocations, freed by another thread.
+//! Rows packed into one buffer. An index rebuild has thousands of rows in flight, and each would
+//! otherwise cost two allocations that another thread frees.
 
 /// Rows to be put, in order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -10,7 +10,7 @@ pub(crate) struct PackedRows {
 }
 
 impl PackedRows {
-    /// Adds a row; `false` when it is too long for this.
+    /// Appends a row. Returns `false` if a length exceeds `u32`.
     pub(crate) fn push(&mut self, key: &[u8], value: &[u8]) -> bool {
         let (Ok(key_len), Ok(value_len)) = (u32::try_from(key.len()), u32::try_from(value.len()))
         else {

@@ -1,4 +1,4 @@
-//! The index on RocksDB: one database a drive, one budget of memory a process.
+//! The RocksDB index: one database per drive, one memory budget per process.
 
 use std::path::Path;
 
@@ -18,8 +18,8 @@ pub(crate) struct IndexMemory {
 }
 
 impl IndexMemory {
-    /// Bounds, in bytes: of the block cache and of all write buffers; and how many files each
-    /// drive's index keeps open.
+    /// Takes the block cache size and total write buffer size in bytes, and the open file limit of
+    /// each drive's index.
     pub(crate) fn new(cache: usize, buffers: usize, open_files: u16) -> Self {
         let cache = Cache::new_lru_cache(cache);
         let buffers = WriteBufferManager::new_write_buffer_manager(buffers, false);
@@ -38,10 +38,10 @@ pub(crate) struct RocksIndex {
 }
 
 impl RocksIndex {
-    /// Opens the index; creates an empty one when there is none, or when what is there is damaged.
+    /// Opens the index, or creates an empty one if it is missing or corrupt.
     ///
     /// # Errors
-    /// When the device fails or has no room, or the index is in use.
+    /// If the device fails or is full, or the index is in use.
     pub(crate) fn open(folder: &Path, memory: &IndexMemory) -> Result<Self, IndexError> {
         let opened = Self::try_open(folder, memory).or_else(|error| {
             if !is_damage(&error) {
@@ -74,22 +74,21 @@ impl RocksIndex {
         options.set_max_file_opening_threads(1);
         let db = DB::open(&options, folder)?;
         let mut unlogged = WriteOptions::default();
-        // The shard logs are the log; a crash costs a scan from the last flush.
+        // The shard logs serve as the WAL. A crash costs a scan from the last flush.
         unlogged.disable_wal(true);
         Ok(Self { db, unlogged })
     }
 
-    /// Removes what [`RocksIndex::open`] made.
+    /// Deletes the index files.
     ///
     /// # Errors
-    /// Those of the device.
+    /// Device errors.
     pub(crate) fn destroy(folder: &Path) -> Result<(), IndexError> {
         DB::destroy(&Options::default(), folder).map_err(failed)
     }
 }
 
-/// Whether an error says that the files are not what was written, rather than that they cannot be
-/// reached now.
+/// Whether an error indicates corrupt files, as opposed to a temporary access failure.
 fn is_damage(error: &rocksdb::Error) -> bool {
     match error.kind() {
         ErrorKind::Corruption | ErrorKind::NotSupported | ErrorKind::InvalidArgument => true,
@@ -103,7 +102,7 @@ fn failed(error: rocksdb::Error) -> IndexError {
     IndexError(error.to_string())
 }
 
-/// Reads rows: all of them, or only those in memory.
+/// Reads from one RocksDB tier: everything, or memory only.
 struct TierReader<'a> {
     index: &'a RocksIndex,
     tier: ReadTier,
@@ -184,8 +183,8 @@ impl Index for RocksIndex {
             match change {
                 Change::Put(key, value) => writes.put(key, value),
                 Change::PutAll(all) => {
-                    // RocksDB looks for the place of a row from that of the one before. Of two with
-                    // one key the later stays the later.
+                    // RocksDB starts each insertion from the previous position, so sorted input is
+                    // faster. The stable sort keeps duplicate keys in order.
                     let mut rows: Vec<_> = all.rows().collect();
                     rows.sort_by_key(|(key, _)| *key);
                     rows.iter().for_each(|(key, value)| writes.put(key, value));

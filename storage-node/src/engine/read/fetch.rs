@@ -1,4 +1,4 @@
-//! Reading what was planned: few reads, each block compared with its checksum.
+//! Executes a read plan: coalesces adjacent ranges and verifies every block.
 
 use std::sync::Arc;
 
@@ -8,31 +8,31 @@ use super::plan::{LocatedRun, PlannedRead};
 use super::{Blocks, Fault};
 use crate::drive::{DriveFile, ReadGuard, ReadMode};
 
-/// The most bytes that are read at once.
+/// Maximum size of a coalesced read.
 const READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The most bytes that are copied and verified where nobody may wait.
+/// Maximum bytes copied and verified on an async thread.
 const HELD_BYTES_MAX: usize = 256 * 1024;
-/// As above, when nothing is copied.
+/// Maximum bytes verified on an async thread when no copy is needed.
 const QUEUED_BYTES_MAX: usize = 1024 * 1024;
-/// Fragments of records of so many bytes are read as directly as can be, as they were written: the
-/// page cache would give up others for them.
+/// Runs of at least this size are read with direct I/O, as they were written, so that they do not
+/// evict other data from the page cache.
 const PAST_BYTES_MIN: u64 = 64 * 1024;
 
-/// What came of each range.
+/// The result of each range.
 pub(super) type RangeResults = Vec<Result<Blocks, Fault>>;
 
-/// What is to be read of a log, for each range.
+/// The read plan of each range.
 pub(super) struct Fetch(pub(super) Vec<Result<PlannedRead, Fault>>);
 
-/// Bytes that lie end to end, and are read at once.
+/// A contiguous byte range that is read with one call.
 struct Span<T> {
     at: u64,
     len: usize,
     read: T,
 }
 
-/// Makes spans of places, offset and length each, and has each read.
+/// Coalesces adjacent (offset, length) ranges and calls `read` on each span.
 fn spans<T>(
     places: impl Iterator<Item = (u64, usize)>,
     mut read: impl FnMut(u64, usize) -> T,
@@ -50,7 +50,7 @@ fn spans<T>(
     spans
 }
 
-/// The bytes at a place, when the span that has them was read that far.
+/// Returns the bytes of a range, if a span was read far enough to cover it.
 fn part(spans: &[Span<Option<Bytes>>], (at, len): (u64, usize)) -> Option<Bytes> {
     spans.iter().find_map(|span| {
         let from = usize::try_from(at.checked_sub(span.at)?).ok()?;
@@ -72,7 +72,7 @@ impl Fetch {
         self.planned().map(|planned| planned.count).sum()
     }
 
-    /// Whether it takes too long to be verified where nobody may wait.
+    /// Whether the read is too large to verify on an async thread.
     pub(super) fn is_long(&self) -> bool {
         self.bytes() > QUEUED_BYTES_MAX
     }
@@ -85,7 +85,7 @@ impl Fetch {
         }
     }
 
-    /// The runs that are read of, each with how many bytes.
+    /// Returns the runs involved, each with the bytes read from it.
     pub(super) fn runs(&self) -> impl Iterator<Item = (&Arc<LocatedRun>, usize)> {
         let mut all = self.planned().peekable();
         std::iter::from_fn(move || {
@@ -98,7 +98,8 @@ impl Fetch {
         })
     }
 
-    /// Reads and verifies. Only this finds faults: the other ways give up where anything is amiss.
+    /// Reads and verifies, blocking. Only this path diagnoses faults; the others give up on any
+    /// anomaly.
     pub(super) fn read(self, file: &dyn DriveFile) -> RangeResults {
         let mut tried: Option<Arc<LocatedRun>> = None;
         let mut with_header = |planned: PlannedRead| {
@@ -120,7 +121,7 @@ impl Fetch {
         let answer = |planned: PlannedRead| {
             let bytes = match part(&spans, (planned.at, planned.count)) {
                 Some(bytes) => bytes,
-                // One place that cannot be read takes nothing of what is read with it.
+                // Retry individually, so that one unreadable range does not fail its whole span.
                 None => file.read_bytes(planned.at, planned.count)?,
             };
             planned.verify(bytes).ok_or_else(|| planned.rot())
@@ -132,9 +133,9 @@ impl Fetch {
             .collect()
     }
 
-    /// As [`Fetch::read`], when all of it is in memory and not much.
+    /// Like [`Fetch::read`], for small reads that are entirely in the page cache.
     pub(super) fn read_held(&self, file: &dyn DriveFile) -> Option<RangeResults> {
-        // To try would ask the page cache for it.
+        // Even a failed attempt would pull the range into the page cache.
         let past = self.way() == ReadMode::Past && self.bytes() > 0;
         if past || self.bytes() > HELD_BYTES_MAX {
             return None;
@@ -147,9 +148,9 @@ impl Fetch {
         self.verified(&spans(self.places(), held))
     }
 
-    /// As [`Fetch::read`], where nobody may wait: headers and blocks at once. None when that cannot
-    /// be done, or did not work. What does not hold is to be read again before anybody calls it
-    /// rot: it may have been read ahead, before the log was cut and went on otherwise.
+    /// Like [`Fetch::read`], but asynchronous, reading headers and blocks concurrently. Returns
+    /// `None` if that is unsupported or fails. A checksum mismatch must be reread before it counts
+    /// as corruption: the data may have been prefetched before the log was truncated and rewritten.
     pub(super) async fn read_queued(
         &self,
         file: &dyn DriveFile,
@@ -160,9 +161,9 @@ impl Fetch {
         places.extend(unread().map(|(run, _)| run.header_place()));
         places.sort_unstable();
         let way = self.way();
-        // All of them, before the first is awaited.
+        // Submit all reads before awaiting the first.
         let begun = spans(places.into_iter(), |at, len| {
-            // A header by itself is kept for who reads other blocks of its record.
+            // Cache a separately read header for later reads of the same record.
             let header = unread().any(|(run, _)| run.header_place() == (at, len));
             file.read_queued(at, len, if header { ReadMode::Kept } else { way }, hold)
         });
@@ -177,7 +178,7 @@ impl Fetch {
         self.verified(&spans)
     }
 
-    /// The answers, when all that was planned is there and holds.
+    /// Returns the results if every planned range was read and verifies.
     fn verified(&self, spans: &[Span<Option<Bytes>>]) -> Option<RangeResults> {
         let answer = |one: &Result<PlannedRead, Fault>| match one {
             Ok(one) => one.verify(part(spans, (one.at, one.count))?).map(Ok),

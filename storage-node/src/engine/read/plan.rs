@@ -1,5 +1,5 @@
-//! Where the blocks are that a read asks for, by the index; and what their checksums are, by the
-//! headers of the log. The first is known without the second, so that both can be read at once.
+//! Read planning. The index gives the location of the blocks, and the record header gives their
+//! checksums. The two are independent, so blocks and header can be read concurrently.
 
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -15,10 +15,10 @@ use crate::engine::record::{Lookup, Run};
 use crate::engine::rows::{LogId, Rows, RunRow};
 use crate::erasure::checksum::{CHECKSUM_BLOCK_BYTES, FragmentSeed, verify_blocks};
 
-/// Bytes that are read for a header at most, unless the index knows it to be longer.
+/// Limit on the initial header read, unless the index records a longer header.
 const HEADER_BYTES: usize = 8 * 1024;
 
-/// Stripes after the one that is asked for that the index is asked about as well.
+/// Number of further stripes covered by one index lookup.
 const LOOK_AHEAD: u32 = 1023;
 
 /// A run of fragments in its log.
@@ -28,7 +28,7 @@ pub(super) struct LocatedRun {
     /// Its first stripe.
     pub(super) first: u32,
     pub(super) run: RunRow,
-    /// The header of its record, once that was read and has proven itself.
+    /// The record header, once read and verified.
     pub(super) header: OnceLock<Lookup>,
 }
 
@@ -38,8 +38,8 @@ impl LocatedRun {
         index.is_some_and(|index| index < self.run.count())
     }
 
-    /// Offset and length of what is read for the header at first. It ends where the fragments
-    /// begin, or before the first that is left.
+    /// Returns the offset and length of the initial header read. It never extends into the run's
+    /// first fragment.
     pub(super) fn header_place(&self) -> (u64, usize) {
         let most = self.run.payload.saturating_sub(self.run.record);
         let most = usize::try_from(most).unwrap_or(usize::MAX);
@@ -49,7 +49,7 @@ impl LocatedRun {
         )
     }
 
-    /// Keeps the header that these bytes begin with, if it proves itself.
+    /// Stores the header at the start of `bytes`, if it is valid.
     pub(super) fn take_header(&self, bytes: &[u8]) {
         let place = (self.log.incarnation, self.run.record);
         if let Some(header) = Lookup::new(bytes, place, self.log.key) {
@@ -75,18 +75,18 @@ impl LocatedRun {
 /// Blocks of one fragment that are to be read and verified.
 pub(super) struct PlannedRead {
     pub(super) of: Arc<LocatedRun>,
-    /// Where they are in the log, and their bytes.
+    /// Offset and length of the blocks in the log.
     pub(super) at: u64,
     pub(super) count: usize,
     stripe: u32,
-    /// Where the fragment begins, and its bytes.
+    /// Offset and length of the whole fragment.
     payload: u64,
     len: u32,
     blocks: Range<u32>,
 }
 
 impl PlannedRead {
-    /// The blocks of a range, of a run that holds its stripe.
+    /// Plans the read of `range` from the run that holds its stripe.
     pub(super) fn new(of: Arc<LocatedRun>, range: &FragmentRange) -> Result<Self, Fault> {
         let fragment = of.run.fragment(range.stripe - of.first);
         let (payload, len) = fragment.ok_or(FragmentFault::Missing)?;
@@ -110,14 +110,13 @@ impl PlannedRead {
         })
     }
 
-    /// The fault of the fragment, when it or its header is not what was written.
+    /// Returns the fault to report if the fragment or its header is corrupt.
     pub(super) const fn rot(&self) -> Fault {
         let (stripe, payload) = (self.stripe, self.payload);
         Fault::Rot { stripe, payload }
     }
 
-    /// The blocks, when their bytes are what the header says. One that did not prove itself says
-    /// nothing about its fragments.
+    /// Verifies the blocks against the header. Fails if there is no valid header.
     pub(super) fn verify(&self, bytes: Bytes) -> Option<Blocks> {
         let (of, stripe, first) = (&self.of, self.stripe, self.blocks.start);
         let place = of.run.skip.checked_add(stripe - of.first)?;
@@ -139,16 +138,16 @@ impl PlannedRead {
     }
 }
 
-/// Asks the index where ranges of the fragments of one blob are.
+/// Looks up fragment ranges of one blob in the index.
 pub(super) struct Planner<'a> {
     pub(super) rows: Rows<'a>,
     pub(super) log: LogId,
     pub(super) blob: BlobId,
-    /// Whether any fragment of the shard may be known to be corrupt.
+    /// Whether the index may list corrupt fragments for the shard.
     pub(super) spoilt: bool,
 }
 
-/// What the index says of some stripes.
+/// The index entries for a run of stripes.
 struct IndexLookup {
     stripes: Run,
     bad: Vec<u32>,
@@ -156,7 +155,7 @@ struct IndexLookup {
 }
 
 impl Planner<'_> {
-    /// One plan, or fault, a range.
+    /// Returns a plan or a fault for each range.
     pub(super) fn plan(
         &self,
         ranges: &[FragmentRange],

@@ -1,9 +1,9 @@
-//! Large records of which a part was read of late, with their checksums. Who reads another part
-//! asks neither index nor header, which together take longer than all else of a small read.
+//! A cache of the locations and checksums of large records that were recently read in part. A hit
+//! skips the index lookup and header read, which dominate the cost of a small read.
 //!
-//! An entry is of one position of its log, and is not found once a record was added to that: so
-//! nobody who writes has to know of it. Bytes are verified as ever; a header that rots meanwhile
-//! is found by scrub, as when the page cache holds it.
+//! Entries are keyed by log position, so any new record invalidates them without involving writers.
+//! Data is still verified. A header that is corrupted while cached is found by scrub, as it would
+//! be with the page cache.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -17,20 +17,20 @@ use crate::engine::record::Lookup;
 use crate::engine::rows::LogId;
 use crate::sync::lock;
 
-/// Memory of a drive for the checksums of what was read of late, in bytes: a MiB has 1.4 KiB.
+/// Size of each drive's header cache in bytes. A mebibyte of data needs 1.4 KiB.
 pub const RECENT_MEMORY: usize = 1 << 20;
 
-/// What an entry takes beside its header and lengths.
+/// Overhead of an entry, besides its header and lengths.
 const ENTRY_BYTES: usize = 256;
 
-/// By log, its position, blob and first stripe.
+/// Log, log position, blob and first stripe.
 type Key = (LogId, u64, BlobId, u32);
 
-/// The records of one drive.
+/// The header cache of one drive.
 #[derive(Default)]
 pub(in crate::engine) struct HeaderCache(Mutex<Generations>);
 
-/// When the newer half is full, the older one is forgotten.
+/// Two generations. When the newer one is full, the older one is discarded.
 #[derive(Default)]
 struct Generations {
     newer: BTreeMap<Key, Arc<LocatedRun>>,
@@ -39,7 +39,7 @@ struct Generations {
 }
 
 impl HeaderCache {
-    /// The plan of a read, when all of it is known here.
+    /// Plans a read from the cache, if it covers every range.
     pub(super) fn plan(
         &self,
         (log, position): (LogId, u64),
@@ -62,7 +62,7 @@ impl HeaderCache {
         ranges.iter().map(plan).collect::<Option<_>>().map(Fetch)
     }
 
-    /// Keeps a run. Its log was at that position before the index was asked for it.
+    /// Caches a run. `position` must have been sampled before the index lookup.
     pub(super) fn keep(&self, position: u64, run: &Arc<LocatedRun>) {
         let header = run.header.get().map_or(0, Lookup::len);
         let bytes = ENTRY_BYTES + header + size_of_val(&run.run.lens[..]);

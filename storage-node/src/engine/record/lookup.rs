@@ -1,5 +1,5 @@
-//! Looking up single fragments in the header of an append. Who reads one of many has no use for the
-//! others, and to take all apart costs more than the rest of a small read.
+//! Looks up single fragments in an append header. Decoding the whole header would cost more than
+//! the rest of a small read.
 
 use enfilade_placement::BlobId;
 
@@ -11,13 +11,13 @@ use crate::erasure::checksum::checksum_count;
 /// The kind of an append.
 const APPEND: u8 = 1;
 
-/// A header that its checksum proves to be that of an append, at its place in the log of a shard.
+/// An append header, verified against its checksum, log offset and shard.
 pub(crate) struct Lookup {
     /// The header, up to the checksums of its last fragment.
     bytes: Vec<u8>,
 }
 
-/// A fragment as a header has it.
+/// A fragment's entry in a header.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct FragmentChecksums<'a> {
     /// Its length.
@@ -27,7 +27,7 @@ pub(crate) struct FragmentChecksums<'a> {
 }
 
 impl FragmentChecksums<'_> {
-    /// Checksums of blocks from one on, up to another; none when there are fewer.
+    /// Returns the checksums of blocks `first..end`, or `None` if out of range.
     pub(crate) fn checksums(&self, first: u32, end: u32) -> Option<Vec<u32>> {
         let at = |block: u32| (block as usize).checked_mul(4);
         let sums = self.sums.get(at(first)?..at(end)?)?;
@@ -37,8 +37,8 @@ impl FragmentChecksums<'_> {
 }
 
 impl Lookup {
-    /// Takes what a log of that incarnation holds from an offset on; none unless that begins with a
-    /// whole, valid append of this version, to that shard.
+    /// Parses the bytes read at `offset`. Returns `None` unless they start with a complete, valid
+    /// append of the current version for this shard and incarnation.
     pub(crate) fn new(
         bytes: &[u8],
         (incarnation, offset): (u64, u64),
@@ -58,12 +58,12 @@ impl Lookup {
         Some(Self { bytes })
     }
 
-    /// Bytes that it takes in memory.
+    /// Returns the memory used, in bytes.
     pub(crate) fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// The fragment at a place among those of the record, when it is of that blob and stripe.
+    /// Returns the record's fragment at index `place`, if it belongs to the given blob and stripe.
     pub(crate) fn fragment(
         &self,
         place: u32,
@@ -89,7 +89,7 @@ fn number(header: &[u8], at: usize) -> Option<u32> {
     Some(u32::from_le_bytes(*header.get(at..)?.first_chunk()?))
 }
 
-/// Where the lengths and checksums of the first so many fragments end in a header.
+/// Returns the header offset just after the first `fragments` entries.
 fn after(header: &[u8], fragments: u32) -> Option<usize> {
     (0..fragments).try_fold(FIXED_LEN, |at, _| {
         let len = number(header, at).filter(|len| *len as usize <= APPEND_BYTES_MAX)?;

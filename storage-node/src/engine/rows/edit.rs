@@ -1,4 +1,4 @@
-//! How the runs of a blob change: split, replaced, never overlapping.
+//! Edits a blob's runs, splitting and replacing them so that they never overlap.
 
 use enfilade_cluster::api::encoding;
 use enfilade_placement::BlobId;
@@ -9,7 +9,7 @@ use crate::api::Owner;
 use crate::engine::index::{Batch, IndexError};
 use crate::engine::record::Run;
 
-/// One batch in the making.
+/// An index batch under construction.
 pub(super) struct Edit<'a> {
     rows: &'a Rows<'a>,
     log: LogId,
@@ -31,7 +31,7 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// Enters a run, over whatever there was of its stripes.
+    /// Inserts a run, replacing any existing fragments of its stripes.
     pub(super) fn insert(
         &mut self,
         blob: BlobId,
@@ -48,7 +48,7 @@ impl<'a> Edit<'a> {
         Ok(())
     }
 
-    /// Takes stripes out, and what is known to be corrupt of them.
+    /// Removes stripes together with their corruption marks.
     pub(super) fn remove(&mut self, blob: BlobId, gone: &[Run]) -> Result<(), IndexError> {
         let Some(first) = gone.iter().map(|(first, _)| *first).min() else {
             return Ok(());
@@ -56,7 +56,7 @@ impl<'a> Edit<'a> {
         let last = gone.iter().map(|(_, last)| *last).max().unwrap_or(first);
         let old = self.rows.runs(self.log, blob, (first, last))?;
         if old.is_empty() {
-            // Only what is here can be corrupt.
+            // Corruption marks exist only for stored fragments.
             return Ok(());
         }
         let mut left = old.clone();
@@ -86,7 +86,7 @@ impl<'a> Edit<'a> {
         Ok(())
     }
 
-    /// Enters the fragments that are here, of these stripes, as corrupt.
+    /// Marks the stored fragments of these stripes as corrupt.
     pub(super) fn spoil(&mut self, blob: BlobId, (first, last): Run) -> Result<(), IndexError> {
         for (start, run) in self.rows.runs(self.log, blob, (first, last))? {
             let end = start.saturating_add(run.count() - 1).min(last);
@@ -98,7 +98,7 @@ impl<'a> Edit<'a> {
         Ok(())
     }
 
-    /// Keeps what an append tells of its blob: the owner, and which blobs are committed.
+    /// Updates the blob's row with the owner and commit mark from an append.
     pub(super) fn note(
         &mut self,
         blob: BlobId,
@@ -124,7 +124,7 @@ impl<'a> Edit<'a> {
         Ok(())
     }
 
-    /// Marks blobs as committed, those that are here.
+    /// Marks blobs as committed, skipping unknown ones.
     pub(super) fn mark<'b>(
         &mut self,
         marks: impl Iterator<Item = &'b BlobId>,
@@ -147,8 +147,8 @@ impl<'a> Edit<'a> {
     }
 }
 
-/// A run without some stripes: the parts that stay, with their first stripe, and the range of the
-/// log that goes.
+/// Removes stripes from a run. Returns the remaining parts with their first stripes, and the freed
+/// log range.
 pub(super) fn cut(
     start: u32,
     run: &RunRow,
@@ -166,7 +166,7 @@ pub(super) fn cut(
     let before = run.part(0, from).map(|part| (start, part));
     let mut after = run.part(to, count - to).map(|part| (start + to, part));
     if let (Some(_), Some((_, after))) = (&before, &mut after) {
-        // The header goes with the first part.
+        // The header is charged to the first part.
         after.header_len = 0;
     }
     let freed = freed.map(|gone| FreedRange {

@@ -1,4 +1,4 @@
-//! Rows about scrub: how far it is, and when each shard was scrubbed last.
+//! Scrub rows: the cursor, and the time of each shard's last scrub.
 
 use enfilade_cluster::api::encoding;
 use enfilade_placement::{BlobId, VolumeId};
@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 use super::{Rows, ShardKey};
 use crate::engine::index::{Batch, IndexError};
 
-/// Where scrub is.
+/// The scrub cursor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ScrubPlace {
     pub(crate) volume: VolumeId,
     pub(crate) member: u8,
-    /// Whether the log was walked; then fragments before these are verified.
+    /// Whether the log scan is complete. If so, fragments before `blob` and `stripe` are verified.
     pub(crate) walked: bool,
     pub(crate) blob: BlobId,
     pub(crate) stripe: u32,
@@ -28,7 +28,7 @@ impl ScrubPlace {
 }
 
 impl Rows<'_> {
-    /// Where scrub was left.
+    /// Returns the saved scrub cursor.
     pub(crate) fn scrub_place(&self) -> Result<Option<ScrubPlace>, IndexError> {
         self.read(b"p")
     }
@@ -39,12 +39,12 @@ impl Rows<'_> {
         self.0.write(batch)
     }
 
-    /// When a shard was scrubbed last, by the drive's clock.
+    /// Returns the time of a shard's last scrub, in drive service time.
     pub(crate) fn scrubbed(&self, key: ShardKey) -> Result<Option<u64>, IndexError> {
         self.read(&key.rows(b'v'))
     }
 
-    /// Notes that a shard was scrubbed, to its end.
+    /// Records a completed scrub of a shard and clears the cursor.
     pub(crate) fn put_scrubbed(&self, key: ShardKey, ms: u64) -> Result<(), IndexError> {
         let mut batch = Batch::default();
         batch.put(key.rows(b'v'), encoding::encode(&ms));
@@ -52,7 +52,7 @@ impl Rows<'_> {
         self.0.write(batch)
     }
 
-    /// Notes that a shard is new: there is nothing in it that could have been scrubbed.
+    /// Records a new shard as scrubbed, since it holds nothing yet.
     pub(crate) fn put_new(&self, key: ShardKey, ms: u64) -> Result<(), IndexError> {
         let mut batch = Batch::default();
         batch.put(key.rows(b'v'), encoding::encode(&ms));

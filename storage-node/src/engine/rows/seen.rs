@@ -1,20 +1,20 @@
-//! What a walk from the beginning of a log has met: most appends are to blobs that are new, or go
-//! on where they ended, and then no row has to be looked up.
+//! Tracks blobs during a full log scan. Most appends start a new blob or extend one, and then need
+//! no row lookup.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
 use enfilade_placement::BlobId;
 
-/// The blobs of a log. Only for a walk that began where there were no rows yet.
+/// The blobs of a log. Valid only for a scan that started with no rows in the index.
 #[derive(Debug, Default)]
 pub(crate) struct BlobTracker(HashMap<BlobId, Blob>);
 
 #[derive(Debug)]
 struct Blob {
-    /// No stripe from this one on is here.
+    /// All stored stripes are below this one.
     end: u32,
-    /// Whether there is a row of it, and what it says of the owner.
+    /// Whether the blob's row has an owner, or `None` if the row was deleted.
     row: Option<Ownership>,
 }
 
@@ -24,26 +24,26 @@ enum Ownership {
     No,
 }
 
-/// What is known of the blob of an append.
+/// Tells which lookups an append can skip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct AppendHint {
-    /// Whether none of the stripes is here.
+    /// Whether all of its stripes lie beyond the stored ones.
     pub(super) beyond: bool,
     pub(super) row: RowChange,
 }
 
-/// What an append changes in the row of its blob, commit marks aside.
+/// How an append changes its blob's row, apart from commit marks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RowChange {
-    /// There is none yet.
+    /// The row does not exist yet.
     First,
     Nothing,
-    /// To be looked up.
+    /// Unknown: the row must be looked up.
     Perhaps,
 }
 
 impl BlobTracker {
-    /// Takes note of an append of stripes from `first` on, up to `end`.
+    /// Tracks an append of stripes `first..end`.
     pub(super) fn append(
         &mut self,
         blob: BlobId,
@@ -74,7 +74,7 @@ impl BlobTracker {
         AppendHint { beyond, row }
     }
 
-    /// Takes note that the row of a blob goes.
+    /// Tracks the deletion of a blob's row.
     pub(super) fn drop_row(&mut self, blob: BlobId) {
         if let Some(known) = self.0.get_mut(&blob) {
             known.row = None;

@@ -1,13 +1,13 @@
-//! Counting what a shard holds.
+//! Counts the fragments of a shard.
 
 use super::{LogId, Rows, RunRow, after_all};
 use crate::engine::index::IndexError;
 
-/// Rows that are in memory at once.
+/// Rows fetched per page.
 const PAGE: usize = 4096;
 
 impl Rows<'_> {
-    /// How many fragments a shard holds. Walks through all its runs.
+    /// Counts a log's fragments by scanning all its runs.
     pub(crate) fn fragments(&self, log: LogId) -> Result<u64, IndexError> {
         let (mut from, to) = (log.row(b'r'), after_all(log.row(b'r')));
         let mut fragments = 0;

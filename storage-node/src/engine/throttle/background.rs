@@ -1,35 +1,35 @@
-//! How fast work behind the scenes may go: it gives way to requests.
+//! Rate limits that make background work yield to client requests.
 
 use std::time::Duration;
 
 use crate::engine::Engine;
 
-/// Work that gives way does so for this long at a time, and looks so often: it still ends.
+/// Maximum time that work yields per step, so that it still finishes, and the polling interval.
 const WAY: Duration = Duration::from_secs(5);
 const LOOK: Duration = Duration::from_millis(50);
 
-/// How moves go.
+/// The traffic class of a data transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Paced {
-    /// In the time that they have beside clients.
+    /// Limited to the duty cycle of moves.
     Moves,
-    /// So many bytes a second at least whatever clients do, and without waiting for other moves.
+    /// Guaranteed this many bytes per second regardless of clients, and not queued behind moves.
     Repair(u64),
 }
 
-/// Bytes a second: while requests wait, and else. The default is without limit.
+/// Rate limits in bytes per second. The default is unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Throttle {
-    /// While requests wait; none: not limited.
+    /// The limit while client requests are waiting, if any.
     pub(crate) busy: Option<u64>,
-    /// Else.
+    /// The limit otherwise, if any.
     pub(crate) idle: Option<u64>,
-    /// Whether it stops while requests wait, instead of going on at another rate.
+    /// Whether to pause while requests are waiting, instead of slowing down.
     pub(crate) gives_way: bool,
 }
 
 impl Throttle {
-    /// For how long to wait after so many bytes.
+    /// Returns the delay owed for `bytes`.
     pub(crate) fn pause(&self, bytes: u64, busy: bool) -> Duration {
         let rate = if busy { self.busy } else { self.idle };
         let Some(rate) = rate else {
@@ -39,7 +39,7 @@ impl Throttle {
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
-    /// Waits after so many bytes.
+    /// Sleeps for the delay owed for `bytes`.
     pub(crate) async fn spend(&self, engine: &Engine, bytes: u64) {
         let mut pause = self.pause(bytes, engine.is_busy());
         let clock = &engine.host().env.clock;
@@ -57,9 +57,8 @@ impl Throttle {
 }
 
 impl Engine {
-    /// Waits until so many bytes of moves may go onto or from this drive, but not longer than
-    /// `most`, and not when the drive has failed. Returns whether they take of the time that moves
-    /// have.
+    /// Waits until `bytes` may move to or from this drive, for at most `most`, or until the drive
+    /// fails. Returns whether the transfer counts against the duty cycle of moves.
     pub(crate) async fn spend(&self, bytes: u64, paced: Paced, most: Duration) -> bool {
         let (clock, bounds) = (&self.host.env.clock, &self.host.pace);
         let begun = clock.now();
@@ -80,17 +79,17 @@ impl Engine {
         }
     }
 
-    /// A client's request has been answered: what it took decides on the time that moves have.
+    /// Records a completed client request, which feeds the duty cycle of moves.
     pub(crate) fn observe(&self, began: Duration, bytes: u64) {
         self.host.share.observe(began, bytes);
     }
 
-    /// Bytes of moves that went onto or from this drive in the last second.
+    /// Returns the bytes moved to or from this drive in the last second.
     pub(crate) fn pace(&self) -> u64 {
         self.pacer.rate(self.host.share.wait().1)
     }
 
-    /// Whether requests wait for the drive, so that other work should give way.
+    /// Whether client requests are waiting for the drive, so that background work should yield.
     pub(crate) fn is_busy(&self) -> bool {
         let reads = self.reads.available_permits();
         let most = self.host.settings.drive_reads as usize;

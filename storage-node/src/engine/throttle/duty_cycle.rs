@@ -1,18 +1,19 @@
-//! The part of the time that moves have while clients are there.
+//! The duty cycle of data moves while clients are active.
 //!
-//! What moves cost clients cannot be told from bytes alone: it may be the device, its syncs, the
-//! processor or the network. So each second has two parts. In the first, moves go as fast as they
-//! can; in the second, none begins. What clients get done in the one and in the other tells how
-//! much slower moves make them, whatever the reason; and from that follows how long the first part
-//! may be so that clients keep [`KEPT`] of their throughput: more than the 70 % of promise P6.
-//! If clients stood still whenever moves go, moves would still have the rest: they never starve.
-//! Where clients hardly notice them they have nearly all of the time, without clients all of it.
+//! Byte counts do not show what moves cost clients: the bottleneck may be the device, its syncs,
+//! the CPU or the network. Each second therefore has two phases. In the active phase moves run at
+//! full speed; in the quiet phase none starts. Comparing client progress in the two gives the
+//! slowdown, whatever its cause. The active phase is then sized so that clients keep [`KEPT`] of
+//! their throughput, above the 70 % of promise P6. Moves never starve: even if they stalled clients
+//! completely, they would get the remaining fraction. They get nearly all the time if clients
+//! barely notice them, and all of it without clients.
 //!
-//! Repair has a floor of its own, which is taken from clients; what goes beyond it is a move here.
+//! Repair has its own rate floor, which comes at the expense of clients. Repair traffic above the
+//! floor counts as a move.
 //!
-//! Seconds are those of the wall clock, so that nodes that share a machine, a device or a client
-//! hold still together. Nothing depends on it: where clocks disagree, each node finds out what its
-//! own moves cost.
+//! Periods follow the wall clock, so that nodes sharing a machine, device or client go quiet
+//! together. Correctness does not depend on this: with clock skew, each node measures the cost of
+//! its own moves.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,34 +23,34 @@ use parking_lot::Mutex;
 
 use crate::host::{Budget, Lease};
 
-/// The two parts together.
+/// Length of both phases together.
 const PERIOD: Duration = Duration::from_secs(1);
-/// What clients are to keep of their throughput.
+/// The fraction of their throughput that clients should keep.
 const KEPT: f64 = 0.8;
-/// The longest first part while clients are there: without a second one nothing could be told.
+/// Maximum duty cycle while clients are active. Measurement needs a quiet phase.
 const MOST: f64 = 0.9;
-/// How much slower clients are taken to be beside moves, and for how many requests that counts
-/// among those that were seen.
+/// The prior for the client slowdown, and its weight in requests.
 const ASSUMED: f64 = 2.5;
 const ASSUMED_REQUESTS: f64 = 20.0;
-/// Slower than this makes no difference.
+/// Cap on the measured slowdown.
 const SLOWEST: f64 = 20.0;
-/// Moves that took longer than they had leave others no less than this, in seconds.
+/// Cap on the overrun that later moves must pay back, in seconds.
 const OVER_MAX: f64 = 3.0;
-/// What is left of a measure after each second: that of ten seconds ago counts a third.
+/// Decay factor per second. A ten-second-old sample has a third of its weight.
 const FADES: f64 = 0.9;
-/// Bytes that take a request about as long as everything else of it.
+/// The payload size whose cost roughly equals a request's fixed overhead.
 const UNIT: f64 = 65_536.0;
-/// Fewer requests than this in the last seconds are no clients. Of one second no more than so many
-/// count, so that busy clients are gone as soon as others.
+/// Below `FEW` recent requests, clients count as idle. At most `MANY` count per second, so that
+/// heavy load is forgotten as quickly as light load.
 const FEW: f64 = 2.0;
 const MANY: f64 = 8.0;
-/// Work that is no bytes waits for so many seconds at most.
+/// Maximum periods that work without a byte count waits.
 const TURNS: usize = 3;
-/// Bytes of moves that a process has under way while clients are there: what has begun goes on in
-/// the second part, and is to end soon.
+/// Limit on a process's in-flight move bytes while clients are active. Started transfers spill into
+/// the quiet phase and must finish soon.
 const CROWD: u64 = 1024 * 1024;
-/// What has gone on for so long is on a drive that hangs, and for so long nobody waits for it then.
+/// A wait this long for the in-flight budget implies a hung drive. The budget is then bypassed for
+/// `PASSED_BY`.
 const HANGS: Duration = Duration::from_secs(30);
 const PASSED_BY: Duration = Duration::from_secs(60);
 
@@ -58,11 +59,11 @@ pub(crate) struct Share {
     env: Env,
     seconds: Mutex<Schedule>,
     crowd: Budget,
-    /// Until when steps do not wait for each other, because some do not end.
+    /// The in-flight budget is bypassed until this time, because some steps are hung.
     passed_by: Mutex<Duration>,
 }
 
-/// A step of a move that goes on until this is dropped.
+/// A move step, in flight until dropped.
 pub(crate) struct Step(Arc<Share>);
 
 impl Drop for Step {
@@ -82,14 +83,15 @@ impl Share {
         })
     }
 
-    /// A client's request has been answered.
+    /// Records a completed client request.
     pub(crate) fn observe(&self, began: Duration, bytes: u64) {
         let clock = &self.env.clock;
         let (now, wall) = (clock.now(), clock.wall_ms());
         self.seconds.lock().observe((now, wall), began, bytes);
     }
 
-    /// For how long a step waits before it asks again; none: it may begin. And which second it is.
+    /// Returns the delay before a step should ask again (`None` if it may start), and the current
+    /// period number.
     pub(crate) fn wait(&self) -> (Option<Duration>, u64) {
         let clock = &self.env.clock;
         let (now, wall) = (clock.now(), clock.wall_ms());
@@ -97,8 +99,8 @@ impl Share {
         (seconds.wait(now, wall), seconds.number)
     }
 
-    /// Room among all that moves have under way; none is needed without clients, nor while a drive
-    /// that hangs keeps it.
+    /// Reserves in-flight budget. Returns `None` if clients are idle or a hung drive holds the
+    /// budget.
     pub(crate) async fn room(&self, bytes: u64) -> Option<Lease> {
         let clock = &self.env.clock;
         let alone = self.seconds.lock().part >= 1.0;
@@ -122,9 +124,9 @@ impl Share {
         Step(Arc::clone(self))
     }
 
-    /// Waits for the time that moves have, and begins a step: for work that is no bytes.
+    /// Waits for the active phase and begins a step, for work without a byte count.
     pub(crate) async fn turn(self: &Arc<Self>) -> Step {
-        // It is short, and may be of use to somebody who waits.
+        // Bound the wait: such work is short, and a request may depend on it.
         for _ in 0..TURNS {
             let Some(pause) = self.wait().0 else { break };
             self.env.clock.sleep(pause).await;
@@ -133,37 +135,38 @@ impl Share {
     }
 }
 
-/// What clients got done in one of the parts.
+/// Client progress in one phase.
 #[derive(Debug, Default, Clone, Copy)]
 struct PhaseStats {
     seconds: f64,
-    /// Requests, counted by their bytes, too.
+    /// Requests, weighted by size.
     units: f64,
-    /// Requests that were wholly in this part, and what they took, in seconds for each unit.
+    /// Requests that fell entirely within this phase, and their summed latency in seconds per unit.
     requests: f64,
     took: f64,
 }
 
-/// The parts, while moves go and while none does.
+/// The active and the quiet phase.
 type Parts = [PhaseStats; 2];
 
 #[derive(Debug)]
 struct Schedule {
-    /// The second that goes on, by the wall clock, and when it began by the other.
+    /// The current period's wall-clock number, and its start on the monotonic clock.
     number: u64,
     began: Duration,
-    /// The first part of it.
+    /// The duty cycle: the active fraction of the period.
     part: f64,
-    /// Steps under way; whether any was in this second; when the last one ended.
+    /// Steps in flight, whether any ran in this period, and when the last one ended.
     steps: u32,
     moved: bool,
     ended: Duration,
-    /// In this second, and in those before.
+    /// Statistics of this period, and the decayed sum of earlier ones.
     now: Parts,
     past: Parts,
-    /// Requests in the last seconds, about.
+    /// Decayed count of recent requests.
     clients: f64,
-    /// By how much moves have had more than their part, in seconds: what began in it may go on.
+    /// Seconds by which moves have overrun their active phase, since started steps run to
+    /// completion.
     over: f64,
 }
 
@@ -185,18 +188,19 @@ impl Default for Schedule {
 }
 
 impl Schedule {
-    /// When the first part ends, if nothing that has begun goes on in the second.
+    /// Returns the scheduled end of the active phase.
     fn first(&self) -> Duration {
         self.began + PERIOD.mul_f64(self.part)
     }
 
-    /// Since when no moves go; none: they do.
+    /// Returns when the quiet phase began, or `None` while moves are active.
     fn still_since(&self, now: Duration) -> Option<Duration> {
         let since = self.first().max(self.ended);
         (self.steps == 0 && now >= since).then_some(since)
     }
 
-    /// When the last step ended in a second that ends then; where it began, if there was none.
+    /// Returns when the last step ended in the period ending at `end`, or the period's start if
+    /// there was no step.
     fn had(&self, end: Duration) -> Duration {
         match (self.moved, self.steps) {
             (false, _) => self.began,
@@ -205,7 +209,7 @@ impl Schedule {
         }
     }
 
-    /// Begins another second when the last is over, also when the wall clock stands still.
+    /// Starts a new period when the current one is over, even if the wall clock has stalled.
     fn look(&mut self, now: Duration, wall_ms: u64) {
         let period = u64::try_from(PERIOD.as_millis()).unwrap_or(1000);
         let number = wall_ms / period;
@@ -236,23 +240,23 @@ impl Schedule {
         self.part = self.wanted();
     }
 
-    /// How long the first part is to be.
+    /// Returns the target duty cycle.
     fn wanted(&self) -> f64 {
         if self.clients < FEW {
             return 1.0;
         }
-        // Clients keep 1 - part x lost.
+        // Clients keep 1 - duty cycle * lost.
         let lost = 1.0 - 1.0 / self.slower();
         ((1.0 - KEPT) / lost.max(0.001)).clamp(1.0 - KEPT, MOST)
     }
 
-    /// How many times slower clients are while moves go.
+    /// Estimates the factor by which moves slow clients down.
     fn slower(&self) -> f64 {
         let [beside, alone] = self.past;
         if alone.requests < 1.0 {
             return ASSUMED;
         }
-        // Not a number where no request was wholly beside moves: then the other counts.
+        // NaN if no request fell entirely in the active phase; `max` then picks the other estimate.
         let took = (beside.took / beside.requests) / (alone.took / alone.requests);
         let done = (alone.units / alone.seconds) / (beside.units / beside.seconds);
         let slower = done.max(took).clamp(1.0, SLOWEST);

@@ -1,5 +1,5 @@
-//! How fast moves go onto and from one drive, in bytes: not faster than the ceiling that operators
-//! set, and in the time that moves have ([`super::share`]); below the floor at any time.
+//! Per-drive rate limiting of moves. They stay below the configured ceiling and within their duty
+//! cycle ([`super::duty_cycle`]), but may always proceed up to the floor.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,14 +9,14 @@ use parking_lot::Mutex;
 
 use super::background::Paced;
 
-/// The longest that one step waits at a time: what operators set is looked at in between.
+/// Maximum single wait, so that changed settings take effect promptly.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Waits shorter than this are none.
+/// Shorter waits are skipped.
 const PAUSE_MIN: Duration = Duration::from_micros(100);
-/// Steps that were given up owe others no more than what goes in so many seconds.
+/// Cap on the backlog that cancelled steps can leave, in seconds at the ceiling rate.
 const DEBT_SECONDS: f64 = 30.0;
 
-/// Floor and ceiling, in bytes a second, as operators set them.
+/// The configured floor and ceiling, in bytes per second.
 #[derive(Debug)]
 pub(crate) struct PaceBounds {
     floor: AtomicU64,
@@ -34,13 +34,13 @@ impl Default for PaceBounds {
 }
 
 impl PaceBounds {
-    /// Follows what an operator has set.
+    /// Applies the operator's settings.
     pub(crate) fn set(&self, tuning: &Tuning) {
         self.floor.store(tuning.pace_floor, Ordering::Relaxed);
         self.ceiling.store(tuning.pace_ceiling, Ordering::Relaxed);
     }
 
-    /// For moves, or repair, which has a floor of its own.
+    /// Returns the floor and ceiling of a traffic class. Repair has its own floor.
     fn get(&self, paced: Paced) -> (u64, f64) {
         let floor = self.floor.load(Ordering::Relaxed).max(1);
         let floor = match paced {
@@ -52,7 +52,7 @@ impl PaceBounds {
     }
 }
 
-/// The pace of one drive.
+/// The move rate limiter of one drive.
 #[derive(Debug, Default)]
 pub(crate) struct Pacer(Mutex<Pacing>);
 
@@ -60,28 +60,28 @@ pub(crate) struct Pacer(Mutex<Pacing>);
 struct Pacing {
     moves: Lane,
     repair: Lane,
-    /// Bytes that went in the second that goes on, and in the one before.
+    /// The current second, and the bytes moved in it and in the previous one.
     second: u64,
     went: u64,
     before: u64,
 }
 
-/// Bytes that go one after another.
+/// A FIFO leaky bucket.
 #[derive(Debug, Default)]
 struct Lane {
-    /// Bytes that were asked for since ever, and those of them that have gone at a time.
+    /// Cumulative bytes requested, and cumulative bytes released as of time `at`.
     asked: f64,
     gone: f64,
     at: Duration,
-    /// Bytes of the second that goes on.
+    /// Bytes moved in the current second.
     went: u64,
-    /// The first second that owes nothing to a step that was larger than the floor.
+    /// The first second whose floor is not used up by an earlier oversized step.
     even: u64,
 }
 
 impl Lane {
-    /// Whether bytes are within the floor of a second. A step that is larger has the floor of as
-    /// many seconds as it needs.
+    /// Whether `bytes` fit in this second's floor. A larger step uses up the floor of as many
+    /// seconds as it needs.
     const fn is_below(&self, second: u64, bytes: u64, floor: u64) -> bool {
         second >= self.even && (self.went == 0 || self.went.saturating_add(bytes) <= floor)
     }
@@ -92,7 +92,7 @@ impl Lane {
         self.at = self.at.max(now);
     }
 
-    /// Asks for bytes; where among all of them they begin.
+    /// Queues `bytes` and returns their position in the lane.
     fn ask(&mut self, bytes: u64, rate: f64) -> f64 {
         self.gone = self.gone.max(self.asked - rate * DEBT_SECONDS);
         let begin = self.asked;
@@ -101,7 +101,7 @@ impl Lane {
     }
 }
 
-/// The place of some bytes among all that move.
+/// A transfer's position in its lane.
 #[derive(Debug)]
 pub(crate) struct Ticket {
     begin: f64,
@@ -110,8 +110,7 @@ pub(crate) struct Ticket {
 }
 
 impl Pacer {
-    /// Has so many bytes wait for their turn. Those of all moves of the drive go one after another,
-    /// those of repair beside them.
+    /// Queues a transfer. Moves share one lane per drive, and repair has another.
     pub(crate) fn ask(
         &self,
         now: Duration,
@@ -130,7 +129,7 @@ impl Pacer {
         }
     }
 
-    /// For how long bytes wait for the ceiling before they ask again; none: they may go.
+    /// Returns the delay that the ceiling imposes before asking again, or `None` to proceed.
     pub(crate) fn wait(
         &self,
         now: Duration,
@@ -146,7 +145,7 @@ impl Pacer {
         (left >= PAUSE_MIN).then_some(left)
     }
 
-    /// Whether bytes are within the floor of a second, so that they wait for no clients.
+    /// Whether a transfer fits in this second's floor, which exempts it from the duty cycle.
     pub(crate) fn is_below(&self, second: u64, ticket: &Ticket, bounds: &PaceBounds) -> bool {
         let (floor, _) = bounds.get(ticket.paced);
         let mut pacing = self.0.lock();
@@ -155,8 +154,8 @@ impl Pacer {
         lane.is_below(second, ticket.bytes, floor)
     }
 
-    /// Bytes go, in a second. Returns whether they take of the time that moves have: all do but
-    /// those of repair within its floor, which are taken from clients.
+    /// Records a transfer. Returns whether it counts against the duty cycle, as everything does
+    /// except repair within its floor.
     pub(crate) fn go(&self, second: u64, ticket: &Ticket, bounds: &PaceBounds) -> bool {
         let (floor, _) = bounds.get(ticket.paced);
         let mut pacing = self.0.lock();
@@ -171,7 +170,7 @@ impl Pacer {
         shares
     }
 
-    /// Bytes that went in the last whole second.
+    /// Returns the bytes moved in the last full second.
     pub(crate) fn rate(&self, second: u64) -> u64 {
         let mut pacing = self.0.lock();
         pacing.turn_to(second);

@@ -1,8 +1,8 @@
-//! Kernels that take instructions of one family of CPUs: the only unsafe code of the codec.
+//! SIMD kernels: the only unsafe code of the codec.
 //!
-//! What is unsafe is of two kinds. Calling a function with `#[target_feature]`: done here, after
-//! asking whether the CPU has the feature. Loading and storing vectors through pointers: done in
-//! the two functions that each kernel has for it, within bounds that [`Work::check`] has asserted.
+//! There are two kinds of unsafe operation. `#[target_feature]` functions are called from this
+//! module, after CPU feature detection. Vector loads and stores are confined to two functions per
+//! kernel, within bounds that [`Work::check`] has asserted.
 
 #[cfg(target_arch = "x86_64")]
 mod avx2;
@@ -23,7 +23,7 @@ use super::kernel::{Kernel, Mode, Nibbles};
 pub(super) struct Work<'a> {
     /// The fragments that are multiplied.
     pub(super) sources: &'a [&'a [u8]],
-    /// Which of their bytes: a multiple of the kernel's step.
+    /// The byte range to process. Its length is a multiple of the kernel's step.
     pub(super) span: Range<usize>,
     pub(super) mode: Mode,
 }
@@ -42,7 +42,7 @@ impl Work<'_> {
     }
 }
 
-/// Whether this CPU has what a kernel takes.
+/// Whether this CPU supports a kernel.
 pub(super) fn runs_here(kernel: Kernel) -> bool {
     match kernel {
         #[cfg(target_arch = "x86_64")]
