@@ -198,11 +198,11 @@ impl Ring {
                 unwatchable: AtomicU32::new(0),
             }),
             Ok(_) => {
-                tracing::info!("kernel lacks required io_uring features; using blocking reads");
+                tracing::debug!("kernel lacks required io_uring features; using blocking reads");
                 None
             }
             Err(error) => {
-                tracing::info!(%error, "io_uring is unavailable; using blocking reads");
+                tracing::debug!(%error, "io_uring is unavailable; using blocking reads");
                 None
             }
         }
