@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use self::ahead::WrittenLog;
 pub(super) use self::ahead::{GroupOutcome, PreviousGroup};
-use self::open_log::{OpenLog, Requirement, StagedRecord};
+use self::open_log::{Action, OpenLog, StagedRecord};
 use super::commit::{CommitAck, CommitRequest, Work};
 use super::health::missing_logs::in_doubt;
 use super::index::Overlay;
@@ -192,8 +192,8 @@ impl Group {
         let log = &mut self.logs[open];
         match log.need(order.shard, &mut order.work) {
             Err(error) => order.answer(Err(error)),
-            Ok(Requirement::Nothing(done)) => order.answer(Ok(done)),
-            Ok(Requirement::Record(body, epoch, fresh)) => {
+            Ok(Action::Nothing(done)) => order.answer(Ok(done)),
+            Ok(Action::Record(body, epoch, fresh)) => {
                 let staged = log.stage(order.shard, (body, epoch, fresh), self.written.len());
                 self.written.push(WrittenRecord {
                     log: open,

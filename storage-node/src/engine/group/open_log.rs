@@ -65,7 +65,7 @@ enum Presence {
 }
 
 /// The action that a request requires.
-pub(super) enum Requirement {
+pub(super) enum Action {
     /// Write a record. The flag says that the index has none of its stripes.
     Record(Body, Epoch, bool),
     /// The request is already satisfied.
@@ -118,7 +118,7 @@ impl OpenLog {
     }
 
     /// Determines the record that a request needs, or rejects the request.
-    pub(super) fn need(&self, key: ShardKey, work: &mut Work) -> Result<Requirement, EngineError> {
+    pub(super) fn need(&self, key: ShardKey, work: &mut Work) -> Result<Action, EngineError> {
         let log = &self.log;
         let (rows, id) = (self.engine.rows(), self.id(key));
         match work {
@@ -136,7 +136,7 @@ impl OpenLog {
                 }
                 let held = self.held(key, (*blob, *first_stripe), fragments)?;
                 if held == Presence::Whole {
-                    return Ok(Requirement::Nothing(self.done()));
+                    return Ok(Action::Nothing(self.done()));
                 }
                 let body = Body::Append {
                     blob: *blob,
@@ -145,12 +145,12 @@ impl OpenLog {
                     owner: owner.take(),
                     marks: std::mem::take(marks),
                 };
-                Ok(Requirement::Record(body, *epoch, held == Presence::Nothing))
+                Ok(Action::Record(body, *epoch, held == Presence::Nothing))
             }
             Work::Delete { blob, runs } => {
                 let there = self.engine.told(rows.blob(id, *blob))?.is_some();
                 match there {
-                    true => Ok(Requirement::Record(
+                    true => Ok(Action::Record(
                         Body::Delete {
                             blob: *blob,
                             runs: runs.clone(),
@@ -158,7 +158,7 @@ impl OpenLog {
                         log.epoch,
                         false,
                     )),
-                    false => Ok(Requirement::Nothing(self.done())),
+                    false => Ok(Action::Nothing(self.done())),
                 }
             }
             Work::Bad {
@@ -171,35 +171,23 @@ impl OpenLog {
                     false => found.clear(),
                 }
                 if found.is_empty() {
-                    return Ok(Requirement::Nothing(self.done()));
+                    return Ok(Action::Nothing(self.done()));
                 }
                 let runs: Vec<Run> = found.iter().map(|(stripe, _)| (*stripe, *stripe)).collect();
                 let body = Body::Bad { blob: *blob, runs };
-                Ok(Requirement::Record(body, log.epoch, false))
+                Ok(Action::Record(body, log.epoch, false))
             }
             // Compare with the durable fence: one staged in this group may still be lost.
             Work::Fence(epoch) if *epoch <= self.shard.log().row.fence => {
-                Ok(Requirement::Nothing(self.done()))
+                Ok(Action::Nothing(self.done()))
             }
-            Work::Fence(epoch) => Ok(Requirement::Record(
-                Body::Fence,
-                (*epoch).max(log.epoch),
-                false,
-            )),
-            Work::Lost(epoch) => Ok(Requirement::Record(
-                Body::Lost,
-                (*epoch).max(log.epoch),
-                false,
-            )),
+            Work::Fence(epoch) => Ok(Action::Record(Body::Fence, (*epoch).max(log.epoch), false)),
+            Work::Lost(epoch) => Ok(Action::Record(Body::Lost, (*epoch).max(log.epoch), false)),
             Work::Commit { marks } => {
                 let marks = marks.clone();
-                Ok(Requirement::Record(
-                    Body::Commit { marks },
-                    log.epoch,
-                    false,
-                ))
+                Ok(Action::Record(Body::Commit { marks }, log.epoch, false))
             }
-            Work::Drop | Work::Alone(_) | Work::Barrier => Ok(Requirement::Nothing(self.done())),
+            Work::Drop | Work::Alone(_) | Work::Barrier => Ok(Action::Nothing(self.done())),
         }
     }
 
