@@ -74,7 +74,10 @@ type Left = BTreeMap<(DriveId, ShardKey), Duration>;
 
 /// Brings shards of volumes that were sealed or retired while this node was away up to date.
 pub(super) async fn reconcile(context: Arc<Context>) {
-    let (mut later, mut left) = (Later::new(), Left::new());
+    // After a panic, adopt the marks of the previous run so that they are eventually cleared.
+    let marked = context.claims.left_behind().into_iter();
+    let mut left: Left = marked.map(|shard| (shard, context.now())).collect();
+    let mut later = Later::new();
     while context
         .pause(context.node.host().settings.garbage_interval)
         .await

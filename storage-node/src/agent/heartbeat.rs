@@ -18,7 +18,8 @@ const LEAVE_MAX: Duration = Duration::from_secs(3);
 /// until it is reachable again.
 pub(super) async fn beat(context: Arc<Context>) {
     let interval = context.node.host().settings.heartbeat;
-    let mut was_isolated = false;
+    // A restart of this worker must not put an isolated node back in service.
+    let mut was_isolated = context.isolation().is_some();
     loop {
         measure(&context);
         let isolated = context.isolation().is_some();

@@ -1,13 +1,10 @@
 //! Upkeep of the drives: compaction, a few drives at a time, and scrub, each drive by itself.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use enfilade_cluster::api::heartbeat::ScrubBeat;
-use enfilade_placement::DriveId;
-use tokio::sync::Semaphore;
-use tokio::task::JoinSet;
 
 use super::Context;
 use crate::engine::{CompactError, Engine, ShardKey, Throttle};
@@ -24,48 +21,7 @@ const DUE: u32 = 2;
 const WITHIN: u32 = 4;
 
 /// Compacts what pays, on all drives, until the agent stops.
-pub(super) async fn compact(context: Arc<Context>) {
-    let turns = Arc::new(Semaphore::new(
-        context.node.host().settings.compact_drives as usize,
-    ));
-    let work = |engine| compact_drive(Arc::clone(&context), engine, Arc::clone(&turns));
-    each_drive(&context, work).await;
-}
-
-/// Has something done for each drive that is served, for as long as it is: the task ends when the
-/// engine fails or is let go.
-pub(super) async fn each_drive<F>(context: &Context, work: impl Fn(Weak<Engine>) -> F)
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    let mut tasks: JoinSet<(DriveId, usize)> = JoinSet::new();
-    let mut running = BTreeSet::new();
-    loop {
-        for (id, engine) in context.engines() {
-            let name = (id, Arc::as_ptr(&engine) as usize);
-            if running.insert(name) {
-                let task = work(Arc::downgrade(&engine));
-                tasks.spawn(async move {
-                    task.await;
-                    name
-                });
-            }
-        }
-        let pause = context.node.host().settings.heartbeat;
-        tokio::select! {
-            () = context.stop.cancelled() => break,
-            Some(Ok(name)) = tasks.join_next(), if !tasks.is_empty() => {
-                running.remove(&name);
-                // It may still be there, failed, and would be begun again at once.
-                if !context.pause(pause).await { break; }
-            }
-            () = context.node.host().env.clock.sleep(pause) => {}
-        }
-    }
-    while tasks.join_next().await.is_some() {}
-}
-
-async fn compact_drive(context: Arc<Context>, engine: Weak<Engine>, turns: Arc<Semaphore>) {
+pub(super) async fn compact(context: Arc<Context>, engine: Weak<Engine>) {
     let mut leave: BTreeMap<ShardKey, Duration> = BTreeMap::new();
     let settings = Arc::clone(&context.node.host().settings);
     let throttle = Throttle {
@@ -81,7 +37,7 @@ async fn compact_drive(context: Arc<Context>, engine: Weak<Engine>, turns: Arc<S
         // Waited for without the engine: a drive that failed is let go meanwhile.
         let _turn = tokio::select! {
             () = context.stop.cancelled() => return,
-            turn = turns.acquire() => turn,
+            turn = context.compactions.acquire() => turn,
         };
         let Some(engine) = engine.upgrade().filter(|e| e.failure().is_none()) else {
             return;
@@ -130,12 +86,7 @@ async fn compact_what_pays(
 }
 
 /// Scrubs all drives, for ever, until the agent stops.
-pub(super) async fn scrub(context: Arc<Context>) {
-    let work = |engine| scrub_drive(Arc::clone(&context), engine);
-    each_drive(&context, work).await;
-}
-
-async fn scrub_drive(context: Arc<Context>, engine: Weak<Engine>) {
+pub(super) async fn scrub(context: Arc<Context>, engine: Weak<Engine>) {
     let settings = Arc::clone(&context.node.host().settings);
     loop {
         {

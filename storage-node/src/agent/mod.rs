@@ -11,6 +11,7 @@ mod reach;
 mod recovery;
 mod repair;
 mod verify;
+mod workers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -24,8 +25,7 @@ use enfilade_cluster::api::heartbeat::ScrubBeat;
 use enfilade_cluster::api::root::RootView;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{DriveId, DriveState, Generation, RequestId, Volume, VolumeId};
-use tokio::sync::watch;
-use tokio::task::JoinSet;
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::Nodes;
@@ -37,6 +37,7 @@ use crate::engine::{Engine, ShardKey};
 use crate::server::StorageNode;
 
 use self::gc::read_watermark::Spare;
+use self::workers::WorkerGroup;
 
 pub use self::drives::discovery::Shelf;
 
@@ -125,7 +126,7 @@ pub struct Agent {
     context: Arc<Context>,
     tried: watch::Receiver<usize>,
     drives: usize,
-    tasks: JoinSet<()>,
+    workers: WorkerGroup,
 }
 
 /// What the tasks of an agent share.
@@ -135,6 +136,8 @@ struct Context {
     nodes: Arc<dyn Nodes>,
     ledger: verify::faults::LedgerNotes,
     claims: moves::Claims,
+    /// Limits the number of drives that compact at once.
+    compactions: Semaphore,
     conditions: Mutex<BTreeMap<DriveId, Condition>>,
     /// Where drives were found last.
     places: Mutex<BTreeMap<DriveId, PathBuf>>,
@@ -173,12 +176,14 @@ impl Agent {
         drives: Vec<DriveSpec>,
         shelf: Option<Shelf>,
     ) -> Self {
+        let compact_drives = node.host().settings.compact_drives as usize;
         let context = Arc::new(Context {
             node,
             metadata,
             nodes,
             ledger: verify::faults::LedgerNotes::default(),
             claims: moves::Claims::default(),
+            compactions: Semaphore::new(compact_drives),
             conditions: Mutex::default(),
             places: Mutex::default(),
             twins: Mutex::default(),
@@ -191,53 +196,20 @@ impl Agent {
             stop: CancellationToken::new(),
         });
         let (tried_sender, tried) = watch::channel(0);
-        let tried_sender = Arc::new(tried_sender);
-        let mut tasks = JoinSet::new();
         let count = drives.len();
-        tasks.spawn(drives::discovery::scan(
-            Arc::clone(&context),
-            shelf,
-            drives.clone(),
-        ));
-        for spec in drives {
-            let tried = Arc::clone(&tried_sender);
-            tasks.spawn(drives::keep(Arc::clone(&context), spec, tried));
-        }
-        tasks.spawn(watch_root(Arc::clone(&context)));
-        tasks.spawn(heartbeat::beat(Arc::clone(&context)));
-        tasks.spawn(fence::follow(Arc::clone(&context)));
-        tasks.spawn(fence::reconcile(Arc::clone(&context)));
-        tasks.spawn(gc::empty_shards::tell(Arc::clone(&context)));
-        tasks.spawn(gc::garbage::collect(Arc::clone(&context)));
-        tasks.spawn(gc::orphans::condemn(Arc::clone(&context)));
-        tasks.spawn(gc::orphans::condemn_when_full(Arc::clone(&context)));
-        tasks.spawn(verify::faults::report(Arc::clone(&context)));
-        tasks.spawn(repair::repair(Arc::clone(&context)));
-        tasks.spawn(moves::carry_out(Arc::clone(&context)));
-        tasks.spawn(drives::rejoin::reconcile(Arc::clone(&context)));
-        tasks.spawn(drives::checkpoint(Arc::clone(&context)));
-        tasks.spawn(maintenance::compact(Arc::clone(&context)));
-        tasks.spawn(maintenance::scrub(Arc::clone(&context)));
-        tasks.spawn(gc::references::check(Arc::clone(&context)));
-        tasks.spawn(verify::sample::sample(Arc::clone(&context)));
-        tasks.spawn(verify::missing_logs::look(Arc::clone(&context)));
-        tasks.spawn(maintenance::watch_scrub(Arc::clone(&context)));
-        tasks.spawn(recovery::tell(Arc::clone(&context)));
+        let workers = workers::start(&context, drives, shelf, &tried_sender);
         Self {
             context,
             tried,
             drives: count,
-            tasks,
+            workers,
         }
     }
 
     /// Probes the data ports of other nodes, and takes this node out of service while they cannot
     /// reach its own. Call it once for a node that serves other processes.
     pub fn monitor_data_port(&mut self, transport: Transport) {
-        let context = || Arc::clone(&self.context);
-        let (sender, released) = watch::channel(BTreeSet::new());
-        self.tasks.spawn(reach::probe(context(), transport, sender));
-        self.tasks.spawn(reach::listen(context(), released));
+        self.workers.spawn_port_monitor(transport);
     }
 
     /// Waits until every drive is served, or was found not to work.
@@ -264,9 +236,8 @@ impl Agent {
     }
 
     /// Ends all work, makes the indexes durable, and lets go of the drives.
-    pub async fn shutdown(mut self) {
-        self.context.stop.cancel();
-        while self.tasks.join_next().await.is_some() {}
+    pub async fn shutdown(self) {
+        self.workers.shutdown().await;
         let node = &self.context.node;
         let clock = Arc::clone(&node.host().env.clock);
         for engine in node.engines() {

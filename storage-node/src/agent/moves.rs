@@ -22,7 +22,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 pub(super) use self::claims::{Claims, drop_left, drop_retired};
 use super::Context;
-use super::repair::{Left, Listed, Patient, WAITING_MAX};
+use super::repair::{Left, Listed, Patient, WAITING_MAX, catch_panic};
 use crate::api::Cause;
 use crate::engine::{Engine, Paced, ShardKey};
 use crate::rebuild::{Original, Rebuild, Sources, Target, window};
@@ -90,7 +90,8 @@ pub(super) async fn carry_out(context: Arc<Context>) {
             let makes = Arc::new(AtomicBool::new(stage == Stage::Make));
             let flag = Arc::clone(&makes);
             let task = async move {
-                let outcome = act(&context, &rebuild, &intent, engine, &flag).await;
+                let attempt = act(&context, &rebuild, &intent, engine, &flag);
+                let outcome = catch_panic(attempt).await;
                 if outcome.is_err() && tries + 1 >= TRIES && flag.load(Relaxed) {
                     let _ = tell(&context, RootCommand::CancelMoves(vec![id])).await;
                 }

@@ -12,6 +12,7 @@ mod prove;
 mod unreferenced;
 
 use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use enfilade_cluster::api::damage;
 use enfilade_cluster::api::error::MetadataError;
 use enfilade_cluster::api::root::{LedgerQuery, LedgerRange, LedgerRow, RootCommand};
 use enfilade_placement::{BlobId, Volume, VolumeId, VolumeState};
+use futures::FutureExt;
 use futures::stream::{self, StreamExt};
 
 pub(super) use self::partial::{Here, WAITING_MAX};
@@ -73,6 +75,18 @@ pub(super) enum Left {
     Unclear(BlobId),
     #[error("the root group knows no volume {0}")]
     UnknownVolume(VolumeId),
+    #[error("the attempt panicked; report this as a bug")]
+    Panicked,
+}
+
+/// Turns a panic in one repair or move into a failed attempt, so that it is retried with backoff
+/// and does not hold up other shards. Claims and memory leases are guards, which unwinding
+/// releases; the panic hook logs the cause.
+pub(super) fn catch_panic(
+    attempt: impl Future<Output = Result<(), Left>>,
+) -> impl Future<Output = Result<(), Left>> {
+    let caught = AssertUnwindSafe(attempt).catch_unwind();
+    caught.map(|outcome| outcome.unwrap_or(Err(Left::Panicked)))
 }
 
 /// When each shard is tried again, and how long that was put off.
@@ -167,7 +181,7 @@ async fn repair_rows(
     let repairs = patients.into_iter().map(|(key, ranges)| async move {
         // Not before its turn: drives that fail meanwhile are not to be held.
         let patient = patient(context, key, volumes)?;
-        let work = patient.repair(context, rebuild, ranges);
+        let work = catch_panic(patient.repair(context, rebuild, ranges));
         let outcome = context.while_served(&patient.target.engine, work).await?;
         Some((key, outcome))
     });

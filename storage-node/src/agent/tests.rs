@@ -4,6 +4,7 @@ mod doubt;
 mod dropped;
 mod full;
 mod moves;
+mod panics;
 mod places;
 mod reach;
 mod refused;

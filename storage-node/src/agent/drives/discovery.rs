@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use enfilade_placement::DriveId;
 use enfilade_placement::units::ByteSize;
+use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
-use super::keep;
+use crate::agent::workers::WorkerGroup;
 use crate::agent::{Context, DriveSpec};
 use crate::drive::file::FileDrive;
 use crate::drive::superblock::Superblock;
@@ -38,11 +38,40 @@ struct Found {
     shelved: Option<u32>,
 }
 
+/// The state of drive discovery. It survives a restart of [`scan`], so a panic there neither
+/// interrupts the discovered drives nor gives one a second worker.
+pub(in crate::agent) struct Discovery {
+    shelf: Option<Shelf>,
+    specs: Vec<DriveSpec>,
+    /// Drives that have a worker.
+    kept: Mutex<BTreeSet<DriveId>>,
+    /// The workers of the discovered drives.
+    workers: WorkerGroup,
+}
+
+impl Discovery {
+    pub(in crate::agent) fn new(
+        context: &Arc<Context>,
+        shelf: Option<Shelf>,
+        specs: Vec<DriveSpec>,
+    ) -> Self {
+        Self {
+            shelf,
+            kept: Mutex::new(specs.iter().map(|spec| spec.id).collect()),
+            specs,
+            workers: WorkerGroup::new(context),
+        }
+    }
+}
+
 /// Looks for drives until the agent stops, and keeps those that it finds.
-pub(crate) async fn scan(context: Arc<Context>, shelf: Option<Shelf>, specs: Vec<DriveSpec>) {
-    let mut kept: BTreeSet<_> = specs.iter().map(|spec| spec.id).collect();
-    let mut tasks = JoinSet::new();
-    let nobody_waits = Arc::new(watch::Sender::new(0));
+pub(in crate::agent) async fn scan(context: Arc<Context>, discovery: Arc<Discovery>) {
+    let Discovery {
+        shelf,
+        specs,
+        kept,
+        workers,
+    } = &*discovery;
     let mut doubtful = BTreeMap::new();
     loop {
         let (on, of) = (shelf.clone(), specs.clone());
@@ -73,10 +102,11 @@ pub(crate) async fn scan(context: Arc<Context>, shelf: Option<Shelf>, specs: Vec
                 // Not where it is expected, and nobody said that it may be there.
                 (None, None) => continue,
             };
-            if kept.insert(id) {
+            if kept.lock().insert(id) {
                 tracing::info!(drive = %id, folder = %found.folder.display(), "found a drive");
                 let spec = DriveSpec::folder(id, slot, found.folder, capacity);
-                tasks.spawn(keep(Arc::clone(&context), spec, Arc::clone(&nobody_waits)));
+                // Readiness does not wait for discovered drives.
+                workers.spawn_drive(spec, watch::Sender::new(0));
             }
         }
         if !context
@@ -86,7 +116,7 @@ pub(crate) async fn scan(context: Arc<Context>, shelf: Option<Shelf>, specs: Vec
             break;
         }
     }
-    while tasks.join_next().await.is_some() {}
+    workers.shutdown().await;
 }
 
 /// Drives that are in more than one folder, and in which.

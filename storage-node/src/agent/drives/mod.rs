@@ -5,16 +5,18 @@ pub(super) mod discovery;
 pub(super) mod health;
 pub(super) mod rejoin;
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use enfilade_placement::{DriveState, Generation};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use self::attach::{AttachError, attach};
 use self::health::{Health, Sample};
-use super::{Condition, Context, DriveSpec};
+use super::{Condition, Context, DriveSpec, workers};
 use crate::engine::{Engine, Probe};
 
 /// The pause after the root group did not answer.
@@ -56,14 +58,57 @@ impl Backoff {
     }
 }
 
+/// The state of a drive's worker that survives a restart of that worker.
+pub(super) struct DriveWorker {
+    spec: DriveSpec,
+    /// Counts the drives that have been attached or found unusable.
+    tried: watch::Sender<usize>,
+    /// Whether this drive is included in `tried`.
+    counted: AtomicBool,
+    /// The latest attachment.
+    attachment: Mutex<Option<(Weak<Engine>, Generation)>>,
+}
+
+impl DriveWorker {
+    pub(super) fn new(spec: DriveSpec, tried: watch::Sender<usize>) -> Self {
+        Self {
+            spec,
+            tried,
+            counted: AtomicBool::new(false),
+            attachment: Mutex::default(),
+        }
+    }
+
+    /// Attaches the drive, or resumes the attachment that a panicked run left in service: its
+    /// engine still locks the drive, so opening it again would fail.
+    async fn attach(&self, context: &Context) -> Result<(Arc<Engine>, Generation), AttachError> {
+        let previous = self.attachment.lock().clone();
+        if let Some((known, generation)) = previous
+            && let Some(engine) = context.node.engine_of(self.spec.id)
+            && known.as_ptr() == Arc::as_ptr(&engine)
+        {
+            return Ok((engine, generation));
+        }
+        let (engine, generation) = attach(context, &self.spec).await?;
+        *self.attachment.lock() = Some((Arc::downgrade(&engine), generation));
+        Ok((engine, generation))
+    }
+
+    fn mark_tried(&self) {
+        if !self.counted.swap(true, Ordering::Relaxed) {
+            self.tried.send_modify(|tried| *tried += 1);
+        }
+    }
+}
+
 /// Keeps one drive served. `tried` counts the drives that were served or found not to work.
-pub(super) async fn keep(context: Arc<Context>, spec: DriveSpec, tried: Arc<watch::Sender<usize>>) {
-    let (mut counted, mut backoff) = (false, Backoff { times: 1 });
+pub(super) async fn keep(context: Arc<Context>, worker: Arc<DriveWorker>) {
+    let (spec, mut backoff) = (&worker.spec, Backoff { times: 1 });
     let mut told = None;
     loop {
         let attached = tokio::select! {
             () = context.stop.cancelled() => return,
-            attached = attach(&context, &spec) => attached,
+            attached = worker.attach(&context) => attached,
         };
         let settings = &context.node.host().settings;
         let pause = match attached {
@@ -71,8 +116,8 @@ pub(super) async fn keep(context: Arc<Context>, spec: DriveSpec, tried: Arc<watc
                 let began = context.now();
                 told = None;
                 context.set_condition(spec.id, condition(&engine));
-                count(&tried, &mut counted);
-                let end = follow(&context, &engine, generation).await;
+                worker.mark_tried();
+                let end = serve(&context, &engine, generation).await;
                 let served = context.now().saturating_sub(began);
                 let pause = match end {
                     End::Stopped => return,
@@ -100,8 +145,8 @@ pub(super) async fn keep(context: Arc<Context>, spec: DriveSpec, tried: Arc<watc
             Err(error) => match error.state() {
                 None => METADATA_PAUSE,
                 Some(state) => {
-                    refused(&context, &spec, (state, &error), &mut told);
-                    count(&tried, &mut counted);
+                    refused(&context, spec, (state, &error), &mut told);
+                    worker.mark_tried();
                     match state {
                         // Looking costs little, and somebody may have plugged it in.
                         DriveState::Gone | DriveState::Foreign => settings.rescan_interval,
@@ -165,11 +210,15 @@ async fn let_go(context: &Context, engine: Arc<Engine>) -> bool {
     true
 }
 
-fn count(tried: &watch::Sender<usize>, counted: &mut bool) {
-    if !*counted {
-        *counted = true;
-        tried.send_modify(|tried| *tried += 1);
+/// Runs the per-drive workers and monitors the drive until it leaves service.
+async fn serve(context: &Arc<Context>, engine: &Arc<Engine>, generation: Generation) -> End {
+    let workers = workers::start_for_engine(context, engine);
+    let end = follow(context, engine, generation).await;
+    // In the other cases the agent keeps running, and dropping the group aborts the workers.
+    if matches!(end, End::Stopped) {
+        workers.shutdown().await;
     }
+    end
 }
 
 /// How a drive is when it is served first.

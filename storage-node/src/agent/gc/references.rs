@@ -3,20 +3,12 @@
 
 use std::sync::{Arc, Weak};
 
-use crate::agent::Context;
-use crate::agent::maintenance::each_drive;
-use crate::agent::moves;
+use crate::agent::{Context, moves};
 use crate::engine::{Engine, ShardKey};
-
-/// Checks the shards of all drives, for ever, until the agent stops.
-pub(crate) async fn check(context: Arc<Context>) {
-    let work = |engine| check_drive(Arc::clone(&context), engine);
-    each_drive(&context, work).await;
-}
 
 /// One shard after another, evenly over the period; from any on, so that a node that is restarted
 /// often gets to all of them, too.
-async fn check_drive(context: Arc<Context>, engine: Weak<Engine>) {
+pub(crate) async fn check(context: Arc<Context>, engine: Weak<Engine>) {
     let env = &context.node.host().env;
     let period = context.node.host().settings.reference_period;
     let mut after: Option<ShardKey> = None;

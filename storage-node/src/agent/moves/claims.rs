@@ -59,6 +59,11 @@ impl Claims {
         }
     }
 
+    /// The shards that are marked as left behind by a move.
+    pub(in crate::agent) fn left_behind(&self) -> BTreeSet<(DriveId, ShardKey)> {
+        self.held().left.clone()
+    }
+
     /// Whether a shard's member is known to be another drive's.
     pub(in crate::agent) fn is_others(&self, drive: DriveId, key: ShardKey) -> bool {
         let (held, shard) = (self.held(), (drive, key));

@@ -3,6 +3,7 @@
 use enfilade_cluster::api::heartbeat::Heartbeat;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
+use tokio::task::JoinSet;
 
 use super::*;
 use crate::client::in_process::LocalNodes;
