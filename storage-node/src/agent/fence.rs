@@ -67,17 +67,17 @@ async fn fence(context: &Context, key: ShardKey, volume: &Volume, engine: &Arc<E
 }
 
 /// When each sealed shard is looked at again, by the clock.
-type Later = BTreeMap<(DriveId, ShardKey), Duration>;
+type RecheckTimes = BTreeMap<(DriveId, ShardKey), Duration>;
 
 /// Since when each shard is known to be another drive's.
-type Left = BTreeMap<(DriveId, ShardKey), Duration>;
+type DepartureTimes = BTreeMap<(DriveId, ShardKey), Duration>;
 
 /// Brings shards of volumes that were sealed or retired while this node was away up to date.
 pub(super) async fn reconcile(context: Arc<Context>) {
     // After a panic, adopt the marks of the previous run so that they are eventually cleared.
     let marked = context.claims.left_behind().into_iter();
-    let mut left: Left = marked.map(|shard| (shard, context.now())).collect();
-    let mut later = Later::new();
+    let mut left: DepartureTimes = marked.map(|shard| (shard, context.now())).collect();
+    let mut later = RecheckTimes::new();
     while context
         .pause(context.node.host().settings.garbage_interval)
         .await
@@ -88,7 +88,7 @@ pub(super) async fn reconcile(context: Arc<Context>) {
     }
 }
 
-async fn reconcile_once(context: &Context, later: &mut Later, left: &mut Left) {
+async fn reconcile_once(context: &Context, later: &mut RecheckTimes, left: &mut DepartureTimes) {
     let view = context.view();
     if context.is_recovering() {
         return;

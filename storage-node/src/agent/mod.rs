@@ -16,8 +16,8 @@ mod workers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use enfilade_cluster::api::MetadataClient;
@@ -25,6 +25,7 @@ use enfilade_cluster::api::heartbeat::ScrubBeat;
 use enfilade_cluster::api::root::RootView;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{DriveId, DriveState, Generation, RequestId, Volume, VolumeId};
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -36,7 +37,7 @@ use crate::drive::superblock::Superblock;
 use crate::engine::{Engine, ShardKey};
 use crate::server::StorageNode;
 
-use self::gc::read_watermark::Spare;
+use self::gc::read_watermark::ReadWatermark;
 use self::workers::WorkerGroup;
 
 pub use self::drives::discovery::Shelf;
@@ -51,10 +52,10 @@ const SHUTDOWN_WAIT: Duration = Duration::from_secs(5);
 const SHUTDOWN_PAUSE: Duration = Duration::from_millis(5);
 
 /// A drive that was opened, with its superblock.
-type Opened = Result<(Arc<dyn Drive>, Superblock), OpenError>;
+type OpenResult = Result<(Arc<dyn Drive>, Superblock), OpenError>;
 
 /// What opens a drive where it is expected, or in another folder; or anything else in tests.
-type OpenDrive = Arc<dyn Fn(Option<&Path>) -> Opened + Send + Sync + 'static>;
+type OpenDrive = Arc<dyn Fn(Option<&Path>) -> OpenResult + Send + Sync + 'static>;
 
 /// A drive that a node is to serve.
 #[derive(Clone)]
@@ -146,8 +147,8 @@ struct Context {
     /// How far the scrub of drives that are served is.
     scrubs: Mutex<BTreeMap<DriveId, ScrubBeat>>,
     /// What decoding samples has shown.
-    sampled: verify::history::Sampled,
-    spare: Mutex<Option<Spare>>,
+    sampled: verify::history::SampleHistory,
+    spare: Mutex<Option<ReadWatermark>>,
     /// Whether this node is about to stop.
     leaves: AtomicBool,
     /// Why the other nodes cannot use this one, while they cannot reach its data port.
@@ -188,7 +189,7 @@ impl Agent {
             places: Mutex::default(),
             twins: Mutex::default(),
             scrubs: Mutex::default(),
-            sampled: verify::history::Sampled::default(),
+            sampled: verify::history::SampleHistory::default(),
             spare: Mutex::default(),
             leaves: AtomicBool::new(false),
             isolation: Mutex::default(),
@@ -256,17 +257,11 @@ impl Agent {
 
 impl Context {
     fn conditions(&self) -> BTreeMap<DriveId, Condition> {
-        self.conditions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.conditions.lock().clone()
     }
 
     fn set_condition(&self, drive: DriveId, condition: Condition) {
-        self.conditions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(drive, condition);
+        self.conditions.lock().insert(drive, condition);
     }
 
     /// Keeps what is known of a drive's room when it is not served any more.
@@ -285,46 +280,36 @@ impl Context {
     }
 
     fn forget_condition(&self, drive: DriveId) {
-        let conditions = self.conditions.lock();
-        conditions
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(&drive);
+        self.conditions.lock().remove(&drive);
         self.hide(drive);
     }
 
     /// Notes where a drive was found.
     fn found(&self, drive: DriveId, folder: PathBuf) {
-        let places = self.places.lock();
-        places
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(drive, folder);
+        self.places.lock().insert(drive, folder);
     }
 
     /// Where a drive was found last.
     fn place(&self, drive: DriveId) -> Option<PathBuf> {
-        let places = self.places.lock();
-        let places = places.unwrap_or_else(PoisonError::into_inner);
-        places.get(&drive).cloned()
+        self.places.lock().get(&drive).cloned()
     }
 
     /// Drives that were found in more than one folder, and in which.
     fn twins(&self) -> BTreeMap<DriveId, String> {
-        let twins = self.twins.lock();
-        twins.unwrap_or_else(PoisonError::into_inner).clone()
+        self.twins.lock().clone()
     }
 
     fn set_twins(&self, twins: BTreeMap<DriveId, String>) {
-        *self.twins.lock().unwrap_or_else(PoisonError::into_inner) = twins;
+        *self.twins.lock() = twins;
     }
 
     /// How far the scrub of drives that are served is.
     fn scrubs(&self) -> BTreeMap<DriveId, ScrubBeat> {
-        let scrubs = self.scrubs.lock();
-        scrubs.unwrap_or_else(PoisonError::into_inner).clone()
+        self.scrubs.lock().clone()
     }
 
     fn set_scrubs(&self, scrubs: BTreeMap<DriveId, ScrubBeat>) {
-        *self.scrubs.lock().unwrap_or_else(PoisonError::into_inner) = scrubs;
+        *self.scrubs.lock() = scrubs;
     }
 
     /// Who attached a drive after it was attached here, if anybody did: it is theirs now.

@@ -22,7 +22,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 pub(super) use self::claims::{Claims, drop_left, drop_retired};
 use super::Context;
-use super::repair::{Left, Listed, Patient, WAITING_MAX, catch_panic};
+use super::repair::{LedgerCache, RepairError, ShardRepair, WAITING_MAX, catch_panic};
 use crate::api::Cause;
 use crate::engine::{Engine, Paced, ShardKey};
 use crate::rebuild::{Original, Rebuild, Sources, Target, window};
@@ -37,10 +37,10 @@ const AGAIN_MAX: Duration = Duration::from_secs(60);
 const TRIES: u32 = 6;
 
 /// Intents that wait: until when, and how often they were tried in vain.
-type Later = BTreeMap<IntentId, (Duration, u32)>;
+type RetrySchedule = BTreeMap<IntentId, (Duration, u32)>;
 
 /// An intent that is being carried out.
-struct Running {
+struct MoveTask {
     task: AbortHandle,
     reason: Reason,
     /// Whether its shard is still being made. After the flip it may wait for ten minutes, until
@@ -52,9 +52,9 @@ struct Running {
 pub(super) async fn carry_out(context: Arc<Context>) {
     let rebuild = Arc::new(Rebuild::new(context.node.host().clone()));
     let mut views = context.view.subscribe();
-    let mut running: BTreeMap<IntentId, Running> = BTreeMap::new();
-    let mut work: JoinSet<(IntentId, Result<(), Left>)> = JoinSet::new();
-    let mut later = Later::new();
+    let mut running: BTreeMap<IntentId, MoveTask> = BTreeMap::new();
+    let mut work: JoinSet<(IntentId, Result<(), RepairError>)> = JoinSet::new();
+    let mut later = RetrySchedule::new();
     loop {
         let settings = &context.node.host().settings;
         tokio::select! {
@@ -98,7 +98,7 @@ pub(super) async fn carry_out(context: Arc<Context>) {
                 (id, outcome)
             };
             let task = work.spawn(task);
-            let one = Running {
+            let one = MoveTask {
                 task,
                 reason,
                 makes,
@@ -111,10 +111,10 @@ pub(super) async fn carry_out(context: Arc<Context>) {
 
 /// Whether one more may be begun. Repairs do not wait for other moves, and what only waits for its
 /// blobs to be looked up takes no place.
-fn has_room(running: &BTreeMap<IntentId, Running>, intent: &Intent, settings: &Settings) -> bool {
+fn has_room(running: &BTreeMap<IntentId, MoveTask>, intent: &Intent, settings: &Settings) -> bool {
     let repairs = |reason: Reason| reason == Reason::Repair;
     let same =
-        |one: &&Running| one.makes.load(Relaxed) && repairs(one.reason) == repairs(intent.reason);
+        |one: &&MoveTask| one.makes.load(Relaxed) && repairs(one.reason) == repairs(intent.reason);
     let count = running.values().filter(same).count();
     intent.stage == Stage::Check || count < settings.moves_at_once as usize
 }
@@ -136,7 +136,12 @@ fn ours(context: &Context) -> Vec<(Intent, Arc<Engine>)> {
     ours
 }
 
-fn note(context: &Context, later: &mut Later, id: IntentId, outcome: Result<(), Left>) {
+fn note(
+    context: &Context,
+    later: &mut RetrySchedule,
+    id: IntentId,
+    outcome: Result<(), RepairError>,
+) {
     match outcome {
         Ok(()) => {
             later.remove(&id);
@@ -159,7 +164,7 @@ async fn act(
     intent: &Intent,
     engine: Arc<Engine>,
     makes: &AtomicBool,
-) -> Result<(), Left> {
+) -> Result<(), RepairError> {
     let key = ShardKey {
         volume: intent.volume,
         member: intent.member,
@@ -169,7 +174,7 @@ async fn act(
     };
     if intent.stage == Stage::Make {
         let claim = context.claims.claim(engine.id(), key, true);
-        let _claim = claim.ok_or(Left::Claimed)?;
+        let _claim = claim.ok_or(RepairError::Claimed)?;
         if !may_move(&volume) || volume.members.get(usize::from(key.member)) != Some(&intent.from) {
             // Root is ahead of the view that named the intent.
             return Ok(());
@@ -193,7 +198,7 @@ async fn make(
     intent: &Intent,
     engine: &Arc<Engine>,
     mut volume: Volume,
-) -> Result<Option<Volume>, Left> {
+) -> Result<Option<Volume>, RepairError> {
     let member = intent.member;
     let key = ShardKey {
         volume: intent.volume,
@@ -250,20 +255,25 @@ async fn make(
                 volume = now;
             }
             Err(RootRefusal::IntentEnded(_)) => return Ok(None),
-            Err(refusal) => return Err(Left::Refused(refusal)),
+            Err(refusal) => return Err(RepairError::Refused(refusal)),
         }
     }
 }
 
 /// The shard that an intent is to make, on its new drive.
-fn patient(context: &Context, intent: &Intent, engine: &Arc<Engine>, volume: &Volume) -> Patient {
+fn patient(
+    context: &Context,
+    intent: &Intent,
+    engine: &Arc<Engine>,
+    volume: &Volume,
+) -> ShardRepair {
     let (volume, member) = (volume.clone(), intent.member);
     let cause = cause(intent.reason);
     let key = ShardKey {
         volume: volume.id,
         member,
     };
-    Patient {
+    ShardRepair {
         target: Target {
             engine: Arc::clone(engine),
             key,
@@ -280,7 +290,7 @@ fn patient(context: &Context, intent: &Intent, engine: &Arc<Engine>, volume: &Vo
             cause,
         ),
         volume,
-        listed: Listed::default(),
+        listed: LedgerCache::default(),
     }
 }
 
@@ -296,7 +306,7 @@ pub(super) async fn refer(
     context: &Context,
     engine: &Arc<Engine>,
     key: ShardKey,
-) -> Result<(), Left> {
+) -> Result<(), RepairError> {
     match volume(context, key).await? {
         Some(volume) => check::look_through(context, engine, key, &volume).await,
         None => Ok(()),
@@ -304,15 +314,15 @@ pub(super) async fn refer(
 }
 
 /// A volume as root has it now; none when it is retired.
-async fn volume(context: &Context, key: ShardKey) -> Result<Option<Volume>, Left> {
+async fn volume(context: &Context, key: ShardKey) -> Result<Option<Volume>, RepairError> {
     let volumes = context.metadata.volumes(&[key.volume]).await?;
     let volume = volumes.into_iter().find(|volume| volume.id == key.volume);
     Ok(volume.filter(|volume| volume.state != VolumeState::Retired))
 }
 
-async fn tell(context: &Context, command: RootCommand) -> Result<(), Left> {
+async fn tell(context: &Context, command: RootCommand) -> Result<(), RepairError> {
     let told = context.metadata.root(context.request(), command).await?;
-    told.map(|_| ()).map_err(Left::Refused)
+    told.map(|_| ()).map_err(RepairError::Refused)
 }
 
 const fn cause(reason: Reason) -> Cause {
@@ -351,7 +361,7 @@ mod tests {
             suspects: Vec::new(),
         };
         let makes = Arc::new(AtomicBool::new(true));
-        let one = Running {
+        let one = MoveTask {
             task: tokio::spawn(async {}).abort_handle(),
             reason: Reason::Repair,
             makes: Arc::clone(&makes),

@@ -6,7 +6,7 @@
 //! and never by one peer, so a badly connected process cannot evict another.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use enfilade_cluster::api::roles::{Role, RoleReport};
 use enfilade_placement::{Enclosure, EnclosureId, Topology};
@@ -130,14 +130,11 @@ async fn live(context: &Context, peers: &BTreeSet<EnclosureId>) -> Option<BTreeS
 impl Context {
     /// Why this node is isolated, if it is.
     pub(super) fn isolation(&self) -> Option<String> {
-        let isolation = self.isolation.lock();
-        isolation.unwrap_or_else(PoisonError::into_inner).clone()
+        self.isolation.lock().clone()
     }
 
     fn replace_isolation(&self, reason: Option<String>) -> Option<String> {
-        let isolation = self.isolation.lock();
-        let mut isolation = isolation.unwrap_or_else(PoisonError::into_inner);
-        std::mem::replace(&mut *isolation, reason)
+        std::mem::replace(&mut *self.isolation.lock(), reason)
     }
 
     fn isolate(&self, blocked: &BTreeSet<EnclosureId>) {

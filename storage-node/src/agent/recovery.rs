@@ -19,7 +19,7 @@ const BLOBS: usize = 512;
 
 /// Why a drive's shards are not told now.
 #[derive(Debug, thiserror::Error)]
-enum Left {
+enum ReportError {
     #[error("the metadata service does not answer: {0}")]
     Metadata(#[from] MetadataError),
     #[error("the root group refuses: {0}")]
@@ -80,7 +80,7 @@ async fn tell_drive(
     context: &Context,
     engine: &Engine,
     generation: Generation,
-) -> Result<(), Left> {
+) -> Result<(), ReportError> {
     let drive = engine.id();
     let found = |shard: &ShardStats| FoundShard {
         volume: shard.key.volume,

@@ -23,11 +23,11 @@ use enfilade_placement::{BlobId, Volume, VolumeId, VolumeState};
 use futures::FutureExt;
 use futures::stream::{self, StreamExt};
 
-pub(super) use self::partial::{Here, WAITING_MAX};
-pub(super) use self::prove::Listed;
+pub(super) use self::partial::{LocalInventory, WAITING_MAX};
+pub(super) use self::prove::LedgerCache;
 use super::Context;
 use crate::api::error::ShardError;
-use crate::api::read::Knows;
+use crate::api::read::Completeness;
 use crate::api::{Cause, Owner};
 use crate::engine::{EngineError, ShardKey};
 use crate::rebuild::{BLOBS_AT_ONCE, Rebuild, RebuildError, Sources, Target, window};
@@ -44,7 +44,7 @@ const CLOSED_AT_ONCE: usize = 500;
 
 /// Why something is left in the ledger for now.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Left {
+pub(super) enum RepairError {
     #[error(transparent)]
     Rebuild(#[from] RebuildError),
     #[error(transparent)]
@@ -58,7 +58,7 @@ pub(super) enum Left {
     #[error("no member has anything of blob {0}, and nobody said that it is dead")]
     Nowhere(BlobId),
     #[error("too few other members answer to know what is missing; they know: {0:?}")]
-    TooFewAnswer(BTreeMap<usize, Knows>),
+    TooFewAnswer(BTreeMap<usize, Completeness>),
     #[error("too many blobs of the shard are not referenced yet to enter each")]
     MuchWaits,
     #[error("root refuses: {0}")]
@@ -83,27 +83,27 @@ pub(super) enum Left {
 /// and does not hold up other shards. Claims and memory leases are guards, which unwinding
 /// releases; the panic hook logs the cause.
 pub(super) fn catch_panic(
-    attempt: impl Future<Output = Result<(), Left>>,
-) -> impl Future<Output = Result<(), Left>> {
+    attempt: impl Future<Output = Result<(), RepairError>>,
+) -> impl Future<Output = Result<(), RepairError>> {
     let caught = AssertUnwindSafe(attempt).catch_unwind();
-    caught.map(|outcome| outcome.unwrap_or(Err(Left::Panicked)))
+    caught.map(|outcome| outcome.unwrap_or(Err(RepairError::Panicked)))
 }
 
 /// When each shard is tried again, and how long that was put off.
-type Later = BTreeMap<ShardKey, (Duration, Duration)>;
+type RetrySchedule = BTreeMap<ShardKey, (Duration, Duration)>;
 
 /// A shard under repair.
-pub(super) struct Patient {
+pub(super) struct ShardRepair {
     pub(super) target: Target,
     pub(super) sources: Sources,
     pub(super) volume: Volume,
-    pub(super) listed: Listed,
+    pub(super) listed: LedgerCache,
 }
 
 /// Repairs until the agent stops.
 pub(super) async fn repair(context: Arc<Context>) {
     let rebuild = Rebuild::new(context.node.host().clone());
-    let mut later = Later::new();
+    let mut later = RetrySchedule::new();
     while context
         .pause(context.node.host().settings.repair_interval)
         .await
@@ -117,7 +117,7 @@ pub(super) async fn repair(context: Arc<Context>) {
     }
 }
 
-async fn repair_once(context: &Context, rebuild: &Rebuild, later: &mut Later) {
+async fn repair_once(context: &Context, rebuild: &Rebuild, later: &mut RetrySchedule) {
     if context.view().ledger_rows == 0 || context.is_recovering() {
         later.clear();
         return;
@@ -146,7 +146,7 @@ async fn repair_once(context: &Context, rebuild: &Rebuild, later: &mut Later) {
 async fn repair_rows(
     context: &Context,
     rebuild: &Rebuild,
-    later: &mut Later,
+    later: &mut RetrySchedule,
     rows: Vec<LedgerRow>,
 ) {
     let now = context.node.host().env.clock.now();
@@ -211,14 +211,14 @@ fn patient(
     context: &Context,
     key: ShardKey,
     volumes: &BTreeMap<VolumeId, Volume>,
-) -> Option<Patient> {
+) -> Option<ShardRepair> {
     let volume = volumes
         .get(&key.volume)
         .filter(|volume| volume.state != VolumeState::Retired)?;
     let drive = volume.members.get(usize::from(key.member)).copied()??;
     let engine = context.engine(drive)?;
     let (view, nodes) = (context.view(), context.nodes.as_ref());
-    Some(Patient {
+    Some(ShardRepair {
         target: Target {
             engine,
             key,
@@ -229,11 +229,11 @@ fn patient(
         },
         sources: Sources::of(&view, nodes, volume, key.member, Cause::Repair),
         volume: volume.clone(),
-        listed: Listed::default(),
+        listed: LedgerCache::default(),
     })
 }
 
-impl Patient {
+impl ShardRepair {
     /// Repairs what the ledger lists of the shard. What could be repaired is closed, also when
     /// something is left.
     async fn repair(
@@ -241,7 +241,7 @@ impl Patient {
         context: &Context,
         rebuild: &Rebuild,
         ranges: Vec<LedgerRange>,
-    ) -> Result<(), Left> {
+    ) -> Result<(), RepairError> {
         if self.volume.state == VolumeState::Sealed {
             // As the others are that it is compared with (PROTOCOLS 12).
             let Target {
@@ -288,7 +288,7 @@ impl Patient {
 }
 
 /// Takes rows out of the ledger.
-async fn close(context: &Context, rows: Vec<LedgerRow>) -> Result<(), Left> {
+async fn close(context: &Context, rows: Vec<LedgerRow>) -> Result<(), RepairError> {
     if rows.is_empty() {
         return Ok(());
     }
@@ -301,9 +301,9 @@ async fn close(context: &Context, rows: Vec<LedgerRow>) -> Result<(), Left> {
 
 /// Commits a change of the ledger that takes something out. What was found meanwhile may be in
 /// it: all that is known here is reported again.
-pub(super) async fn tell(context: &Context, command: RootCommand) -> Result<(), Left> {
+pub(super) async fn tell(context: &Context, command: RootCommand) -> Result<(), RepairError> {
     let told = context.metadata.root(context.request(), command).await;
     context.ledger.changed();
-    told?.map_err(Left::Refused)?;
+    told?.map_err(RepairError::Refused)?;
     Ok(())
 }

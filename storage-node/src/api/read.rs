@@ -81,12 +81,13 @@ pub struct InventoryPage {
     /// Whether there are more.
     pub more: bool,
     /// What it means when the shard does not name a blob.
-    pub knows: Knows,
+    pub knows: Completeness,
 }
 
 /// How much a shard knows of what it was given (PROTOCOLS 22), from least to most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
-pub enum Knows {
+#[serde(rename = "Knows")]
+pub enum Completeness {
     /// A place of its log is damaged, or the log took a lost one's place: that it does not name a
     /// blob says nothing.
     #[default]
@@ -99,6 +100,9 @@ pub enum Knows {
     /// All: what it does not name, it was never given or has dropped.
     All,
 }
+
+/// The former name of [`Completeness`].
+pub use self::Completeness as Knows;
 
 impl InventoryBlob {
     /// Its fragments: stripe and bytes of each.

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use enfilade_placement::EnclosureId;
+use parking_lot::RwLock;
 
 use crate::api::append::{AppendAck, AppendRequest};
 use crate::api::error::ShardError;
@@ -78,27 +79,17 @@ impl LocalNodes {
 
     /// Adds any client.
     pub fn insert_client(&self, enclosure: EnclosureId, client: Arc<dyn ShardClient>) {
-        self.nodes
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(enclosure, client);
+        self.nodes.write().insert(enclosure, client);
     }
 
     /// Takes a node away.
     pub fn remove(&self, enclosure: EnclosureId) {
-        self.nodes
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(&enclosure);
+        self.nodes.write().remove(&enclosure);
     }
 }
 
 impl Nodes for LocalNodes {
     fn node(&self, enclosure: EnclosureId) -> Option<Arc<dyn ShardClient>> {
-        self.nodes
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(&enclosure)
-            .cloned()
+        self.nodes.read().get(&enclosure).cloned()
     }
 }

@@ -4,7 +4,7 @@
 //! volume, epoch and member that an address names, and hold any number of shards.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -14,6 +14,7 @@ use enfilade_placement::{
     EnclosureState, Epoch, Generation, Incarnation, Profile, Topology, Volume, VolumeId,
     VolumeState,
 };
+use parking_lot::{Mutex, MutexGuard};
 
 use super::in_process::InProcess;
 use crate::api::append::{AppendAck, AppendRequest};
@@ -71,7 +72,7 @@ impl MemoryNode {
     }
 
     fn switches(&self) -> MutexGuard<'_, Switches> {
-        self.switches.lock().unwrap_or_else(PoisonError::into_inner)
+        self.switches.lock()
     }
 
     /// Answers nothing any more.

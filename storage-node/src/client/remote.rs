@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -18,6 +18,7 @@ use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Semaphore, watch};
 
@@ -191,7 +192,7 @@ impl RemoteNode {
             .map_err(|error| self.unreachable(&error))
     }
 
-    async fn read_once(&self, request: &ReadRequest) -> Result<Vec<Arrived>, ShardError> {
+    async fn read_once(&self, request: &ReadRequest) -> Result<Vec<ReceivedRange>, ShardError> {
         let mut reply = self.send(READ, Chunks::new([head(request)])).await?;
         let broken = |error: BodyError| self.unreachable(&error);
         let heads: Vec<RangeHead> = reply.head(HEAD_MAX).await.map_err(broken)?;
@@ -201,7 +202,7 @@ impl RemoteNode {
         let mut arrived = Vec::with_capacity(heads.len());
         for (head, range) in heads.into_iter().zip(&request.ranges) {
             arrived.push(match head {
-                Err(fault) => Arrived::Fault(fault),
+                Err(fault) => ReceivedRange::Fault(fault),
                 Ok(head) => {
                     // The blocks that hold the range have less than two blocks more than it.
                     if u64::from(head.len) > u64::from(range.len) + 2 * 4096 {
@@ -214,8 +215,8 @@ impl RemoteNode {
                         checksums: head.checksums,
                     };
                     match verified(request, range, blocks) {
-                        Some(bytes) => Arrived::Bytes(bytes),
-                        None => Arrived::Mismatch,
+                        Some(bytes) => ReceivedRange::Bytes(bytes),
+                        None => ReceivedRange::Mismatch,
                     }
                 }
             });
@@ -226,7 +227,7 @@ impl RemoteNode {
     async fn read_verified(&self, request: ReadRequest) -> Result<Vec<FragmentRead>, ShardError> {
         let mut arrived = self.read_once(&request).await?;
         let mismatched: Vec<usize> = (0..arrived.len())
-            .filter(|i| matches!(arrived[*i], Arrived::Mismatch))
+            .filter(|i| matches!(arrived[*i], ReceivedRange::Mismatch))
             .collect();
         if !mismatched.is_empty() {
             // Asks the node to verify again: it reads the drive anew (PROTOCOLS 22).
@@ -238,9 +239,9 @@ impl RemoteNode {
             }
         }
         let tell = |arrived| match arrived {
-            Arrived::Bytes(bytes) => Ok(bytes),
-            Arrived::Fault(fault) => Err(fault),
-            Arrived::Mismatch => Err(FragmentFault::Drive(
+            ReceivedRange::Bytes(bytes) => Ok(bytes),
+            ReceivedRange::Fault(fault) => Err(fault),
+            ReceivedRange::Mismatch => Err(FragmentFault::Drive(
                 "checksum mismatch after the wire".to_owned(),
             )),
         };
@@ -249,7 +250,7 @@ impl RemoteNode {
 }
 
 /// What came of a range, before it is told.
-enum Arrived {
+enum ReceivedRange {
     Bytes(Bytes),
     Fault(FragmentFault),
     /// Not what the checksums say.
@@ -332,7 +333,7 @@ impl Nodes for RemoteNodes {
         if address.is_empty() {
             return None;
         }
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.clients.lock();
         let (known, client) = clients
             .entry(enclosure)
             .or_insert_with(|| (address.clone(), Arc::new(self.transport.node(&address))));

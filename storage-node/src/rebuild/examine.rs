@@ -15,7 +15,7 @@ use crc_fast::{CrcAlgorithm, checksum_combine};
 use enfilade_cluster::api::record::{Blob, Extent};
 use enfilade_placement::VolumeId;
 
-use super::stripe::{Made, sets};
+use super::stripe::{DecodedStripe, sets};
 use super::{Rebuild, RebuildError, Sources};
 use crate::api::shape::Shape;
 use crate::engine::{Engine, EngineError, Throttle};
@@ -28,7 +28,7 @@ const SETS_MAX: usize = 400;
 
 /// A fragment with right checksums and wrong bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Wrong {
+pub(crate) struct CorruptFragment {
     pub(crate) volume: VolumeId,
     pub(crate) member: u8,
     pub(crate) stripe: u32,
@@ -40,7 +40,7 @@ pub(crate) enum Finding {
     /// What was written, in every fragment that can be read.
     Right,
     /// What was written can be told, and these fragments are not of it.
-    Wrong(Vec<Wrong>),
+    Wrong(Vec<CorruptFragment>),
     /// It is not what was written, and nobody can tell which fragments are wrong.
     Unclear,
 }
@@ -55,18 +55,18 @@ pub(crate) struct Examination<'a> {
     pub(crate) engine: &'a Engine,
     pub(crate) pace: Throttle,
     /// Fragments without which nothing is found; none: all that can be read are taken.
-    pub(crate) about: Option<About>,
+    pub(crate) about: Option<SuspectFragments>,
 }
 
 /// The fragments that an examination is about.
-pub(crate) struct About {
+pub(crate) struct SuspectFragments {
     pub(crate) volume: VolumeId,
     pub(crate) member: usize,
     /// Runs of stripes: first and last.
     pub(crate) runs: Vec<(u32, u32)>,
 }
 
-impl About {
+impl SuspectFragments {
     fn names(&self, volume: VolumeId, stripe: u32) -> bool {
         let mut runs = self.runs.iter();
         volume == self.volume && runs.any(|run| (run.0..=run.1).contains(&stripe))
@@ -89,7 +89,7 @@ struct Tally {
     /// The CRC-64 of the bytes by each set; none: too few others were there.
     crcs: Vec<Option<u64>>,
     /// What does not fit to what the first set leaves.
-    wrong: Vec<Wrong>,
+    wrong: Vec<CorruptFragment>,
 }
 
 impl Examination<'_> {
@@ -248,7 +248,8 @@ fn steps(shape: Shape, stripes: &[(u32, u32)]) -> usize {
 impl Tally {
     /// Takes in the next stripe.
     fn take(&mut self, codec: &Codec, stripe: &Stripe) -> Result<(), ErasureError> {
-        let make = |set: &BTreeSet<usize>| Made::without(codec, self.shape, &stripe.there, set);
+        let make =
+            |set: &BTreeSet<usize>| DecodedStripe::without(codec, self.shape, &stripe.there, set);
         let plain = make(&BTreeSet::new())?;
         // They fit to each other: whoever is left out, the bytes are the same.
         let same = plain.filter(|made| made.differ(&stripe.there).is_empty());
@@ -262,7 +263,7 @@ impl Tally {
                     if let Some(made) = made.as_ref().filter(|_| at == 0) {
                         let members = made.differ(&stripe.there).into_iter();
                         self.wrong.extend(members.filter_map(|member| {
-                            Some(Wrong {
+                            Some(CorruptFragment {
                                 volume: stripe.volume,
                                 member: u8::try_from(member).ok()?,
                                 stripe: stripe.number,

@@ -5,21 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use enfilade_cluster::api::record::Layout;
 use enfilade_placement::{BlobId, Profile};
 
-use crate::api::read::{InventoryBlob, Knows};
+use crate::api::read::{Completeness, InventoryBlob};
 use crate::api::shape::Shape;
 
 /// What members hold of some blobs.
-pub(crate) struct Heard {
+pub(crate) struct PeerInventory {
     pub(crate) blobs: Vec<InventoryBlob>,
     /// The last blob that this tells of all; none: there are no more.
     pub(crate) end: Option<BlobId>,
     /// The members that answered.
-    pub(crate) knows: BTreeMap<usize, Knows>,
+    pub(crate) knows: BTreeMap<usize, Completeness>,
 }
 
-impl Heard {
+impl PeerInventory {
     /// The members that know so much, or more.
-    pub(crate) fn at_least(&self, least: Knows) -> BTreeSet<usize> {
+    pub(crate) fn at_least(&self, least: Completeness) -> BTreeSet<usize> {
         let those = self.knows.iter().filter(|(_, knows)| **knows >= least);
         those.map(|(member, _)| *member).collect()
     }
@@ -30,14 +30,14 @@ impl Heard {
     /// does not stand in for others. It counts among k: then at most m members are not heard, and
     /// a blob that is missed was lost m+1 times.
     pub(crate) fn names_all(&self, profile: Profile, member: usize) -> bool {
-        know_all(profile, member, &self.at_least(Knows::All))
-            || self.at_least(Knows::Referenced).len() >= profile.k()
+        know_all(profile, member, &self.at_least(Completeness::All))
+            || self.at_least(Completeness::Referenced).len() >= profile.k()
     }
 
     /// No blobs, from members that know all and from others that know less.
     #[cfg(test)]
-    pub(crate) fn of(complete: &[usize], less: Knows, others: &[usize]) -> Self {
-        let complete = complete.iter().map(|member| (*member, Knows::All));
+    pub(crate) fn of(complete: &[usize], less: Completeness, others: &[usize]) -> Self {
+        let complete = complete.iter().map(|member| (*member, Completeness::All));
         let others = others.iter().map(|member| (*member, less));
         Self {
             blobs: Vec::new(),
@@ -91,13 +91,13 @@ mod tests {
     fn a_member_that_knows_what_is_referenced_counts_among_k_and_not_alone() {
         let profile = Profile::new(4, 2).unwrap();
         let names_all = |complete: &[usize], less, others: &[usize]| {
-            Heard::of(complete, less, others).names_all(profile, 5)
+            PeerInventory::of(complete, less, others).names_all(profile, 5)
         };
-        assert!(names_all(&[0, 1, 2], Knows::Referenced, &[3]));
-        assert!(names_all(&[0, 1, 3], Knows::Referenced, &[4]));
-        assert!(names_all(&[], Knows::Referenced, &[0, 1, 2, 3]));
-        assert!(!names_all(&[0, 1], Knows::Referenced, &[4]));
-        assert!(!names_all(&[0, 1, 2], Knows::InDoubt, &[3]));
-        assert!(!names_all(&[0, 1, 2], Knows::Part, &[3]));
+        assert!(names_all(&[0, 1, 2], Completeness::Referenced, &[3]));
+        assert!(names_all(&[0, 1, 3], Completeness::Referenced, &[4]));
+        assert!(names_all(&[], Completeness::Referenced, &[0, 1, 2, 3]));
+        assert!(!names_all(&[0, 1], Completeness::Referenced, &[4]));
+        assert!(!names_all(&[0, 1, 2], Completeness::InDoubt, &[3]));
+        assert!(!names_all(&[0, 1, 2], Completeness::Part, &[3]));
     }
 }

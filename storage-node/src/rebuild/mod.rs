@@ -12,12 +12,13 @@ mod stripe;
 
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_cluster::api::record::{Blob, Layout};
 use enfilade_placement::{BlobId, Epoch, Profile};
+use parking_lot::Mutex;
 
 use crate::api::append::{APPEND_BYTES_MAX, FragmentHeader};
 use crate::api::read::{FragmentFault, FragmentRange};
@@ -28,9 +29,9 @@ use crate::erasure::checksum::{FragmentSeed, fragment_checksums};
 use crate::erasure::{Codec, ErasureError};
 use crate::host::{Budget, Host, Lease};
 
-pub(crate) use self::examine::{About, Examination, Finding, Wrong};
-pub(crate) use self::heard::{Heard, know_all};
-pub(crate) use self::sources::{Holding, Known, Original, Sources};
+pub(crate) use self::examine::{CorruptFragment, Examination, Finding, SuspectFragments};
+pub(crate) use self::heard::{PeerInventory, know_all};
+pub(crate) use self::sources::{Holding, Original, OwnerLookup, Sources};
 
 /// Bytes of rebuilt fragments in one step, unless a single one is longer.
 const STEP_BYTES: u64 = 1024 * 1024;
@@ -102,7 +103,7 @@ pub(crate) fn window() -> Budget {
 }
 
 /// The turn of some fragments: while this lives they may be in memory and on their way.
-pub(crate) struct Turn {
+pub(crate) struct RebuildPermit {
     _window: Lease,
     _room: Option<Lease>,
     _memory: Lease,
@@ -124,7 +125,7 @@ pub(crate) struct Subject<'a> {
 
 /// What rebuilding has done, in fragments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Work {
+pub(crate) struct RebuildStats {
     /// Found whole.
     pub(crate) whole: u64,
     /// Made anew.
@@ -147,13 +148,13 @@ impl Rebuild {
 
     /// Waits until fragments may be made for a shard: for those before them, for other moves while
     /// clients are there, and for the memory that they need.
-    pub(crate) async fn turn(&self, target: &Target, bytes: u64, memory: u64) -> Turn {
+    pub(crate) async fn turn(&self, target: &Target, bytes: u64, memory: u64) -> RebuildPermit {
         let window = target.window.lease(bytes).await;
         let room = match target.pace {
             Some(Paced::Moves) => self.host.share.room(bytes).await,
             Some(Paced::Repair(_)) | None => None,
         };
-        Turn {
+        RebuildPermit {
             _window: window,
             _room: room,
             _memory: self.host.repairs.lease(memory).await,
@@ -161,7 +162,7 @@ impl Rebuild {
     }
 
     fn codec(&self, profile: Profile) -> Result<Codec, ErasureError> {
-        let mut codecs = self.codecs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut codecs = self.codecs.lock();
         let key = (profile.k(), profile.m());
         if let Some(codec) = codecs.get(&key) {
             return Ok(codec.clone());
@@ -182,11 +183,11 @@ impl Rebuild {
         sources: &Sources,
         subject: &Subject<'_>,
         stripes: RangeInclusive<u32>,
-    ) -> Result<Work, RebuildError> {
+    ) -> Result<RebuildStats, RebuildError> {
         let blob = subject.blob;
         let shape = Shape::of(blob).ok_or(RebuildError::NotStriped(blob.id))?;
         let (mut next, last) = (*stripes.start(), *stripes.end());
-        let mut work = Work::default();
+        let mut work = RebuildStats::default();
         while next <= last {
             let step = self.step(shape, blob, next, last);
             let after = next.saturating_add(u32::try_from(step.len()).unwrap_or(u32::MAX));
@@ -213,8 +214,8 @@ impl Rebuild {
         sources: &Sources,
         subject: (Shape, &Owner),
         stripes: &[(u32, u32)],
-    ) -> Result<Work, RebuildError> {
-        let mut work = Work::default();
+    ) -> Result<RebuildStats, RebuildError> {
+        let mut work = RebuildStats::default();
         let most = self.step_bytes(subject.0);
         let mut rest = stripes;
         while !rest.is_empty() {
@@ -263,10 +264,10 @@ impl Rebuild {
         sources: &Sources,
         (shape, owner): (Shape, &Owner),
         step: &[(u32, u32)],
-    ) -> Result<Work, RebuildError> {
+    ) -> Result<RebuildStats, RebuildError> {
         let blob = shape.blob;
         let absent = self.absent(target, blob, step).await?;
-        let mut work = Work {
+        let mut work = RebuildStats {
             whole: (step.len() - absent.len()) as u64,
             rebuilt: 0,
         };

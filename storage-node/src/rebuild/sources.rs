@@ -8,10 +8,11 @@ use enfilade_cluster::api::root::RootView;
 use enfilade_placement::{BlobId, DriveId, Volume};
 use futures::future::join_all;
 
-use super::{Heard, RebuildError};
+use super::{PeerInventory, RebuildError};
 use crate::api::error::ShardError;
 use crate::api::read::{
-    FragmentRange, FragmentRead, InventoryBlob, InventoryPage, InventoryRequest, Knows, ReadRequest,
+    Completeness, FragmentRange, FragmentRead, InventoryBlob, InventoryPage, InventoryRequest,
+    ReadRequest,
 };
 use crate::api::shape::Shape;
 use crate::api::{Cause, Nodes, Owner, ShardAddress, ShardClient};
@@ -48,7 +49,7 @@ pub(crate) struct Holding {
 
 /// Whom a blob was written for, as far as the other members can tell.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Known {
+pub(crate) enum OwnerLookup {
     /// One of them says.
     Owner(Owner),
     /// All of them answered, and none has the blob.
@@ -302,9 +303,9 @@ impl Sources {
     }
 
     /// Asks the members whom a blob was written for.
-    pub(crate) async fn owner(&self, blob: BlobId) -> Known {
+    pub(crate) async fn owner(&self, blob: BlobId) -> OwnerLookup {
         let Some(before) = blob.get().checked_sub(1) else {
-            return Known::Unsure;
+            return OwnerLookup::Unsure;
         };
         let after = Some(BlobId::new(before));
         let pages = self.members.iter().map(|source| page(source, after, 1));
@@ -317,14 +318,14 @@ impl Sources {
             for held in page.blobs.into_iter().filter(|held| held.blob == blob) {
                 seen = true;
                 if let Some(owner) = held.owner {
-                    return Known::Owner(owner);
+                    return OwnerLookup::Owner(owner);
                 }
             }
         }
         if unsure || seen {
-            Known::Unsure
+            OwnerLookup::Unsure
         } else {
-            Known::Nowhere
+            OwnerLookup::Nowhere
         }
     }
 
@@ -339,14 +340,14 @@ impl Sources {
             Some(Holding {
                 member: source.member,
                 held: page.blobs.into_iter().find(|held| held.blob == blob),
-                complete: page.knows == Knows::All,
+                complete: page.knows == Completeness::All,
             })
         });
         join_all(pages).await.into_iter().flatten().collect()
     }
 
     /// What the members hold of the next blobs after one.
-    pub(crate) async fn hear(&self, after: Option<BlobId>, limit: u32) -> Heard {
+    pub(crate) async fn hear(&self, after: Option<BlobId>, limit: u32) -> PeerInventory {
         let pages = self.members.iter().map(|source| page(source, after, limit));
         let pages = join_all(pages).await.into_iter();
         let members = self.members.iter().map(|source| source.member);
@@ -364,7 +365,7 @@ impl Sources {
             .min();
         let blobs = pages.into_iter().flat_map(|page| page.blobs);
         let told = blobs.filter(|held| end.is_none_or(|end| held.blob <= end));
-        Heard {
+        PeerInventory {
             blobs: told.collect(),
             end,
             knows,

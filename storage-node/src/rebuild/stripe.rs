@@ -10,9 +10,9 @@ use crate::api::shape::Shape;
 use crate::erasure::{Codec, ErasureError};
 
 /// All stored fragments of a stripe, by member, as some of them make them.
-pub(super) struct Made(Vec<(usize, Bytes)>);
+pub(super) struct DecodedStripe(Vec<(usize, Bytes)>);
 
-impl Made {
+impl DecodedStripe {
     /// Makes them of the first that are there and not left out, of exactly as many as the code
     /// needs; none when too few are left.
     ///
@@ -109,7 +109,7 @@ mod tests {
             .filter(|member| shape.stores(*member))
             .map(|member| (member, vec![member as u8 * 7 + 1; 256].into()))
             .collect();
-        let all = Made::without(&codec, shape, &known, &BTreeSet::new());
+        let all = DecodedStripe::without(&codec, shape, &known, &BTreeSet::new());
         (codec, shape, all.unwrap().unwrap().0)
     }
 
@@ -117,7 +117,7 @@ mod tests {
     fn the_fragment_that_differs_is_the_wrong_one_when_it_is_left_out() {
         for layout in [Layout::Full, Layout::Shortened] {
             let (codec, shape, whole) = stripe(layout);
-            let right = Made::without(&codec, shape, &whole, &BTreeSet::new());
+            let right = DecodedStripe::without(&codec, shape, &whole, &BTreeSet::new());
             let right = right.unwrap().unwrap();
             assert!(right.differ(&whole).is_empty());
             let crc = right.crc64(shape, 200);
@@ -126,11 +126,11 @@ mod tests {
                 let member = there[place].0;
                 there[place].1 = vec![9; 256].into();
                 let without = BTreeSet::from([member]);
-                let made = Made::without(&codec, shape, &there, &without);
+                let made = DecodedStripe::without(&codec, shape, &there, &without);
                 let made = made.unwrap().unwrap();
                 assert_eq!(made.differ(&there), [member], "{layout:?}");
                 assert_eq!(made.crc64(shape, 200), crc);
-                let all = Made::without(&codec, shape, &there, &BTreeSet::new());
+                let all = DecodedStripe::without(&codec, shape, &there, &BTreeSet::new());
                 assert!(!all.unwrap().unwrap().differ(&there).is_empty());
             }
         }
@@ -141,7 +141,7 @@ mod tests {
         let (codec, shape, whole) = stripe(Layout::Full);
         let made = |out: &[usize]| {
             let out = out.iter().copied().collect();
-            Made::without(&codec, shape, &whole, &out).unwrap()
+            DecodedStripe::without(&codec, shape, &whole, &out).unwrap()
         };
         assert!(made(&[0, 4]).is_some() && made(&[0, 1, 4]).is_none());
     }

@@ -102,7 +102,7 @@ struct Service {
 
 /// Serves one connection.
 async fn serve(connection: Connection, watcher: Watcher, service: Service) {
-    let (activity, sending) = (connection.activity(), Sending::default());
+    let (activity, sending) = (connection.activity(), ResponseTimer::default());
     let (clock, watched) = (Arc::clone(&service.node.host().env.clock), sending.clone());
     let handler = service_fn(move |request| {
         let (service, sending, call) = (service.clone(), sending.clone(), activity.begin());
@@ -130,9 +130,9 @@ async fn serve(connection: Connection, watcher: Watcher, service: Service) {
 /// Since when an answer is being sent on a connection, in milliseconds of the clock, plus 1; 0:
 /// none is.
 #[derive(Clone, Default)]
-struct Sending(Arc<AtomicU64>);
+struct ResponseTimer(Arc<AtomicU64>);
 
-impl Sending {
+impl ResponseTimer {
     fn begin(&self, now: Duration) -> SendingGuard {
         let now = u64::try_from(now.as_millis()).unwrap_or(u64::MAX - 1);
         self.0.store(now + 1, Ordering::Relaxed);

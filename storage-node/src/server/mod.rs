@@ -8,7 +8,7 @@ pub mod http;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,11 +17,12 @@ use enfilade_cluster::api::root::RootView;
 use enfilade_placement::{
     ClusterId, DriveId, EnclosureId, Epoch, Generation, Incarnation, Volume, VolumeId, VolumeState,
 };
+use parking_lot::{Mutex, RwLock};
 
 use self::volumes::Volumes;
 use crate::api::append::{AppendAck, AppendHeader, AppendRequest};
 use crate::api::error::ShardError;
-use crate::api::read::{FragmentFault, InventoryPage, InventoryRequest, Knows, ReadRequest};
+use crate::api::read::{Completeness, FragmentFault, InventoryPage, InventoryRequest, ReadRequest};
 use crate::api::{Cause, ShardAddress};
 use crate::engine::{Admission, Append, Blocks, Engine, EngineError, Paced, ShardKey};
 use crate::host::{Host, Lease};
@@ -46,7 +47,7 @@ pub struct Identity {
 pub struct StorageNode {
     host: Host,
     identity: Identity,
-    drives: RwLock<BTreeMap<DriveId, Served>>,
+    drives: RwLock<BTreeMap<DriveId, ServedDrive>>,
     volumes: Volumes,
     /// The nodes whose probes have arrived since [`Self::take_probes`].
     probed_by: Mutex<BTreeSet<EnclosureId>>,
@@ -54,13 +55,13 @@ pub struct StorageNode {
 
 /// A drive that is served.
 #[derive(Clone)]
-struct Served {
+struct ServedDrive {
     engine: Arc<Engine>,
     generation: Generation,
 }
 
 /// An append that passed all checks that need no bytes; room for them is leased.
-pub(crate) struct Admitted {
+pub(crate) struct AdmittedAppend {
     engine: Arc<Engine>,
     admission: Admission,
     header: AppendHeader,
@@ -91,20 +92,14 @@ impl StorageNode {
     /// Records a probe, unless it was meant for another node.
     pub(crate) fn note_probe(&self, probe: PortProbe) {
         if probe.to == self.identity.enclosure {
-            let mut probed_by = self
-                .probed_by
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut probed_by = self.probed_by.lock();
             probed_by.insert(probe.from);
         }
     }
 
     /// The nodes whose probes have arrived since the previous call.
     pub(crate) fn take_probes(&self) -> BTreeSet<EnclosureId> {
-        let mut probed_by = self
-            .probed_by
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut probed_by = self.probed_by.lock();
         std::mem::take(&mut *probed_by)
     }
 
@@ -120,19 +115,19 @@ impl StorageNode {
 
     /// Serves a drive from now on, under the generation that the root group gave (PROTOCOLS 26).
     pub fn serve(&self, engine: Arc<Engine>, generation: Generation) {
-        let mut drives = self.drives.write().unwrap_or_else(PoisonError::into_inner);
-        drives.insert(engine.id(), Served { engine, generation });
+        let mut drives = self.drives.write();
+        drives.insert(engine.id(), ServedDrive { engine, generation });
     }
 
     /// Serves a drive no longer.
     pub fn withdraw(&self, drive: DriveId) -> Option<Arc<Engine>> {
-        let mut drives = self.drives.write().unwrap_or_else(PoisonError::into_inner);
+        let mut drives = self.drives.write();
         drives.remove(&drive).map(|served| served.engine)
     }
 
     /// The drives that are served.
     pub fn engines(&self) -> Vec<Arc<Engine>> {
-        let drives = self.drives.read().unwrap_or_else(PoisonError::into_inner);
+        let drives = self.drives.read();
         drives
             .values()
             .map(|served| Arc::clone(&served.engine))
@@ -141,7 +136,7 @@ impl StorageNode {
 
     /// The engine of a drive that is served.
     pub(crate) fn engine_of(&self, drive: DriveId) -> Option<Arc<Engine>> {
-        let drives = self.drives.read().unwrap_or_else(PoisonError::into_inner);
+        let drives = self.drives.read();
         let served = drives.get(&drive)?;
         Some(Arc::clone(&served.engine))
     }
@@ -168,7 +163,7 @@ impl StorageNode {
     }
 
     /// Checks all of an append that needs no bytes, and leases room for them.
-    pub(crate) async fn admit(&self, header: AppendHeader) -> Result<Admitted, ShardError> {
+    pub(crate) async fn admit(&self, header: AppendHeader) -> Result<AdmittedAppend, ShardError> {
         let admitted = self.admit_unmeasured(header).await;
         if let Err(error) = &admitted {
             self.refused(error);
@@ -176,14 +171,14 @@ impl StorageNode {
         admitted
     }
 
-    async fn admit_unmeasured(&self, header: AppendHeader) -> Result<Admitted, ShardError> {
+    async fn admit_unmeasured(&self, header: AppendHeader) -> Result<AdmittedAppend, ShardError> {
         check::header(&header)?;
         let engine = self.engine(&header.at)?;
         self.check_open(&header.at).await?;
         let admission = engine
             .admit(header.payload_len() as u64)
             .map_err(|error| shard_error(header.at.volume, error))?;
-        Ok(Admitted {
+        Ok(AdmittedAppend {
             engine,
             admission,
             header,
@@ -219,7 +214,7 @@ impl StorageNode {
                 "the cluster's incarnation is {ours}"
             )));
         }
-        let drives = self.drives.read().unwrap_or_else(PoisonError::into_inner);
+        let drives = self.drives.read();
         match drives.get(&at.drive) {
             Some(served) if served.generation == at.generation => Ok(Arc::clone(&served.engine)),
             Some(served) => Err(ShardError::NotHere(served.generation)),
@@ -364,14 +359,14 @@ impl StorageNode {
             Some(shard) => engine.knows(&shard),
             None => {
                 self.volumes.check_member(&request.at).await?;
-                Knows::All
+                Completeness::All
             }
         };
         Ok(InventoryPage { blobs, more, knows })
     }
 }
 
-impl Admitted {
+impl AdmittedAppend {
     /// What was announced.
     pub(crate) fn header(&self) -> &AppendHeader {
         &self.header

@@ -1,11 +1,12 @@
 //! What a node knows of volumes: from the root group's view, and by asking.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::root::RootView;
 use enfilade_placement::{DriveId, DriveState, Epoch, Volume, VolumeId};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::api::ShardAddress;
 use crate::api::error::ShardError;
@@ -16,16 +17,16 @@ const KEPT_MAX: usize = 4096;
 pub(super) struct Volumes {
     /// None: every address is believed.
     metadata: Option<Arc<dyn MetadataClient>>,
-    known: Mutex<Known>,
+    known: Mutex<VolumeCache>,
 }
 
 #[derive(Default)]
-struct Known {
+struct VolumeCache {
     view: Arc<RootView>,
     asked: BTreeMap<VolumeId, Volume>,
 }
 
-impl Known {
+impl VolumeCache {
     /// The newest that is known of a volume.
     fn get(&self, id: VolumeId) -> Option<&Volume> {
         let both = [self.view.volumes.get(&id), self.asked.get(&id)];
@@ -55,8 +56,8 @@ impl Volumes {
         self.metadata.is_none()
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn known(&self) -> MutexGuard<'_, VolumeCache> {
+        self.known.lock()
     }
 
     pub(super) fn learn(&self, view: Arc<RootView>) {

@@ -29,7 +29,7 @@ pub struct Shelf {
 }
 
 /// A drive that was found.
-struct Found {
+struct DiscoveredDrive {
     folder: PathBuf,
     /// The folder itself, by device and inode, whatever its path.
     identity: (u64, u64),
@@ -76,7 +76,7 @@ pub(in crate::agent) async fn scan(context: Arc<Context>, discovery: Arc<Discove
     loop {
         let (on, of) = (shelf.clone(), specs.clone());
         let identity = context.node.identity();
-        let ours = move |found: &Found| {
+        let ours = move |found: &DiscoveredDrive| {
             let superblock = &found.superblock;
             superblock.cluster == identity.cluster && superblock.incarnation <= identity.incarnation
         };
@@ -120,7 +120,7 @@ pub(in crate::agent) async fn scan(context: Arc<Context>, discovery: Arc<Discove
 }
 
 /// Drives that are in more than one folder, and in which.
-fn twins(found: &[Found]) -> BTreeMap<DriveId, String> {
+fn twins(found: &[DiscoveredDrive]) -> BTreeMap<DriveId, String> {
     let mut folders: BTreeMap<DriveId, BTreeMap<(u64, u64), &PathBuf>> = BTreeMap::new();
     for one in found {
         let of_drive = folders.entry(one.superblock.drive).or_default();
@@ -135,7 +135,7 @@ fn twins(found: &[Found]) -> BTreeMap<DriveId, String> {
     several.map(text).collect()
 }
 
-fn look(shelf: Option<&Shelf>, specs: &[DriveSpec]) -> Vec<Found> {
+fn look(shelf: Option<&Shelf>, specs: &[DriveSpec]) -> Vec<DiscoveredDrive> {
     let shelved = shelf.map(|shelf| FileDrive::folders(&shelf.folder));
     let shelved = (0..).zip(shelved.unwrap_or_default());
     let shelved = shelved.map(|(place, folder)| {
@@ -148,7 +148,7 @@ fn look(shelf: Option<&Shelf>, specs: &[DriveSpec]) -> Vec<Found> {
     let found = |(folder, shelved): (PathBuf, Option<u32>)| {
         let superblock = FileDrive::look(&folder)?;
         let about = std::fs::metadata(&folder).ok()?;
-        Some(Found {
+        Some(DiscoveredDrive {
             folder,
             identity: (about.dev(), about.ino()),
             superblock,

@@ -33,7 +33,7 @@ const WRITES_EVERY: u32 = 12;
 const FORGIVEN_AFTER: u32 = 20;
 
 /// How a drive ceased to be served.
-enum End {
+enum DetachReason {
     /// The agent stops.
     Stopped,
     /// It failed: what is synced can be read on until it is opened again.
@@ -120,8 +120,8 @@ pub(super) async fn keep(context: Arc<Context>, worker: Arc<DriveWorker>) {
                 let end = serve(&context, &engine, generation).await;
                 let served = context.now().saturating_sub(began);
                 let pause = match end {
-                    End::Stopped => return,
-                    End::Failed => {
+                    DetachReason::Stopped => return,
+                    DetachReason::Failed => {
                         let pause = backoff.next(served, settings.reopen_interval);
                         if !context.pause(pause).await {
                             return;
@@ -129,7 +129,7 @@ pub(super) async fn keep(context: Arc<Context>, worker: Arc<DriveWorker>) {
                         context.node.withdraw(spec.id);
                         Duration::ZERO
                     }
-                    End::Lost(state, reason) => {
+                    DetachReason::Lost(state, reason) => {
                         tracing::error!(drive = %spec.id, ?state, reason, "a drive is lost");
                         context.node.withdraw(spec.id);
                         context.set_lost(spec.id, state, reason, false);
@@ -211,11 +211,15 @@ async fn let_go(context: &Context, engine: Arc<Engine>) -> bool {
 }
 
 /// Runs the per-drive workers and monitors the drive until it leaves service.
-async fn serve(context: &Arc<Context>, engine: &Arc<Engine>, generation: Generation) -> End {
+async fn serve(
+    context: &Arc<Context>,
+    engine: &Arc<Engine>,
+    generation: Generation,
+) -> DetachReason {
     let workers = workers::start_for_engine(context, engine);
     let end = follow(context, engine, generation).await;
     // In the other cases the agent keeps running, and dropping the group aborts the workers.
-    if matches!(end, End::Stopped) {
+    if matches!(end, DetachReason::Stopped) {
         workers.shutdown().await;
     }
     end
@@ -234,32 +238,34 @@ fn condition(engine: &Engine) -> Condition {
 }
 
 /// A probe that is under way.
-struct Probing {
+struct PendingProbe {
     task: JoinHandle<Probe>,
     begun: Duration,
 }
 
 /// Follows a drive that is served until it fails or is lost.
-async fn follow(context: &Context, engine: &Arc<Engine>, generation: Generation) -> End {
+async fn follow(context: &Context, engine: &Arc<Engine>, generation: Generation) -> DetachReason {
     let settings = &context.node.host().settings;
     let mut health = Health::default();
-    let (mut probing, mut probed) = (None::<Probing>, context.now());
+    let (mut probing, mut probed) = (None::<PendingProbe>, context.now());
     let (mut probes, mut errors) = (0u32, 0);
     loop {
         if let Some(reason) = engine.failure() {
             let reason = reason.to_owned();
             context.set_lost(engine.id(), DriveState::Failing, reason, false);
-            return End::Failed;
+            return DetachReason::Failed;
         }
         if let Some(reason) = context.attached_since(engine.id(), generation) {
-            return End::Lost(DriveState::Foreign, reason);
+            return DetachReason::Lost(DriveState::Foreign, reason);
         }
         let now = context.now();
         if let Some(done) = probing.take_if(|probing| probing.task.is_finished()) {
             match done.task.await {
                 Ok(Probe::There) | Err(_) => {}
-                Ok(Probe::Gone(reason)) => return End::Lost(DriveState::Gone, reason),
-                Ok(Probe::Foreign(reason)) => return End::Lost(DriveState::Foreign, reason),
+                Ok(Probe::Gone(reason)) => return DetachReason::Lost(DriveState::Gone, reason),
+                Ok(Probe::Foreign(reason)) => {
+                    return DetachReason::Lost(DriveState::Foreign, reason);
+                }
             }
             probed = now;
             continue;
@@ -295,10 +301,10 @@ async fn follow(context: &Context, engine: &Arc<Engine>, generation: Generation)
             probes = probes.wrapping_add(1);
             let (probed, cluster) = (Arc::clone(engine), context.node.identity().cluster);
             let task = tokio::task::spawn_blocking(move || probed.probe(cluster, writes));
-            probing = Some(Probing { task, begun: now });
+            probing = Some(PendingProbe { task, begun: now });
         }
         if !context.pause(settings.heartbeat).await {
-            return End::Stopped;
+            return DetachReason::Stopped;
         }
     }
 }

@@ -29,7 +29,7 @@ const AT_ONCE: usize = 32;
 
 /// Why a drive is not reconciled now.
 #[derive(Debug, thiserror::Error)]
-enum Left {
+enum RejoinError {
     #[error(transparent)]
     Engine(#[from] EngineError),
     #[error("the metadata service does not answer: {0}")]
@@ -41,11 +41,11 @@ enum Left {
 }
 
 /// Shards that were looked through since their drive was attached.
-type Done = BTreeMap<(DriveId, Generation), BTreeSet<ShardKey>>;
+type CheckedShards = BTreeMap<(DriveId, Generation), BTreeSet<ShardKey>>;
 
 /// Reconciles drives that came back, until the agent stops.
 pub(crate) async fn reconcile(context: Arc<Context>) {
-    let mut done = Done::new();
+    let mut done = CheckedShards::new();
     while context
         .pause(context.node.host().settings.repair_interval)
         .await
@@ -56,7 +56,7 @@ pub(crate) async fn reconcile(context: Arc<Context>) {
     }
 }
 
-async fn reconcile_all(context: &Context, done: &mut Done) {
+async fn reconcile_all(context: &Context, done: &mut CheckedShards) {
     let view = context.view();
     if context.is_recovering() {
         return;
@@ -86,17 +86,20 @@ async fn reconcile_one(
     engine: &Arc<Engine>,
     generation: Generation,
     seen: &mut BTreeSet<ShardKey>,
-) -> Result<(), Left> {
+) -> Result<(), RejoinError> {
     let shards = engine.shards();
     let ids: BTreeSet<VolumeId> = shards.iter().map(|shard| shard.key.volume).collect();
     let volumes = match ids.iter().next() {
-        Some(first) => context.volumes(&ids).await.ok_or(Left::Unsettled(*first))?,
+        Some(first) => context
+            .volumes(&ids)
+            .await
+            .ok_or(RejoinError::Unsettled(*first))?,
         None => BTreeMap::new(),
     };
     for shard in shards {
         let key = shard.key;
         // Never dropped because it is not known: the root state may be behind (PROTOCOLS 9).
-        let unsettled = || Left::Unsettled(key.volume);
+        let unsettled = || RejoinError::Unsettled(key.volume);
         let volume = volumes.get(&key.volume).ok_or_else(unsettled)?;
         let ours = volume.members.get(usize::from(key.member)) == Some(&Some(engine.id()));
         match volume.state {
@@ -145,7 +148,11 @@ async fn in_doubt(context: &Context, drive: DriveId) -> Result<bool, MetadataErr
 
 /// Asks the owners of all blobs of a shard, and drops what no extent of theirs names. What is not
 /// referenced is left to garbage and condemning.
-async fn look_through(context: &Context, engine: &Arc<Engine>, key: ShardKey) -> Result<(), Left> {
+async fn look_through(
+    context: &Context,
+    engine: &Arc<Engine>,
+    key: ShardKey,
+) -> Result<(), RejoinError> {
     let mut after: Option<BlobId> = None;
     loop {
         let (blobs, more) = engine.inventory(key, after, BLOBS).await?;
@@ -157,7 +164,7 @@ async fn look_through(context: &Context, engine: &Arc<Engine>, key: ShardKey) ->
             .buffer_unordered(AT_ONCE)
             .collect()
             .await;
-        answers.into_iter().collect::<Result<(), Left>>()?;
+        answers.into_iter().collect::<Result<(), RejoinError>>()?;
         if !more || after.is_none() {
             return Ok(());
         }
@@ -169,7 +176,7 @@ async fn look_up(
     engine: &Arc<Engine>,
     key: ShardKey,
     held: InventoryBlob,
-) -> Result<(), Left> {
+) -> Result<(), RejoinError> {
     let Some(owner) = &held.owner else {
         return Ok(());
     };

@@ -23,7 +23,7 @@ const AT_ONCE: usize = 256;
 
 /// What is known of an empty shard.
 #[derive(Clone, Copy)]
-struct Empty {
+struct EmptyShard {
     /// When it is looked at next.
     next: Duration,
     /// The epoch under which the root group was told of it, and when.
@@ -41,7 +41,7 @@ pub(crate) async fn tell(context: Arc<Context>) {
     }
 }
 
-async fn tell_all(context: &Context, empty: &mut BTreeMap<(DriveId, ShardKey), Empty>) {
+async fn tell_all(context: &Context, empty: &mut BTreeMap<(DriveId, ShardKey), EmptyShard>) {
     let view = context.view();
     if view.revision == 0 {
         return;
@@ -55,7 +55,7 @@ async fn tell_all(context: &Context, empty: &mut BTreeMap<(DriveId, ShardKey), E
         });
         // Not at once: others are still at it, and a volume that is hardly used may take appends
         // again (PROTOCOLS 14).
-        let new = Empty {
+        let new = EmptyShard {
             next: now + grace,
             told: None,
         };

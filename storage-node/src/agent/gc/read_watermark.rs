@@ -1,6 +1,5 @@
 //! What may still be read though it is dead, as the root leader says (PROTOCOLS 20).
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use crate::agent::Context;
@@ -10,7 +9,7 @@ const SPARE_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Dead blobs that were younger than `age` at a time are to be kept.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Spare {
+pub(crate) struct ReadWatermark {
     at: Duration,
     age: Duration,
 }
@@ -18,15 +17,15 @@ pub(crate) struct Spare {
 impl Context {
     /// Notes what the root leader said when it was asked at a time.
     pub(crate) fn set_spare(&self, at: Duration, age: Duration) {
-        let mut spare = self.spare.lock().unwrap_or_else(PoisonError::into_inner);
-        *spare = Some(Spare { at, age });
+        let mut spare = self.spare.lock();
+        *spare = Some(ReadWatermark { at, age });
     }
 
     /// Dead blobs that are younger than this are to be kept; none: nobody has said. What was not
     /// heard of since is taken to have begun, and to go on.
     pub(crate) fn spare(&self) -> Option<Duration> {
-        let spare = *self.spare.lock().unwrap_or_else(PoisonError::into_inner);
-        let Spare { at, age } = spare?;
+        let spare = *self.spare.lock();
+        let ReadWatermark { at, age } = spare?;
         let since = self.now().saturating_sub(at);
         Some(age.saturating_add(since).min(SPARE_MAX))
     }

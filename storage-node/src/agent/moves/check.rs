@@ -9,7 +9,7 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 
 use crate::agent::Context;
 use crate::agent::gc::orphans::outside;
-use crate::agent::repair::Left;
+use crate::agent::repair::RepairError;
 use crate::api::read::InventoryBlob;
 use crate::engine::{Engine, ShardKey};
 
@@ -30,7 +30,7 @@ pub(super) async fn look_through(
     engine: &Arc<Engine>,
     key: ShardKey,
     volume: &Volume,
-) -> Result<(), Left> {
+) -> Result<(), RepairError> {
     let ours = volume.members.get(usize::from(key.member)) == Some(&Some(engine.id()));
     if !ours || context.is_recovering() {
         return Ok(());
@@ -53,9 +53,9 @@ pub(super) async fn look_through(
         let mut marks = Vec::new();
         for answer in answers {
             match answer? {
-                Found::Fine => {}
-                Found::Mark(blob) => marks.push(blob),
-                Found::Dead(blob) => dead.push(blob),
+                ReferenceStatus::Fine => {}
+                ReferenceStatus::Mark(blob) => marks.push(blob),
+                ReferenceStatus::Dead(blob) => dead.push(blob),
             }
         }
         if !marks.is_empty() {
@@ -75,15 +75,19 @@ pub(super) async fn look_through(
     let drops = dead.into_iter().map(|blob| async move {
         engine.delete(key, blob, Vec::new()).await?;
         host.metrics.garbage.inc();
-        Ok::<(), Left>(())
+        Ok::<(), RepairError>(())
     });
     let drops = stream::iter(drops).buffer_unordered(DROPS_AT_ONCE);
     drops.try_collect::<()>().await?;
-    if all { Ok(()) } else { Err(Left::MoreDead) }
+    if all {
+        Ok(())
+    } else {
+        Err(RepairError::MoreDead)
+    }
 }
 
 /// What a look-up came to.
-enum Found {
+enum ReferenceStatus {
     /// Nothing is to be done.
     Fine,
     /// It is referenced, and has no mark.
@@ -98,9 +102,9 @@ async fn one(
     engine: &Arc<Engine>,
     key: ShardKey,
     held: InventoryBlob,
-) -> Result<Found, Left> {
+) -> Result<ReferenceStatus, RepairError> {
     let Some(owner) = &held.owner else {
-        return Ok(Found::Fine);
+        return Ok(ReferenceStatus::Fine);
     };
     match context.metadata.blob(&owner.at, held.blob).await? {
         Some(blob) => {
@@ -111,13 +115,13 @@ async fn one(
                 }
             }
             Ok(match held.committed {
-                true => Found::Fine,
-                false => Found::Mark(held.blob),
+                true => ReferenceStatus::Fine,
+                false => ReferenceStatus::Mark(held.blob),
             })
         }
         // It may be newer than the backup that the cluster was restored from.
-        None if context.keeps_unnamed() => Ok(Found::Fine),
-        None if held.committed => Ok(Found::Dead(held.blob)),
-        None => Ok(Found::Fine),
+        None if context.keeps_unnamed() => Ok(ReferenceStatus::Fine),
+        None if held.committed => Ok(ReferenceStatus::Dead(held.blob)),
+        None => Ok(ReferenceStatus::Fine),
     }
 }

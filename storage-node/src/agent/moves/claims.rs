@@ -1,23 +1,24 @@
 //! Who works on a shard that is not, or not yet, its drive's: never two at once.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use enfilade_cluster::api::damage;
 use enfilade_cluster::api::root::LedgerRange;
 use enfilade_placement::{BlobId, DriveId, Volume, VolumeState};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::agent::Context;
-use crate::agent::repair::Left;
+use crate::agent::repair::RepairError;
 use crate::api::read::InventoryBlob;
 use crate::engine::{Engine, ShardKey};
 
 /// The shards of this node that are not, or not yet, their drives' members.
 #[derive(Default)]
-pub(in crate::agent) struct Claims(Mutex<Held>);
+pub(in crate::agent) struct Claims(Mutex<ClaimTable>);
 
 #[derive(Default)]
-struct Held {
+struct ClaimTable {
     /// Somebody works on these; whether they are being made.
     worked: BTreeMap<(DriveId, ShardKey), bool>,
     /// These were left behind by a move, as far as was seen.
@@ -31,8 +32,8 @@ pub(super) struct Claim<'a> {
 }
 
 impl Claims {
-    fn held(&self) -> MutexGuard<'_, Held> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn held(&self) -> MutexGuard<'_, ClaimTable> {
+        self.0.lock()
     }
 
     /// Claims a shard; none while somebody else does.
@@ -130,7 +131,7 @@ async fn is_needed(
     engine: &Arc<Engine>,
     key: ShardKey,
     volume: &Volume,
-) -> Result<bool, Left> {
+) -> Result<bool, RepairError> {
     let rows = damage::rows_of(context.metadata.as_ref(), &[volume]).await?;
     for row in rows.iter().filter(|row| row.member == key.member) {
         let LedgerRange::Stripes { blob, first, last } = row.what else {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 
-use crate::agent::repair::{Here, Left, Patient};
+use crate::agent::repair::{LocalInventory, RepairError, ShardRepair};
 use crate::api::read::InventoryBlob;
 use crate::rebuild::{BLOBS_AT_ONCE, Label, Original, Rebuild, bytes_of};
 
@@ -17,9 +17,9 @@ const STEP_FRAGMENTS: usize = 512;
 /// Copies what the shard has and can be read; what cannot is left to be rebuilt.
 pub(super) async fn copy(
     rebuild: &Rebuild,
-    patient: &Patient,
+    patient: &ShardRepair,
     original: &Original,
-) -> Result<(), Left> {
+) -> Result<(), RepairError> {
     let mut after = None;
     loop {
         let page = original.blobs(after, PAGE).await?;
@@ -37,11 +37,11 @@ pub(super) async fn copy(
 
 async fn copy_blob(
     rebuild: &Rebuild,
-    patient: &Patient,
+    patient: &ShardRepair,
     original: &Original,
-    here: &Here,
+    here: &LocalInventory,
     held: InventoryBlob,
-) -> Result<(), Left> {
+) -> Result<(), RepairError> {
     let runs = held.stripes.iter().copied().collect();
     let lacking = patient.lacking(here, held.blob, runs).await?;
     let lacks = |stripe: u32| lacking.iter().any(|(a, b)| (*a..=*b).contains(&stripe));
@@ -72,11 +72,11 @@ fn step(fragments: &[(u32, u32)]) -> usize {
 
 async fn copy_step(
     rebuild: &Rebuild,
-    patient: &Patient,
+    patient: &ShardRepair,
     original: &Original,
     held: &InventoryBlob,
     step: &[(u32, u32)],
-) -> Result<(), Left> {
+) -> Result<(), RepairError> {
     let bytes = bytes_of(step);
     let _turn = rebuild.turn(&patient.target, bytes, bytes).await;
     let read = original.read(held.blob, step).await?;

@@ -3,13 +3,13 @@
 use enfilade_cluster::api::record::{Blob, Extent, Place};
 use enfilade_placement::BlobId;
 
-use super::{Left, Patient};
+use super::{RepairError, ShardRepair};
 use crate::agent::Context;
 use crate::agent::gc::orphans::outside;
 use crate::api::Owner;
 use crate::api::read::InventoryBlob;
 use crate::api::shape::Shape;
-use crate::rebuild::{Known, Rebuild, Subject};
+use crate::rebuild::{OwnerLookup, Rebuild, Subject};
 
 /// What is known of a blob.
 enum Reference {
@@ -23,7 +23,7 @@ enum Reference {
     Nowhere,
 }
 
-impl Patient {
+impl ShardRepair {
     /// Makes runs of stripes of a blob whole, as far as its committed extents have them in this
     /// shard; whatever else there is of them is dropped (PROTOCOLS 13).
     pub(super) async fn repair_blob(
@@ -32,12 +32,12 @@ impl Patient {
         rebuild: &Rebuild,
         id: BlobId,
         runs: &[(u32, u32)],
-    ) -> Result<(), Left> {
+    ) -> Result<(), RepairError> {
         let (engine, key) = (&self.target.engine, self.target.key);
         let here = self.here(id).await?;
         let (blob, owner) = match self.reference(context, id, here.as_ref()).await? {
             // Lost, or dropped everywhere: who drops it takes it out of the ledger.
-            Reference::Nowhere => return Err(Left::Nowhere(id)),
+            Reference::Nowhere => return Err(RepairError::Nowhere(id)),
             Reference::Held(blob, owner) => (blob, owner),
             // Nothing of it is missing. What is corrupt is told no more, until it is dropped.
             Reference::Dead => {
@@ -87,7 +87,7 @@ impl Patient {
     }
 
     /// What this shard holds of a blob.
-    pub(super) async fn here(&self, id: BlobId) -> Result<Option<InventoryBlob>, Left> {
+    pub(super) async fn here(&self, id: BlobId) -> Result<Option<InventoryBlob>, RepairError> {
         let Some(before) = id.get().checked_sub(1) else {
             return Ok(None);
         };
@@ -106,13 +106,15 @@ impl Patient {
         context: &Context,
         id: BlobId,
         here: Option<&InventoryBlob>,
-    ) -> Result<Reference, Left> {
+    ) -> Result<Reference, RepairError> {
         let owner = match here.and_then(|here| here.owner.clone()) {
             Some(owner) => owner,
             None => match self.sources.owner(id).await {
-                Known::Owner(owner) => owner,
-                Known::Nowhere if here.is_none() => return Ok(Reference::Nowhere),
-                Known::Nowhere | Known::Unsure => return Err(Left::OwnerUnknown(id)),
+                OwnerLookup::Owner(owner) => owner,
+                OwnerLookup::Nowhere if here.is_none() => return Ok(Reference::Nowhere),
+                OwnerLookup::Nowhere | OwnerLookup::Unsure => {
+                    return Err(RepairError::OwnerUnknown(id));
+                }
             },
         };
         if let Some(blob) = context.metadata.blob(&owner.at, id).await? {
@@ -147,9 +149,9 @@ impl Patient {
         context: &Context,
         id: BlobId,
         owner: &Owner,
-    ) -> Result<bool, Left> {
+    ) -> Result<bool, RepairError> {
         let here = self.here(id).await?;
-        if here.is_some() || self.sources.owner(id).await != Known::Nowhere {
+        if here.is_some() || self.sources.owner(id).await != OwnerLookup::Nowhere {
             return Ok(false);
         }
         Ok(context.metadata.blob(&owner.at, id).await?.is_none())

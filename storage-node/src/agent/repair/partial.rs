@@ -7,7 +7,7 @@ use enfilade_cluster::api::root::{LedgerRange, RootCommand};
 use enfilade_placement::{BlobId, DriveState};
 use futures::stream::{self, StreamExt};
 
-use super::{Left, Patient, tell};
+use super::{RepairError, ShardRepair, tell};
 use crate::agent::Context;
 use crate::agent::verify::faults;
 use crate::api::Owner;
@@ -23,12 +23,12 @@ const HERE: usize = 1024;
 pub(in crate::agent) const WAITING_MAX: usize = 1000;
 
 /// A blob that waits: whom it was written for, if anybody can tell, and runs of its stripes.
-type Waiting = (BlobId, Option<Box<Owner>>, Vec<(u32, u32)>);
+type PendingBlob = (BlobId, Option<Box<Owner>>, Vec<(u32, u32)>);
 
 /// Stripes of blobs that wait for their owners, up to one range more than the ledger takes.
 #[derive(Default)]
-struct Waits {
-    list: Vec<Waiting>,
+struct PendingBlobs {
+    list: Vec<PendingBlob>,
     count: usize,
 }
 
@@ -36,24 +36,26 @@ struct Waits {
 #[derive(Default)]
 struct Walk {
     /// Nothing references it yet, or nobody has it.
-    waits: Waits,
+    waits: PendingBlobs,
     /// It is referenced, and too few others have it now.
-    lacks: Waits,
+    lacks: PendingBlobs,
     /// Why, of the last of these.
-    lost: Option<Left>,
+    lost: Option<RepairError>,
     /// Why the last of all others is left.
-    left: Option<Left>,
+    left: Option<RepairError>,
 }
 
 impl Walk {
     /// Notes what came of stripes that the shard lacked. The owner is the one that others named
     /// before: they may have dropped the blob since, and nobody else would say that it is dead.
-    fn note(&mut self, (blob, owner, lacking): Waiting, outcome: Result<(), Left>) {
+    fn note(&mut self, (blob, owner, lacking): PendingBlob, outcome: Result<(), RepairError>) {
         match outcome {
             Ok(()) => {}
-            Err(Left::NotYetReferenced(_, owner)) => self.waits.push(blob, Some(owner), lacking),
-            Err(Left::Nowhere(_)) => self.waits.push(blob, owner, lacking),
-            Err(lost @ Left::Rebuild(RebuildError::TooFew { .. })) => {
+            Err(RepairError::NotYetReferenced(_, owner)) => {
+                self.waits.push(blob, Some(owner), lacking)
+            }
+            Err(RepairError::Nowhere(_)) => self.waits.push(blob, owner, lacking),
+            Err(lost @ RepairError::Rebuild(RebuildError::TooFew { .. })) => {
                 self.lacks.push(blob, None, lacking);
                 self.lost = Some(lost);
             }
@@ -63,13 +65,13 @@ impl Walk {
 }
 
 /// What a shard holds of the blobs after one, read at once.
-pub(in crate::agent) struct Here {
+pub(in crate::agent) struct LocalInventory {
     blobs: BTreeMap<BlobId, InventoryBlob>,
     /// The last blob that this tells of; none: it tells of all.
     end: Option<BlobId>,
 }
 
-impl Waits {
+impl PendingBlobs {
     fn push(&mut self, blob: BlobId, owner: Option<Box<Owner>>, lacking: Vec<(u32, u32)>) {
         if self.count <= WAITING_MAX {
             self.count += lacking.len();
@@ -78,7 +80,7 @@ impl Waits {
     }
 
     fn ranges(self) -> impl Iterator<Item = LedgerRange> {
-        let ranges = |(blob, _, runs): Waiting| {
+        let ranges = |(blob, _, runs): PendingBlob| {
             let stripes = move |run: (u32, u32)| LedgerRange::stripes(blob, run.0..=run.1);
             runs.into_iter().map(stripes)
         };
@@ -86,7 +88,7 @@ impl Waits {
     }
 }
 
-impl Patient {
+impl ShardRepair {
     /// Finds what the shard lacks by what the other members hold, and makes it whole. What waits
     /// for its owner (a blob that is not committed) stays in the ledger, fragment by fragment; and
     /// so does what too few others have: else members that lost their logs would wait for each
@@ -95,17 +97,17 @@ impl Patient {
         &self,
         context: &Context,
         rebuild: &Rebuild,
-    ) -> Result<(), Left> {
+    ) -> Result<(), RepairError> {
         let key = self.target.key;
         let damage = self.target.engine.damage(key);
         let walk = self.walk(context, rebuild).await?;
         let mut waiting = self.still(context, walk.waits).await?;
         waiting.extend(walk.lacks.ranges());
         if waiting.len() > WAITING_MAX {
-            return Err(Left::MuchWaits);
+            return Err(RepairError::MuchWaits);
         }
         if !self.target.engine.accounted(key, damage).await? {
-            return Err(Left::LostAgain);
+            return Err(RepairError::LostAgain);
         }
         tracing::info!(
             ?key,
@@ -131,7 +133,7 @@ impl Patient {
         &self,
         context: &Context,
         rebuild: &Rebuild,
-    ) -> Result<Vec<LedgerRange>, Left> {
+    ) -> Result<Vec<LedgerRange>, RepairError> {
         let walk = self.walk(context, rebuild).await?;
         let mut lacks = self.still(context, walk.waits).await?;
         let Some(lost) = walk.lost else {
@@ -172,7 +174,7 @@ impl Patient {
     ///
     /// When the others that know all that they were given may not know of every blob, what is known
     /// is rebuilt, and the shard does not count as whole.
-    async fn walk(&self, context: &Context, rebuild: &Rebuild) -> Result<Walk, Left> {
+    async fn walk(&self, context: &Context, rebuild: &Rebuild) -> Result<Walk, RepairError> {
         let (mut after, mut walk) = (None, Walk::default());
         let mut listed = self.listed(context).await?;
         let (profile, member) = (self.volume.profile, usize::from(self.target.key.member));
@@ -183,7 +185,7 @@ impl Patient {
             }
             let heard = self.sources.hear(after, PAGE).await;
             if !heard.names_all(profile, member) {
-                unsure = Some(Left::TooFewAnswer(heard.knows));
+                unsure = Some(RepairError::TooFewAnswer(heard.knows));
             }
             let end = heard.end;
             let mut stripes: BTreeMap<BlobId, BTreeSet<(u32, u32)>> = BTreeMap::new();
@@ -205,7 +207,7 @@ impl Patient {
                     true => Ok(()),
                     false => self.repair_blob(context, rebuild, blob, &lacking).await,
                 };
-                Ok::<_, Left>((blob, lacking, outcome))
+                Ok::<_, RepairError>((blob, lacking, outcome))
             });
             let mut repairs = stream::iter(repairs).buffered(BLOBS_AT_ONCE);
             while let Some(done) = repairs.next().await {
@@ -222,7 +224,10 @@ impl Patient {
 
     /// Has fragments made anew that were copied, and may hold wrong bytes under right checksums
     /// (PROTOCOLS 18).
-    pub(in crate::agent) async fn distrust(&self, suspects: &[LedgerRange]) -> Result<(), Left> {
+    pub(in crate::agent) async fn distrust(
+        &self,
+        suspects: &[LedgerRange],
+    ) -> Result<(), RepairError> {
         let Target { engine, key, .. } = &self.target;
         for range in suspects {
             let LedgerRange::Stripes { blob, first, last } = range else {
@@ -237,7 +242,11 @@ impl Patient {
     }
 
     /// What of all that was found to wait still does: finding it took its time.
-    async fn still(&self, context: &Context, waits: Waits) -> Result<Vec<LedgerRange>, Left> {
+    async fn still(
+        &self,
+        context: &Context,
+        waits: PendingBlobs,
+    ) -> Result<Vec<LedgerRange>, RepairError> {
         let mut waiting = Vec::new();
         let many = waits.count > WAITING_MAX;
         for (blob, owner, lacking) in waits.list {
@@ -258,7 +267,7 @@ impl Patient {
     async fn listed(
         &self,
         context: &Context,
-    ) -> Result<BTreeMap<BlobId, BTreeSet<(u32, u32)>>, Left> {
+    ) -> Result<BTreeMap<BlobId, BTreeSet<(u32, u32)>>, RepairError> {
         let (volume, member) = (self.volume.id, self.target.key.member);
         let mut listed: BTreeMap<BlobId, BTreeSet<(u32, u32)>> = BTreeMap::new();
         for row in faults::rows_of(context, &BTreeSet::from([volume])).await? {
@@ -276,7 +285,7 @@ impl Patient {
         &self,
         blob: BlobId,
         runs: BTreeSet<(u32, u32)>,
-    ) -> Result<Vec<(u32, u32)>, Left> {
+    ) -> Result<Vec<(u32, u32)>, RepairError> {
         let lacking = self.lacking_now(blob, runs.clone()).await?;
         Ok(without(union(runs), lacking))
     }
@@ -286,7 +295,7 @@ impl Patient {
         &self,
         blob: BlobId,
         runs: BTreeSet<(u32, u32)>,
-    ) -> Result<Vec<(u32, u32)>, Left> {
+    ) -> Result<Vec<(u32, u32)>, RepairError> {
         let before = blob.get().checked_sub(1).map(BlobId::new);
         let here = self.here_after(before, 1).await?;
         self.lacking(&here, blob, runs).await
@@ -297,10 +306,10 @@ impl Patient {
         &self,
         after: Option<BlobId>,
         limit: usize,
-    ) -> Result<Here, Left> {
+    ) -> Result<LocalInventory, RepairError> {
         let Target { engine, key, .. } = &self.target;
         let (blobs, more) = engine.inventory(*key, after, limit).await?;
-        Ok(Here {
+        Ok(LocalInventory {
             end: blobs.last().map(|held| held.blob).filter(|_| more),
             blobs: blobs.into_iter().map(|held| (held.blob, held)).collect(),
         })
@@ -309,10 +318,10 @@ impl Patient {
     /// The stripes of some runs that this shard does not hold, or not intact.
     pub(in crate::agent) async fn lacking(
         &self,
-        here: &Here,
+        here: &LocalInventory,
         blob: BlobId,
         runs: BTreeSet<(u32, u32)>,
-    ) -> Result<Vec<(u32, u32)>, Left> {
+    ) -> Result<Vec<(u32, u32)>, RepairError> {
         let here = match here.end {
             Some(end) if end < blob => self.here(blob).await?,
             _ => here.blobs.get(&blob).cloned(),

@@ -4,18 +4,18 @@
 //! have found by decoding that the fragment holds wrong bytes (PROTOCOLS 18, `sample.rs`), and then
 //! its checksums say nothing. So nothing is closed by them alone: the stripe is compared first.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use enfilade_cluster::api::record::Blob;
 use enfilade_cluster::api::root::{LedgerRange, LedgerRow};
 use enfilade_placement::BlobId;
+use parking_lot::Mutex;
 
-use super::{Left, Patient};
+use super::{RepairError, ShardRepair};
 use crate::agent::Context;
 use crate::agent::verify::{faults, sample};
 use crate::engine::Throttle;
-use crate::rebuild::{About, Examination, Finding, Rebuild, RebuildError};
+use crate::rebuild::{Examination, Finding, Rebuild, RebuildError, SuspectFragments};
 
 /// For how long what the ledger lists of a volume is good enough. What is entered meanwhile is
 /// looked at again by whoever found it.
@@ -23,9 +23,9 @@ const LISTED_AGE: Duration = Duration::from_secs(1);
 
 /// What the ledger lists of a volume, and since when that is known.
 #[derive(Default)]
-pub(in crate::agent) struct Listed(Mutex<Option<(Duration, Vec<LedgerRow>)>>);
+pub(in crate::agent) struct LedgerCache(Mutex<Option<(Duration, Vec<LedgerRow>)>>);
 
-impl Patient {
+impl ShardRepair {
     /// Finds out about those fragments among some runs that are whole by their checksums. Wrong
     /// ones are corrupt from then on, by the log, and so to be rebuilt.
     pub(super) async fn prove(
@@ -34,14 +34,14 @@ impl Patient {
         rebuild: &Rebuild,
         blob: &Blob,
         runs: &[(u32, u32)],
-    ) -> Result<(), Left> {
+    ) -> Result<(), RepairError> {
         let runs = runs.iter().copied().collect();
         let whole = self.whole(blob.id, runs).await?;
         if whole.is_empty() {
             return Ok(());
         }
         if context.ledger.is_unclear(blob.id, context.now()) {
-            return Err(Left::Unclear(blob.id));
+            return Err(RepairError::Unclear(blob.id));
         }
         let (engine, key) = (&self.target.engine, self.target.key);
         // Without limit: there are few such fragments, and each keeps an entry open.
@@ -49,7 +49,7 @@ impl Patient {
         let examination = sample::examination(context, rebuild, at, blob).await?;
         // Others may fit to each other without the fragment that is in question.
         let examination = Examination {
-            about: Some(About {
+            about: Some(SuspectFragments {
                 volume: key.volume,
                 member: usize::from(key.member),
                 runs: whole.clone(),
@@ -69,7 +69,7 @@ impl Patient {
                 // Before anything is rebuilt: none of them is to be a source.
                 sample::enter(context, blob.id, &wrong).await?;
                 self.forget_listed();
-                let here = |one: &&crate::rebuild::Wrong| {
+                let here = |one: &&crate::rebuild::CorruptFragment| {
                     (one.volume, one.member) == (key.volume, key.member)
                 };
                 let here: Vec<u32> = wrong.iter().filter(here).map(|one| one.stripe).collect();
@@ -82,7 +82,7 @@ impl Patient {
                     return Err(few.into());
                 }
                 context.ledger.set_unclear(blob.id, context.now());
-                Err(Left::Unclear(blob.id))
+                Err(RepairError::Unclear(blob.id))
             }
         }
     }
@@ -94,7 +94,7 @@ impl Patient {
         &self,
         context: &Context,
         id: BlobId,
-    ) -> Result<Vec<(usize, (u32, u32))>, Left> {
+    ) -> Result<Vec<(usize, (u32, u32))>, RepairError> {
         if context.view().ledger_rows == 0 {
             return Ok(Vec::new());
         }
@@ -109,7 +109,7 @@ impl Patient {
             runs.collect()
         };
         {
-            let listed = self.listed.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let listed = self.listed.0.lock();
             let fresh = listed
                 .as_ref()
                 .filter(|(at, _)| now.saturating_sub(*at) < LISTED_AGE);
@@ -119,11 +119,11 @@ impl Patient {
         }
         let rows = faults::rows_of(context, &[self.volume.id].into()).await?;
         let found = of_blob(&rows);
-        *self.listed.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((now, rows));
+        *self.listed.0.lock() = Some((now, rows));
         Ok(found)
     }
 
     fn forget_listed(&self) {
-        *self.listed.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.listed.0.lock() = None;
     }
 }

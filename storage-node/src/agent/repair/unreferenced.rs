@@ -11,7 +11,7 @@ use enfilade_cluster::api::record::Layout;
 use enfilade_cluster::api::root::LedgerRange;
 use enfilade_placement::{BlobId, VolumeState};
 
-use super::{Left, Patient};
+use super::{RepairError, ShardRepair};
 use crate::agent::Context;
 use crate::agent::verify::faults;
 use crate::api::Owner;
@@ -29,7 +29,7 @@ enum Verdict {
     Waits,
 }
 
-impl Patient {
+impl ShardRepair {
     /// Makes whole what can be of runs of stripes that nothing references.
     pub(super) async fn repair_unreferenced(
         &self,
@@ -37,8 +37,8 @@ impl Patient {
         rebuild: &Rebuild,
         (id, owner): (BlobId, Box<Owner>),
         runs: &[(u32, u32)],
-    ) -> Result<(), Left> {
-        let waits = |owner| Err(Left::NotYetReferenced(id, owner));
+    ) -> Result<(), RepairError> {
+        let waits = |owner| Err(RepairError::NotYetReferenced(id, owner));
         if self.volume.state != VolumeState::Sealed {
             return waits(owner);
         }
@@ -48,7 +48,7 @@ impl Patient {
         if !self.is_as_it_was(context).await? {
             return waits(owner);
         }
-        let judge = Judge {
+        let judge = StripeClassifier {
             shape: self.shape(id, Layout::Full),
             member: usize::from(self.target.key.member),
             holdings,
@@ -87,7 +87,7 @@ impl Patient {
     }
 
     /// Whether no member was flipped since the volume was asked for.
-    async fn is_as_it_was(&self, context: &Context) -> Result<bool, Left> {
+    async fn is_as_it_was(&self, context: &Context) -> Result<bool, RepairError> {
         let now = context.metadata.volumes(&[self.volume.id]).await?;
         let same = |now: &enfilade_placement::Volume| {
             now.epoch == self.volume.epoch && now.members == self.volume.members
@@ -100,8 +100,8 @@ impl Patient {
         &self,
         context: &Context,
         id: BlobId,
-    ) -> Result<BTreeMap<usize, Listed>, Left> {
-        let mut listed: BTreeMap<usize, Listed> = BTreeMap::new();
+    ) -> Result<BTreeMap<usize, LedgerEntries>, RepairError> {
+        let mut listed: BTreeMap<usize, LedgerEntries> = BTreeMap::new();
         for row in faults::rows_of(context, &BTreeSet::from([self.volume.id])).await? {
             let of = listed.entry(usize::from(row.member)).or_default();
             match row.what {
@@ -118,12 +118,12 @@ impl Patient {
 
 /// What the ledger lists of a shard, as far as it matters to a blob.
 #[derive(Debug, Default)]
-struct Listed {
+struct LedgerEntries {
     whole: bool,
     runs: Vec<(u32, u32)>,
 }
 
-impl Listed {
+impl LedgerEntries {
     fn has(&self, stripe: u32) -> bool {
         self.whole || has(&self.runs, stripe)
     }
@@ -134,15 +134,15 @@ fn has(runs: &[(u32, u32)], stripe: u32) -> bool {
 }
 
 /// What decides about the stripes of a blob.
-struct Judge {
+struct StripeClassifier {
     shape: Shape,
     /// The member that is repaired.
     member: usize,
     holdings: Vec<Holding>,
-    listed: BTreeMap<usize, Listed>,
+    listed: BTreeMap<usize, LedgerEntries>,
 }
 
-impl Judge {
+impl StripeClassifier {
     fn judge(&self, stripe: u32) -> Verdict {
         let short = Shape {
             layout: Layout::Shortened,
@@ -213,7 +213,7 @@ mod tests {
             }
             if word == 'l' {
                 let runs = vec![(0, 3)];
-                listed.insert(member, Listed { whole: false, runs });
+                listed.insert(member, LedgerEntries { whole: false, runs });
             }
             holdings.push(Holding {
                 member,
@@ -223,7 +223,7 @@ mod tests {
         }
         let profile = Profile::new(4, 2).unwrap();
         let layout = Layout::Full;
-        let judge = Judge {
+        let judge = StripeClassifier {
             shape: Shape {
                 blob,
                 profile,

@@ -10,7 +10,7 @@ use super::moves::{Written, assert_whole, begin, lose, seal_and_add, until_moved
 use super::ward::{NODES, UNIT, Ward, profile, root, until};
 use super::*;
 use crate::agent::verify::missing_logs::hear::OPEN_MAX;
-use crate::api::read::Knows;
+use crate::api::read::Completeness;
 use crate::api::shape::Shape;
 
 impl Ward {
@@ -34,14 +34,14 @@ impl Ward {
             self.commit(&new.0).await;
             written.push(new);
         }
-        assert_eq!(self.knows(member), Knows::InDoubt);
+        assert_eq!(self.knows(member), Completeness::InDoubt);
         for station in self.stations.values() {
             self.nodes.insert(&station.node);
         }
         written
     }
 
-    fn knows(&self, member: u8) -> Knows {
+    fn knows(&self, member: u8) -> Completeness {
         let engine = self.engine(member);
         engine.knows(&engine.shard_stats(self.key(member)).unwrap())
     }
@@ -93,7 +93,7 @@ async fn what_a_lost_log_held_is_rebuilt_when_it_is_committed_late() {
         let (blob, members) = last.unwrap();
         ward.doubt(1).await;
         until("it lacks nothing that is referenced", || async {
-            ward.knows(1) == Knows::Referenced
+            ward.knows(1) == Completeness::Referenced
         })
         .await;
         assert_eq!(ward.ledger().await, []);

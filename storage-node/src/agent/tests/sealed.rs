@@ -1,7 +1,7 @@
 //! Shards of sealed volumes tell nothing that may yet change (PROTOCOLS 12).
 
 use super::*;
-use crate::api::read::{InventoryPage, InventoryRequest, Knows};
+use crate::api::read::{Completeness, InventoryPage, InventoryRequest};
 
 impl Rig {
     /// What a member tells to who knows the volume under this epoch.
@@ -44,7 +44,7 @@ async fn a_member_that_has_not_heard_of_the_sealing_takes_nothing_after_it_told_
     // One without a log has told that it holds nothing; whether it lost one is another question
     // (PROTOCOLS 22).
     let told = rig.told(1, 2).await;
-    assert!(told.blobs.is_empty() && told.knows == Knows::InDoubt);
+    assert!(told.blobs.is_empty() && told.knows == Completeness::InDoubt);
     assert_eq!(rig.append(1, 3).await, Err(stale));
     assert_eq!(rig.fence_of(1), Some(Epoch::new(2)));
 }
@@ -55,7 +55,7 @@ async fn what_is_asked_of_an_open_volume_fences_nothing() {
     rig.append(0, 1).await.unwrap();
     assert_eq!(rig.told(0, 1).await.blobs.len(), 1);
     assert_eq!(rig.fence_of(0), Some(Epoch::default()));
-    assert_eq!(rig.told(1, 1).await.knows, Knows::All);
+    assert_eq!(rig.told(1, 1).await.knows, Completeness::All);
     assert_eq!(rig.fence_of(1), None);
     rig.append(0, 2).await.unwrap();
 }

@@ -1,14 +1,15 @@
 //! Reporting what was found corrupt, until the ledger takes it (PROTOCOLS 22).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use enfilade_cluster::api::damage;
 use enfilade_cluster::api::error::MetadataError;
 use enfilade_cluster::api::root::{LedgerRange, LedgerRow, RootCommand};
 use enfilade_placement::{BlobId, DriveId, VolumeId};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::agent::Context;
 use crate::engine::{Engine, Fault, ShardKey};
@@ -27,13 +28,13 @@ pub(crate) struct LedgerNotes {
     changes: AtomicU64,
     /// Blobs with corrupt fragments that nothing references: they are no entries of the ledger,
     /// unless they are committed after all.
-    aside: Mutex<Aside>,
+    aside: Mutex<Quarantine>,
     /// When blobs were found not to be what was written, without a fragment to blame.
     unclear: Mutex<BTreeMap<BlobId, Duration>>,
 }
 
 #[derive(Default)]
-struct Aside {
+struct Quarantine {
     blobs: BTreeSet<(DriveId, ShardKey, BlobId)>,
     looked: Duration,
 }
@@ -51,14 +52,14 @@ impl LedgerNotes {
 
     /// Notes that no fragment of a blob can be blamed.
     pub(crate) fn set_unclear(&self, blob: BlobId, now: Duration) {
-        let mut unclear = self.unclear.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unclear = self.unclear.lock();
         unclear.retain(|_, at| now.saturating_sub(*at) < UNCLEAR);
         unclear.insert(blob, now);
     }
 
     /// Whether that was found lately.
     pub(crate) fn is_unclear(&self, blob: BlobId, now: Duration) -> bool {
-        let unclear = self.unclear.lock().unwrap_or_else(PoisonError::into_inner);
+        let unclear = self.unclear.lock();
         let at = unclear.get(&blob);
         at.is_some_and(|at| now.saturating_sub(*at) < UNCLEAR)
     }
@@ -69,8 +70,8 @@ impl LedgerNotes {
         self.aside().blobs.is_empty()
     }
 
-    fn aside(&self) -> MutexGuard<'_, Aside> {
-        self.aside.lock().unwrap_or_else(PoisonError::into_inner)
+    fn aside(&self) -> MutexGuard<'_, Quarantine> {
+        self.aside.lock()
     }
 }
 

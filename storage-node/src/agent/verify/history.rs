@@ -4,30 +4,30 @@
 //! when its object is deleted, or written again, nobody has to be told any more.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use enfilade_cluster::api::heartbeat::SampleBeat;
 use enfilade_placement::{BlobId, DriveId};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::agent::Context;
 use crate::api::Owner;
 
 /// What samples have shown.
 #[derive(Default)]
-pub(crate) struct Sampled(Mutex<BTreeMap<DriveId, OfDrive>>);
+pub(crate) struct SampleHistory(Mutex<BTreeMap<DriveId, DriveSamples>>);
 
 #[derive(Default)]
-struct OfDrive {
+struct DriveSamples {
     blobs: u64,
     wrong: u64,
     /// Blobs that are not what was written, and when each was looked up last.
     unclear: BTreeMap<BlobId, (Owner, Duration)>,
 }
 
-impl Sampled {
-    fn of_drives(&self) -> MutexGuard<'_, BTreeMap<DriveId, OfDrive>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+impl SampleHistory {
+    fn of_drives(&self) -> MutexGuard<'_, BTreeMap<DriveId, DriveSamples>> {
+        self.0.lock()
     }
 
     /// A blob was compared, and so many fragments of it are wrong.
@@ -50,7 +50,7 @@ impl Sampled {
     /// What samples from a drive have shown.
     pub(crate) fn of(&self, drive: DriveId) -> SampleBeat {
         let drives = self.of_drives();
-        let beat = |of: &OfDrive| SampleBeat {
+        let beat = |of: &DriveSamples| SampleBeat {
             blobs: of.blobs,
             wrong: of.wrong,
             unclear: of.unclear.len() as u64,

@@ -24,7 +24,7 @@ use std::sync::{Arc, Weak};
 
 use enfilade_placement::{DriveId, Epoch, Volume, VolumeState};
 
-use self::hear::{Asked, Hearing, Verdict};
+use self::hear::{PeerComparison, ScanProgress, Verdict};
 use crate::agent::Context;
 use crate::engine::{Engine, Gone, Probe, ShardKey};
 
@@ -32,12 +32,12 @@ use crate::engine::{Engine, Gone, Probe, ShardKey};
 const PAGE: usize = 1000;
 
 /// A drive that was opened.
-struct Opened {
+struct DriveCheck {
     engine: Weak<Engine>,
     /// Whether it was compared with the root group's list.
     compared: bool,
     /// How far others were asked about shards in doubt.
-    asked: BTreeMap<ShardKey, Asked>,
+    asked: BTreeMap<ShardKey, ScanProgress>,
 }
 
 /// Looks for logs that are gone until the agent stops.
@@ -53,7 +53,7 @@ pub(crate) async fn look(context: Arc<Context>) {
     }
 }
 
-async fn look_once(context: &Context, drives: &mut BTreeMap<DriveId, Opened>) {
+async fn look_once(context: &Context, drives: &mut BTreeMap<DriveId, DriveCheck>) {
     // Which drive is to have which shard is found out first.
     if context.is_recovering() {
         return;
@@ -68,7 +68,7 @@ async fn look_once(context: &Context, drives: &mut BTreeMap<DriveId, Opened>) {
         context.while_served(&engine, look).await;
         let known = drives.get(&id).map(|opened| opened.engine.as_ptr());
         if known != Some(Arc::as_ptr(&engine)) {
-            let opened = Opened {
+            let opened = DriveCheck {
                 engine: Arc::downgrade(&engine),
                 compared: false,
                 asked: BTreeMap::new(),
@@ -119,8 +119,8 @@ fn holds_nothing(engine: &Engine, key: ShardKey) -> bool {
 }
 
 /// Finds the shards that hold nothing of drives that were opened, in the list of all volumes.
-async fn compare(context: &Context, drives: &mut BTreeMap<DriveId, Opened>) {
-    let new = |opened: &Opened| !opened.compared;
+async fn compare(context: &Context, drives: &mut BTreeMap<DriveId, DriveCheck>) {
+    let new = |opened: &DriveCheck| !opened.compared;
     let new = drives.iter().filter(|(_, opened)| new(opened));
     let mut found: BTreeMap<DriveId, Vec<ShardKey>> =
         new.map(|(id, _)| (*id, Vec::new())).collect();
@@ -186,7 +186,11 @@ fn shards(volume: &Volume) -> impl Iterator<Item = (DriveId, ShardKey)> {
 
 /// Asks the other members about shards without a log, and about those whose log was made before
 /// that was known, until it is known of each whether an earlier one is gone.
-async fn judge(context: &Context, engine: &Arc<Engine>, asked: &mut BTreeMap<ShardKey, Asked>) {
+async fn judge(
+    context: &Context,
+    engine: &Arc<Engine>,
+    asked: &mut BTreeMap<ShardKey, ScanProgress>,
+) {
     let doubtful = engine.in_doubt();
     asked.retain(|key, _| doubtful.contains(key));
     if doubtful.is_empty() {
@@ -205,7 +209,7 @@ async fn judge(context: &Context, engine: &Arc<Engine>, asked: &mut BTreeMap<Sha
         let before = asked.remove(&key).unwrap_or_default();
         let verdict = match ours {
             true => {
-                Hearing::new(context, engine, key, volume)
+                PeerComparison::new(context, engine, key, volume)
                     .hear(before)
                     .await
             }

@@ -15,10 +15,10 @@ use enfilade_placement::{BlobId, VolumeId};
 
 use super::{faults, history};
 use crate::agent::Context;
-use crate::agent::repair::Left;
+use crate::agent::repair::RepairError;
 use crate::api::{Cause, Owner};
 use crate::engine::{Engine, ShardKey, Throttle};
-use crate::rebuild::{Examination, Finding, Rebuild, RebuildError, Sources, Wrong};
+use crate::rebuild::{CorruptFragment, Examination, Finding, Rebuild, RebuildError, Sources};
 
 /// What was wrong is looked at again when it was repaired: it may have been rebuilt out of what was
 /// not yet known to be wrong.
@@ -71,7 +71,7 @@ pub(crate) async fn sample_once(context: &Context, rebuild: &Rebuild) {
 }
 
 /// Waits until the ledger lists nothing of a blob any more, for a time.
-async fn is_repaired(context: &Context, id: BlobId, wrong: &[Wrong]) -> bool {
+async fn is_repaired(context: &Context, id: BlobId, wrong: &[CorruptFragment]) -> bool {
     let volumes = wrong.iter().map(|one| one.volume).collect();
     let of_blob = |row: &LedgerRow| match row.what {
         LedgerRange::Stripes { blob, .. } => blob == id,
@@ -128,7 +128,7 @@ async fn look(
     rebuild: &Rebuild,
     engine: &Arc<Engine>,
     (id, owner): (BlobId, &Owner),
-) -> Result<Finding, Left> {
+) -> Result<Finding, RepairError> {
     // What nothing references is nobody's loss.
     let Some(blob) = context.metadata.blob(&owner.at, id).await? else {
         return Ok(Finding::Right);
@@ -177,7 +177,7 @@ pub(crate) async fn examination<'a>(
     rebuild: &'a Rebuild,
     (engine, pace): (&'a Engine, Throttle),
     blob: &'a Blob,
-) -> Result<Examination<'a>, Left> {
+) -> Result<Examination<'a>, RepairError> {
     let extents: &[Extent] = match &blob.place {
         Place::Striped { extents, .. } => extents,
         Place::Inline => return Err(RebuildError::NotStriped(blob.id).into()),
@@ -189,7 +189,7 @@ pub(crate) async fn examination<'a>(
     let mut parts = Vec::with_capacity(extents.len());
     for extent in extents {
         let volume = volumes.iter().find(|volume| volume.id == extent.volume);
-        let volume = volume.ok_or(Left::UnknownVolume(extent.volume))?;
+        let volume = volume.ok_or(RepairError::UnknownVolume(extent.volume))?;
         let sources = Sources::all(&view, nodes, volume, Cause::Scrub);
         parts.push((*extent, sources));
     }
@@ -208,8 +208,12 @@ pub(crate) async fn examination<'a>(
 ///
 /// # Errors
 /// When the root group does not answer, or refuses.
-pub(crate) async fn enter(context: &Context, blob: BlobId, wrong: &[Wrong]) -> Result<(), Left> {
-    let mut stripes: Vec<Wrong> = wrong.to_vec();
+pub(crate) async fn enter(
+    context: &Context,
+    blob: BlobId,
+    wrong: &[CorruptFragment],
+) -> Result<(), RepairError> {
+    let mut stripes: Vec<CorruptFragment> = wrong.to_vec();
     stripes.sort_unstable_by_key(|one| (one.stripe, one.member));
     let mut runs: BTreeMap<(VolumeId, u8), Vec<(u32, u32)>> = BTreeMap::new();
     for one in &stripes {
@@ -233,7 +237,7 @@ pub(crate) async fn enter(context: &Context, blob: BlobId, wrong: &[Wrong]) -> R
         let rows = rows.iter().map(|row| row.1.clone()).collect();
         let command = RootCommand::ReportFaults(rows);
         let told = context.metadata.root(context.request(), command).await?;
-        told.map_err(Left::Refused)?;
+        told.map_err(RepairError::Refused)?;
     }
     Ok(())
 }

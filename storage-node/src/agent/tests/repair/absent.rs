@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::agent::tests::ward::{UNIT, open, profile};
-use crate::api::read::{InventoryRequest, Knows};
+use crate::api::read::{Completeness, InventoryRequest};
 use crate::api::shape::Shape;
 
 impl Ward {
@@ -55,7 +55,7 @@ async fn a_log_that_vanishes_under_a_running_node_is_entered_and_rebuilt() {
         let (at, after, limit) = (ward.at(1).await, None, 9);
         let request = InventoryRequest { at, after, limit };
         let page = ward.stations[&2].node.inventory(request).await;
-        page.unwrap().knows == Knows::All
+        page.unwrap().knows == Completeness::All
     };
     assert!(!complete().await, "what it does not name may be lost");
     for number in [1, 3, 4] {

@@ -7,12 +7,12 @@ use enfilade_cluster::api::record::{Blob, Place};
 use enfilade_placement::{BlobId, DriveId, DriveState, EnclosureState, Profile, Volume};
 
 use crate::agent::Context;
-use crate::agent::repair::Left;
+use crate::agent::repair::RepairError;
 use crate::api::Cause;
-use crate::api::read::{InventoryBlob, Knows};
+use crate::api::read::{Completeness, InventoryBlob};
 use crate::api::shape::Shape;
 use crate::engine::{Engine, ShardKey};
-use crate::rebuild::{Heard, Sources, know_all};
+use crate::rebuild::{PeerInventory, Sources, know_all};
 
 /// Blobs of one page, and pages of one shard that are read in one look.
 const BLOBS: u32 = 256;
@@ -22,7 +22,7 @@ pub(in crate::agent) const OPEN_MAX: usize = 1000;
 
 /// How far the blobs of a volume were looked at.
 #[derive(Clone, Default)]
-pub(super) struct Asked {
+pub(super) struct ScanProgress {
     /// The last one.
     after: Option<BlobId>,
     /// Whether there are no more.
@@ -36,7 +36,7 @@ pub(super) struct Asked {
     narrowed: bool,
 }
 
-impl Asked {
+impl ScanProgress {
     /// Whether the shard lacked nothing that was referenced when it was looked at.
     pub(super) const fn is_narrowed(&self) -> bool {
         self.narrowed
@@ -67,7 +67,7 @@ pub(super) enum Verdict {
     /// It has all that it should hold.
     Fine,
     /// Not all was heard: to be gone on with.
-    Open(Asked),
+    Open(ScanProgress),
 }
 
 /// What is known of one blob.
@@ -78,7 +78,7 @@ enum Finding {
 }
 
 /// A shard that others are asked about.
-pub(super) struct Hearing<'a> {
+pub(super) struct PeerComparison<'a> {
     context: &'a Context,
     engine: &'a Arc<Engine>,
     key: ShardKey,
@@ -86,7 +86,7 @@ pub(super) struct Hearing<'a> {
     sources: Sources,
 }
 
-impl<'a> Hearing<'a> {
+impl<'a> PeerComparison<'a> {
     pub(super) fn new(
         context: &'a Context,
         engine: &'a Arc<Engine>,
@@ -104,7 +104,7 @@ impl<'a> Hearing<'a> {
     }
 
     /// Goes on looking for a blob of which the shard lacks what it should hold.
-    pub(super) async fn hear(&self, mut asked: Asked) -> Verdict {
+    pub(super) async fn hear(&self, mut asked: ScanProgress) -> Verdict {
         match self.look(&mut asked).await {
             Ok(true) => Verdict::Lost,
             Ok(false) if asked.all && asked.open.is_empty() => Verdict::Fine,
@@ -117,7 +117,7 @@ impl<'a> Hearing<'a> {
     }
 
     /// Looks at some blobs of the other members; whether one shows that something was lost.
-    async fn look(&self, asked: &mut Asked) -> Result<bool, Left> {
+    async fn look(&self, asked: &mut ScanProgress) -> Result<bool, RepairError> {
         for blob in asked.open.clone() {
             let after = blob.get().checked_sub(1).map(BlobId::new);
             let heard = self.sources.hear(after, 1).await;
@@ -156,7 +156,7 @@ impl<'a> Hearing<'a> {
         Ok(false)
     }
 
-    fn is_enough(&self, heard: &Heard) -> bool {
+    fn is_enough(&self, heard: &PeerInventory) -> bool {
         let profile = self.volume.profile;
         is_enough(profile, usize::from(self.key.member), heard)
             || is_all_that_is_left(profile, heard, &self.given_up())
@@ -182,7 +182,7 @@ impl<'a> Hearing<'a> {
     }
 
     /// Whether the shard lacks something of a blob that others hold.
-    async fn weigh(&self, id: BlobId, held: Vec<InventoryBlob>) -> Result<Finding, Left> {
+    async fn weigh(&self, id: BlobId, held: Vec<InventoryBlob>) -> Result<Finding, RepairError> {
         let here = self.engine.stripes(self.key, id).await?;
         let mut runs = held.iter().flat_map(|held| &held.stripes);
         if runs.all(|run| covers(&here, *run)) {
@@ -206,7 +206,7 @@ impl<'a> Hearing<'a> {
     }
 
     /// Whether the shard lacks fragments that the extents of a committed blob name.
-    async fn lacks(&self, blob: &Blob) -> Result<bool, Left> {
+    async fn lacks(&self, blob: &Blob) -> Result<bool, RepairError> {
         let Place::Striped { extents, .. } = &blob.place else {
             return Ok(false);
         };
@@ -230,17 +230,21 @@ impl<'a> Hearing<'a> {
 /// themselves count when they are as many as a stripe can do without: then they cannot all have
 /// lost what could still be restored. Else members that were all made anew, as after the first
 /// start of a cluster, would be in doubt for ever.
-fn is_enough(profile: Profile, member: usize, heard: &Heard) -> bool {
-    let all = heard.at_least(Knows::InDoubt);
-    know_all(profile, member, &heard.at_least(Knows::All))
+fn is_enough(profile: Profile, member: usize, heard: &PeerInventory) -> bool {
+    let all = heard.at_least(Completeness::InDoubt);
+    know_all(profile, member, &heard.at_least(Completeness::All))
         || all.len() >= profile.m() && know_all(profile, member, &all)
 }
 
 /// Whether all other members have answered but at most m that are given up. Of small blobs that
 /// only those shared with this one nobody will ever tell; and while this one is in doubt, those
 /// cannot be rebuilt.
-fn is_all_that_is_left(profile: Profile, heard: &Heard, given_up: &BTreeSet<usize>) -> bool {
-    let others = &heard.at_least(Knows::InDoubt) | given_up;
+fn is_all_that_is_left(
+    profile: Profile,
+    heard: &PeerInventory,
+    given_up: &BTreeSet<usize>,
+) -> bool {
+    let others = &heard.at_least(Completeness::InDoubt) | given_up;
     given_up.len() <= profile.m() && others.len() + 1 == profile.width()
 }
 
@@ -257,7 +261,11 @@ mod tests {
     fn members_in_doubt_are_enough_when_they_are_as_many_as_may_be_lost() {
         let profile = Profile::new(4, 2).unwrap();
         let enough = |complete: &[usize], doubtful: &[usize]| {
-            is_enough(profile, 0, &Heard::of(complete, Knows::InDoubt, doubtful))
+            is_enough(
+                profile,
+                0,
+                &PeerInventory::of(complete, Completeness::InDoubt, doubtful),
+            )
         };
         assert!(enough(&[5], &[]));
         assert!(!enough(&[], &[5]) && !enough(&[1], &[2]));
@@ -267,7 +275,7 @@ mod tests {
     #[test]
     fn the_last_parity_member_does_not_wait_for_members_that_are_given_up() {
         let profile = Profile::new(4, 2).unwrap();
-        let mut heard = Heard::of(&[1, 2], Knows::InDoubt, &[3]);
+        let mut heard = PeerInventory::of(&[1, 2], Completeness::InDoubt, &[3]);
         assert!(!is_enough(profile, 5, &heard));
         assert!(is_all_that_is_left(profile, &heard, &[0, 4].into()));
         assert!(
