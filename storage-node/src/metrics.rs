@@ -48,23 +48,23 @@ impl Default for RepairMetrics {
     fn default() -> Self {
         let traffic = Opts::new(
             "enfilade_storage_node_traffic_bytes_total",
-            "Bytes that drives read and wrote, by what for (put, get, scrub...) and by direction",
+            "Bytes read and written by drives, by cause (put, get, scrub...) and direction",
         );
         let flipped = Opts::new(
             "enfilade_storage_node_moved_bytes_total",
-            "Bytes of shards that drives got by repair, drain, spread and rebalance",
+            "Shard bytes moved onto drives, by reason (repair, drain, spread, rebalance)",
         );
         Self {
             traffic: IntCounterVec::new(traffic, &["cause", "direction"])
-                .expect("the name is well formed"),
-            flipped: IntCounterVec::new(flipped, &["reason"]).expect("the name is well formed"),
+                .expect("the metric name is valid"),
+            flipped: IntCounterVec::new(flipped, &["reason"]).expect("the metric name is valid"),
             rebuilt: counter(
                 "enfilade_storage_node_rebuilt_fragments_total",
                 "Fragments that were rebuilt, synced, read back and verified",
             ),
             put_off: counter(
                 "enfilade_storage_node_repairs_put_off_total",
-                "Attempts to repair a shard that had to leave something in the ledger",
+                "Shard repair or move attempts that did not complete and were deferred",
             ),
         }
     }
@@ -79,49 +79,50 @@ impl RepairMetrics {
 }
 
 pub(crate) fn counter(name: &str, text: &str) -> IntCounter {
-    IntCounter::new(name, text).expect("the name is well formed")
+    IntCounter::new(name, text).expect("the metric name is valid")
 }
 
 pub(crate) fn by_drive(name: &str, text: &str) -> IntGaugeVec {
-    IntGaugeVec::new(Opts::new(name, text), &["drive"]).expect("the name is well formed")
+    IntGaugeVec::new(Opts::new(name, text), &["drive"]).expect("the metric name is valid")
 }
 
 fn state() -> IntGaugeVec {
     let options = Opts::new(
         "enfilade_storage_node_drive_state",
-        "1 for the state that a drive is in",
+        "Drive state: 1 for the current state, 0 for the others",
     );
-    IntGaugeVec::new(options, &["drive", "state"]).expect("the name is well formed")
+    IntGaugeVec::new(options, &["drive", "state"]).expect("the metric name is valid")
 }
 
 fn latency() -> GaugeVec {
     let options = Opts::new(
         "enfilade_storage_node_drive_latency_seconds",
-        "Mean time of a drive's last syncs and reads",
+        "Mean latency of a drive's recent syncs and reads",
     );
-    GaugeVec::new(options, &["drive"]).expect("the name is well formed")
+    GaugeVec::new(options, &["drive"]).expect("the metric name is valid")
 }
 
 fn pace() -> GaugeVec {
     let options = Opts::new(
         "enfilade_storage_node_drive_pace_bytes",
-        "Bytes of moves that went onto or from a drive in the last second",
+        "Bytes moved to or from a drive in the last second",
     );
-    GaugeVec::new(options, &["drive"]).expect("the name is well formed")
+    GaugeVec::new(options, &["drive"]).expect("the metric name is valid")
 }
 
 /// A histogram whose buckets double, so many from the first on.
 fn doubling(name: &str, text: &str, first: f64, count: usize) -> Histogram {
-    let buckets = prometheus::exponential_buckets(first, 2.0, count).expect("positive, and some");
+    let buckets =
+        prometheus::exponential_buckets(first, 2.0, count).expect("bucket bounds are valid");
     let options = HistogramOpts::new(name, text).buckets(buckets);
-    Histogram::with_opts(options).expect("the name is well formed")
+    Histogram::with_opts(options).expect("the metric name is valid")
 }
 
 impl Default for Metrics {
     fn default() -> Self {
         let refused = Opts::new(
             "enfilade_storage_node_refused_total",
-            "Requests that a node refused, by reason",
+            "Requests rejected by a storage node, by reason",
         );
         Self {
             repair: RepairMetrics::default(),
@@ -145,7 +146,7 @@ impl Default for Metrics {
                 "enfilade_storage_node_corrupt_fragments_total",
                 "Fragments that were found corrupt",
             ),
-            refused: IntCounterVec::new(refused, &["reason"]).expect("the name is well formed"),
+            refused: IntCounterVec::new(refused, &["reason"]).expect("the metric name is valid"),
             sync_seconds: doubling(
                 "enfilade_storage_node_sync_seconds",
                 "Time to sync the logs of a commit group",
@@ -160,7 +161,7 @@ impl Default for Metrics {
             ),
             capacity: by_drive(
                 "enfilade_storage_node_drive_capacity_bytes",
-                "Bytes that a drive can hold",
+                "Drive capacity in bytes",
             ),
             used: by_drive(
                 "enfilade_storage_node_drive_used_bytes",
@@ -168,22 +169,22 @@ impl Default for Metrics {
             ),
             dead: by_drive(
                 "enfilade_storage_node_drive_dead_bytes",
-                "Bytes of dropped fragments that still take room on a drive",
+                "Bytes of deleted fragments not yet reclaimed on a drive",
             ),
             state: state(),
             latency: latency(),
             pace: pace(),
             damaged: by_drive(
                 "enfilade_storage_node_drive_damaged_places",
-                "Places in a drive's logs where synced records cannot be read",
+                "Regions of a drive's logs where synced records are unreadable",
             ),
             orphans: counter(
                 "enfilade_storage_node_orphans_dropped_total",
-                "Condemned blobs that were dropped",
+                "Orphaned blobs deleted",
             ),
             garbage: counter(
                 "enfilade_storage_node_garbage_dropped_total",
-                "Dead blobs that were dropped",
+                "Dead blobs deleted by garbage collection",
             ),
             upkeep: Upkeep::default(),
         }
@@ -251,7 +252,7 @@ impl Metrics {
 pub fn register_codec(registry: &Registry) -> Result<(), prometheus::Error> {
     let options = Opts::new(
         "enfilade_codec_info",
-        "1 for the kernel that the erasure codec of the process uses",
+        "Erasure codec kernel in use; the value is always 1",
     );
     let info = IntGaugeVec::new(options, &["kernel"])?;
     info.with_label_values(&[Kernel::in_use().name()]).set(1);

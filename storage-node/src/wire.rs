@@ -187,7 +187,7 @@ where
         let mut joined = BytesMut::new();
         while joined.len() < len {
             let piece = self.piece().await?;
-            let mut piece = piece.ok_or_else(|| BodyError("the body ends too soon".to_owned()))?;
+            let mut piece = piece.ok_or_else(|| BodyError("the body is truncated".to_owned()))?;
             let want = len - joined.len();
             if piece.len() > want {
                 self.rest = piece.split_off(want);
@@ -212,7 +212,7 @@ where
             .map(u32::from_le_bytes)
             .unwrap_or(u32::MAX) as usize;
         if len > most {
-            return Err(BodyError(format!("a head of {len} bytes: at most {most}")));
+            return Err(BodyError(format!("header of {len} bytes exceeds {most}")));
         }
         let bytes = self.take(len).await?;
         encoding::decode(&bytes).map_err(|error| BodyError(error.to_string()))

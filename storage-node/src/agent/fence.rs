@@ -46,7 +46,7 @@ async fn fence(context: &Context, key: ShardKey, volume: &Volume, engine: &Arc<E
     let bytes = match engine.fence(key, volume.epoch).await {
         Ok(bytes) => bytes,
         Err(error) => {
-            tracing::warn!(drive = %engine.id(), ?key, %error, "cannot fence a shard");
+            tracing::warn!(drive = %engine.id(), ?key, %error, "failed to fence shard; retrying");
             return false;
         }
     };
@@ -60,7 +60,7 @@ async fn fence(context: &Context, key: ShardKey, volume: &Volume, engine: &Arc<E
         // A refusal says that another member was first, or that the volume went on.
         Ok(_) => true,
         Err(error) => {
-            tracing::debug!(%error, ?key, "the fence is not reported");
+            tracing::debug!(%error, ?key, "failed to report fence; retrying");
             false
         }
     }
@@ -161,7 +161,7 @@ async fn settle(
     let Some(volume) = volume else {
         // Never dropped for that alone: the root state may be the one that is behind.
         if let Err(error) = super::recovery::drop_unknown(context, engine, key).await {
-            tracing::warn!(drive = %engine.id(), ?key, %error, "a shard is not dropped");
+            tracing::warn!(drive = %engine.id(), ?key, %error, "failed to drop shard");
         }
         return true;
     };
@@ -178,7 +178,7 @@ async fn settle(
         VolumeState::Open | VolumeState::Suspended | VolumeState::Sealing => return false,
     };
     if let Err(error) = &outcome {
-        tracing::warn!(drive = %engine.id(), ?key, %error, "a shard is not reconciled");
+        tracing::warn!(drive = %engine.id(), ?key, %error, "failed to fence sealed shard");
     }
     outcome.is_ok()
 }

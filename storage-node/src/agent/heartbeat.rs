@@ -42,8 +42,8 @@ async fn send(context: &Context, timeout: Duration) {
     let asked = context.now();
     match tokio::time::timeout(timeout, context.metadata.heartbeat(compose(context))).await {
         Ok(Ok(reply)) => context.set_spare(asked, reply.spare),
-        Ok(Err(error)) => tracing::debug!(%error, "no heartbeat"),
-        Err(_) => tracing::debug!("no heartbeat in time"),
+        Ok(Err(error)) => tracing::debug!(%error, "failed to send heartbeat"),
+        Err(_) => tracing::debug!("heartbeat timed out"),
     }
 }
 
@@ -58,7 +58,7 @@ pub(super) async fn leave(context: &Context) {
     let mut views = context.view.subscribe();
     let taken_out = async {
         if let Err(error) = context.metadata.heartbeat(compose(context)).await {
-            tracing::debug!(%error, "nobody hears that this node stops");
+            tracing::debug!(%error, "failed to announce shutdown");
         }
         let mine = || {
             let shards = context.shards_in_view().into_iter();
@@ -70,7 +70,7 @@ pub(super) async fn leave(context: &Context) {
     tokio::select! {
         () = taken_out => {}
         () = context.node.host().env.clock.sleep(LEAVE_MAX) => {
-            tracing::info!("volumes of this node are not taken out of service in time");
+            tracing::info!("timed out waiting for this node's volumes to leave service");
         }
     }
 }

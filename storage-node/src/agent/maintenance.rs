@@ -45,7 +45,7 @@ pub(super) async fn compact(context: Arc<Context>, engine: Weak<Engine>) {
         let work = async {
             // Deletes that nothing came after wait for it to give their room back.
             if let Err(error) = engine.reclaim_all().await {
-                tracing::debug!(drive = %engine.id(), %error, "room is not given back");
+                tracing::debug!(drive = %engine.id(), %error, "failed to reclaim free space");
             }
             compact_what_pays(&context, &engine, &mut leave, &throttle).await;
         };
@@ -71,14 +71,14 @@ async fn compact_what_pays(
         };
         match engine.compact_at(key, throttle).await {
             Ok(done) => {
-                tracing::debug!(drive = %engine.id(), ?key, ?done, "compacted a log");
+                tracing::debug!(drive = %engine.id(), ?key, ?done, "compacted shard log");
             }
             Err(CompactError::Engine(error)) if engine.failure().is_some() => {
-                tracing::warn!(drive = %engine.id(), %error, "the drive failed amid compaction");
+                tracing::warn!(drive = %engine.id(), %error, "drive failed during compaction");
                 return;
             }
             Err(error) => {
-                tracing::info!(drive = %engine.id(), ?key, %error, "a log is not compacted");
+                tracing::info!(drive = %engine.id(), ?key, %error, "failed to compact shard log");
                 leave.insert(key, now + LEAVE);
             }
         }
@@ -166,7 +166,7 @@ async fn scrub_due(engine: &Arc<Engine>, settings: &Settings) {
             Ok(found) => tracing::debug!(%drive, ?key, ?found, "scrubbed a shard"),
             Err(error) => {
                 // Not rot: it is tried again, and if the drive fails, then as a whole.
-                tracing::warn!(%drive, ?key, %error, "a shard is not scrubbed");
+                tracing::warn!(%drive, ?key, %error, "failed to scrub shard; retrying");
                 return;
             }
         }

@@ -244,7 +244,7 @@ impl Agent {
         for engine in node.engines() {
             node.withdraw(engine.id());
             if let Err(error) = engine.close().await {
-                tracing::warn!(drive = %engine.id(), %error, "not closed cleanly");
+                tracing::warn!(drive = %engine.id(), %error, "failed to close drive cleanly");
             }
             // Requests that still run hold the drive, which is locked until they end.
             let deadline = clock.now() + SHUTDOWN_WAIT;
@@ -318,7 +318,7 @@ impl Context {
         let known = view.topology.drives.get(&drive)?;
         (known.generation > generation).then(|| {
             format!(
-                "it was attached again, with generation {}, by enclosure {}",
+                "the drive was attached again, with generation {}, by enclosure {}",
                 known.generation, known.enclosure
             )
         })
@@ -423,7 +423,7 @@ impl Context {
             match self.metadata.volumes(ids).await {
                 Ok(found) => volumes.extend(found.into_iter().map(|volume| (volume.id, volume))),
                 Err(error) => {
-                    tracing::debug!(%error, "the root group does not tell about volumes");
+                    tracing::debug!(%error, "failed to fetch volumes from the root group");
                     return None;
                 }
             }
@@ -448,7 +448,7 @@ async fn watch_root(context: Arc<Context>) {
             }
             Ok(_) => {}
             Err(error) => {
-                tracing::debug!(%error, "the root group does not answer");
+                tracing::debug!(%error, "failed to watch the root group; retrying");
                 if !context.pause(WATCH_PAUSE).await {
                     return;
                 }

@@ -146,8 +146,8 @@ fn note(
         Ok(()) => {
             later.remove(&id);
         }
-        Err(left) => {
-            tracing::warn!(intent = %id, %left, "an intent is not carried out yet");
+        Err(error) => {
+            tracing::warn!(intent = %id, %error, "shard move failed; retrying");
             context.node.host().metrics.repair.put_off.inc();
             let tries = later.get(&id).map_or(0, |(_, tries)| *tries);
             let pause = (AGAIN * 2u32.saturating_pow(tries)).min(AGAIN_MAX);
@@ -239,13 +239,13 @@ async fn make(
         {
             Ok(RootReply::Volume(flipped)) => {
                 let (drive, reason) = (engine.id(), intent.reason);
-                tracing::info!(%drive, ?key, bytes, reason = reason.word(), "a member is flipped");
+                tracing::info!(%drive, ?key, bytes, reason = reason.word(), "shard moved");
                 let metrics = &context.node.host().metrics;
                 metrics.repair.count_flip(reason, bytes);
                 return Ok(Some(flipped));
             }
             Ok(other) => {
-                tracing::error!(?other, "an answer to another command than a flip");
+                tracing::error!(?other, "unexpected response to FlipMember");
                 return Ok(None);
             }
             // Another member was flipped. Where its shard was, it may have been dropped amid the

@@ -20,9 +20,9 @@ const BLOBS: usize = 512;
 /// Why a drive's shards are not told now.
 #[derive(Debug, thiserror::Error)]
 enum ReportError {
-    #[error("the metadata service does not answer: {0}")]
+    #[error("metadata request failed: {0}")]
     Metadata(#[from] MetadataError),
-    #[error("the root group refuses: {0}")]
+    #[error("the root group rejected the command: {0}")]
     Refused(#[from] RootRefusal),
 }
 
@@ -68,7 +68,9 @@ pub(super) async fn tell(context: Arc<Context>) {
                     Ok(()) => {
                         told.insert((drive, generation));
                     }
-                    Err(left) => tracing::debug!(%drive, %left, "shards are told later"),
+                    Err(error) => {
+                        tracing::debug!(%drive, %error, "failed to report shards; retrying")
+                    }
                 }
             };
             context.unless_stopped(tell).await;
@@ -105,7 +107,7 @@ async fn tell_drive(
         let command = RootCommand::ReportShards(report);
         context.metadata.root(context.request(), command).await??;
     }
-    tracing::info!(%drive, shards = shards.len(), "the shards of a drive are told");
+    tracing::info!(%drive, shards = shards.len(), "reported drive's shards for recovery");
     Ok(())
 }
 
@@ -124,7 +126,7 @@ pub(super) async fn drop_unknown(
         return Ok(());
     }
     if context.node.identity().incarnation == FIRST_LIFE {
-        tracing::error!(%drive, ?key, "the root group knows no such volume");
+        tracing::error!(%drive, ?key, "shard of unknown volume kept; check the root state");
         return Ok(());
     }
     let mut after = None;
@@ -136,11 +138,11 @@ pub(super) async fn drop_unknown(
             match context.metadata.blob(&owner.at, held.blob).await {
                 Ok(None) => {}
                 Ok(Some(_)) => {
-                    tracing::error!(%drive, ?key, "the root group knows no volume that is in use");
+                    tracing::error!(%drive, ?key, "referenced shard has an unknown volume");
                     return Ok(());
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "the owner of a blob does not answer");
+                    tracing::debug!(%error, "failed to look up blob");
                     return Ok(());
                 }
             }
@@ -150,6 +152,6 @@ pub(super) async fn drop_unknown(
         }
     }
     engine.drop_shard(key).await?;
-    tracing::info!(%drive, ?key, "a shard of after the backup is dropped");
+    tracing::info!(%drive, ?key, "dropped shard created after the restored backup");
     Ok(())
 }

@@ -49,31 +49,31 @@ pub(super) enum RepairError {
     Rebuild(#[from] RebuildError),
     #[error(transparent)]
     Engine(#[from] EngineError),
-    #[error("the metadata service does not answer: {0}")]
+    #[error("metadata request failed: {0}")]
     Metadata(#[from] MetadataError),
-    #[error("too few other members answer to know whom blob {0} was written for")]
+    #[error("too few members responded to determine the owner of blob {0}")]
     OwnerUnknown(BlobId),
-    #[error("blob {0} is not referenced yet, and not gone")]
+    #[error("blob {0} is neither committed nor deleted yet")]
     NotYetReferenced(BlobId, Box<Owner>),
-    #[error("no member has anything of blob {0}, and nobody said that it is dead")]
+    #[error("no member holds blob {0}, and it is not known to be deleted")]
     Nowhere(BlobId),
-    #[error("too few other members answer to know what is missing; they know: {0:?}")]
+    #[error("too few complete inventories to determine what is missing: {0:?}")]
     TooFewAnswer(BTreeMap<usize, Completeness>),
-    #[error("too many blobs of the shard are not referenced yet to enter each")]
+    #[error("too many pending blobs to record individually in the ledger")]
     MuchWaits,
-    #[error("root refuses: {0}")]
+    #[error("the root group rejected the command: {0}")]
     Refused(enfilade_cluster::api::root::RootRefusal),
-    #[error("the shard's drive does not answer: {0}")]
+    #[error("failed to read the source shard: {0}")]
     Original(#[from] ShardError),
-    #[error("more of the shard was lost meanwhile")]
+    #[error("the shard lost more data during repair")]
     LostAgain,
-    #[error("the shard is being dropped")]
+    #[error("the shard is claimed by another task")]
     Claimed,
-    #[error("there is more that died on the way")]
+    #[error("more dead blobs remain than one pass can delete")]
     MoreDead,
-    #[error("blob {0} is not what was written, and no fragment can be blamed")]
+    #[error("blob {0} fails its checksum, and the corrupt fragments cannot be identified")]
     Unclear(BlobId),
-    #[error("the root group knows no volume {0}")]
+    #[error("volume {0} is unknown to the root group")]
     UnknownVolume(VolumeId),
     #[error("the attempt panicked; report this as a bug")]
     Panicked,
@@ -133,7 +133,7 @@ async fn repair_once(context: &Context, rebuild: &Rebuild, later: &mut RetrySche
         let rows = match context.metadata.ledger_of(query).await {
             Ok(rows) => rows,
             Err(error) => {
-                tracing::debug!(%error, "the ledger is not told");
+                tracing::debug!(%error, "failed to read the ledger");
                 return;
             }
         };
@@ -195,8 +195,8 @@ async fn repair_rows(
             Ok(()) => {
                 later.remove(&key);
             }
-            Err(left) => {
-                tracing::warn!(?key, %left, "a shard is not repaired yet");
+            Err(error) => {
+                tracing::warn!(?key, %error, "shard repair incomplete; retrying");
                 context.node.host().metrics.repair.put_off.inc();
                 let last = later.get(&key).map_or(AGAIN / 2, |(_, put_off)| *put_off);
                 let put_off = (last * 2).min(AGAIN_MAX);
@@ -295,7 +295,7 @@ async fn close(context: &Context, rows: Vec<LedgerRow>) -> Result<(), RepairErro
     let count = rows.len();
     let drives = context.drives();
     tell(context, RootCommand::CloseFaults { rows, drives }).await?;
-    tracing::info!(rows = count, "entries of the ledger are closed");
+    tracing::info!(rows = count, "closed ledger entries");
     Ok(())
 }
 

@@ -15,7 +15,7 @@ pub enum ShardError {
         current: Epoch,
     },
     /// The volume takes no appends: end the extent, use another.
-    #[error("volume {0} takes no appends")]
+    #[error("volume {0} is not open for appends")]
     NotOpen(VolumeId),
     /// The node does not serve that drive under that generation, or not as that member: refresh the
     /// topology; treat the shard as absent.
@@ -35,7 +35,7 @@ pub enum ShardError {
     #[error("refused: {0}")]
     Invalid(String),
     /// The node does not answer, or not in time. An append may or may not be durable.
-    #[error("the node does not answer: {0}")]
+    #[error("the node is unreachable: {0}")]
     Unreachable(String),
     /// Another cluster, an older incarnation, or a wrong credential: do not try again.
     #[error("refused: {0}")]

@@ -37,7 +37,7 @@ impl Shape {
     /// The data fragment that a shortened stripe stores (PROTOCOLS 17).
     pub fn short_index(self) -> usize {
         let k = self.profile.k() as u128;
-        usize::try_from(self.blob.get() % k).expect("below k, which is at most 100")
+        usize::try_from(self.blob.get() % k).expect("the index is below k, which is at most 100")
     }
 
     /// Whether a member stores a fragment of each stripe.

@@ -32,7 +32,7 @@ async fn within<T>(
     call: impl Future<Output = Result<T, ShardError>>,
 ) -> Result<T, ShardError> {
     // A drive that hangs must not hang its callers.
-    let late = |_| ShardError::Unreachable(format!("no answer within {deadline:?}"));
+    let late = |_| ShardError::Unreachable(format!("no response within {deadline:?}"));
     tokio::time::timeout(deadline, call).await.map_err(late)?
 }
 

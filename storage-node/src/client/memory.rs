@@ -140,7 +140,7 @@ impl MemoryNode {
         let engine = engine.expect("the drive is here");
         let key = ShardKey { volume, member };
         let lost = engine.delete(key, blob, vec![run]).await;
-        lost.expect("a drive in memory does what it is told");
+        lost.expect("deleting from an in-memory drive succeeds");
     }
 
     async fn pass(&self) -> Result<(), ShardError> {

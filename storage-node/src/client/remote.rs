@@ -120,7 +120,7 @@ impl RemoteNode {
         deadline: Duration,
         call: impl Future<Output = Result<T, ShardError>>,
     ) -> Result<T, ShardError> {
-        let late = |_| self.unreachable(&format_args!("no answer within {deadline:?}"));
+        let late = |_| self.unreachable(&format_args!("no response within {deadline:?}"));
         tokio::time::timeout(deadline, call).await.map_err(late)?
     }
 
@@ -197,7 +197,7 @@ impl RemoteNode {
         let broken = |error: BodyError| self.unreachable(&error);
         let heads: Vec<RangeHead> = reply.head(HEAD_MAX).await.map_err(broken)?;
         if heads.len() != request.ranges.len() {
-            return Err(self.unreachable(&"an answer for other ranges"));
+            return Err(self.unreachable(&"the response has the wrong number of ranges"));
         }
         let mut arrived = Vec::with_capacity(heads.len());
         for (head, range) in heads.into_iter().zip(&request.ranges) {
@@ -206,7 +206,7 @@ impl RemoteNode {
                 Ok(head) => {
                     // The blocks that hold the range have less than two blocks more than it.
                     if u64::from(head.len) > u64::from(range.len) + 2 * 4096 {
-                        return Err(self.unreachable(&"more bytes than were asked for"));
+                        return Err(self.unreachable(&"the response is longer than requested"));
                     }
                     let bytes = reply.take(head.len as usize).await.map_err(broken)?;
                     let blocks = Blocks {
@@ -231,7 +231,11 @@ impl RemoteNode {
             .collect();
         if !mismatched.is_empty() {
             // Asks the node to verify again: it reads the drive anew (PROTOCOLS 22).
-            tracing::warn!(node = %self.address, ranges = mismatched.len(), "mismatch on the wire");
+            tracing::warn!(
+                node = %self.address,
+                ranges = mismatched.len(),
+                "checksum mismatch after transfer; reading again"
+            );
             let ranges = mismatched.iter().map(|i| request.ranges[*i]).collect();
             let again = self.read_once(&ReadRequest { ranges, ..request }).await?;
             for (i, second) in mismatched.into_iter().zip(again) {
@@ -242,7 +246,7 @@ impl RemoteNode {
             ReceivedRange::Bytes(bytes) => Ok(bytes),
             ReceivedRange::Fault(fault) => Err(fault),
             ReceivedRange::Mismatch => Err(FragmentFault::Drive(
-                "checksum mismatch after the wire".to_owned(),
+                "checksum mismatch after transfer".to_owned(),
             )),
         };
         Ok(arrived.into_iter().map(tell).collect())

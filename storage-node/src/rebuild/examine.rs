@@ -226,7 +226,7 @@ impl Examination<'_> {
             Ok::<Tally, ErasureError>(tally)
         };
         let taken = tokio::task::spawn_blocking(take).await;
-        let stopped = |_| EngineError::Failed("the decoder stopped".to_owned());
+        let stopped = |_| EngineError::Failed("the decoder task was aborted".to_owned());
         let tally = taken.map_err(stopped)??;
         // Repairs do not wait for a sample that waits for clients.
         drop(memory);

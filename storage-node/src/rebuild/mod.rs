@@ -57,9 +57,7 @@ pub(crate) enum RebuildError {
         needed: usize,
     },
     /// The fragment that all is about cannot be read at present.
-    #[error(
-        "stripe {stripe} of blob {blob} is not read from member {member}, which is in question"
-    )]
+    #[error("failed to read stripe {stripe} of blob {blob} from suspect member {member}")]
     Unseen {
         blob: BlobId,
         stripe: u32,
@@ -69,16 +67,16 @@ pub(crate) enum RebuildError {
     #[error(transparent)]
     Engine(#[from] EngineError),
     /// The drive failed to read.
-    #[error("the drive cannot be read: {0}")]
+    #[error("failed to read the drive: {0}")]
     Unreadable(String),
     /// What was written is not what is read back.
-    #[error("stripe {stripe} of blob {blob} does not read back as it was written")]
+    #[error("stripe {stripe} of blob {blob} failed read-back verification")]
     NotReadBack { blob: BlobId, stripe: u32 },
     /// A defect.
-    #[error("the codec refuses: {0}")]
+    #[error("erasure decoding failed: {0}")]
     Codec(#[from] ErasureError),
     /// The blob's record contradicts itself: a defect.
-    #[error("blob {0} is in no volume")]
+    #[error("blob {0} is not stored in a volume")]
     NotStriped(BlobId),
 }
 
@@ -362,7 +360,7 @@ impl Rebuild {
         };
         let decoded: Result<_, ErasureError> = tokio::task::spawn_blocking(decode)
             .await
-            .map_err(|_| EngineError::Failed("the decoder stopped".to_owned()))?;
+            .map_err(|_| EngineError::Failed("the decoder task was aborted".to_owned()))?;
         Ok(decoded?)
     }
 

@@ -294,7 +294,7 @@ impl Sources {
                 Ok(read) => answers.extend(read),
                 Err(error) => {
                     let (volume, member) = (source.at.volume, source.member);
-                    tracing::debug!(%volume, member, %error, "a source does not answer");
+                    tracing::debug!(%volume, member, %error, "failed to read from repair source");
                     return Vec::new();
                 }
             }

@@ -32,7 +32,7 @@ pub(super) fn header(header: &AppendHeader) -> Result<(), ShardError> {
     }
     let stripes = u32::try_from(count).map_err(|_| invalid("too many fragments"))?;
     if header.first_stripe.checked_add(stripes).is_none() {
-        return Err(invalid("stripe numbers end at 4294967294"));
+        return Err(invalid("stripe number exceeds 4294967294"));
     }
     if header.committed.len() > MARKS_MAX {
         let marks = header.committed.len();
@@ -42,13 +42,15 @@ pub(super) fn header(header: &AppendHeader) -> Result<(), ShardError> {
     }
     let key_len = header.owner.as_ref().map_or(0, |owner| owner.at.key.len());
     if key_len > enfilade_cluster::api::key::KEY_LEN_MAX {
-        return Err(invalid(format!("the owner's key has {key_len} bytes")));
+        return Err(invalid(format!(
+            "the owner's key is too long: {key_len} bytes"
+        )));
     }
     let mut bytes = 0usize;
     for fragment in &header.fragments {
         let len = fragment.len as usize;
         if len == 0 || !fragment.len.is_multiple_of(UNIT_ALIGN) || len > APPEND_BYTES_MAX {
-            return Err(invalid(format!("a fragment of {len} bytes")));
+            return Err(invalid(format!("invalid fragment length: {len} bytes")));
         }
         let sums = fragment.checksums.len();
         if sums != checksum_count(len) {
@@ -77,7 +79,7 @@ pub(super) fn ranges(ranges: &[FragmentRange]) -> Result<u64, ShardError> {
     let bytes: u64 = ranges.iter().map(|range| u64::from(range.len)).sum();
     if bytes > READ_BYTES_MAX {
         return Err(invalid(format!(
-            "{bytes} bytes asked for: at most {READ_BYTES_MAX}"
+            "{bytes} bytes requested: at most {READ_BYTES_MAX}"
         )));
     }
     let room = |range: &FragmentRange| room_for(range.len as usize) as u64;

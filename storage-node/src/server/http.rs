@@ -119,10 +119,10 @@ async fn serve(connection: Connection, watcher: Watcher, service: Service) {
         .serve_connection(TokioIo::new(connection), handler);
     tokio::select! {
         ended = watcher.watch(connection) => if let Err(error) = ended {
-            tracing::debug!(%error, "a connection ended");
+            tracing::debug!(%error, "shard connection failed");
         },
         () = watched.stalled(clock.as_ref()) => {
-            tracing::warn!("a client does not take its answer; the connection is cut");
+            tracing::warn!("timed out sending a shard response; closing the connection");
         }
     }
 }
@@ -194,9 +194,7 @@ impl Service {
                 let _ = tokio::time::timeout(REQUEST_DEADLINE, discard).await;
                 refusal(&error)
             }
-            Err(_) => refusal(&ShardError::Unreachable(
-                "the request took too long".to_owned(),
-            )),
+            Err(_) => refusal(&ShardError::Unreachable("the request timed out".to_owned())),
         }
     }
 

@@ -204,14 +204,14 @@ impl StorageNode {
     fn engine(&self, at: &ShardAddress) -> Result<Arc<Engine>, ShardError> {
         if at.cluster != self.identity.cluster {
             return Err(ShardError::Forbidden(format!(
-                "this is cluster {}",
+                "wrong cluster: this node belongs to {}",
                 self.identity.cluster
             )));
         }
         if at.incarnation != self.identity.incarnation {
             let ours = self.identity.incarnation;
             return Err(ShardError::Forbidden(format!(
-                "the cluster's incarnation is {ours}"
+                "wrong incarnation: the cluster's incarnation is {ours}"
             )));
         }
         let drives = self.drives.read();

@@ -92,7 +92,7 @@ impl Volumes {
         };
         let volumes = metadata.volumes(&[id]).await;
         let volumes = volumes.map_err(|error| {
-            ShardError::Unreachable(format!("the root group, about volume {id}: {error}"))
+            ShardError::Unreachable(format!("failed to fetch volume {id} from root: {error}"))
         })?;
         let volume = volumes.into_iter().find(|volume| volume.id == id);
         if let Some(volume) = &volume {

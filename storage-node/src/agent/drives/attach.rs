@@ -34,13 +34,13 @@ pub(crate) enum AttachError {
     /// look.
     #[error("the drive is attached elsewhere, or this is a copy of it: {0}")]
     AttachedTwice(RootRefusal),
-    #[error("the root group refused the drive: {0}")]
+    #[error("the root group rejected the drive: {0}")]
     Refused(RootRefusal),
-    #[error("the root group does not answer: {0}")]
+    #[error("root group request failed: {0}")]
     Metadata(#[from] MetadataError),
-    #[error("the root group does not show that the drive is attached")]
+    #[error("timed out waiting for the attachment to appear in the root view")]
     Unseen,
-    #[error("a worker stopped")]
+    #[error("the attach task was aborted")]
     Stopped,
 }
 
@@ -105,7 +105,7 @@ pub(crate) async fn attach(
     if superblock.incarnation > identity.incarnation {
         let (other, own) = (superblock.incarnation, identity.incarnation);
         return Err(AttachError::Foreign(format!(
-            "incarnation {other} of the cluster, and this node lives in {own}"
+            "incarnation {other} of the cluster, but this node runs incarnation {own}"
         )));
     }
     let (host, id) = (context.node.host().clone(), spec.id);
@@ -116,7 +116,7 @@ pub(crate) async fn attach(
     let generation = count(context, spec, &drive, superblock, &engine).await?;
     suspect(&mut views, &engine, generation).await?;
     context.node.serve(Arc::clone(&engine), generation);
-    tracing::info!(drive = %spec.id, %generation, "serving a drive");
+    tracing::debug!(drive = %spec.id, %generation, "drive attached");
     Ok((engine, generation))
 }
 
@@ -181,7 +181,7 @@ async fn count(
             Ok(generation)
         }
         Ok(other) => {
-            let text = format!("an answer to another command: {other:?}");
+            let text = format!("unexpected response to AttachDrive: {other:?}");
             Err(MetadataError::Undecodable(text).into())
         }
         Err(refusal) => {

@@ -103,7 +103,7 @@ pub(in crate::agent) async fn scan(context: Arc<Context>, discovery: Arc<Discove
                 (None, None) => continue,
             };
             if kept.lock().insert(id) {
-                tracing::info!(drive = %id, folder = %found.folder.display(), "found a drive");
+                tracing::info!(drive = %id, folder = %found.folder.display(), "discovered a drive");
                 let spec = DriveSpec::folder(id, slot, found.folder, capacity);
                 // Readiness does not wait for discovered drives.
                 workers.spawn_drive(spec, watch::Sender::new(0));

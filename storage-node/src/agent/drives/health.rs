@@ -66,10 +66,10 @@ impl Health {
         if self.slow {
             let text = match sample.latency {
                 _ if sample.stuck >= settings.slow_latency => {
-                    format!("what it does has been under way for {:?}", sample.stuck)
+                    format!("an I/O operation has been in flight for {:?}", sample.stuck)
                 }
-                Some(latency) => format!("it takes {latency:?} for what it does"),
-                None => "it was late, and has not been quick for long enough".to_owned(),
+                Some(latency) => format!("mean I/O latency is {latency:?}"),
+                None => "I/O latency was high and has not stayed low for long enough".to_owned(),
             };
             return (DriveState::Slow, Some(text));
         }

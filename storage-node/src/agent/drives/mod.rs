@@ -130,7 +130,7 @@ pub(super) async fn keep(context: Arc<Context>, worker: Arc<DriveWorker>) {
                         Duration::ZERO
                     }
                     DetachReason::Lost(state, reason) => {
-                        tracing::error!(drive = %spec.id, ?state, reason, "a drive is lost");
+                        tracing::error!(drive = %spec.id, ?state, reason, "drive lost");
                         context.node.withdraw(spec.id);
                         context.set_lost(spec.id, state, reason, false);
                         close(&context, &engine).await;
@@ -174,7 +174,7 @@ fn refused(
         if error.is_alarming() {
             tracing::error!(drive = %spec.id, reason, "ALARM: a drive is attached twice");
         } else {
-            tracing::warn!(drive = %spec.id, reason, ?state, "a drive is not served");
+            tracing::warn!(drive = %spec.id, reason, ?state, "failed to attach drive; retrying");
         }
     }
     // Served by another enclosure now, or given up: nothing is missing here.
@@ -192,7 +192,7 @@ fn refused(
 async fn close(context: &Context, engine: &Arc<Engine>) {
     tokio::select! {
         closed = engine.close() => if let Err(error) = closed {
-            tracing::info!(drive = %engine.id(), %error, "not closed cleanly");
+            tracing::info!(drive = %engine.id(), %error, "failed to close drive cleanly");
         },
         () = context.node.host().env.clock.sleep(CLOSE_WAIT) => {}
     }
@@ -321,7 +321,7 @@ pub(super) async fn checkpoint(context: Arc<Context>) {
             };
             let kept = tokio::task::spawn_blocking(move || engine.checkpoint()).await;
             if let Ok(Err(error)) = kept {
-                tracing::warn!(%drive, %error, "the index is not durable");
+                tracing::warn!(%drive, %error, "failed to checkpoint the drive index");
             }
         }
     }

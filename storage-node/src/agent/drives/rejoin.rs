@@ -32,11 +32,11 @@ const AT_ONCE: usize = 32;
 enum RejoinError {
     #[error(transparent)]
     Engine(#[from] EngineError),
-    #[error("the metadata service does not answer: {0}")]
+    #[error("metadata request failed: {0}")]
     Metadata(#[from] MetadataError),
-    #[error("the root group refuses: {0}")]
+    #[error("the root group rejected the command: {0}")]
     Refused(#[from] RootRefusal),
-    #[error("volume {0} is not known, or not settled")]
+    #[error("volume {0} is unknown or not yet sealed")]
     Unsettled(VolumeId),
 }
 
@@ -75,8 +75,8 @@ async fn reconcile_all(context: &Context, done: &mut CheckedShards) {
             continue;
         };
         let work = reconcile_one(context, &engine, generation, seen);
-        if let Some(Err(left)) = context.while_served(&engine, work).await {
-            tracing::debug!(%drive, %left, "a drive is not reconciled yet");
+        if let Some(Err(error)) = context.while_served(&engine, work).await {
+            tracing::debug!(%drive, %error, "failed to reconcile returned drive; retrying");
         }
     }
 }
@@ -122,7 +122,7 @@ async fn reconcile_one(
     let drive = engine.id();
     let command = RootCommand::ReconcileDrive { drive, generation };
     context.metadata.root(context.request(), command).await??;
-    tracing::info!(%drive, "a drive that came back is reconciled");
+    tracing::info!(%drive, "returned drive reconciled");
     Ok(())
 }
 

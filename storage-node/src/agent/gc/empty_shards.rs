@@ -89,7 +89,7 @@ async fn tell_all(context: &Context, empty: &mut BTreeMap<(DriveId, ShardKey), E
         match context.while_served(&engine, work).await {
             Some(Ok(true)) => one.told = Some((volume.epoch, now)),
             Some(Err(error)) => {
-                tracing::warn!(%drive, ?key, %error, "it is not known whether a shard is empty");
+                tracing::warn!(%drive, ?key, %error, "failed to check whether shard is empty");
             }
             Some(Ok(false)) | None => {}
         }
@@ -134,17 +134,17 @@ async fn tell_one(
     };
     match context.metadata.root(context.request(), command).await {
         Ok(Ok(RootReply::Volume(now))) if now.state == VolumeState::Retired => {
-            tracing::info!(volume = %now.id, "a volume that held nothing any more is retired");
+            tracing::debug!(volume = %now.id, "retired empty volume");
             moves::drop_retired(context, engine, &now, key).await;
             Ok(false)
         }
         Ok(Ok(_)) => Ok(true),
         Ok(Err(refusal)) => {
-            tracing::debug!(%refusal, ?key, "the volume went on");
+            tracing::debug!(%refusal, ?key, "empty-shard report rejected: the volume changed");
             Ok(false)
         }
         Err(error) => {
-            tracing::debug!(%error, ?key, "nobody hears that a shard is empty");
+            tracing::debug!(%error, ?key, "failed to report empty shard");
             Ok(false)
         }
     }

@@ -49,7 +49,7 @@ async fn collect_once(context: &Context) {
             continue;
         };
         if let Err(error) = engine.reclaim_all().await {
-            tracing::warn!(%drive, %error, "room is not given back");
+            tracing::warn!(%drive, %error, "failed to reclaim free space");
         }
     }
 }
@@ -89,7 +89,7 @@ async fn collect_page(
     let entries = match context.metadata.garbage(query).await {
         Ok(entries) => entries,
         Err(error) => {
-            tracing::debug!(%partition, %error, "a partition does not tell its garbage");
+            tracing::debug!(%partition, %error, "failed to list garbage of partition");
             return false;
         }
     };
@@ -109,7 +109,7 @@ async fn collect_page(
         return false;
     }
     if let Err(error) = faults::forget(context, &blobs).await {
-        tracing::debug!(%error, "dead blobs stay in the ledger for now");
+        tracing::debug!(%error, "failed to remove dead blobs from the ledger");
         return false;
     }
     match context.metadata.ack_garbage(partition, acks).await {
@@ -118,7 +118,7 @@ async fn collect_page(
             dropped == asked && asked >= PAGE as usize
         }
         Err(error) => {
-            tracing::debug!(%partition, %error, "acks of garbage are not taken");
+            tracing::debug!(%partition, %error, "failed to acknowledge garbage");
             false
         }
     }
@@ -175,7 +175,7 @@ async fn drop_all(
         match engine.delete(key, entry.blob, Vec::new()).await {
             Ok(()) => Some(ack),
             Err(error) => {
-                tracing::warn!(drive = %engine.id(), ?key, %error, "garbage is not dropped");
+                tracing::warn!(drive = %engine.id(), ?key, %error, "failed to delete garbage");
                 None
             }
         }

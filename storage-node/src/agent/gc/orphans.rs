@@ -99,7 +99,7 @@ async fn condemn_on(context: &Context, engine: &Arc<Engine>, full_at: Option<Dur
             continue;
         }
         if let Err(error) = condemn_shard(context, engine, shard.key, volume, full_at).await {
-            tracing::warn!(drive = %engine.id(), ?shard.key, %error, "orphans are not dropped");
+            tracing::warn!(drive = %engine.id(), ?shard.key, %error, "failed to delete orphans");
         }
     }
 }
@@ -158,7 +158,7 @@ async fn judge(
         Ok(Ok(KeyReply::Condemned)) => {
             if let Err(error) = faults::forget(context, &BTreeSet::from([(key.volume, blob)])).await
             {
-                tracing::debug!(%error, %blob, "a dead blob stays in the ledger for now");
+                tracing::debug!(%error, %blob, "failed to remove dead blob from the ledger");
                 return Ok(false);
             }
             engine.delete(key, blob, Vec::new()).await?;
@@ -171,10 +171,10 @@ async fn judge(
                 engine.delete(key, blob, outside).await?;
             }
         }
-        Ok(Ok(other)) => tracing::error!(?other, "an answer to another command than condemn"),
-        Ok(Err(refusal)) => tracing::debug!(%refusal, %blob, "not condemned"),
+        Ok(Ok(other)) => tracing::error!(?other, "unexpected response to Condemn"),
+        Ok(Err(refusal)) => tracing::debug!(%refusal, %blob, "failed to condemn blob"),
         Err(error) => {
-            tracing::debug!(%error, %blob, "not condemned");
+            tracing::debug!(%error, %blob, "failed to condemn blob");
             return Ok(false);
         }
     }

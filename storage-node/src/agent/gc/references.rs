@@ -38,8 +38,8 @@ pub(crate) async fn check(context: Arc<Context>, engine: Weak<Engine>) {
         after = Some(key);
         let check = async {
             let work = moves::refer(&context, &engine, key);
-            if let Some(Err(left)) = context.while_served(&engine, work).await {
-                tracing::debug!(drive = %engine.id(), ?key, %left, "references are checked later");
+            if let Some(Err(error)) = context.while_served(&engine, work).await {
+                tracing::debug!(drive = %engine.id(), ?key, %error, "reference check failed");
             }
         };
         context.unless_stopped(check).await;

@@ -111,15 +111,15 @@ pub(in crate::agent) async fn drop_left(
         Ok(true) => return,
         Err(error) => {
             let drive = engine.id();
-            return tracing::warn!(%drive, ?key, %error, "a shard that moved away is kept for now");
+            return tracing::warn!(%drive, ?key, %error, "failed to check moved shard; keeping it");
         }
     }
     // Who reads here by an old epoch is told so, not that fragments are missing.
     context.node.learn_volume(volume);
     match engine.drop_shard(key).await {
-        Ok(()) => tracing::info!(drive = %engine.id(), ?key, "a shard that moved away is dropped"),
+        Ok(()) => tracing::info!(drive = %engine.id(), ?key, "dropped old copy of moved shard"),
         Err(error) => {
-            tracing::warn!(drive = %engine.id(), ?key, %error, "a shard is not dropped");
+            tracing::warn!(drive = %engine.id(), ?key, %error, "failed to drop shard");
         }
     }
 }
@@ -167,9 +167,9 @@ pub(in crate::agent) async fn drop_retired(
     context.node.learn_volume(volume.clone());
     let dropped = engine.drop_shard(key).await;
     match &dropped {
-        Ok(()) => tracing::info!(drive = %engine.id(), ?key, "a shard of a retired volume is gone"),
+        Ok(()) => tracing::info!(drive = %engine.id(), ?key, "dropped shard of retired volume"),
         Err(error) => {
-            tracing::warn!(drive = %engine.id(), ?key, %error, "a shard is not dropped");
+            tracing::warn!(drive = %engine.id(), ?key, %error, "failed to drop shard");
         }
     }
     dropped.is_ok()

@@ -76,7 +76,7 @@ impl ShardRepair {
             let work = work.await?;
             if work.rebuilt > 0 {
                 tracing::info!(drive = %engine.id(), ?key, blob = %id, first, last,
-                    rebuilt = work.rebuilt, "fragments were rebuilt");
+                    rebuilt = work.rebuilt, "rebuilt fragments");
             }
         }
         let needless = outside(engine, key, id, &extents).await?;

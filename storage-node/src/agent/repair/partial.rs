@@ -112,7 +112,7 @@ impl ShardRepair {
         tracing::info!(
             ?key,
             waiting = waiting.len(),
-            "what a shard lost was rebuilt"
+            "rebuilt the shard's missing fragments"
         );
         let command = RootCommand::RefineFaults {
             volume: key.volume,

@@ -102,7 +102,7 @@ pub(crate) async fn forget(
         let told = context.metadata.root(context.request(), command).await;
         context.ledger.changed();
         if let Err(refusal) = told? {
-            tracing::warn!(%refusal, "the ledger keeps dead blobs");
+            tracing::warn!(%refusal, "failed to remove dead blobs from the ledger");
         }
     }
     Ok(())
@@ -199,11 +199,11 @@ async fn report_once(context: &Context, known: &mut BTreeSet<LedgerRow>) -> bool
         match context.metadata.root(context.request(), command).await {
             Ok(Ok(_)) => known.extend(rows.iter().cloned()),
             Ok(Err(refusal)) => {
-                tracing::warn!(%refusal, "the ledger refused faults");
+                tracing::warn!(%refusal, "the root group rejected a fault report");
                 return false;
             }
             Err(error) => {
-                tracing::debug!(%error, "faults are not reported yet");
+                tracing::debug!(%error, "failed to report faults; retrying");
                 return false;
             }
         }

@@ -108,7 +108,7 @@ async fn enter_vanished(context: &Context, engine: &Arc<Engine>) {
 
 async fn enter(engine: &Arc<Engine>, gone: Gone, epoch: Epoch) {
     if let Err(error) = engine.lose(gone, epoch).await {
-        tracing::warn!(drive = %engine.id(), key = ?gone.key, %error, "a lost log is not entered");
+        tracing::warn!(drive = %engine.id(), key = ?gone.key, %error, "failed to record lost log");
     }
 }
 
@@ -132,7 +132,7 @@ async fn compare(context: &Context, drives: &mut BTreeMap<DriveId, DriveCheck>) 
         let page = match context.metadata.all_volumes(after, PAGE).await {
             Ok(page) => page,
             Err(error) => {
-                tracing::debug!(%error, "the root group does not list volumes");
+                tracing::debug!(%error, "failed to list volumes");
                 return;
             }
         };
@@ -220,7 +220,8 @@ async fn judge(
             Verdict::Lost => enter(engine, Gone::unknown(key), volume.epoch).await,
             Verdict::Fine => {
                 if let Err(error) = engine.trust(key).await {
-                    tracing::debug!(drive = %engine.id(), ?key, %error, "a log stays in doubt");
+                    let drive = engine.id();
+                    tracing::debug!(%drive, ?key, %error, "failed to mark log as complete");
                 }
             }
             Verdict::Open(so_far) => {

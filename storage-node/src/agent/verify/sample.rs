@@ -59,13 +59,13 @@ pub(crate) async fn sample_once(context: &Context, rebuild: &Rebuild) {
             match look(context, rebuild, &engine, (id, &owner)).await {
                 Ok(Finding::Wrong(wrong)) if is_repaired(context, id, &wrong).await => {}
                 Ok(_) => return,
-                Err(left) => {
-                    tracing::debug!(blob = %id, %left, "a sample is not decoded");
+                Err(error) => {
+                    tracing::debug!(blob = %id, %error, "failed to decode sampled blob");
                     return;
                 }
             }
         }
-        tracing::error!(blob = %id, "fragments are wrong again and again");
+        tracing::error!(blob = %id, "silent corruption persists after repeated repairs");
     };
     context.while_served(&engine, work).await;
 }
@@ -154,7 +154,7 @@ async fn look(
             context.sampled.count(engine.id(), id, count);
             metrics.sampled_wrong.inc_by(count);
             tracing::error!(blob = %id, fragments = wrong.len(), first = ?wrong.first(),
-                "fragments hold wrong bytes under right checksums; they are rebuilt");
+                "silent corruption: fragments with valid checksums hold wrong data; rebuilding");
             enter(context, id, wrong).await?;
         }
         Finding::Unclear => {
@@ -162,7 +162,7 @@ async fn look(
             context.sampled.count_unclear(engine.id(), blob, now);
             metrics.sampled_unclear.inc();
             tracing::error!(blob = %id, key = %owner.at,
-                "ALARM: a blob is not what was written, and no fragment can be blamed");
+                "ALARM: corrupt blob cannot be repaired; upload the object again");
         }
     }
     Ok(finding)

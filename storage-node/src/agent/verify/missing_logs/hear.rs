@@ -109,8 +109,8 @@ impl<'a> PeerComparison<'a> {
             Ok(true) => Verdict::Lost,
             Ok(false) if asked.all && asked.open.is_empty() => Verdict::Fine,
             Ok(false) => Verdict::Open(asked),
-            Err(left) => {
-                tracing::info!(key = ?self.key, %left, "it is not known whether a log is gone");
+            Err(error) => {
+                tracing::info!(key = ?self.key, %error, "failed to check shard for a lost log");
                 Verdict::Open(asked)
             }
         }
