@@ -1,4 +1,4 @@
-//! What all drives and nodes of one process share: budgets, committers, metrics.
+//! Resources shared by all drives and nodes of a process: memory budgets, committers and metrics.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::settings::Settings;
 /// Budgets are counted in units of this many bytes.
 const BUDGET_UNIT: u64 = 4096;
 
-/// What the drives of a process share. Clones are the same.
+/// The resources shared by the drives of a process. Clones share them too.
 #[derive(Clone)]
 pub struct Host {
     pub(crate) env: Env,
@@ -31,7 +31,7 @@ pub struct Host {
 }
 
 impl Host {
-    /// Makes one of validated settings.
+    /// Creates a host from validated settings.
     pub fn new(env: Env, settings: Settings) -> Self {
         let bytes = |size: enfilade_placement::units::ByteSize| {
             usize::try_from(size.get()).unwrap_or(usize::MAX)
@@ -65,14 +65,14 @@ impl Host {
     }
 }
 
-/// A number of bytes that may be in memory at once.
+/// A limit on the bytes held in memory at once.
 #[derive(Clone)]
 pub(crate) struct Budget {
     units: Arc<Semaphore>,
     all: u32,
 }
 
-/// Bytes leased from a budget, until this is dropped.
+/// Bytes leased from a budget, returned on drop.
 #[derive(Debug)]
 pub(crate) struct Lease {
     _units: OwnedSemaphorePermit,
@@ -90,30 +90,31 @@ impl Budget {
     }
 
     fn units_of(&self, bytes: u64) -> u32 {
-        // More than there is counts as all of it: it goes alone.
+        // A request larger than the budget takes all of it and runs alone.
         u32::try_from(bytes.div_ceil(BUDGET_UNIT))
             .unwrap_or(u32::MAX)
             .clamp(1, self.all)
     }
 
-    /// Bytes that are leased now.
+    /// The bytes currently leased.
     pub(crate) fn leased(&self) -> u64 {
         let free = u32::try_from(self.units.available_permits()).unwrap_or(u32::MAX);
         u64::from(self.all.saturating_sub(free)) * BUDGET_UNIT
     }
 
-    /// Whether an eighth of it is leased: more than what is just passing through.
+    /// Whether at least an eighth of the budget is leased, which indicates more than transient
+    /// load.
     pub(crate) fn is_loaded(&self) -> bool {
         self.leased() * 8 >= u64::from(self.all) * BUDGET_UNIT
     }
 
-    /// Leases at once, or not at all.
+    /// Leases the bytes if they are available now.
     pub(crate) fn try_lease(&self, bytes: u64) -> Option<Lease> {
         let units = Arc::clone(&self.units).try_acquire_many_owned(self.units_of(bytes));
         units.ok().map(|units| Lease { _units: units })
     }
 
-    /// Waits for its turn.
+    /// Waits until the bytes are available, then leases them.
     pub(crate) async fn lease(&self, bytes: u64) -> Lease {
         let units = Arc::clone(&self.units)
             .acquire_many_owned(self.units_of(bytes))

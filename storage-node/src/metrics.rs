@@ -30,12 +30,12 @@ pub struct Metrics {
     pub(crate) damaged: IntGaugeVec,
     pub(crate) orphans: IntCounter,
     pub(crate) garbage: IntCounter,
-    /// Of compaction and scrub.
+    /// Compaction and scrub metrics.
     pub(crate) upkeep: Upkeep,
     pub(crate) repair: RepairMetrics,
 }
 
-/// Traffic by cause, and repair.
+/// Traffic and repair metrics.
 #[derive(Debug, Clone)]
 pub(crate) struct RepairMetrics {
     pub(crate) traffic: IntCounterVec,
@@ -71,7 +71,7 @@ impl Default for RepairMetrics {
 }
 
 impl RepairMetrics {
-    /// Counts a shard that became a member.
+    /// Counts the bytes of a completed shard move.
     pub(crate) fn count_flip(&self, reason: Reason, bytes: u64) {
         let labels = [reason.word()];
         self.flipped.with_label_values(&labels).inc_by(bytes);
@@ -110,7 +110,7 @@ fn pace() -> GaugeVec {
     GaugeVec::new(options, &["drive"]).expect("the metric name is valid")
 }
 
-/// A histogram whose buckets double, so many from the first on.
+/// A histogram with `count` buckets that double from `first`.
 fn doubling(name: &str, text: &str, first: f64, count: usize) -> Histogram {
     let buckets =
         prometheus::exponential_buckets(first, 2.0, count).expect("bucket bounds are valid");
@@ -211,10 +211,10 @@ impl Metrics {
         self.repair.traffic.with_label_values(&labels).inc_by(bytes);
     }
 
-    /// Enters them into a registry; once a process.
+    /// Registers the metrics. Call it once per process.
     ///
     /// # Errors
-    /// When they are there already.
+    /// If they are already registered.
     pub fn register(&self, registry: &Registry) -> Result<(), prometheus::Error> {
         let all: Vec<Box<dyn Collector>> = vec![
             Box::new(self.appended.clone()),
@@ -245,10 +245,11 @@ impl Metrics {
     }
 }
 
-/// Enters the kernel of the erasure codec, which the process has chosen by then.
+/// Registers the metric that names the erasure codec's kernel. Call it after the kernel is
+/// selected.
 ///
 /// # Errors
-/// When it is there already.
+/// If it is already registered.
 pub fn register_codec(registry: &Registry) -> Result<(), prometheus::Error> {
     let options = Opts::new(
         "enfilade_codec_info",
@@ -259,7 +260,7 @@ pub fn register_codec(registry: &Registry) -> Result<(), prometheus::Error> {
     registry.register(Box::new(info))
 }
 
-/// A number of bytes as a gauge holds it.
+/// Converts to a gauge value, saturating.
 pub(crate) fn gauge(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }

@@ -4,106 +4,106 @@ use std::time::Duration;
 
 use enfilade_placement::units::ByteSize;
 
-/// What can be set. All drives of a process share one.
+/// Storage node settings, shared by all drives of a process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// Bytes of appends that one drive takes on before it refuses more: at a GB/s, 32 ms of work.
+    /// Append bytes that one drive queues before it rejects more. The default is 32 ms of work at 1
+    /// GB/s.
     pub drive_queue: ByteSize,
-    /// Bytes of appends that all drives of the process take on together: with what is read, the
-    /// greater part of the 1 GiB that a node may use (P9).
+    /// Append bytes queued for all drives of the process. With reads, this is most of the 1 GiB
+    /// that a node may use (P9).
     pub node_queue: ByteSize,
-    /// Bytes of reads that are under way at once in the process.
+    /// Read bytes in flight in the process.
     pub node_reads: ByteSize,
-    /// Bytes of fragments that are being rebuilt at once in the process, with what they are rebuilt
-    /// from: repair's share of its memory (PROTOCOLS 16).
+    /// The process's memory budget for repair, covering rebuilt fragments and their sources
+    /// (PROTOCOLS 16).
     pub repair_memory: ByteSize,
-    /// How often a node looks for what it has to repair.
+    /// How often a node checks for repair work.
     pub repair_interval: Duration,
-    /// How long a shard that was moved away is kept for readers that do not know yet.
+    /// How long the old copy of a moved shard is kept for readers with a stale view.
     pub move_grace: Duration,
-    /// How long a blob that died on the way of its shard is kept for reads that began before: as
-    /// long as garbage waits.
+    /// How long a blob that died during a move is kept for earlier reads. Matches the garbage grace
+    /// period.
     pub move_dead_grace: Duration,
-    /// Shards that a node makes at once for moves, and as many for repairs.
+    /// Concurrent shard moves per node. Repairs have a separate limit of the same size.
     pub moves_at_once: u32,
-    /// Bytes a second that repairs of a drive take at least, however busy it is; moves for other
-    /// reasons have a floor that operators set.
+    /// Minimum repair rate per drive, in bytes per second, regardless of load. Operators set the
+    /// minimum for other moves.
     pub rebuild_rate: ByteSize,
-    /// How many reads a drive works on at once.
+    /// Concurrent reads per drive.
     pub drive_reads: u32,
-    /// Shard logs that a drive keeps open. With 24 drives, and the files of their indexes, a
-    /// process stays well under 4,096 descriptors.
+    /// Open shard logs per drive. With 24 drives and their index files, a process stays well under
+    /// 4,096 descriptors.
     pub open_logs: u32,
-    /// Files that the index of a drive keeps open.
+    /// Open index files per drive.
     pub open_index_files: u16,
     /// The block cache of all indexes of the process.
     pub index_cache: ByteSize,
     /// The write buffers of all indexes of the process.
     pub index_buffers: ByteSize,
-    /// A drive that is this full refuses appends (PROTOCOLS 15).
+    /// The usage, in percent, at which a drive rejects appends (PROTOCOLS 15).
     pub full_percent: u8,
-    /// Room that appends leave free whatever [`Settings::full_percent`] says, for deletes, fences
-    /// and compaction; of a small drive at most a sixteenth.
+    /// Space reserved for deletes, fences and compaction, regardless of [`Settings::full_percent`].
+    /// At most a sixteenth of the drive.
     pub reserve: ByteSize,
-    /// Waste that a drive tolerates, in percent of its logs, before it compacts them. At 15 the
-    /// logs take about 1.2 times what is live.
+    /// The share of dead data in a drive's logs, in percent, that triggers compaction. At 15, logs
+    /// take about 1.2 times the live data.
     pub compact_waste_percent: u8,
-    /// Bytes a second that compaction copies on one drive.
+    /// Compaction rate per drive, in bytes per second.
     pub compact_rate: ByteSize,
-    /// The same while requests wait for the drive.
+    /// Compaction rate while requests are waiting for the drive.
     pub compact_rate_busy: ByteSize,
-    /// How often a drive looks whether compaction pays.
+    /// How often a drive checks whether to compact.
     pub compact_interval: Duration,
-    /// Drives of the process that compact at once: bounds memory, to some 8 MiB each.
+    /// Drives of the process that compact concurrently. Each uses about 8 MiB of memory.
     pub compact_drives: u32,
-    /// Within which every shard is scrubbed, by the time that its drive was served: bounds how long
-    /// rot stays undetected (PROTOCOLS 22).
+    /// Every shard is scrubbed within this much of its drive's time in service. Bounds how long
+    /// corruption stays undetected (PROTOCOLS 22).
     pub scrub_period: Duration,
-    /// Within which the owners of all blobs of every shard are asked whether they are still
-    /// referenced, by the time that its node runs (PROTOCOLS 20).
+    /// Every blob's reference is checked within this much node uptime (PROTOCOLS 20).
     pub reference_period: Duration,
-    /// The least and the most bytes a second that scrub reads of one drive, whatever the period
-    /// asks for. It stops while requests wait.
+    /// Minimum scrub rate per drive, in bytes per second, regardless of the period. Scrub pauses
+    /// while requests are waiting.
     pub scrub_rate_min: ByteSize,
-    /// As above.
+    /// Maximum scrub rate per drive, in bytes per second, regardless of the period.
     pub scrub_rate_max: ByteSize,
-    /// How often a node decodes a blob, and compares it with what was written (PROTOCOLS 18): some
-    /// 17,000 a day, so that the root group of a thousand nodes is asked 200 times a second. Its
-    /// fragments are read at `scrub_rate_min`.
+    /// How often a node decodes and verifies a sampled blob (PROTOCOLS 18). The default is about
+    /// 17,000 a day, or 200 root group requests per second with a thousand nodes. Fragments are
+    /// read at `scrub_rate_min`.
     pub sample_interval: Duration,
-    /// How often a node looks whether the logs of its shards are still there.
+    /// How often a node checks that its shard logs still exist.
     pub presence_interval: Duration,
-    /// How long a client waits for an append, whose caller may wait less (PROTOCOLS 14).
+    /// Client timeout for an append. The caller may use a shorter one (PROTOCOLS 14).
     pub append_deadline: Duration,
-    /// How long a client waits for a read or a page of an inventory.
+    /// Client timeout for a read or an inventory page.
     pub read_deadline: Duration,
-    /// How long a client waits for a connection.
+    /// Client timeout for establishing a connection.
     pub connect_timeout: Duration,
-    /// How often a node tells the root leader that it lives.
+    /// The interval between heartbeats to the root leader.
     pub heartbeat: Duration,
     /// How often a node asks the partitions for garbage.
     pub garbage_interval: Duration,
-    /// How old (by the time that its drive was served) a blob without a commit mark must be before
-    /// its owner is asked (PROTOCOLS 19).
+    /// The minimum age, in drive service time, at which a blob without a commit mark is checked
+    /// with its owner (PROTOCOLS 19).
     pub orphan_age: Duration,
-    /// How often a node looks for such blobs.
+    /// How often a node scans for orphaned blobs.
     pub orphan_interval: Duration,
-    /// How often the index is made durable: bounds the scan of the logs after a crash.
+    /// The interval between index checkpoints, which bounds the log scan after a crash.
     pub checkpoint_interval: Duration,
-    /// How often a drive that failed is tried again; less and less often when it fails again.
+    /// The initial delay before a failed drive is reopened. Repeated failures back off.
     pub reopen_interval: Duration,
-    /// How often drives are looked for where they are expected, and on the shelf.
+    /// How often the configured folders and the shelf are scanned for drives.
     pub rescan_interval: Duration,
-    /// How often it is looked whether a drive that is served is still there, and reads.
+    /// How often an attached drive is probed for presence and readability.
     pub probe_interval: Duration,
-    /// A drive is late when it takes this long on average for a sync or a read: a thousand times
-    /// what an NVMe device takes.
+    /// The mean sync or read latency that counts as high. The default is a thousand times that of
+    /// an NVMe device.
     pub slow_latency: Duration,
-    /// A drive that is late for so long is slow.
+    /// How long latency must stay high before a drive is marked slow.
     pub slow_period: Duration,
-    /// A drive is quick when it takes no longer than this on average.
+    /// The mean latency that counts as low.
     pub quick_latency: Duration,
-    /// A slow drive that is quick for so long is slow no more; longer after relapses.
+    /// How long latency must stay low before a slow drive recovers. Relapses extend it.
     pub quick_period: Duration,
 }
 
@@ -156,18 +156,18 @@ impl Default for Settings {
     }
 }
 
-/// A setting that cannot work.
+/// An invalid setting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("setting {name}: {reason}")]
 pub struct SettingsError {
-    /// Which.
+    /// The name of the setting.
     pub name: &'static str,
-    /// Why not.
+    /// The constraint that it violates.
     pub reason: &'static str,
 }
 
 impl Settings {
-    /// How full a drive of that capacity may become by appends (PROTOCOLS 15).
+    /// The usage in bytes up to which a drive of this capacity accepts appends (PROTOCOLS 15).
     pub fn append_limit(&self, capacity: u64) -> u64 {
         let percent = u128::from(capacity) * u128::from(self.full_percent) / 100;
         let reserve = self.reserve.get().min(capacity / 16);
@@ -176,10 +176,10 @@ impl Settings {
             .min(capacity - reserve)
     }
 
-    /// Checks the settings.
+    /// Validates the settings.
     ///
     /// # Errors
-    /// The first one that cannot work.
+    /// The first invalid setting.
     pub fn validate(&self) -> Result<(), SettingsError> {
         let largest = crate::api::append::APPEND_BYTES_MAX as u64;
         let fits = |size: ByteSize| (largest..=1 << 40).contains(&size.get());

@@ -1,12 +1,12 @@
-//! Messages between a node and its remote clients: HTTP/1.1, one call a request.
+//! The wire format between a node and its remote clients: HTTP/1.1, one call per request.
 //!
-//! Bodies are a head, in the one encoding with its length (u32, little-endian) in front, and raw
-//! bytes after it:
+//! A body is a head in the cluster's encoding, prefixed with its length (u32, little-endian) and
+//! followed by raw bytes:
 //!
-//! | call | request | answer |
+//! | call | request | response |
 //! |---|---|---|
 //! | `POST /shard/v1/append` | `AppendHeader`, fragments | `AppendAck` |
-//! | `POST /shard/v1/read` | `ReadRequest` | one [`RangeHead`] a range, blocks |
+//! | `POST /shard/v1/read` | `ReadRequest` | one [`RangeHead`] per range, blocks |
 //! | `POST /shard/v1/inventory` | `InventoryRequest` | `InventoryPage` |
 //! | `POST /shard/v1/probe` | [`PortProbe`] | status 204; 404 from the first release |
 //!
@@ -38,9 +38,9 @@ pub(crate) const READ: &str = "/shard/v1/read";
 pub(crate) const INVENTORY: &str = "/shard/v1/inventory";
 pub(crate) const PROBE: &str = "/shard/v1/probe";
 
-/// No head is longer: a page of an inventory with 10,000 blobs and their owners' keys.
+/// The maximum head size: enough for an inventory page of 10,000 blobs with their owners' keys.
 pub(crate) const HEAD_MAX: usize = 32 * 1024 * 1024;
-/// No head of a request is longer: 1,024 fragments, 4,096 marks, an owner.
+/// The maximum request head size: enough for 1,024 fragments, 4,096 marks and an owner.
 pub(crate) const REQUEST_HEAD_MAX: usize = 256 * 1024;
 
 /// Tells a node that another node can reach its data port.
@@ -52,26 +52,26 @@ pub(crate) struct PortProbe {
     pub(crate) to: EnclosureId,
 }
 
-/// What a node answers to one range; its blocks follow the heads of all ranges.
+/// The response for one range. Its blocks follow the heads of all ranges.
 pub(crate) type RangeHead = Result<BlocksHead, FragmentFault>;
 
-/// Blocks that follow.
+/// Describes the blocks of one range.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BlocksHead {
     /// Number of the first block within its fragment.
     pub(crate) first: u32,
-    /// Bytes of all blocks.
+    /// The total length of the blocks.
     pub(crate) len: u32,
-    /// One CRC32C a block, as stored.
+    /// One CRC32C per block, as stored.
     pub(crate) checksums: Vec<u32>,
 }
 
-/// A body that breaks off, or does not say what it should.
+/// A truncated or malformed body.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct BodyError(pub(crate) String);
 
-/// The head of a body, with its length in front.
+/// Encodes a head with its length prefix.
 pub(crate) fn head<T: Serialize>(value: &T) -> Bytes {
     let encoded = encoding::encode(value);
     let len = u32::try_from(encoded.len()).unwrap_or(u32::MAX);
@@ -81,16 +81,16 @@ pub(crate) fn head<T: Serialize>(value: &T) -> Bytes {
     bytes.freeze()
 }
 
-/// A body of chunks that are sent as they are, never joined.
+/// A body whose chunks are sent without being concatenated.
 pub(crate) struct Chunks {
     chunks: VecDeque<Bytes>,
     left: u64,
-    /// Room in memory that the chunks take until they are sent.
+    /// The memory lease, held until the chunks are sent.
     _lease: Option<Lease>,
     _sending: Option<SendingGuard>,
 }
 
-/// Notes, when it is dropped, that an answer is sent.
+/// Marks the response as sent when dropped.
 pub(crate) struct SendingGuard(pub(crate) Arc<AtomicU64>);
 
 impl Drop for SendingGuard {
@@ -150,7 +150,7 @@ impl Body for Chunks {
     }
 }
 
-/// Reads a body piece by piece.
+/// Reads a body incrementally.
 pub(crate) struct BodyReader<B> {
     body: B,
     rest: Bytes,
@@ -168,7 +168,7 @@ where
         }
     }
 
-    /// The next piece as it came; none at the end.
+    /// The next chunk as received; `None` at the end.
     async fn piece(&mut self) -> Result<Option<Bytes>, BodyError> {
         loop {
             if !self.rest.is_empty() {
@@ -182,7 +182,7 @@ where
         }
     }
 
-    /// Exactly so many bytes; without a copy when one piece holds them all.
+    /// Reads exactly `len` bytes, without copying if they are in one chunk.
     pub(crate) async fn take(&mut self, len: usize) -> Result<Bytes, BodyError> {
         let mut joined = BytesMut::new();
         while joined.len() < len {
@@ -203,7 +203,7 @@ where
         Ok(joined.freeze())
     }
 
-    /// A head.
+    /// Reads and decodes a head of at most `most` bytes.
     pub(crate) async fn head<T: DeserializeOwned>(&mut self, most: usize) -> Result<T, BodyError> {
         let len = self.take(4).await?;
         let len = len
@@ -218,8 +218,8 @@ where
         encoding::decode(&bytes).map_err(|error| BodyError(error.to_string()))
     }
 
-    /// Throws away what is left, at most so many bytes: an answer that comes before the end of a
-    /// request may otherwise be lost with the connection.
+    /// Discards up to `most` remaining bytes. A response sent before the request is fully read
+    /// could otherwise be lost when the connection closes.
     pub(crate) async fn discard(&mut self, most: usize) {
         let mut left = most;
         while let Ok(Some(piece)) = self.piece().await {
@@ -231,7 +231,7 @@ where
     }
 }
 
-/// The status that stands for an error; the body says it in full.
+/// The HTTP status of an error. The body carries the full error.
 pub(crate) const fn status(error: &ShardError) -> StatusCode {
     match error {
         ShardError::StaleEpoch { .. } | ShardError::NotOpen(_) => StatusCode::CONFLICT,

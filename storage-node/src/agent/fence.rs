@@ -1,4 +1,4 @@
-//! Fencing the shards of volumes that are sealed (PROTOCOLS 12); dropping those of retired ones.
+//! Fences the shards of sealed volumes (PROTOCOLS 12), and drops retired and moved shards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,17 +10,17 @@ use enfilade_placement::{DriveId, Volume, VolumeId, VolumeState};
 use super::Context;
 use crate::engine::{Engine, ShardKey, ShardStats};
 
-/// Fences as soon as the root group says that a volume is sealing, and reports it.
+/// Fences shards as soon as their volume starts sealing, and reports each fence to the root group.
 pub(super) async fn follow(context: Arc<Context>) {
     let mut views = context.view.subscribe();
-    // A view may have come before this subscribed.
+    // A view may have arrived before the subscription.
     let mut pending = true;
     loop {
         let again = context.node.host().settings.heartbeat;
         tokio::select! {
             () = context.stop.cancelled() => return,
             changed = views.changed() => if changed.is_err() { return },
-            // The drive, or the root group, may have failed to answer.
+            // Retry: the drive or the root group may have failed to respond.
             () = context.node.host().env.clock.sleep(again), if pending => {}
         }
         views.mark_unchanged();
@@ -32,7 +32,7 @@ pub(super) async fn follow(context: Arc<Context>) {
                 context.unless_stopped(fence).await;
             }
         }
-        // A volume that still is sealing may be waiting for a drive that comes back.
+        // A volume that is still sealing may be waiting for a drive to return.
         pending |= context
             .view()
             .volumes
@@ -41,7 +41,7 @@ pub(super) async fn follow(context: Arc<Context>) {
     }
 }
 
-/// Fences one shard and reports it; whether that is done.
+/// Fences one shard and reports it. Returns `false` if this must be retried.
 async fn fence(context: &Context, key: ShardKey, volume: &Volume, engine: &Arc<Engine>) -> bool {
     let bytes = match engine.fence(key, volume.epoch).await {
         Ok(bytes) => bytes,
@@ -57,7 +57,7 @@ async fn fence(context: &Context, key: ShardKey, volume: &Volume, engine: &Arc<E
         bytes,
     };
     match context.metadata.root(context.request(), command).await {
-        // A refusal says that another member was first, or that the volume went on.
+        // A rejection means that another member reported first or the volume has changed.
         Ok(_) => true,
         Err(error) => {
             tracing::debug!(%error, ?key, "failed to report fence; retrying");
@@ -66,13 +66,13 @@ async fn fence(context: &Context, key: ShardKey, volume: &Volume, engine: &Arc<E
     }
 }
 
-/// When each sealed shard is looked at again, by the clock.
+/// When each sealed shard is next checked.
 type RecheckTimes = BTreeMap<(DriveId, ShardKey), Duration>;
 
-/// Since when each shard is known to be another drive's.
+/// When each shard was first seen to belong to another drive.
 type DepartureTimes = BTreeMap<(DriveId, ShardKey), Duration>;
 
-/// Brings shards of volumes that were sealed or retired while this node was away up to date.
+/// Updates the shards of volumes that were sealed or retired while this node was down.
 pub(super) async fn reconcile(context: Arc<Context>) {
     // After a panic, adopt the marks of the previous run so that they are eventually cleared.
     let marked = context.claims.left_behind().into_iter();
@@ -127,7 +127,7 @@ async fn reconcile_once(context: &Context, later: &mut RecheckTimes, left: &mut 
         if let Some(volume) = volume.filter(|volume| is_left(&engine, &shard, volume)) {
             context.claims.note_left(engine.id(), shard.key, true);
             let since = *left.entry((engine.id(), shard.key)).or_insert(now);
-            // After a restore it may be the one that is whole.
+            // After a restore, this copy may be the only complete one.
             let over = now.saturating_sub(since) >= context.node.host().settings.move_grace;
             if over && !context.keeps_unnamed() {
                 super::moves::drop_left(context, &engine, shard.key, volume).await;
@@ -143,14 +143,14 @@ async fn reconcile_once(context: &Context, later: &mut RecheckTimes, left: &mut 
     }
 }
 
-/// Whether a shard's member is another drive's, as far as root has it: it was moved away, or was
-/// made for a move that was cancelled.
+/// Whether the root group assigns the shard's member to another drive: the shard was moved away, or
+/// was built for a cancelled move.
 fn is_left(engine: &Engine, shard: &ShardStats, volume: &Volume) -> bool {
     let member = volume.members.get(usize::from(shard.key.member));
     volume.state == VolumeState::Sealed && member != Some(&Some(engine.id()))
 }
 
-/// Does what a shard's volume, as the root group has it, asks for; whether that is all for now.
+/// Fences or drops a shard as its volume's state requires. Returns whether the shard is settled.
 async fn settle(
     context: &Context,
     engine: &Arc<Engine>,
@@ -159,7 +159,7 @@ async fn settle(
 ) -> bool {
     let key = shard.key;
     let Some(volume) = volume else {
-        // Never dropped for that alone: the root state may be the one that is behind.
+        // An unknown volume alone is no reason to drop a shard: the root state may be stale.
         if let Err(error) = super::recovery::drop_unknown(context, engine, key).await {
             tracing::warn!(drive = %engine.id(), ?key, %error, "failed to drop shard");
         }
@@ -174,7 +174,7 @@ async fn settle(
             engine.fence(key, volume.epoch).await.map(|_| ())
         }
         VolumeState::Sealed => Ok(()),
-        // The view is behind; it will tell.
+        // The local view is stale; a later one will include this volume.
         VolumeState::Open | VolumeState::Suspended | VolumeState::Sealing => return false,
     };
     if let Err(error) = &outcome {

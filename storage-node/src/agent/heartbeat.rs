@@ -1,4 +1,4 @@
-//! Heartbeats: that the node lives, how its drives are, how long its open shards are.
+//! Heartbeats, which report liveness, drive states and the sizes of open shards; and drive metrics.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,11 +10,11 @@ use enfilade_placement::{DriveId, DriveState, Volume, VolumeState};
 use super::Context;
 use crate::metrics::gauge;
 
-/// How long a node that is to stop waits for its volumes to be taken out of service: the root
-/// leader looks after them every second.
+/// How long a stopping node waits for its volumes to leave service. The root leader checks them
+/// every second.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
 
-/// Sends heartbeats until the agent stops. An isolated node sends one that says why, and then none
+/// Sends heartbeats until the agent stops. An isolated node sends one with the reason, then none
 /// until it is reachable again.
 pub(super) async fn beat(context: Arc<Context>) {
     let interval = context.node.host().settings.heartbeat;
@@ -28,7 +28,7 @@ pub(super) async fn beat(context: Arc<Context>) {
         }
         was_isolated = isolated;
         if !context.pause(interval).await {
-            // The process may outlive this node.
+            // Remove the drive metrics: the process may outlive this node.
             context
                 .conditions()
                 .into_keys()
@@ -47,8 +47,8 @@ async fn send(context: &Context, timeout: Duration) {
     }
 }
 
-/// Has the volumes of this node taken out of service, so that no writer meets it gone (PROTOCOLS
-/// 14). When nobody does that in time it stops all the same.
+/// Asks the root leader to take this node's volumes out of service, so that no write fails on it
+/// (PROTOCOLS 14). Returns after a timeout even if that has not happened.
 pub(super) async fn leave(context: &Context) {
     context.leaves.store(true, Relaxed);
     if context.isolation().is_some() {
@@ -124,13 +124,13 @@ fn compose(context: &Context) -> Heartbeat {
     }
 }
 
-/// As much of a text as a heartbeat has room for.
+/// Truncates a text to the heartbeat's length limit.
 fn short(text: &str) -> String {
     let end = text.floor_char_boundary(TEXT_MAX);
     text[..end].to_owned()
 }
 
-/// The states that a node finds its drives in.
+/// The drive states that a node can detect itself.
 const STATES: [DriveState; 6] = [
     DriveState::Healthy,
     DriveState::Slow,
@@ -140,7 +140,7 @@ const STATES: [DriveState; 6] = [
     DriveState::Foreign,
 ];
 
-/// A state as a label of metrics.
+/// The metric label of a state.
 const fn word(state: DriveState) -> &'static str {
     match state {
         DriveState::Healthy => "healthy",
@@ -155,7 +155,7 @@ const fn word(state: DriveState) -> &'static str {
 }
 
 impl Context {
-    /// Shows how quick a drive is.
+    /// Updates a drive's latency gauge.
     pub(super) fn show_latency(&self, drive: DriveId, latency: Option<Duration>) {
         if let Some(latency) = latency {
             let gauge = &self.node.host().metrics.latency;
@@ -165,7 +165,7 @@ impl Context {
         }
     }
 
-    /// Shows nothing more of a drive that is somebody else's now.
+    /// Removes the metrics of a drive that this node no longer owns.
     pub(super) fn hide(&self, drive: DriveId) {
         let (metrics, drive) = (&self.node.host().metrics, drive.to_string());
         for state in STATES {
@@ -188,12 +188,12 @@ impl Context {
     }
 }
 
-/// Shows the drives in the metrics.
+/// Updates the drive metrics.
 fn measure(context: &Context) {
     let metrics = &context.node.host().metrics;
     let view = context.view();
     for (drive, condition) in context.conditions() {
-        // The cluster does not miss a drive that was removed, here or in the enclosure it moved to.
+        // A drive removed from the cluster is not missing, here or in the enclosure it moved to.
         if condition.state == DriveState::Gone && !view.topology.drives.contains_key(&drive) {
             context.hide(drive);
             continue;

@@ -1,4 +1,5 @@
-//! Upkeep of the drives: compaction, a few drives at a time, and scrub, each drive by itself.
+//! Background maintenance: compaction, on a limited number of drives at once, and scrub, on each
+//! drive independently.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -11,16 +12,17 @@ use crate::engine::{CompactError, Engine, ShardKey, Throttle};
 use crate::metrics::gauge;
 use crate::settings::Settings;
 
-/// A shard whose log could not be compacted is left alone for so long.
+/// How long to skip a shard after its compaction fails.
 const LEAVE: Duration = Duration::from_secs(600);
 
-/// How often a drive looks whether a shard is due for scrub.
+/// How often a drive checks for shards that are due for scrub.
 const SCRUB_PAUSE: Duration = Duration::from_secs(10);
-/// A shard is due after half the scrub period; then a quarter of it is enough to get to all.
+/// A shard is due after half the scrub period. The rate is set to cover all shards in a quarter of
+/// it.
 const DUE: u32 = 2;
 const WITHIN: u32 = 4;
 
-/// Compacts what pays, on all drives, until the agent stops.
+/// Compacts a drive's logs where worthwhile, until it leaves service.
 pub(super) async fn compact(context: Arc<Context>, engine: Weak<Engine>) {
     let mut leave: BTreeMap<ShardKey, Duration> = BTreeMap::new();
     let settings = Arc::clone(&context.node.host().settings);
@@ -30,11 +32,11 @@ pub(super) async fn compact(context: Arc<Context>, engine: Weak<Engine>) {
         gives_way: false,
     };
     while context.pause(settings.compact_interval).await {
-        // What is dead may be referenced by the backup that the cluster was restored from.
+        // The backup that the cluster was restored from may still reference dead data.
         if context.is_recovering() {
             continue;
         }
-        // Waited for without the engine: a drive that failed is let go meanwhile.
+        // Wait without holding the engine, so that a failed drive can be released.
         let _turn = tokio::select! {
             () = context.stop.cancelled() => return,
             turn = context.compactions.acquire() => turn,
@@ -43,7 +45,7 @@ pub(super) async fn compact(context: Arc<Context>, engine: Weak<Engine>) {
             return;
         };
         let work = async {
-            // Deletes that nothing came after wait for it to give their room back.
+            // Reclaim the space of deletes that no later write has triggered reclamation for.
             if let Err(error) = engine.reclaim_all().await {
                 tracing::debug!(drive = %engine.id(), %error, "failed to reclaim free space");
             }
@@ -85,7 +87,7 @@ async fn compact_what_pays(
     }
 }
 
-/// Scrubs all drives, for ever, until the agent stops.
+/// Scrubs a drive until it leaves service.
 pub(super) async fn scrub(context: Arc<Context>, engine: Weak<Engine>) {
     let settings = Arc::clone(&context.node.host().settings);
     loop {
@@ -106,7 +108,7 @@ pub(super) async fn scrub(context: Arc<Context>, engine: Weak<Engine>) {
     }
 }
 
-/// Looks how far the scrub of each drive is, for heartbeats and metrics.
+/// Collects each drive's scrub progress for heartbeats and metrics.
 pub(super) async fn watch_scrub(context: Arc<Context>) {
     let settings = Arc::clone(&context.node.host().settings);
     let (period, within) = (settings.scrub_period, settings.scrub_period / DUE);
@@ -143,7 +145,7 @@ pub(super) async fn watch_scrub(context: Arc<Context>) {
     }
 }
 
-/// Scrubs what is due, one shard after another.
+/// Scrubs the shards that are due, one at a time.
 async fn scrub_due(engine: &Arc<Engine>, settings: &Settings) {
     loop {
         let Ok(state) = engine.scrub_state() else {
@@ -165,7 +167,7 @@ async fn scrub_due(engine: &Arc<Engine>, settings: &Settings) {
         match engine.scrub_at(key, &throttle).await {
             Ok(found) => tracing::debug!(%drive, ?key, ?found, "scrubbed a shard"),
             Err(error) => {
-                // Not rot: it is tried again, and if the drive fails, then as a whole.
+                // An error is not corruption: retry later. A failing drive is handled as a whole.
                 tracing::warn!(%drive, ?key, %error, "failed to scrub shard; retrying");
                 return;
             }

@@ -1,5 +1,5 @@
-//! The agent of a node: attaches its drives, tells the root leader that it lives, and pulls its
-//! work: fences, garbage, orphans, faults to report. The metadata service never calls a node.
+//! The background agent of a storage node. It attaches drives, sends heartbeats and pulls its work
+//! from the metadata service, which never calls a node. `workers.rs` lists the workers.
 
 mod drives;
 mod fence;
@@ -42,19 +42,19 @@ use self::workers::WorkerGroup;
 
 pub use self::drives::discovery::Shelf;
 
-/// How long a view is waited for at a time.
+/// Timeout of one long poll for the root view.
 const WATCH_WAIT: Duration = Duration::from_secs(10);
-/// The pause after the root group did not answer.
+/// Retry delay after a failed poll.
 const WATCH_PAUSE: Duration = Duration::from_millis(500);
 
-/// How long a shutdown waits for the last requests, and how often it looks.
+/// How long shutdown waits for in-flight requests, and its polling interval.
 const SHUTDOWN_WAIT: Duration = Duration::from_secs(5);
 const SHUTDOWN_PAUSE: Duration = Duration::from_millis(5);
 
-/// A drive that was opened, with its superblock.
+/// An opened drive and its superblock.
 type OpenResult = Result<(Arc<dyn Drive>, Superblock), OpenError>;
 
-/// What opens a drive where it is expected, or in another folder; or anything else in tests.
+/// Opens a drive in its configured folder or in the given one. Tests substitute in-memory drives.
 type OpenDrive = Arc<dyn Fn(Option<&Path>) -> OpenResult + Send + Sync + 'static>;
 
 /// A drive that a node is to serve.
@@ -68,8 +68,8 @@ pub struct DriveSpec {
 }
 
 impl DriveSpec {
-    /// The drive with this UUID, expected in a folder. `capacity` bounds what it may use; none:
-    /// all of its file system.
+    /// The drive with this UUID, expected in `folder`. `capacity` limits its usage; `None` allows
+    /// its whole file system.
     pub fn folder(id: DriveId, slot: u32, folder: PathBuf, capacity: Option<ByteSize>) -> Self {
         let expected = folder.clone();
         let open = move |elsewhere: Option<&Path>| {
@@ -85,7 +85,7 @@ impl DriveSpec {
         }
     }
 
-    /// A drive in memory, with a superblock.
+    /// An in-memory drive that already has a superblock.
     #[cfg(any(test, feature = "test-util"))]
     pub fn memory(id: DriveId, slot: u32, drive: &crate::drive::memory::MemoryDrive) -> Self {
         let drive = drive.clone();
@@ -107,16 +107,16 @@ impl DriveSpec {
     }
 }
 
-/// How a drive is, as far as its node knows.
+/// The condition of a drive as its node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Condition {
-    /// Its state.
+    /// The drive's state.
     pub state: DriveState,
-    /// Why it is not healthy, for people.
+    /// A human-readable reason, if the drive is not healthy.
     pub reason: Option<String>,
     /// Whether this is, or was, one of two drives with the same UUID (PROTOCOLS 26).
     pub twice: bool,
-    /// Bytes that it can hold.
+    /// Capacity in bytes.
     pub capacity: u64,
     /// Bytes in use.
     pub used: u64,
@@ -130,7 +130,7 @@ pub struct Agent {
     workers: WorkerGroup,
 }
 
-/// What the tasks of an agent share.
+/// State shared by the agent's workers.
 struct Context {
     node: Arc<StorageNode>,
     metadata: Arc<dyn MetadataClient>,
@@ -140,26 +140,26 @@ struct Context {
     /// Limits the number of drives that compact at once.
     compactions: Semaphore,
     conditions: Mutex<BTreeMap<DriveId, Condition>>,
-    /// Where drives were found last.
+    /// The folder where each drive was last found.
     places: Mutex<BTreeMap<DriveId, PathBuf>>,
-    /// Drives that were found in more than one folder, and in which.
+    /// Drives found in more than one folder, each with a message that lists the folders.
     twins: Mutex<BTreeMap<DriveId, String>>,
-    /// How far the scrub of drives that are served is.
+    /// Scrub progress of the attached drives.
     scrubs: Mutex<BTreeMap<DriveId, ScrubBeat>>,
-    /// What decoding samples has shown.
+    /// Results of decoding sampled blobs.
     sampled: verify::history::SampleHistory,
     spare: Mutex<Option<ReadWatermark>>,
     /// Whether this node is about to stop.
     leaves: AtomicBool,
-    /// Why the other nodes cannot use this one, while they cannot reach its data port.
+    /// The reason for isolation, while other nodes cannot reach this node's data port.
     isolation: Mutex<Option<String>>,
     view: watch::Sender<Arc<RootView>>,
     stop: CancellationToken,
 }
 
 impl Agent {
-    /// Starts the agent of a node: every drive is attached and served, or tried again now and then.
-    /// What it repairs it reads from other nodes.
+    /// Starts the agent of a node. It attaches every drive, retries those that fail, and reads
+    /// repair data through `nodes`.
     pub fn start(
         node: Arc<StorageNode>,
         metadata: Arc<dyn MetadataClient>,
@@ -169,7 +169,8 @@ impl Agent {
         Self::start_with_shelf(node, metadata, nodes, drives, None)
     }
 
-    /// As [`Agent::start`]; serves every drive of the cluster that is, or comes, on a shelf, too.
+    /// Like [`Agent::start`], and also serves every drive of the cluster that is on the shelf or is
+    /// added to it later.
     pub fn start_with_shelf(
         node: Arc<StorageNode>,
         metadata: Arc<dyn MetadataClient>,
@@ -213,30 +214,30 @@ impl Agent {
         self.workers.spawn_port_monitor(transport);
     }
 
-    /// Waits until every drive is served, or was found not to work.
+    /// Waits until every configured drive is attached or has been found unusable.
     pub async fn ready(&mut self) {
         let drives = self.drives;
-        // The sender lives as long as the tasks do.
+        // The workers hold the senders, so this fails only once they have stopped.
         let _ = self.tried.wait_for(|tried| *tried >= drives).await;
     }
 
-    /// How the drives are; one that was not tried yet is left out.
+    /// The condition of each drive that has been tried.
     pub fn conditions(&self) -> BTreeMap<DriveId, Condition> {
         self.context.conditions()
     }
 
-    /// The root state as it hears of it.
+    /// Subscribes to the root view that the agent receives.
     pub fn view(&self) -> watch::Receiver<Arc<RootView>> {
         self.context.view.subscribe()
     }
 
-    /// Says that this node is about to stop, and waits, for a short time, until nobody is to write
-    /// to it (PROTOCOLS 14). Of use while the rest of the cluster goes on.
+    /// Announces that this node is about to stop, and waits briefly until no writes are directed to
+    /// it (PROTOCOLS 14). Useful when the rest of the cluster keeps running.
     pub async fn leave(&self) {
         heartbeat::leave(&self.context).await;
     }
 
-    /// Ends all work, makes the indexes durable, and lets go of the drives.
+    /// Stops all workers, flushes the indexes and releases the drives.
     pub async fn shutdown(self) {
         self.workers.shutdown().await;
         let node = &self.context.node;
@@ -246,7 +247,7 @@ impl Agent {
             if let Err(error) = engine.close().await {
                 tracing::warn!(drive = %engine.id(), %error, "failed to close drive cleanly");
             }
-            // Requests that still run hold the drive, which is locked until they end.
+            // In-flight requests keep the drive locked until they finish.
             let deadline = clock.now() + SHUTDOWN_WAIT;
             while Arc::strong_count(&engine) > 1 && clock.now() < deadline {
                 clock.sleep(SHUTDOWN_PAUSE).await;
@@ -264,7 +265,7 @@ impl Context {
         self.conditions.lock().insert(drive, condition);
     }
 
-    /// Keeps what is known of a drive's room when it is not served any more.
+    /// Records that a drive left service, keeping its last known capacity and usage.
     fn set_lost(&self, drive: DriveId, state: DriveState, reason: String, twice: bool) {
         let old = self.conditions().remove(&drive);
         let (capacity, used) = old.map_or((0, 0), |old| (old.capacity, old.used));
@@ -284,17 +285,16 @@ impl Context {
         self.hide(drive);
     }
 
-    /// Notes where a drive was found.
+    /// Records the folder where a drive was found.
     fn found(&self, drive: DriveId, folder: PathBuf) {
         self.places.lock().insert(drive, folder);
     }
 
-    /// Where a drive was found last.
+    /// The folder where a drive was last found.
     fn place(&self, drive: DriveId) -> Option<PathBuf> {
         self.places.lock().get(&drive).cloned()
     }
 
-    /// Drives that were found in more than one folder, and in which.
     fn twins(&self) -> BTreeMap<DriveId, String> {
         self.twins.lock().clone()
     }
@@ -303,7 +303,6 @@ impl Context {
         *self.twins.lock() = twins;
     }
 
-    /// How far the scrub of drives that are served is.
     fn scrubs(&self) -> BTreeMap<DriveId, ScrubBeat> {
         self.scrubs.lock().clone()
     }
@@ -312,7 +311,7 @@ impl Context {
         *self.scrubs.lock() = scrubs;
     }
 
-    /// Who attached a drive after it was attached here, if anybody did: it is theirs now.
+    /// Describes the newer attachment, if a drive was attached again after `generation`.
     fn attached_since(&self, drive: DriveId, generation: Generation) -> Option<String> {
         let view = self.view();
         let known = view.topology.drives.get(&drive)?;
@@ -331,7 +330,7 @@ impl Context {
         known.is_some_and(|known| known.enclosure != self.node.identity().enclosure)
     }
 
-    /// Whether a drive was given up.
+    /// Whether a drive was marked as replaced.
     fn is_replaced(&self, drive: DriveId) -> bool {
         let view = self.view();
         let known = view.topology.drives.get(&drive);
@@ -350,7 +349,7 @@ impl Context {
         RequestId::new(self.node.host().env.random.next_u128())
     }
 
-    /// Waits; `false` when the agent is to stop.
+    /// Sleeps. Returns `false` if the agent is stopping.
     async fn pause(&self, time: Duration) -> bool {
         tokio::select! {
             () = self.stop.cancelled() => false,
@@ -358,7 +357,7 @@ impl Context {
         }
     }
 
-    /// Does something that may be broken off when the agent is to stop.
+    /// Runs `act`, cancelling it if the agent stops.
     async fn unless_stopped(&self, act: impl Future<Output = ()>) {
         tokio::select! {
             () = self.stop.cancelled() => {}
@@ -366,8 +365,8 @@ impl Context {
         }
     }
 
-    /// Does something that takes long with an engine, and is broken off when the engine fails or is
-    /// to be let go; none then.
+    /// Runs a long operation on an engine. Cancels it and returns `None` if the engine fails or
+    /// leaves service.
     async fn while_served<T>(&self, engine: &Engine, act: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
@@ -376,7 +375,7 @@ impl Context {
         }
     }
 
-    /// The shards that volumes of the view have on our drives, with their volume and drive.
+    /// The local shards of the volumes in the root view, with their volume and drive.
     fn shards_in_view(&self) -> Vec<(ShardKey, Volume, DriveId)> {
         let (view, engines) = (self.view(), self.engines());
         let mut shards = Vec::new();
@@ -405,8 +404,8 @@ impl Context {
         self.engines().into_keys().collect()
     }
 
-    /// Engines that have not failed. Whoever keeps them keeps their drives locked, so that one that
-    /// fails meanwhile is not opened again: no longer than a moment.
+    /// The engines that have not failed. Hold them only briefly: a reference keeps the drive
+    /// locked, which prevents reopening it after a failure.
     fn engines(&self) -> BTreeMap<DriveId, Arc<Engine>> {
         let engines = self.node.engines().into_iter();
         engines
@@ -415,7 +414,7 @@ impl Context {
             .collect()
     }
 
-    /// Volumes by id, as the root group has them now.
+    /// Fetches the current state of volumes from the root group.
     async fn volumes(&self, ids: &BTreeSet<VolumeId>) -> Option<BTreeMap<VolumeId, Volume>> {
         let ids: Vec<VolumeId> = ids.iter().copied().collect();
         let mut volumes = BTreeMap::new();
@@ -432,7 +431,7 @@ impl Context {
     }
 }
 
-/// Follows the root state.
+/// Watches the root view and publishes each new revision.
 async fn watch_root(context: Arc<Context>) {
     loop {
         let since = context.view().revision;

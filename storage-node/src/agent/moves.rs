@@ -1,9 +1,9 @@
-//! Carrying out intents: shards are made on drives of this node, then root is asked to flip their
-//! members (PROTOCOLS 21).
+//! Executes move intents: builds a shard on a local drive, then asks the root group to flip the
+//! member to it (PROTOCOLS 21).
 //!
-//! A shard that can still be read is copied from where it is; what it lacks there, and one that is
-//! lost, is rebuilt from the other members. Every fragment is synced and read back before root is
-//! told. All of it may be broken off at any point and begun again: what is whole is found so.
+//! A readable shard is copied from its current drive. Fragments missing there, and lost shards, are
+//! rebuilt from the other members. Every fragment is synced and read back before the flip. A move
+//! can be interrupted and restarted at any point; intact fragments are not written again.
 
 mod check;
 mod claims;
@@ -28,27 +28,27 @@ use crate::engine::{Engine, Paced, ShardKey};
 use crate::rebuild::{Original, Rebuild, Sources, Target, window};
 use crate::settings::Settings;
 
-/// An intent that cannot be carried out now is tried again after this, and twice as long each time.
+/// Initial and maximum retry delay of a failed intent. The delay doubles with each failure.
 const AGAIN: Duration = Duration::from_secs(1);
 const AGAIN_MAX: Duration = Duration::from_secs(60);
 
-/// After so many attempts in vain the intent is given up, so that others have its place. It is
-/// planned again.
+/// An intent is cancelled after this many failed attempts, to free its slot. The planner creates it
+/// again.
 const TRIES: u32 = 6;
 
-/// Intents that wait: until when, and how often they were tried in vain.
+/// The next retry time and the failure count of each deferred intent.
 type RetrySchedule = BTreeMap<IntentId, (Duration, u32)>;
 
-/// An intent that is being carried out.
+/// The task that executes an intent.
 struct MoveTask {
     task: AbortHandle,
     reason: Reason,
-    /// Whether its shard is still being made. After the flip it may wait for ten minutes, until
-    /// reads of blobs that are dead have ended.
+    /// Whether the shard is still being built. After the flip, the task may wait ten minutes for
+    /// reads of dead blobs to finish.
     makes: Arc<AtomicBool>,
 }
 
-/// Carries out the intents of this node's drives until the agent stops.
+/// Executes the intents that target this node's drives until the agent stops.
 pub(super) async fn carry_out(context: Arc<Context>) {
     let rebuild = Arc::new(Rebuild::new(context.node.host().clone()));
     let mut views = context.view.subscribe();
@@ -109,8 +109,8 @@ pub(super) async fn carry_out(context: Arc<Context>) {
     work.shutdown().await;
 }
 
-/// Whether one more may be begun. Repairs do not wait for other moves, and what only waits for its
-/// blobs to be looked up takes no place.
+/// Whether another intent may start. Repairs and other moves have separate limits, and intents in
+/// the check stage count against neither.
 fn has_room(running: &BTreeMap<IntentId, MoveTask>, intent: &Intent, settings: &Settings) -> bool {
     let repairs = |reason: Reason| reason == Reason::Repair;
     let same =
@@ -119,7 +119,7 @@ fn has_room(running: &BTreeMap<IntentId, MoveTask>, intent: &Intent, settings: &
     intent.stage == Stage::Check || count < settings.moves_at_once as usize
 }
 
-/// The intents for drives that are served here, the most urgent first.
+/// The intents that target local drives, most urgent first.
 fn ours(context: &Context) -> Vec<(Intent, Arc<Engine>)> {
     let (view, engines) = (context.view(), context.engines());
     let goes_on = |intent: &&Intent| {
@@ -157,7 +157,7 @@ fn note(
     }
 }
 
-/// Carries out one intent, from where it is; `makes` is unset when its shard is made.
+/// Executes one intent from its current stage. Clears `makes` once the shard is built.
 async fn act(
     context: &Context,
     rebuild: &Rebuild,
@@ -176,7 +176,7 @@ async fn act(
         let claim = context.claims.claim(engine.id(), key, true);
         let _claim = claim.ok_or(RepairError::Claimed)?;
         if !may_move(&volume) || volume.members.get(usize::from(key.member)) != Some(&intent.from) {
-            // Root is ahead of the view that named the intent.
+            // The root group is ahead of the view that listed the intent.
             return Ok(());
         }
         match make(context, rebuild, intent, &engine, volume).await? {
@@ -190,8 +190,8 @@ async fn act(
     Ok(())
 }
 
-/// Makes the shard and has its member flipped; the volume as it is then, or nothing when the intent
-/// has ended meanwhile.
+/// Builds the shard and flips its member. Returns the updated volume, or `None` if the intent has
+/// ended.
 async fn make(
     context: &Context,
     rebuild: &Rebuild,
@@ -204,7 +204,7 @@ async fn make(
         volume: intent.volume,
         member,
     };
-    // No late append of an older epoch gets in, for ever (PROTOCOLS 12).
+    // The fence permanently rejects late appends from older epochs (PROTOCOLS 12).
     engine.fence(key, volume.epoch).await?;
     let patient = |volume: &Volume| patient(context, intent, engine, volume);
     let (nodes, cause) = (context.nodes.as_ref(), cause(intent.reason));
@@ -214,7 +214,7 @@ async fn make(
     let mut suspects = 0;
     loop {
         let named = suspects_of(context, intent);
-        // Also when there is nothing to copy from now: an earlier attempt may have copied.
+        // Needed even if there is no source to copy from now: an earlier attempt may have copied.
         let new = named.get(suspects..).unwrap_or_default();
         patient(&volume).distrust(new).await?;
         suspects = named.len();
@@ -248,8 +248,8 @@ async fn make(
                 tracing::error!(?other, "unexpected response to FlipMember");
                 return Ok(None);
             }
-            // Another member was flipped. Where its shard was, it may have been dropped amid the
-            // walk: those that are members now are asked again what there is.
+            // Another member was flipped, and its old shard may have been dropped during the walk.
+            // Query the current members again.
             Err(RootRefusal::StaleEpoch(now)) if now.epoch > volume.epoch => {
                 engine.fence(key, now.epoch).await?;
                 volume = now;
@@ -260,7 +260,7 @@ async fn make(
     }
 }
 
-/// The shard that an intent is to make, on its new drive.
+/// Prepares the repair of an intent's shard on its target drive.
 fn patient(
     context: &Context,
     intent: &Intent,
@@ -294,14 +294,14 @@ fn patient(
     }
 }
 
-/// What was entered in the ledger of the shard, as far as is known here by now.
+/// The ranges of the shard recorded in the ledger during the move, according to the local view.
 fn suspects_of(context: &Context, intent: &Intent) -> Vec<LedgerRange> {
     let view = context.view();
     let now = view.moves.intents.iter().find(|one| one.id == intent.id);
     now.map_or_else(Vec::new, |now| now.suspects.clone())
 }
 
-/// The reference check of a shard that is where it should be (PROTOCOLS 20).
+/// Runs the reference check of a shard that is not being moved (PROTOCOLS 20).
 pub(super) async fn refer(
     context: &Context,
     engine: &Arc<Engine>,
@@ -313,7 +313,7 @@ pub(super) async fn refer(
     }
 }
 
-/// A volume as root has it now; none when it is retired.
+/// Fetches a volume from the root group; `None` if it is unknown or retired.
 async fn volume(context: &Context, key: ShardKey) -> Result<Option<Volume>, RepairError> {
     let volumes = context.metadata.volumes(&[key.volume]).await?;
     let volume = volumes.into_iter().find(|volume| volume.id == key.volume);

@@ -115,7 +115,7 @@ fn outvotes(blocked: &BTreeSet<EnclosureId>, heard: &BTreeSet<EnclosureId>) -> b
     blocked.len() > heard.len().max(1)
 }
 
-/// Those of `peers` whose heartbeats are fresh; `None` when the root leader does not answer.
+/// The `peers` with recent heartbeats; `None` if the root leader does not respond.
 async fn live(context: &Context, peers: &BTreeSet<EnclosureId>) -> Option<BTreeSet<EnclosureId>> {
     let timeout = context.node.host().settings.heartbeat * 3;
     let reports = tokio::time::timeout(timeout, context.metadata.roles()).await;

@@ -1,5 +1,5 @@
-//! After a restore (PROTOCOLS 9): the root group is told which shards are here, and nothing is
-//! erased until an operator has ended the recovery.
+//! Recovery after a restore (PROTOCOLS 9): reports the local shards to the root group, and blocks
+//! deletion until an operator ends the recovery.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use enfilade_placement::{DriveId, Generation};
 use super::Context;
 use crate::engine::{Engine, EngineError, ShardKey, ShardStats};
 
-/// Shards of one report.
+/// Shards per report.
 const SHARDS: usize = 500;
-/// Blobs of one page of an inventory.
+/// Blobs per inventory page.
 const BLOBS: usize = 512;
 
-/// Why a drive's shards are not told now.
+/// Why a drive's shards could not be reported.
 #[derive(Debug, thiserror::Error)]
 enum ReportError {
     #[error("metadata request failed: {0}")]
@@ -27,22 +27,21 @@ enum ReportError {
 }
 
 impl Context {
-    /// Whether nothing here may be erased, moved or rebuilt: the cluster was restored, and no
-    /// operator has ended that yet; or it is not known.
+    /// Whether deletes, moves and rebuilds are blocked: the cluster is recovering from a restore,
+    /// or no root view has arrived yet.
     pub(super) fn is_recovering(&self) -> bool {
         let view = self.view();
         view.revision == 0 || view.is_recovering()
     }
 
-    /// Whether what no record names may be newer than the backup that the cluster was restored
-    /// from, and stays.
+    /// Whether unreferenced data must be kept because it may be newer than the restored backup.
     pub(super) fn keeps_unnamed(&self) -> bool {
         let view = self.view();
         view.revision == 0 || view.keeps_unnamed()
     }
 }
 
-/// Tells the shards of all drives, each time that one is attached, while the cluster recovers.
+/// Reports each drive's shards once per attachment while the cluster is recovering.
 pub(super) async fn tell(context: Arc<Context>) {
     let mut told: BTreeSet<(DriveId, Generation)> = BTreeSet::new();
     while context.pause(context.node.host().settings.heartbeat).await {
@@ -52,7 +51,7 @@ pub(super) async fn tell(context: Arc<Context>) {
             continue;
         }
         for drive in context.drives() {
-            // As the root group has it: it refuses what is told of an earlier attachment.
+            // Use the root group's generation: it rejects reports for earlier attachments.
             let known = view.topology.drives.get(&drive);
             let Some(generation) = known.map(|known| known.generation) else {
                 continue;
@@ -111,11 +110,11 @@ async fn tell_drive(
     Ok(())
 }
 
-/// Drops a shard of a volume that the root group does not know, if that is because the volume is
-/// newer than the backup that the cluster was restored from, and nothing in it is referenced.
+/// Drops a shard of an unknown volume if the volume is newer than the restored backup and nothing
+/// in the shard is referenced.
 ///
-/// A cluster that was never restored knows all its volumes: then the root state is damaged, and
-/// nothing is dropped.
+/// A cluster that was never restored knows all its volumes. There, an unknown volume means that the
+/// root state is damaged, and nothing is dropped.
 pub(super) async fn drop_unknown(
     context: &Context,
     engine: &Arc<Engine>,

@@ -1,10 +1,10 @@
-//! Repair of what the ledger lists on this node's drives (PROTOCOLS 22): single fragments, and
-//! shards of which it is not known what they lost.
+//! Repairs the ledger entries of this node's drives (PROTOCOLS 22): individual fragments, and
+//! shards whose losses are unknown.
 //!
-//! A fragment of a committed extent is rebuilt in place, whatever the state of its volume: its
-//! bytes, its member and its identity stay, so that neither a move nor a late append can meet it
-//! (PROTOCOLS 12 is about whole shards). An entry closes only after the fragment was read back and
-//! verified (P10), or when its owner says that nothing references it (PROTOCOLS 20).
+//! A fragment of a committed extent is rebuilt in place, in any volume state. Its bytes, member and
+//! identity do not change, so it cannot conflict with a move or a late append (PROTOCOLS 12 applies
+//! to whole shards). An entry is closed only after the fragment has been read back and verified
+//! (P10), or when its owner confirms that it is unreferenced (PROTOCOLS 20).
 
 mod fragments;
 mod partial;
@@ -32,17 +32,17 @@ use crate::api::{Cause, Owner};
 use crate::engine::{EngineError, ShardKey};
 use crate::rebuild::{BLOBS_AT_ONCE, Rebuild, RebuildError, Sources, Target, window};
 
-/// Rows of one page of the ledger.
+/// Ledger rows per page.
 const PAGE: u32 = 2000;
-/// Shards that are repaired at once; what they have in memory is bounded by the budget.
+/// Concurrent shard repairs. The repair budget bounds their memory.
 const AT_ONCE: usize = 4;
-/// A shard that cannot be repaired now is tried again after this, and twice as long each time.
+/// Initial and maximum retry delay of a failed repair. The delay doubles with each failure.
 const AGAIN: Duration = Duration::from_secs(1);
 const AGAIN_MAX: Duration = Duration::from_secs(120);
-/// Rows of one command that closes.
+/// Rows per `CloseFaults` command.
 const CLOSED_AT_ONCE: usize = 500;
 
-/// Why something is left in the ledger for now.
+/// Why a repair or move did not complete. Its ledger entry or intent remains.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RepairError {
     #[error(transparent)]
@@ -89,7 +89,7 @@ pub(super) fn catch_panic(
     caught.map(|outcome| outcome.unwrap_or(Err(RepairError::Panicked)))
 }
 
-/// When each shard is tried again, and how long that was put off.
+/// The next retry time and the current backoff of each shard.
 type RetrySchedule = BTreeMap<ShardKey, (Duration, Duration)>;
 
 /// A shard under repair.
@@ -100,7 +100,7 @@ pub(super) struct ShardRepair {
     pub(super) listed: LedgerCache,
 }
 
-/// Repairs until the agent stops.
+/// Repairs shards until the agent stops.
 pub(super) async fn repair(context: Arc<Context>) {
     let rebuild = Rebuild::new(context.node.host().clone());
     let mut later = RetrySchedule::new();
@@ -169,7 +169,8 @@ async fn repair_rows(
     let Some(volumes) = context.volumes(&ids).await else {
         return;
     };
-    // What can lose the fewest more comes first. Without the ledger the order is only worse.
+    // Repair the shards with the least remaining redundancy first. A failed ledger read affects
+    // only the order.
     let all: Vec<_> = volumes.values().collect();
     let listed = damage::rows_of(context.metadata.as_ref(), &all).await;
     let (view, listed) = (context.view(), listed.unwrap_or_default());
@@ -179,7 +180,7 @@ async fn repair_rows(
     });
     let volumes = &volumes;
     let repairs = patients.into_iter().map(|(key, ranges)| async move {
-        // Not before its turn: drives that fail meanwhile are not to be held.
+        // Get the engine only now: holding it while queued would keep a failed drive locked.
         let patient = patient(context, key, volumes)?;
         let work = catch_panic(patient.repair(context, rebuild, ranges));
         let outcome = context.while_served(&patient.target.engine, work).await?;
@@ -206,7 +207,7 @@ async fn repair_rows(
     }
 }
 
-/// A shard that is still on one of our drives.
+/// Prepares the repair of a shard, if it is still on a local drive.
 fn patient(
     context: &Context,
     key: ShardKey,
@@ -234,8 +235,8 @@ fn patient(
 }
 
 impl ShardRepair {
-    /// Repairs what the ledger lists of the shard. What could be repaired is closed, also when
-    /// something is left.
+    /// Repairs the given ledger ranges of the shard. Repaired ranges are closed even if others
+    /// fail.
     async fn repair(
         &self,
         context: &Context,
@@ -243,7 +244,7 @@ impl ShardRepair {
         ranges: Vec<LedgerRange>,
     ) -> Result<(), RepairError> {
         if self.volume.state == VolumeState::Sealed {
-            // As the others are that it is compared with (PROTOCOLS 12).
+            // Fence the shard like the members that it is compared with (PROTOCOLS 12).
             let Target {
                 engine, key, epoch, ..
             } = &self.target;
@@ -287,7 +288,7 @@ impl ShardRepair {
     }
 }
 
-/// Takes rows out of the ledger.
+/// Removes rows from the ledger.
 async fn close(context: &Context, rows: Vec<LedgerRow>) -> Result<(), RepairError> {
     if rows.is_empty() {
         return Ok(());
@@ -299,8 +300,8 @@ async fn close(context: &Context, rows: Vec<LedgerRow>) -> Result<(), RepairErro
     Ok(())
 }
 
-/// Commits a change of the ledger that takes something out. What was found meanwhile may be in
-/// it: all that is known here is reported again.
+/// Commits a command that removes ledger rows. These may cover faults found in the meantime, so all
+/// local faults are reported again.
 pub(super) async fn tell(context: &Context, command: RootCommand) -> Result<(), RepairError> {
     let told = context.metadata.root(context.request(), command).await;
     context.ledger.changed();

@@ -1,4 +1,4 @@
-//! Appending fragments.
+//! Append requests and responses.
 
 use bytes::Bytes;
 use enfilade_placement::{BlobId, Epoch};
@@ -6,19 +6,19 @@ use serde::{Deserialize, Serialize};
 
 use super::{CommitMarks, Owner, ShardAddress};
 
-/// The most bytes of fragments in one append.
+/// The maximum total size of the fragments in one append.
 pub const APPEND_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Fragments of consecutive stripes, for one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AppendRequest {
-    /// What goes ahead of the bytes.
+    /// The header, sent before the payload.
     pub header: AppendHeader,
-    /// The fragments, in order of their stripes; as many as `header.fragments`, of those lengths.
+    /// The fragments in stripe order. Their count and lengths must match `header.fragments`.
     pub fragments: Vec<Bytes>,
 }
 
-/// The part of an append that a node reads, and may refuse, before the bytes.
+/// The part of an append that a node validates before it reads the payload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppendHeader {
     /// The shard.
@@ -27,9 +27,9 @@ pub struct AppendHeader {
     pub blob: BlobId,
     /// The number of the first stripe within the blob.
     pub first_stripe: u32,
-    /// One entry a fragment, of consecutive stripes.
+    /// One entry per fragment, for consecutive stripes.
     pub fragments: Vec<FragmentHeader>,
-    /// Whom the blob is for; gateways say so with every append (PROTOCOLS 19).
+    /// The blob's owner. Gateways send it with every append (PROTOCOLS 19).
     pub owner: Option<Owner>,
     /// Blobs in this volume that are committed.
     pub committed: CommitMarks,
@@ -38,25 +38,25 @@ pub struct AppendHeader {
 /// Length and checksums of a fragment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FragmentHeader {
-    /// Bytes; a multiple of [`enfilade_placement::profile::UNIT_ALIGN`].
+    /// Length in bytes; a multiple of [`enfilade_placement::profile::UNIT_ALIGN`].
     pub len: u32,
-    /// One CRC32C for each 4 KiB block, the last of which may be shorter; seeded as
-    /// [`crate::erasure::checksum`] says. Computed by the gateway in the pass that encodes, and
-    /// stored as they are (PROTOCOLS 18).
+    /// One CRC32C per 4 KiB block; the last block may be shorter. Seeded as described in
+    /// [`crate::erasure::checksum`]. The gateway computes them while encoding, and the node stores
+    /// them unchanged (PROTOCOLS 18).
     pub checksums: Vec<u32>,
 }
 
-/// The fragments are synced.
+/// Acknowledges that the fragments are synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppendAck {
-    /// The epoch of the volume that the node holds.
+    /// The volume's epoch on the node.
     pub epoch: Epoch,
-    /// Bytes of the shard's log from now on.
+    /// The size of the shard's log after the append.
     pub shard_bytes: u64,
 }
 
 impl AppendHeader {
-    /// Bytes of all fragments.
+    /// The total size of the fragments in bytes.
     pub fn payload_len(&self) -> usize {
         self.fragments
             .iter()

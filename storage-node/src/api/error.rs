@@ -1,4 +1,4 @@
-//! Errors of a storage node, by what the caller does next.
+//! Storage node errors, grouped by how the caller recovers.
 
 use enfilade_placement::{Epoch, Generation, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -11,52 +11,52 @@ pub enum ShardError {
     StaleEpoch {
         /// The volume.
         volume: VolumeId,
-        /// Its epoch as the node knows it.
+        /// The volume's epoch on the node.
         current: Epoch,
     },
-    /// The volume takes no appends: end the extent, use another.
+    /// The volume does not accept appends: end the extent and use another volume.
     #[error("volume {0} is not open for appends")]
     NotOpen(VolumeId),
-    /// The node does not serve that drive under that generation, or not as that member: refresh the
-    /// topology; treat the shard as absent.
+    /// The node does not serve the drive under that generation or as that member: refresh the
+    /// topology and treat the shard as absent.
     #[error("the drive is not served here under generation {0}")]
     NotHere(Generation),
     /// The drive failed; nothing of the request is durable. End the extent, use another volume.
     #[error("the drive failed: {0}")]
     DriveFailed(String),
-    /// The drive has no room (PROTOCOLS 15): end the extent, use another volume.
+    /// The drive has no free space (PROTOCOLS 15): end the extent and use another volume.
     #[error("the drive is full")]
     Full,
-    /// The node's queue is full: try again after a while, or elsewhere.
+    /// The node's queue is full: retry later or elsewhere.
     #[error("the node is busy")]
     Busy,
-    /// The bytes do not match their checksums, or the header is not well formed: a fault on the way
-    /// or a defect. Send again once.
+    /// The payload does not match its checksums or the header is malformed, because of a transfer
+    /// error or a bug. Retry once.
     #[error("refused: {0}")]
     Invalid(String),
-    /// The node does not answer, or not in time. An append may or may not be durable.
+    /// The node is unreachable or timed out. An append may or may not be durable.
     #[error("the node is unreachable: {0}")]
     Unreachable(String),
-    /// Another cluster, an older incarnation, or a wrong credential: do not try again.
+    /// Wrong cluster, incarnation or credential: do not retry.
     #[error("refused: {0}")]
     Forbidden(String),
 }
 
-/// What a caller does about an error.
+/// How a caller recovers from an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Remedy {
-    /// End the extent and write on in another volume; read from other members.
+    /// End the extent and continue in another volume; for reads, use other members.
     OtherVolume,
-    /// As [`Remedy::OtherVolume`], and refresh what is known of the volume and the topology.
+    /// Like [`Remedy::OtherVolume`], and also refresh the volume and the topology.
     Refresh,
-    /// Wait and send again.
+    /// Back off and retry.
     Wait,
-    /// Give up.
+    /// Fail the request.
     GiveUp,
 }
 
 impl ShardError {
-    /// What the caller does about it.
+    /// How the caller recovers from this error.
     pub const fn remedy(&self) -> Remedy {
         match self {
             Self::StaleEpoch { .. } | Self::NotOpen(_) | Self::NotHere(_) => Remedy::Refresh,

@@ -1,7 +1,7 @@
-//! What a storage node offers to gateways and to other nodes, as plain data and one trait.
+//! The storage node API used by gateways and other nodes.
 //!
-//! [`ShardClient`] speaks to one node; [`Nodes`] finds the node of an enclosure. Both have
-//! implementations in process and remote (HTTP/1.1) that callers cannot tell apart.
+//! [`ShardClient`] talks to one node; [`Nodes`] finds the node of an enclosure. Both have
+//! in-process and remote (HTTP/1.1) implementations with the same behavior.
 
 pub mod append;
 #[cfg(any(test, feature = "test-util"))]
@@ -23,13 +23,13 @@ use append::{AppendAck, AppendRequest};
 use error::ShardError;
 use read::{FragmentRead, InventoryPage, InventoryRequest, ReadRequest};
 
-/// A shard, under the epoch and attach generation that the caller knows. Every message to a node
-/// carries all of it (PROTOCOLS 11).
+/// A shard, with the epoch and attach generation known to the caller. Every request carries the
+/// full address (PROTOCOLS 11).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ShardAddress {
     /// The cluster.
     pub cluster: ClusterId,
-    /// Its incarnation.
+    /// The cluster's incarnation.
     pub incarnation: Incarnation,
     /// The drive that the shard is on.
     pub drive: DriveId,
@@ -43,35 +43,35 @@ pub struct ShardAddress {
     pub member: u8,
 }
 
-/// Whom a blob was written for; kept in the records of its appends (PROTOCOLS 19).
+/// The object or part that a blob was written for. Stored in its append records (PROTOCOLS 19).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owner {
     /// The key.
     pub at: ObjectKey,
-    /// The upload and part number, when it is a part.
+    /// The upload id and part number, if the blob is a part.
     pub upload: Option<(UploadId, u16)>,
 }
 
-/// What bytes are read or written for: traffic is counted by it.
+/// The reason for a read or write, used to label traffic metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Cause {
-    /// A client reads.
+    /// A client read.
     #[default]
     Get,
-    /// A client writes.
+    /// A client write.
     Put,
-    /// Lost redundancy is restored.
+    /// Restoring lost redundancy.
     Repair,
-    /// Shards move for evenness, or to empty a drive.
+    /// Moving shards to balance or drain drives.
     Rebalance,
-    /// Everything at rest is verified.
+    /// Verifying data at rest.
     Scrub,
-    /// Logs are written anew, without what is dead in them.
+    /// Rewriting logs without their dead data.
     Compaction,
 }
 
 impl Cause {
-    /// The word in metrics.
+    /// The metric label.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Get => "get",
@@ -84,35 +84,34 @@ impl Cause {
     }
 }
 
-/// One storage node.
+/// A client of one storage node.
 ///
-/// Every method may be repeated. Dropping a future leaves the request done or not done, never half:
-/// an append that was not acked may still be in the log, unreferenced.
+/// Every method is idempotent. A request whose future is dropped takes effect completely or not at
+/// all: an unacknowledged append may still be in the log, unreferenced.
 #[async_trait]
 pub trait ShardClient: Send + Sync + 'static {
     /// Appends fragments of consecutive stripes of one blob to a shard.
     ///
-    /// `Ok` means that they are synced on the drive: they survive power loss from here on
-    /// (PROTOCOLS 11). The node has compared the checksums with the bytes before. Appending the
-    /// same stripes of the same blob again is harmless; the bytes must be the same.
+    /// `Ok` means that the node verified their checksums and synced them, so they survive power
+    /// loss (PROTOCOLS 11). Repeating an append is harmless if the bytes are the same.
     async fn append(&self, request: AppendRequest) -> Result<AppendAck, ShardError>;
 
-    /// Reads ranges of fragments of one blob. The answer has one entry for each range, in order.
+    /// Reads ranges of fragments of one blob. The response has one entry per range, in order.
     ///
-    /// Every byte of an `Ok` entry has been compared with its checksum, by the node and, when it
-    /// crossed a wire, after it. A fault of one range does not hide the others.
+    /// Every byte of an `Ok` entry has been verified against its checksum by the node, and again
+    /// after any network transfer. A fault in one range does not affect the others.
     async fn read(&self, request: ReadRequest) -> Result<Vec<FragmentRead>, ShardError>;
 
-    /// A page of the fragments that a shard holds, in order of blob and stripe. Of a sealed volume
-    /// the shard is fenced before, durably: no late append adds to what was told (PROTOCOLS 12).
+    /// Lists one page of a shard's fragments, ordered by blob and stripe. The shard of a sealed
+    /// volume is durably fenced first, so no late append can add to the listing (PROTOCOLS 12).
     async fn inventory(&self, request: InventoryRequest) -> Result<InventoryPage, ShardError>;
 }
 
-/// Finds nodes.
+/// Resolves enclosures to node clients.
 pub trait Nodes: Send + Sync + 'static {
     /// The node of an enclosure; `None` when the enclosure is unknown or has no address.
     fn node(&self, enclosure: EnclosureId) -> Option<Arc<dyn ShardClient>>;
 }
 
-/// Blobs that a gateway knows to be committed, so that nodes need not ask for them.
+/// Blobs that a gateway knows to be committed, which saves nodes from looking them up.
 pub type CommitMarks = Vec<BlobId>;

@@ -1,4 +1,4 @@
-//! Reading fragments.
+//! Read and inventory requests and responses.
 
 use bytes::Bytes;
 use enfilade_placement::{BlobId, Epoch};
@@ -15,12 +15,12 @@ pub struct ReadRequest {
     pub blob: BlobId,
     /// The ranges.
     pub ranges: Vec<FragmentRange>,
-    /// What for.
+    /// The reason for the read.
     pub cause: Cause,
 }
 
 impl ReadRequest {
-    /// What a client's read asks for.
+    /// A read on behalf of an S3 client.
     pub const fn get(at: ShardAddress, blob: BlobId, ranges: Vec<FragmentRange>) -> Self {
         Self {
             at,
@@ -38,20 +38,20 @@ pub struct FragmentRange {
     pub stripe: u32,
     /// Offset of the first byte in the fragment.
     pub offset: u32,
-    /// Bytes.
+    /// Length in bytes.
     pub len: u32,
 }
 
-/// What came of one range: exactly its bytes, verified; or why not.
+/// The result for one range: exactly its bytes, verified, or a fault.
 pub type FragmentRead = Result<Bytes, FragmentFault>;
 
-/// Why a range could not be read. To the reader each is an erasure.
+/// Why a range could not be read. The reader treats every fault as an erasure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum FragmentFault {
     /// The shard does not hold that fragment, or it is shorter than the range.
     #[error("the fragment is missing")]
     Missing,
-    /// The bytes do not match their checksum; the node has entered it in its log (PROTOCOLS 22).
+    /// The bytes do not match their checksum. The node has recorded this in its log (PROTOCOLS 22).
     #[error("the fragment is corrupt")]
     Corrupt,
     /// The drive failed to read.
@@ -62,14 +62,14 @@ pub enum FragmentFault {
     Moved(Epoch),
 }
 
-/// A page of what a shard holds.
+/// A request for one page of a shard's inventory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InventoryRequest {
     /// The shard.
     pub at: ShardAddress,
     /// Only blobs after this one.
     pub after: Option<BlobId>,
-    /// At most so many blobs, 1 to 10,000.
+    /// The maximum number of blobs, from 1 to 10,000.
     pub limit: u32,
 }
 
@@ -78,26 +78,24 @@ pub struct InventoryRequest {
 pub struct InventoryPage {
     /// The blobs.
     pub blobs: Vec<InventoryBlob>,
-    /// Whether there are more.
+    /// Whether more pages follow.
     pub more: bool,
-    /// What it means when the shard does not name a blob.
+    /// What the absence of a blob from the inventory proves.
     pub knows: Completeness,
 }
 
-/// How much a shard knows of what it was given (PROTOCOLS 22), from least to most.
+/// How completely a shard's inventory reflects what it received (PROTOCOLS 22), in ascending order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(rename = "Knows")]
 pub enum Completeness {
-    /// A place of its log is damaged, or the log took a lost one's place: that it does not name a
-    /// blob says nothing.
+    /// The log is damaged or replaced a lost one, so the absence of a blob proves nothing.
     #[default]
     Part,
-    /// All, unless an earlier log of the shard is gone, which is not known.
+    /// Complete unless an earlier log of the shard was lost, which has not been determined.
     InDoubt,
-    /// It is in doubt only for blobs that nothing references: it was compared with the other
-    /// members, and lacks nothing else.
+    /// Complete for referenced blobs, as verified against the other members; in doubt for the rest.
     Referenced,
-    /// All: what it does not name, it was never given or has dropped.
+    /// Complete: an absent blob was never received or has been deleted.
     All,
 }
 
@@ -105,7 +103,7 @@ pub enum Completeness {
 pub use self::Completeness as Knows;
 
 impl InventoryBlob {
-    /// Its fragments: stripe and bytes of each.
+    /// The stripe number and length of each fragment.
     pub fn fragments(&self) -> impl Iterator<Item = (u32, u32)> + '_ {
         let stripes = self.stripes.iter().flat_map(|(first, last)| *first..=*last);
         let lens = self.lens.iter();
@@ -118,13 +116,13 @@ impl InventoryBlob {
 pub struct InventoryBlob {
     /// The blob.
     pub blob: BlobId,
-    /// Whom it was written for, when a record here says so.
+    /// The blob's owner, if a record in this shard names it.
     pub owner: Option<Owner>,
     /// Whether a gateway has marked it as committed.
     pub committed: bool,
-    /// Runs of stripes: first and last.
+    /// Inclusive runs of stripes.
     pub stripes: Vec<(u32, u32)>,
-    /// Lengths of their fragments, in order: (how many fragments, of how many bytes).
+    /// The fragment lengths in stripe order, run-length encoded as (count, length).
     pub lens: Vec<(u32, u32)>,
     /// Stripes whose fragment is known to be corrupt.
     pub bad: Vec<u32>,

@@ -1,4 +1,4 @@
-//! How the stripes of one blob are cut and coded: the geometry of its layout.
+//! The stripe geometry of a blob.
 
 use std::ops::Range;
 
@@ -8,19 +8,19 @@ use enfilade_placement::{BlobId, Profile, VolumeId};
 
 use crate::erasure::checksum::FragmentSeed;
 
-/// A blob's id and coding, from which its geometry follows.
+/// A blob's id, erasure code and layout, which determine its geometry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Shape {
     /// The blob.
     pub blob: BlobId,
-    /// Its erasure code.
+    /// The erasure code.
     pub profile: Profile,
-    /// Whether all data fragments are stored, or one.
+    /// Whether stripes store all data fragments or only one.
     pub layout: Layout,
 }
 
 impl Shape {
-    /// The shape of a blob that is in volumes; `None` when it is inline.
+    /// The shape of a striped blob; `None` for an inline one.
     pub const fn of(blob: &Blob) -> Option<Self> {
         match &blob.place {
             Place::Inline => None,
@@ -56,7 +56,7 @@ impl Shape {
         (0..self.profile.width()).filter(move |member| self.stores(*member))
     }
 
-    /// How many stored fragments give a stripe back.
+    /// The number of stored fragments needed to decode a stripe.
     pub fn needed(self) -> usize {
         match self.layout {
             Layout::Full => self.profile.k(),
@@ -64,7 +64,8 @@ impl Shape {
         }
     }
 
-    /// How many members must have synced a stripe at least (PROTOCOLS 11): one more than needed.
+    /// The minimum number of members that must sync a stripe (PROTOCOLS 11): one more than decoding
+    /// needs.
     pub fn ack_floor(self) -> usize {
         self.needed() + 1
     }
@@ -77,7 +78,7 @@ impl Shape {
         }
     }
 
-    /// Bytes of one fragment of a stripe with so many bytes of data.
+    /// The fragment length of a stripe with `data_len` bytes of data.
     pub fn unit_for(self, data_len: u64) -> u32 {
         match self.layout {
             Layout::Full => self.profile.unit_for(data_len),
@@ -88,14 +89,14 @@ impl Shape {
         }
     }
 
-    /// Bytes of one fragment of a stripe of a blob of `len` bytes.
+    /// The fragment length of the given stripe in a blob of `len` bytes.
     pub fn unit_at(self, stripe: u32, len: u64) -> u32 {
         let start = u64::from(stripe).saturating_mul(self.stripe_len());
         self.unit_for(len.saturating_sub(start).min(self.stripe_len()))
     }
 
-    /// The data fragments that hold bytes of a stripe, with the range of each; `range` counts from
-    /// the start of the stripe.
+    /// Maps a byte range, relative to the start of a stripe, to data fragments and the range within
+    /// each.
     pub fn fragments_of(
         self,
         unit: u32,
@@ -120,7 +121,7 @@ impl Shape {
         })
     }
 
-    /// What the checksums of a fragment cover beside its bytes.
+    /// The checksum seed of a fragment, which binds the checksums to its identity.
     pub fn seed(self, volume: VolumeId, stripe: u32, member: usize) -> FragmentSeed {
         FragmentSeed {
             volume: volume.get(),

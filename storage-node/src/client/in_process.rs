@@ -1,4 +1,4 @@
-//! The client of a node in the same process: no copy of bytes, and one verification.
+//! The client for a node in the same process. It copies no payload and verifies checksums once.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -21,7 +21,7 @@ pub struct InProcess {
 }
 
 impl InProcess {
-    /// A client of this node.
+    /// Creates a client of `node`.
     pub fn new(node: Arc<StorageNode>) -> Self {
         Self { node }
     }
@@ -31,7 +31,7 @@ async fn within<T>(
     deadline: Duration,
     call: impl Future<Output = Result<T, ShardError>>,
 ) -> Result<T, ShardError> {
-    // A drive that hangs must not hang its callers.
+    // A hung drive must not block its callers.
     let late = |_| ShardError::Unreachable(format!("no response within {deadline:?}"));
     tokio::time::timeout(deadline, call).await.map_err(late)?
 }
@@ -63,26 +63,25 @@ impl ShardClient for InProcess {
     }
 }
 
-/// The nodes of a cluster in one process; enclosures may be added and taken away. Clones are the
-/// same.
+/// The nodes of a cluster that run in this process. Clones share the same set.
 #[derive(Clone, Default)]
 pub struct LocalNodes {
     nodes: Arc<RwLock<BTreeMap<EnclosureId, Arc<dyn ShardClient>>>>,
 }
 
 impl LocalNodes {
-    /// Adds the node of its enclosure, in the place of what was there.
+    /// Adds a node, replacing any previous one for its enclosure.
     pub fn insert(&self, node: &Arc<StorageNode>) {
         let client = InProcess::new(Arc::clone(node));
         self.insert_client(node.identity().enclosure, Arc::new(client));
     }
 
-    /// Adds any client.
+    /// Adds an arbitrary client for an enclosure.
     pub fn insert_client(&self, enclosure: EnclosureId, client: Arc<dyn ShardClient>) {
         self.nodes.write().insert(enclosure, client);
     }
 
-    /// Takes a node away.
+    /// Removes the node of an enclosure.
     pub fn remove(&self, enclosure: EnclosureId) {
         self.nodes.write().remove(&enclosure);
     }

@@ -1,4 +1,4 @@
-//! Clients of storage nodes: in process, remote, and a twin in memory for tests.
+//! Storage node clients: in-process, remote, and in-memory for tests.
 
 pub mod in_process;
 #[cfg(any(test, feature = "test-util"))]

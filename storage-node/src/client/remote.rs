@@ -1,6 +1,6 @@
-//! The client of a node in another process: HTTP/1.1 over pooled connections.
+//! The client for a node in another process, using HTTP/1.1 over pooled connections.
 //!
-//! What comes over the wire is compared with its checksums again (PROTOCOLS 18).
+//! Received data is verified against its checksums again (PROTOCOLS 18).
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -36,21 +36,20 @@ use crate::wire::{
     head,
 };
 
-/// Idle connections that are kept to one node, and for how long.
+/// The size and idle timeout of the connection pool for one node.
 const IDLE_MAX: usize = 64;
 const IDLE_TIME: Duration = Duration::from_secs(60);
 
-/// How long a probe waits for its answer.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Reply = BodyReader<Incoming>;
 
-/// The credential cannot be sent.
+/// The credential is not a valid HTTP header value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the cluster credential must be printable ASCII")]
 pub struct CredentialError;
 
-/// What clients of all nodes share: connections and credential. Clones are the same.
+/// The connection pool and credential shared by all node clients. Clones share the pool.
 #[derive(Clone)]
 pub struct Transport {
     http: Client<HttpConnector, Chunks>,
@@ -60,10 +59,10 @@ pub struct Transport {
 }
 
 impl Transport {
-    /// A transport with the cluster's credential.
+    /// Creates a transport with the cluster's credential.
     ///
     /// # Errors
-    /// When the credential cannot be a header.
+    /// If the credential is not a valid header value.
     pub fn new(credential: &str, settings: &Settings) -> Result<Self, CredentialError> {
         let mut connector = HttpConnector::new();
         connector.set_connect_timeout(Some(settings.connect_timeout));
@@ -104,7 +103,7 @@ pub struct RemoteNode {
 }
 
 impl RemoteNode {
-    /// Sends a probe to the node's data port. Returns whether its release knows probes.
+    /// Sends a probe to the node's data port. Returns whether its release supports probes.
     pub(crate) async fn probe(&self, probe: PortProbe) -> Result<bool, ShardError> {
         let sent = self.post(PROBE, Chunks::new([head(&probe)]));
         let response = self.within(PROBE_TIMEOUT, sent).await?;
@@ -124,7 +123,7 @@ impl RemoteNode {
         tokio::time::timeout(deadline, call).await.map_err(late)?
     }
 
-    /// As [`RemoteNode::within`], after waiting until the node's connection limit has room.
+    /// Like [`RemoteNode::within`], but first waits for a slot under the node's connection limit.
     async fn in_turn<T>(
         &self,
         deadline: Duration,
@@ -166,7 +165,7 @@ impl RemoteNode {
         sent.map_err(|error| self.unreachable(&describe(&error)))
     }
 
-    /// Sends a request; the answer is ready to be read.
+    /// Sends a request and returns a reader for the response body.
     async fn send(&self, path: &'static str, body: Chunks) -> Result<Reply, ShardError> {
         let response = self.post(path, body).await?;
         let status = response.status();
@@ -204,7 +203,7 @@ impl RemoteNode {
             arrived.push(match head {
                 Err(fault) => ReceivedRange::Fault(fault),
                 Ok(head) => {
-                    // The blocks that hold the range have less than two blocks more than it.
+                    // Block alignment adds less than two blocks to a range.
                     if u64::from(head.len) > u64::from(range.len) + 2 * 4096 {
                         return Err(self.unreachable(&"the response is longer than requested"));
                     }
@@ -230,7 +229,7 @@ impl RemoteNode {
             .filter(|i| matches!(arrived[*i], ReceivedRange::Mismatch))
             .collect();
         if !mismatched.is_empty() {
-            // Asks the node to verify again: it reads the drive anew (PROTOCOLS 22).
+            // Retry once: the node rereads and verifies the data on its drive (PROTOCOLS 22).
             tracing::warn!(
                 node = %self.address,
                 ranges = mismatched.len(),
@@ -253,11 +252,11 @@ impl RemoteNode {
     }
 }
 
-/// What came of a range, before it is told.
+/// A range as received, before any retry.
 enum ReceivedRange {
     Bytes(Bytes),
     Fault(FragmentFault),
-    /// Not what the checksums say.
+    /// The bytes do not match their checksums.
     Mismatch,
 }
 
@@ -272,7 +271,7 @@ fn verified(request: &ReadRequest, range: &FragmentRange, blocks: Blocks) -> Opt
     blocks.cut(range)
 }
 
-/// An error with its causes, of which hyper shows only the first.
+/// Formats an error with its source chain, which hyper omits.
 fn describe(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
@@ -306,7 +305,7 @@ impl ShardClient for RemoteNode {
     }
 }
 
-/// The nodes of a cluster, by the addresses in the root group's view.
+/// Resolves nodes by their addresses in the root view.
 pub struct RemoteNodes {
     transport: Transport,
     view: watch::Receiver<Arc<RootView>>,
@@ -314,7 +313,7 @@ pub struct RemoteNodes {
 }
 
 impl RemoteNodes {
-    /// Follows a view.
+    /// Creates a resolver that follows `view`.
     pub fn new(transport: Transport, view: watch::Receiver<Arc<RootView>>) -> Self {
         Self {
             transport,

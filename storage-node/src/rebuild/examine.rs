@@ -1,12 +1,10 @@
-//! Looking at a blob as a whole: whether its fragments fit to each other, and what they give to the
-//! CRC-64 of its record (PROTOCOLS 18).
+//! Verifies a whole blob: that its fragments are consistent, and that they decode to the CRC-64 in
+//! its record (PROTOCOLS 18).
 //!
-//! Checksums say that a fragment holds what was written to it, not that this was right: a defect of
-//! the encoder, or a rebuild out of wrong fragments, has right checksums. So every stripe is made
-//! anew from as many fragments as the code needs, and compared with the rest. Where they do not
-//! fit, the CRC-64 over the client's bytes decides who is right: the blob is read without one
-//! member, without two, and so on, until what is left gives that CRC. What differs from those bytes
-//! is wrong, fragment by fragment.
+//! Fragment checksums do not catch an encoder bug or a rebuild from corrupt sources. So each stripe
+//! is re-encoded from the minimum number of fragments and compared with the rest. On a mismatch,
+//! the CRC-64 of the client's data decides: the blob is decoded without one member, then without
+//! two, and so on until the CRC matches. Every fragment that differs from that decoding is corrupt.
 
 use std::collections::BTreeSet;
 
@@ -21,12 +19,12 @@ use crate::api::shape::Shape;
 use crate::engine::{Engine, EngineError, Throttle};
 use crate::erasure::{Codec, ErasureError};
 
-/// Bytes of fragments that are in memory at once, unless a single stripe has more.
+/// Fragment bytes held in memory at once, unless a single stripe is larger.
 const STEP_BYTES: u64 = 2 * 1024 * 1024;
-/// So many sets of members are left out at most: all of up to three of 10 + 4.
+/// The most member subsets of one size to try. Enough to exclude any three members of 10 + 4.
 const SETS_MAX: usize = 400;
 
-/// A fragment with right checksums and wrong bytes.
+/// A silently corrupt fragment: its checksums are valid but its data is wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CorruptFragment {
     pub(crate) volume: VolumeId,
@@ -34,35 +32,35 @@ pub(crate) struct CorruptFragment {
     pub(crate) stripe: u32,
 }
 
-/// What a blob was found to be.
+/// The result of examining a blob.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Finding {
-    /// What was written, in every fragment that can be read.
+    /// Every readable fragment is correct.
     Right,
-    /// What was written can be told, and these fragments are not of it.
+    /// The data is recoverable, and these fragments are corrupt.
     Wrong(Vec<CorruptFragment>),
-    /// It is not what was written, and nobody can tell which fragments are wrong.
+    /// The blob is corrupt, and the corrupt fragments cannot be identified.
     Unclear,
 }
 
-/// A blob that is examined.
+/// The examination of one blob.
 pub(crate) struct Examination<'a> {
     pub(crate) rebuild: &'a Rebuild,
     pub(crate) blob: &'a Blob,
-    /// Its extents in order, with all members that hold them.
+    /// The blob's extents in order, each with all members of its volume.
     pub(crate) parts: Vec<(Extent, Sources)>,
-    /// Whose pace it goes at.
+    /// The drive whose throttle applies.
     pub(crate) engine: &'a Engine,
     pub(crate) pace: Throttle,
-    /// Fragments without which nothing is found; none: all that can be read are taken.
+    /// Fragments that must be readable for the result to count; `None` accepts any readable set.
     pub(crate) about: Option<SuspectFragments>,
 }
 
-/// The fragments that an examination is about.
+/// The fragments that an examination must include.
 pub(crate) struct SuspectFragments {
     pub(crate) volume: VolumeId,
     pub(crate) member: usize,
-    /// Runs of stripes: first and last.
+    /// Inclusive runs of stripes.
     pub(crate) runs: Vec<(u32, u32)>,
 }
 
@@ -73,30 +71,30 @@ impl SuspectFragments {
     }
 }
 
-/// A stripe as its members gave it.
+/// A stripe as read from its members.
 struct Stripe {
     volume: VolumeId,
     number: u32,
-    /// Bytes of the client in it.
+    /// Bytes of client data in the stripe.
     len: u64,
     there: Vec<(usize, Bytes)>,
 }
 
-/// What came of reading stripes, each time without some of the members.
+/// Accumulated results of decoding stripes, once for each set of excluded members.
 struct Tally {
     shape: Shape,
     sets: Vec<BTreeSet<usize>>,
-    /// The CRC-64 of the bytes by each set; none: too few others were there.
+    /// The CRC-64 of the decoded data for each set; `None` if too few fragments remained.
     crcs: Vec<Option<u64>>,
-    /// What does not fit to what the first set leaves.
+    /// Fragments that differ from the decoding for the first set.
     wrong: Vec<CorruptFragment>,
 }
 
 impl Examination<'_> {
-    /// Finds out whether the blob is what was written.
+    /// Verifies the blob against its record.
     ///
     /// # Errors
-    /// [`RebuildError::TooFew`] when a stripe cannot be read now.
+    /// [`RebuildError::TooFew`] if a stripe is currently unreadable.
     pub(crate) async fn examine(&self) -> Result<Finding, RebuildError> {
         let shape = self.shape()?;
         let right = |crc: &Option<u64>| *crc == Some(self.blob.crc64);
@@ -105,7 +103,7 @@ impl Examination<'_> {
         match (plain.crcs.iter().any(right), plain.wrong.is_empty()) {
             (true, true) => return Ok(Finding::Right),
             (true, false) => return Ok(Finding::Wrong(plain.wrong)),
-            // Whoever is left out, the bytes are the same.
+            // The fragments are consistent, so excluding members changes nothing.
             (false, true) => return Ok(Finding::Unclear),
             (false, false) => {}
         }
@@ -119,7 +117,7 @@ impl Examination<'_> {
                 continue;
             };
             let tally = self.read(vec![tally.sets[found].clone()], &all, 0).await?;
-            // Else it changed meanwhile.
+            // A mismatch here means that the blob changed between the two reads.
             if tally.crcs.iter().any(right) {
                 return Ok(match tally.wrong.is_empty() {
                     true => Finding::Right,
@@ -130,10 +128,10 @@ impl Examination<'_> {
         Ok(Finding::Unclear)
     }
 
-    /// Whether the fragments of some stripes (runs: first and last) fit to each other.
+    /// Whether the fragments of the given inclusive stripe runs are consistent.
     ///
     /// # Errors
-    /// [`RebuildError::TooFew`] when there are no more than the code needs: they fit to anything.
+    /// [`RebuildError::TooFew`] if there is no redundant fragment to compare with.
     pub(crate) async fn fit(&self, runs: &[(u32, u32)]) -> Result<bool, RebuildError> {
         let tally = self.read(vec![BTreeSet::new()], runs, 1).await?;
         Ok(tally.wrong.is_empty())
@@ -143,7 +141,7 @@ impl Examination<'_> {
         Shape::of(self.blob).ok_or(RebuildError::NotStriped(self.blob.id))
     }
 
-    /// Reads the stripes of some runs, with so many fragments more than are needed.
+    /// Reads and tallies the given stripes, requiring `more` fragments beyond the decoding minimum.
     async fn read(
         &self,
         sets: Vec<BTreeSet<usize>>,
@@ -176,7 +174,7 @@ impl Examination<'_> {
         Ok(tally)
     }
 
-    /// Reads some stripes and takes them into the tally.
+    /// Reads a batch of stripes and adds them to the tally.
     async fn step(
         &self,
         codec: &Codec,
@@ -187,7 +185,7 @@ impl Examination<'_> {
         let shape = tally.shape;
         let width = shape.stored().count() as u64;
         let bytes = width * step.iter().map(|(_, unit)| u64::from(*unit)).sum::<u64>();
-        // What is read, and what is made of it.
+        // Memory for both the fragments read and the re-encoded ones.
         let memory = self.rebuild.host.repairs.lease(bytes * 2).await;
         let read = sources.read_all(shape, step).await;
         let mut stripes = Vec::with_capacity(step.len());
@@ -228,14 +226,14 @@ impl Examination<'_> {
         let taken = tokio::task::spawn_blocking(take).await;
         let stopped = |_| EngineError::Failed("the decoder task was aborted".to_owned());
         let tally = taken.map_err(stopped)??;
-        // Repairs do not wait for a sample that waits for clients.
+        // Release the memory before throttling, so that repairs do not wait for a sample.
         drop(memory);
         self.pace.spend(self.engine, bytes).await;
         Ok(tally)
     }
 }
 
-/// How many of the next stripes are read together.
+/// The number of stripes in the next batch.
 fn steps(shape: Shape, stripes: &[(u32, u32)]) -> usize {
     let (mut bytes, width) = (0, shape.stored().count() as u64);
     let fits = stripes.iter().take_while(|(_, unit)| {
@@ -246,12 +244,12 @@ fn steps(shape: Shape, stripes: &[(u32, u32)]) -> usize {
 }
 
 impl Tally {
-    /// Takes in the next stripe.
+    /// Adds the next stripe.
     fn take(&mut self, codec: &Codec, stripe: &Stripe) -> Result<(), ErasureError> {
         let make =
             |set: &BTreeSet<usize>| DecodedStripe::without(codec, self.shape, &stripe.there, set);
         let plain = make(&BTreeSet::new())?;
-        // They fit to each other: whoever is left out, the bytes are the same.
+        // Consistent fragments decode to the same data for every set.
         let same = plain.filter(|made| made.differ(&stripe.there).is_empty());
         let same = same.map(|made| made.crc64(self.shape, stripe.len));
         for (at, (set, crc)) in self.sets.iter().zip(&mut self.crcs).enumerate() {

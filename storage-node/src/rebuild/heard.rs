@@ -1,4 +1,4 @@
-//! What the members of a volume told, and whether that is all that there is (PROTOCOLS 22).
+//! The merged inventories of a volume's members, and whether they are complete (PROTOCOLS 22).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,27 +8,27 @@ use enfilade_placement::{BlobId, Profile};
 use crate::api::read::{Completeness, InventoryBlob};
 use crate::api::shape::Shape;
 
-/// What members hold of some blobs.
+/// One page of the members' inventories.
 pub(crate) struct PeerInventory {
     pub(crate) blobs: Vec<InventoryBlob>,
-    /// The last blob that this tells of all; none: there are no more.
+    /// The last blob that every member's page covers; `None` on the final page.
     pub(crate) end: Option<BlobId>,
-    /// The members that answered.
+    /// The completeness of each member that responded.
     pub(crate) knows: BTreeMap<usize, Completeness>,
 }
 
 impl PeerInventory {
-    /// The members that know so much, or more.
+    /// The members with at least the given completeness.
     pub(crate) fn at_least(&self, least: Completeness) -> BTreeSet<usize> {
         let those = self.knows.iter().filter(|(_, knows)| **knows >= least);
         those.map(|(member, _)| *member).collect()
     }
 
-    /// Whether this names every blob, up to its end, that stores anything in another member.
+    /// Whether this page lists every blob, up to its end, that has fragments in `member`.
     ///
-    /// One that only knows what is referenced may have lost a blob that is committed later, so it
-    /// does not stand in for others. It counts among k: then at most m members are not heard, and
-    /// a blob that is missed was lost m+1 times.
+    /// A member that is complete only for referenced blobs may have lost one that is committed
+    /// later, so it cannot vouch alone. It does count towards k members: then at most m are
+    /// unaccounted for, and a missed blob would have been lost m+1 times.
     pub(crate) fn names_all(&self, profile: Profile, member: usize) -> bool {
         know_all(profile, member, &self.at_least(Completeness::All))
             || self.at_least(Completeness::Referenced).len() >= profile.k()
@@ -47,9 +47,9 @@ impl PeerInventory {
     }
 }
 
-/// Whether members that know all that they were given would know of every blob that stores anything
-/// in another one. A small blob has one of the data fragments, and all parity: one member may know
-/// enough, where big blobs need k.
+/// Whether the `complete` members together list every blob that has fragments in `member`. A small
+/// blob stores one data fragment and all parity, so one member may be enough, although decoding a
+/// large blob needs k.
 pub(crate) fn know_all(profile: Profile, member: usize, complete: &BTreeSet<usize>) -> bool {
     (0..profile.k()).all(|index| {
         let small = Shape {

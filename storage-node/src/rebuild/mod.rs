@@ -1,9 +1,9 @@
-//! Making fragments anew out of the others of their stripes.
+//! Rebuilds fragments from the other fragments of their stripes.
 //!
-//! A rebuilt fragment is made of exactly as many others as the code needs, each verified by its
-//! checksums; it is synced under the identity of the one that it replaces, read back and compared,
-//! before anybody is told (P10). Everything may be broken off and begun again at any point: what
-//! is whole already is found so, and not made a second time.
+//! A fragment is decoded from the minimum number of checksum-verified sources. It is synced under
+//! the identity of the fragment that it replaces, then read back and compared before success is
+//! reported (P10). A rebuild can be interrupted and restarted at any point; intact fragments are
+//! not rebuilt again.
 
 mod examine;
 mod heard;
@@ -33,22 +33,22 @@ pub(crate) use self::examine::{CorruptFragment, Examination, Finding, SuspectFra
 pub(crate) use self::heard::{PeerInventory, know_all};
 pub(crate) use self::sources::{Holding, Original, OwnerLookup, Sources};
 
-/// Bytes of rebuilt fragments in one step, unless a single one is longer.
+/// Rebuilt bytes per step, unless a single fragment is larger.
 const STEP_BYTES: u64 = 1024 * 1024;
 
-/// Blobs of a shard that are copied or rebuilt at once, and bytes of their fragments: small ones
-/// share commit groups, instead of waiting for a round trip and a sync each.
+/// Limits on the blobs and bytes in flight for one shard. Concurrent small blobs share commit
+/// groups instead of each waiting for a round trip and a sync.
 pub(crate) const BLOBS_AT_ONCE: usize = 32;
 const BYTES_AT_ONCE: u64 = 2 * 1024 * 1024;
 
-/// How often a step waits for a drive whose queue is full, and for how long.
+/// Retry count and delay when the drive's queue is full.
 const BUSY_TRIES: u32 = 100;
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Why fragments were not rebuilt. Nothing was lost by it, and it may be tried again.
+/// Why a rebuild failed. No data was lost, and it can be retried.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub(crate) enum RebuildError {
-    /// Too few others can be read at present.
+    /// Too few source fragments are currently readable.
     #[error("stripe {stripe} of blob {blob}: {present} of {needed} other fragments can be read")]
     TooFew {
         blob: BlobId,
@@ -56,58 +56,58 @@ pub(crate) enum RebuildError {
         present: usize,
         needed: usize,
     },
-    /// The fragment that all is about cannot be read at present.
+    /// The suspect fragment itself is currently unreadable.
     #[error("failed to read stripe {stripe} of blob {blob} from suspect member {member}")]
     Unseen {
         blob: BlobId,
         stripe: u32,
         member: usize,
     },
-    /// The drive did not take or give the bytes.
+    /// The local engine failed the operation.
     #[error(transparent)]
     Engine(#[from] EngineError),
     /// The drive failed to read.
     #[error("failed to read the drive: {0}")]
     Unreadable(String),
-    /// What was written is not what is read back.
+    /// The data read back differs from the data written.
     #[error("stripe {stripe} of blob {blob} failed read-back verification")]
     NotReadBack { blob: BlobId, stripe: u32 },
-    /// A defect.
+    /// The codec rejected its input, which is a bug.
     #[error("erasure decoding failed: {0}")]
     Codec(#[from] ErasureError),
-    /// The blob's record contradicts itself: a defect.
+    /// The blob's record is inconsistent, which is a bug.
     #[error("blob {0} is not stored in a volume")]
     NotStriped(BlobId),
 }
 
-/// Where rebuilt fragments go.
+/// The shard that receives rebuilt fragments.
 #[derive(Clone)]
 pub(crate) struct Target {
     pub(crate) engine: Arc<Engine>,
     pub(crate) key: ShardKey,
     /// The volume's epoch.
     pub(crate) epoch: Epoch,
-    /// How fast it may go; none: without limit.
+    /// The rate limit; `None` is unlimited.
     pub(crate) pace: Option<Paced>,
-    /// What traffic is counted as.
+    /// The label for traffic metrics.
     pub(crate) cause: Cause,
-    /// Bounds what is on its way at once; see [`window`].
+    /// Limits the bytes in flight; see [`window`].
     pub(crate) window: Budget,
 }
 
-/// Room for the fragments that are on their way to one shard at once.
+/// Creates the budget for fragments in flight to one shard.
 pub(crate) fn window() -> Budget {
     Budget::new(BYTES_AT_ONCE)
 }
 
-/// The turn of some fragments: while this lives they may be in memory and on their way.
+/// Holds the window and memory for a batch of fragments until dropped.
 pub(crate) struct RebuildPermit {
     _window: Lease,
     _room: Option<Lease>,
     _memory: Lease,
 }
 
-/// Whose fragments are stored.
+/// The blob metadata stored with rebuilt fragments.
 pub(crate) struct Label<'a> {
     pub(crate) blob: BlobId,
     pub(crate) owner: Option<&'a Owner>,
@@ -115,18 +115,18 @@ pub(crate) struct Label<'a> {
     pub(crate) committed: bool,
 }
 
-/// What is rebuilt: a blob, and whom it was written for.
+/// The blob to rebuild, and its owner.
 pub(crate) struct Subject<'a> {
     pub(crate) blob: &'a Blob,
     pub(crate) owner: &'a Owner,
 }
 
-/// What rebuilding has done, in fragments.
+/// Fragment counts of a rebuild.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct RebuildStats {
-    /// Found whole.
+    /// Already intact.
     pub(crate) whole: u64,
-    /// Made anew.
+    /// Decoded and stored.
     pub(crate) rebuilt: u64,
 }
 
@@ -144,8 +144,8 @@ impl Rebuild {
         }
     }
 
-    /// Waits until fragments may be made for a shard: for those before them, for other moves while
-    /// clients are there, and for the memory that they need.
+    /// Waits for space in the target's window, for other moves while clients are active, and for
+    /// memory.
     pub(crate) async fn turn(&self, target: &Target, bytes: u64, memory: u64) -> RebuildPermit {
         let window = target.window.lease(bytes).await;
         let room = match target.pace {
@@ -170,11 +170,11 @@ impl Rebuild {
         Ok(codec)
     }
 
-    /// Makes consecutive stripes of a blob whole in a shard; the caller knows that the shard is to
-    /// hold them. When this returns `Ok`, each was read back from the drive and verified.
+    /// Restores consecutive stripes of a blob that the target shard should hold. On `Ok`, each
+    /// fragment has been read from the drive and verified.
     ///
     /// # Errors
-    /// [`RebuildError`]; some of the stripes may be whole by then.
+    /// [`RebuildError`]; some stripes may already have been restored.
     pub(crate) async fn restore(
         &self,
         target: &Target,
@@ -201,11 +201,10 @@ impl Rebuild {
         Ok(work)
     }
 
-    /// As [`Rebuild::restore`], for stripes that are given with the length of their fragments, in
-    /// order.
+    /// Like [`Rebuild::restore`], for a sorted list of stripes with their fragment lengths.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Rebuild::restore`].
     pub(crate) async fn restore_listed(
         &self,
         target: &Target,
@@ -231,16 +230,14 @@ impl Rebuild {
         Ok(work)
     }
 
-    /// Bytes of rebuilt fragments in one step: as many as fit into the share of memory, and into
-    /// one record.
+    /// The most bytes rebuilt in one step, limited by the repair memory and the record size.
     fn step_bytes(&self, shape: Shape) -> u64 {
         let memory = self.host.settings.repair_memory.get();
         let most = (memory / (shape.needed() as u64 + 1)).min(STEP_BYTES);
         most.min(APPEND_BYTES_MAX as u64)
     }
 
-    /// The stripes of the next step, with the length of their fragments: as many as fit into the
-    /// share of memory, and into one record.
+    /// The stripes of the next step, with their fragment lengths.
     fn step(&self, shape: Shape, blob: &Blob, first: u32, last: u32) -> Vec<(u32, u32)> {
         let most = self.step_bytes(shape);
         let mut step = Vec::new();
@@ -275,7 +272,7 @@ impl Rebuild {
             let _turn = self.turn(target, bytes, memory).await;
             let found = sources.gather(shape, run).await?;
             let fragments = self.decode(shape, target.key, run, found).await?;
-            // With its owner the blob can be condemned if it died meanwhile (PROTOCOLS 19).
+            // Store the owner, so that the blob can be condemned if it has died (PROTOCOLS 19).
             let label = Label {
                 blob,
                 owner: Some(owner),
@@ -288,7 +285,7 @@ impl Rebuild {
         Ok(work)
     }
 
-    /// Those of some fragments that the shard has not, or not intact.
+    /// The fragments of a step that are missing or corrupt in the shard.
     async fn absent(
         &self,
         target: &Target,
@@ -301,8 +298,7 @@ impl Rebuild {
         Ok(absent.map(|(stripe, _)| *stripe).collect())
     }
 
-    /// The whole fragments as the shard holds them, verified; `None` for each that it has not, or
-    /// not intact.
+    /// Reads and verifies whole fragments from the shard; `None` for each missing or corrupt one.
     pub(crate) async fn held(
         &self,
         target: &Target,
@@ -331,7 +327,7 @@ impl Rebuild {
         Ok(held)
     }
 
-    /// Makes the shard's fragments out of others; on a thread that may take its time.
+    /// Decodes the shard's fragments from their sources, on a blocking thread.
     async fn decode(
         &self,
         shape: Shape,
@@ -364,10 +360,9 @@ impl Rebuild {
         Ok(decoded?)
     }
 
-    /// Appends fragments of consecutive stripes (with their lengths) under the identity of those
-    /// that they replace, and reads them back: when this returns `Ok` they are synced, and what is
-    /// read is what was written. Where the old header can still be read, the engine compares its
-    /// checksums with the new bytes. Waits for the pace of the target first.
+    /// Appends fragments of consecutive stripes under the identity of those they replace, and reads
+    /// them back. On `Ok` they are synced and verified. If the old header is still readable, the
+    /// engine checks the new bytes against its checksums. Waits for the target's rate limit first.
     pub(crate) async fn store(
         &self,
         target: &Target,
@@ -451,7 +446,7 @@ impl Rebuild {
     }
 }
 
-/// Bytes of fragments that are given by stripe and length.
+/// The total length of fragments given as (stripe, length).
 pub(crate) fn bytes_of(fragments: &[(u32, u32)]) -> u64 {
     fragments.iter().map(|(_, len)| u64::from(*len)).sum()
 }

@@ -1,4 +1,4 @@
-//! The other members of a volume, as sources of what one of them lost.
+//! Reads from the other members of a volume, as sources for a rebuild.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,17 +17,17 @@ use crate::api::read::{
 use crate::api::shape::Shape;
 use crate::api::{Cause, Nodes, Owner, ShardAddress, ShardClient};
 
-/// Ranges and bytes of one request stay far below what a node takes.
+/// Ranges per request. Keeps both range count and bytes well below a node's limits.
 const RANGES_MAX: usize = 1024;
 
-/// The members of a volume that can be asked, without the one that is repaired.
+/// The available members of a volume, excluding the one under repair.
 #[derive(Clone)]
 pub(crate) struct Sources {
     members: Vec<Source>,
-    /// Members that should hold their shard and cannot be asked now.
+    /// The number of members that should hold a shard but are unavailable.
     silent: usize,
     cause: Cause,
-    /// Fragments that are not to be used: member, and first and last stripe.
+    /// Fragments that must not be used, as member and inclusive stripe run.
     avoided: Vec<(usize, (u32, u32))>,
 }
 
@@ -38,28 +38,28 @@ struct Source {
     at: ShardAddress,
 }
 
-/// What a member holds of a blob.
+/// One member's inventory entry for a blob.
 pub(crate) struct Holding {
     pub(crate) member: usize,
-    /// None: nothing.
+    /// `None` if the member has no fragment of the blob.
     pub(crate) held: Option<InventoryBlob>,
-    /// Whether it knows all that it was given.
+    /// Whether the member's inventory is complete.
     pub(crate) complete: bool,
 }
 
-/// Whom a blob was written for, as far as the other members can tell.
+/// The result of asking the other members for a blob's owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum OwnerLookup {
-    /// One of them says.
+    /// A member named the owner.
     Owner(Owner),
-    /// All of them answered, and none has the blob.
+    /// All members responded, and none has the blob.
     Nowhere,
-    /// None that answered says; others did not answer.
+    /// No member named the owner, but some did not respond or hold the blob without one.
     Unsure,
 }
 
 impl Source {
-    /// A member, when it can be asked as far as is known.
+    /// The source for a member, unless it is known to be unavailable.
     fn of(
         view: &RootView,
         nodes: &dyn Nodes,
@@ -83,14 +83,14 @@ impl Source {
     }
 }
 
-/// The shard that is to move, where it is now.
+/// The current copy of a shard that is being moved.
 pub(crate) struct Original {
     source: Source,
     cause: Cause,
 }
 
 impl Original {
-    /// The shard of a member, when it can be read as far as is known.
+    /// The shard of a member, unless it is known to be unavailable.
     pub(crate) fn of(
         view: &RootView,
         nodes: &dyn Nodes,
@@ -104,10 +104,10 @@ impl Original {
         Some(Self { source, cause })
     }
 
-    /// The next of its blobs after one.
+    /// Lists the shard's blobs after `after`.
     ///
     /// # Errors
-    /// When it does not answer.
+    /// If the request to its node fails.
     pub(crate) async fn blobs(
         &self,
         after: Option<BlobId>,
@@ -116,10 +116,10 @@ impl Original {
         page(&self.source, after, limit).await
     }
 
-    /// Whole fragments of a blob, given by stripe and length; verified.
+    /// Reads and verifies whole fragments of a blob, given as (stripe, length).
     ///
     /// # Errors
-    /// When it does not answer.
+    /// If the request to its node fails.
     pub(crate) async fn read(
         &self,
         blob: BlobId,
@@ -141,7 +141,7 @@ impl Original {
 }
 
 impl Sources {
-    /// The members of a volume but one.
+    /// The members of a volume except `without`.
     pub(crate) fn of(
         view: &RootView,
         nodes: &dyn Nodes,
@@ -169,13 +169,13 @@ impl Sources {
 
     /// All members of a volume.
     pub(crate) fn all(view: &RootView, nodes: &dyn Nodes, volume: &Volume, cause: Cause) -> Self {
-        // No volume has so many members.
+        // No volume has a member with this index.
         Self::of(view, nodes, volume, u8::MAX, cause)
     }
 
-    /// The same, to be used for one blob without some fragments of it: member, and first and last
-    /// stripe. What the ledger lists may be wrong under right checksums, and what is made of it is
-    /// wrong as well.
+    /// A copy for one blob that skips the given fragments (member and inclusive stripe run).
+    /// Fragments in the ledger may be silently corrupt, and would corrupt anything rebuilt from
+    /// them.
     pub(crate) fn avoiding(&self, avoided: Vec<(usize, (u32, u32))>) -> Self {
         Self {
             avoided,
@@ -188,8 +188,8 @@ impl Sources {
         avoided.any(|(member, run)| *member == source.member && (run.0..=run.1).contains(&stripe))
     }
 
-    /// Exactly as many fragments of each stripe as decoding needs, verified. A fragment that cannot
-    /// be had is replaced by another, for its stripe only.
+    /// Reads exactly as many verified fragments of each stripe as decoding needs. An unreadable
+    /// fragment is replaced from another member, for that stripe only.
     pub(super) async fn gather(
         &self,
         shape: Shape,
@@ -200,7 +200,7 @@ impl Sources {
             .iter()
             .filter(|source| shape.stores(source.member))
             .collect();
-        // Blobs begin at different members, so that all drives share the reading.
+        // Start at a different member for each blob, to spread reads over all drives.
         let turn = usize::try_from(shape.blob.get() % order.len().max(1) as u128).unwrap_or(0);
         order.rotate_left(turn);
         let mut found: Vec<Vec<(usize, Bytes)>> = vec![Vec::new(); stripes.len()];
@@ -246,7 +246,7 @@ impl Sources {
         }
     }
 
-    /// All fragments of stripes that can be read, verified, by member.
+    /// Reads and verifies every available fragment of the stripes, each with its member.
     pub(super) async fn read_all(
         &self,
         shape: Shape,
@@ -269,7 +269,8 @@ impl Sources {
         found
     }
 
-    /// Reads whole fragments of some of the stripes; as many answers as places, or none at all.
+    /// Reads whole fragments of the stripes at `places`. Returns one result each, or nothing if a
+    /// request fails.
     async fn read(
         &self,
         source: &Source,
@@ -302,7 +303,7 @@ impl Sources {
         answers
     }
 
-    /// Asks the members whom a blob was written for.
+    /// Asks the members for a blob's owner.
     pub(crate) async fn owner(&self, blob: BlobId) -> OwnerLookup {
         let Some(before) = blob.get().checked_sub(1) else {
             return OwnerLookup::Unsure;
@@ -329,7 +330,7 @@ impl Sources {
         }
     }
 
-    /// What each member that answers holds of a blob.
+    /// The inventory entry for a blob from each member that responds.
     pub(crate) async fn holdings(&self, blob: BlobId) -> Vec<Holding> {
         let Some(before) = blob.get().checked_sub(1) else {
             return Vec::new();
@@ -346,7 +347,7 @@ impl Sources {
         join_all(pages).await.into_iter().flatten().collect()
     }
 
-    /// What the members hold of the next blobs after one.
+    /// Fetches and merges the members' inventory pages after `after`.
     pub(crate) async fn hear(&self, after: Option<BlobId>, limit: u32) -> PeerInventory {
         let pages = self.members.iter().map(|source| page(source, after, limit));
         let pages = join_all(pages).await.into_iter();

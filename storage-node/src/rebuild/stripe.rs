@@ -1,4 +1,4 @@
-//! Whether the fragments of a stripe fit to each other, and what they come to: pure.
+//! Checks the fragments of a stripe for consistency, and computes its CRC. Performs no I/O.
 
 use std::collections::BTreeSet;
 
@@ -9,15 +9,15 @@ use enfilade_cluster::api::record::Layout;
 use crate::api::shape::Shape;
 use crate::erasure::{Codec, ErasureError};
 
-/// All stored fragments of a stripe, by member, as some of them make them.
+/// All stored fragments of a stripe, by member, reconstructed from a subset.
 pub(super) struct DecodedStripe(Vec<(usize, Bytes)>);
 
 impl DecodedStripe {
-    /// Makes them of the first that are there and not left out, of exactly as many as the code
-    /// needs; none when too few are left.
+    /// Reconstructs the stripe from the minimum number of fragments, taking the first ones not in
+    /// `left_out`. Returns `None` if too few remain.
     ///
     /// # Errors
-    /// When the codec refuses: a defect.
+    /// If the codec rejects its input, which is a bug.
     pub(super) fn without(
         codec: &Codec,
         shape: Shape,
@@ -48,13 +48,13 @@ impl DecodedStripe {
         Ok(Some(Self(all)))
     }
 
-    /// The members whose fragment is another one.
+    /// The members whose fragment differs from the reconstructed one.
     pub(super) fn differ(&self, there: &[(usize, Bytes)]) -> Vec<usize> {
         let other = |one: &&(usize, Bytes)| !self.0.contains(one);
         there.iter().filter(other).map(|one| one.0).collect()
     }
 
-    /// The CRC-64/NVME of the client's bytes, so many of which are in the stripe.
+    /// The CRC-64/NVME of the stripe's `len` bytes of client data.
     pub(super) fn crc64(&self, shape: Shape, len: u64) -> u64 {
         let mut digest = Digest::new(CrcAlgorithm::Crc64Nvme);
         let mut left = usize::try_from(len).unwrap_or(usize::MAX);
@@ -67,7 +67,7 @@ impl DecodedStripe {
     }
 }
 
-/// All sets of so many members; none when there are more than `most`.
+/// All subsets of `count` members; `None` if there are more than `most`.
 pub(super) fn sets(members: &[usize], count: usize, most: usize) -> Option<Vec<BTreeSet<usize>>> {
     let mut sets = vec![BTreeSet::new()];
     for _ in 0..count {

@@ -1,4 +1,4 @@
-//! Whether a request is well formed, before anything is done for it (P7).
+//! Request validation, which runs before any work is done (P7).
 
 use enfilade_placement::profile::UNIT_ALIGN;
 
@@ -8,21 +8,21 @@ use crate::api::read::FragmentRange;
 use crate::drive::room_for;
 use crate::erasure::checksum::checksum_count;
 
-/// Fragments of one append: at the smallest unit of a full stripe they are 4 MiB.
+/// Fragments per append: 4 MiB at the smallest unit of a full stripe.
 const FRAGMENTS_MAX: usize = 1024;
-/// Commit marks of one append.
+/// Commit marks per append.
 const MARKS_MAX: usize = 4096;
-/// Ranges of one read, and their bytes.
+/// Ranges and bytes per read.
 const RANGES_MAX: usize = 4096;
 const READ_BYTES_MAX: u64 = 16 * 1024 * 1024;
-/// Blobs of one page of an inventory.
+/// Blobs per inventory page.
 const PAGE_MAX: u32 = 10_000;
 
 fn invalid(reason: impl Into<String>) -> ShardError {
     ShardError::Invalid(reason.into())
 }
 
-/// The header of an append.
+/// Validates the header of an append.
 pub(super) fn header(header: &AppendHeader) -> Result<(), ShardError> {
     let count = header.fragments.len();
     if count == 0 || count > FRAGMENTS_MAX {
@@ -68,7 +68,7 @@ pub(super) fn header(header: &AppendHeader) -> Result<(), ShardError> {
     Ok(())
 }
 
-/// The ranges of a read; returns the memory that it takes.
+/// Validates the ranges of a read, and returns the memory that it needs.
 pub(super) fn ranges(ranges: &[FragmentRange]) -> Result<u64, ShardError> {
     if ranges.len() > RANGES_MAX {
         return Err(invalid(format!(
@@ -86,7 +86,7 @@ pub(super) fn ranges(ranges: &[FragmentRange]) -> Result<u64, ShardError> {
     Ok(ranges.iter().map(room).sum())
 }
 
-/// The length of a page.
+/// Validates the size of an inventory page.
 pub(super) fn page(limit: u32) -> Result<usize, ShardError> {
     if limit == 0 || limit > PAGE_MAX {
         return Err(invalid(format!(

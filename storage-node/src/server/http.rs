@@ -32,16 +32,16 @@ use crate::wire::{
     RangeHead, SendingGuard, head, status,
 };
 
-/// How long a client may take to send a request: its own deadline is shorter.
+/// Timeout for receiving and handling a request. The client's own deadline is shorter.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(30);
-/// How long a connection may be idle: longer than clients keep one.
+/// Idle timeout of a connection, longer than that of the client's pool.
 const IDLE_DEADLINE: Duration = Duration::from_secs(90);
-/// How long a client may take to receive an answer, whose bytes are in memory until then. One whose
-/// machine lost power would else hold them until TCP gives up, after many minutes.
+/// Timeout for sending a response, which stays in memory until then. Without it, a client that lost
+/// power would hold that memory for many minutes, until TCP times out.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(60);
-/// How long a request that runs at shutdown may take to end.
+/// How long shutdown waits for in-flight requests.
 const DRAIN_DEADLINE: Duration = Duration::from_secs(5);
-/// Connections at once; more wait to be accepted.
+/// Concurrent connections; further ones wait to be accepted.
 const CONNECTIONS_MAX: usize = 1024;
 /// The most that is buffered of a request before its credential is checked.
 const HEADER_BYTES_MAX: usize = 16 << 10;
@@ -54,10 +54,10 @@ pub struct HttpServer {
 }
 
 impl HttpServer {
-    /// Serves a node on a listener, to whoever has the cluster's credential.
+    /// Serves a node on a listener. Requests must carry the cluster's credential.
     ///
     /// # Errors
-    /// When the listener has no address.
+    /// If the listener has no local address.
     pub fn start(
         listener: TcpListener,
         node: Arc<StorageNode>,
@@ -81,15 +81,15 @@ impl HttpServer {
         })
     }
 
-    /// Where it listens.
+    /// The listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Accepts nothing more, lets running requests end, and stops.
+    /// Stops accepting connections and drains in-flight requests.
     pub async fn shutdown(self) {
         self.stop.cancel();
-        // A panic in the task was reported where it happened.
+        // A panic in the task has already been logged.
         let _ = self.task.await;
     }
 }
@@ -127,8 +127,8 @@ async fn serve(connection: Connection, watcher: Watcher, service: Service) {
     }
 }
 
-/// Since when an answer is being sent on a connection, in milliseconds of the clock, plus 1; 0:
-/// none is.
+/// When the connection's current response started, in clock milliseconds plus 1; 0 if none is being
+/// sent.
 #[derive(Clone, Default)]
 struct ResponseTimer(Arc<AtomicU64>);
 
@@ -139,7 +139,7 @@ impl ResponseTimer {
         SendingGuard(Arc::clone(&self.0))
     }
 
-    /// Returns when an answer has been on its way for too long.
+    /// Returns once a response has exceeded its deadline.
     async fn stalled(&self, clock: &dyn Clock) {
         loop {
             clock.sleep(ANSWER_DEADLINE / 6).await;
@@ -152,7 +152,7 @@ impl ResponseTimer {
     }
 }
 
-/// Compares in a time that does not tell where the difference is.
+/// Compares in constant time.
 fn same(given: &[u8], expected: &[u8]) -> bool {
     let differs = given
         .iter()
@@ -203,7 +203,7 @@ impl Service {
         body: &mut BodyReader<Incoming>,
     ) -> Result<Response<Chunks>, ShardError> {
         let header: AppendHeader = body.head(REQUEST_HEAD_MAX).await.map_err(malformed)?;
-        // Refused here, or room for the bytes is leased, before any of them is read.
+        // Reject the request or lease its memory before reading any payload.
         let admitted = self.node.admit(header).await?;
         let lens = admitted
             .header()

@@ -1,6 +1,6 @@
-//! The shard service of one node: its drives, and the checks ahead of every request.
+//! The shard service of one node: its attached drives and request admission.
 //!
-//! [`StorageNode`] is the one service object; [`http`] and the in-process client are thin adapters
+//! [`StorageNode`] implements the service; [`http`] and the in-process client are thin adapters
 //! over it.
 
 mod check;
@@ -28,16 +28,16 @@ use crate::engine::{Admission, Append, Blocks, Engine, EngineError, Paced, Shard
 use crate::host::{Host, Lease};
 use crate::wire::PortProbe;
 
-/// The longest that a read of a move waits for the pace of the drive that gives: whoever asks has a
+/// The longest that a move's read waits for the source drive's rate limit. The caller has a
 /// deadline.
 const PACED_MAX: Duration = Duration::from_secs(5);
 
-/// Who a node is.
+/// The identity of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster.
     pub cluster: ClusterId,
-    /// Its incarnation.
+    /// The cluster's incarnation.
     pub incarnation: Incarnation,
     /// The enclosure that the node is in.
     pub enclosure: EnclosureId,
@@ -53,14 +53,13 @@ pub struct StorageNode {
     probed_by: Mutex<BTreeSet<EnclosureId>>,
 }
 
-/// A drive that is served.
 #[derive(Clone)]
 struct ServedDrive {
     engine: Arc<Engine>,
     generation: Generation,
 }
 
-/// An append that passed all checks that need no bytes; room for them is leased.
+/// An append whose header passed validation and whose memory is leased.
 pub(crate) struct AdmittedAppend {
     engine: Arc<Engine>,
     admission: Admission,
@@ -68,12 +67,12 @@ pub(crate) struct AdmittedAppend {
 }
 
 impl StorageNode {
-    /// A node without drives, which asks the root group about volumes that it does not know.
+    /// Creates a node without drives. It fetches unknown volumes from the root group.
     pub fn new(host: Host, identity: Identity, metadata: Arc<dyn MetadataClient>) -> Arc<Self> {
         Self::with(host, identity, Volumes::new(metadata))
     }
 
-    /// A node that believes every address: for tests that have no metadata service.
+    /// Creates a node that trusts every address, for tests without a metadata service.
     #[cfg(any(test, feature = "test-util"))]
     pub fn trusting(host: Host, identity: Identity) -> Arc<Self> {
         Self::with(host, identity, Volumes::trusting())
@@ -103,29 +102,29 @@ impl StorageNode {
         std::mem::take(&mut *probed_by)
     }
 
-    /// What it shares with the process's other nodes.
+    /// The resources shared with the other nodes of the process.
     pub fn host(&self) -> &Host {
         &self.host
     }
 
-    /// Who it is.
+    /// The node's identity.
     pub fn identity(&self) -> Identity {
         self.identity
     }
 
-    /// Serves a drive from now on, under the generation that the root group gave (PROTOCOLS 26).
+    /// Starts serving a drive under the generation assigned by the root group (PROTOCOLS 26).
     pub fn serve(&self, engine: Arc<Engine>, generation: Generation) {
         let mut drives = self.drives.write();
         drives.insert(engine.id(), ServedDrive { engine, generation });
     }
 
-    /// Serves a drive no longer.
+    /// Stops serving a drive and returns its engine.
     pub fn withdraw(&self, drive: DriveId) -> Option<Arc<Engine>> {
         let mut drives = self.drives.write();
         drives.remove(&drive).map(|served| served.engine)
     }
 
-    /// The drives that are served.
+    /// The engines of all served drives.
     pub fn engines(&self) -> Vec<Arc<Engine>> {
         let drives = self.drives.read();
         drives
@@ -141,12 +140,12 @@ impl StorageNode {
         Some(Arc::clone(&served.engine))
     }
 
-    /// Takes in a volume as the root group has told it.
+    /// Caches a volume fetched from the root group.
     pub(crate) fn learn_volume(&self, volume: Volume) {
         self.volumes.keep(volume);
     }
 
-    /// Takes in what the root group tells.
+    /// Applies a root view, unless a newer one is known.
     pub fn learn(&self, view: Arc<RootView>) {
         self.volumes.learn(view);
     }
@@ -162,7 +161,7 @@ impl StorageNode {
             .await
     }
 
-    /// Checks all of an append that needs no bytes, and leases room for them.
+    /// Validates the header of an append and leases memory for its payload.
     pub(crate) async fn admit(&self, header: AppendHeader) -> Result<AdmittedAppend, ShardError> {
         let admitted = self.admit_unmeasured(header).await;
         if let Err(error) = &admitted {
@@ -200,7 +199,7 @@ impl StorageNode {
         self.host.metrics.refused.with_label_values(&[reason]).inc();
     }
 
-    /// The engine of the drive that an address names, when everything else in it is ours.
+    /// The engine for an address, after checking its cluster, incarnation and generation.
     fn engine(&self, at: &ShardAddress) -> Result<Arc<Engine>, ShardError> {
         if at.cluster != self.identity.cluster {
             return Err(ShardError::Forbidden(format!(
@@ -222,8 +221,8 @@ impl StorageNode {
         }
     }
 
-    /// The volume takes appends under exactly this epoch, and the drive is that member of it
-    /// (PROTOCOLS 11).
+    /// Checks that the volume accepts appends at exactly this epoch, and that the drive is the
+    /// addressed member (PROTOCOLS 11).
     async fn check_open(&self, at: &ShardAddress) -> Result<(), ShardError> {
         let Some(volume) = self.volumes.at_least(at.volume, at.epoch).await? else {
             return if self.volumes.trusts() {
@@ -248,7 +247,7 @@ impl StorageNode {
         if self.volumes.is_returned(at.drive) {
             return Err(ShardError::NotOpen(at.volume));
         }
-        // A suspended volume takes the rest of extents that were begun (PROTOCOLS 14).
+        // A suspended volume still accepts appends to extents already started (PROTOCOLS 14).
         if !matches!(volume.state, VolumeState::Open | VolumeState::Suspended) {
             return Err(ShardError::NotOpen(at.volume));
         }
@@ -258,8 +257,8 @@ impl StorageNode {
         }
     }
 
-    /// Reads the blocks that hold ranges of fragments of one blob; one answer each, and the lease
-    /// of their room in memory.
+    /// Reads the blocks that cover the requested ranges. Returns one result per range, and the
+    /// lease of their memory.
     pub(crate) async fn read_blocks(
         &self,
         request: &ReadRequest,
@@ -268,7 +267,8 @@ impl StorageNode {
         let engine = self.engine(&request.at)?;
         let moves = request.cause == Cause::Rebalance;
         if moves {
-            // The drive that gives has clients, too: they are not to wait for room meanwhile.
+            // Throttle before leasing memory, so that the source drive's clients do not wait for
+            // it.
             engine.spend(bytes, Paced::Moves, PACED_MAX).await;
         }
         let lease = self.host.reads.lease(bytes).await;
@@ -310,9 +310,9 @@ impl StorageNode {
         Ok(answers.into_iter().zip(&request.ranges).map(cut).collect())
     }
 
-    /// Fences the shard of a sealed volume before it tells what it holds, whether this node has
-    /// heard of the sealing or not: shards are made, and compared, by what members tell, and a
-    /// small blob could still come to those that have not fenced (PROTOCOLS 12 and 17).
+    /// Fences the shard of a sealed volume before listing it, even if this node has not yet seen
+    /// the seal. Rebuilds and comparisons rely on inventories, and a small blob could still reach
+    /// the unfenced members (PROTOCOLS 12 and 17).
     async fn fence_sealed(
         &self,
         engine: &Arc<Engine>,
@@ -337,13 +337,13 @@ impl StorageNode {
         };
         engine.suspect_unseen(key);
         match engine.fence(key, volume.epoch).await {
-            // A drive without room for that takes no appends either, and is to be emptied.
+            // A drive too full for a fence accepts no appends either, and must stay drainable.
             Ok(_) | Err(EngineError::Full) => Ok(()),
             Err(error) => Err(shard_error(at.volume, error)),
         }
     }
 
-    /// A page of an inventory; see [`crate::api::ShardClient::inventory`].
+    /// Lists one page of an inventory; see [`crate::api::ShardClient::inventory`].
     ///
     /// # Errors
     /// [`ShardError`].
@@ -354,7 +354,7 @@ impl StorageNode {
         self.fence_sealed(&engine, &request.at).await?;
         let page = engine.inventory(key, request.after, limit).await;
         let (blobs, more) = page.map_err(|error| shard_error(request.at.volume, error))?;
-        // Looked at last: a shard may be dropped at any time.
+        // Checked last, because the shard may be dropped at any time.
         let knows = match engine.shard_stats(key) {
             Some(shard) => engine.knows(&shard),
             None => {
@@ -367,7 +367,7 @@ impl StorageNode {
 }
 
 impl AdmittedAppend {
-    /// What was announced.
+    /// The validated header.
     pub(crate) fn header(&self) -> &AppendHeader {
         &self.header
     }

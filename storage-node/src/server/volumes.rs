@@ -1,4 +1,4 @@
-//! What a node knows of volumes: from the root group's view, and by asking.
+//! A node's cache of volumes, filled from the root view and by lookups.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,11 +11,11 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::api::ShardAddress;
 use crate::api::error::ShardError;
 
-/// Volumes that were asked for and are kept: sealed ones, which the view leaves out.
+/// The most cached lookups. These are sealed volumes, which the view omits.
 const KEPT_MAX: usize = 4096;
 
 pub(super) struct Volumes {
-    /// None: every address is believed.
+    /// `None` trusts every address.
     metadata: Option<Arc<dyn MetadataClient>>,
     known: Mutex<VolumeCache>,
 }
@@ -27,7 +27,7 @@ struct VolumeCache {
 }
 
 impl VolumeCache {
-    /// The newest that is known of a volume.
+    /// The newest known state of a volume.
     fn get(&self, id: VolumeId) -> Option<&Volume> {
         let both = [self.view.volumes.get(&id), self.asked.get(&id)];
         both.into_iter()
@@ -71,8 +71,8 @@ impl Volumes {
         }
     }
 
-    /// A volume of at least this epoch when there is one: asks the root group when it is unknown
-    /// here, or known under an older one.
+    /// Returns the cached volume if it has at least this epoch, and otherwise fetches it from the
+    /// root group.
     pub(super) async fn at_least(
         &self,
         id: VolumeId,
@@ -85,7 +85,7 @@ impl Volumes {
         }
     }
 
-    /// A volume as the root group has it now.
+    /// Fetches a volume from the root group.
     pub(super) async fn get(&self, id: VolumeId) -> Result<Option<Volume>, ShardError> {
         let Some(metadata) = &self.metadata else {
             return Ok(None);
@@ -101,7 +101,7 @@ impl Volumes {
         Ok(volume)
     }
 
-    /// Keeps a volume as root has told it.
+    /// Caches a volume, unless a newer epoch is known.
     pub(super) fn keep(&self, volume: Volume) {
         let mut known = self.known();
         if known
@@ -116,16 +116,16 @@ impl Volumes {
         }
     }
 
-    /// Whether a drive came back after it was given up: it is read from, and not written to
-    /// (PROTOCOLS 26).
+    /// Whether a drive returned after being marked failed. Such a drive is read-only (PROTOCOLS
+    /// 26).
     pub(super) fn is_returned(&self, drive: DriveId) -> bool {
         let known = self.known();
         let drive = known.view.topology.drives.get(&drive);
         drive.is_some_and(|drive| drive.state == DriveState::Returned)
     }
 
-    /// Checks, with the root group as it is now, that a shard of which there is nothing here is not
-    /// another drive's: what moved away, and was dropped, is not empty.
+    /// Confirms with the root group that a shard without a local log belongs to this drive. A shard
+    /// that was moved away and dropped must not be reported as empty.
     pub(super) async fn check_member(&self, at: &ShardAddress) -> Result<(), ShardError> {
         if self.trusts() {
             return Ok(());
@@ -141,8 +141,8 @@ impl Volumes {
         })
     }
 
-    /// The epoch under which the shard is elsewhere (PROTOCOLS 21). What is not known here is asked
-    /// for: a shard that was dropped is not missing.
+    /// The volume's newer epoch, if the shard has moved to another drive (PROTOCOLS 21). Fetches an
+    /// uncached volume, so that a dropped shard is not reported as missing.
     pub(super) async fn moved(&self, at: &ShardAddress) -> Option<Epoch> {
         let known = self.known().get(at.volume).cloned();
         let known = match known {

@@ -1,5 +1,5 @@
-//! Attaching a drive: the root group counts it by compare-and-set, the superblock keeps the number,
-//! and only then is the drive served (PROTOCOLS 26).
+//! Drive attachment. The root group increments the attach generation by compare-and-set, the
+//! superblock stores it, and only then is the drive served (PROTOCOLS 26).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use crate::drive::file::OpenError;
 use crate::drive::superblock::{self, Superblock, SuperblockError};
 use crate::engine::{Engine, EngineOpenError};
 
-/// How long it may take until the root state shows what the root group has committed.
+/// Timeout for a committed attachment to appear in the root view.
 const VIEW_WAIT: Duration = Duration::from_secs(30);
 
-/// Why a drive is not served.
+/// Why a drive could not be attached.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AttachError {
     #[error(transparent)]
@@ -30,8 +30,8 @@ pub(crate) enum AttachError {
     Engine(#[from] EngineOpenError),
     #[error(transparent)]
     Superblock(#[from] SuperblockError),
-    /// Another holder of the same superblock was faster, or this is an old copy: an operator has to
-    /// look.
+    /// Another holder of the same superblock attached first, or this is a stale copy. Needs an
+    /// operator.
     #[error("the drive is attached elsewhere, or this is a copy of it: {0}")]
     AttachedTwice(RootRefusal),
     #[error("the root group rejected the drive: {0}")]
@@ -45,7 +45,7 @@ pub(crate) enum AttachError {
 }
 
 impl AttachError {
-    /// The state that the drive is in.
+    /// The drive state that this error implies, if any.
     pub(crate) fn state(&self) -> Option<DriveState> {
         match self {
             Self::Open(
@@ -61,7 +61,7 @@ impl AttachError {
             Self::Open(OpenError::Superblock { .. } | OpenError::Io { .. })
             | Self::Engine(_)
             | Self::Superblock(_) => Some(DriveState::Failing),
-            // Says nothing about the drive.
+            // These errors are not caused by the drive.
             Self::Metadata(_) | Self::Unseen | Self::Stopped => None,
         }
     }
@@ -80,7 +80,7 @@ pub(crate) async fn attach(
     context: &Context,
     spec: &DriveSpec,
 ) -> Result<(Arc<Engine>, Generation), AttachError> {
-    // Without the root group there is no generation to serve under: the drive can wait.
+    // The generation comes from the root group, so wait until it is reachable.
     let mut views = context.view.subscribe();
     views
         .wait_for(|view| view.revision > 0)
@@ -88,7 +88,7 @@ pub(crate) async fn attach(
         .map_err(|_| AttachError::Stopped)?;
     let (open, place) = (Arc::clone(&spec.open), context.place(spec.id));
     let opened = move || match (open(None), place) {
-        // Not where it is expected, but it was seen elsewhere.
+        // The drive is not in its configured folder, but discovery found it elsewhere.
         (Err(OpenError::Gone { .. } | OpenError::Other { .. }), Some(place)) => open(Some(&place)),
         (opened, _) => opened,
     };
@@ -101,7 +101,7 @@ pub(crate) async fn attach(
             superblock.cluster
         )));
     }
-    // An earlier life goes over into this one (PROTOCOLS 9).
+    // Drives of an earlier incarnation are adopted (PROTOCOLS 9).
     if superblock.incarnation > identity.incarnation {
         let (other, own) = (superblock.incarnation, identity.incarnation);
         return Err(AttachError::Foreign(format!(
@@ -120,8 +120,8 @@ pub(crate) async fn attach(
     Ok((engine, generation))
 }
 
-/// Notes which shards without a log may have had one: those of volumes that were open before the
-/// drive was attached. Nobody writes to it yet (PROTOCOLS 22).
+/// Marks the shards that may have lost their log: those without one whose volume was open before
+/// the attachment. Must run before the drive accepts writes (PROTOCOLS 22).
 async fn suspect(
     views: &mut watch::Receiver<Arc<RootView>>,
     engine: &Engine,
@@ -141,7 +141,7 @@ async fn suspect(
     Ok(())
 }
 
-/// Has the root group count the attachment, and writes the number down.
+/// Obtains the next attach generation from the root group and stores it in the superblock.
 async fn count(
     context: &Context,
     spec: &DriveSpec,
@@ -152,9 +152,9 @@ async fn count(
     let capacity = engine
         .fill()
         .map_err(|error| EngineOpenError::Failed(error.to_string()))?;
-    // Written down first: whether a crash came between the root group's commit and our writing it
-    // down, or another attached the drive, can be told apart then, because the root group remembers
-    // whose request it granted. A copy that was made earlier does not know that request.
+    // Persist the request id first. The root group remembers which request it granted, so a crash
+    // between its commit and our superblock write can be told apart from an attachment by another
+    // node. An earlier copy of the drive does not have this id.
     superblock.incarnation = context.node.identity().incarnation;
     let request = match superblock.pending {
         Some(request) => request,

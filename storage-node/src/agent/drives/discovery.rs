@@ -1,8 +1,8 @@
-//! Finding drives: in the folders of a shelf, where any drive of the cluster is served, and in the
-//! place of a drive that was given up.
+//! Drive discovery. Finds any drive of the cluster on the shelf, and new drives in the folders of
+//! replaced ones.
 //!
-//! A drive is known by its UUID, not by its folder: one that is moved here from another enclosure,
-//! or to another folder, is served where it is found (PROTOCOLS 26).
+//! A drive is identified by its UUID, not its folder: one that was moved from another enclosure or
+//! folder is served where it is found (PROTOCOLS 26).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
@@ -19,22 +19,21 @@ use crate::agent::{Context, DriveSpec};
 use crate::drive::file::FileDrive;
 use crate::drive::superblock::Superblock;
 
-/// A folder with a folder for each drive.
+/// A directory with one subdirectory per drive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shelf {
-    /// The folder.
+    /// The path of the directory.
     pub folder: PathBuf,
-    /// What each drive may use; none: all of its file system.
+    /// Capacity limit of each drive; `None` allows its whole file system.
     pub capacity: Option<ByteSize>,
 }
 
-/// A drive that was found.
 struct DiscoveredDrive {
     folder: PathBuf,
-    /// The folder itself, by device and inode, whatever its path.
+    /// Device and inode of the folder, which identify it regardless of path.
     identity: (u64, u64),
     superblock: Superblock,
-    /// Its slot, when it was found on the shelf.
+    /// The slot, if the drive is on the shelf.
     shelved: Option<u32>,
 }
 
@@ -64,7 +63,7 @@ impl Discovery {
     }
 }
 
-/// Looks for drives until the agent stops, and keeps those that it finds.
+/// Scans for drives until the agent stops, and starts a worker for each new one.
 pub(in crate::agent) async fn scan(context: Arc<Context>, discovery: Arc<Discovery>) {
     let Discovery {
         shelf,
@@ -83,7 +82,7 @@ pub(in crate::agent) async fn scan(context: Arc<Context>, discovery: Arc<Discove
         let found = tokio::task::spawn_blocking(move || look(on.as_ref(), &of));
         let mut found = found.await.unwrap_or_default();
         found.retain(ours);
-        // One that is just being moved may be seen twice once.
+        // A drive that is being moved can appear twice in one scan, so require two scans.
         let twins = twins(&found);
         let certain = twins.iter().filter(|(id, _)| doubtful.contains_key(*id));
         context.set_twins(certain.map(|(id, text)| (*id, text.clone())).collect());
@@ -99,7 +98,7 @@ pub(in crate::agent) async fn scan(context: Arc<Context>, discovery: Arc<Discove
             let (slot, capacity) = match (found.shelved, replaces) {
                 (_, Some(spec)) => (spec.slot, spec.capacity),
                 (Some(slot), None) => (slot, shelf.as_ref().and_then(|shelf| shelf.capacity)),
-                // Not where it is expected, and nobody said that it may be there.
+                // Neither on the shelf nor a replacement: ignore it.
                 (None, None) => continue,
             };
             if kept.lock().insert(id) {
@@ -119,7 +118,7 @@ pub(in crate::agent) async fn scan(context: Arc<Context>, discovery: Arc<Discove
     workers.shutdown().await;
 }
 
-/// Drives that are in more than one folder, and in which.
+/// Drives found in more than one folder, each with a message that lists the folders.
 fn twins(found: &[DiscoveredDrive]) -> BTreeMap<DriveId, String> {
     let mut folders: BTreeMap<DriveId, BTreeMap<(u64, u64), &PathBuf>> = BTreeMap::new();
     for one in found {

@@ -1,8 +1,8 @@
-//! From what is measured of a drive that is served to its state, with hysteresis: pure.
+//! Derives a drive's state from its measurements, with hysteresis. Performs no I/O.
 //!
-//! A drive becomes slow when it was late for a while, and is slow no longer when it was quick for a
-//! longer one; each relapse doubles that, so that a drive that flaps gets no new volumes meanwhile.
-//! It becomes full at the limit of PROTOCOLS 15, and is full no longer when there is some room.
+//! A drive becomes slow after a period of high latency and recovers after a longer period of low
+//! latency. Each relapse doubles the recovery period, so a flapping drive gets no new volumes. A
+//! drive becomes full at the limit of PROTOCOLS 15 and recovers below the lower fill limit.
 
 use std::time::Duration;
 
@@ -12,38 +12,39 @@ use enfilade_placement::choose::FILL_LIMIT_PERCENT;
 use crate::api::append::APPEND_BYTES_MAX;
 use crate::settings::Settings;
 
-/// The most that relapses make a slow drive wait: so many times the usual.
+/// The largest factor by which relapses extend the recovery period.
 const RELAPSE_MAX: u32 = 16;
 
-/// What was measured since the last time.
+/// Measurements since the previous sample.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Sample {
-    /// When, by the clock.
+    /// Clock time of the sample.
     pub(crate) now: Duration,
-    /// The mean time of what the drive did since the last sample; none when it did nothing.
+    /// Mean I/O latency since the previous sample; `None` if the drive was idle.
     pub(crate) latency: Option<Duration>,
-    /// For how long it has been at what it does now.
+    /// How long the current operation has been in flight.
     pub(super) stuck: Duration,
-    /// Bytes that it can hold, and bytes in use.
+    /// Capacity and usage in bytes.
     pub(crate) capacity: u64,
     pub(crate) used: u64,
 }
 
-/// What is remembered of a drive.
+/// The hysteresis state of one drive.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Health {
     full: bool,
     slow: bool,
-    /// Since when it is late without a break, while it is not slow; or quick, while it is.
+    /// Start of the current streak: of high latency if the drive is not slow, otherwise of low
+    /// latency.
     since: Option<Duration>,
-    /// How often it became slow again soon after it was not.
+    /// How often the drive became slow again shortly after recovering.
     relapses: u32,
-    /// When it was slow last.
+    /// When the drive last recovered.
     quick_at: Option<Duration>,
 }
 
 impl Health {
-    /// Takes a sample; the state that follows, and why it is not healthy.
+    /// Applies a sample. Returns the new state and, unless it is healthy, the reason.
     pub(crate) fn judge(
         &mut self,
         sample: &Sample,
@@ -51,7 +52,7 @@ impl Health {
     ) -> (DriveState, Option<String>) {
         self.judge_speed(sample, settings);
         let limit = settings.append_limit(sample.capacity);
-        // Appends are refused that would not fit below it.
+        // Appends that would cross the limit are rejected, so the drive is full one append earlier.
         let append = (APPEND_BYTES_MAX as u64).min(sample.capacity / 64);
         let some = u128::from(sample.capacity) * u128::from(FILL_LIMIT_PERCENT) / 100;
         if sample.used >= limit.saturating_sub(append) {
@@ -81,7 +82,7 @@ impl Health {
             (None, Duration::ZERO) => return,
             (latency, stuck) => latency.unwrap_or_default().max(stuck),
         };
-        // What is under way, and not late yet, says nothing.
+        // An in-flight operation below the threshold is inconclusive.
         let known = sample.latency.is_some() || measured >= settings.slow_latency;
         if !known {
             return;

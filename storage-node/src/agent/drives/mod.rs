@@ -1,4 +1,5 @@
-//! Keeping drives served: one that is gone or failing is tried again, less and less often.
+//! The per-drive worker: attaches a drive, monitors it, and reattaches it with backoff after a
+//! failure.
 
 pub(super) mod attach;
 pub(super) mod discovery;
@@ -19,30 +20,30 @@ use self::health::{Health, Sample};
 use super::{Condition, Context, DriveSpec, workers};
 use crate::engine::{Engine, Probe};
 
-/// The pause after the root group did not answer.
+/// Retry delay after a failed root group request.
 const METADATA_PAUSE: Duration = Duration::from_millis(500);
-/// How often it is looked whether an engine is still in use.
+/// Polling interval while waiting for the last reference to an engine.
 const LET_GO_PAUSE: Duration = Duration::from_millis(50);
-/// How long the index of a drive that is gone is given to become durable.
+/// Timeout for flushing the index of a lost drive.
 const CLOSE_WAIT: Duration = Duration::from_secs(5);
-/// A drive that keeps failing is tried this many times less often than one that failed once.
+/// The largest backoff factor for a drive that keeps failing.
 const BACKOFF_MAX: u32 = 64;
-/// Every so manieth look at an idle drive writes to it: once a minute.
+/// Every nth probe of an idle drive also writes: once a minute by default.
 const WRITES_EVERY: u32 = 12;
-/// A drive that was served for so many times its last pause is forgiven its failures.
+/// The backoff resets once a drive has been in service for this multiple of its current delay.
 const FORGIVEN_AFTER: u32 = 20;
 
-/// How a drive ceased to be served.
+/// Why a drive left service.
 enum DetachReason {
-    /// The agent stops.
+    /// The agent is stopping.
     Stopped,
-    /// It failed: what is synced can be read on until it is opened again.
+    /// The drive failed. Synced data stays readable until it is reopened.
     Failed,
-    /// It is not there any more, or is somebody else's.
+    /// The drive disappeared or belongs to another node.
     Lost(DriveState, String),
 }
 
-/// The pause before a drive that failed is opened again (PROTOCOLS 23 and 25).
+/// The delay before a failed drive is reopened (PROTOCOLS 23 and 25).
 struct Backoff {
     times: u32,
 }
@@ -101,7 +102,7 @@ impl DriveWorker {
     }
 }
 
-/// Keeps one drive served. `tried` counts the drives that were served or found not to work.
+/// Keeps one drive in service until the agent stops.
 pub(super) async fn keep(context: Arc<Context>, worker: Arc<DriveWorker>) {
     let (spec, mut backoff) = (&worker.spec, Backoff { times: 1 });
     let mut told = None;
@@ -148,7 +149,7 @@ pub(super) async fn keep(context: Arc<Context>, worker: Arc<DriveWorker>) {
                     refused(&context, spec, (state, &error), &mut told);
                     worker.mark_tried();
                     match state {
-                        // Looking costs little, and somebody may have plugged it in.
+                        // Rescanning is cheap, and the drive may have been plugged in.
                         DriveState::Gone | DriveState::Foreign => settings.rescan_interval,
                         _ => settings.reopen_interval,
                     }
@@ -161,7 +162,8 @@ pub(super) async fn keep(context: Arc<Context>, worker: Arc<DriveWorker>) {
     }
 }
 
-/// Notes why a drive is not served; says it when that is new: `told` is what was said last.
+/// Records why a drive could not be attached. Logs the reason if it differs from `told`, the last
+/// one logged.
 fn refused(
     context: &Context,
     spec: &DriveSpec,
@@ -177,7 +179,7 @@ fn refused(
             tracing::warn!(drive = %spec.id, reason, ?state, "failed to attach drive; retrying");
         }
     }
-    // Served by another enclosure now, or given up: nothing is missing here.
+    // The drive moved to another enclosure or was replaced, so this node does not miss it.
     if state == DriveState::Gone && context.is_elsewhere(spec.id)
         || state != DriveState::Failing && context.is_replaced(spec.id)
     {
@@ -187,8 +189,8 @@ fn refused(
     context.set_lost(spec.id, state, reason, error.is_alarming());
 }
 
-/// Makes the index durable while the folder can still be reached, but does not wait for a device
-/// that is not there.
+/// Flushes the index while the folder is still reachable, with a timeout in case the device is
+/// gone.
 async fn close(context: &Context, engine: &Arc<Engine>) {
     tokio::select! {
         closed = engine.close() => if let Err(error) = closed {
@@ -198,8 +200,8 @@ async fn close(context: &Context, engine: &Arc<Engine>) {
     }
 }
 
-/// Waits until the last request is done with an engine, whose drive is locked until then; `false`
-/// when the agent is to stop.
+/// Waits until the last request releases the engine, which unlocks the drive. Returns `false` if
+/// the agent is stopping.
 async fn let_go(context: &Context, engine: Arc<Engine>) -> bool {
     engine.leave();
     while Arc::strong_count(&engine) > 1 {
@@ -225,7 +227,7 @@ async fn serve(
     end
 }
 
-/// How a drive is when it is served first.
+/// The condition of a newly attached drive.
 fn condition(engine: &Engine) -> Condition {
     let fill = engine.fill().unwrap_or_default();
     Condition {
@@ -237,13 +239,12 @@ fn condition(engine: &Engine) -> Condition {
     }
 }
 
-/// A probe that is under way.
 struct PendingProbe {
     task: JoinHandle<Probe>,
     begun: Duration,
 }
 
-/// Follows a drive that is served until it fails or is lost.
+/// Monitors an attached drive until it fails, is lost, or the agent stops.
 async fn follow(context: &Context, engine: &Arc<Engine>, generation: Generation) -> DetachReason {
     let settings = &context.node.host().settings;
     let mut health = Health::default();
@@ -294,8 +295,8 @@ async fn follow(context: &Context, engine: &Arc<Engine>, generation: Generation)
         let due = now.saturating_sub(probed) >= settings.probe_interval || failed_reads > errors;
         if due && probing.is_none() {
             errors = failed_reads;
-            // An idle drive is written to, too, so that nobody is surprised by it later; a slow one
-            // so that it can show that it is well again.
+            // Write to an idle drive to detect failures early, and to a slow drive so that it can
+            // show that it has recovered.
             let idle = latency.is_none() && probes.is_multiple_of(WRITES_EVERY);
             let writes = idle || state == DriveState::Slow;
             probes = probes.wrapping_add(1);
@@ -309,7 +310,7 @@ async fn follow(context: &Context, engine: &Arc<Engine>, generation: Generation)
     }
 }
 
-/// Makes the indexes durable now and then, so that a crash costs a short scan.
+/// Checkpoints the indexes periodically, to bound the log scan after a crash.
 pub(super) async fn checkpoint(context: Arc<Context>) {
     while context
         .pause(context.node.host().settings.checkpoint_interval)

@@ -1,11 +1,11 @@
-//! Drives that came back after they or their enclosure were given up (PROTOCOLS 26).
+//! Reconciles drives that returned after they or their enclosure were marked failed (PROTOCOLS 26).
 //!
-//! The root group enters every shard of such a drive in the ledger, as a whole, in the commit that
-//! takes it back. Repair compares each with what the other members hold, rebuilds what it lacks,
-//! and takes it out of the ledger (`repair/partial.rs`). Meanwhile the drive is read from, and no
-//! more. Here the rest is done: every blob of the shards that are still the drive's is looked up
-//! once (PROTOCOLS 20), and the root group is told when the drive holds what it should. Shards that
-//! are another drive's now are dropped as those that moved away are (`fence.rs`).
+//! The commit that readmits such a drive records each of its shards in the ledger as a whole.
+//! Repair compares each shard with the other members, rebuilds what is missing and closes the entry
+//! (`repair/partial.rs`). Until then the drive is read-only. This module does the rest: it looks up
+//! every blob of the shards that still belong to the drive (PROTOCOLS 20), and reports to the root
+//! group once the drive is complete. Shards that now belong to another drive are dropped like any
+//! moved shard (`fence.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,13 +21,13 @@ use crate::agent::gc::orphans::outside;
 use crate::api::read::InventoryBlob;
 use crate::engine::{Engine, EngineError, ShardKey};
 
-/// Rows of one page of the ledger.
+/// Ledger rows per page.
 const ROWS: u32 = 2000;
-/// Blobs of one page, and questions that are under way at once.
+/// Blobs per inventory page, and concurrent lookups.
 const BLOBS: usize = 512;
 const AT_ONCE: usize = 32;
 
-/// Why a drive is not reconciled now.
+/// Why a drive cannot be reconciled yet.
 #[derive(Debug, thiserror::Error)]
 enum RejoinError {
     #[error(transparent)]
@@ -40,10 +40,10 @@ enum RejoinError {
     Unsettled(VolumeId),
 }
 
-/// Shards that were looked through since their drive was attached.
+/// The shards checked since their drive was attached.
 type CheckedShards = BTreeMap<(DriveId, Generation), BTreeSet<ShardKey>>;
 
-/// Reconciles drives that came back, until the agent stops.
+/// Reconciles returned drives until the agent stops.
 pub(crate) async fn reconcile(context: Arc<Context>) {
     let mut done = CheckedShards::new();
     while context
@@ -98,12 +98,13 @@ async fn reconcile_one(
     };
     for shard in shards {
         let key = shard.key;
-        // Never dropped because it is not known: the root state may be behind (PROTOCOLS 9).
+        // Never drop a shard because its volume is unknown: the root state may be stale (PROTOCOLS
+        // 9).
         let unsettled = || RejoinError::Unsettled(key.volume);
         let volume = volumes.get(&key.volume).ok_or_else(unsettled)?;
         let ours = volume.members.get(usize::from(key.member)) == Some(&Some(engine.id()));
         match volume.state {
-            // These are dropped in their time (`fence.rs`), also when the volume is open again.
+            // `fence.rs` drops these later, even if the volume has been reopened.
             VolumeState::Retired => {}
             _ if !ours => {}
             VolumeState::Sealed => {
@@ -126,7 +127,7 @@ async fn reconcile_one(
     Ok(())
 }
 
-/// Whether repair has still to compare a shard of the drive with those of the other members.
+/// Whether repair has yet to compare any shard of the drive with the other members.
 async fn in_doubt(context: &Context, drive: DriveId) -> Result<bool, MetadataError> {
     let mut after = None;
     loop {
@@ -146,8 +147,8 @@ async fn in_doubt(context: &Context, drive: DriveId) -> Result<bool, MetadataErr
     }
 }
 
-/// Asks the owners of all blobs of a shard, and drops what no extent of theirs names. What is not
-/// referenced is left to garbage and condemning.
+/// Looks up every blob of a shard and deletes the stripes outside its extents. Unreferenced blobs
+/// are left to garbage and orphan collection.
 async fn look_through(
     context: &Context,
     engine: &Arc<Engine>,

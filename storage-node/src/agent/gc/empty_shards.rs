@@ -1,10 +1,10 @@
-//! Telling the root group of shards that hold nothing any more, so that volumes of which nothing is
-//! referenced are retired (PROTOCOLS 19).
+//! Reports empty shards to the root group, so that it can retire volumes without referenced data
+//! (PROTOCOLS 19).
 //!
-//! A shard of a sealed volume that is fenced and empty stays so: no append comes any more, and what
-//! was in it was dropped because it was dead, condemned, or in no extent. When all members say that
-//! of themselves, nothing can be referenced. Each is asked before anything is told: so those that
-//! never had a log get one by their fence, and tell in their turn.
+//! A fenced, empty shard of a sealed volume stays empty: it accepts no appends, and its contents
+//! were deleted because they were dead, condemned or outside every extent. Once all members report
+//! this, nothing in the volume can be referenced. A node queries all members before it reports. The
+//! query fences them, which gives a log to members that never had one, so they report as well.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,19 +18,18 @@ use crate::api::Cause;
 use crate::engine::{Engine, EngineError, ShardKey};
 use crate::rebuild::Sources;
 
-/// Shards that are looked at in one turn.
+/// Shards checked per round.
 const AT_ONCE: usize = 256;
 
-/// What is known of an empty shard.
 #[derive(Clone, Copy)]
 struct EmptyShard {
-    /// When it is looked at next.
+    /// When to check the shard next.
     next: Duration,
-    /// The epoch under which the root group was told of it, and when.
+    /// The epoch and time of the last report.
     told: Option<(Epoch, Duration)>,
 }
 
-/// Tells of empty shards until the agent stops, and drops those of retired volumes.
+/// Reports empty shards and drops those of retired volumes, until the agent stops.
 pub(crate) async fn tell(context: Arc<Context>) {
     let mut empty = BTreeMap::new();
     while context
@@ -53,8 +52,8 @@ async fn tell_all(context: &Context, empty: &mut BTreeMap<(DriveId, ShardKey), E
             let sealed = !view.volumes.contains_key(&shard.key.volume);
             sealed && shard.is_empty() && !context.claims.is_others(engine.id(), shard.key)
         });
-        // Not at once: others are still at it, and a volume that is hardly used may take appends
-        // again (PROTOCOLS 14).
+        // Wait first: other members are still deleting, and a barely used volume may be reopened
+        // (PROTOCOLS 14).
         let new = EmptyShard {
             next: now + grace,
             told: None,
@@ -64,7 +63,7 @@ async fn tell_all(context: &Context, empty: &mut BTreeMap<(DriveId, ShardKey), E
     }
     let due = empty.iter_mut().filter(|(_, one)| one.next <= now);
     let mut due: Vec<_> = due.collect();
-    // Those that wait longest come first: else the first ones would have every turn.
+    // Oldest first, so that no shard starves.
     due.sort_by_key(|(_, one)| one.next);
     due.truncate(AT_ONCE);
     let ids: BTreeSet<VolumeId> = due.iter().map(|((_, key), _)| key.volume).collect();
@@ -96,7 +95,8 @@ async fn tell_all(context: &Context, empty: &mut BTreeMap<(DriveId, ShardKey), E
     }
 }
 
-/// Tells of one shard when its volume seems to hold nothing; whether the root group knows.
+/// Reports one shard if its volume appears empty. Returns whether the root group recorded the
+/// report.
 async fn tell_one(
     context: &Context,
     engine: &Arc<Engine>,
@@ -111,10 +111,10 @@ async fn tell_one(
     if volume.state != VolumeState::Sealed || !ours {
         return Ok(false);
     }
-    // First: what is found after that stays true.
+    // Fence first, so that the result of the following checks stays true.
     engine.fence(key, volume.epoch).await?;
     let (blobs, _) = engine.inventory(key, None, 1).await?;
-    // One that may have taken a lost one's place (PROTOCOLS 22) finds that out first.
+    // A log that may have replaced a lost one must be verified first (PROTOCOLS 22).
     let knows_all = engine
         .shard_stats(key)
         .is_some_and(|shard| shard.is_empty() && !shard.doubtful);

@@ -1,4 +1,4 @@
-//! Garbage: dead blobs are dropped durably, then acked (PROTOCOLS 20).
+//! Garbage collection: deletes dead blobs durably, then acknowledges them (PROTOCOLS 20).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,14 +11,14 @@ use crate::agent::Context;
 use crate::agent::verify::faults;
 use crate::engine::{Engine, ShardKey};
 
-/// Entries of one answer; dropped together, so that they share syncs.
+/// Entries per response. They are deleted together to share syncs.
 const PAGE: u32 = 1000;
-/// Shards of one question.
+/// Shards per query.
 const SHARDS_PER_QUERY: usize = 1000;
-/// Drops that are under way at once.
+/// Concurrent deletes.
 const DROPS_AT_ONCE: usize = 128;
 
-/// Asks the partitions for garbage, drops it and acks it, until the agent stops.
+/// Fetches, deletes and acknowledges the partitions' garbage until the agent stops.
 pub(crate) async fn collect(context: Arc<Context>) {
     while context
         .pause(context.node.host().settings.garbage_interval)
@@ -32,7 +32,7 @@ async fn collect_once(context: &Context) {
     if context.is_recovering() {
         return;
     }
-    // Nobody said yet what may still be read.
+    // No read watermark has been received yet.
     if context.spare().is_none() {
         return;
     }
@@ -40,7 +40,7 @@ async fn collect_once(context: &Context) {
     let shards = shards(context);
     for partition in view.partitions.keys() {
         for shards in shards.chunks(SHARDS_PER_QUERY) {
-            // Entries that cannot be dropped now are told again and again: not in this round.
+            // Entries that cannot be deleted now would be returned again, so they end the round.
             while collect_page(context, *partition, shards).await {}
         }
     }
@@ -54,15 +54,15 @@ async fn collect_once(context: &Context) {
     }
 }
 
-/// Every shard that garbage may be addressed to: members of volumes that are not sealed, with a
-/// log or without, and logs of those that are.
+/// Every shard that garbage can be addressed to: members of unsealed volumes, with or without a
+/// log, and the logs of sealed volumes.
 fn shards(context: &Context) -> Vec<(VolumeId, u8)> {
     let mut shards: BTreeSet<(VolumeId, u8)> = BTreeSet::new();
     for (key, ..) in context.shards_in_view() {
         shards.insert((key.volume, key.member));
     }
     for engine in context.engines().into_values() {
-        // The node of the drive that has the member drops and acks.
+        // Only the node that holds the member deletes and acknowledges.
         let own = engine.shards().into_iter();
         let own = own.filter(|shard| !context.claims.is_others(engine.id(), shard.key));
         shards.extend(own.map(|shard| (shard.key.volume, shard.key.member)));
@@ -70,13 +70,13 @@ fn shards(context: &Context) -> Vec<(VolumeId, u8)> {
     shards.into_iter().collect()
 }
 
-/// One question; whether it pays to ask again at once.
+/// Processes one page. Returns whether to fetch the next one immediately.
 async fn collect_page(
     context: &Context,
     partition: PartitionId,
     shards: &[(VolumeId, u8)],
 ) -> bool {
-    // Read for each page: a round may take longer than the grace period.
+    // Reread the watermark for each page: a round can outlast the grace period.
     let Some(spare) = context.spare() else {
         return false;
     };
@@ -124,7 +124,7 @@ async fn collect_page(
     }
 }
 
-/// Drops what can be dropped here; the acks for it.
+/// Deletes the entries that this node can, and returns their acknowledgements.
 async fn drop_all(
     context: &Context,
     volumes: &BTreeMap<VolumeId, Volume>,
@@ -163,10 +163,10 @@ async fn drop_all(
             work.push((entry, ack, engine.id()));
         }
     }
-    // What goes to one log at once shares its blocks: a lone delete takes one of 4 KiB for itself.
+    // Sort so that deletes for one log share blocks; a lone delete takes a whole 4 KiB block.
     work.sort_by_key(|(entry, ..)| (entry.volume, entry.member));
     let drops = work.into_iter().map(|(entry, ack, drive)| async move {
-        // None is held while others are at work: it may fail meanwhile.
+        // Get the engine only now: holding it while queued would keep a failed drive locked.
         let engine = context.engine(drive)?;
         let key = ShardKey {
             volume: entry.volume,
@@ -187,8 +187,9 @@ async fn drop_all(
         .await
 }
 
-/// Whether the shard is held under the volume's epoch: an ack of an older one would not count, and
-/// until a sealed volume's shard is fenced, a late append of the blob could still come.
+/// Whether the shard is at the volume's epoch, fencing it if needed. An acknowledgement for an
+/// older epoch would not count, and an unfenced shard could still receive a late append of the
+/// blob.
 async fn is_current(engine: &Arc<Engine>, volume: &Volume, member: u8) -> bool {
     if matches!(volume.state, VolumeState::Open | VolumeState::Suspended) {
         return true;
@@ -200,7 +201,7 @@ async fn is_current(engine: &Arc<Engine>, volume: &Volume, member: u8) -> bool {
     engine.fence(key, volume.epoch).await.is_ok()
 }
 
-/// The members that an ack is for: the lowest present one speaks for the vacant ones.
+/// The members that an acknowledgement covers. The lowest present member covers the vacant ones.
 fn speaks_for(volume: &Volume, member: u8) -> Vec<u8> {
     let mut members = vec![member];
     let lowest = volume.present().next().map(|(index, _)| index);

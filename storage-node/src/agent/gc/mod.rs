@@ -1,4 +1,4 @@
-//! Gc.
+//! Space reclamation: deletes dead and orphaned blobs that no read needs, and reports empty shards.
 
 pub(super) mod empty_shards;
 pub(super) mod garbage;

@@ -1,8 +1,9 @@
-//! Orphans: blobs that nothing references, left by writers that died (PROTOCOLS 19).
+//! Collects orphans: unreferenced blobs left by writers that crashed (PROTOCOLS 19).
 //!
-//! Their owner's partition is asked to condemn them; only what it condemned is dropped. The lowest
-//! present member of a volume asks at the orphan age. It has no way to tell the other members, so
-//! they ask too, at twice that age, and get the same answer. In a full cluster all ask sooner.
+//! A node asks the owning partition to condemn a blob and deletes it only if the partition does.
+//! The lowest present member of a volume asks at the orphan age. It cannot notify the other
+//! members, so they ask at twice that age and get the same response. In a full cluster, all members
+//! ask sooner.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::agent::Context;
 use crate::agent::verify::faults;
 use crate::engine::{Engine, EngineError, Orphan, ShardKey};
 
-/// Looks for orphans until the agent stops.
+/// Collects orphans until the agent stops.
 pub(crate) async fn condemn(context: Arc<Context>) {
     while context
         .pause(context.node.host().settings.orphan_interval)
@@ -71,7 +72,7 @@ async fn is_full(context: &Context) -> bool {
     reports.is_ok_and(|reports| space::is_full(&view, &reports))
 }
 
-/// Asks about the blobs that arrived before `full_at`, or else about those of the orphan age.
+/// Checks the blobs that arrived before `full_at` or, without it, those older than the orphan age.
 async fn condemn_all(context: &Context, full_at: Option<Duration>) {
     if context.keeps_unnamed() {
         return;
@@ -104,7 +105,7 @@ async fn condemn_on(context: &Context, engine: &Arc<Engine>, full_at: Option<Dur
     }
 }
 
-/// Blobs that are asked about at once, so that their commands share commits (PROTOCOLS 19).
+/// Concurrent condemn requests, which share Raft commits (PROTOCOLS 19).
 const ASKED_AT_ONCE: usize = 32;
 
 async fn condemn_shard(
@@ -139,7 +140,7 @@ async fn condemn_shard(
     }
 }
 
-/// Asks about one blob and acts on the answer; `false` when the partition does not answer.
+/// Asks to condemn one blob and applies the response. Returns `false` if a metadata request fails.
 async fn judge(
     context: &Context,
     engine: &Arc<Engine>,
@@ -149,7 +150,7 @@ async fn judge(
     let request = WriteRequest {
         request: context.request(),
         bucket: owner.at.bucket,
-        // To condemn is no write to the bucket: its revision does not matter.
+        // Condemning does not write to the bucket, so its revision is not checked.
         revision: 0,
         key: owner.at.key,
         op: KeyOp::Condemn { blob },
@@ -181,7 +182,7 @@ async fn judge(
     Ok(true)
 }
 
-/// The stripes that the shard holds of a blob and that no extent names (PROTOCOLS 13).
+/// The shard's stripes of a blob that lie outside all its extents (PROTOCOLS 13).
 pub(crate) async fn outside(
     engine: &Arc<Engine>,
     key: ShardKey,
@@ -202,7 +203,7 @@ pub(crate) async fn outside(
     Ok(held)
 }
 
-/// What is left of a run of stripes (first and last) without `first..end`.
+/// Removes `first..end` from an inclusive run of stripes.
 fn subtract((a, b): (u32, u32), first: u64, end: u64) -> impl Iterator<Item = (u32, u32)> {
     let (a, b) = (u64::from(a), u64::from(b));
     let before = (a < first).then(|| (a, b.min(first.saturating_sub(1))));

@@ -1,13 +1,14 @@
-//! What may still be read though it is dead, as the root leader says (PROTOCOLS 20).
+//! The read watermark from the root leader: which dead blobs in-flight reads may still need
+//! (PROTOCOLS 20).
 
 use std::time::Duration;
 
 use crate::agent::Context;
 
-/// The longest that anything dead is kept for reads.
+/// The longest that a dead blob is kept for reads.
 const SPARE_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// Dead blobs that were younger than `age` at a time are to be kept.
+/// Blobs that had been dead for less than `age` at time `at` must be kept.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ReadWatermark {
     at: Duration,
@@ -15,14 +16,15 @@ pub(crate) struct ReadWatermark {
 }
 
 impl Context {
-    /// Notes what the root leader said when it was asked at a time.
+    /// Records the root leader's response to a heartbeat sent at `at`.
     pub(crate) fn set_spare(&self, at: Duration, age: Duration) {
         let mut spare = self.spare.lock();
         *spare = Some(ReadWatermark { at, age });
     }
 
-    /// Dead blobs that are younger than this are to be kept; none: nobody has said. What was not
-    /// heard of since is taken to have begun, and to go on.
+    /// Blobs that have been dead for less than this must be kept; `None` before the first response.
+    /// The value grows between responses, because reads may have started since and still be
+    /// running.
     pub(crate) fn spare(&self) -> Option<Duration> {
         let spare = *self.spare.lock();
         let ReadWatermark { at, age } = spare?;
@@ -30,8 +32,8 @@ impl Context {
         Some(age.saturating_add(since).min(SPARE_MAX))
     }
 
-    /// Waits until what is dead now can be dropped: after a grace, when no read runs that began
-    /// before.
+    /// Waits until blobs that are dead now can be deleted: the grace period has passed and all
+    /// earlier reads have finished.
     pub(crate) async fn reads_ended(&self, grace: Duration) {
         let (host, dead) = (self.node.host(), self.now());
         host.env.clock.sleep(grace).await;

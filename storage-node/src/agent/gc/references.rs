@@ -1,13 +1,13 @@
-//! The reference check of every shard, once a period (PROTOCOLS 20): a dead blob whose garbage was
-//! lost, whatever way that came about, is found and dropped.
+//! The periodic reference check of every shard (PROTOCOLS 20). It deletes dead blobs whose garbage
+//! entry was lost for any reason.
 
 use std::sync::{Arc, Weak};
 
 use crate::agent::{Context, moves};
 use crate::engine::{Engine, ShardKey};
 
-/// One shard after another, evenly over the period; from any on, so that a node that is restarted
-/// often gets to all of them, too.
+/// Checks a drive's shards one at a time, spread evenly over the period. Starts at a random shard,
+/// so that a node that restarts often still covers them all.
 pub(crate) async fn check(context: Arc<Context>, engine: Weak<Engine>) {
     let env = &context.node.host().env;
     let period = context.node.host().settings.reference_period;
@@ -46,7 +46,7 @@ pub(crate) async fn check(context: Arc<Context>, engine: Weak<Engine>) {
     }
 }
 
-/// The shards of a drive, in order.
+/// The shards of a drive, sorted.
 fn keys(engine: &Engine) -> Vec<ShardKey> {
     let mut keys: Vec<ShardKey> = engine.shards().iter().map(|shard| shard.key).collect();
     keys.sort_unstable();

@@ -1,5 +1,5 @@
-//! The reference check of a shard that has just come (PROTOCOLS 20): what died while it was on its
-//! way was dropped, and acked, by the drive that it came from.
+//! The reference check of a newly moved shard (PROTOCOLS 20). Blobs that died during the move were
+//! deleted and acknowledged only by the source drive.
 
 use std::sync::Arc;
 
@@ -13,18 +13,18 @@ use crate::agent::repair::RepairError;
 use crate::api::read::InventoryBlob;
 use crate::engine::{Engine, ShardKey};
 
-/// Blobs of one page, and questions that are under way at once. A page is soon looked up: clients
-/// wait for it.
+/// Blobs per page, and concurrent lookups. Pages are small because clients wait while one is
+/// processed.
 const PAGE: usize = 128;
 const AT_ONCE: usize = 32;
-/// Drops that are under way at once.
+/// Concurrent deletes.
 const DROPS_AT_ONCE: usize = 128;
-/// Dead blobs that are remembered at once.
+/// The most dead blobs that one pass collects.
 const DEAD_MAX: usize = 100_000;
 
-/// Asks the owners of all blobs of a shard: what is referenced gets its mark, what is referenced no
-/// more is dropped, once reads that began before its end had their time. What was never marked and
-/// is not referenced may yet be committed: it is left to age.
+/// Looks up every blob of a shard. Referenced blobs get their commit mark. Marked blobs that are no
+/// longer referenced are deleted once earlier reads have finished. Unmarked, unreferenced blobs may
+/// still be committed, so they are left to orphan collection.
 pub(super) async fn look_through(
     context: &Context,
     engine: &Arc<Engine>,
@@ -71,7 +71,7 @@ pub(super) async fn look_through(
     let all = dead.len() < DEAD_MAX;
     let host = context.node.host();
     context.reads_ended(host.settings.move_dead_grace).await;
-    // At once, so that they share blocks and syncs.
+    // Delete concurrently, to share blocks and syncs.
     let drops = dead.into_iter().map(|blob| async move {
         engine.delete(key, blob, Vec::new()).await?;
         host.metrics.garbage.inc();
@@ -86,17 +86,17 @@ pub(super) async fn look_through(
     }
 }
 
-/// What a look-up came to.
+/// The result of looking up a blob.
 enum ReferenceStatus {
-    /// Nothing is to be done.
+    /// No action is needed.
     Fine,
-    /// It is referenced, and has no mark.
+    /// The blob is referenced but has no commit mark.
     Mark(BlobId),
-    /// It was referenced, and is no more.
+    /// The blob is no longer referenced.
     Dead(BlobId),
 }
 
-/// Looks one blob up.
+/// Looks up one blob.
 async fn one(
     context: &Context,
     engine: &Arc<Engine>,
@@ -119,7 +119,7 @@ async fn one(
                 false => ReferenceStatus::Mark(held.blob),
             })
         }
-        // It may be newer than the backup that the cluster was restored from.
+        // The blob may be newer than the backup that the cluster was restored from.
         None if context.keeps_unnamed() => Ok(ReferenceStatus::Fine),
         None if held.committed => Ok(ReferenceStatus::Dead(held.blob)),
         None => Ok(ReferenceStatus::Fine),

@@ -1,4 +1,4 @@
-//! Who works on a shard that is not, or not yet, its drive's: never two at once.
+//! Mutual exclusion for work on shards that are moving onto or off a drive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,19 +13,19 @@ use crate::agent::repair::RepairError;
 use crate::api::read::InventoryBlob;
 use crate::engine::{Engine, ShardKey};
 
-/// The shards of this node that are not, or not yet, their drives' members.
+/// Tracks the local shards that are not yet, or no longer, members of their volume.
 #[derive(Default)]
 pub(in crate::agent) struct Claims(Mutex<ClaimTable>);
 
 #[derive(Default)]
 struct ClaimTable {
-    /// Somebody works on these; whether they are being made.
+    /// Claimed shards, and whether each is being built.
     worked: BTreeMap<(DriveId, ShardKey), bool>,
-    /// These were left behind by a move, as far as was seen.
+    /// Shards known to have been left behind by a move.
     left: BTreeSet<(DriveId, ShardKey)>,
 }
 
-/// A shard that nobody else works on until this is dropped.
+/// Exclusive access to a shard, released on drop.
 pub(super) struct Claim<'a> {
     claims: &'a Claims,
     shard: (DriveId, ShardKey),
@@ -36,7 +36,7 @@ impl Claims {
         self.0.lock()
     }
 
-    /// Claims a shard; none while somebody else does.
+    /// Claims a shard; `None` if it is already claimed.
     pub(super) fn claim(&self, drive: DriveId, key: ShardKey, making: bool) -> Option<Claim<'_>> {
         let shard = (drive, key);
         let mut held = self.held();
@@ -50,7 +50,7 @@ impl Claims {
         })
     }
 
-    /// Notes whether a shard was left behind by a move.
+    /// Records whether a shard was left behind by a move.
     pub(in crate::agent) fn note_left(&self, drive: DriveId, key: ShardKey, left: bool) {
         let mut held = self.held();
         if left {
@@ -65,7 +65,7 @@ impl Claims {
         self.held().left.clone()
     }
 
-    /// Whether a shard's member is known to be another drive's.
+    /// Whether a shard's member is known to be on another drive.
     pub(in crate::agent) fn is_others(&self, drive: DriveId, key: ShardKey) -> bool {
         let (held, shard) = (self.held(), (drive, key));
         held.worked.get(&shard) == Some(&true) || held.left.contains(&shard)
@@ -78,8 +78,8 @@ impl Drop for Claim<'_> {
     }
 }
 
-/// Drops a shard whose member is another drive's, unless it is being made for a move. Root is asked
-/// once more, now that nothing can be made here: the volume that it was judged by may be old.
+/// Drops a shard whose member is on another drive, unless a move is building it. Fetches the volume
+/// again under the claim, because the caller's copy may be stale.
 pub(in crate::agent) async fn drop_left(
     context: &Context,
     engine: &Arc<Engine>,
@@ -89,7 +89,7 @@ pub(in crate::agent) async fn drop_left(
     let Some(_claim) = context.claims.claim(engine.id(), key, false) else {
         return;
     };
-    // Not before the new one was looked through, either: until then this is a spare copy.
+    // Keep this spare copy until the new shard has passed its reference check.
     let view = context.view();
     if view.moves.intent(key.volume, key.member).is_some() {
         return;
@@ -114,7 +114,7 @@ pub(in crate::agent) async fn drop_left(
             return tracing::warn!(%drive, ?key, %error, "failed to check moved shard; keeping it");
         }
     }
-    // Who reads here by an old epoch is told so, not that fragments are missing.
+    // Readers with an old epoch must get `Moved`, not `Missing`.
     context.node.learn_volume(volume);
     match engine.drop_shard(key).await {
         Ok(()) => tracing::info!(drive = %engine.id(), ?key, "dropped old copy of moved shard"),
@@ -124,8 +124,8 @@ pub(in crate::agent) async fn drop_left(
     }
 }
 
-/// Whether a shard that was left behind may hold what the member lacks by the ledger: that may be
-/// nowhere else.
+/// Whether a shard left behind may hold fragments that the ledger lists for its member. They may
+/// exist nowhere else.
 async fn is_needed(
     context: &Context,
     engine: &Arc<Engine>,
@@ -147,13 +147,13 @@ async fn is_needed(
             return Ok(true);
         }
     }
-    // Rows are found by the drives of members: a flip meanwhile would have hidden some.
+    // Ledger rows are looked up by member drive, so a concurrent flip could have hidden some.
     let now = context.metadata.volumes(&[volume.id]).await?;
     Ok(now.iter().all(|now| now.epoch != volume.epoch))
 }
 
-/// Drops a shard of a volume that is retired (PROTOCOLS 19), unless somebody is at work on it;
-/// whether it is gone.
+/// Drops a shard of a retired volume unless it is claimed (PROTOCOLS 19). Returns whether it was
+/// dropped.
 pub(in crate::agent) async fn drop_retired(
     context: &Context,
     engine: &Arc<Engine>,
@@ -163,7 +163,7 @@ pub(in crate::agent) async fn drop_retired(
     let Some(_claim) = context.claims.claim(engine.id(), key, false) else {
         return false;
     };
-    // The fence goes with the log: late appends meet this.
+    // The fence is deleted with the log, so the cached volume must reject late appends.
     context.node.learn_volume(volume.clone());
     let dropped = engine.drop_shard(key).await;
     match &dropped {

@@ -1,4 +1,4 @@
-//! Copying a shard from the drive that has it.
+//! Copies a shard from its current drive.
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -7,14 +7,14 @@ use crate::agent::repair::{LocalInventory, RepairError, ShardRepair};
 use crate::api::read::InventoryBlob;
 use crate::rebuild::{BLOBS_AT_ONCE, Label, Original, Rebuild, bytes_of};
 
-/// Blobs of one page of an inventory.
+/// Blobs per inventory page.
 const PAGE: u32 = 512;
-/// Bytes and fragments of one step, unless a single fragment is longer. Clients that come amid one
-/// wait for it.
+/// Bytes and fragments per step; a larger fragment gets a step of its own. Client requests that
+/// arrive during a step wait for it.
 const STEP_BYTES: u64 = 512 * 1024;
 const STEP_FRAGMENTS: usize = 512;
 
-/// Copies what the shard has and can be read; what cannot is left to be rebuilt.
+/// Copies the readable fragments of the shard. The rest are rebuilt afterwards.
 pub(super) async fn copy(
     rebuild: &Rebuild,
     patient: &ShardRepair,
@@ -60,7 +60,7 @@ async fn copy_blob(
     Ok(())
 }
 
-/// How many of the next fragments are copied together.
+/// The number of fragments in the next step.
 fn step(fragments: &[(u32, u32)]) -> usize {
     let mut bytes = 0;
     let fits = fragments.iter().take_while(|(_, len)| {
@@ -87,7 +87,7 @@ async fn copy_step(
     };
     let mut good: Vec<((u32, u32), Bytes)> = Vec::new();
     for (fragment, bytes) in step.iter().zip(read) {
-        // What is corrupt there is entered by its node, and rebuilt here from others.
+        // The source node reports its corrupt fragments; they are rebuilt here from other members.
         good.extend(bytes.ok().map(|bytes| (*fragment, bytes)));
     }
     for run in good.chunk_by(|a, b| a.0.0.checked_add(1) == Some(b.0.0)) {

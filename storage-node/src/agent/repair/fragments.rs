@@ -1,4 +1,4 @@
-//! Repair of single fragments of one blob.
+//! Repairs individual fragments of one blob.
 
 use enfilade_cluster::api::record::{Blob, Extent, Place};
 use enfilade_placement::BlobId;
@@ -11,21 +11,21 @@ use crate::api::read::InventoryBlob;
 use crate::api::shape::Shape;
 use crate::rebuild::{OwnerLookup, Rebuild, Subject};
 
-/// What is known of a blob.
+/// The reference state of a blob.
 enum Reference {
-    /// It is referenced, by this.
+    /// The blob is referenced; carries its record and owner.
     Held(Box<Blob>, Owner),
-    /// It was committed, and its owner does not reference it any more: it is dead.
+    /// The blob was committed and is no longer referenced.
     Dead,
-    /// Its owner does not reference it: it is dead, or not committed yet.
+    /// The blob is unreferenced: either dead or not yet committed.
     Not(Box<Owner>),
-    /// No member has anything of it, so that nobody can tell whom to ask.
+    /// No member holds the blob, so its owner is unknown.
     Nowhere,
 }
 
 impl ShardRepair {
-    /// Makes runs of stripes of a blob whole, as far as its committed extents have them in this
-    /// shard; whatever else there is of them is dropped (PROTOCOLS 13).
+    /// Repairs the given stripes of a blob that its committed extents place in this shard, and
+    /// deletes the stripes outside those extents (PROTOCOLS 13).
     pub(super) async fn repair_blob(
         &self,
         context: &Context,
@@ -36,16 +36,16 @@ impl ShardRepair {
         let (engine, key) = (&self.target.engine, self.target.key);
         let here = self.here(id).await?;
         let (blob, owner) = match self.reference(context, id, here.as_ref()).await? {
-            // Lost, or dropped everywhere: who drops it takes it out of the ledger.
+            // Lost, or deleted everywhere. The node that deletes a blob removes its ledger rows.
             Reference::Nowhere => return Err(RepairError::Nowhere(id)),
             Reference::Held(blob, owner) => (blob, owner),
-            // Nothing of it is missing. What is corrupt is told no more, until it is dropped.
+            // Nothing needs repair. Stop reporting its corrupt fragments until it is deleted.
             Reference::Dead => {
                 context.ledger.set_aside(engine.id(), key, id);
                 return Ok(());
             }
-            // What is known to be corrupt here is known for good, in the log, and is entered again
-            // when the blob is committed after all. What is missing is known by the ledger alone.
+            // The log records corrupt fragments durably, so they are reported again if the blob is
+            // committed later. Missing fragments are recorded only in the ledger.
             Reference::Not(owner) => {
                 let known = |run: &(u32, u32)| {
                     let bad = here.iter().flat_map(|here| &here.bad);
@@ -86,7 +86,7 @@ impl ShardRepair {
         Ok(())
     }
 
-    /// What this shard holds of a blob.
+    /// This shard's inventory entry for a blob.
     pub(super) async fn here(&self, id: BlobId) -> Result<Option<InventoryBlob>, RepairError> {
         let Some(before) = id.get().checked_sub(1) else {
             return Ok(None);
@@ -100,7 +100,7 @@ impl ShardRepair {
         Ok(blobs.into_iter().find(|held| held.blob == id))
     }
 
-    /// Asks the owner of a blob whether it references it (PROTOCOLS 20).
+    /// Asks the owning partition whether it references a blob (PROTOCOLS 20).
     async fn reference(
         &self,
         context: &Context,
@@ -120,30 +120,30 @@ impl ShardRepair {
         if let Some(blob) = context.metadata.blob(&owner.at, id).await? {
             return Ok(Reference::Held(Box::new(blob), owner));
         }
-        // A mark is set by who knows of the commit: what has one was referenced.
+        // A commit mark proves that the blob was once referenced.
         if here.is_some_and(|here| here.committed) {
             return Ok(Reference::Dead);
         }
         if !self.is_marked(id).await {
             return Ok(Reference::Not(Box::new(owner)));
         }
-        // That commit may have come after the owner was asked.
+        // The commit may have happened after the first lookup.
         Ok(match context.metadata.blob(&owner.at, id).await? {
             Some(blob) => Reference::Held(Box::new(blob), owner),
             None => Reference::Dead,
         })
     }
 
-    /// Whether another member knows that a blob was committed.
+    /// Whether another member has a commit mark for a blob.
     async fn is_marked(&self, id: BlobId) -> bool {
         let after = id.get().checked_sub(1).map(BlobId::new);
         let others = self.sources.hear(after, 1).await.blobs;
         others.iter().any(|held| held.blob == id && held.committed)
     }
 
-    /// Whether a blob that was not referenced when others still held it is known to be dead by now:
-    /// it has been dropped everywhere, and its owner does not reference it. Whoever drops it takes
-    /// it out of the ledger, but it was not in there then.
+    /// Whether a blob that was unreferenced earlier is now known to be dead: every member has
+    /// deleted it and its owner does not reference it. Deleting a blob removes its ledger rows, but
+    /// this one had none at the time.
     pub(super) async fn is_gone(
         &self,
         context: &Context,
@@ -157,7 +157,7 @@ impl ShardRepair {
         Ok(context.metadata.blob(&owner.at, id).await?.is_none())
     }
 
-    /// The extents of a blob of which this shard is to hold fragments.
+    /// The extents of a blob that have fragments in this shard.
     pub(super) fn extents(&self, blob: &Blob) -> Vec<Extent> {
         let member = usize::from(self.target.key.member);
         let stores = Shape::of(blob).is_some_and(|shape| shape.stores(member));
@@ -171,7 +171,7 @@ impl ShardRepair {
     }
 }
 
-/// The parts of a run of stripes (first and last) that are in extents.
+/// The parts of an inclusive run of stripes that lie inside the extents.
 fn inside((first, last): (u32, u32), extents: &[Extent]) -> Vec<(u32, u32)> {
     let part = |extent: &Extent| {
         let end = extent.first_stripe.checked_add(extent.stripes)?;

@@ -1,5 +1,4 @@
-//! Repair of a shard that lost something of which it is not known what it was: the other members
-//! tell what it should hold.
+//! Repairs a shard whose losses are unknown, by comparing it with the other members' inventories.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,39 +14,40 @@ use crate::api::read::InventoryBlob;
 use crate::engine::Paced;
 use crate::rebuild::{BLOBS_AT_ONCE, Rebuild, RebuildError, Target};
 
-/// Blobs of one page of an inventory, and of what this shard holds beside it: the pages of several
-/// members begin at one blob, and have more of them together.
+/// Blobs per page of a remote inventory, and of the local one. The local page is larger because it
+/// must cover the union of the remote pages.
 const PAGE: u32 = 512;
 const HERE: usize = 1024;
-/// Beyond so many entries that must wait, the shard stays entered as a whole.
+/// With more pending ranges than this, the ledger keeps listing the shard as a whole.
 pub(in crate::agent) const WAITING_MAX: usize = 1000;
 
-/// A blob that waits: whom it was written for, if anybody can tell, and runs of its stripes.
+/// A blob that cannot be repaired yet: its id, its owner if known, and runs of its stripes.
 type PendingBlob = (BlobId, Option<Box<Owner>>, Vec<(u32, u32)>);
 
-/// Stripes of blobs that wait for their owners, up to one range more than the ledger takes.
+/// Pending blobs. Stops growing once it has more ranges than the ledger accepts.
 #[derive(Default)]
 struct PendingBlobs {
     list: Vec<PendingBlob>,
     count: usize,
 }
 
-/// What came of going over a shard.
+/// The result of one pass over a shard.
 #[derive(Default)]
 struct Walk {
-    /// Nothing references it yet, or nobody has it.
+    /// Blobs that are not referenced yet, or that no member holds.
     waits: PendingBlobs,
-    /// It is referenced, and too few others have it now.
+    /// Referenced blobs with too few readable fragments.
     lacks: PendingBlobs,
-    /// Why, of the last of these.
+    /// The error of the last blob in `lacks`.
     lost: Option<RepairError>,
-    /// Why the last of all others is left.
+    /// The last error of any other kind.
     left: Option<RepairError>,
 }
 
 impl Walk {
-    /// Notes what came of stripes that the shard lacked. The owner is the one that others named
-    /// before: they may have dropped the blob since, and nobody else would say that it is dead.
+    /// Records the outcome of repairing missing stripes. Keeps the owner that the members reported
+    /// earlier: they may have deleted the blob since, and only the owner can confirm that it is
+    /// dead.
     fn note(&mut self, (blob, owner, lacking): PendingBlob, outcome: Result<(), RepairError>) {
         match outcome {
             Ok(()) => {}
@@ -64,10 +64,10 @@ impl Walk {
     }
 }
 
-/// What a shard holds of the blobs after one, read at once.
+/// One page of the local shard's inventory.
 pub(in crate::agent) struct LocalInventory {
     blobs: BTreeMap<BlobId, InventoryBlob>,
-    /// The last blob that this tells of; none: it tells of all.
+    /// The last blob that the page covers; `None` if it reaches the end.
     end: Option<BlobId>,
 }
 
@@ -89,10 +89,10 @@ impl PendingBlobs {
 }
 
 impl ShardRepair {
-    /// Finds what the shard lacks by what the other members hold, and makes it whole. What waits
-    /// for its owner (a blob that is not committed) stays in the ledger, fragment by fragment; and
-    /// so does what too few others have: else members that lost their logs would wait for each
-    /// other for ever, none of them knowing what it should hold.
+    /// Finds and rebuilds the fragments that the shard is missing. Fragments of uncommitted blobs
+    /// stay in the ledger as individual ranges. So do fragments with too few sources; otherwise
+    /// members that lost their logs would wait for each other forever, none knowing what it should
+    /// hold.
     pub(super) async fn repair_partial(
         &self,
         context: &Context,
@@ -123,12 +123,13 @@ impl ShardRepair {
         tell(context, command).await
     }
 
-    /// Makes what the other members hold whole in this shard, and what the ledger lists of it; what
-    /// it goes on to lack, since nothing references it yet, or too little is left of it. With more
-    /// ranges than the ledger takes of a shard these are not all.
+    /// Rebuilds everything that the other members or the ledger show this shard should hold.
+    /// Returns the ranges that are still missing because they are unreferenced or have too few
+    /// sources. The list is incomplete if it exceeds the ledger's limit for a shard.
     ///
-    /// A stripe that cannot be rebuilt must not keep all others thin. But it is done without only
-    /// where the member's drive cannot give it either: else that drive is its last hope.
+    /// One unrecoverable stripe must not leave all the others with reduced redundancy. It is
+    /// skipped only if the member's current drive cannot supply it either, because that drive may
+    /// hold the last copy.
     pub(in crate::agent) async fn make_whole(
         &self,
         context: &Context,
@@ -139,7 +140,7 @@ impl ShardRepair {
         let Some(lost) = walk.lost else {
             return Ok(lacks);
         };
-        // So many are rather of members that did not answer.
+        // This many losses suggest unreachable members instead.
         if walk.lacks.count > WAITING_MAX {
             return Err(lost);
         }
@@ -147,7 +148,7 @@ impl ShardRepair {
         for (blob, _, runs) in walk.lacks.list {
             let runs = self.lacking_now(blob, runs.into_iter().collect()).await?;
             let faulty = listed.remove(&blob).unwrap_or_default();
-            // What was copied, and is only distrusted, can be read where it came from.
+            // A fragment that was copied and is merely suspect is still readable at the source.
             let copied = self
                 .here(blob)
                 .await?
@@ -170,10 +171,10 @@ impl ShardRepair {
         drive.is_none_or(|drive| state(drive) == Some(DriveState::Replaced))
     }
 
-    /// Goes over all that the shard should hold and makes it whole where it can.
+    /// Visits every blob that the shard should hold and repairs what it can.
     ///
-    /// When the others that know all that they were given may not know of every blob, what is known
-    /// is rebuilt, and the shard does not count as whole.
+    /// If the members with complete inventories might not cover every blob, the known blobs are
+    /// rebuilt but the pass fails.
     async fn walk(&self, context: &Context, rebuild: &Rebuild) -> Result<Walk, RepairError> {
         let (mut after, mut walk) = (None, Walk::default());
         let mut listed = self.listed(context).await?;
@@ -194,7 +195,7 @@ impl ShardRepair {
                 owners.extend(held.owner.map(|owner| (held.blob, Box::new(owner))));
                 stripes.entry(held.blob).or_default().extend(held.stripes);
             }
-            // What none of the others knows is listed all the same.
+            // Include ledger ranges that no other member reports.
             let past = end.and_then(|end| end.get().checked_add(1).map(BlobId::new));
             let rest = past.map_or_else(BTreeMap::new, |past| listed.split_off(&past));
             for (blob, runs) in std::mem::replace(&mut listed, rest) {
@@ -222,8 +223,7 @@ impl ShardRepair {
         walk.left.take().or(unsure).map_or(Ok(walk), Err)
     }
 
-    /// Has fragments made anew that were copied, and may hold wrong bytes under right checksums
-    /// (PROTOCOLS 18).
+    /// Marks copied fragments for rebuilding because they may be silently corrupt (PROTOCOLS 18).
     pub(in crate::agent) async fn distrust(
         &self,
         suspects: &[LedgerRange],
@@ -241,7 +241,7 @@ impl ShardRepair {
         Ok(())
     }
 
-    /// What of all that was found to wait still does: finding it took its time.
+    /// The ranges that are still pending. Blobs may have been deleted during the pass.
     async fn still(
         &self,
         context: &Context,
@@ -263,7 +263,7 @@ impl ShardRepair {
         Ok(waiting)
     }
 
-    /// What the ledger lists of the shard, by fragment.
+    /// The shard's stripe ranges in the ledger, by blob.
     async fn listed(
         &self,
         context: &Context,
@@ -280,7 +280,7 @@ impl ShardRepair {
         Ok(listed)
     }
 
-    /// The stripes of some runs that this shard holds, intact as far as is known.
+    /// The stripes among `runs` that this shard holds and that are not known to be corrupt.
     pub(super) async fn whole(
         &self,
         blob: BlobId,
@@ -290,7 +290,7 @@ impl ShardRepair {
         Ok(without(union(runs), lacking))
     }
 
-    /// As [`Patient::lacking`], by what the shard holds at this moment.
+    /// Like [`ShardRepair::lacking`], but reads the current inventory.
     async fn lacking_now(
         &self,
         blob: BlobId,
@@ -301,7 +301,7 @@ impl ShardRepair {
         self.lacking(&here, blob, runs).await
     }
 
-    /// What this shard holds of the blobs after one, of so many at most.
+    /// Reads up to `limit` blobs of the local inventory, starting after `after`.
     pub(in crate::agent) async fn here_after(
         &self,
         after: Option<BlobId>,
@@ -315,7 +315,7 @@ impl ShardRepair {
         })
     }
 
-    /// The stripes of some runs that this shard does not hold, or not intact.
+    /// The stripes among `runs` that are missing or corrupt in this shard.
     pub(in crate::agent) async fn lacking(
         &self,
         here: &LocalInventory,
@@ -332,14 +332,14 @@ impl ShardRepair {
     }
 }
 
-/// What is left of runs without others.
+/// Subtracts `gone` from `runs`.
 fn without(runs: Vec<(u32, u32)>, gone: impl IntoIterator<Item = (u32, u32)>) -> Vec<(u32, u32)> {
     gone.into_iter().fold(runs, |runs, gone| {
         runs.into_iter().flat_map(|run| cut(run, gone)).collect()
     })
 }
 
-/// Runs (first and last) that overlap or touch as one, in order.
+/// Merges overlapping and adjacent inclusive runs, in order.
 fn union(runs: BTreeSet<(u32, u32)>) -> Vec<(u32, u32)> {
     let mut all: Vec<(u32, u32)> = Vec::new();
     for (first, last) in runs {
@@ -351,7 +351,7 @@ fn union(runs: BTreeSet<(u32, u32)>) -> Vec<(u32, u32)> {
     all
 }
 
-/// What is left of a run without another.
+/// Subtracts one run from another.
 fn cut((a, b): (u32, u32), (first, last): (u32, u32)) -> Vec<(u32, u32)> {
     if last < a || b < first {
         return vec![(a, b)];

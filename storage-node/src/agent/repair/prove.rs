@@ -1,8 +1,8 @@
-//! Entries of fragments that are whole by their checksums.
+//! Verifies ledger entries whose fragments have valid checksums.
 //!
-//! Most often a crash came between the rebuilt fragment and the end of its entry. But somebody may
-//! have found by decoding that the fragment holds wrong bytes (PROTOCOLS 18, `sample.rs`), and then
-//! its checksums say nothing. So nothing is closed by them alone: the stripe is compared first.
+//! Usually the node crashed between rebuilding the fragment and closing its entry. But a decoder
+//! may have found silent corruption (PROTOCOLS 18, `verify/sample.rs`), which checksums cannot
+//! detect. So the fragment is compared with its stripe before the entry is closed.
 
 use std::time::Duration;
 
@@ -17,17 +17,17 @@ use crate::agent::verify::{faults, sample};
 use crate::engine::Throttle;
 use crate::rebuild::{Examination, Finding, Rebuild, RebuildError, SuspectFragments};
 
-/// For how long what the ledger lists of a volume is good enough. What is entered meanwhile is
-/// looked at again by whoever found it.
+/// Lifetime of the cached ledger rows. A node that adds rows in the meantime rechecks the blob
+/// after its repair.
 const LISTED_AGE: Duration = Duration::from_secs(1);
 
-/// What the ledger lists of a volume, and since when that is known.
+/// The cached ledger rows of a volume, and when they were fetched.
 #[derive(Default)]
 pub(in crate::agent) struct LedgerCache(Mutex<Option<(Duration, Vec<LedgerRow>)>>);
 
 impl ShardRepair {
-    /// Finds out about those fragments among some runs that are whole by their checksums. Wrong
-    /// ones are corrupt from then on, by the log, and so to be rebuilt.
+    /// Verifies the fragments among `runs` that have valid checksums. Silently corrupt ones are
+    /// marked corrupt in the log, so that they are rebuilt.
     pub(super) async fn prove(
         &self,
         context: &Context,
@@ -44,10 +44,10 @@ impl ShardRepair {
             return Err(RepairError::Unclear(blob.id));
         }
         let (engine, key) = (&self.target.engine, self.target.key);
-        // Without limit: there are few such fragments, and each keeps an entry open.
+        // Unthrottled: such fragments are rare, and each keeps a ledger entry open.
         let at = (engine.as_ref(), Throttle::default());
         let examination = sample::examination(context, rebuild, at, blob).await?;
-        // Others may fit to each other without the fragment that is in question.
+        // Require the suspect fragments: the others may be consistent without them.
         let examination = Examination {
             about: Some(SuspectFragments {
                 volume: key.volume,
@@ -59,14 +59,15 @@ impl ShardRepair {
         let few = match examination.fit(&whole).await {
             Ok(true) => return Ok(()),
             Ok(false) => None,
-            // As many as the code needs fit to anything: then the record tells.
+            // The minimum number of fragments is always consistent, so the record's CRC must
+            // decide.
             Err(few @ RebuildError::TooFew { .. }) => Some(few),
             Err(error) => return Err(error.into()),
         };
         match examination.examine().await? {
             Finding::Right => Ok(()),
             Finding::Wrong(wrong) => {
-                // Before anything is rebuilt: none of them is to be a source.
+                // Record them before any rebuild, so that none is used as a source.
                 sample::enter(context, blob.id, &wrong).await?;
                 self.forget_listed();
                 let here = |one: &&crate::rebuild::CorruptFragment| {
@@ -77,7 +78,7 @@ impl ShardRepair {
                 Ok(())
             }
             Finding::Unclear => {
-                // With more of them it may be clear: they are asked again soon.
+                // More fragments may settle the question, so retry soon.
                 if let Some(few) = few {
                     return Err(few.into());
                 }
@@ -87,9 +88,9 @@ impl ShardRepair {
         }
     }
 
-    /// Fragments of a blob that the ledger lists: member, and first and last stripe. They may be
-    /// wrong under right checksums: until they are rebuilt, and their entries closed, they are no
-    /// sources. Shards that are listed as a whole are: what can be read of them is right as a rule.
+    /// The fragments of a blob that the ledger lists, as member and inclusive stripe run. They may
+    /// be silently corrupt, so they are not used as sources until their entries close. Shards
+    /// listed as a whole remain sources, because their readable fragments are normally correct.
     pub(super) async fn listed_of(
         &self,
         context: &Context,

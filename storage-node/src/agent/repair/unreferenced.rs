@@ -1,9 +1,9 @@
-//! Repair of stripes that nothing references yet: their blob may still be committed, and most often
-//! its writer died.
+//! Repairs stripes of unreferenced blobs. Usually the writer crashed, but the blob may still be
+//! committed.
 //!
-//! What enough others hold is rebuilt as if it were referenced. What a member that knows all that
-//! it was given was never given was not acked (PROTOCOLS 11), and once the volume is sealed never
-//! will be: nothing of it is missing. The rest stays in the ledger.
+//! A stripe with enough fragments on other members is rebuilt as if it were referenced. A stripe
+//! that a member with a complete inventory never received was not acknowledged (PROTOCOLS 11), and
+//! never will be once the volume is sealed, so it needs no repair. The rest stay in the ledger.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,19 +18,19 @@ use crate::api::Owner;
 use crate::api::shape::Shape;
 use crate::rebuild::{Holding, Rebuild, RebuildError};
 
-/// What is to be done about a stripe.
+/// The action to take for a stripe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verdict {
-    /// It is made of others, as stripes of this layout are; bytes of a fragment.
+    /// Rebuild it with this layout and fragment length.
     Rebuild(Layout, u32),
-    /// It was never acked, or this shard is not to hold it: nothing is missing.
+    /// No repair: the stripe was never acknowledged, or this shard stores no fragment of it.
     Nothing,
-    /// Nobody can tell yet.
+    /// Not decidable yet.
     Waits,
 }
 
 impl ShardRepair {
-    /// Makes whole what can be of runs of stripes that nothing references.
+    /// Repairs as many of the given unreferenced stripes as possible.
     pub(super) async fn repair_unreferenced(
         &self,
         context: &Context,
@@ -42,7 +42,7 @@ impl ShardRepair {
         if self.volume.state != VolumeState::Sealed {
             return waits(owner);
         }
-        // In this order: what a member loses or is given back meanwhile is in doubt.
+        // Read the ledger first: fragments that a member loses or regains in between are in doubt.
         let listed = self.listed_of_others(context, id).await?;
         let holdings = self.sources.holdings(id).await;
         if !self.is_as_it_was(context).await? {
@@ -86,7 +86,7 @@ impl ShardRepair {
         }
     }
 
-    /// Whether no member was flipped since the volume was asked for.
+    /// Whether the volume's epoch and members are unchanged since it was fetched.
     async fn is_as_it_was(&self, context: &Context) -> Result<bool, RepairError> {
         let now = context.metadata.volumes(&[self.volume.id]).await?;
         let same = |now: &enfilade_placement::Volume| {
@@ -95,7 +95,7 @@ impl ShardRepair {
         Ok(now.first().is_some_and(same))
     }
 
-    /// The stripes of a blob that the ledger lists of other members.
+    /// The ledger entries for a blob, by member.
     async fn listed_of_others(
         &self,
         context: &Context,
@@ -116,7 +116,7 @@ impl ShardRepair {
     }
 }
 
-/// What the ledger lists of a shard, as far as it matters to a blob.
+/// The ledger entries of one shard that concern one blob.
 #[derive(Debug, Default)]
 struct LedgerEntries {
     whole: bool,
@@ -133,10 +133,10 @@ fn has(runs: &[(u32, u32)], stripe: u32) -> bool {
     runs.iter().any(|run| (run.0..=run.1).contains(&stripe))
 }
 
-/// What decides about the stripes of a blob.
+/// Decides the [`Verdict`] for each stripe of a blob.
 struct StripeClassifier {
     shape: Shape,
-    /// The member that is repaired.
+    /// The member under repair.
     member: usize,
     holdings: Vec<Holding>,
     listed: BTreeMap<usize, LedgerEntries>,
@@ -158,7 +158,7 @@ impl StripeClassifier {
                 let len = intact.and_then(|held| held.fragments().find(|f| f.0 == stripe));
                 lens.extend(len.map(|(_, len)| len));
             } else if holding.complete && !self.is_listed(holding.member, stripe) {
-                // It was never given the stripe.
+                // This member never received the stripe.
                 let in_both = short.stores(holding.member);
                 core_lacks |= in_both;
                 other_lacks |= !in_both;
@@ -166,7 +166,7 @@ impl StripeClassifier {
         }
         let same = lens.windows(2).all(|pair| pair[0] == pair[1]);
         match lens.first() {
-            // A shortened stripe is one whose other data fragments are zeros.
+            // A shortened stripe is a full stripe whose other data fragments are zeros.
             Some(len) if same && lens.len() >= self.shape.profile.k() => {
                 Verdict::Rebuild(Layout::Full, *len)
             }

@@ -1,4 +1,4 @@
-//! Reporting what was found corrupt, until the ledger takes it (PROTOCOLS 22).
+//! Reports local corruption to the ledger, retrying until it is recorded (PROTOCOLS 22).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,22 +14,22 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::agent::Context;
 use crate::engine::{Engine, Fault, ShardKey};
 
-/// Beyond so many corrupt fragments the shard counts as whole.
+/// A shard with more corrupt fragments than this is reported as a whole.
 const FRAGMENTS_PER_SHARD: usize = 1000;
-/// Rows of one report.
+/// Rows per report.
 const ROWS_PER_REPORT: usize = 500;
-/// A blob of which no fragment can be blamed is not read again before this.
+/// How long to wait before rereading a blob whose corrupt fragments could not be identified.
 const UNCLEAR: Duration = Duration::from_secs(3600);
 
-/// What the agent remembers of the ledger.
+/// The agent's local state about the ledger.
 #[derive(Default)]
 pub(crate) struct LedgerNotes {
-    /// Counts what may have taken out of the ledger what was found meanwhile.
+    /// Counts ledger removals, each of which may have covered a newly found fault.
     changes: AtomicU64,
-    /// Blobs with corrupt fragments that nothing references: they are no entries of the ledger,
-    /// unless they are committed after all.
+    /// Unreferenced blobs with corrupt fragments. They are reported only if they are committed
+    /// later.
     aside: Mutex<Quarantine>,
-    /// When blobs were found not to be what was written, without a fragment to blame.
+    /// When each blob failed its checksum without an identifiable corrupt fragment.
     unclear: Mutex<BTreeMap<BlobId, Duration>>,
 }
 
@@ -40,31 +40,31 @@ struct Quarantine {
 }
 
 impl LedgerNotes {
-    /// Something was taken out of the ledger: what is known is to be reported again.
+    /// Signals that ledger rows were removed, so all known faults must be reported again.
     pub(crate) fn changed(&self) {
         self.changes.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// The corrupt fragments of a blob are not to be reported while nothing references it.
+    /// Quarantines a blob: its corrupt fragments are not reported while it is unreferenced.
     pub(crate) fn set_aside(&self, drive: DriveId, key: ShardKey, blob: BlobId) {
         self.aside().blobs.insert((drive, key, blob));
     }
 
-    /// Notes that no fragment of a blob can be blamed.
+    /// Records that a blob's corrupt fragments could not be identified.
     pub(crate) fn set_unclear(&self, blob: BlobId, now: Duration) {
         let mut unclear = self.unclear.lock();
         unclear.retain(|_, at| now.saturating_sub(*at) < UNCLEAR);
         unclear.insert(blob, now);
     }
 
-    /// Whether that was found lately.
+    /// Whether [`Self::set_unclear`] was called for the blob recently.
     pub(crate) fn is_unclear(&self, blob: BlobId, now: Duration) -> bool {
         let unclear = self.unclear.lock();
         let at = unclear.get(&blob);
         at.is_some_and(|at| now.saturating_sub(*at) < UNCLEAR)
     }
 
-    /// Whether nothing is set aside.
+    /// Whether the quarantine is empty.
     #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
         self.aside().blobs.is_empty()
@@ -75,11 +75,11 @@ impl LedgerNotes {
     }
 }
 
-/// Takes dead blobs out of the ledger, whichever members lack them. An entry tells nobody whose
-/// blob it is about, so that who knows that it is dead must say so (PROTOCOLS 20).
+/// Removes all members' ledger rows for dead blobs. Rows do not name a blob's owner, so the node
+/// that learns that the blob is dead must remove them (PROTOCOLS 20).
 ///
 /// # Errors
-/// When the root group does not answer.
+/// If a root group request fails.
 pub(crate) async fn forget(
     context: &Context,
     dead: &BTreeSet<(VolumeId, BlobId)>,
@@ -108,10 +108,10 @@ pub(crate) async fn forget(
     Ok(())
 }
 
-/// The rows of volumes, but for those of vacant members.
+/// The ledger rows of the given volumes, except those of vacant members.
 ///
 /// # Errors
-/// When the root group does not answer.
+/// If a root group request fails.
 pub(crate) async fn rows_of(
     context: &Context,
     ids: &BTreeSet<VolumeId>,
@@ -122,7 +122,7 @@ pub(crate) async fn rows_of(
     damage::rows_of(context.metadata.as_ref(), &volumes).await
 }
 
-/// Asks, now and then, whether blobs that nothing referenced were committed after all.
+/// Periodically checks whether quarantined blobs have been committed.
 pub(crate) async fn look_again(context: &Context) {
     let now = context.node.host().env.clock.now();
     let blobs = {
@@ -149,7 +149,8 @@ pub(crate) async fn look_again(context: &Context) {
     }
 }
 
-/// Whether a blob has corrupt fragments here and is still not referenced, as far as is known.
+/// Whether a blob stays quarantined: it has corrupt fragments here and is not known to be
+/// referenced.
 async fn is_aside(context: &Context, engine: &Arc<Engine>, key: ShardKey, blob: BlobId) -> bool {
     let after = blob.get().checked_sub(1).map(BlobId::new);
     let Ok((found, _)) = engine.inventory(key, after, 1).await else {
@@ -166,7 +167,7 @@ async fn is_aside(context: &Context, engine: &Arc<Engine>, key: ShardKey, blob: 
 
 /// Reports faults until the agent stops.
 pub(crate) async fn report(context: Arc<Context>) {
-    // Reported again after a restart, which the ledger does not mind.
+    // A restart reports these again, which is harmless.
     let mut known: BTreeSet<LedgerRow> = BTreeSet::new();
     let (mut reported, mut changes) = (Vec::new(), 0);
     while context.pause(context.node.host().settings.heartbeat).await {
@@ -189,7 +190,7 @@ pub(crate) async fn report(context: Arc<Context>) {
     }
 }
 
-/// Reports what the ledger has not taken yet; whether it took everything.
+/// Reports the faults that are not yet in the ledger. Returns whether all are now recorded.
 async fn report_once(context: &Context, known: &mut BTreeSet<LedgerRow>) -> bool {
     let (rows, all) = rows(context);
     known.retain(|row| rows.contains(row));
@@ -211,8 +212,8 @@ async fn report_once(context: &Context, known: &mut BTreeSet<LedgerRow>) -> bool
     all
 }
 
-/// What is to be reported; and whether that is all that is known. What is found in a shard that is
-/// being made is told when it is a member.
+/// The rows to report, and whether they cover every known fault. Faults in a shard that is being
+/// built are reported once it is a member.
 fn rows(context: &Context) -> (BTreeSet<LedgerRow>, bool) {
     let mut all = true;
     let mut faults: BTreeMap<ShardKey, Vec<LedgerRange>> = BTreeMap::new();
@@ -222,7 +223,7 @@ fn rows(context: &Context) -> (BTreeSet<LedgerRow>, bool) {
             continue;
         };
         for Fault { key, fragment } in found {
-            // The member is another drive's: its ledger is not about this shard.
+            // The member is on another drive, so its ledger rows do not describe this shard.
             if context.claims.is_others(engine.id(), key) {
                 all = false;
                 continue;

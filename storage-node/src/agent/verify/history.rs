@@ -1,7 +1,7 @@
-//! What samples have shown of the drives that are served here (PROTOCOLS 18).
+//! Sampling results of the local drives (PROTOCOLS 18).
 //!
-//! A blob of which no fragment can be blamed is an alarm for as long as something references it:
-//! when its object is deleted, or written again, nobody has to be told any more.
+//! A corrupt blob whose bad fragments cannot be identified raises an alarm for as long as it is
+//! referenced. Deleting or overwriting its object clears the alarm.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::agent::Context;
 use crate::api::Owner;
 
-/// What samples have shown.
+/// Sampling results by drive.
 #[derive(Default)]
 pub(crate) struct SampleHistory(Mutex<BTreeMap<DriveId, DriveSamples>>);
 
@@ -21,7 +21,7 @@ pub(crate) struct SampleHistory(Mutex<BTreeMap<DriveId, DriveSamples>>);
 struct DriveSamples {
     blobs: u64,
     wrong: u64,
-    /// Blobs that are not what was written, and when each was looked up last.
+    /// Corrupt blobs without an identified fragment, and when each was last looked up.
     unclear: BTreeMap<BlobId, (Owner, Duration)>,
 }
 
@@ -30,7 +30,7 @@ impl SampleHistory {
         self.0.lock()
     }
 
-    /// A blob was compared, and so many fragments of it are wrong.
+    /// Records a sampled blob and its number of corrupt fragments.
     pub(crate) fn count(&self, drive: DriveId, blob: BlobId, wrong: u64) {
         let mut drives = self.of_drives();
         let of = drives.entry(drive).or_default();
@@ -39,7 +39,7 @@ impl SampleHistory {
         of.unclear.remove(&blob);
     }
 
-    /// A blob was compared, is not what was written, and no fragment can be blamed.
+    /// Records a corrupt blob whose bad fragments could not be identified.
     pub(super) fn count_unclear(&self, drive: DriveId, blob: (BlobId, Owner), now: Duration) {
         let mut drives = self.of_drives();
         let of = drives.entry(drive).or_default();
@@ -47,7 +47,7 @@ impl SampleHistory {
         of.unclear.insert(blob.0, (blob.1, now));
     }
 
-    /// What samples from a drive have shown.
+    /// A drive's results, for heartbeats.
     pub(crate) fn of(&self, drive: DriveId) -> SampleBeat {
         let drives = self.of_drives();
         let beat = |of: &DriveSamples| SampleBeat {
@@ -58,7 +58,7 @@ impl SampleHistory {
         drives.get(&drive).map(beat).unwrap_or_default()
     }
 
-    /// An unclear blob that was not looked up for so long; it counts as looked up now.
+    /// Picks an unclear blob that has not been looked up for `age`, and updates its lookup time.
     fn due(&self, now: Duration, age: Duration) -> Option<(DriveId, BlobId, Owner)> {
         let mut drives = self.of_drives();
         let mut all = drives.iter_mut().flat_map(|(drive, of)| {
@@ -78,7 +78,7 @@ impl SampleHistory {
     }
 }
 
-/// Forgets a blob that was unclear, when nothing references it any more.
+/// Looks up one unclear blob and forgets it if it is no longer referenced.
 pub(crate) async fn look_up(context: &Context) {
     let age = context.node.host().settings.orphan_interval;
     let Some((drive, blob, owner)) = context.sampled.due(context.now(), age) else {

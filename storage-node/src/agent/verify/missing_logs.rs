@@ -1,21 +1,20 @@
-//! Logs that should be there and are not (PROTOCOLS 22).
+//! Detects lost shard logs (PROTOCOLS 22).
 //!
-//! Logs that vanish under a drive are seen by a look at its folder. Once for each time that a drive
-//! is opened, the root group's list of volumes is compared with its logs as well: the index may be
-//! gone with them. A shard without a log is nothing strange: its volume may be empty, or hold only
-//! small blobs that store nothing in it (PROTOCOLS 17). So the other members are asked for their
-//! blobs; when one is committed that stores fragments in the shard, the log is entered as gone, and
-//! repair finds out what else it should hold. Whoever cried at any blob would not only be wrong: a
-//! log that is entered as gone does not vouch for others, and with too few that do, none of them
-//! could be repaired.
+//! Listing a drive's folder finds logs that vanish while it is attached. The index may have
+//! vanished with them, so each time a drive is opened its logs are also compared with the root
+//! group's volume list. A shard without a log can be normal: its volume may be empty, or hold only
+//! small blobs with no fragment in this shard (PROTOCOLS 17). So the node queries the other
+//! members' inventories. If a committed blob has fragments in the shard, the log is recorded as
+//! lost and repair determines the rest. False alarms are harmful: a lost log cannot vouch for other
+//! members, and with too few that can, none of them could be repaired.
 //!
-//! An append may make a new log before that is known. Therefore the shards without a log are noted
-//! before a drive is served, and a log that is made of one of them says, durably, that it may have
-//! taken another one's place. Others are asked about it like about a shard without a log.
+//! An append can create a new log before the loss is detected. Shards without a log are therefore
+//! noted before the drive is served, and a log created for one of them is durably flagged as a
+//! possible replacement. It is then checked like a shard without a log.
 //!
-//! A blob that nothing references may keep the doubt up for a day or two, until it is condemned;
-//! a process that is killed amid writes leaves just such blobs. Rebuilds do not wait for that: a
-//! shard that lacks nothing else says so ([`crate::api::read::Knows::Referenced`]).
+//! An unreferenced blob, such as a killed writer leaves behind, can keep a shard in doubt for a day
+//! or two until it is condemned. Rebuilds do not wait for that: a shard that is missing nothing
+//! else reports [`crate::api::read::Completeness::Referenced`].
 
 pub(crate) mod hear;
 
@@ -28,19 +27,19 @@ use self::hear::{PeerComparison, ScanProgress, Verdict};
 use crate::agent::Context;
 use crate::engine::{Engine, Gone, Probe, ShardKey};
 
-/// Volumes of one page.
+/// Volumes per page.
 const PAGE: usize = 1000;
 
-/// A drive that was opened.
+/// The progress of the check for one opened drive.
 struct DriveCheck {
     engine: Weak<Engine>,
-    /// Whether it was compared with the root group's list.
+    /// Whether the drive has been compared with the root group's volume list.
     compared: bool,
-    /// How far others were asked about shards in doubt.
+    /// The scan progress of each shard in doubt.
     asked: BTreeMap<ShardKey, ScanProgress>,
 }
 
-/// Looks for logs that are gone until the agent stops.
+/// Checks for lost logs until the agent stops.
 pub(crate) async fn look(context: Arc<Context>) {
     let mut drives = BTreeMap::new();
     while context
@@ -54,7 +53,7 @@ pub(crate) async fn look(context: Arc<Context>) {
 }
 
 async fn look_once(context: &Context, drives: &mut BTreeMap<DriveId, DriveCheck>) {
-    // Which drive is to have which shard is found out first.
+    // Recovery must first establish which drive holds which shard.
     if context.is_recovering() {
         return;
     }
@@ -87,7 +86,7 @@ async fn look_once(context: &Context, drives: &mut BTreeMap<DriveId, DriveCheck>
     }
 }
 
-/// Enters logs that are not in their folder any more, while the drive itself still is there.
+/// Records logs that vanished from their folder while the drive itself is still present.
 async fn enter_vanished(context: &Context, engine: &Arc<Engine>) {
     let Ok(gone) = engine.gone().await else {
         return;
@@ -112,13 +111,14 @@ async fn enter(engine: &Arc<Engine>, gone: Gone, epoch: Epoch) {
     }
 }
 
-/// Whether a shard has no log, or one that is empty.
+/// Whether a shard's log is absent or empty.
 fn holds_nothing(engine: &Engine, key: ShardKey) -> bool {
     let shard = engine.shard_stats(key);
     shard.is_none_or(|shard| shard.is_empty())
 }
 
-/// Finds the shards that hold nothing of drives that were opened, in the list of all volumes.
+/// Scans the volume list for shards of newly opened drives that hold nothing, and marks them as
+/// suspect.
 async fn compare(context: &Context, drives: &mut BTreeMap<DriveId, DriveCheck>) {
     let new = |opened: &DriveCheck| !opened.compared;
     let new = drives.iter().filter(|(_, opened)| new(opened));
@@ -160,8 +160,8 @@ async fn compare(context: &Context, drives: &mut BTreeMap<DriveId, DriveCheck>) 
     }
 }
 
-/// The shards without a log of a drive, among those of some volumes. Noted before the drive is
-/// served: an append that came first would make a new log in the place of one that is gone.
+/// The shards of the given volumes that have no log on a drive. Call this before serving the drive:
+/// an append would create a new log in place of a lost one.
 pub(crate) fn without_log<'a>(
     engine: &'a Engine,
     volumes: impl Iterator<Item = &'a Volume>,
@@ -184,8 +184,8 @@ fn shards(volume: &Volume) -> impl Iterator<Item = (DriveId, ShardKey)> {
     })
 }
 
-/// Asks the other members about shards without a log, and about those whose log was made before
-/// that was known, until it is known of each whether an earlier one is gone.
+/// Compares each shard in doubt with the other members, until it is known whether it lost a log. A
+/// shard is in doubt if it has no log, or its log was created before this check.
 async fn judge(
     context: &Context,
     engine: &Arc<Engine>,
@@ -201,7 +201,8 @@ async fn judge(
         return;
     };
     for key in doubtful {
-        // Never trusted because it is not known: the root state may be behind (PROTOCOLS 9).
+        // Never trust a shard because its volume is unknown: the root state may be stale (PROTOCOLS
+        // 9).
         let Some(volume) = volumes.get(&key.volume) else {
             continue;
         };
@@ -213,7 +214,7 @@ async fn judge(
                     .hear(before)
                     .await
             }
-            // What comes here by a move is compared before it is a member.
+            // A shard that arrives by a move is verified before it becomes a member.
             false => Verdict::Fine,
         };
         match verdict {

@@ -1,4 +1,4 @@
-//! Verify.
+//! Integrity checks: finds silent corruption and lost logs, and reports faults to the ledger.
 
 pub(super) mod faults;
 pub(super) mod history;

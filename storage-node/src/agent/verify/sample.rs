@@ -1,10 +1,10 @@
-//! Samples of blobs are decoded, and compared with what was written (PROTOCOLS 18).
+//! Detects silent corruption by decoding randomly sampled blobs (PROTOCOLS 18).
 //!
-//! Scrub compares every fragment with its checksums, and cannot see that what was written was
-//! wrong. So each node takes one blob after another of its shards, by chance, has all fragments of
-//! it read and compared with each other and with the record, and enters those that are wrong. Their
-//! nodes find out the same before they believe it (`repair/prove.rs`). What is entered together is
-//! never rebuilt out of each other: what the ledger lists is no source.
+//! Scrub verifies fragment checksums, so it misses data that was already wrong when written. Each
+//! node therefore picks random blobs from its shards, reads all their fragments, and compares them
+//! with each other and with the blob's record. It records corrupt fragments in the ledger; the
+//! owning nodes verify and repair them (`repair/prove.rs`). Fragments in the ledger are never
+//! repair sources, so those recorded together are not rebuilt from each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,17 +20,17 @@ use crate::api::{Cause, Owner};
 use crate::engine::{Engine, ShardKey, Throttle};
 use crate::rebuild::{CorruptFragment, Examination, Finding, Rebuild, RebuildError, Sources};
 
-/// What was wrong is looked at again when it was repaired: it may have been rebuilt out of what was
-/// not yet known to be wrong.
+/// The most examinations of one blob. A repaired blob is examined again, because it may have been
+/// rebuilt from fragments not yet known to be corrupt.
 const LOOKS_MAX: u32 = 5;
-/// How often it is looked whether it was repaired, and after how many intervals of repair each: ten
-/// minutes by the defaults.
+/// How often to poll for the repair, and the repair intervals between polls: ten minutes in total
+/// by default.
 const WAITS_MAX: u32 = 60;
 const WAIT: u32 = 5;
-/// Rows of one command.
+/// Rows per command.
 const ROWS_MAX: usize = 500;
 
-/// Takes samples until the agent stops.
+/// Samples blobs until the agent stops.
 pub(crate) async fn sample(context: Arc<Context>) {
     let rebuild = Rebuild::new(context.node.host().clone());
     while context
@@ -46,7 +46,7 @@ pub(crate) async fn sample(context: Arc<Context>) {
     }
 }
 
-/// Looks at one blob.
+/// Samples one blob.
 pub(crate) async fn sample_once(context: &Context, rebuild: &Rebuild) {
     let Some((engine, key)) = choose(context) else {
         return;
@@ -70,7 +70,7 @@ pub(crate) async fn sample_once(context: &Context, rebuild: &Rebuild) {
     context.while_served(&engine, work).await;
 }
 
-/// Waits until the ledger lists nothing of a blob any more, for a time.
+/// Waits until the ledger has no rows for a blob. Returns `false` on timeout.
 async fn is_repaired(context: &Context, id: BlobId, wrong: &[CorruptFragment]) -> bool {
     let volumes = wrong.iter().map(|one| one.volume).collect();
     let of_blob = |row: &LedgerRow| match row.what {
@@ -88,7 +88,7 @@ async fn is_repaired(context: &Context, id: BlobId, wrong: &[CorruptFragment]) -
     false
 }
 
-/// A shard by chance: the more it holds, the likelier.
+/// Picks a random shard, weighted by live bytes.
 fn choose(context: &Context) -> Option<(Arc<Engine>, ShardKey)> {
     let engines = context.engines();
     let shards = engines
@@ -106,7 +106,7 @@ fn choose(context: &Context) -> Option<(Arc<Engine>, ShardKey)> {
     None
 }
 
-/// A blob of a shard by chance, and whom it was written for.
+/// Picks a random blob of a shard, with its owner.
 async fn choose_blob(
     context: &Context,
     engine: &Arc<Engine>,
@@ -122,14 +122,14 @@ async fn choose_blob(
     None
 }
 
-/// Compares a blob with its record, and enters what is wrong.
+/// Verifies a blob against its record, and records corrupt fragments in the ledger.
 async fn look(
     context: &Context,
     rebuild: &Rebuild,
     engine: &Arc<Engine>,
     (id, owner): (BlobId, &Owner),
 ) -> Result<Finding, RepairError> {
-    // What nothing references is nobody's loss.
+    // Unreferenced blobs need no verification.
     let Some(blob) = context.metadata.blob(&owner.at, id).await? else {
         return Ok(Finding::Right);
     };
@@ -142,7 +142,7 @@ async fn look(
     let examination = examination(context, rebuild, (engine, pace), &blob).await?;
     let mut finding = examination.examine().await?;
     if finding == Finding::Unclear && context.metadata.blob(&owner.at, id).await?.is_none() {
-        // It died meanwhile.
+        // The blob was deleted during the examination.
         finding = Finding::Right;
     }
     let metrics = &context.node.host().metrics.upkeep;
@@ -168,10 +168,10 @@ async fn look(
     Ok(finding)
 }
 
-/// What is needed to examine a blob.
+/// Prepares the examination of a blob.
 ///
 /// # Errors
-/// When the root group does not tell who holds it.
+/// If the blob is inline, or its volumes cannot be fetched.
 pub(crate) async fn examination<'a>(
     context: &Context,
     rebuild: &'a Rebuild,
@@ -203,11 +203,11 @@ pub(crate) async fn examination<'a>(
     })
 }
 
-/// Enters wrong fragments in the ledger, those of a stripe in one commit: none of them is a source
-/// of another one's repair then.
+/// Records corrupt fragments in the ledger. Those of one stripe go in one commit, so that none is
+/// used to repair another.
 ///
 /// # Errors
-/// When the root group does not answer, or refuses.
+/// If the root group request fails or is rejected.
 pub(crate) async fn enter(
     context: &Context,
     blob: BlobId,
@@ -242,7 +242,7 @@ pub(crate) async fn enter(
     Ok(())
 }
 
-/// Where a row begins: first those of the first stripes.
+/// The sort key of a row: its first stripe, then its member.
 const fn place(row: &LedgerRow) -> (u32, u8) {
     match row.what {
         LedgerRange::Whole => (0, row.member),

@@ -1,4 +1,4 @@
-//! What the other members of a volume tell about a shard whose log may be gone.
+//! Compares a shard whose log may be lost with the other members of its volume.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,35 +14,35 @@ use crate::api::shape::Shape;
 use crate::engine::{Engine, ShardKey};
 use crate::rebuild::{PeerInventory, Sources, know_all};
 
-/// Blobs of one page, and pages of one shard that are read in one look.
+/// Blobs per page, and pages per shard in one round.
 const BLOBS: u32 = 256;
 const BLOB_PAGES: usize = 8;
-/// Blobs that are remembered because nothing references them yet.
+/// The most unreferenced blobs tracked per shard.
 pub(in crate::agent) const OPEN_MAX: usize = 1000;
 
-/// How far the blobs of a volume were looked at.
+/// The progress of the scan over a volume's blobs.
 #[derive(Clone, Default)]
 pub(super) struct ScanProgress {
-    /// The last one.
+    /// The last blob scanned.
     after: Option<BlobId>,
-    /// Whether there are no more.
+    /// Whether the scan is complete.
     all: bool,
-    /// Those that nothing references yet, and of which others hold what the shard does not: it may
+    /// Unreferenced blobs with stripes that other members hold and this shard does not. They may
     /// have been written here before the log was lost.
     open: BTreeSet<BlobId>,
-    /// Whether there were more of those than are remembered: then all are looked at again.
+    /// Whether `open` overflowed, in which case the scan is repeated.
     overflowed: bool,
-    /// Whether all were looked at once.
+    /// Whether at least one full scan has finished.
     narrowed: bool,
 }
 
 impl ScanProgress {
-    /// Whether the shard lacked nothing that was referenced when it was looked at.
+    /// Whether a full scan found no referenced fragment missing.
     pub(super) const fn is_narrowed(&self) -> bool {
         self.narrowed
     }
 
-    /// Notes a blob that nothing references yet.
+    /// Tracks a blob that is not referenced yet.
     fn keep_open(&mut self, blob: BlobId) {
         if self.open.len() < OPEN_MAX {
             self.open.insert(blob);
@@ -50,7 +50,7 @@ impl ScanProgress {
         self.overflowed |= !self.open.contains(&blob);
     }
 
-    /// Notes that blobs were looked at up to this one; none: to the last.
+    /// Records that the scan reached `end`; `None` means that it finished.
     fn advance(&mut self, end: Option<BlobId>) {
         self.after = end;
         if end.is_none() {
@@ -60,24 +60,24 @@ impl ScanProgress {
     }
 }
 
-/// What is known of the shard now.
+/// The result of comparing a shard.
 pub(super) enum Verdict {
-    /// It should hold something that it does not.
+    /// The shard is missing data.
     Lost,
-    /// It has all that it should hold.
+    /// The shard is complete.
     Fine,
-    /// Not all was heard: to be gone on with.
+    /// Undecided; resume from this progress.
     Open(ScanProgress),
 }
 
-/// What is known of one blob.
+/// The result of comparing one blob.
 enum Finding {
     Lost,
     Fine,
     Open,
 }
 
-/// A shard that others are asked about.
+/// The comparison of one shard with the other members.
 pub(super) struct PeerComparison<'a> {
     context: &'a Context,
     engine: &'a Arc<Engine>,
@@ -103,7 +103,7 @@ impl<'a> PeerComparison<'a> {
         }
     }
 
-    /// Goes on looking for a blob of which the shard lacks what it should hold.
+    /// Resumes the search for a blob with fragments missing from the shard.
     pub(super) async fn hear(&self, mut asked: ScanProgress) -> Verdict {
         match self.look(&mut asked).await {
             Ok(true) => Verdict::Lost,
@@ -116,7 +116,7 @@ impl<'a> PeerComparison<'a> {
         }
     }
 
-    /// Looks at some blobs of the other members; whether one shows that something was lost.
+    /// Checks a batch of the other members' blobs. Returns whether one proves a loss.
     async fn look(&self, asked: &mut ScanProgress) -> Result<bool, RepairError> {
         for blob in asked.open.clone() {
             let after = blob.get().checked_sub(1).map(BlobId::new);
@@ -181,7 +181,7 @@ impl<'a> PeerComparison<'a> {
         gone.map(|(member, _)| usize::from(member)).collect()
     }
 
-    /// Whether the shard lacks something of a blob that others hold.
+    /// Checks whether the shard is missing part of a blob that other members hold.
     async fn weigh(&self, id: BlobId, held: Vec<InventoryBlob>) -> Result<Finding, RepairError> {
         let here = self.engine.stripes(self.key, id).await?;
         let mut runs = held.iter().flat_map(|held| &held.stripes);
@@ -194,18 +194,18 @@ impl<'a> PeerComparison<'a> {
         };
         match self.context.metadata.blob(&owner.at, id).await? {
             Some(blob) if self.lacks(&blob).await? => {
-                // Unless it has died meanwhile, and was dropped here first.
+                // Look it up again: the blob may have died and been deleted here first.
                 let still = self.context.metadata.blob(&owner.at, id).await?;
                 Ok(still.map_or(Finding::Fine, |_| Finding::Lost))
             }
             Some(_) => Ok(Finding::Fine),
-            // It is dead.
+            // The blob is dead.
             None if committed => Ok(Finding::Fine),
             None => Ok(Finding::Open),
         }
     }
 
-    /// Whether the shard lacks fragments that the extents of a committed blob name.
+    /// Whether the shard is missing fragments within the extents of a committed blob.
     async fn lacks(&self, blob: &Blob) -> Result<bool, RepairError> {
         let Place::Striped { extents, .. } = &blob.place else {
             return Ok(false);
@@ -226,19 +226,19 @@ impl<'a> PeerComparison<'a> {
     }
 }
 
-/// Whether members that answered would know of all that was lost here. Those that are in doubt
-/// themselves count when they are as many as a stripe can do without: then they cannot all have
-/// lost what could still be restored. Else members that were all made anew, as after the first
-/// start of a cluster, would be in doubt for ever.
+/// Whether the members that responded would reveal every loss in this shard. Members that are in
+/// doubt themselves count once at least m have responded, because they cannot all have lost data
+/// that is still recoverable. Otherwise members that are all new, as after a cluster's first start,
+/// would stay in doubt forever.
 fn is_enough(profile: Profile, member: usize, heard: &PeerInventory) -> bool {
     let all = heard.at_least(Completeness::InDoubt);
     know_all(profile, member, &heard.at_least(Completeness::All))
         || all.len() >= profile.m() && know_all(profile, member, &all)
 }
 
-/// Whether all other members have answered but at most m that are given up. Of small blobs that
-/// only those shared with this one nobody will ever tell; and while this one is in doubt, those
-/// cannot be rebuilt.
+/// Whether every other member responded, except at most m failed ones. Small blobs shared only with
+/// those can never be listed, and the failed members cannot be rebuilt while this shard is in
+/// doubt.
 fn is_all_that_is_left(
     profile: Profile,
     heard: &PeerInventory,
@@ -248,7 +248,7 @@ fn is_all_that_is_left(
     given_up.len() <= profile.m() && others.len() + 1 == profile.width()
 }
 
-/// Whether runs of stripes that do not touch hold all of another.
+/// Whether one of the non-adjacent runs in `held` contains the given run.
 fn covers(held: &[(u32, u32)], (first, last): (u32, u32)) -> bool {
     held.iter().any(|run| run.0 <= first && last <= run.1)
 }
