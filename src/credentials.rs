@@ -9,6 +9,7 @@ use std::str::FromStr;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use enfilade_cluster::env::Env;
 use enfilade_placement::ClusterId;
+use subtle::ConstantTimeEq as _;
 
 use crate::files::{self, Secrecy};
 
@@ -135,8 +136,9 @@ impl RootCredentials {
     /// Whether somebody who gives these is the root user. Takes equally long for every wrong
     /// password of the same length.
     pub(crate) fn are(&self, user: &str, password: &str) -> bool {
-        same(self.user.as_bytes(), user.as_bytes())
-            & same(self.password.as_bytes(), password.as_bytes())
+        let same_user = self.user.as_bytes().ct_eq(user.as_bytes());
+        let same_password = self.password.as_bytes().ct_eq(password.as_bytes());
+        (same_user & same_password).into()
     }
 }
 
@@ -163,10 +165,6 @@ fn variable(text: &str, name: &str) -> Result<String> {
     assignments::value(value).with_context(|| {
         format!("line {number}: the value of {name} contains a space, or other text follows it")
     })
-}
-
-fn same(a: &[u8], b: &[u8]) -> bool {
-    a.len() == b.len() && a.iter().zip(b).fold(0, |differs, (a, b)| differs | (a ^ b)) == 0
 }
 
 /// What a process needs to belong to a cluster: its id, and the credential that its processes show

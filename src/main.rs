@@ -11,6 +11,7 @@ mod memory;
 mod os;
 mod role;
 mod settings;
+mod shell;
 mod signals;
 mod telemetry;
 mod up;

@@ -1,13 +1,11 @@
 //! What the standard library lacks: limits of the process, and signals to others.
 
-use std::ffi::CString;
 use std::io;
-use std::mem::MaybeUninit;
-use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
+use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process, setrlimit};
 
 /// Fewer open files than this do not carry an embedded cluster.
 pub(crate) const FILES_LEAST: u64 = 1024;
@@ -17,12 +15,11 @@ pub(crate) const FILES_LEAST: u64 = 1024;
 /// # Errors
 /// When it stays below [`FILES_LEAST`].
 pub(crate) fn raise_file_limit() -> Result<u64> {
-    let (soft, hard) = file_limits().context("cannot read the limit of open files")?;
-    let limit = if soft < hard && set_soft_limit(hard, hard).is_ok() {
-        hard
-    } else {
-        soft
-    };
+    let mut limits = getrlimit(Resource::Nofile);
+    limits.current = limits.maximum;
+    // If this fails, the current limit may still be enough.
+    let _ = setrlimit(Resource::Nofile, limits);
+    let limit = file_limit();
     if limit < FILES_LEAST {
         bail!(
             "only {limit} files may be open (RLIMIT_NOFILE), {FILES_LEAST} are needed at least: \
@@ -32,69 +29,28 @@ pub(crate) fn raise_file_limit() -> Result<u64> {
     Ok(limit)
 }
 
-#[expect(unsafe_code, reason = "std offers no getrlimit")]
-fn file_limits() -> io::Result<(u64, u64)> {
-    let mut limits = libc::rlimit {
-        rlim_cur: 0,
-        rlim_max: 0,
-    };
-    // SAFETY: the pointer is to a live, writable rlimit; the call keeps nothing of it.
-    let result = unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limits) };
-    if result == 0 {
-        Ok((limits.rlim_cur, limits.rlim_max))
-    } else {
-        Err(io::Error::last_os_error())
-    }
-}
-
-#[expect(unsafe_code, reason = "std offers no setrlimit")]
-fn set_soft_limit(soft: u64, hard: u64) -> io::Result<()> {
-    let limits = libc::rlimit {
-        rlim_cur: soft,
-        rlim_max: hard,
-    };
-    // SAFETY: the pointer is to a live rlimit, only read during the call.
-    let result = unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limits) };
-    if result == 0 {
-        Ok(())
-    } else {
-        Err(io::Error::last_os_error())
-    }
+/// The soft limit on open files.
+fn file_limit() -> u64 {
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
 /// Asks a process of ours to end (SIGTERM).
 ///
 /// # Errors
 /// When there is no such process, or it is not ours.
-#[expect(unsafe_code, reason = "std sends no signal but SIGKILL")]
 pub(crate) fn terminate(pid: u32) -> io::Result<()> {
-    let pid = i32::try_from(pid).map_err(io::Error::other)?;
-    if pid <= 1 {
-        return Err(io::Error::other("not the id of one process"));
-    }
-    // SAFETY: kill takes plain numbers; the id is positive, so no process group is meant.
-    let result = unsafe { libc::kill(pid, libc::SIGTERM) };
-    if result == 0 {
-        Ok(())
-    } else {
-        Err(io::Error::last_os_error())
-    }
+    let pid = i32::try_from(pid).ok().filter(|pid| *pid > 1);
+    let pid = pid.and_then(Pid::from_raw);
+    let pid = pid.ok_or_else(|| io::Error::other("invalid child process id"))?;
+    Ok(kill_process(pid, Signal::TERM)?)
 }
 
 /// Bytes that the file system of a folder can hold.
 ///
 /// # Errors
 /// When there is no such folder.
-#[expect(unsafe_code, reason = "std offers no statvfs")]
 pub(crate) fn file_system_size(folder: &Path) -> io::Result<u64> {
-    let path = CString::new(folder.as_os_str().as_bytes())?;
-    let mut stat = MaybeUninit::<libc::statvfs>::uninit();
-    // SAFETY: the path ends with a zero byte, and the pointer is to room for one statvfs.
-    if unsafe { libc::statvfs(path.as_ptr(), stat.as_mut_ptr()) } != 0 {
-        return Err(io::Error::last_os_error());
-    }
-    // SAFETY: the call filled it in, since it returned 0.
-    let stat = unsafe { stat.assume_init() };
+    let stat = rustix::fs::statvfs(folder)?;
     Ok(stat.f_blocks.saturating_mul(stat.f_frsize))
 }
 
@@ -179,7 +135,7 @@ mod tests {
 
     #[test]
     fn the_limit_of_files_is_at_least_what_it_was() {
-        let (soft, _) = file_limits().expect("there is a limit");
+        let soft = file_limit();
         if soft >= FILES_LEAST {
             assert!(raise_file_limit().expect("enough files") >= soft);
         }

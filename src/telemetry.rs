@@ -85,6 +85,7 @@ pub(crate) fn finish(error: Option<&anyhow::Error>) {
 pub(crate) fn announce(text: String) {
     let failed = |error: std::io::Error| tracing::warn!(%error, "cannot write to standard output");
     let write = move || {
+        LOG.drain(DRAIN_TIMEOUT);
         let mut out = std::io::stdout().lock();
         let written = out.write_all(text.as_bytes()).and_then(|()| out.flush());
         written.unwrap_or_else(failed);

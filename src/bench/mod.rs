@@ -10,10 +10,10 @@ mod drive;
 mod meta;
 mod small;
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use anyhow::Result;
+use comfy_table::{CellAlignment, Table, presets};
 
 use crate::cli::BenchCommand;
 use crate::os;
@@ -101,27 +101,16 @@ fn noise(length: usize, seed: usize) -> Vec<u8> {
 
 /// Rows under headings: the first two columns are text, the others numbers.
 fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
-    let widths: Vec<usize> = (0..headings.len())
-        .map(|column| {
-            let cells = rows.iter().filter_map(|row| row.get(column));
-            let widest = cells.map(String::len).max().unwrap_or_default();
-            widest.max(headings[column].len())
-        })
-        .collect();
-    let mut text = String::new();
-    let headings: Vec<String> = headings.iter().map(|&heading| heading.to_owned()).collect();
-    for row in std::iter::once(&headings).chain(rows) {
-        let mut line = String::new();
-        for (column, (cell, &width)) in row.iter().zip(&widths).enumerate() {
-            let _ = match column {
-                0 | 1 => write!(line, "{cell:<width$}  "),
-                _ => write!(line, "{cell:>width$}  "),
-            };
+    let mut table = Table::new();
+    table.load_preset(presets::NOTHING).set_header(headings);
+    table.add_rows(rows);
+    for (index, column) in table.column_iter_mut().enumerate() {
+        column.set_padding((0, 2));
+        if index >= 2 {
+            column.set_cell_alignment(CellAlignment::Right);
         }
-        text.push_str(line.trim_end());
-        text.push('\n');
     }
-    text
+    format!("{}\n", table.trim_fmt())
 }
 
 #[cfg(test)]

@@ -233,11 +233,13 @@ impl Process {
             self.start_node(id).await?;
         }
         self.start_gateway().await?;
-        let _ = self.admin.ready.set(());
+        // Logged first: `up` prints its banner as soon as every process reports readiness.
         tracing::info!(
             enclosure = self.identity.enclosure.map(EnclosureId::get),
-            "running"
+            configured_drives = self.node.as_ref().map(Node::drive_count),
+            "node is running"
         );
+        let _ = self.admin.ready.set(());
         Ok(())
     }
 

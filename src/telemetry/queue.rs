@@ -3,8 +3,9 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
 
 /// Lines beyond this many queued bytes are dropped: about 10,000 lines.
 const QUEUED_BYTES_MAX: usize = 2 << 20;
@@ -35,13 +36,9 @@ impl LineQueue {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Queues a line, or drops it if the queue is full.
     pub(super) fn push(&self, line: &[u8]) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.bytes + line.len() > QUEUED_BYTES_MAX {
             state.dropped += 1;
             return;
@@ -53,8 +50,8 @@ impl LineQueue {
 
     /// Waits for the next line and writes it, followed by the number of dropped lines if any.
     pub(super) fn write_next(&self, stream: &mut impl Write) {
-        let waited = self.changed.wait_while(self.lock(), |s| s.lines.is_empty());
-        let mut state = waited.unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
+        self.changed.wait_while(&mut state, |s| s.lines.is_empty());
         let line = state.lines.pop_front().unwrap_or_default();
         let mut dropped = std::mem::take(&mut state.dropped);
         drop(state);
@@ -66,7 +63,7 @@ impl LineQueue {
                 dropped = 0;
             }
         }
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.dropped += dropped;
         state.bytes -= line.len();
         self.changed.notify_all();
@@ -75,10 +72,8 @@ impl LineQueue {
     /// Waits until the queue is empty, or the timeout expires.
     pub(super) fn drain(&self, timeout: Duration) {
         let pending = |state: &mut State| state.bytes > 0;
-        drop(
-            self.changed
-                .wait_timeout_while(self.lock(), timeout, pending),
-        );
+        self.changed
+            .wait_while_for(&mut self.state.lock(), pending, timeout);
     }
 }
 

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use parking_lot::Mutex;
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
@@ -81,7 +82,7 @@ impl Children {
 
     /// What `run.json` says.
     pub(crate) fn run(&self) -> RunFile {
-        self.lock().run.clone()
+        self.state.lock().run.clone()
     }
 
     /// Names one more enclosure.
@@ -89,7 +90,7 @@ impl Children {
     /// # Errors
     /// When `run.json` cannot be written.
     pub(crate) fn enter(&self, enclosure: RunEnclosure) -> Result<()> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.run.enclosures.push(enclosure);
         state.run.write(&self.layout)
     }
@@ -99,14 +100,14 @@ impl Children {
     /// # Errors
     /// When `run.json` cannot be written.
     pub(crate) fn forget(&self, id: u32) -> Result<()> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.run.enclosures.retain(|enclosure| enclosure.id != id);
         state.run.write(&self.layout)
     }
 
     /// Whether the process of an enclosure lives; none when there is no such enclosure.
     pub(crate) fn lives(&self, id: u32) -> Option<bool> {
-        let state = self.lock();
+        let state = self.state.lock();
         let known = state
             .run
             .enclosures
@@ -139,7 +140,7 @@ impl Children {
                 command.env_remove(name);
             }
         }
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.handles.contains_key(&id) {
             bail!("enclosure {id} runs already");
         }
@@ -183,7 +184,7 @@ impl Children {
                 }
             }
         };
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.handles.remove(&id);
         let stopped = state.state_of(id) == Some(ProcessState::Stopped);
         let becomes = if stopped {
@@ -213,7 +214,7 @@ impl Children {
     /// When it ends before, or takes too long.
     pub(crate) async fn wait_ready(&self, id: u32) -> Result<()> {
         self.wait_for(id, "started").await?;
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let pid = state.handles.get(&id).map(|handle| handle.pid);
         if pid.is_some() {
             state.note(id, pid, ProcessState::Running, &self.layout)?;
@@ -228,6 +229,7 @@ impl Children {
     pub(crate) async fn wait_for(&self, id: u32, part: &str) -> Result<()> {
         let client = self.client(id)?;
         let ended = self
+            .state
             .lock()
             .handles
             .get(&id)
@@ -255,7 +257,7 @@ impl Children {
     /// # Errors
     /// When there is no such enclosure.
     pub(crate) fn client(&self, id: u32) -> Result<AdminClient> {
-        let state = self.lock();
+        let state = self.state.lock();
         let enclosure = state
             .run
             .enclosures
@@ -270,7 +272,7 @@ impl Children {
     /// Stops a process, and returns when it has ended. Nothing when it does not run.
     pub(crate) async fn stop(&self, id: u32, how: Stop) {
         let (kill, mut ended) = {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             let Some(handle) = state.handles.get_mut(&id) else {
                 return;
             };
@@ -305,12 +307,8 @@ impl Children {
 
     /// Stops all, at the same time.
     pub(crate) async fn stop_all(&self) {
-        let ids: Vec<u32> = self.lock().handles.keys().copied().collect();
+        let ids: Vec<u32> = self.state.lock().handles.keys().copied().collect();
         futures::future::join_all(ids.into_iter().map(|id| self.stop(id, Stop::WithAll))).await;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,5 +1,6 @@
 //! An embedded cluster in one folder: `enfilade up`.
 
+mod banner;
 pub(crate) mod bootstrap;
 pub(crate) mod children;
 mod copies;
@@ -23,12 +24,12 @@ use prometheus::Registry;
 use crate::admin::api::routes::Admin;
 use crate::admin::server::AdminServer;
 use crate::cli::UpArgs;
-use crate::credentials::{PASSWORD_VARIABLE, USER_VARIABLE};
 use crate::limits::{Given, Limits};
 use crate::os;
 use crate::role::gateway::S3Server;
 use crate::signals::StopSignals;
 use crate::telemetry;
+use crate::up::banner::Banner;
 use crate::up::prepare::{Prepared, prepare};
 
 /// Runs a cluster until it is told to stop.
@@ -60,7 +61,7 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
         started = start(&basis, prepared) => started?,
         _ = signals.stop() => return Ok(()),
     };
-    telemetry::announce(cluster.greeting.clone());
+    telemetry::announce(cluster.banner.clone());
     let why = signals.stop().await;
     tracing::info!(?why, "stopping");
     signals.lose_patience();
@@ -78,7 +79,7 @@ struct Basis {
 
 /// A cluster that runs.
 struct Running {
-    greeting: String,
+    banner: String,
     s3: Option<S3Server>,
     admin: Option<AdminServer>,
     body: Body,
@@ -97,10 +98,11 @@ async fn start(basis: &Basis, prepared: Prepared) -> Result<Running> {
         lock,
         s3,
         admin: admin_socket,
-        generated,
+        credential_source,
         credentials,
         ..
     } = prepared;
+    let credentials_file = prepared.layout.credentials();
     let ground = bootstrap::Ground {
         volume_target: basis.args.volume_target.unwrap_or(bootstrap::VOLUME_TARGET),
         meta_capacity: basis.args.meta_capacity,
@@ -128,23 +130,17 @@ async fn start(basis: &Basis, prepared: Prepared) -> Result<Running> {
     let s3 = S3Server::start(gateway, s3);
     // Set once; a second time is impossible here.
     let _ = basis.admin.ready.set(());
-    let shown = if generated {
-        format!(
-            "credentials, made now and kept in {}:\n  \
-             {USER_VARIABLE}={}\n  {PASSWORD_VARIABLE}={}\n",
-            basis.args.data.join("credentials").display(),
-            credentials.user,
-            credentials.password
-        )
-    } else {
-        String::new()
+    let banner = Banner {
+        credentials: &credentials,
+        source: credential_source,
+        credentials_file: std::path::absolute(&credentials_file).unwrap_or(credentials_file),
+        program: std::env::current_exe().unwrap_or_else(|_| "enfilade".into()),
+        s3: s3_address,
+        admin: admin_address,
+        shape,
     };
-    let greeting = format!(
-        "{shown}enfilade is ready: \
-         S3 at http://{s3_address}, admin at http://{admin_address}, {shape}\n"
-    );
     Ok(Running {
-        greeting,
+        banner: banner.to_string(),
         s3: Some(s3),
         admin: Some(admin),
         body,

@@ -1,7 +1,7 @@
 //! An embedded cluster in one process: one metadata replica, and a node for each enclosure.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use async_trait::async_trait;
@@ -15,6 +15,7 @@ use enfilade_placement::EnclosureId;
 use enfilade_storage_node::api::Nodes;
 use enfilade_storage_node::client::in_process::LocalNodes;
 use enfilade_storage_node::host::Host;
+use parking_lot::Mutex;
 
 use crate::admin::local::LocalDrives;
 use crate::admin::{ActError, Enclosures, model};
@@ -151,13 +152,13 @@ impl OneProcess {
         self.local.insert(node.service());
         self.local_drives.add(node.service());
         let backups = Scheduler::start(&node, &self.metadata, ground.backup);
-        lock(&self.nodes).insert(id, (node, backups));
+        self.nodes.lock().insert(id, (node, backups));
         Ok(())
     }
 
     /// What it consists of, for people.
     pub(crate) fn shape(&self) -> String {
-        let nodes = lock(&self.nodes);
+        let nodes = self.nodes.lock();
         let drives: usize = nodes.values().map(|(node, _)| node.drive_count()).sum();
         format!(
             "{} enclosures with {drives} drives in one process",
@@ -167,9 +168,9 @@ impl OneProcess {
 
     /// Stops nodes, then metadata.
     pub(crate) async fn stop(&self) {
-        let nodes = std::mem::take(&mut *lock(&self.nodes));
+        let nodes = std::mem::take(&mut *self.nodes.lock());
         futures::future::join_all(nodes.into_values().map(stop_node)).await;
-        let meta = lock(&self.meta).take();
+        let meta = self.meta.lock().take();
         if let Some(meta) = meta {
             meta.stop().await;
         }
@@ -245,10 +246,6 @@ fn write_run_file(ground: &Ground) -> Result<()> {
     ground.run_file(enclosures).write(&ground.layout)
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn unsupported(what: &str) -> ActError {
     ActError::Unsupported(format!(
         "an enclosure cannot be {what} by itself when all run in one process: use `up --processes`"
@@ -278,7 +275,7 @@ impl Enclosures for OneProcess {
         let id = EnclosureId::new(id);
         let mut ground = self.ground.lock().await;
         ground.forget(id)?;
-        let node = lock(&self.nodes).remove(&id);
+        let node = self.nodes.lock().remove(&id);
         if let Some(node) = node {
             self.local.remove(id);
             stop_node(node).await;

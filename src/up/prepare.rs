@@ -12,6 +12,7 @@ use crate::cli::UpArgs;
 use crate::credentials::{RootCredentials, Token};
 use crate::files;
 use crate::os;
+use crate::up::banner::CredentialSource;
 use crate::up::description::{Description, Wish};
 use crate::up::layout::Layout;
 use crate::up::lock::{FolderLock, refuse_survivors};
@@ -49,7 +50,7 @@ pub(crate) struct Prepared {
     /// The root user.
     pub(crate) credentials: RootCredentials,
     /// Whether the credentials were made just now, and must be shown.
-    pub(crate) generated: bool,
+    pub(crate) credential_source: CredentialSource,
     /// For S3.
     pub(crate) s3: TcpListener,
     /// For the admin API.
@@ -97,11 +98,15 @@ pub(crate) async fn prepare(args: &UpArgs, env: &Env) -> Result<Prepared> {
         Some(lock) => lock,
         None => FolderLock::acquire(&layout.lock())?,
     };
-    let generated = from_environment.is_none() && in_file.is_none();
+    let credential_source = match (&from_environment, &in_file) {
+        (Some(_), _) => CredentialSource::Environment,
+        (None, Some(kept)) => CredentialSource::of_file(&layout.credentials(), kept),
+        (None, None) => CredentialSource::Generated,
+    };
     let credentials = from_environment
         .or(in_file)
         .unwrap_or_else(|| RootCredentials::generate(env));
-    if generated {
+    if credential_source == CredentialSource::Generated {
         credentials.write(&layout.credentials())?;
     }
     token.write(&layout.token())?;
@@ -119,7 +124,7 @@ pub(crate) async fn prepare(args: &UpArgs, env: &Env) -> Result<Prepared> {
         description,
         token,
         credentials,
-        generated,
+        credential_source,
         s3,
         admin,
     })
@@ -186,7 +191,7 @@ mod tests {
         let first = prepare(&args(&["--data", data]), &Env::seeded(1))
             .await
             .unwrap();
-        assert!(first.generated);
+        assert!(first.credential_source == CredentialSource::Generated);
         let error = complaint(&["--data", data]).await;
         assert!(error.contains("in use by process"), "{error}");
         let (description, credentials) = (first.description.clone(), first.credentials.clone());
@@ -195,7 +200,10 @@ mod tests {
             .await
             .unwrap();
         assert_eq!(second.description, description);
-        assert!(!second.generated && second.credentials == credentials);
+        assert!(
+            second.credential_source != CredentialSource::Generated
+                && second.credentials == credentials
+        );
         drop(second);
         let error = complaint(&["--data", data, "--drives", "9"]).await;
         assert!(error.contains("--drives 9 (it has 4)"), "{error}");

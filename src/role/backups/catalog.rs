@@ -17,6 +17,7 @@ use enfilade_storage_node::drive::file::{BACKUPS, FileDrive};
 
 use crate::admin::status::duration;
 use crate::settings::NodeConfig;
+use crate::shell;
 
 /// The folder of a backup that has not been verified yet.
 pub(super) const PARTIAL: &str = "partial";
@@ -178,14 +179,14 @@ pub(crate) fn with_restore_steps(
         Some(newest) => {
             let age = duration(newest.age_seconds(Env::real().clock.wall_ms()));
             let text = format!("The newest intact backup on the drives is {age} old.");
-            (text, shell_word(&newest.folder))
+            (text, shell::quote(&newest.folder))
         }
         None => (
             "The drives hold no intact backup: use one that `enfilade meta backup` wrote.".into(),
             "BACKUP".to_owned(),
         ),
     };
-    let target = shell_word(target);
+    let target = shell::quote(target);
     anyhow!(
         "{error:#}\n\
          If the metadata is lost or corrupt, restore a backup. Objects written after it are lost \
@@ -195,16 +196,6 @@ pub(crate) fn with_restore_steps(
          Then start the cluster, check `enfilade meta restore status`, and run \
          `enfilade meta restore finish`."
     )
-}
-
-/// A path as one argument of a shell command.
-fn shell_word(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    let plain = |sign: char| sign.is_ascii_alphanumeric() || "/._-+:@".contains(sign);
-    match text.chars().all(plain) {
-        true => text.into_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -10,11 +10,13 @@ use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::root::RootView;
 use enfilade_cluster::backup;
 use enfilade_cluster::env::Env;
+use enfilade_cluster::workers::Supervisor;
 use enfilade_placement::{DriveState, EnclosureId, EnclosureState};
 use enfilade_storage_node::server::StorageNode;
+use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio::task::JoinError;
+use tokio_util::sync::CancellationToken;
 
 use super::catalog::{self, Backup, Retention};
 use super::writer::{NoSpace, Store};
@@ -39,8 +41,9 @@ static TURN: Mutex<()> = Mutex::new(());
 
 /// The background task that backs the metadata up to the drives of one enclosure.
 pub(crate) struct Scheduler {
-    stop: DropGuard,
-    task: JoinHandle<()>,
+    enclosure: EnclosureId,
+    stop: CancellationToken,
+    workers: Supervisor,
 }
 
 impl Scheduler {
@@ -52,28 +55,39 @@ impl Scheduler {
     ) -> Self {
         let stop = CancellationToken::new();
         let env = Env::real();
+        let workers = Supervisor::new(Arc::clone(&env.clock), stop.clone());
         let worker = Worker {
             node: Arc::clone(node.service()),
             metadata: Arc::clone(metadata),
             view: node.view(),
             config,
             stop: stop.clone(),
-            not_before: env.clock.now() + START_DELAY,
+            not_before: Duration::ZERO,
             env,
             retry: SCAN_PERIOD,
         };
+        workers.spawn("metadata_backup", move || worker.clone().run());
         Self {
-            stop: stop.drop_guard(),
-            task: tokio::spawn(worker.run()),
+            enclosure: node.service().identity().enclosure,
+            stop,
+            workers,
         }
     }
 
     /// Abandons a backup in progress, and releases the drives.
     pub(crate) async fn stop(self) {
-        drop(self.stop);
-        if tokio::time::timeout(STOP_TIMEOUT, self.task).await.is_err() {
-            tracing::warn!("a metadata backup did not stop in time");
+        let stopped = tokio::time::timeout(STOP_TIMEOUT, self.workers.shutdown());
+        if stopped.await.is_err() {
+            tracing::warn!("timed out waiting for a metadata backup to stop");
         }
+    }
+}
+
+impl Drop for Scheduler {
+    fn drop(&mut self) {
+        // Aborting the worker does not reach a backup on a blocking thread; the token does.
+        self.stop.cancel();
+        summary::withdraw(self.enclosure);
     }
 }
 
@@ -101,6 +115,7 @@ pub(super) fn chosen(view: &RootView) -> Vec<EnclosureId> {
     ranked.into_iter().map(|(_, id)| id).collect()
 }
 
+#[derive(Clone)]
 struct Worker {
     env: Env,
     node: Arc<StorageNode>,
@@ -117,7 +132,7 @@ struct Worker {
 impl Worker {
     async fn run(mut self) {
         let (clock, stop) = (Arc::clone(&self.env.clock), self.stop.clone());
-        let enclosure = self.node.identity().enclosure;
+        self.not_before = clock.now() + START_DELAY;
         let period = self.config.interval.0.unwrap_or(SCAN_PERIOD);
         let mut pause = START_DELAY;
         loop {
@@ -125,14 +140,18 @@ impl Worker {
                 self.round();
                 self
             });
-            let Ok(worker) = round.await else { break };
-            self = worker;
+            self = match round.await.map_err(JoinError::try_into_panic) {
+                Ok(worker) => worker,
+                // Passed on to the supervisor, which restarts the worker.
+                Err(Ok(panic)) => std::panic::resume_unwind(panic),
+                // The runtime is shutting down.
+                Err(Err(_)) => break,
+            };
             tokio::select! {
                 () = stop.cancelled() => break,
                 () = clock.sleep(pause) => pause = period.min(SCAN_PERIOD),
             }
         }
-        summary::withdraw(enclosure);
     }
 
     /// Scans the drives, and takes a backup if one is due. Blocks.
@@ -158,7 +177,7 @@ impl Worker {
         {
             return;
         }
-        let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = TURN.lock();
         let began = clock.now();
         let delay = match self.take(&stores, &backups, &view) {
             // Backups that are slow for their interval run at most half of the time.
@@ -189,6 +208,10 @@ impl Worker {
     fn report(&self, stores: &[Store], view: &RootView) -> Vec<Backup> {
         let identity = self.node.identity();
         let backups = catalog::in_stores(&folders(stores), identity.cluster);
+        // A round that outlasts the shutdown must not publish a withdrawn report again.
+        if self.stop.is_cancelled() {
+            return backups;
+        }
         summary::publish(summary::Report {
             enclosure: identity.enclosure.get(),
             interval_seconds: self.interval(view).map(|interval| interval.as_secs()),
@@ -220,7 +243,7 @@ impl Worker {
             Ok(None) => Ok(()),
             Ok(Some(new)) => {
                 let folder = new.folder.canonicalize().unwrap_or_default();
-                tracing::info!(%drive, folder = %folder.display(), "the metadata was backed up");
+                tracing::debug!(%drive, folder = %folder.display(), "the metadata was backed up");
                 if let Err(error) = catalog::rotate(&folders(stores), &new, retention) {
                     let error = format!("{error:#}");
                     tracing::warn!(error, "an old metadata backup was not removed");

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use enfilade_cluster::api::root::RootView;
 use enfilade_cluster::env::Env;
 use enfilade_placement::EnclosureId;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::metrics;
@@ -47,10 +47,6 @@ pub(crate) struct Summary {
     pub(crate) wanted: usize,
 }
 
-fn reports() -> MutexGuard<'static, BTreeMap<u32, Report>> {
-    REPORTS.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 pub(super) fn publish(report: Report) {
     let label = report.enclosure.to_string();
     let gauge = |value: Option<u64>| i64::try_from(value.unwrap_or(0)).unwrap_or(i64::MAX);
@@ -59,25 +55,25 @@ pub(super) fn publish(report: Report) {
     let interval = metrics::INTERVAL.with_label_values(&[&label]);
     interval.set(gauge(report.interval_seconds));
     metrics::FAILURES.with_label_values(&[&label]).inc_by(0);
-    reports().insert(report.enclosure, report);
+    REPORTS.lock().insert(report.enclosure, report);
 }
 
 pub(super) fn withdraw(enclosure: EnclosureId) {
     let label = enclosure.to_string();
     let _ = metrics::TIMESTAMP.remove_label_values(&[&label]);
     let _ = metrics::INTERVAL.remove_label_values(&[&label]);
-    reports().remove(&enclosure.get());
+    REPORTS.lock().remove(&enclosure.get());
 }
 
 /// The reports of the enclosures of this process.
 pub(crate) fn local_reports() -> Vec<Report> {
-    reports().values().copied().collect()
+    REPORTS.lock().values().copied().collect()
 }
 
 /// Asks the enclosures that take backups for their reports; none if no enclosure answers.
 pub(crate) async fn summary(view: &RootView, credentials: &RootCredentials) -> Option<Summary> {
     let ask = async |id: EnclosureId| {
-        let local = reports().get(&id.get()).copied();
+        let local = REPORTS.lock().get(&id.get()).copied();
         if local.is_some() {
             return local;
         }
