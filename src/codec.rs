@@ -17,7 +17,10 @@ pub(crate) fn choose_kernel() -> Result<()> {
     named(&forced)
         .and_then(|kernel| kernel.map_or(Ok(()), |kernel| Ok(kernel.choose()?)))
         .context(VARIABLE)?;
-    tracing::info!(kernel = Kernel::in_use().name(), "erasure codec");
+    tracing::info!(
+        kernel = Kernel::in_use().name(),
+        "selected the erasure codec kernel"
+    );
     Ok(())
 }
 

@@ -111,13 +111,13 @@ impl RootCredentials {
         }
         ensure!(
             !path.as_os_str().is_empty(),
-            "no credentials: set {USER_VARIABLE} and {PASSWORD_VARIABLE}, or name a \
-             credentials_file in the configuration"
+            "no credentials: set {USER_VARIABLE} and {PASSWORD_VARIABLE}, or set credentials_file \
+             in the configuration"
         );
         Self::from_file(path)?.ok_or_else(|| {
             anyhow!(
-                "no credentials: set {USER_VARIABLE} and {PASSWORD_VARIABLE}, or name the folder \
-                 of the cluster with --data ({} is not there)",
+                "no credentials: set {USER_VARIABLE} and {PASSWORD_VARIABLE}, or pass the \
+                 cluster's folder with --data ({} does not exist)",
                 path.display()
             )
         })

@@ -74,7 +74,7 @@ pub(crate) fn make_folder(path: &Path) -> Result<()> {
         }
         Ok::<(), io::Error>(())
     };
-    make().with_context(|| format!("cannot make the folder {}", path.display()))
+    make().with_context(|| format!("cannot create the folder {}", path.display()))
 }
 
 /// Makes the names in a folder durable.

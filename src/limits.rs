@@ -37,7 +37,7 @@ pub(crate) struct Limits {
 /// Settings by name, as a configuration or flags give them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct Given(BTreeMap<String, Value>);
+pub(crate) struct LimitOverrides(BTreeMap<String, Value>);
 
 /// `"64 MiB"`, or a plain number.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +47,7 @@ enum Value {
     Text(String),
 }
 
-impl Given {
+impl LimitOverrides {
     /// Those of flags; of two with one name the later counts.
     pub(crate) fn of_flags(flags: &[(String, String)]) -> Self {
         let value = |(name, text): &(String, String)| (name.clone(), Value::Text(text.clone()));
@@ -65,14 +65,14 @@ impl Limits {
     ///
     /// # Errors
     /// The first setting that is not known or cannot work, with what it may be.
-    pub(crate) fn new(given: &Given) -> Result<Self> {
+    pub(crate) fn new(given: &LimitOverrides) -> Result<Self> {
         let mut limits = Self::default();
         for (name, value) in &given.0 {
             let setting = SETTINGS.iter().find(|setting| setting.name == name);
             let setting = setting.with_context(|| {
                 let known: Vec<_> = SETTINGS.iter().map(|setting| setting.name).collect();
                 format!(
-                    "limits: there is no '{name}'; there are {}",
+                    "limits: unknown setting '{name}'; valid settings are {}",
                     known.join(", ")
                 )
             })?;
@@ -85,7 +85,8 @@ impl Limits {
             let (least, most) = setting.bounds;
             ensure!(
                 (least..=most).contains(&amount),
-                "limits: {name} = '{text}' is out of bounds: from {} to {}, {} unless set ({})",
+                "limits: {name} = '{text}' is out of bounds: allowed from {} to {}, default {} \
+                 ({})",
                 setting.unit.show(least),
                 setting.unit.show(most),
                 setting.unit.show(setting.default_amount()),
@@ -115,11 +116,11 @@ impl Limits {
             let (least, reserve) = (DEVICE_MIN, ByteSize::bytes(storage.reserve));
             ensure!(
                 capacity >= least,
-                "the metadata device: a capacity of {capacity} is too little, {least} is the least"
+                "metadata device: capacity {capacity} is below the minimum of {least}"
             );
             ensure!(
                 reserve.get() <= capacity.get() / 2,
-                "the metadata device: a reserve of {reserve} is more than half of {capacity}"
+                "metadata device: reserve {reserve} is more than half of the capacity {capacity}"
             );
             storage.capacity = Some(capacity.get());
         }
@@ -139,8 +140,8 @@ impl Limits {
         );
         self.meta
             .validate()
-            .context("limits of the metadata service")?;
-        self.node.validate().context("limits of the drives")
+            .context("invalid metadata service limits")?;
+        self.node.validate().context("invalid drive limits")
     }
 }
 
@@ -151,7 +152,7 @@ mod tests {
     fn given(flags: &[(&str, &str)]) -> Result<Limits> {
         let owned = |(name, text): &(&str, &str)| ((*name).to_owned(), (*text).to_owned());
         let flags: Vec<_> = flags.iter().map(owned).collect();
-        Limits::new(&Given::of_flags(&flags))
+        Limits::new(&LimitOverrides::of_flags(&flags))
     }
 
     #[test]
@@ -160,7 +161,7 @@ mod tests {
         assert_eq!(limits.node.drive_queue.get(), 64 << 20);
         assert_eq!(limits.node.scrub_period.as_secs(), 7 * 86_400);
         assert_eq!(limits.path, PathSettings::default());
-        let read: Given = toml::from_str("open_logs = 64\nindex_cache = '1GiB'").unwrap();
+        let read: LimitOverrides = toml::from_str("open_logs = 64\nindex_cache = '1GiB'").unwrap();
         let limits = Limits::new(&read).unwrap();
         assert_eq!(
             (limits.node.open_logs, limits.node.index_cache.get()),
@@ -181,7 +182,7 @@ mod tests {
             (Some(4 << 30), 64 << 20)
         );
         let error = device(32, 1).unwrap_err().to_string();
-        assert!(error.contains("64.0 MiB is the least"), "{error}");
+        assert!(error.contains("below the minimum of 64.0 MiB"), "{error}");
         let error = device(100, 99).unwrap_err().to_string();
         assert!(error.contains("more than half"), "{error}");
     }
@@ -191,7 +192,7 @@ mod tests {
         for (flags, part) in [
             (
                 &[("drive_queu", "1GiB")][..],
-                "there is no 'drive_queu'; there are ",
+                "unknown setting 'drive_queu'; valid settings are ",
             ),
             (&[("drive_queue", "1KiB")], "from 4 MiB to 1 GiB"),
             (&[("drive_queue", "much")], "'much' is not a size"),

@@ -87,11 +87,11 @@ pub(crate) fn run(args: &MemoryArgs) -> Result<()> {
     say(&sum.text())
 }
 
-fn sum(basis: &Limits, drives: u32, clients: u32) -> Sum {
-    let mut memory_parts = node_parts(basis, u64::from(drives));
+fn sum(limits: &Limits, drives: u32, clients: u32) -> Sum {
+    let mut memory_parts = node_parts(limits, u64::from(drives));
     let node_memory = memory_parts.iter().map(|part| part.amount).sum();
-    memory_parts.extend(gateway_parts(basis, u64::from(clients)));
-    let files_parts = files_parts(basis, u64::from(drives), u64::from(clients));
+    memory_parts.extend(gateway_parts(limits, u64::from(clients)));
+    let files_parts = files_parts(limits, u64::from(drives), u64::from(clients));
     let all = |parts: &[Part]| parts.iter().map(|part| part.amount).sum();
     Sum {
         drives,
@@ -109,8 +109,8 @@ fn part(name: &'static str, amount: u64, from: impl Into<String>) -> Part {
     Part { name, amount, from }
 }
 
-fn node_parts(basis: &Limits, drives: u64) -> Vec<Part> {
-    let Limits { meta, node, .. } = basis;
+fn node_parts(limits: &Limits, drives: u64) -> Vec<Part> {
+    let Limits { meta, node, .. } = limits;
     let recent = meta.raft.cache_bytes as u64 * GROUPS;
     let compacting = u64::from(node.compact_drives).min(drives);
     vec![
@@ -167,8 +167,8 @@ fn node_parts(basis: &Limits, drives: u64) -> Vec<Part> {
     ]
 }
 
-fn gateway_parts(basis: &Limits, clients: u64) -> Vec<Part> {
-    let Limits { path, view, .. } = basis;
+fn gateway_parts(limits: &Limits, clients: u64) -> Vec<Part> {
+    let Limits { path, view, .. } = limits;
     let volumes = view.volumes_max as u64 * VIEWED_VOLUME;
     vec![
         part("bodies being written", path.write_budget, "write_budget"),
@@ -188,8 +188,8 @@ fn gateway_parts(basis: &Limits, clients: u64) -> Vec<Part> {
     ]
 }
 
-fn files_parts(basis: &Limits, drives: u64, clients: u64) -> Vec<Part> {
-    let Limits { meta, node, .. } = basis;
+fn files_parts(limits: &Limits, drives: u64, clients: u64) -> Vec<Part> {
+    let Limits { meta, node, .. } = limits;
     let (logs, tables) = (u64::from(node.open_logs), u64::from(node.open_index_files));
     vec![
         part(
@@ -221,7 +221,7 @@ impl Sum {
         }
         let (all, node) = (mib(self.memory), mib(self.node_memory));
         text.push_str(&format!(
-            "  {all:>9}  of memory, {node} without the gateway\n\n"
+            "  {all:>9}  total memory, {node} without the gateway\n\n"
         ));
         for part in &self.files_parts {
             let (name, from) = (part.name, &part.from);

@@ -8,21 +8,21 @@ use anyhow::{Result, bail};
 use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process, setrlimit};
 
 /// Fewer open files than this do not carry an embedded cluster.
-pub(crate) const FILES_LEAST: u64 = 1024;
+pub(crate) const FILES_MIN: u64 = 1024;
 
 /// Raises the limit of open files as far as the system lets us, and returns it.
 ///
 /// # Errors
-/// When it stays below [`FILES_LEAST`].
+/// When it stays below [`FILES_MIN`].
 pub(crate) fn raise_file_limit() -> Result<u64> {
     let mut limits = getrlimit(Resource::Nofile);
     limits.current = limits.maximum;
     // If this fails, the current limit may still be enough.
     let _ = setrlimit(Resource::Nofile, limits);
     let limit = file_limit();
-    if limit < FILES_LEAST {
+    if limit < FILES_MIN {
         bail!(
-            "only {limit} files may be open (RLIMIT_NOFILE), {FILES_LEAST} are needed at least: \
+            "the open file limit (RLIMIT_NOFILE) is {limit}, but at least {FILES_MIN} is required; \
              raise it with `ulimit -n 4096`"
         );
     }
@@ -136,7 +136,7 @@ mod tests {
     #[test]
     fn the_limit_of_files_is_at_least_what_it_was() {
         let soft = file_limit();
-        if soft >= FILES_LEAST {
+        if soft >= FILES_MIN {
             assert!(raise_file_limit().expect("enough files") >= soft);
         }
     }

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use self::backup::BackupConfig;
 use crate::credentials::Token;
 use crate::files;
-use crate::limits::{Given, Limits};
+use crate::limits::{LimitOverrides, Limits};
 
 /// `ENFILADE_NODE_META__LISTEN=127.0.0.1:7001` overrides `listen` in `[meta]`.
 pub(crate) const OVERRIDE_PREFIX: &str = "ENFILADE_NODE_";
@@ -74,8 +74,8 @@ pub(crate) struct NodeConfig {
     #[serde(default, skip_serializing_if = "BackupConfig::is_default")]
     pub(crate) backup: BackupConfig,
     /// Memory, rates, queues and files of the process, where they are not the defaults.
-    #[serde(default, skip_serializing_if = "Given::is_empty")]
-    pub(crate) limits: Given,
+    #[serde(default, skip_serializing_if = "LimitOverrides::is_empty")]
+    pub(crate) limits: LimitOverrides,
 }
 
 /// Where a metadata replica is reached.
@@ -196,7 +196,7 @@ impl NodeConfig {
     /// When it cannot be read, names what is not known, or does not hold together.
     pub(crate) fn load(path: &Path) -> Result<Self> {
         let text = files::read_if_there(path)?;
-        let text = text.with_context(|| format!("there is no {}", path.display()))?;
+        let text = text.with_context(|| format!("{} does not exist", path.display()))?;
         let read = Self::parse(&text, std::env::vars());
         let mut config = read.with_context(|| path.display().to_string())?;
         config.anchor(path.parent().unwrap_or(Path::new("")));
@@ -209,7 +209,7 @@ impl NodeConfig {
     /// As those of [`NodeConfig::load`].
     pub(crate) fn load_file(path: &Path) -> Result<Self> {
         let text = files::read_if_there(path)?;
-        let text = text.with_context(|| format!("there is no {}", path.display()))?;
+        let text = text.with_context(|| format!("{} does not exist", path.display()))?;
         Self::parse(&text, std::iter::empty()).with_context(|| path.display().to_string())
     }
 
@@ -245,7 +245,7 @@ impl NodeConfig {
     fn check(&self) -> Result<()> {
         ensure!(
             !self.roles.is_empty(),
-            "roles: name one of meta, node and gateway at least"
+            "roles: list at least one of meta, node and gateway"
         );
         for (role, there) in [
             (Role::Meta, self.meta.is_some()),
@@ -256,16 +256,16 @@ impl NodeConfig {
             let name = format!("{role:?}").to_lowercase();
             ensure!(
                 !wanted || there,
-                "roles names {name}, but there is no [{name}]"
+                "roles includes {name}, but the [{name}] section is missing"
             );
             ensure!(
                 wanted || !there,
-                "there is a [{name}], but roles does not name {name}"
+                "the [{name}] section is present, but roles does not include {name}"
             );
         }
         ensure!(
             !self.metadata.is_empty(),
-            "metadata: name one metadata service at least"
+            "metadata: list at least one metadata service"
         );
         for replica in &self.metadata {
             check_address("metadata", &replica.address)?;
@@ -277,7 +277,7 @@ impl NodeConfig {
             .collect();
         ensure!(
             ids.len() == self.metadata.len(),
-            "metadata: an enclosure is named twice"
+            "metadata: an enclosure is listed twice"
         );
         // Others are given an id when they join, and replicas when they are wanted.
         let founder = self.roles.contains(&Role::Meta) && {
@@ -286,11 +286,11 @@ impl NodeConfig {
         };
         ensure!(
             !founder || self.enclosure.is_some(),
-            "who is named in metadata needs the id: enclosure = N"
+            "a node listed in metadata needs an id: set enclosure = N"
         );
         ensure!(
             self.token.is_some() != self.token_file.is_some(),
-            "name one of token and token_file"
+            "set exactly one of token and token_file"
         );
         ensure!(
             self.enclosure != Some(EnclosureId::new(0)),
@@ -300,7 +300,7 @@ impl NodeConfig {
             let folders: BTreeSet<_> = node.drives.iter().map(|drive| &drive.folder).collect();
             let uuids: BTreeSet<_> = node.drives.iter().map(|drive| drive.uuid).collect();
             let distinct = folders.len().min(uuids.len()) == node.drives.len();
-            ensure!(distinct, "node.drives: a folder or uuid is named twice");
+            ensure!(distinct, "node.drives: a folder or uuid is listed twice");
         }
         self.limits()?;
         self.addresses().map(drop)
@@ -330,7 +330,7 @@ impl NodeConfig {
                 return Ok(address.clone());
             }
             if listen.ip().is_unspecified() {
-                bail!("{what} listens on all addresses: say with `advertise` how it is reached");
+                bail!("{what} listens on all addresses: set `advertise` to a reachable address");
             }
             Ok(listen.to_string())
         };
@@ -364,10 +364,9 @@ impl NodeConfig {
     pub(crate) fn read_token(&self) -> Result<Token> {
         match (&self.token, &self.token_file) {
             (Some(text), _) => text.parse().context("token"),
-            (None, Some(path)) => {
-                Token::from_file(path)?.with_context(|| format!("there is no {}", path.display()))
-            }
-            (None, None) => bail!("name one of token and token_file"),
+            (None, Some(path)) => Token::from_file(path)?
+                .with_context(|| format!("{} does not exist", path.display())),
+            (None, None) => bail!("set exactly one of token and token_file"),
         }
     }
 
@@ -400,7 +399,7 @@ fn literal(text: &str) -> toml::Value {
 
 fn set(table: &mut toml::Table, keys: &[String], value: toml::Value) -> Result<()> {
     match keys {
-        [] => bail!("names no entry"),
+        [] => bail!("the override names no key"),
         [key] => {
             table.insert(key.clone(), value);
             Ok(())
@@ -410,7 +409,7 @@ fn set(table: &mut toml::Table, keys: &[String], value: toml::Value) -> Result<(
             let inner = entry.or_insert_with(|| toml::Value::Table(toml::Table::new()));
             let inner = inner
                 .as_table_mut()
-                .with_context(|| format!("'{key}' is no section"))?;
+                .with_context(|| format!("'{key}' is not a section"))?;
             set(inner, rest, value)
         }
     }

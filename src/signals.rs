@@ -10,14 +10,14 @@ use tokio::net::unix::pipe;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// How a process ends that is told to stop a second time while it stops.
-const IMPATIENT: i32 = 130;
+const EXIT_INTERRUPTED: i32 = 130;
 
 /// A shutdown that takes longer is abandoned. Kubernetes kills a process after 30 s.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Why a process is to stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Why {
+pub(crate) enum StopReason {
     /// By Ctrl-C.
     Interrupted,
     /// By SIGTERM.
@@ -58,21 +58,21 @@ impl StopSignals {
     }
 
     /// Waits until the process is to stop; why.
-    pub(crate) async fn stop(&mut self) -> Why {
+    pub(crate) async fn stop(&mut self) -> StopReason {
         tokio::select! {
-            _ = self.interrupt.recv() => Why::Interrupted,
-            _ = self.terminate.recv() => Why::Terminated,
-            () = ended(self.supervisor.as_mut()) => Why::LeftAlone,
+            _ = self.interrupt.recv() => StopReason::Interrupted,
+            _ = self.terminate.recv() => StopReason::Terminated,
+            () = ended(self.supervisor.as_mut()) => StopReason::LeftAlone,
         }
     }
 
     /// From now on a further signal ends the process at once, and so does [`SHUTDOWN_TIMEOUT`].
     /// Acknowledged writes are already durable; only the clean shutdown is skipped.
-    pub(crate) fn lose_patience(mut self) {
+    pub(crate) fn arm_forced_exit(mut self) {
         self.supervisor = None;
         tokio::spawn(async move {
             self.stop().await;
-            exit_now(IMPATIENT);
+            exit_now(EXIT_INTERRUPTED);
         });
         // A thread, because the runtime itself may be what hangs.
         let watchdog = std::thread::Builder::new().spawn(|| {
@@ -99,8 +99,8 @@ fn supervisor() -> Result<pipe::Receiver> {
     let input = std::io::stdin()
         .as_fd()
         .try_clone_to_owned()
-        .context("standard input")?;
-    pipe::Receiver::from_owned_fd(input).context("--supervised: standard input is no pipe")
+        .context("cannot duplicate standard input")?;
+    pipe::Receiver::from_owned_fd(input).context("--supervised requires a pipe as standard input")
 }
 
 /// Waits for the end of a pipe; for ever when there is none.

@@ -44,7 +44,7 @@ pub(crate) fn init() -> Result<()> {
         _ => FILTER_DEFAULT.to_owned(),
     };
     let filter = EnvFilter::try_new(&filter)
-        .with_context(|| format!("ENFILADE_LOG: '{filter}' is no filter"))?;
+        .with_context(|| format!("ENFILADE_LOG: '{filter}' is not a valid filter"))?;
     tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(|| &LOG)
@@ -99,10 +99,11 @@ pub(crate) fn announce(text: String) {
 /// # Errors
 /// When they are in the registry already.
 pub(crate) fn register(registry: &Registry) -> Result<()> {
-    let metrics = ProcessMetrics::new().context("metrics of the process")?;
+    let metrics = ProcessMetrics::new().context("cannot register process metrics")?;
     registry
         .register(Box::new(metrics))
-        .context("metrics of the process")?;
-    backups::metrics::register(registry).context("metrics of backups")?;
-    enfilade_storage_node::metrics::register_codec(registry).context("metrics of the codec")
+        .context("cannot register process metrics")?;
+    backups::metrics::register(registry).context("cannot register backup metrics")?;
+    enfilade_storage_node::metrics::register_codec(registry)
+        .context("cannot register codec metrics")
 }

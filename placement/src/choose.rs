@@ -74,7 +74,7 @@ pub struct Choice {
 pub enum ChooseError {
     /// Too few drives are healthy, below their fill limit and in an enclosure that is up: add or
     /// free some, or use a narrower profile.
-    #[error("{usable} drives can take a volume, {needed} are needed")]
+    #[error("a volume needs {needed} drives, but only {usable} are usable")]
     TooFewDrives {
         /// Drives that can take a member.
         usable: usize,

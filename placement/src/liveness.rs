@@ -41,7 +41,7 @@ impl Default for Settings {
 
 /// What the leader has seen.
 #[derive(Debug, Clone, Default)]
-pub struct Observed {
+pub struct Observations {
     /// How long ago each enclosure was last heard, or the leader was elected if that is later. An
     /// enclosure that is not named is not judged.
     pub silence: BTreeMap<EnclosureId, Duration>,
@@ -52,6 +52,9 @@ pub struct Observed {
     /// How long ago enclosures went out by themselves; older than the window may be left away.
     pub outs: BTreeMap<EnclosureId, Duration>,
 }
+
+/// The former name of [`Observations`].
+pub type Observed = Observations;
 
 /// A change of an enclosure's state, to be committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,7 +72,7 @@ pub struct Change {
 pub enum BrakeReason {
     /// All of its chain is silent, or all from some place to the tail: more likely a cut link than
     /// dead enclosures.
-    #[error("chain {0} is silent as a whole or from one place to its tail")]
+    #[error("chain {0} is unreachable, entirely or from one position to its tail")]
     ChainSilent(ChainId),
     /// More than one enclosure, and more than the allowed share of the capacity.
     #[error(
@@ -82,18 +85,21 @@ pub enum BrakeReason {
         percent: u8,
     },
     /// The rest would be filled beyond the limit for new volumes.
-    #[error("the rest cannot hold the data below {FILL_LIMIT_PERCENT} % full")]
+    #[error("the remaining drives would be over {FILL_LIMIT_PERCENT} % full")]
     NoRoom,
 }
 
 /// An enclosure that would be out if the brake did not hold it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Braked {
+pub struct BrakedEnclosure {
     /// The enclosure.
     pub enclosure: EnclosureId,
     /// Why it is held.
     pub reason: BrakeReason,
 }
+
+/// The former name of [`BrakedEnclosure`].
+pub type Braked = BrakedEnclosure;
 
 /// What follows from the silence.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -101,7 +107,7 @@ pub struct Verdict {
     /// Changes to commit, by enclosure; at most one for each.
     pub changes: Vec<Change>,
     /// Enclosures that the brake holds, by enclosure: raise an alert.
-    pub braked: Vec<Braked>,
+    pub braked: Vec<BrakedEnclosure>,
 }
 
 /// Judges every enclosure by its silence.
@@ -111,7 +117,7 @@ pub struct Verdict {
 pub fn judge(
     topology: &Topology,
     fill: &Fill,
-    observed: &Observed,
+    observed: &Observations,
     settings: &Settings,
 ) -> Verdict {
     let brake = Brake::new(topology, fill, observed, settings);
@@ -134,7 +140,7 @@ pub fn judge(
                 }
                 if let Some(reason) = brake.reason(enclosure) {
                     let enclosure = enclosure.id;
-                    verdict.braked.push(Braked { enclosure, reason });
+                    verdict.braked.push(BrakedEnclosure { enclosure, reason });
                     continue;
                 }
                 EnclosureState::Out
@@ -166,7 +172,7 @@ impl Brake {
     /// Counts as going out: those that have been silent long enough to be down (they are on their
     /// way, and the brake must not depend on who of them is first) and those that went out by
     /// themselves within the window.
-    fn new(topology: &Topology, fill: &Fill, observed: &Observed, settings: &Settings) -> Self {
+    fn new(topology: &Topology, fill: &Fill, observed: &Observations, settings: &Settings) -> Self {
         let recent = observed.outs.iter();
         let recent = recent.filter(|(_, ago)| **ago <= settings.window);
         let recent: BTreeSet<EnclosureId> = recent.map(|(id, _)| *id).collect();

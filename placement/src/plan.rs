@@ -37,8 +37,8 @@ use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::finish::Prices;
-use self::passes::Undone;
-use self::shrink::Aim;
+use self::passes::Backlog;
+use self::shrink::SearchGoal;
 use self::sites::{Role, Sites};
 use self::state::State;
 use self::table::Table;
@@ -131,7 +131,7 @@ impl Move {
 /// Volumes whose members are spread less than their profile wants, by what one fault takes
 /// ([`crate::spread::wanted`]). A volume may count more than once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Violated {
+pub struct Violations {
     /// Volumes with two members on one drive.
     pub drive: usize,
     /// Volumes with two members or more in one enclosure.
@@ -141,6 +141,9 @@ pub struct Violated {
     /// Volumes that the loss of one enclosure makes unreadable.
     pub one_enclosure_loses: usize,
 }
+
+/// The former name of [`Violations`].
+pub type Violated = Violations;
 
 /// What a plan is in numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -152,7 +155,7 @@ pub struct Summary {
     /// Bytes of `moved_bytes` that are rebuilt from other members.
     pub rebuilt_bytes: u64,
     /// Volumes that are spread less than their profile wants, before and after.
-    pub violations: (Violated, Violated),
+    pub violations: (Violations, Violations),
     /// Fill of the fullest drive that takes shards, in millionths, before and after.
     pub fullest: (u64, u64),
     /// The same of the emptiest.
@@ -189,7 +192,7 @@ pub fn plan<V: Borrow<Volume>>(input: &Input<'_>, volumes: impl IntoIterator<Ite
     let table = Table::new(&sites, volumes);
     let (used, vacant) = table.used(&sites);
     let goal = level::goal(&sites, &table, &used, vacant);
-    let before = Look::of(&sites, &table, &used, true);
+    let before = Snapshot::of(&sites, &table, &used, true);
 
     let mut state = State::new(&sites, &goal, table, used.clone());
     let undone = passes::must_go(&mut state);
@@ -205,13 +208,13 @@ pub fn plan<V: Borrow<Volume>>(input: &Input<'_>, volumes: impl IntoIterator<Ite
     let State {
         table, used: after, ..
     } = state;
-    let look = Look::of(&sites, &table, &after, false);
+    let look = Snapshot::of(&sites, &table, &after, false);
     let moves = moves::of(&sites, &table);
     let bytes = |rebuilt: bool| -> u64 {
         let counted = moves.iter().filter(|step| !rebuilt || step.is_rebuild());
         counted.map(|step| step.bytes).sum()
     };
-    let Undone {
+    let Backlog {
         unplaced,
         unreadable,
     } = undone;
@@ -236,7 +239,7 @@ pub fn plan<V: Borrow<Volume>>(input: &Input<'_>, volumes: impl IntoIterator<Ite
 
 /// Brings a plan and its bound together, from both sides; returns the bound.
 fn narrow(state: &mut State<'_>, before: &[u64], prices: &Prices, seed: u64) -> u64 {
-    let aim = |bound: u64, percent: u64, seals| Aim {
+    let aim = |bound: u64, percent: u64, seals| SearchGoal {
         enough: bound.saturating_add(bound / 100 * percent),
         seals,
     };
@@ -274,13 +277,13 @@ fn seals(table: &Table) -> Vec<VolumeId> {
 }
 
 /// The state of things, for the summary.
-struct Look {
-    violated: Violated,
+struct Snapshot {
+    violated: Violations,
     fullest: u64,
     emptiest: u64,
 }
 
-impl Look {
+impl Snapshot {
     fn of(sites: &Sites, table: &Table, used: &[u64], first: bool) -> Self {
         let takes = sites.all().filter(|d| sites.role(*d) == Role::Takes);
         let fill = |drive: u32| {

@@ -23,7 +23,7 @@ const PARITY_MAX: u8 = 16;
 
 /// An erasure-coding scheme `k+m`: any `k` of the `k + m` fragments of a stripe give its data back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "Unchecked")]
+#[serde(try_from = "RawProfile")]
 pub struct Profile {
     k: u8,
     m: u8,
@@ -32,16 +32,16 @@ pub struct Profile {
 
 /// The fields of a profile as they come from a file or another process.
 #[derive(Deserialize)]
-struct Unchecked {
+struct RawProfile {
     k: u8,
     m: u8,
     unit: u32,
 }
 
-impl TryFrom<Unchecked> for Profile {
+impl TryFrom<RawProfile> for Profile {
     type Error = ProfileError;
 
-    fn try_from(Unchecked { k, m, unit }: Unchecked) -> Result<Self, ProfileError> {
+    fn try_from(RawProfile { k, m, unit }: RawProfile) -> Result<Self, ProfileError> {
         Self::new(k, m)?.with_unit(unit)
     }
 }
@@ -50,7 +50,7 @@ impl TryFrom<Unchecked> for Profile {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProfileError {
     /// Not of the form `k+m`.
-    #[error("'{0}' is not a profile: write k+m, for instance 4+2")]
+    #[error("'{0}' is not a profile: expected k+m, such as 4+2")]
     Syntax(String),
     /// `k` or `m` out of range.
     #[error("profile {k}+{m}: k must be 1 to {DATA_MAX} and m 1 to {PARITY_MAX}")]

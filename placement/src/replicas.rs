@@ -71,7 +71,7 @@ pub fn next_replica(topology: &Topology, present: &[EnclosureId]) -> Option<Encl
 
 /// What the replicas of a group are chosen by, beside the topology.
 #[derive(Debug, Clone, Default)]
-pub struct Wish {
+pub struct Constraints {
     /// The widest `m` in use.
     pub widest_m: usize,
     /// At most so many replicas; 0: as many as `m` asks for.
@@ -85,7 +85,10 @@ pub struct Wish {
     pub loads: BTreeMap<EnclosureId, usize>,
 }
 
-impl Wish {
+/// The former name of [`Constraints`].
+pub type Wish = Constraints;
+
+impl Constraints {
     fn load(&self, id: EnclosureId) -> usize {
         self.loads.get(&id).copied().unwrap_or(0)
     }
@@ -99,7 +102,11 @@ impl Wish {
 /// emptied leaves also when that makes the group smaller, if the rest cannot have more. A group
 /// grows with the enclosures, and moves replicas so that no chain of three or more holds a
 /// majority. Nothing is changed in a cluster of one process (no enclosure states an address).
-pub fn improve(topology: &Topology, wish: &Wish, current: &[EnclosureId]) -> Vec<EnclosureId> {
+pub fn improve(
+    topology: &Topology,
+    wish: &Constraints,
+    current: &[EnclosureId],
+) -> Vec<EnclosureId> {
     let mut unchanged = current.to_vec();
     unchanged.sort_unstable();
     let mut all = topology.enclosures.values();
@@ -147,7 +154,7 @@ pub fn improve(topology: &Topology, wish: &Wish, current: &[EnclosureId]) -> Vec
 
 /// How many replicas a group is to have: what was given up counts, as it may come back, and so
 /// does what has not joined yet.
-fn wanted_count(topology: &Topology, wish: &Wish, current: &[EnclosureId]) -> usize {
+fn wanted_count(topology: &Topology, wish: &Constraints, current: &[EnclosureId]) -> usize {
     let unknown = |id: &&EnclosureId| !topology.enclosures.contains_key(id);
     let unknown = current.iter().filter(unknown).count();
     let hosts = topology.enclosures.values().filter(|enclosure| {
@@ -162,7 +169,11 @@ fn wanted_count(topology: &Topology, wish: &Wish, current: &[EnclosureId]) -> us
     count
 }
 
-fn candidate(topology: &Topology, wish: &Wish, chosen: &[EnclosureId]) -> Option<EnclosureId> {
+fn candidate(
+    topology: &Topology,
+    wish: &Constraints,
+    chosen: &[EnclosureId],
+) -> Option<EnclosureId> {
     let in_chain = per_chain(topology, chosen);
     let fit = |enclosure: &&Enclosure| {
         let id = &enclosure.id;
@@ -178,7 +189,7 @@ fn candidate(topology: &Topology, wish: &Wish, chosen: &[EnclosureId]) -> Option
 
 /// The replica that is missed least: of the chain that has most, where most of other groups are,
 /// then the farthest from its head.
-fn worst(topology: &Topology, wish: &Wish, chosen: &[EnclosureId]) -> Option<EnclosureId> {
+fn worst(topology: &Topology, wish: &Constraints, chosen: &[EnclosureId]) -> Option<EnclosureId> {
     let in_chain = per_chain(topology, chosen);
     let cost = |id: &&EnclosureId| {
         let enclosure = topology.enclosures.get(id);
@@ -203,7 +214,7 @@ fn undo_majorities(topology: &Topology, chosen: &mut Vec<EnclosureId>, kept: usi
 }
 
 /// Moves replicas out of a chain that has a majority, when there are three or more chains.
-fn spread(topology: &Topology, wish: &Wish, chosen: &mut Vec<EnclosureId>) {
+fn spread(topology: &Topology, wish: &Constraints, chosen: &mut Vec<EnclosureId>) {
     while chains(topology) >= 3 && chosen.len() > 1 && has_majority(topology, chosen) {
         let Some(from) = worst(topology, wish, chosen) else {
             return;
@@ -343,11 +354,11 @@ mod tests {
         enclosure.unwrap().state = state;
     }
 
-    fn wish(leaving: &[u32]) -> Wish {
-        Wish {
+    fn wish(leaving: &[u32]) -> Constraints {
+        Constraints {
             widest_m: 2,
             leaving: ids(leaving).into_iter().collect(),
-            ..Wish::default()
+            ..Constraints::default()
         }
     }
 
@@ -364,7 +375,7 @@ mod tests {
             replicas = improve(&stated(&[enclosures]), &wish(&[]), &replicas);
             assert_eq!(replicas, ids(&expect), "{enclosures} enclosures");
         }
-        let wider = Wish {
+        let wider = Constraints {
             widest_m: 3,
             ..wish(&[])
         };
@@ -379,7 +390,7 @@ mod tests {
         assert_eq!(improve(&topology, &wish(&[]), &three), ids(&[1, 3, 4]));
         set(&mut topology, 4, EnclosureState::Down);
         assert_eq!(improve(&topology, &wish(&[]), &three), three);
-        let barred = Wish {
+        let barred = Constraints {
             barred: ids(&[4]).into_iter().collect(),
             ..wish(&[])
         };
@@ -394,14 +405,14 @@ mod tests {
     #[test]
     fn what_comes_comes_to_where_few_are_and_what_leaves_leaves_where_many_are() {
         let loads = (1..).map(EnclosureId::new).zip([5, 7, 5, 3, 2, 4]);
-        let busy = Wish {
+        let busy = Constraints {
             loads: loads.collect(),
             ..wish(&[])
         };
         let mut topology = stated(&[6]);
         let all = improve(&topology, &busy, &ids(&[1]));
         assert_eq!(all, ids(&[1, 3, 4, 5, 6]));
-        let three = Wish { most: 3, ..busy };
+        let three = Constraints { most: 3, ..busy };
         assert_eq!(improve(&topology, &three, &all), ids(&[4, 5, 6]));
         set(&mut topology, 4, EnclosureState::Out);
         assert_eq!(
@@ -429,7 +440,7 @@ mod tests {
     #[test]
     fn a_limit_makes_a_group_smaller_and_its_end_larger_again() {
         let five = ids(&[1, 2, 3, 4, 5]);
-        let limited = Wish {
+        let limited = Constraints {
             most: 3,
             ..wish(&[])
         };
@@ -477,7 +488,7 @@ mod tests {
                 };
             }
             let loads = topology.enclosures.keys().copied().zip(loads).collect();
-            let wish = Wish { widest_m: m, loads, ..wish(&[drained]) };
+            let wish = Constraints { widest_m: m, loads, ..wish(&[drained]) };
             let before = replicas.clone();
             replicas = improve(&topology, &wish, &replicas);
             prop_assert!(replicas.len() % 2 == 1 || before.is_empty());

@@ -32,7 +32,7 @@ impl SplitMix64 {
     /// An index into a slice of `len` elements; 0 when it is empty.
     pub fn index(&mut self, len: usize) -> usize {
         let index = self.below(len as u128);
-        usize::try_from(index).expect("below a usize")
+        usize::try_from(index).expect("the index is below a usize bound")
     }
 
     /// Puts the items into a random order.

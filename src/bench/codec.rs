@@ -139,7 +139,7 @@ fn text(report: &Report) -> String {
         row
     });
     format!(
-        "GB/s of user data a core, fragments of {} bytes; in use here: {}\n\n{}",
+        "GB/s of user data per core, fragments of {} bytes; kernel in use: {}\n\n{}",
         report.unit,
         report.kernel,
         table(&headings, &rows.collect::<Vec<_>>())

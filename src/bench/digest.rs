@@ -116,7 +116,7 @@ fn text(report: &Report) -> String {
     let mut headings = vec!["digest", "kernel"];
     headings.extend(bodies.iter().map(String::as_str));
     format!(
-        "GB/s a core, of so many bodies side by side; MD5 in use here: {}\n\n{}",
+        "GB/s per core, by number of parallel bodies; MD5 kernel in use: {}\n\n{}",
         report.kernel,
         table(&headings, &rows)
     )

@@ -121,7 +121,7 @@ struct Report {
 pub(crate) fn run(args: &BenchDriveArgs) -> Result<()> {
     let folder = args.folder.join("enfilade-bench");
     fs::create_dir(&folder)
-        .with_context(|| format!("cannot create {}; remove what is there", folder.display()))?;
+        .with_context(|| format!("cannot create {}; remove it if it exists", folder.display()))?;
     let measured = measure(args, &folder);
     let removed = fs::remove_dir_all(&folder);
     let report = measured?;
@@ -137,12 +137,12 @@ pub(crate) fn run(args: &BenchDriveArgs) -> Result<()> {
 fn measure(args: &BenchDriveArgs, folder: &std::path::Path) -> Result<Report> {
     let fio = args.fio && fio::installed();
     if args.fio && !fio {
-        eprintln!("fio is not installed: measured without it");
+        eprintln!("fio is not installed; measuring without it");
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
-        .context("cannot start threads")?;
+        .context("cannot start the async runtime")?;
     let most = u64::from(args.mib) << 20;
     let wants = |work| args.only.is_empty() || args.only.contains(&work);
     let mut lines = Vec::new();
@@ -327,10 +327,10 @@ fn text(report: &Report) -> String {
         })
         .collect();
     let headings = [
-        "what",
+        "workload",
         "bytes",
-        "at once",
-        "KiB a sync",
+        "in flight",
+        "KiB/sync",
         "MB/s",
         "fio",
         "ratio",

@@ -39,8 +39,8 @@ pub(crate) fn run(args: &BenchMetaArgs) -> Result<()> {
     let folder = &args.folder;
     let named = folder.display();
     let empty = !folder.exists() || folder.read_dir()?.next().is_none();
-    ensure!(empty, "{named} is not empty: name another --folder");
-    std::fs::create_dir_all(folder).with_context(|| format!("cannot make {named}"))?;
+    ensure!(empty, "{named} is not empty; choose another --folder");
+    std::fs::create_dir_all(folder).with_context(|| format!("cannot create {named}"))?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?;
@@ -96,21 +96,21 @@ async fn measure(args: &BenchMetaArgs) -> Result<()> {
                 rates.push(cluster.load(kind, clients, time).await?);
             }
         }
-        let cluster = Arc::into_inner(cluster).context("a client still runs")?;
+        let cluster = Arc::into_inner(cluster).context("a client is still running")?;
         cluster.stop().await;
         std::fs::remove_dir_all(&folder)?;
     }
     let report = Report { rates };
     match args.json {
         true => println!("{}", serde_json::to_string_pretty(&report)?),
-        false => print!("{}", told(&report)),
+        false => print!("{}", text(&report)),
     }
     Ok(())
 }
 
 /// What groups cost that have nothing to do.
 #[derive(Debug, Serialize)]
-struct Idle {
+struct IdleCost {
     groups: u32,
     replicas: u32,
     /// CPU time a second of one replica's process, on average, as a part of a core.
@@ -135,8 +135,11 @@ async fn idle(args: &BenchMetaArgs, groups: u32) -> Result<()> {
     let led = led_groups(&services);
     cluster.stop().await;
     // Groups without a leader would cost little, too.
-    ensure!(led == groups as usize, "{led} of {groups} groups are led");
-    let idle = Idle {
+    ensure!(
+        led == groups as usize,
+        "only {led} of {groups} groups have a leader"
+    );
+    let idle = IdleCost {
         groups,
         replicas,
         core,
@@ -144,14 +147,14 @@ async fn idle(args: &BenchMetaArgs, groups: u32) -> Result<()> {
     match args.json {
         true => println!("{}", serde_json::to_string_pretty(&idle)?),
         false => println!(
-            "{groups} idle groups on {replicas} replicas: {:.1} % of a core a replica",
+            "{groups} idle groups on {replicas} replicas: {:.1} % of a core per replica",
             core * 100.0
         ),
     }
     Ok(())
 }
 
-fn told(report: &Report) -> String {
+fn text(report: &Report) -> String {
     let headings = [
         "call", "replicas", "clients", "rate", "p50 ms", "p99 ms", "CPU us", "batch", "syncs",
     ];
@@ -194,7 +197,7 @@ struct Cluster {
 
 impl Cluster {
     async fn start(folder: &Path, replicas: u32) -> Result<Self> {
-        ensure!(replicas > 0, "there must be a replica");
+        ensure!(replicas > 0, "at least one replica is required");
         let env = Env::real();
         let token = Token {
             cluster: ClusterId::new(env.random.next_u128()),
@@ -222,7 +225,9 @@ impl Cluster {
             let meta = Meta::start(settings, replica, peers, env.clone(), Some(listener));
             started.push(meta.await?);
         }
-        let first = started.first().context("there must be a replica")?;
+        let first = started
+            .first()
+            .context("at least one replica is required")?;
         let birth = Birth {
             cluster: token.cluster,
             profile: "4+2".parse::<Profile>()?,
@@ -304,7 +309,7 @@ impl Cluster {
             Kind::Get => {
                 let at = ObjectKey::new(self.bucket.id, key(some()));
                 let found = self.client.object(&at, None).await?;
-                found.map(drop).context("a record is not there")
+                found.map(drop).context("a written record was not found")
             }
             Kind::List => {
                 let query = ListQuery {
@@ -343,7 +348,7 @@ async fn create(client: &dyn MetadataClient, env: &Env) -> Result<Bucket> {
     let request = RequestId::new(env.random.next_u128());
     match client.root(request, command).await? {
         Ok(RootReply::Bucket(bucket)) => Ok(bucket),
-        other => bail!("the bucket was not made: {other:?}"),
+        other => bail!("failed to create the bucket: {other:?}"),
     }
 }
 

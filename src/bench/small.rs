@@ -152,9 +152,9 @@ fn text(lines: &[Line], blobs: u32) -> String {
         "get µs",
     ];
     format!(
-        "a blob: drives that store it and that a read asks; then, by one writer and by 16 at once, \
-         bytes on drives by those of the blob, syncs, and CPU time of the process to write and to \
-         read it; {blobs} blobs each\n\n{}",
+        "per blob: drives written and drives read; then, for 1 and for 16 concurrent writers, \
+         space amplification, syncs, and process CPU time to write and to read; {blobs} blobs per \
+         row\n\n{}",
         table(&headings, &rows)
     )
 }

@@ -39,28 +39,28 @@ pub(super) const SETTINGS: &[Setting] = &[
         name: "meta_cache",
         unit: Unit::Size,
         bounds: (16 * MIB, 256 * GIB),
-        note: "memory for records that are read again, with `meta_write_buffers` in it",
+        note: "metadata block cache, including `meta_write_buffers`",
         field: |limits| &mut limits.meta.storage.block_cache,
     },
     Setting {
         name: "meta_write_buffers",
         unit: Unit::Size,
         bounds: (4 * MIB, 64 * GIB),
-        note: "memory for records that are not in tables yet, a part of `meta_cache`: fewer merges",
+        note: "metadata memtables, charged to `meta_cache`; larger means fewer compactions",
         field: |limits| &mut limits.meta.storage.write_buffers,
     },
     Setting {
         name: "meta_log_cache",
         unit: Unit::Size,
         bounds: (MIB, GIB),
-        note: "memory for recent log entries, for each metadata group that the process has",
+        note: "cache of recent Raft log entries, per metadata group in the process",
         field: |limits| &mut limits.meta.raft.cache_bytes,
     },
     Setting {
         name: "meta_commands",
         unit: Unit::Size,
         bounds: (MIB, GIB),
-        note: "memory for commands that are proposed at once; beyond it clients try again",
+        note: "memory for in-flight Raft proposals; above it, clients retry",
         field: |limits| &mut limits.meta.raft.proposals,
     },
     Setting {
@@ -74,35 +74,35 @@ pub(super) const SETTINGS: &[Setting] = &[
         name: "index_cache",
         unit: Unit::Size,
         bounds: (8 * MIB, 256 * GIB),
-        note: "memory for the indexes of all drives: reads at random find fragments without I/O",
+        note: "block cache shared by all drive indexes; saves index I/O on random reads",
         field: |limits| &mut limits.node.index_cache,
     },
     Setting {
         name: "index_write_buffers",
         unit: Unit::Size,
         bounds: (8 * MIB, 64 * GIB),
-        note: "memory for what the indexes of all drives have not written yet",
+        note: "memtables of all drive indexes together",
         field: |limits| &mut limits.node.index_buffers,
     },
     Setting {
         name: "index_open_files",
         unit: Unit::Count,
         bounds: (8, 10_000),
-        note: "open files of the index, for each drive",
+        note: "open index files per drive",
         field: |limits| &mut limits.node.open_index_files,
     },
     Setting {
         name: "open_logs",
         unit: Unit::Count,
         bounds: (4, 10_000),
-        note: "open shard logs, for each drive",
+        note: "open shard logs per drive",
         field: |limits| &mut limits.node.open_logs,
     },
     Setting {
         name: "drive_queue",
         unit: Unit::Size,
         bounds: (4 * MIB, GIB),
-        note: "appends that one drive takes on before it refuses more: how long the last one waits",
+        note: "append bytes queued per drive before it rejects more; bounds queueing delay",
         field: |limits| &mut limits.node.drive_queue,
     },
     Setting {
@@ -123,98 +123,98 @@ pub(super) const SETTINGS: &[Setting] = &[
         name: "drive_reads",
         unit: Unit::Count,
         bounds: (1, 1024),
-        note: "reads that one drive works on at once",
+        note: "concurrent reads per drive",
         field: |limits| &mut limits.node.drive_reads,
     },
     Setting {
         name: "repair_memory",
         unit: Unit::Size,
         bounds: (4 * MIB, 64 * GIB),
-        note: "memory for what is rebuilt, with what it is rebuilt from",
+        note: "memory for repairs, including source fragments",
         field: |limits| &mut limits.node.repair_memory,
     },
     Setting {
         name: "moves_at_once",
         unit: Unit::Count,
         bounds: (1, 64),
-        note: "shards that the process makes at once for moves, and as many for repairs",
+        note: "concurrent shard moves per process; repairs have a separate, equal limit",
         field: |limits| &mut limits.node.moves_at_once,
     },
     Setting {
         name: "rebuild_rate",
         unit: Unit::Rate,
         bounds: (256 * KIB, 64 * GIB),
-        note: "what repairs of a drive take at least, however busy it is: taken from clients",
+        note: "minimum repair rate per drive, even at the expense of client I/O",
         field: |limits| &mut limits.node.rebuild_rate,
     },
     Setting {
         name: "compact_waste",
         unit: Unit::Percent,
         bounds: (1, 90),
-        note: "dead bytes in the logs of a drive before it compacts them: room, for less work",
+        note: "share of dead log bytes that triggers compaction; higher trades space for I/O",
         field: |limits| &mut limits.node.compact_waste_percent,
     },
     Setting {
         name: "compact_rate",
         unit: Unit::Rate,
         bounds: (256 * KIB, 64 * GIB),
-        note: "what compaction copies on one drive while it is idle",
+        note: "compaction rate on an idle drive",
         field: |limits| &mut limits.node.compact_rate,
     },
     Setting {
         name: "compact_rate_busy",
         unit: Unit::Rate,
         bounds: (64 * KIB, 64 * GIB),
-        note: "the same while requests wait for the drive: taken from clients",
+        note: "compaction rate on a drive with queued requests; competes with client I/O",
         field: |limits| &mut limits.node.compact_rate_busy,
     },
     Setting {
         name: "compact_drives",
         unit: Unit::Count,
         bounds: (1, 256),
-        note: "drives that compact at once, with some 8 MiB of memory each",
+        note: "drives compacted concurrently, using about 8 MiB of memory each",
         field: |limits| &mut limits.node.compact_drives,
     },
     Setting {
         name: "scrub_period",
         unit: Unit::Time,
         bounds: (DAY, 365 * DAY),
-        note: "within which everything at rest is read: how long rot may stay undetected",
+        note: "time for one full scrub; bounds how long silent corruption goes undetected",
         field: |limits| &mut limits.node.scrub_period,
     },
     Setting {
         name: "scrub_rate_min",
         unit: Unit::Rate,
         bounds: (64 * KIB, 64 * GIB),
-        note: "what scrub reads of a drive at least, whatever the period asks for",
+        note: "minimum scrub rate per drive, regardless of `scrub_period`",
         field: |limits| &mut limits.node.scrub_rate_min,
     },
     Setting {
         name: "scrub_rate_max",
         unit: Unit::Rate,
         bounds: (64 * KIB, 64 * GIB),
-        note: "the same at most; too little for the period is warned of",
+        note: "maximum scrub rate per drive; a warning appears if it cannot meet the period",
         field: |limits| &mut limits.node.scrub_rate_max,
     },
     Setting {
         name: "write_budget",
         unit: Unit::Size,
         bounds: (32 * MIB, 3 * GIB),
-        note: "memory of the gateway for bodies that are written: more clients at full speed",
+        note: "gateway memory for uploads; larger serves more clients at full speed",
         field: |limits| &mut limits.path.write_budget,
     },
     Setting {
         name: "read_budget",
         unit: Unit::Size,
         bounds: (16 * MIB, 3 * GIB),
-        note: "memory of the gateway for bodies that are read",
+        note: "gateway memory for downloads",
         field: |limits| &mut limits.path.read_budget,
     },
     Setting {
         name: "viewed_volumes",
         unit: Unit::Count,
         bounds: (1_000, 16_000_000),
-        note: "sealed volumes that the gateway remembers, with 256 B of memory each",
+        note: "sealed volumes cached by the gateway, using 256 B each",
         field: |limits| &mut limits.view.volumes_max,
     },
 ];
@@ -231,7 +231,9 @@ mod tests {
 
     /// The tables of docs/settings.md.
     fn tables() -> [String; 2] {
-        let mut limits = "| name | default | least | most | |\n|---|---|---|---|---|\n".to_owned();
+        let mut limits =
+            "| name | default | minimum | maximum | description |\n|---|---|---|---|---|\n"
+                .to_owned();
         for setting in SETTINGS {
             let (least, most) = setting.bounds;
             let amounts = [setting.default_amount(), least, most];
@@ -243,19 +245,20 @@ mod tests {
             );
         }
         let (tuning, rate) = (Tuning::default(), |bytes| Unit::Rate.show(bytes));
-        let mut cluster = "| flag | default | least | |\n|---|---|---|---|\n".to_owned();
+        let mut cluster =
+            "| flag | default | minimum | description |\n|---|---|---|---|\n".to_owned();
         for (flag, default, least, note) in [
             (
                 "pace-floor",
                 rate(tuning.pace_floor),
                 rate(PACE_FLOOR_MIN),
-                "what moves onto a drive, or from it, take whatever that costs clients",
+                "minimum move rate to or from a drive, even at the expense of client I/O",
             ),
             (
                 "pace-ceiling",
                 rate(tuning.pace_ceiling),
                 "`--pace-floor`".to_owned(),
-                "what they take at most, however idle the drive is",
+                "maximum move rate, even on an idle drive",
             ),
         ] {
             let _ = writeln!(
@@ -311,7 +314,7 @@ mod tests {
                 text.replace_range(start..end, &table);
                 std::fs::write(&path, &text).unwrap();
             } else {
-                assert_eq!(text[start..end], table, "write it anew: GOLDEN=write");
+                assert_eq!(text[start..end], table, "regenerate with GOLDEN=write");
             }
         }
     }

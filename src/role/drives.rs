@@ -45,7 +45,7 @@ pub(crate) fn host(env: &Env, registry: &Registry, limits: &Limits) -> Result<Ho
     let host = Host::new(env.clone(), limits.node.clone());
     host.metrics()
         .register(registry)
-        .context("metrics of the drives")?;
+        .context("cannot register drive metrics")?;
     Ok(host)
 }
 
@@ -63,7 +63,7 @@ pub(crate) const fn identity(
 }
 
 /// Where a node finds its drives.
-pub(crate) struct Bays {
+pub(crate) struct DriveSources {
     /// Those that are expected.
     pub(crate) specs: Vec<DriveSpec>,
     /// Where others are looked for.
@@ -71,7 +71,7 @@ pub(crate) struct Bays {
 }
 
 /// The drives that a configuration names.
-pub(crate) fn bays(config: &DrivesConfig) -> Bays {
+pub(crate) fn sources(config: &DrivesConfig) -> DriveSources {
     let spec = |(slot, drive): (u32, &DriveConfig)| {
         let capacity = drive.capacity.map(|capacity| capacity.0);
         DriveSpec::folder(drive.uuid, slot, drive.folder.clone(), capacity)
@@ -80,7 +80,7 @@ pub(crate) fn bays(config: &DrivesConfig) -> Bays {
         folder: folder.clone(),
         capacity: config.shelf_capacity.map(|capacity| capacity.0),
     };
-    Bays {
+    DriveSources {
         specs: (0..).zip(&config.drives).map(spec).collect(),
         shelf: config.shelf.as_ref().map(shelf),
     }
@@ -96,11 +96,11 @@ pub(crate) fn format(folder: &Path, drive: DriveId, cluster: ClusterId) -> Resul
 }
 
 fn format_on(folder: &Path, drive: DriveId, cluster: ClusterId, file_system: u128) -> Result<()> {
-    let what = || format!("formatting {} as a drive", folder.display());
+    let what = || format!("formatting {} as a drive failed", folder.display());
     if let Ok((_, found)) = FileDrive::open(folder, drive) {
         ensure!(
             found.cluster == cluster,
-            "{} is of another cluster",
+            "{} belongs to another cluster",
             folder.display()
         );
         return Ok(());
@@ -130,7 +130,7 @@ impl Node {
         identity: Identity,
         metadata: &Arc<dyn MetadataClient>,
         nodes: Arc<dyn Nodes>,
-        bays: Bays,
+        sources: DriveSources,
         remote: Option<(TcpListener, &Token)>,
     ) -> Result<Self> {
         let service = StorageNode::new(host.clone(), identity, Arc::clone(metadata));
@@ -139,10 +139,13 @@ impl Node {
             Some((listener, token)) => {
                 let transport = transport(token)?;
                 let server = HttpServer::start(listener, Arc::clone(&service), &token.credential);
-                (Some(server.context("serving fragments")?), Some(transport))
+                (
+                    Some(server.context("cannot start the shard server")?),
+                    Some(transport),
+                )
             }
         };
-        let Bays { specs, shelf } = bays;
+        let DriveSources { specs, shelf } = sources;
         let count = specs.len();
         let (node, metadata) = (Arc::clone(&service), Arc::clone(metadata));
         let mut agent = Agent::start_with_shelf(node, metadata, nodes, specs, shelf);
@@ -152,7 +155,7 @@ impl Node {
         agent.ready().await;
         for (drive, condition) in agent.conditions() {
             if let Some(reason) = condition.reason {
-                tracing::error!(%drive, state = ?condition.state, reason, "a drive is not served");
+                tracing::error!(%drive, state = ?condition.state, reason, "cannot serve a drive");
             }
         }
         Ok(Self {
@@ -195,9 +198,9 @@ impl Node {
 /// Nodes in other processes, found through the view of a gateway or an agent, made of them:
 /// they are told of it afterwards.
 #[derive(Default)]
-pub(crate) struct DistantNodes(OnceLock<RemoteNodes>);
+pub(crate) struct DeferredNodes(OnceLock<RemoteNodes>);
 
-impl DistantNodes {
+impl DeferredNodes {
     /// Makes nodes reachable at the addresses that a view holds.
     ///
     /// # Errors
@@ -210,10 +213,11 @@ impl DistantNodes {
 
 /// A new connection pool for the data ports of other nodes.
 fn transport(token: &Token) -> Result<Transport> {
-    Transport::new(&token.credential, &Settings::default()).context("the token's credential")
+    Transport::new(&token.credential, &Settings::default())
+        .context("invalid credential in the token")
 }
 
-impl Nodes for DistantNodes {
+impl Nodes for DeferredNodes {
     fn node(&self, enclosure: EnclosureId) -> Option<Arc<dyn ShardClient>> {
         self.0.get()?.node(enclosure)
     }
@@ -228,7 +232,7 @@ pub(crate) fn add(args: &DriveAddArgs) -> Result<()> {
     let config = NodeConfig::load(&args.config)?;
     let token = config.read_token()?;
     if let Some(old) = args.wipe {
-        let what = || format!("wiping {}", args.folder.display());
+        let what = || format!("cannot wipe {}", args.folder.display());
         FileDrive::wipe(&args.folder, old).with_context(what)?;
     }
     let drive = format_new(&args.folder, token.cluster)?;
@@ -241,10 +245,12 @@ pub(crate) fn add(args: &DriveAddArgs) -> Result<()> {
         return say(&format!("{}\n", serde_json::to_string_pretty(&made)?));
     }
     if shelved {
-        return say(&format!("drive {drive}: its node finds it on the shelf\n"));
+        return say(&format!(
+            "drive {drive}: the node will discover it in its shelf folder\n"
+        ));
     }
     say(&format!(
-        "enter into drives of [node]:\n{{ folder = \"{folder}\", uuid = \"{drive}\" }}\n"
+        "add this entry to `drives` in [node]:\n{{ folder = \"{folder}\", uuid = \"{drive}\" }}\n"
     ))
 }
 

@@ -18,7 +18,7 @@ use crate::credentials::RootCredentials;
 use crate::limits::Limits;
 
 /// A metadata service that has no leader by then will not get one by itself: replicas are missing.
-const VIEW_TIME: Duration = Duration::from_secs(60);
+const VIEW_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Puts the gateway together. It knows nothing of the cluster yet.
 ///
@@ -37,7 +37,7 @@ pub(crate) fn build(
     settings.path = limits.path.clone();
     settings.view = limits.view.clone();
     settings.s3.domains.extend(domain.cloned());
-    Gateway::new(settings, env, metadata, nodes, registry).context("the gateway")
+    Gateway::new(settings, env, metadata, nodes, registry).context("cannot start the gateway")
 }
 
 /// Waits until a gateway can act: it has heard of the cluster, and of a volume to write to, unless
@@ -48,10 +48,10 @@ pub(crate) fn build(
 pub(crate) async fn wait_ready(gateway: &Gateway) -> Result<()> {
     let mut changes = gateway.view().changes();
     let heard = changes.wait_for(|root| root.is_recovering() || !root.volumes.is_empty());
-    let heard = timeout(VIEW_TIME, heard).await;
-    let why = "no volume was opened in time: too few drives or metadata replicas are there";
+    let heard = timeout(VIEW_TIMEOUT, heard).await;
+    let why = "timed out waiting for an open volume: too few drives or metadata replicas are up";
     let heard = heard.context(why)?;
-    heard.context("the view of the cluster ended")?;
+    heard.context("the gateway stopped receiving cluster updates")?;
     Ok(())
 }
 
@@ -78,7 +78,7 @@ impl S3Server {
     pub(crate) async fn stop(self) {
         self.stop.cancel();
         if let Err(error) = self.task.await {
-            tracing::error!(%error, "the gateway broke off");
+            tracing::error!(%error, "S3 server task aborted");
         }
     }
 }

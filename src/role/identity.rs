@@ -65,12 +65,16 @@ impl Identity {
         };
         ensure!(
             kept.cluster == cluster,
-            "{} is of cluster {}, the token of {cluster}",
+            "{} belongs to cluster {}, but the token is for cluster {cluster}",
             config.folder.display(),
             kept.cluster
         );
         let same = enclosure.is_none() || enclosure == kept.enclosure;
-        ensure!(same, "{} is of another enclosure", config.folder.display());
+        ensure!(
+            same,
+            "{} belongs to another enclosure",
+            config.folder.display()
+        );
         Ok(kept)
     }
 
@@ -79,7 +83,7 @@ impl Identity {
     /// # Errors
     /// When the folder cannot be written.
     pub(crate) fn write(&self, folder: &Path) -> Result<()> {
-        let text = toml::to_string(self).context("cannot encode the identity")?;
+        let text = toml::to_string(self).context("cannot encode identity.toml")?;
         files::replace(&Self::path(folder), text.as_bytes(), Secrecy::Public)
     }
 
@@ -88,9 +92,9 @@ impl Identity {
     ///
     /// # Errors
     /// When a folder cannot be written.
-    pub(crate) fn outlive(&self, config: &NodeConfig, life: Incarnation) -> Result<Self> {
+    pub(crate) fn advance(&self, config: &NodeConfig, life: Incarnation) -> Result<Self> {
         if let Some(meta) = &config.meta {
-            incarnation::set_aside(&meta.folder)?;
+            incarnation::quarantine(&meta.folder)?;
         }
         let new = Self {
             incarnation: life,

@@ -25,7 +25,7 @@ pub(crate) fn is_first(life: &Incarnation) -> bool {
 }
 
 /// The folder inside a metadata folder in which the metadata of a new life is made.
-pub(crate) fn cradle(meta: &Path, life: Incarnation) -> PathBuf {
+pub(crate) fn staging(meta: &Path, life: Incarnation) -> PathBuf {
     meta.join(format!("life-{life}"))
 }
 
@@ -40,13 +40,13 @@ pub(crate) fn is_used(meta: &Path) -> bool {
 /// # Errors
 /// When the folder cannot be written.
 pub(crate) fn begin(meta: &Path, life: Incarnation) -> Result<()> {
-    let cradle = cradle(meta, life);
-    if cradle.join("db").exists() {
-        set_aside(meta)?;
-        rename(&cradle.join("db"), &meta.join("db"))?;
+    let staging = staging(meta, life);
+    if staging.join("db").exists() {
+        quarantine(meta)?;
+        rename(&staging.join("db"), &meta.join("db"))?;
     }
-    if cradle.exists() {
-        fs::remove_dir(&cradle).with_context(|| format!("cannot remove {}", cradle.display()))?;
+    if staging.exists() {
+        fs::remove_dir(&staging).with_context(|| format!("cannot remove {}", staging.display()))?;
     }
     Ok(())
 }
@@ -55,7 +55,7 @@ pub(crate) fn begin(meta: &Path, life: Incarnation) -> Result<()> {
 ///
 /// # Errors
 /// When the folder cannot be written.
-pub(crate) fn set_aside(meta: &Path) -> Result<()> {
+pub(crate) fn quarantine(meta: &Path) -> Result<()> {
     for part in PARTS {
         let from = meta.join(part);
         let free = |number: &u32| !meta.join(format!("{part}.before-{number}")).exists();
@@ -99,13 +99,13 @@ mod tests {
         begin(meta, life).unwrap();
         assert_eq!(read(&meta.join("db")), "first", "nothing was made");
 
-        write(&cradle(meta, life).join("db"), "second");
+        write(&staging(meta, life).join("db"), "second");
         begin(meta, life).unwrap();
         begin(meta, life).unwrap();
         assert_eq!(read(&meta.join("db")), "second");
         assert_eq!(read(&meta.join("db.before-1")), "zeroth");
         assert_eq!(read(&meta.join("db.before-2")), "first");
-        assert!(!cradle(meta, life).exists());
+        assert!(!staging(meta, life).exists());
     }
 
     #[test]
@@ -114,9 +114,9 @@ mod tests {
         let meta = folder.path();
         let life = Incarnation::new(3);
         write(&meta.join("db"), "old");
-        write(&cradle(meta, life).join("db"), "new");
+        write(&staging(meta, life).join("db"), "new");
         // The crash came after the old one was set aside.
-        set_aside(meta).unwrap();
+        quarantine(meta).unwrap();
         assert!(!is_used(meta));
         begin(meta, life).unwrap();
         assert_eq!(read(&meta.join("db")), "new");

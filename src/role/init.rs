@@ -57,7 +57,7 @@ struct Founder {
 
 /// What was made, as JSON.
 #[derive(Debug, Serialize)]
-struct Made {
+struct InitReport {
     cluster: String,
     token: String,
     born: bool,
@@ -81,7 +81,7 @@ pub(crate) async fn run(args: InitArgs) -> Result<()> {
     if born {
         begin(&config).await?;
     }
-    let made = Made {
+    let made = InitReport {
         cluster: token.cluster.to_string(),
         token: token.text(),
         born,
@@ -91,16 +91,16 @@ pub(crate) async fn run(args: InitArgs) -> Result<()> {
     }
     let cluster = &made.cluster;
     let news = if born {
-        format!("cluster {cluster} is born; nodes join with this token:")
+        format!("cluster {cluster} was created; nodes join with this token:")
     } else {
-        format!("the token of cluster {cluster}, which is not born yet:")
+        format!("token of cluster {cluster}, which is not bootstrapped yet:")
     };
     say(&format!("{news}\n{}\n", made.token))
 }
 
 fn load(path: &Path) -> Result<InitConfig> {
     let text = files::read_if_there(path)?;
-    let text = text.with_context(|| format!("there is no {}", path.display()))?;
+    let text = text.with_context(|| format!("{} does not exist", path.display()))?;
     let mut config: InitConfig =
         toml::from_str(&text).with_context(|| path.display().to_string())?;
     config
@@ -108,7 +108,7 @@ fn load(path: &Path) -> Result<InitConfig> {
         .parse::<Profile>()
         .with_context(|| path.display().to_string())?;
     let even = !config.replicas.is_empty() && config.replicas.len().is_multiple_of(2);
-    ensure!(!even, "{}: name an odd number of replicas", path.display());
+    ensure!(!even, "{}: list an odd number of replicas", path.display());
     let base = path.parent().unwrap_or(Path::new(""));
     config.token_file = base.join(&config.token_file);
     config.credentials_file = config.credentials_file.map(|file| base.join(file));
@@ -118,7 +118,10 @@ fn load(path: &Path) -> Result<InitConfig> {
 async fn begin(config: &InitConfig) -> Result<()> {
     let file = config.credentials_file.clone().unwrap_or_default();
     let credentials = RootCredentials::find(&file)?;
-    let first = config.replicas.first().context("no replica is named")?;
+    let first = config
+        .replicas
+        .first()
+        .context("the configuration lists no replicas")?;
     let birth = model::Birth {
         profile: config.profile.clone(),
         volume_target: config

@@ -41,7 +41,7 @@ pub(crate) fn peers(
     addresses: impl IntoIterator<Item = (EnclosureId, String)>,
 ) -> Result<Arc<Peers>> {
     let identity = Identity::new(token.cluster, life, &token.credential);
-    let identity = identity.context("the token's credential")?;
+    let identity = identity.context("invalid credential in the token")?;
     Ok(Peers::new(
         identity,
         addresses.into_iter().collect(),
@@ -96,8 +96,8 @@ impl Meta {
         let Some(server) = self.server else { return };
         match server.await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::error!(%error, "the metadata server failed"),
-            Err(error) => tracing::error!(%error, "the metadata server broke off"),
+            Ok(Err(error)) => tracing::error!(%error, "metadata server failed"),
+            Err(error) => tracing::error!(%error, "metadata server task aborted"),
         }
     }
 }
@@ -112,14 +112,14 @@ async fn holds_root(service: &MetadataService) -> bool {
 
 /// Begins a cluster at this process's replicas, when the process that was told to create one says
 /// so (PROTOCOLS 10).
-pub(crate) struct Begin {
+pub(crate) struct Bootstrapper {
     service: MetadataService,
     cluster: ClusterId,
     /// Whether this process has been a member of the cluster.
     member: bool,
 }
 
-impl Begin {
+impl Bootstrapper {
     /// For the replicas of a process.
     pub(crate) fn new(service: &MetadataService, identity: &identity::Identity) -> Self {
         Self {
@@ -131,7 +131,7 @@ impl Begin {
 }
 
 #[async_trait]
-impl routes::Birth for Begin {
+impl routes::Birth for Bootstrapper {
     async fn begin(&self, birth: model::Birth) -> Result<()> {
         // Empty metadata would disown every shard on the drives.
         ensure!(
@@ -147,7 +147,7 @@ impl routes::Birth for Begin {
             .collect();
         ensure!(
             members.len() == birth.replicas.len(),
-            "a replica is named twice"
+            "a replica is listed twice"
         );
         let birth = Birth {
             cluster: self.cluster,
@@ -163,6 +163,6 @@ impl routes::Birth for Begin {
         self.service
             .bootstrap(birth, &members)
             .await
-            .context("the cluster could not be created")
+            .context("failed to bootstrap the cluster")
     }
 }

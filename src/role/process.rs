@@ -30,13 +30,13 @@ use crate::limits::Limits;
 use crate::os;
 
 use crate::role::backups::{self, Scheduler};
-use crate::role::drives::{self, DistantNodes, Node};
+use crate::role::drives::{self, DeferredNodes, Node};
 use crate::role::gateway::{self, S3Server};
 use crate::role::identity::Identity;
 use crate::role::incarnation;
-use crate::role::meta::{self, Begin, Meta};
+use crate::role::meta::{self, Bootstrapper, Meta};
 use crate::settings::NodeConfig;
-use crate::signals::{StopSignals, Why};
+use crate::signals::{StopReason, StopSignals};
 use crate::telemetry;
 use crate::up::bootstrap::join;
 use crate::up::lock::FolderLock;
@@ -44,16 +44,16 @@ use crate::up::lock::FolderLock;
 use claim::{Claim, Decision};
 
 /// A port that another process is just leaving is tried again so long.
-const PORT_TIME: Duration = Duration::from_secs(5);
+const BIND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Pause between attempts of what is tried until it works.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// How long one question about the cluster waits, while there may be none yet.
-const ASK: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How often the metadata services are asked in which life of the cluster they are.
-const LIFE_PERIOD: Duration = Duration::from_secs(10);
+const INCARNATION_POLL: Duration = Duration::from_secs(10);
 
 /// Runs a process until it is told to stop.
 ///
@@ -83,33 +83,37 @@ pub(crate) async fn run(args: NodeArgs) -> Result<()> {
     let mut joined = tokio::select! {
         joined = process.join() => joined,
         why = signals.stop() => {
-            tracing::info!(?why, "stopping before the cluster was joined");
+            tracing::info!(?why, "shutting down before joining the cluster");
             Ok(())
         }
     };
-    let mut why = Why::LeftAlone;
+    let mut why = StopReason::LeftAlone;
     if joined.is_ok() && process.is_ready() {
         tokio::select! {
             told = signals.stop() => {
                 why = told;
-                tracing::info!(?why, "stopping");
+                tracing::info!(?why, "shutting down");
             }
-            life = process.outlived() => joined = Err(Outlived(life).into()),
+            life = process.outlived() => joined = Err(StaleIncarnation(life).into()),
             error = process.follow_topology() => joined = Err(error),
         }
     }
-    signals.lose_patience();
-    if let Some(node) = process.node.as_ref().filter(|_| why != Why::LeftAlone) {
+    signals.arm_forced_exit();
+    if let Some(node) = process
+        .node
+        .as_ref()
+        .filter(|_| why != StopReason::LeftAlone)
+    {
         // The rest of the cluster goes on (PROTOCOLS 14).
         node.leave().await;
     }
     let (config, identity) = (process.config.clone(), process.identity.clone());
     process.stop().await;
     let outlived = joined.as_ref().err();
-    let outlived = outlived.and_then(|error| error.downcast_ref::<Outlived>());
-    if let Some(Outlived(life)) = outlived {
+    let outlived = outlived.and_then(|error| error.downcast_ref::<StaleIncarnation>());
+    if let Some(StaleIncarnation(life)) = outlived {
         // Remembered, so that the earlier life never goes on without the cluster.
-        identity.outlive(&config, *life)?;
+        identity.advance(&config, *life)?;
     }
     joined
 }
@@ -117,10 +121,10 @@ pub(crate) async fn run(args: NodeArgs) -> Result<()> {
 /// Why a process ends that slept through a restore.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the cluster was restored from a backup, and is in life {0}: start this process again, and it \
-     takes part in it"
+    "the cluster was restored from a backup and is now in incarnation {0}; restart this process to \
+     rejoin it"
 )]
-struct Outlived(Incarnation);
+struct StaleIncarnation(Incarnation);
 
 /// The parts of a process, as far as they run.
 struct Process {
@@ -163,7 +167,7 @@ impl Process {
             incarnation::begin(&meta.folder, identity.incarnation)?;
         }
         // Before ports are taken: others that start now, too, would wait for an answer of ours.
-        let (identity, peers) = newest_life(&config, identity, &token, supervised).await?;
+        let (identity, peers) = adopt_incarnation(&config, identity, &token, supervised).await?;
         let admin_socket = take("the admin API", Some(config.admin.listen)).await?;
         let meta_socket = take("metadata", config.meta.as_ref().map(|m| m.listen)).await?;
         let shard_socket = take("fragments", config.node.as_ref().map(|n| n.listen)).await?;
@@ -185,7 +189,7 @@ impl Process {
         if let Some(meta) = &meta {
             let _ = admin
                 .birth
-                .set(Arc::new(Begin::new(meta.service(), &identity)));
+                .set(Arc::new(Bootstrapper::new(meta.service(), &identity)));
         }
         let admin_server =
             admin_socket.map(|socket| AdminServer::start(socket, Arc::clone(&admin)));
@@ -302,14 +306,14 @@ impl Process {
         let joined = self.config.node.is_some() || self.config.meta.is_some();
         let mut revision = 0;
         loop {
-            if let Ok(view) = self.metadata.watch(revision, LIFE_PERIOD).await {
+            if let Ok(view) = self.metadata.watch(revision, INCARNATION_POLL).await {
                 revision = view.revision;
                 let holder = view.topology.enclosures.get(&id);
                 if let Some(holder) = holder.filter(|one| joined && !claim::is_at(one, &own)) {
                     return claim::refusal(holder);
                 }
                 if let Err(error) = known_replicas::update(&self.config.folder, &view, id) {
-                    tracing::warn!(%error, "cannot remember the addresses of the replicas");
+                    tracing::warn!(%error, "failed to save the replica addresses");
                 }
             }
             self.env.clock.sleep(PAUSE).await;
@@ -322,11 +326,11 @@ impl Process {
         };
         let host = drives::host(&self.env, &self.admin.registry, &self.limits)?;
         let identity = drives::identity(self.token.cluster, self.identity.incarnation, id);
-        let bays = drives::bays(node);
+        let sources = drives::sources(node);
         let remote = Some((socket, &self.token));
-        let nodes = Arc::new(DistantNodes::default());
+        let nodes = Arc::new(DeferredNodes::default());
         let others = Arc::clone(&nodes) as _;
-        let node = Node::start(&host, identity, &self.metadata, others, bays, remote).await?;
+        let node = Node::start(&host, identity, &self.metadata, others, sources, remote).await?;
         nodes.follow(node.view(), &self.token)?;
         let _ = self.admin.nodes.set(nodes);
         self.admin.local.add(node.service());
@@ -339,7 +343,7 @@ impl Process {
         let (Some(config), Some(socket)) = (&self.config.gateway, self.s3_socket.take()) else {
             return Ok(());
         };
-        let nodes = Arc::new(DistantNodes::default());
+        let nodes = Arc::new(DeferredNodes::default());
         let gateway = gateway::build(
             &self.credentials,
             config.domain.as_ref(),
@@ -360,7 +364,7 @@ impl Process {
     async fn await_cluster(&self) -> Result<RootView> {
         let mut told = false;
         loop {
-            match self.root_client().await.1.watch(0, ASK).await {
+            match self.root_client().await.1.watch(0, REQUEST_TIMEOUT).await {
                 Ok(view) if view.cluster == self.token.cluster => {
                     let entered = |id| {
                         view.topology.enclosures.contains_key(&id)
@@ -372,16 +376,17 @@ impl Process {
                 }
                 Ok(view) if view.revision > 0 => {
                     bail!(
-                        "the metadata service is of cluster {}, not of the token's",
+                        "the metadata service belongs to cluster {}, which does not match the \
+                         token",
                         view.cluster
                     )
                 }
                 Ok(_) => {}
                 Err(enfilade_cluster::api::error::MetadataError::Forbidden(why)) => {
-                    if let Some(life) = newer_life(&self.peers, &self.identity).await {
-                        return Err(Outlived(life).into());
+                    if let Some(life) = newer_incarnation(&self.peers, &self.identity).await {
+                        return Err(StaleIncarnation(life).into());
                     }
-                    bail!("the metadata service refuses this process: {why}")
+                    bail!("the metadata service rejected this process: {why}")
                 }
                 Err(error) => {
                     if !told {
@@ -401,8 +406,8 @@ impl Process {
             return std::future::pending().await;
         }
         loop {
-            self.env.clock.sleep(LIFE_PERIOD).await;
-            if let Some(life) = newer_life(&self.peers, &self.identity).await {
+            self.env.clock.sleep(INCARNATION_POLL).await;
+            if let Some(life) = newer_incarnation(&self.peers, &self.identity).await {
                 return life;
             }
         }
@@ -432,15 +437,15 @@ impl Process {
 }
 
 /// The life of the cluster that a metadata service is in, when it is newer than ours.
-async fn newer_life(peers: &Peers, identity: &Identity) -> Option<Incarnation> {
-    let lives = remote::lives(peers, ASK).await;
+async fn newer_incarnation(peers: &Peers, identity: &Identity) -> Option<Incarnation> {
+    let lives = remote::lives(peers, REQUEST_TIMEOUT).await;
     let newest = lives.into_values().max();
     newest.filter(|life| *life > identity.incarnation)
 }
 
 /// Takes part in the newest life of the cluster that a metadata service is in, as far as one
 /// answers (PROTOCOLS 9).
-async fn newest_life(
+async fn adopt_incarnation(
     config: &NodeConfig,
     identity: Identity,
     token: &Token,
@@ -457,11 +462,11 @@ async fn newest_life(
         ours.prefer_configured();
         return Ok((identity, ours));
     }
-    match newer_life(&ours, &identity).await {
+    match newer_incarnation(&ours, &identity).await {
         None => Ok((identity, ours)),
         Some(life) => {
-            tracing::warn!(%life, "the cluster was restored: our metadata is set aside");
-            Ok((identity.outlive(config, life)?, peers(life)?))
+            tracing::warn!(incarnation = %life, "cluster restored; quarantining local metadata");
+            Ok((identity.advance(config, life)?, peers(life)?))
         }
     }
 }
@@ -495,7 +500,7 @@ async fn take(what: &str, address: Option<SocketAddr>) -> Result<Option<TcpListe
     let Some(address) = address else {
         return Ok(None);
     };
-    let end = tokio::time::Instant::now() + PORT_TIME;
+    let end = tokio::time::Instant::now() + BIND_TIMEOUT;
     loop {
         match bind(what, address).await {
             Ok(socket) => return Ok(Some(socket)),

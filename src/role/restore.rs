@@ -20,7 +20,7 @@ use crate::up;
 use crate::up::lock::FolderLock;
 
 /// A metadata service that runs answers within this time.
-const ANSWER_TIME: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Restores the cluster of a folder, or that of a node's configuration.
 ///
@@ -31,12 +31,12 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<()> {
     let folder = args
         .folder
         .as_deref()
-        .context("name the folder of the backup")?;
+        .context("specify the backup folder")?;
     let (made, next) = match &args.config {
         Some(config) => {
             let made = node(folder, config, args.replace).await?;
-            let next = "start this node first, and then all others: they set their metadata of the \
-                        earlier life aside";
+            let next = "start this node first, then the others, which quarantine their metadata \
+                        from the previous incarnation";
             (made, next)
         }
         None => {
@@ -54,9 +54,10 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<()> {
         return say(&format!("{}\n", serde_json::to_string_pretty(&made)?));
     }
     say(&format!(
-        "cluster {} begins life {} with {} rows in {} partitions\n{next}; it can be read then.\n\
-         See what is missing with `enfilade meta restore status`, and have it take writes again \
-         with `enfilade meta restore finish`.\n",
+        "cluster {} was restored as incarnation {} with {} rows in {} partitions\n{next}; the \
+         cluster is then read-only.\n\
+         Check for missing data with `enfilade meta restore status`, and enable writes with \
+         `enfilade meta restore finish`.\n",
         made.cluster, made.incarnation, made.rows, made.partitions
     ))
 }
@@ -66,24 +67,26 @@ async fn node(backup: &Path, config: &Path, replace: Option<ClusterId>) -> Resul
     let config = NodeConfig::load(config)?;
     let token = config.read_token()?;
     let settings = config.meta.as_ref();
-    let settings = settings.context("the configuration has no [meta]: name one that has")?;
+    let settings =
+        settings.context("the configuration has no [meta] section; restore on a metadata node")?;
     files::make_folder(&config.folder)?;
     let _lock = FolderLock::acquire(&config.folder.join("lock"))?;
     let identity = Identity::read(&config, &token)?;
     incarnation::begin(&settings.folder, identity.incarnation)?;
     let id = identity.enclosure;
-    let id = id.context("the enclosure has no id yet: name one that was part of the cluster")?;
+    let id =
+        id.context("the enclosure has no id yet; restore on a former member of the cluster")?;
     let replicas = config.metadata.iter();
     let replicas = replicas.map(|replica| (replica.enclosure, replica.address.clone()));
     let peers = meta::peers(&token, identity.incarnation, replicas)?;
-    if let Some(living) = remote::lives(&peers, ANSWER_TIME).await.keys().next() {
+    if let Some(living) = remote::lives(&peers, PROBE_TIMEOUT).await.keys().next() {
         bail!(
-            "the metadata service of enclosure {living} runs: a cluster is restored while none of \
-             its metadata services does"
+            "the metadata service of enclosure {living} is running; stop all metadata services \
+             before restoring"
         );
     }
     let used = incarnation::is_used(&settings.folder).then_some(settings.folder.as_path());
-    check_given_up(token.cluster, used, replace)?;
+    check_replace(token.cluster, used, replace)?;
     let [_, address, _] = config.addresses()?;
     let place = (settings.folder.as_path(), id, address);
     let made = make(backup, token.cluster, identity.incarnation, place)?;
@@ -101,7 +104,7 @@ async fn node(backup: &Path, config: &Path, replace: Option<ClusterId>) -> Resul
 ///
 /// # Errors
 /// Says what to add.
-pub(crate) fn check_given_up(
+pub(crate) fn check_replace(
     cluster: ClusterId,
     used: Option<&Path>,
     named: Option<ClusterId>,
@@ -109,14 +112,14 @@ pub(crate) fn check_given_up(
     if let Some(named) = named {
         ensure!(
             named == cluster,
-            "--replace names cluster {named}, and this is {cluster}"
+            "--replace names cluster {named}, but this is cluster {cluster}"
         );
         return Ok(());
     }
     if let Some(folder) = used {
         bail!(
-            "{} holds metadata of cluster {cluster}. A restore sets it aside, and with it all that \
-             was written since the backup; if that is meant, add --replace {cluster}",
+            "{} holds metadata of cluster {cluster}. A restore quarantines it, along with \
+             everything written since the backup; to confirm, add --replace {cluster}",
             folder.display()
         );
     }
@@ -138,24 +141,24 @@ pub(crate) fn make(
     let manifest = backup::manifest(backup)?;
     ensure!(
         manifest.cluster == cluster,
-        "{} is a backup of cluster {}, and this is {cluster}",
+        "{} is a backup of cluster {}, but this is cluster {cluster}",
         backup.display(),
         manifest.cluster
     );
     let seconds = Env::real().clock.wall_ms() / 1000;
     let now = Incarnation::new(u32::try_from(seconds).unwrap_or(0));
     let incarnation = now.max(known.max(manifest.incarnation).next());
-    let cradle = incarnation::cradle(meta, incarnation);
-    files::make_folder(&cradle)?;
+    let staging = incarnation::staging(meta, incarnation);
+    files::make_folder(&staging)?;
     let target = Target {
-        folder: cradle.clone(),
+        folder: staging.clone(),
         enclosure,
         address,
         incarnation,
     };
     backup::restore(backup, &target).map_err(|error| {
         // It was ours alone; a left-over is in nobody's way.
-        let _ = std::fs::remove_dir_all(&cradle);
+        let _ = std::fs::remove_dir_all(&staging);
         error.into()
     })
 }
@@ -168,13 +171,13 @@ mod tests {
     fn metadata_is_given_up_only_by_the_name_of_its_cluster() {
         let (ours, other) = (ClusterId::new(1), ClusterId::new(2));
         let meta = Path::new("data/enclosures/1/meta");
-        check_given_up(ours, None, None).unwrap();
-        check_given_up(ours, Some(meta), Some(ours)).unwrap();
-        let error = check_given_up(ours, Some(meta), None)
+        check_replace(ours, None, None).unwrap();
+        check_replace(ours, Some(meta), Some(ours)).unwrap();
+        let error = check_replace(ours, Some(meta), None)
             .unwrap_err()
             .to_string();
         assert!(error.contains(&format!("--replace {ours}")), "{error}");
-        let error = check_given_up(ours, None, Some(other))
+        let error = check_replace(ours, None, Some(other))
             .unwrap_err()
             .to_string();
         assert!(error.contains(&other.to_string()), "{error}");

@@ -104,15 +104,15 @@ fn what_does_not_hold_together_is_refused_with_its_name() {
             FULL.replace("meta-2:7001", "meta-2"),
             "'meta-2' is not host:port",
         ),
-        (FULL.replace("/mnt/1", "/mnt/0"), "named twice"),
+        (FULL.replace("/mnt/1", "/mnt/0"), "listed twice"),
         (FULL.replace("10GiB", "10 parsec"), "parsec"),
         (FULL.replace("\nenclosure = 1", "\nenclosure = 0"), "from 1"),
-        (FULL.replace("40 GiB", "4 MiB"), "is the least"),
+        (FULL.replace("40 GiB", "4 MiB"), "below the minimum"),
         (
             FULL.replace("512 MiB", "512 KiB"),
             "write_budget = '512 KiB' is out of bounds",
         ),
-        (FULL.replace("open_logs", "logs"), "there is no 'logs'"),
+        (FULL.replace("open_logs", "logs"), "unknown setting 'logs'"),
     ];
     for (text, part) in cases {
         let error = complaint(&text, &[]);

@@ -13,7 +13,7 @@ use enfilade_storage_node::agent::Shelf;
 
 use crate::credentials::Token;
 use crate::files;
-use crate::limits::Given;
+use crate::limits::LimitOverrides;
 use crate::os;
 use crate::role::backups;
 use crate::role::drives::{self, EmbeddedDrive};
@@ -27,13 +27,13 @@ use crate::up::run_file::{ProcessState, RunEnclosure, RunFile};
 pub(crate) const VOLUME_TARGET: ByteSize = ByteSize::gib(1);
 
 /// The folder of a cluster, what it is to be, and where it is served.
-pub(crate) struct Ground {
+pub(crate) struct ClusterSetup {
     /// Bytes of a shard at which its volume is sealed.
     pub(crate) volume_target: ByteSize,
     /// What metadata may take of its file system, in each process; none: all.
     pub(crate) meta_capacity: Option<ByteSize>,
     /// Limits of each process.
-    pub(crate) limits: Given,
+    pub(crate) limits: LimitOverrides,
     /// The schedule of metadata backups.
     pub(crate) backup: BackupConfig,
     pub(crate) layout: Layout,
@@ -43,7 +43,7 @@ pub(crate) struct Ground {
     pub(crate) admin: SocketAddr,
 }
 
-impl Ground {
+impl ClusterSetup {
     /// Formats the drives of enclosures that have not joined. Nothing is formatted after that: an
     /// empty folder is a drive that is gone (PROTOCOLS 26), and an enclosure whose folder is gone
     /// is missing, and keeps no other from starting.
@@ -214,7 +214,7 @@ impl Ground {
             None => self.description.shortest_chain(),
             Some(chain) if known.contains(&chain) => ChainId::new(chain),
             Some(chain) => bail!(
-                "there is no chain {chain}; {} would be a new one",
+                "chain {chain} does not exist; use {} to start a new chain",
                 known.end()
             ),
         };
@@ -258,9 +258,9 @@ pub(crate) async fn join(
     let outcome = metadata
         .root(request, command)
         .await
-        .context("joining the cluster")?;
-    match outcome.context("joining the cluster")? {
+        .context("failed to join the cluster")?;
+    match outcome.context("failed to join the cluster")? {
         RootReply::Enclosure(id) => Ok(id),
-        other => bail!("joining the cluster was answered with {other:?}"),
+        other => bail!("failed to join the cluster: unexpected response {other:?}"),
     }
 }

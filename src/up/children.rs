@@ -20,13 +20,13 @@ use crate::up::layout::Layout;
 use crate::up::run_file::{ProcessState, RunEnclosure, RunFile};
 
 /// A process that does not answer by then has failed to start.
-const START_TIME: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A process that has not ended by then after it was asked to is killed.
-const STOP_TIME: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How often a process that starts is asked whether it is ready.
-const ASK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How a process is told to stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl Children {
     /// # Errors
     /// When it is not known which program we are.
     pub(crate) fn new(layout: Layout, credentials: RootCredentials, run: RunFile) -> Result<Self> {
-        let program = std::env::current_exe().context("cannot find the program itself")?;
+        let program = std::env::current_exe().context("cannot locate the enfilade executable")?;
         let state = Mutex::new(State {
             run,
             handles: BTreeMap::new(),
@@ -89,7 +89,7 @@ impl Children {
     ///
     /// # Errors
     /// When `run.json` cannot be written.
-    pub(crate) fn enter(&self, enclosure: RunEnclosure) -> Result<()> {
+    pub(crate) fn register(&self, enclosure: RunEnclosure) -> Result<()> {
         let mut state = self.state.lock();
         state.run.enclosures.push(enclosure);
         state.run.write(&self.layout)
@@ -106,7 +106,7 @@ impl Children {
     }
 
     /// Whether the process of an enclosure lives; none when there is no such enclosure.
-    pub(crate) fn lives(&self, id: u32) -> Option<bool> {
+    pub(crate) fn is_alive(&self, id: u32) -> Option<bool> {
         let state = self.state.lock();
         let known = state
             .run
@@ -142,14 +142,12 @@ impl Children {
         }
         let mut state = self.state.lock();
         if state.handles.contains_key(&id) {
-            bail!("enclosure {id} runs already");
+            bail!("enclosure {id} is already running");
         }
         let mut child = command
             .spawn()
             .with_context(|| format!("cannot start the process of enclosure {id}"))?;
-        let pid = child
-            .id()
-            .context("a process that has just been started has no id")?;
+        let pid = child.id().context("the new enclosure process has no pid")?;
         let (kill, killed) = mpsc::channel(1);
         let (end, ended) = watch::channel(false);
         let handle = Handle {
@@ -159,7 +157,7 @@ impl Children {
             ended,
         };
         state.handles.insert(id, handle);
-        let noted = state.note(id, Some(pid), ProcessState::Starting, &self.layout);
+        let noted = state.record(id, Some(pid), ProcessState::Starting, &self.layout);
         drop(state);
         tokio::spawn(Arc::clone(self).watch(id, child, killed, end));
         noted?;
@@ -179,7 +177,7 @@ impl Children {
                 ending = child.wait() => break ending,
                 Some(()) = killed.recv() => {
                     if let Err(error) = child.start_kill() {
-                        tracing::warn!(id, %error, "cannot kill the process of an enclosure");
+                        tracing::warn!(id, %error, "failed to kill an enclosure process");
                     }
                 }
             }
@@ -192,18 +190,18 @@ impl Children {
         } else {
             ProcessState::Exited
         };
-        if let Err(error) = state.note(id, None, becomes, &self.layout) {
+        if let Err(error) = state.record(id, None, becomes, &self.layout) {
             tracing::error!(
                 id,
                 error = format!("{error:#}"),
-                "cannot note the end of a process"
+                "failed to record a process exit in run.json"
             );
         }
         drop(state);
         match ending {
-            _ if stopped => tracing::info!(id, "an enclosure has stopped"),
-            Ok(status) => tracing::error!(id, %status, "the process of an enclosure has ended"),
-            Err(error) => tracing::error!(id, %error, "the process of an enclosure is lost"),
+            _ if stopped => tracing::info!(id, "enclosure stopped"),
+            Ok(status) => tracing::error!(id, %status, "enclosure process exited unexpectedly"),
+            Err(error) => tracing::error!(id, %error, "failed to wait for an enclosure process"),
         }
         end.send_replace(true);
     }
@@ -217,7 +215,7 @@ impl Children {
         let mut state = self.state.lock();
         let pid = state.handles.get(&id).map(|handle| handle.pid);
         if pid.is_some() {
-            state.note(id, pid, ProcessState::Running, &self.layout)?;
+            state.record(id, pid, ProcessState::Running, &self.layout)?;
         }
         Ok(())
     }
@@ -235,19 +233,19 @@ impl Children {
             .get(&id)
             .map(|handle| handle.ended.clone());
         let Some(mut ended) = ended else {
-            bail!("the process of enclosure {id} has ended")
+            bail!("the process of enclosure {id} exited")
         };
         let answers = async {
             while !client.is(part).await {
-                tokio::time::sleep(ASK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         tokio::select! {
-            answered = timeout(START_TIME, answers) => {
-                answered.with_context(|| format!("enclosure {id} is not {part} in time"))
+            answered = timeout(START_TIMEOUT, answers) => {
+                answered.with_context(|| format!("enclosure {id}: /health/{part} timed out"))
             }
             _ = ended.wait_for(|ended| *ended) => {
-                bail!("the process of enclosure {id} has ended; its log says why")
+                bail!("the process of enclosure {id} exited; see its log")
             }
         }
     }
@@ -264,7 +262,7 @@ impl Children {
             .iter()
             .find(|enclosure| enclosure.id == id);
         let address = &enclosure
-            .with_context(|| format!("there is no enclosure {id}"))?
+            .with_context(|| format!("enclosure {id} does not exist"))?
             .admin;
         AdminClient::new(&format!("http://{address}"), &self.credentials)
     }
@@ -279,27 +277,31 @@ impl Children {
             // A look at the start would not help: the id is not free before our wait has ended.
             let asked = (how == Stop::Ask).then(|| os::terminate(handle.pid));
             if let Some(Err(error)) = &asked {
-                tracing::warn!(id, %error, "cannot ask the process of an enclosure to end");
+                tracing::warn!(id, %error, "failed to send SIGTERM to an enclosure process");
             }
             if !matches!(asked, Some(Ok(_))) {
                 handle._stdin = None;
             }
             let (kill, ended) = (handle.kill.clone(), handle.ended.clone());
             let pid = Some(handle.pid);
-            if let Err(error) = state.note(id, pid, ProcessState::Stopped, &self.layout) {
-                tracing::error!(id, error = format!("{error:#}"), "cannot note a stop");
+            if let Err(error) = state.record(id, pid, ProcessState::Stopped, &self.layout) {
+                tracing::error!(
+                    id,
+                    error = format!("{error:#}"),
+                    "failed to record a stop in run.json"
+                );
             }
             (kill, ended)
         };
         if how != Stop::Kill
-            && timeout(STOP_TIME, ended.wait_for(|ended| *ended))
+            && timeout(STOP_TIMEOUT, ended.wait_for(|ended| *ended))
                 .await
                 .is_ok()
         {
             return;
         }
         if how != Stop::Kill {
-            tracing::warn!(id, "an enclosure does not end and is killed");
+            tracing::warn!(id, "enclosure did not stop in time; killing it");
         }
         let _ = kill.send(()).await;
         let _ = ended.wait_for(|ended| *ended).await;
@@ -321,7 +323,7 @@ impl State {
             .map(|e| e.state)
     }
 
-    fn note(
+    fn record(
         &mut self,
         id: u32,
         pid: Option<u32>,

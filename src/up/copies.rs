@@ -79,7 +79,7 @@ pub(super) fn separate(
     };
     tracing::warn!(
         reason,
-        "the cluster gets new internal ports and a new token"
+        "assigning new internal ports and a new token to the cluster"
     );
     token.credential = Token::generate(env).credential;
     token.write(&layout.token())?;
@@ -122,14 +122,15 @@ mod tests {
     use enfilade_placement::{ClusterId, EnclosureId};
 
     use super::*;
-    use crate::up::description::Wish;
+    use crate::up::description::TopologyFlags;
     use crate::up::run_file::tests::sample;
 
     #[test]
     fn a_copy_that_links_to_the_drives_of_its_original_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         let [first, copy] = ["first", "copy"].map(|name| Layout::new(&folder.path().join(name)));
-        let described = Description::new(Wish::default(), ClusterId::new(1), &Env::seeded(1));
+        let described =
+            Description::new(TopologyFlags::default(), ClusterId::new(1), &Env::seeded(1));
         let (described, id) = (described.unwrap(), EnclosureId::new(1));
         let mount = folder.path().join("mount");
         fs::create_dir(&mount).unwrap();

@@ -80,7 +80,7 @@ pub(crate) struct Member {
 
 /// What the flags of `up` ask for; nothing where they are silent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Wish {
+pub(crate) struct TopologyFlags {
     /// Enclosures.
     pub(crate) enclosures: Option<u32>,
     /// Drives each.
@@ -95,7 +95,7 @@ pub(crate) struct Wish {
     pub(crate) processes: bool,
 }
 
-impl From<&UpArgs> for Wish {
+impl From<&UpArgs> for TopologyFlags {
     fn from(args: &UpArgs) -> Self {
         Self {
             enclosures: args.enclosures,
@@ -122,7 +122,7 @@ impl Description {
         let format = table.get("format").and_then(toml::Value::as_integer);
         ensure!(
             format == Some(i64::from(FORMAT)),
-            "{}: format {format:?} is not the one of this version, {FORMAT}",
+            "{}: unsupported format {format:?}; this version reads format {FORMAT}",
             path.display()
         );
         // Not checked: it has grown and shrunk since it was new.
@@ -135,7 +135,7 @@ impl Description {
     /// # Errors
     /// When the folder cannot be written.
     pub(crate) fn write(&self, layout: &Layout) -> Result<()> {
-        let text = toml::to_string(self).context("cannot encode the description")?;
+        let text = toml::to_string(self).context("cannot encode cluster.toml")?;
         let text = format!("# What this cluster is. Written by `enfilade`; do not edit.\n{text}");
         files::replace(&layout.description(), text.as_bytes(), Secrecy::Public)
     }
@@ -144,25 +144,26 @@ impl Description {
     ///
     /// # Errors
     /// When the topology cannot hold the profile.
-    pub(crate) fn new(wish: Wish, cluster: ClusterId, env: &Env) -> Result<Self> {
+    pub(crate) fn new(requested: TopologyFlags, cluster: ClusterId, env: &Env) -> Result<Self> {
         let (k, m) = PROFILE_DEFAULT;
-        let profile = wish.profile.map_or_else(|| Profile::new(k, m), Ok)?;
+        let profile = requested.profile.map_or_else(|| Profile::new(k, m), Ok)?;
         ensure!(
-            wish.drive_capacity
+            requested
+                .drive_capacity
                 .is_none_or(|size| size >= DRIVE_CAPACITY_MIN),
-            "--drive-capacity must be {DRIVE_CAPACITY_MIN} at least"
+            "--drive-capacity must be at least {DRIVE_CAPACITY_MIN}"
         );
         let mut new = Self {
             format: FORMAT,
             cluster,
             incarnation: incarnation::first(),
             profile,
-            processes: wish.processes,
-            enclosures: wish.enclosures.unwrap_or(ENCLOSURES_DEFAULT),
-            drives: wish.drives.unwrap_or(DRIVES_DEFAULT),
-            chains: wish.chains.unwrap_or(CHAINS_DEFAULT),
+            processes: requested.processes,
+            enclosures: requested.enclosures.unwrap_or(ENCLOSURES_DEFAULT),
+            drives: requested.drives.unwrap_or(DRIVES_DEFAULT),
+            chains: requested.chains.unwrap_or(CHAINS_DEFAULT),
             born: false,
-            drive_bytes: wish.drive_capacity.map(ByteSize::get),
+            drive_bytes: requested.drive_capacity.map(ByteSize::get),
             removed: Vec::new(),
             members: Vec::new(),
         };
@@ -185,38 +186,40 @@ impl Description {
     ///
     /// # Errors
     /// Names every flag that is in conflict.
-    pub(crate) fn agree(&self, wish: Wish) -> Result<()> {
+    pub(crate) fn check_flags(&self, requested: TopologyFlags) -> Result<()> {
         let mut conflicts = Vec::new();
         let now = u32::try_from(self.members.len()).unwrap_or(u32::MAX);
-        if let Some(n) = wish
+        if let Some(n) = requested
             .enclosures
             .filter(|n| *n != self.enclosures && *n != now)
         {
             conflicts.push(format!("--enclosures {n} (it has {now})"));
         }
-        if let Some(n) = wish.drives.filter(|n| *n != self.drives) {
+        if let Some(n) = requested.drives.filter(|n| *n != self.drives) {
             conflicts.push(format!("--drives {n} (it has {})", self.drives));
         }
-        if let Some(n) = wish.chains.filter(|n| *n != self.chains) {
+        if let Some(n) = requested.chains.filter(|n| *n != self.chains) {
             conflicts.push(format!("--chains {n} (it has {})", self.chains));
         }
-        if let Some(profile) = wish.profile.filter(|profile| *profile != self.profile) {
+        if let Some(profile) = requested.profile.filter(|profile| *profile != self.profile) {
             conflicts.push(format!("--profile {profile} (it has {})", self.profile));
         }
-        if let Some(size) = wish.drive_capacity
+        if let Some(size) = requested.drive_capacity
             && Some(size.get()) != self.drive_bytes
         {
-            conflicts.push(format!("--drive-capacity {size} (its drives have another)"));
+            conflicts.push(format!(
+                "--drive-capacity {size} (its drives have a different capacity)"
+            ));
         }
-        if wish.processes && !self.processes {
+        if requested.processes && !self.processes {
             conflicts.push("--processes (it was created to run in one process)".to_owned());
         }
         if conflicts.is_empty() {
             return Ok(());
         }
         bail!(
-            "the folder holds cluster {}, which is not what these flags ask for: {}; leave them \
-             out, grow it with `enfilade enclosure add`, or name another folder with --data",
+            "the folder holds cluster {}, which conflicts with these flags: {}; omit them, grow \
+             the cluster with `enfilade enclosure add`, or choose another folder with --data",
             self.cluster,
             conflicts.join(", ")
         )
@@ -233,7 +236,7 @@ impl Description {
         } = self;
         ensure!(
             drives >= profile.width(),
-            "profile {profile} needs {} drives at least, {enclosures} enclosures with {} each \
+            "profile {profile} needs {} drives or more, but {enclosures} enclosures with {} each \
              have {drives}",
             profile.width(),
             self.drives,
@@ -245,7 +248,7 @@ impl Description {
         );
         ensure!(
             chains <= enclosures,
-            "{chains} chains need {chains} enclosures at least"
+            "{chains} chains need at least {chains} enclosures"
         );
         Ok(())
     }
@@ -312,8 +315,8 @@ mod profile_text {
 mod tests {
     use super::*;
 
-    fn new(wish: Wish) -> Result<Description> {
-        Description::new(wish, ClusterId::new(7), &Env::seeded(1))
+    fn new(requested: TopologyFlags) -> Result<Description> {
+        Description::new(requested, ClusterId::new(7), &Env::seeded(1))
     }
 
     #[test]
@@ -321,9 +324,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let layout = Layout::new(folder.path());
         assert_eq!(Description::read(&layout).unwrap(), None);
-        let mut made = new(Wish {
+        let mut made = new(TopologyFlags {
             chains: Some(2),
-            ..Wish::default()
+            ..TopologyFlags::default()
         })
         .unwrap();
         made.born = true;
@@ -333,9 +336,9 @@ mod tests {
 
     #[test]
     fn enclosures_go_round_the_chains() {
-        let made = new(Wish {
+        let made = new(TopologyFlags {
             chains: Some(3),
-            ..Wish::default()
+            ..TopologyFlags::default()
         })
         .unwrap();
         let chains: Vec<u32> = made.members.iter().map(|m| m.chain.get()).collect();
@@ -345,12 +348,12 @@ mod tests {
 
     #[test]
     fn a_profile_that_the_drives_cannot_hold_is_refused_with_the_numbers() {
-        let wide = Wish {
+        let wide = TopologyFlags {
             profile: Some("8+3".parse().unwrap()),
-            ..Wish::default()
+            ..TopologyFlags::default()
         };
         assert!(new(wide).is_ok(), "24 drives");
-        let few = Wish {
+        let few = TopologyFlags {
             enclosures: Some(2),
             drives: Some(2),
             ..wide
@@ -360,9 +363,9 @@ mod tests {
             error.contains("needs 11 drives") && error.contains("have 4"),
             "{error}"
         );
-        let chains = new(Wish {
+        let chains = new(TopologyFlags {
             chains: Some(7),
-            ..Wish::default()
+            ..TopologyFlags::default()
         })
         .unwrap_err();
         assert!(chains.to_string().contains("7 chains"), "{chains}");
@@ -370,21 +373,21 @@ mod tests {
 
     #[test]
     fn flags_that_say_otherwise_are_all_named() {
-        let made = new(Wish::default()).unwrap();
-        made.agree(Wish::default()).unwrap();
-        made.agree(Wish {
+        let made = new(TopologyFlags::default()).unwrap();
+        made.check_flags(TopologyFlags::default()).unwrap();
+        made.check_flags(TopologyFlags {
             enclosures: Some(6),
             drives: Some(4),
-            ..Wish::default()
+            ..TopologyFlags::default()
         })
         .unwrap();
-        let other = Wish {
+        let other = TopologyFlags {
             enclosures: Some(7),
             profile: Some("2+1".parse().unwrap()),
             processes: true,
-            ..Wish::default()
+            ..TopologyFlags::default()
         };
-        let error = made.agree(other).unwrap_err().to_string();
+        let error = made.check_flags(other).unwrap_err().to_string();
         for part in [
             "--enclosures 7 (it has 6)",
             "--profile 2+1 (it has 4+2)",
@@ -396,7 +399,7 @@ mod tests {
 
     #[test]
     fn the_id_of_an_enclosure_that_was_removed_is_not_given_again() {
-        let mut made = new(Wish::default()).unwrap();
+        let mut made = new(TopologyFlags::default()).unwrap();
         assert_eq!(made.next_id(), EnclosureId::new(7));
         let last = made.members.pop().unwrap();
         made.removed.push(last.id);

@@ -78,8 +78,8 @@ pub(crate) fn refuse_survivors(layout: &Layout) -> Result<()> {
         return Ok(());
     }
     bail!(
-        "processes of an earlier start of {} still live: {}; wait until they have ended, or end \
-         them",
+        "processes from a previous start of {} are still running: {}; wait for them to exit, or \
+         stop them",
         layout.root().display(),
         pids.join(", ")
     )
@@ -116,7 +116,7 @@ mod tests {
         let _lock = FolderLock::acquire(&original.join(path)).unwrap();
         std::fs::copy(original.join(path), copy.join(path)).unwrap();
         let error = refuse_survivors(&Layout::new(&original)).unwrap_err();
-        let named = format!("still live: {};", std::process::id());
+        let named = format!("still running: {};", std::process::id());
         assert!(error.to_string().contains(&named), "{error}");
         refuse_survivors(&Layout::new(&copy)).unwrap();
     }

@@ -24,13 +24,13 @@ use prometheus::Registry;
 use crate::admin::api::routes::Admin;
 use crate::admin::server::AdminServer;
 use crate::cli::UpArgs;
-use crate::limits::{Given, Limits};
+use crate::limits::{LimitOverrides, Limits};
 use crate::os;
 use crate::role::gateway::S3Server;
 use crate::signals::StopSignals;
 use crate::telemetry;
 use crate::up::banner::Banner;
-use crate::up::prepare::{Prepared, prepare};
+use crate::up::prepare::{PreparedFolder, prepare};
 
 /// Runs a cluster until it is told to stop.
 ///
@@ -38,12 +38,12 @@ use crate::up::prepare::{Prepared, prepare};
 /// When it cannot start, in words. Whatever happens later is logged, and shown by `status`.
 pub(crate) async fn run(args: UpArgs) -> Result<()> {
     let mut signals = StopSignals::listen(false)?;
-    let given = Given::of_flags(&args.limits);
+    let given = LimitOverrides::of_flags(&args.limits);
     let limits = Limits::new(&given)?.with_device(args.meta_capacity, None)?;
     let limit = os::raise_file_limit()?;
     let env = Env::real();
     let prepared = prepare(&args, &env).await?;
-    tracing::debug!(files = limit, data = %args.data.display(), "the folder is ours");
+    tracing::debug!(files = limit, data = %args.data.display(), "locked the data folder");
     for warning in plan::warnings(&prepared.description) {
         tracing::warn!("{warning}");
     }
@@ -51,26 +51,26 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
     telemetry::register(&registry)?;
     let (credentials, token) = (prepared.credentials.clone(), prepared.token.clone());
     let admin = Admin::new(credentials, token, registry);
-    let basis = Basis {
+    let startup = Startup {
         args,
         limits,
         env,
         admin,
     };
     let mut cluster = tokio::select! {
-        started = start(&basis, prepared) => started?,
+        started = start(&startup, prepared) => started?,
         _ = signals.stop() => return Ok(()),
     };
     telemetry::announce(cluster.banner.clone());
     let why = signals.stop().await;
-    tracing::info!(?why, "stopping");
-    signals.lose_patience();
+    tracing::info!(?why, "shutting down");
+    signals.arm_forced_exit();
     cluster.stop().await;
     Ok(())
 }
 
 /// What every form of a cluster is put together from.
-struct Basis {
+struct Startup {
     args: UpArgs,
     limits: Limits,
     env: Env,
@@ -78,23 +78,23 @@ struct Basis {
 }
 
 /// A cluster that runs.
-struct Running {
+struct RunningCluster {
     banner: String,
     s3: Option<S3Server>,
     admin: Option<AdminServer>,
-    body: Body,
-    /// Last: the folder is ours until everything has ended.
+    backend: Backend,
+    /// Last: locked the data folder until everything has ended.
     _lock: lock::FolderLock,
 }
 
 /// What is behind the gateway.
-enum Body {
+enum Backend {
     One(Arc<one_process::OneProcess>),
     Many(Arc<processes::Processes>),
 }
 
-async fn start(basis: &Basis, prepared: Prepared) -> Result<Running> {
-    let Prepared {
+async fn start(startup: &Startup, prepared: PreparedFolder) -> Result<RunningCluster> {
+    let PreparedFolder {
         lock,
         s3,
         admin: admin_socket,
@@ -103,33 +103,36 @@ async fn start(basis: &Basis, prepared: Prepared) -> Result<Running> {
         ..
     } = prepared;
     let credentials_file = prepared.layout.credentials();
-    let ground = bootstrap::Ground {
-        volume_target: basis.args.volume_target.unwrap_or(bootstrap::VOLUME_TARGET),
-        meta_capacity: basis.args.meta_capacity,
-        limits: Given::of_flags(&basis.args.limits),
-        backup: basis.args.backups.into(),
+    let setup = bootstrap::ClusterSetup {
+        volume_target: startup
+            .args
+            .volume_target
+            .unwrap_or(bootstrap::VOLUME_TARGET),
+        meta_capacity: startup.args.meta_capacity,
+        limits: LimitOverrides::of_flags(&startup.args.limits),
+        backup: startup.args.backups.into(),
         layout: prepared.layout,
         description: prepared.description,
         token: prepared.token,
-        s3: s3.local_addr().context("the address of S3")?,
+        s3: s3.local_addr().context("cannot read the S3 address")?,
         admin: admin_socket
             .local_addr()
-            .context("the address of the admin API")?,
+            .context("cannot read the admin API address")?,
     };
-    let (s3_address, admin_address) = (ground.s3, ground.admin);
-    let admin = AdminServer::start(admin_socket, Arc::clone(&basis.admin));
-    let (body, gateway, shape) = if ground.description.processes {
-        let (many, gateway) = processes::Processes::start(basis, ground, &credentials).await?;
+    let (s3_address, admin_address) = (setup.s3, setup.admin);
+    let admin = AdminServer::start(admin_socket, Arc::clone(&startup.admin));
+    let (backend, gateway, shape) = if setup.description.processes {
+        let (many, gateway) = processes::Processes::start(startup, setup, &credentials).await?;
         let shape = many.shape();
-        (Body::Many(many), gateway, shape)
+        (Backend::Many(many), gateway, shape)
     } else {
-        let (one, gateway) = one_process::OneProcess::start(basis, ground, &credentials).await?;
+        let (one, gateway) = one_process::OneProcess::start(startup, setup, &credentials).await?;
         let shape = one.shape();
-        (Body::One(one), gateway, shape)
+        (Backend::One(one), gateway, shape)
     };
     let s3 = S3Server::start(gateway, s3);
     // Set once; a second time is impossible here.
-    let _ = basis.admin.ready.set(());
+    let _ = startup.admin.ready.set(());
     let banner = Banner {
         credentials: &credentials,
         source: credential_source,
@@ -139,24 +142,24 @@ async fn start(basis: &Basis, prepared: Prepared) -> Result<Running> {
         admin: admin_address,
         shape,
     };
-    Ok(Running {
+    Ok(RunningCluster {
         banner: banner.to_string(),
         s3: Some(s3),
         admin: Some(admin),
-        body,
+        backend,
         _lock: lock,
     })
 }
 
-impl Running {
+impl RunningCluster {
     /// Stops in order: no new requests, then nodes, then metadata.
     async fn stop(&mut self) {
         if let Some(s3) = self.s3.take() {
             s3.stop().await;
         }
-        match &self.body {
-            Body::One(one) => one.stop().await,
-            Body::Many(many) => many.stop().await,
+        match &self.backend {
+            Backend::One(one) => one.stop().await,
+            Backend::Many(many) => many.stop().await,
         }
         if let Some(admin) = self.admin.take() {
             admin.stop().await;

@@ -22,11 +22,11 @@ use crate::admin::{ActError, Enclosures, model};
 use crate::credentials::RootCredentials;
 use crate::files;
 use crate::role::backups::Scheduler;
-use crate::role::drives::{self, Bays, EmbeddedDrive, Node};
+use crate::role::drives::{self, DriveSources, EmbeddedDrive, Node};
 use crate::role::gateway;
 use crate::role::meta::{self, Meta, OPEN_VOLUMES};
-use crate::up::Basis;
-use crate::up::bootstrap::{Ground, is_removed, join};
+use crate::up::Startup;
+use crate::up::bootstrap::{ClusterSetup, is_removed, join};
 use crate::up::description::Member;
 use crate::up::run_file::{ProcessState, RunEnclosure};
 
@@ -42,35 +42,35 @@ pub(crate) struct OneProcess {
     local_drives: Arc<LocalDrives>,
     meta: Mutex<Option<Meta>>,
     nodes: Mutex<BTreeMap<EnclosureId, (Node, Scheduler)>>,
-    ground: tokio::sync::Mutex<Ground>,
+    setup: tokio::sync::Mutex<ClusterSetup>,
 }
 
 impl OneProcess {
     /// Starts, or resumes, and returns when data can be written.
     pub(super) async fn start(
-        basis: &Basis,
-        ground: Ground,
+        startup: &Startup,
+        setup: ClusterSetup,
         credentials: &RootCredentials,
     ) -> Result<(Arc<Self>, Gateway)> {
-        let env = &basis.env;
-        ground.check_metadata()?;
-        let started = start_meta(basis, &ground).await;
-        let started = started.map_err(|error| ground.with_restore_steps(error))?;
+        let env = &startup.env;
+        setup.check_metadata()?;
+        let started = start_meta(startup, &setup).await;
+        let started = started.map_err(|error| setup.with_restore_steps(error))?;
         let metadata = started.client();
         // Set once; a second time is impossible here.
-        let _ = basis.admin.metadata.set(Arc::clone(&metadata));
-        let host = drives::host(env, &basis.admin.registry, &basis.limits)?;
+        let _ = startup.admin.metadata.set(Arc::clone(&metadata));
+        let host = drives::host(env, &startup.admin.registry, &startup.limits)?;
         let one = Arc::new(Self {
             env: env.clone(),
             metadata: Arc::clone(&metadata),
             host,
             local: LocalNodes::default(),
-            local_drives: Arc::clone(&basis.admin.local),
+            local_drives: Arc::clone(&startup.admin.local),
             meta: Mutex::new(Some(started)),
             nodes: Mutex::default(),
-            ground: tokio::sync::Mutex::new(ground),
+            setup: tokio::sync::Mutex::new(setup),
         });
-        let begun = one.begin(basis, credentials).await;
+        let begun = one.begin(startup, credentials).await;
         let gateway = match begun {
             Ok(gateway) => gateway,
             Err(error) => {
@@ -78,20 +78,20 @@ impl OneProcess {
                 return Err(error);
             }
         };
-        let _ = basis
+        let _ = startup
             .admin
             .enclosures
             .set(Arc::clone(&one) as Arc<dyn Enclosures>);
         Ok((one, gateway))
     }
 
-    async fn begin(&self, basis: &Basis, credentials: &RootCredentials) -> Result<Gateway> {
-        let mut ground = self.ground.lock().await;
-        ground.format_new()?;
+    async fn begin(&self, startup: &Startup, credentials: &RootCredentials) -> Result<Gateway> {
+        let mut setup = self.setup.lock().await;
+        setup.format_new()?;
         // One after another, so that their places in the chains follow their ids.
         let mut removed = Vec::new();
-        for member in &ground.description.members {
-            match self.join(&ground, member).await {
+        for member in &setup.description.members {
+            match self.join(&setup, member).await {
                 Ok(()) => {}
                 // The crash came before it was forgotten here.
                 Err(error) if is_removed(&error) => removed.push(member.id),
@@ -99,34 +99,34 @@ impl OneProcess {
             }
         }
         for id in removed {
-            ground.forget(id)?;
+            setup.forget(id)?;
         }
-        let members = ground.description.members.iter();
-        let starts = members.map(|member| self.start_node(&ground, member));
+        let members = setup.description.members.iter();
+        let starts = members.map(|member| self.start_node(&setup, member));
         futures::future::try_join_all(starts).await?;
-        ground.all_joined()?;
+        setup.all_joined()?;
         let nodes: Arc<dyn Nodes> = Arc::new(self.local.clone());
         // Set once; a second time is impossible here.
-        let _ = basis.admin.nodes.set(Arc::clone(&nodes));
+        let _ = startup.admin.nodes.set(Arc::clone(&nodes));
         let gateway = gateway::build(
             credentials,
-            basis.args.domain.as_ref(),
+            startup.args.domain.as_ref(),
             self.env.clone(),
             Arc::clone(&self.metadata),
             nodes,
-            &basis.admin.registry,
-            &basis.limits,
+            &startup.admin.registry,
+            &startup.limits,
         )?;
         gateway::wait_ready(&gateway).await?;
-        write_run_file(&ground)?;
+        write_run_file(&setup)?;
         Ok(gateway)
     }
 
     /// Enters an enclosure.
-    async fn join(&self, ground: &Ground, member: &Member) -> Result<()> {
+    async fn join(&self, setup: &ClusterSetup, member: &Member) -> Result<()> {
         let (id, chain) = (Some(member.id), member.chain);
         let addresses = Addresses {
-            admin: ground.admin.to_string(),
+            admin: setup.admin.to_string(),
             ..Addresses::default()
         };
         join(self.metadata.as_ref(), &self.env, id, chain, addresses)
@@ -135,23 +135,23 @@ impl OneProcess {
     }
 
     /// Serves the drives of an enclosure that has joined.
-    async fn start_node(&self, ground: &Ground, member: &Member) -> Result<()> {
+    async fn start_node(&self, setup: &ClusterSetup, member: &Member) -> Result<()> {
         let id = member.id;
-        let identity = drives::identity(ground.token.cluster, ground.description.incarnation, id);
-        let specs = ground
+        let identity = drives::identity(setup.token.cluster, setup.description.incarnation, id);
+        let specs = setup
             .drives(member)
             .into_iter()
             .map(EmbeddedDrive::spec)
             .collect();
         let nodes = Arc::new(self.local.clone());
-        let bays = Bays {
+        let sources = DriveSources {
             specs,
-            shelf: Some(ground.shelf(member)),
+            shelf: Some(setup.shelf(member)),
         };
-        let node = Node::start(&self.host, identity, &self.metadata, nodes, bays, None).await?;
+        let node = Node::start(&self.host, identity, &self.metadata, nodes, sources, None).await?;
         self.local.insert(node.service());
         self.local_drives.add(node.service());
-        let backups = Scheduler::start(&node, &self.metadata, ground.backup);
+        let backups = Scheduler::start(&node, &self.metadata, setup.backup);
         self.nodes.lock().insert(id, (node, backups));
         Ok(())
     }
@@ -174,24 +174,27 @@ impl OneProcess {
         if let Some(meta) = meta {
             meta.stop().await;
         }
-        let ground = self.ground.lock().await;
-        let stopped = ground
+        let setup = self.setup.lock().await;
+        let stopped = setup
             .description
             .members
             .iter()
-            .map(|member| ground.run_enclosure(member));
-        if let Err(error) = ground.run_file(stopped.collect()).write(&ground.layout) {
-            tracing::error!(error = format!("{error:#}"), "cannot note the stop");
+            .map(|member| setup.run_enclosure(member));
+        if let Err(error) = setup.run_file(stopped.collect()).write(&setup.layout) {
+            tracing::error!(
+                error = format!("{error:#}"),
+                "failed to record the shutdown in run.json"
+            );
         }
     }
 
     async fn grow(&self, new: &model::AddEnclosure) -> Result<model::Acted> {
-        let mut ground = self.ground.lock().await;
-        let member = ground.describe_new(new.drives, new.chain, &self.env)?;
-        self.join(&ground, &member).await?;
-        self.start_node(&ground, &member).await?;
-        ground.all_joined()?;
-        write_run_file(&ground)?;
+        let mut setup = self.setup.lock().await;
+        let member = setup.describe_new(new.drives, new.chain, &self.env)?;
+        self.join(&setup, &member).await?;
+        self.start_node(&setup, &member).await?;
+        setup.all_joined()?;
+        write_run_file(&setup)?;
         let (state, pid) = ("running".to_owned(), Some(std::process::id()));
         Ok(model::Acted {
             id: member.id.get(),
@@ -207,48 +210,48 @@ async fn stop_node((node, backups): (Node, Scheduler)) {
 }
 
 /// Resumes the one replica; in a new cluster it begins.
-async fn start_meta(basis: &Basis, ground: &Ground) -> Result<Meta> {
-    let folder = ground.layout.meta(META);
+async fn start_meta(startup: &Startup, setup: &ClusterSetup) -> Result<Meta> {
+    let folder = setup.layout.meta(META);
     files::make_folder(&folder)?;
-    let peers = meta::peers(&ground.token, ground.description.incarnation, [])?;
+    let peers = meta::peers(&setup.token, setup.description.incarnation, [])?;
     let replica = Replica {
         id: META,
         address: String::new(),
     };
     let settings = Settings {
         dir: folder,
-        ..basis.limits.meta.clone()
+        ..startup.limits.meta.clone()
     };
-    let started = Meta::start(settings, replica, peers, basis.env.clone(), None).await?;
-    if !ground.description.born {
+    let started = Meta::start(settings, replica, peers, startup.env.clone(), None).await?;
+    if !setup.description.born {
         let birth = Birth {
-            cluster: ground.token.cluster,
-            profile: ground.description.profile,
-            volume_target: ground.volume_target.get(),
+            cluster: setup.token.cluster,
+            profile: setup.description.profile,
+            volume_target: setup.volume_target.get(),
             open_volumes: OPEN_VOLUMES,
             replicas: vec![META],
         };
         let born = started.service().bootstrap(birth, &BTreeMap::new()).await;
-        born.context("the cluster could not be created")?;
+        born.context("failed to bootstrap the cluster")?;
     }
     Ok(started)
 }
 
-fn write_run_file(ground: &Ground) -> Result<()> {
+fn write_run_file(setup: &ClusterSetup) -> Result<()> {
     let ours = |member: &Member| {
-        let mut enclosure: RunEnclosure = ground.run_enclosure(member);
+        let mut enclosure: RunEnclosure = setup.run_enclosure(member);
         enclosure.pid = Some(std::process::id());
         enclosure.started = crate::os::process_start(std::process::id());
         enclosure.state = ProcessState::Running;
         enclosure
     };
-    let enclosures = ground.description.members.iter().map(ours).collect();
-    ground.run_file(enclosures).write(&ground.layout)
+    let enclosures = setup.description.members.iter().map(ours).collect();
+    setup.run_file(enclosures).write(&setup.layout)
 }
 
 fn unsupported(what: &str) -> ActError {
     ActError::Unsupported(format!(
-        "an enclosure cannot be {what} by itself when all run in one process: use `up --processes`"
+        "an individual enclosure cannot be {what} in a single-process cluster; use `up --processes`"
     ))
 }
 
@@ -273,13 +276,13 @@ impl Enclosures for OneProcess {
 
     async fn forget(&self, id: u32) -> Result<(), ActError> {
         let id = EnclosureId::new(id);
-        let mut ground = self.ground.lock().await;
-        ground.forget(id)?;
+        let mut setup = self.setup.lock().await;
+        setup.forget(id)?;
         let node = self.nodes.lock().remove(&id);
         if let Some(node) = node {
             self.local.remove(id);
             stop_node(node).await;
         }
-        Ok(write_run_file(&ground)?)
+        Ok(write_run_file(&setup)?)
     }
 }

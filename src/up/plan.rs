@@ -31,8 +31,9 @@ pub(crate) fn warnings(description: &Description) -> Vec<String> {
         return Vec::new();
     }
     vec![format!(
-        "{} enclosures cannot hold the {} members of a volume of profile {profile} one each: the \
-         loss of an enclosure takes several fragments of a stripe",
+        "{} enclosures cannot hold the {} members of a volume of profile {profile} separately: one \
+         enclosure failure loses several fragments of a stripe; add enclosures or use a narrower \
+         profile",
         description.members.len(),
         profile.width(),
     )]
@@ -81,17 +82,17 @@ mod tests {
     use enfilade_placement::ClusterId;
 
     use super::*;
-    use crate::up::description::Wish;
+    use crate::up::description::TopologyFlags;
 
-    fn description(wish: Wish) -> Description {
-        Description::new(wish, ClusterId::new(1), &Env::seeded(1)).unwrap()
+    fn description(requested: TopologyFlags) -> Description {
+        Description::new(requested, ClusterId::new(1), &Env::seeded(1)).unwrap()
     }
 
     #[test]
     fn five_of_six_processes_hold_replicas_and_one_of_one_process() {
-        let processes = description(Wish {
+        let processes = description(TopologyFlags {
             processes: true,
-            ..Wish::default()
+            ..TopologyFlags::default()
         });
         assert_eq!(replicas(&processes).len(), 5);
         assert_eq!(
@@ -102,19 +103,19 @@ mod tests {
                 .count(),
             5
         );
-        let one = description(Wish::default());
+        let one = description(TopologyFlags::default());
         assert_eq!(replicas(&one), [EnclosureId::new(1)]);
     }
 
     #[test]
     fn too_few_enclosures_for_the_profile_are_warned_about() {
         assert_eq!(
-            warnings(&description(Wish::default())),
+            warnings(&description(TopologyFlags::default())),
             Vec::<String>::new()
         );
-        let few = description(Wish {
+        let few = description(TopologyFlags {
             enclosures: Some(3),
-            ..Wish::default()
+            ..TopologyFlags::default()
         });
         assert!(warnings(&few)[0].contains("3 enclosures cannot hold the 6 members"));
     }

@@ -42,7 +42,7 @@ pub(crate) fn free(count: usize, env: &Env) -> Result<Vec<SocketAddr>> {
     let addresses: Result<Vec<SocketAddr>, _> = held.iter().map(TcpListener::local_addr).collect();
     match addresses {
         Ok(addresses) if addresses.len() == count => Ok(addresses),
-        _ => bail!("{count} free ports were not found on the loopback interface"),
+        _ => bail!("cannot find {count} free ports on the loopback interface"),
     }
 }
 

@@ -13,7 +13,7 @@ use crate::credentials::{RootCredentials, Token};
 use crate::files;
 use crate::os;
 use crate::up::banner::CredentialSource;
-use crate::up::description::{Description, Wish};
+use crate::up::description::{Description, TopologyFlags};
 use crate::up::layout::Layout;
 use crate::up::lock::{FolderLock, refuse_survivors};
 use crate::up::{copies, restore};
@@ -38,7 +38,7 @@ const IGNORED: [&str; 12] = [
 ];
 
 /// A folder that is ours, with a description of the cluster in it, and the sockets to serve on.
-pub(crate) struct Prepared {
+pub(crate) struct PreparedFolder {
     /// Where things are.
     pub(crate) layout: Layout,
     /// Held as long as the cluster runs.
@@ -62,9 +62,9 @@ pub(crate) struct Prepared {
 /// # Errors
 /// What cannot be, in words; nothing was created or changed then, but for what a full or failing
 /// device lets half be done.
-pub(crate) async fn prepare(args: &UpArgs, env: &Env) -> Result<Prepared> {
+pub(crate) async fn prepare(args: &UpArgs, env: &Env) -> Result<PreparedFolder> {
     let layout = Layout::new(&args.data);
-    let wish = Wish::from(args);
+    let requested = TopologyFlags::from(args);
     let from_environment = RootCredentials::from_environment()?;
     let mut lock = None;
     if layout.lock().exists() {
@@ -75,18 +75,24 @@ pub(crate) async fn prepare(args: &UpArgs, env: &Env) -> Result<Prepared> {
     let kept = Token::from_file(&layout.token())?;
     let (mut description, mut token) = match (described, kept) {
         (Some(description), Some(token)) => {
-            description.agree(wish)?;
+            description.check_flags(requested)?;
             copies::refuse_shared(&layout, &description)?;
             if token.cluster != description.cluster {
-                bail!("{} is of another cluster", layout.token().display());
+                bail!(
+                    "the token in {} belongs to another cluster",
+                    layout.token().display()
+                );
             }
             (description, token)
         }
-        (Some(_), None) => bail!("{} is gone", layout.token().display()),
+        (Some(_), None) => bail!(
+            "the cluster token {} is missing; restore it from a copy",
+            layout.token().display()
+        ),
         (None, kept) => {
             refuse_foreign(&layout)?;
             let token = kept.unwrap_or_else(|| Token::generate(env));
-            (Description::new(wish, token.cluster, env)?, token)
+            (Description::new(requested, token.cluster, env)?, token)
         }
     };
     let in_file = RootCredentials::from_file(&layout.credentials())?;
@@ -117,8 +123,8 @@ pub(crate) async fn prepare(args: &UpArgs, env: &Env) -> Result<Prepared> {
         description.drive_bytes = size.map(|size| size / count);
     }
     description.write(&layout)?;
-    restore::settle(&layout, &description)?;
-    Ok(Prepared {
+    restore::apply_incarnation(&layout, &description)?;
+    Ok(PreparedFolder {
         layout,
         lock,
         description,
@@ -146,7 +152,10 @@ fn refuse_foreign(layout: &Layout) -> Result<()> {
         let temporary = name.starts_with('.') && EARLY.iter().any(|early| name.contains(early));
         let ignored = IGNORED.contains(&name.as_ref()) || name.starts_with(".Trash");
         if !temporary && !ignored && !EARLY.contains(&name.as_ref()) {
-            bail!("{root} holds no cluster, and is not empty ('{name}'): name another folder");
+            bail!(
+                "{root} holds no cluster and is not empty ('{name}'); choose another folder with \
+                 --data"
+            );
         }
     }
     Ok(())

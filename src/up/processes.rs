@@ -18,14 +18,14 @@ use enfilade_placement::EnclosureId;
 use crate::admin::{ActError, Enclosures, model};
 use crate::credentials::RootCredentials;
 use crate::files::{self, Secrecy};
-use crate::role::drives::DistantNodes;
+use crate::role::drives::DeferredNodes;
 use crate::role::gateway;
 use crate::role::meta::{self, OPEN_VOLUMES};
 use crate::settings::{
     Capacity, DriveConfig, DrivesConfig, Listen, MetaAddress, MetaConfig, NodeConfig, Role,
 };
-use crate::up::Basis;
-use crate::up::bootstrap::{Ground, is_removed, join};
+use crate::up::Startup;
+use crate::up::bootstrap::{ClusterSetup, is_removed, join};
 use crate::up::children::{Children, Stop};
 use crate::up::description::Member;
 use crate::up::ports;
@@ -44,34 +44,34 @@ pub(crate) struct Processes {
     children: Arc<Children>,
     metadata: OnceLock<Arc<dyn MetadataClient>>,
     /// Held while something is done to enclosures: one thing at a time.
-    ground: tokio::sync::Mutex<Ground>,
+    setup: tokio::sync::Mutex<ClusterSetup>,
 }
 
 impl Processes {
     /// Starts all enclosures, and returns when data can be written.
     pub(super) async fn start(
-        basis: &Basis,
-        ground: Ground,
+        startup: &Startup,
+        setup: ClusterSetup,
         credentials: &RootCredentials,
     ) -> Result<(Arc<Self>, Gateway)> {
-        ground.check_metadata()?;
-        ground.format_new()?;
-        let configs = configure(&ground, &basis.env)?;
-        let described = ground.description.members.iter().zip(&configs);
-        let enclosures = described.map(|(member, config)| entry(&ground, member, config));
-        let run = ground.run_file(enclosures.collect::<Result<_>>()?);
-        run.write(&ground.layout)?;
-        let children = Children::new(ground.layout.clone(), credentials.clone(), run)?;
+        setup.check_metadata()?;
+        setup.format_new()?;
+        let configs = configure(&setup, &startup.env)?;
+        let described = setup.description.members.iter().zip(&configs);
+        let enclosures = described.map(|(member, config)| entry(&setup, member, config));
+        let run = setup.run_file(enclosures.collect::<Result<_>>()?);
+        run.write(&setup.layout)?;
+        let children = Children::new(setup.layout.clone(), credentials.clone(), run)?;
         let many = Arc::new(Self {
-            env: basis.env.clone(),
+            env: startup.env.clone(),
             children: Arc::new(children),
             metadata: OnceLock::new(),
-            ground: tokio::sync::Mutex::new(ground),
+            setup: tokio::sync::Mutex::new(setup),
         });
-        match many.begin(basis, credentials, &configs).await {
+        match many.begin(startup, credentials, &configs).await {
             Ok(gateway) => {
                 // Set once; a second time is impossible here.
-                let _ = basis
+                let _ = startup
                     .admin
                     .enclosures
                     .set(Arc::clone(&many) as Arc<dyn Enclosures>);
@@ -86,12 +86,12 @@ impl Processes {
 
     async fn begin(
         &self,
-        basis: &Basis,
+        startup: &Startup,
         credentials: &RootCredentials,
         configs: &[NodeConfig],
     ) -> Result<Gateway> {
-        let mut ground = self.ground.lock().await;
-        let mut ids: Vec<u32> = ground
+        let mut setup = self.setup.lock().await;
+        let mut ids: Vec<u32> = setup
             .description
             .members
             .iter()
@@ -100,52 +100,58 @@ impl Processes {
         for id in &ids {
             self.children.spawn(*id)?;
         }
-        if !ground.description.born {
-            self.bear(&ground, configs).await?;
+        if !setup.description.born {
+            self.bootstrap(&setup, configs).await?;
         }
         let replicas = replicas(configs);
         let addresses = replicas
             .into_iter()
             .map(|replica| (replica.enclosure, replica.address));
-        let life = ground.description.incarnation;
-        let peers = meta::peers(&ground.token, life, addresses)?;
+        let life = setup.description.incarnation;
+        let peers = meta::peers(&setup.token, life, addresses)?;
         peers.prefer_configured();
         let metadata: Arc<dyn MetadataClient> = meta::remote_client(peers, self.env.clone());
-        let _ = basis.admin.metadata.set(Arc::clone(&metadata));
+        let _ = startup.admin.metadata.set(Arc::clone(&metadata));
         let _ = self.metadata.set(Arc::clone(&metadata));
         let answered = self.await_metadata(metadata.as_ref(), &ids).await;
-        answered.map_err(|error| ground.with_restore_steps(error))?;
-        let removed = self.enter_new(&ground, metadata.as_ref(), configs).await?;
+        answered.map_err(|error| setup.with_restore_steps(error))?;
+        let removed = self
+            .register_new(&setup, metadata.as_ref(), configs)
+            .await?;
         ids.retain(|id| !removed.contains(&EnclosureId::new(*id)));
-        self.forget_all(&mut ground, removed).await?;
-        let fresh = !ground.description.born;
+        self.forget_all(&mut setup, removed).await?;
+        let fresh = !setup.description.born;
         let waits = ids.iter().map(|id| self.children.wait_ready(*id));
         let mut missing = Vec::new();
         for (id, ready) in ids.iter().zip(futures::future::join_all(waits).await) {
             match ready {
                 // A cluster that exists does without some of its enclosures, and says so.
                 Err(error) if !fresh => {
-                    tracing::error!(id, error = format!("{error:#}"), "an enclosure is missing");
+                    tracing::error!(
+                        id,
+                        error = format!("{error:#}"),
+                        "enclosure failed to start; continuing without it"
+                    );
                     missing.push(EnclosureId::new(*id));
                 }
                 other => other?,
             }
         }
-        self.forget_removed(&mut ground, metadata.as_ref(), missing)
+        self.forget_removed(&mut setup, metadata.as_ref(), missing)
             .await?;
-        ground.all_joined()?;
-        let nodes = Arc::new(DistantNodes::default());
+        setup.all_joined()?;
+        let nodes = Arc::new(DeferredNodes::default());
         let gateway = gateway::build(
             credentials,
-            basis.args.domain.as_ref(),
+            startup.args.domain.as_ref(),
             self.env.clone(),
             metadata,
             Arc::clone(&nodes) as _,
-            &basis.admin.registry,
-            &basis.limits,
+            &startup.admin.registry,
+            &startup.limits,
         )?;
-        nodes.follow(gateway.view().changes(), &ground.token)?;
-        let _ = basis.admin.nodes.set(nodes);
+        nodes.follow(gateway.view().changes(), &setup.token)?;
+        let _ = startup.admin.nodes.set(nodes);
         gateway::wait_ready(&gateway).await?;
         Ok(gateway)
     }
@@ -158,7 +164,10 @@ impl Processes {
             }
         };
         let all_ended = async {
-            while ids.iter().any(|id| self.children.lives(*id) == Some(true)) {
+            while ids
+                .iter()
+                .any(|id| self.children.is_alive(*id) == Some(true))
+            {
                 self.env.clock.sleep(METADATA_PAUSE).await;
             }
         };
@@ -167,14 +176,14 @@ impl Processes {
             () = all_ended => {}
             () = self.env.clock.sleep(METADATA_TIMEOUT) => {}
         }
-        bail!("the metadata service has no quorum; the log of the enclosures above says why")
+        bail!("the metadata service has no quorum; see the enclosure logs above")
     }
 
     /// Describes those no more that are missing because they were removed, and that was not written
     /// down here before a crash.
     async fn forget_removed(
         &self,
-        ground: &mut Ground,
+        setup: &mut ClusterSetup,
         metadata: &dyn MetadataClient,
         mut missing: Vec<EnclosureId>,
     ) -> Result<()> {
@@ -184,15 +193,15 @@ impl Processes {
         // Without an answer it is not known, and found out at the next start.
         if let Ok(view) = metadata.watch(0, Duration::ZERO).await {
             missing.retain(|id| !view.topology.enclosures.contains_key(id));
-            self.forget_all(ground, missing).await?;
+            self.forget_all(setup, missing).await?;
         }
         Ok(())
     }
 
-    async fn forget_all(&self, ground: &mut Ground, removed: Vec<EnclosureId>) -> Result<()> {
+    async fn forget_all(&self, setup: &mut ClusterSetup, removed: Vec<EnclosureId>) -> Result<()> {
         for id in removed {
-            tracing::info!(%id, "an enclosure was removed");
-            ground.forget(id)?;
+            tracing::info!(%id, "stopping an enclosure that was removed from the cluster");
+            setup.forget(id)?;
             self.children.stop(id.get(), Stop::Ask).await;
             self.children.forget(id.get())?;
         }
@@ -202,16 +211,16 @@ impl Processes {
     /// Enters the enclosures that have not joined or whose addresses changed, one after another, so
     /// that their places in the chains follow their ids. Their processes wait for it. Answers those
     /// that were removed.
-    async fn enter_new(
+    async fn register_new(
         &self,
-        ground: &Ground,
+        setup: &ClusterSetup,
         metadata: &dyn MetadataClient,
         configs: &[NodeConfig],
     ) -> Result<Vec<EnclosureId>> {
         let mut removed = Vec::new();
         // A cluster that was restored may not know all of them any more.
         let known = metadata.watch(0, Duration::ZERO).await?.topology.enclosures;
-        for (member, config) in ground.description.members.iter().zip(configs) {
+        for (member, config) in setup.description.members.iter().zip(configs) {
             let [shard, meta, admin] = config.addresses()?;
             let current = known.get(&member.id).is_some_and(|one| {
                 [&one.shard_address, &one.meta_address, &one.admin_address]
@@ -230,8 +239,8 @@ impl Processes {
     }
 
     /// Has the first replica begin the cluster (PROTOCOLS 10).
-    async fn bear(&self, ground: &Ground, configs: &[NodeConfig]) -> Result<()> {
-        let metas = ground
+    async fn bootstrap(&self, setup: &ClusterSetup, configs: &[NodeConfig]) -> Result<()> {
+        let metas = setup
             .description
             .members
             .iter()
@@ -247,8 +256,8 @@ impl Processes {
             meta: replica.address,
         };
         let birth = model::Birth {
-            profile: ground.description.profile.to_string(),
-            volume_target: ground.volume_target.get(),
+            profile: setup.description.profile.to_string(),
+            volume_target: setup.volume_target.get(),
             open_volumes: OPEN_VOLUMES,
             replicas: replicas(configs)
                 .into_iter()
@@ -261,7 +270,7 @@ impl Processes {
             .client(*first)?
             .post::<serde_json::Value>("birth", &birth)
             .await;
-        born.map(drop).context("the cluster could not be created")
+        born.map(drop).context("failed to bootstrap the cluster")
     }
 
     fn metadata(&self) -> Result<&dyn MetadataClient> {
@@ -293,19 +302,20 @@ impl Processes {
     }
 
     async fn grow(&self, new: &model::AddEnclosure) -> Result<model::Acted> {
-        let mut ground = self.ground.lock().await;
-        let member = ground.describe_new(new.drives, new.chain, &self.env)?;
-        restore::settle(&ground.layout, &ground.description)?;
-        let configs = configure(&ground, &self.env)?;
+        let mut setup = self.setup.lock().await;
+        let member = setup.describe_new(new.drives, new.chain, &self.env)?;
+        restore::apply_incarnation(&setup.layout, &setup.description)?;
+        let configs = configure(&setup, &self.env)?;
         let config = configs
             .last()
-            .context("the enclosure has no configuration")?;
-        self.children.enter(entry(&ground, &member, config)?)?;
+            .context("the new enclosure has no configuration")?;
+        self.children.register(entry(&setup, &member, config)?)?;
         let id = member.id.get();
         let pid = self.children.spawn(id)?;
-        self.enter_new(&ground, self.metadata()?, &configs).await?;
+        self.register_new(&setup, self.metadata()?, &configs)
+            .await?;
         self.children.wait_ready(id).await?;
-        ground.all_joined()?;
+        setup.all_joined()?;
         Ok(model::Acted {
             id,
             state: "running".to_owned(),
@@ -322,13 +332,13 @@ fn replicas(configs: &[NodeConfig]) -> Vec<MetaAddress> {
         .unwrap_or_default()
 }
 
-fn entry(ground: &Ground, member: &Member, config: &NodeConfig) -> Result<RunEnclosure> {
+fn entry(setup: &ClusterSetup, member: &Member, config: &NodeConfig) -> Result<RunEnclosure> {
     let [shard_address, meta_address, admin] = config.addresses()?;
     Ok(RunEnclosure {
         admin,
         meta_address,
         shard_address,
-        ..ground.run_enclosure(member)
+        ..setup.run_enclosure(member)
     })
 }
 
@@ -340,7 +350,9 @@ fn sockets(path: &Path, env: &Env) -> Result<(SocketAddr, SocketAddr, SocketAddr
         return Ok((free[0], free[1], free[2]));
     }
     let kept = NodeConfig::load_file(path)?;
-    let node = kept.node.context("node.listen is gone")?;
+    let node = kept
+        .node
+        .context("the enclosure's node.toml lacks node.listen")?;
     let meta = match &kept.meta {
         Some(meta) => meta.listen,
         None => ports::free(1, env)?[0],
@@ -349,11 +361,11 @@ fn sockets(path: &Path, env: &Env) -> Result<(SocketAddr, SocketAddr, SocketAddr
 }
 
 /// Writes the configurations of all enclosures.
-fn configure(ground: &Ground, env: &Env) -> Result<Vec<NodeConfig>> {
-    let members = ground.description.members.iter();
-    let sockets = members.map(|member| sockets(&ground.layout.node_config(member.id), env));
+fn configure(setup: &ClusterSetup, env: &Env) -> Result<Vec<NodeConfig>> {
+    let members = setup.description.members.iter();
+    let sockets = members.map(|member| sockets(&setup.layout.node_config(member.id), env));
     let sockets = sockets.collect::<Result<Vec<_>>>()?;
-    let metas = ground.description.members.iter().zip(&sockets);
+    let metas = setup.description.members.iter().zip(&sockets);
     // All run the metadata service: replicas come and go.
     let metadata: Vec<MetaAddress> = metas
         .map(|(member, (_, _, meta))| MetaAddress {
@@ -362,9 +374,9 @@ fn configure(ground: &Ground, env: &Env) -> Result<Vec<NodeConfig>> {
         })
         .collect();
     let mut configs = Vec::new();
-    for (member, (admin, node, meta)) in ground.description.members.iter().zip(sockets) {
-        let shelf_capacity = ground.shelf(member).capacity.map(Capacity);
-        let drives = ground.drives(member).into_iter().map(|drive| DriveConfig {
+    for (member, (admin, node, meta)) in setup.description.members.iter().zip(sockets) {
+        let shelf_capacity = setup.shelf(member).capacity.map(Capacity);
+        let drives = setup.drives(member).into_iter().map(|drive| DriveConfig {
             // Relative to the configuration, so that the whole folder can be moved.
             folder: PathBuf::from("drives").join(drive.slot.to_string()),
             uuid: drive.id,
@@ -387,7 +399,7 @@ fn configure(ground: &Ground, env: &Env) -> Result<Vec<NodeConfig>> {
                 listen: meta,
                 advertise: None,
                 folder: PathBuf::from("meta"),
-                capacity: ground.meta_capacity.map(Capacity),
+                capacity: setup.meta_capacity.map(Capacity),
                 reserve: None,
             }),
             node: Some(DrivesConfig {
@@ -398,10 +410,10 @@ fn configure(ground: &Ground, env: &Env) -> Result<Vec<NodeConfig>> {
                 shelf_capacity,
             }),
             gateway: None,
-            backup: ground.backup,
-            limits: ground.limits.clone(),
+            backup: setup.backup,
+            limits: setup.limits.clone(),
         };
-        let path = ground.layout.node_config(member.id);
+        let path = setup.layout.node_config(member.id);
         files::replace(&path, config.text()?.as_bytes(), Secrecy::Public)?;
         configs.push(config);
     }
@@ -425,10 +437,14 @@ impl Enclosures for Processes {
     }
 
     async fn start(&self, id: u32) -> Result<model::Acted, ActError> {
-        let _one_at_a_time = self.ground.lock().await;
-        match self.children.lives(id) {
+        let _one_at_a_time = self.setup.lock().await;
+        match self.children.is_alive(id) {
             None => return Err(ActError::NotFound(id)),
-            Some(true) => return Err(ActError::Conflict(format!("enclosure {id} runs already"))),
+            Some(true) => {
+                return Err(ActError::Conflict(format!(
+                    "enclosure {id} is already running"
+                )));
+            }
             Some(false) => {}
         }
         let pid = self.children.spawn(id)?;
@@ -442,10 +458,10 @@ impl Enclosures for Processes {
 
     async fn stop(&self, id: u32, how: model::StopEnclosure) -> Result<model::Acted, ActError> {
         // Not under the lock: an enclosure that does not come up must be stoppable.
-        match self.children.lives(id) {
+        match self.children.is_alive(id) {
             None => return Err(ActError::NotFound(id)),
             Some(false) => {
-                return Err(ActError::Conflict(format!("enclosure {id} does not run")));
+                return Err(ActError::Conflict(format!("enclosure {id} is not running")));
             }
             Some(true) => {}
         }
@@ -464,8 +480,8 @@ impl Enclosures for Processes {
     }
 
     async fn forget(&self, id: u32) -> Result<(), ActError> {
-        let mut ground = self.ground.lock().await;
-        ground.forget(EnclosureId::new(id))?;
+        let mut setup = self.setup.lock().await;
+        setup.forget(EnclosureId::new(id))?;
         self.children.stop(id, Stop::Ask).await;
         Ok(self.children.forget(id)?)
     }

@@ -31,20 +31,23 @@ pub(crate) fn restore(backup: &Path, data: &Path, named: Option<ClusterId>) -> R
     let _lock = FolderLock::acquire(&layout.lock())?;
     refuse_survivors(&layout)?;
     let described = Description::read(&layout)?;
-    let mut description = described.context("the description of the cluster is gone")?;
-    ensure!(description.born, "the cluster was never born");
+    let mut description = described.context("cannot restore: cluster.toml is missing")?;
+    ensure!(
+        description.born,
+        "cannot restore: the cluster was never bootstrapped"
+    );
     copies::refuse_shared(&layout, &description)?;
-    settle(&layout, &description)?;
+    apply_incarnation(&layout, &description)?;
     let mut metas = description
         .members
         .iter()
         .map(|member| layout.meta(member.id));
     let used = metas.find(|meta| incarnation::is_used(meta));
-    restore::check_given_up(description.cluster, used.as_deref(), named)?;
+    restore::check_replace(description.cluster, used.as_deref(), named)?;
     let first = description
         .members
         .first()
-        .context("the cluster has no enclosure")?;
+        .context("cannot restore: the cluster has no enclosure")?;
     let address = match description.processes {
         false => String::new(),
         true => {
@@ -59,7 +62,7 @@ pub(crate) fn restore(backup: &Path, data: &Path, named: Option<ClusterId>) -> R
     // From here on it is the cluster's life: what is left to do is done at the next start, too.
     description.incarnation = made.incarnation;
     description.write(&layout)?;
-    settle(&layout, &description)?;
+    apply_incarnation(&layout, &description)?;
     Ok(made)
 }
 
@@ -68,20 +71,20 @@ pub(crate) fn restore(backup: &Path, data: &Path, named: Option<ClusterId>) -> R
 ///
 /// # Errors
 /// When a folder cannot be written.
-pub(super) fn settle(layout: &Layout, description: &Description) -> Result<()> {
+pub(super) fn apply_incarnation(layout: &Layout, description: &Description) -> Result<()> {
     if incarnation::is_first(&description.incarnation) {
         return Ok(());
     }
     for member in &description.members {
         if description.processes {
-            settle_process(layout, description, member)?;
+            apply_to_process(layout, description, member)?;
         }
         incarnation::begin(&layout.meta(member.id), description.incarnation)?;
     }
     Ok(())
 }
 
-fn settle_process(layout: &Layout, description: &Description, member: &Member) -> Result<()> {
+fn apply_to_process(layout: &Layout, description: &Description, member: &Member) -> Result<()> {
     let (folder, meta) = (layout.enclosure(member.id), layout.meta(member.id));
     let kept = Identity::of(&folder)?.unwrap_or_else(|| Identity {
         cluster: description.cluster,
@@ -92,9 +95,9 @@ fn settle_process(layout: &Layout, description: &Description, member: &Member) -
     if kept.incarnation == description.incarnation {
         return Ok(());
     }
-    let begins = incarnation::cradle(&meta, description.incarnation).exists();
+    let begins = incarnation::staging(&meta, description.incarnation).exists();
     if !begins {
-        incarnation::set_aside(&meta)?;
+        incarnation::quarantine(&meta)?;
     }
     // It is not lost: an enclosure without replicas has it empty.
     files::make_folder(&meta)?;
@@ -114,14 +117,14 @@ mod tests {
     use enfilade_placement::{EnclosureId, Incarnation};
 
     use super::*;
-    use crate::up::description::Wish;
+    use crate::up::description::TopologyFlags;
 
     fn cluster(layout: &Layout, processes: bool) -> Description {
-        let wish = Wish {
+        let requested = TopologyFlags {
             processes,
-            ..Wish::default()
+            ..TopologyFlags::default()
         };
-        let mut made = Description::new(wish, ClusterId::new(7), &Env::seeded(1)).unwrap();
+        let mut made = Description::new(requested, ClusterId::new(7), &Env::seeded(1)).unwrap();
         made.born = true;
         made.write(layout).unwrap();
         made
@@ -154,10 +157,10 @@ mod tests {
             fs::create_dir_all(layout.meta(id).join("db")).unwrap();
         }
         let life = Incarnation::new(9);
-        fs::create_dir_all(incarnation::cradle(&layout.meta(first), life).join("db/new")).unwrap();
+        fs::create_dir_all(incarnation::staging(&layout.meta(first), life).join("db/new")).unwrap();
         described.incarnation = life;
         for _ in 0..2 {
-            settle(&layout, &described).unwrap();
+            apply_incarnation(&layout, &described).unwrap();
             assert!(layout.meta(first).join("db/new").exists());
             assert!(layout.meta(first).join("db.before-1").exists());
             assert!(!incarnation::is_used(&layout.meta(second)));

@@ -185,7 +185,7 @@ fn missing_members_are_parity_and_never_more_than_m_less_one() {
     assert!(choice.members[..5].iter().all(Option::is_some));
     assert_eq!(choice.members[5], None);
     let error = choose(&topology, &Fill::default(), profile(5, 2), 1).unwrap_err();
-    let expected = "5 drives can take a volume, 6 are needed";
+    let expected = "a volume needs 6 drives, but only 5 are usable";
     assert_eq!(error.to_string(), expected);
 }
 

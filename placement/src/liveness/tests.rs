@@ -10,16 +10,16 @@ use proptest::prelude::{ProptestConfig, prop_assert, prop_assert_eq, proptest};
 struct Case {
     topology: Topology,
     fill: Fill,
-    observed: Observed,
+    observed: Observations,
 }
 
 impl Case {
     fn new(chains: &[&[u32]]) -> Self {
         let topology = sample::topology(chains);
         let silence = topology.enclosures.keys().map(|id| (*id, Duration::ZERO));
-        let observed = Observed {
+        let observed = Observations {
             silence: silence.collect(),
-            ..Observed::default()
+            ..Observations::default()
         };
         Self {
             topology,
@@ -129,7 +129,7 @@ fn nothing_goes_out_that_was_not_down_before() {
 #[test]
 fn two_silent_enclosures_wait_for_an_operator() {
     let mut case = Case::new(SIX).silent(&[2], 700).silent(&[4], 30);
-    let braked = Braked {
+    let braked = BrakedEnclosure {
         enclosure: EnclosureId::new(2),
         reason: BrakeReason::TooMuch {
             enclosures: 2,

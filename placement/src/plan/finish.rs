@@ -44,7 +44,7 @@ struct Arc {
 }
 
 /// The changes between some drives; the node after the last drive stands for the bounds of all.
-struct Ways {
+struct MoveGraph {
     drives: Vec<u32>,
     node: Vec<u32>,
     arcs: Vec<Arc>,
@@ -57,7 +57,7 @@ pub(crate) type Prices = Vec<i64>;
 /// Makes all changes that bring drives within their bounds or save moves; returns the prices that
 /// prove that there are no more of them, or come close to it.
 pub(crate) fn finish(state: &mut State<'_>, seed: u64) -> Prices {
-    let mut ways = Ways::new(state, seed);
+    let mut ways = MoveGraph::new(state, seed);
     let rows = ways.drives.clone();
     ways.fill(state, &rows);
     let mut distance = Vec::new();
@@ -83,7 +83,7 @@ pub(crate) fn finish(state: &mut State<'_>, seed: u64) -> Prices {
     ways.prices(state, &distance)
 }
 
-impl Ways {
+impl MoveGraph {
     fn new(state: &State<'_>, seed: u64) -> Self {
         let even = |drive: &u32| matches!(state.sites.role(*drive), Role::Takes | Role::Gives);
         let mut drives: Vec<u32> = state.sites.all().filter(even).collect();

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::sites::Role;
-use super::state::{Leave, Rule, State};
+use super::state::{Rule, SourceDomain, State};
 use crate::seed::SplitMix64;
 
 /// Sources tried for a shard before a drive is left to longer ways.
@@ -14,7 +14,7 @@ const SOURCES: usize = 256;
 
 /// What could not be done about members that must go.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Undone {
+pub(crate) struct Backlog {
     /// Members for which there is no drive.
     pub(crate) unplaced: usize,
     /// Volumes of which too little can be read to rebuild what is lost.
@@ -23,9 +23,9 @@ pub(crate) struct Undone {
 
 /// Gives a place to members without a drive that can be kept: vacant, lost, or to be emptied.
 /// Volumes that can afford to lose the fewest come first.
-pub(crate) fn must_go(state: &mut State<'_>) -> Undone {
+pub(crate) fn must_go(state: &mut State<'_>) -> Backlog {
     let mut work: Vec<(i64, usize)> = Vec::new();
-    let mut undone = Undone::default();
+    let mut undone = Backlog::default();
     for volume in 0..state.table.len() {
         let members = state.table.members(volume);
         let goes = |role: Role| {
@@ -76,13 +76,13 @@ fn anywhere(state: &State<'_>, volume: usize, place: u32) -> Option<u32> {
     let most = state.limits(volume).enclosure;
     for lacks in [1, i64::MIN] {
         for near in 0..most {
-            let found = state.target(place, lacks, Rule::Near(near), Leave::Drive);
+            let found = state.target(place, lacks, Rule::Near(near), SourceDomain::Drive);
             if found.is_some() {
                 return found;
             }
         }
     }
-    state.target(place, i64::MIN, Rule::Any, Leave::Drive)
+    state.target(place, i64::MIN, Rule::Any, SourceDomain::Drive)
 }
 
 /// Moves members of which there are too many on one drive, in one enclosure or in one chain.
@@ -101,11 +101,11 @@ pub(crate) fn spread(state: &mut State<'_>) {
 
 /// Members that are too many somewhere, with what they have to leave: first the one whose drive has
 /// most beyond its share.
-fn crowd(state: &State<'_>, volume: usize) -> Vec<(u32, Leave)> {
+fn crowd(state: &State<'_>, volume: usize) -> Vec<(u32, SourceDomain)> {
     let sites = state.sites;
     let limits = state.limits(volume);
     let members = state.table.members(volume);
-    let mut crowd: Vec<(u32, Leave)> = Vec::new();
+    let mut crowd: Vec<(u32, SourceDomain)> = Vec::new();
     for (member, drive) in members.iter().enumerate() {
         if !matches!(sites.role(*drive), Role::Takes | Role::Gives) {
             continue;
@@ -115,9 +115,9 @@ fn crowd(state: &State<'_>, volume: usize) -> Vec<(u32, Leave)> {
         let (near, far) = state.company(volume, *drive, *drive);
         let doubled = members.iter().filter(|other| *other == drive).count() > 1;
         let leave = match () {
-            () if far >= limits.chain(sites, chain) => Leave::Chain(chain),
-            () if near >= limits.enclosure => Leave::Enclosure(enclosure),
-            () if doubled => Leave::Drive,
+            () if far >= limits.chain(sites, chain) => SourceDomain::Chain(chain),
+            () if near >= limits.enclosure => SourceDomain::Enclosure(enclosure),
+            () if doubled => SourceDomain::Drive,
             () => continue,
         };
         crowd.push((state.table.place(volume, member), leave));
@@ -131,7 +131,7 @@ fn crowd(state: &State<'_>, volume: usize) -> Vec<(u32, Leave)> {
 }
 
 /// The first of a crowd that can leave, and where to.
-fn out_of(state: &State<'_>, crowd: Vec<(u32, Leave)>) -> Option<(u32, u32)> {
+fn out_of(state: &State<'_>, crowd: Vec<(u32, SourceDomain)>) -> Option<(u32, u32)> {
     crowd.into_iter().find_map(|(place, leave)| {
         let to = state.target(place, i64::MIN, Rule::Limits, leave)?;
         Some((place, to))
@@ -205,7 +205,7 @@ fn push(state: &mut State<'_>, drive: u32, rule: Rule, random: &mut SplitMix64) 
 
 fn push_one(state: &mut State<'_>, drive: u32, place: u32, rule: Rule) {
     if state.table.drive(place) == drive
-        && let Some(to) = state.target(place, 1, rule, Leave::Drive)
+        && let Some(to) = state.target(place, 1, rule, SourceDomain::Drive)
     {
         state.put(place, to);
     }

@@ -12,14 +12,14 @@ pub enum Refusal {
         bytes: u64,
     },
     /// What is left has fewer drives than some volume has members, or none with room.
-    #[error("{members} members of volumes have no drive to go to: add drives first")]
+    #[error("{members} volume members have no target drive: add drives first")]
     TooFewDrives {
         /// Members that would have to stay.
         members: usize,
     },
     /// Volumes that the loss of any one enclosure leaves readable now would be so no longer.
     #[error(
-        "{volumes} volumes would not survive the loss of one enclosure any more: add an enclosure"
+        "{volumes} volumes would no longer survive the loss of one enclosure: add an enclosure"
     )]
     OneEnclosureLoses {
         /// Volumes that would be worse off.

@@ -31,7 +31,7 @@ const PARTS: i128 = 64;
 
 /// What a search is to reach, and what it may do for it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Aim {
+pub(crate) struct SearchGoal {
     /// Bytes of a plan that is small enough.
     pub(crate) enough: u64,
     /// Whether open volumes may move that the plan does not seal anyhow.
@@ -75,7 +75,7 @@ struct Search<'a, 'b> {
 
 /// Makes a plan smaller. No drive gets further out of its bounds by it, and no volume above its
 /// limits.
-pub(crate) fn shrink(state: &mut State<'_>, aim: Aim, seed: u64) {
+pub(crate) fn shrink(state: &mut State<'_>, aim: SearchGoal, seed: u64) {
     if state.moved() <= aim.enough {
         return;
     }

@@ -1,6 +1,6 @@
 //! Volumes that are spread less than their profile wants, counted for a summary.
 
-use super::Violated;
+use super::Violations;
 use super::sites::{Role, Sites};
 use super::table::Table;
 use super::tally::{Tally, is_doubled};
@@ -21,12 +21,12 @@ fn wanted_in_chain(sites: &Sites, profile: Profile) -> usize {
 
 /// Volumes that are spread less than their profile wants: where their members were at first, or are
 /// now. What is lost does not count.
-pub(crate) fn violated(sites: &Sites, table: &Table, first: bool) -> Violated {
+pub(crate) fn violated(sites: &Sites, table: &Table, first: bool) -> Violations {
     let profiles = table.profiles.iter();
     let wanted: Vec<(usize, usize)> = profiles
         .map(|profile| (wanted_in_chain(sites, *profile), profile.m()))
         .collect();
-    let mut violated = Violated::default();
+    let mut violated = Violations::default();
     let mut tally = Tally::new(sites);
     for volume in 0..table.len() {
         let members = match first {

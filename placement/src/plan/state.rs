@@ -28,19 +28,19 @@ pub(crate) enum Rule {
 
 /// What a member has to leave.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Leave {
+pub(crate) enum SourceDomain {
     Drive,
     Enclosure(u32),
     Chain(u32),
 }
 
 /// Places by drive, of members that were there at first.
-struct Held {
+struct PlacesByDrive {
     start: Vec<u32>,
     places: Vec<u32>,
 }
 
-impl Held {
+impl PlacesByDrive {
     fn of(drives: usize, origins: &[u32]) -> Self {
         let mut start = vec![0u32; drives + 1];
         for drive in origins.iter().filter(|drive| **drive != VACANT) {
@@ -77,7 +77,7 @@ pub(crate) struct State<'a> {
     /// Whether it makes no difference which of its shards a drive gives: all are of one size, and
     /// sealed.
     pub(crate) alike: bool,
-    held: Option<Held>,
+    held: Option<PlacesByDrive>,
     /// Places that a drive got, also such as left again.
     arrived: Vec<Vec<u32>>,
     /// What the drive of an enclosure lacks that lacks most, and the enclosure; those without any
@@ -275,11 +275,17 @@ impl<'a> State<'a> {
 
     /// Where a member can go: the enclosure whose emptiest drive lacks most, of those that fit,
     /// lack at least so much, and are outside of what the member has to leave.
-    pub(crate) fn target(&self, place: u32, lacks: i64, rule: Rule, leave: Leave) -> Option<u32> {
+    pub(crate) fn target(
+        &self,
+        place: u32,
+        lacks: i64,
+        rule: Rule,
+        leave: SourceDomain,
+    ) -> Option<u32> {
         let outside = |enclosure: u32| match leave {
-            Leave::Drive => true,
-            Leave::Enclosure(left) => left != enclosure,
-            Leave::Chain(left) => left != self.sites.chain(enclosure),
+            SourceDomain::Drive => true,
+            SourceDomain::Enclosure(left) => left != enclosure,
+            SourceDomain::Chain(left) => left != self.sites.chain(enclosure),
         };
         let enclosures = self.order.iter().rev();
         let lacking = enclosures.take_while(|(most, _)| *most >= lacks);
@@ -335,7 +341,7 @@ impl<'a> State<'a> {
     pub(crate) fn stayed(&mut self, drive: u32) -> Vec<u32> {
         let held = match self.held.take() {
             Some(held) => held,
-            None => Held::of(self.sites.len(), self.table.origins_of_all()),
+            None => PlacesByDrive::of(self.sites.len(), self.table.origins_of_all()),
         };
         let places = held.on(drive).iter().copied();
         let there = places.filter(|place| self.table.drive(*place) == drive);

@@ -4,7 +4,7 @@ use super::sites::{Sites, VACANT};
 
 /// The most members of a volume in any one domain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Worst {
+pub(crate) struct MaxMembers {
     pub(crate) enclosure: usize,
     /// Of the open chains; in a ring one cut strands nothing.
     pub(crate) chain: usize,
@@ -27,8 +27,8 @@ impl<'a> Tally<'a> {
     }
 
     /// Counts the drives of a volume of which `counts` is true.
-    pub(crate) fn worst(&mut self, drives: &[u32], counts: impl Fn(u32) -> bool) -> Worst {
-        let mut worst = Worst::default();
+    pub(crate) fn worst(&mut self, drives: &[u32], counts: impl Fn(u32) -> bool) -> MaxMembers {
+        let mut worst = MaxMembers::default();
         for drive in drives {
             if *drive == VACANT || !counts(*drive) {
                 continue;

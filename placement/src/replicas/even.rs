@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Wish, improve};
+use super::{Constraints, improve};
 use crate::ids::EnclosureId;
 use crate::topology::{EnclosureState, Topology};
 
@@ -22,7 +22,7 @@ pub struct Group {
     /// Enclosures whose replica stays where it is.
     pub fixed: BTreeSet<EnclosureId>,
     /// What its replicas are chosen by: no move goes against it.
-    pub wish: Wish,
+    pub wish: Constraints,
 }
 
 /// A replica that is to go to another enclosure.
@@ -104,7 +104,7 @@ fn gain(from: u64, to: u64, weight: u64) -> u128 {
 
 /// Whether a group may have its replicas as they are after a move.
 fn fits(topology: &Topology, group: &Group, shift: &Shift) -> bool {
-    let Wish {
+    let Constraints {
         leaving, barred, ..
     } = &group.wish;
     let to = &shift.to;
@@ -138,9 +138,9 @@ mod tests {
 
     /// A group with as many replicas as it should have, in enclosures that random numbers choose.
     fn group(topology: &Topology, order: &[u32], weight: u64) -> Group {
-        let wish = Wish {
+        let wish = Constraints {
             widest_m: 2,
-            ..Wish::default()
+            ..Constraints::default()
         };
         let mut ids: Vec<_> = topology.enclosures.keys().copied().zip(order).collect();
         ids.sort_by_key(|(_, order)| *order);

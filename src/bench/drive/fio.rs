@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::Pattern;
 
 /// From so many bytes on, the engine writes a group without the page cache, in pieces of a MiB.
-const DIRECT_LEAST: u64 = 64 * 1024;
+const DIRECT_MIN: u64 = 64 * 1024;
 const PIECE: u64 = 1024 * 1024;
 
 /// Whether there is a fio to run.
@@ -35,7 +35,7 @@ impl Job {
         let group = (group_bytes / one).max(1) * one;
         let piece = group.min(PIECE);
         let file = folder.join("fio.dat");
-        let direct = u8::from(group >= DIRECT_LEAST);
+        let direct = u8::from(group >= DIRECT_MIN);
         let arguments = [
             "--rw=write".to_owned(),
             format!("--filename={}", file.display()),
@@ -56,7 +56,7 @@ impl Job {
     /// Appends by as many writers, each to a file of its own that it syncs after each write; for
     /// three seconds at most.
     pub(super) fn append_each(folder: &Path, pattern: Pattern, bytes: u64) -> Self {
-        let direct = u8::from(u64::from(pattern.bytes) >= DIRECT_LEAST);
+        let direct = u8::from(u64::from(pattern.bytes) >= DIRECT_MIN);
         let size = bytes / u64::from(pattern.at_once) / u64::from(pattern.bytes);
         let arguments = [
             "--rw=write".to_owned(),
@@ -148,10 +148,11 @@ impl Job {
         }
         let text = String::from_utf8_lossy(&output.stdout);
         let json = text.find('{').map_or("", |at| &text[at..]);
-        let report: Value = serde_json::from_str(json).context("fio gave no JSON")?;
+        let report: Value =
+            serde_json::from_str(json).context("cannot parse fio's output as JSON")?;
         let rate = report
             .pointer(&format!("/jobs/0/{}/bw_bytes", self.direction))
             .and_then(Value::as_f64);
-        Ok(rate.context("fio gave no rate")? / 1e6)
+        Ok(rate.context("fio's output lacks the bandwidth")? / 1e6)
     }
 }

@@ -32,10 +32,10 @@ const UNIT: u32 = 64 * KIB;
 /// The blob of the first writer.
 const FIRST_BLOB: u128 = 1;
 /// For how long an engine may take to let go of its drive.
-const LET_GO: Duration = Duration::from_secs(30);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What appends came to.
-pub(super) struct Appended {
+pub(super) struct AppendStats {
     /// MB/s.
     pub(super) rate: f64,
     /// Bytes of fragments in a commit group, on average.
@@ -97,8 +97,11 @@ impl Drive {
         let (mut engine, begun) = (self.engine, Instant::now());
         // The committer holds it until it has answered its last order.
         while let Err(held) = Arc::try_unwrap(engine) {
-            if begun.elapsed() > LET_GO {
-                bail!("the engine does not let go of {}", self.path.display());
+            if begun.elapsed() > RELEASE_TIMEOUT {
+                bail!(
+                    "timed out waiting for the engine to release {}",
+                    self.path.display()
+                );
             }
             engine = held;
             std::thread::sleep(Duration::from_millis(1));
@@ -123,7 +126,7 @@ impl Drive {
         runtime: &Runtime,
         pattern: Pattern,
         bytes: u64,
-    ) -> Result<Appended> {
+    ) -> Result<AppendStats> {
         let each = bytes / u64::from(pattern.bytes) / u64::from(pattern.at_once);
         let payload = Bytes::from(noise(pattern.bytes.min(UNIT) as usize, 1));
         let writers: Vec<Vec<Append>> = (0..pattern.at_once)
@@ -142,7 +145,7 @@ impl Drive {
                 .map(|appends| tokio::spawn(write(Arc::clone(&self.engine), appends)))
                 .collect();
             for task in tasks {
-                task.await.context("a writer stopped")??;
+                task.await.context("a writer task aborted")??;
             }
             anyhow::Ok(())
         })?;
@@ -150,7 +153,7 @@ impl Drive {
         let after = self.groups();
         let moved = each.max(1) * u64::from(pattern.at_once) * u64::from(pattern.bytes);
         let groups = after.saturating_sub(before).max(1);
-        Ok(Appended {
+        Ok(AppendStats {
             rate: moved as f64 / seconds / 1e6,
             group_bytes: moved / groups,
         })
@@ -205,7 +208,7 @@ impl Drive {
                     .collect();
                 let mut moved = 0;
                 for task in tasks {
-                    moved += task.await.context("a reader stopped")??;
+                    moved += task.await.context("a reader task aborted")??;
                 }
                 anyhow::Ok(moved)
             })
@@ -285,7 +288,7 @@ pub(super) fn forget_cached(file: &Path) -> Result<()> {
         .status()
         .context("cannot run dd")?;
     if !done.success() {
-        bail!("dd cannot take {} out of the page cache", file.display());
+        bail!("dd failed to evict {} from the page cache", file.display());
     }
     Ok(())
 }

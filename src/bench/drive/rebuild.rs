@@ -88,12 +88,12 @@ fn net(open: f64, empty: f64) -> f64 {
 fn open_empty(runtime: &Runtime, drive: &Path, log: &Path) -> Result<Duration> {
     let aside = drive.join("aside.log");
     std::fs::remove_dir_all(drive.join("index")).context("cannot remove the index")?;
-    std::fs::rename(log, &aside).context("cannot put the log aside")?;
+    std::fs::rename(log, &aside).context("cannot rename the log")?;
     let begun = Instant::now();
     let opened = Drive::open(drive)?;
     let took = begun.elapsed();
     opened.close(runtime)?;
-    std::fs::rename(&aside, log).context("cannot put the log back")?;
+    std::fs::rename(&aside, log).context("cannot restore the log")?;
     Ok(took)
 }
 
@@ -111,7 +111,7 @@ fn walk(log: &Path) -> Result<u64> {
     while at < len {
         let read = file.read_at(&mut header, at)?;
         let header = header.get(..read).unwrap_or_default();
-        anyhow::ensure!(header.starts_with(b"EFLR"), "no record at {at}");
+        anyhow::ensure!(header.starts_with(b"EFLR"), "no log record at offset {at}");
         // The lengths of header and payload, and the padding.
         at += [8, 12, 92]
             .map(|place| u64::from(number(header, place)))

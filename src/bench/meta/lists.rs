@@ -74,8 +74,11 @@ pub(super) async fn run(args: &BenchMetaArgs) -> Result<()> {
         pages: Vec::new(),
     };
     let [small, large, deleted, marked, versions] = buckets;
-    let (mut of_small, mut of_large, mut of_versions) =
-        (Taken::default(), Taken::default(), Taken::default());
+    let (mut of_small, mut of_large, mut of_versions) = (
+        PageTimings::default(),
+        PageTimings::default(),
+        PageTimings::default(),
+    );
     for page in 0..PAGES {
         of_small.page(&lister, &small, None).await?;
         of_large.page(&lister, &large, Some(page)).await?;
@@ -101,7 +104,7 @@ pub(super) async fn run(args: &BenchMetaArgs) -> Result<()> {
     cluster.stop().await;
     match args.json {
         true => println!("{}", serde_json::to_string_pretty(&report)?),
-        false => print!("{}", told(&report)),
+        false => print!("{}", text(&report)),
     }
     Ok(())
 }
@@ -117,7 +120,7 @@ const fn filling(bucket: u64, keys: u64, deleted: u64, markers: bool, versions: 
 }
 
 impl Report {
-    fn add(&mut self, what: &str, mut taken: Taken) {
+    fn add(&mut self, what: &str, mut taken: PageTimings) {
         taken.times.sort_unstable();
         let p50_ms = quantile(&taken.times, 0.5);
         let base = self.pages.first().map_or(p50_ms, |first| first.p50_ms);
@@ -132,7 +135,7 @@ impl Report {
     }
 }
 
-fn told(report: &Report) -> String {
+fn text(report: &Report) -> String {
     let headings = [
         "listing", "", "pages", "entries", "p50 ms", "p99 ms", "ratio",
     ];
@@ -157,12 +160,12 @@ fn told(report: &Report) -> String {
 
 /// Pages that were taken.
 #[derive(Debug, Default)]
-struct Taken {
+struct PageTimings {
     times: Vec<Duration>,
     entries: usize,
 }
 
-impl Taken {
+impl PageTimings {
     /// Takes a full page: of as many as there are, the one with this number, or any.
     async fn page(
         &mut self,
@@ -195,8 +198,8 @@ struct Lister<'c> {
 
 impl Lister<'_> {
     /// Lists a whole bucket from its beginning.
-    async fn walk(&self, bucket: &Filling) -> Result<Taken> {
-        let mut taken = Taken::default();
+    async fn walk(&self, bucket: &Filling) -> Result<PageTimings> {
+        let mut taken = PageTimings::default();
         let mut query = ListQuery {
             limit: PAGE_MAX,
             ..ListQuery::default()
@@ -214,8 +217,8 @@ impl Lister<'_> {
     }
 
     /// Pages of versions, from anywhere.
-    async fn versions(&self, bucket: &Filling) -> Result<Taken> {
-        let mut taken = Taken::default();
+    async fn versions(&self, bucket: &Filling) -> Result<PageTimings> {
+        let mut taken = PageTimings::default();
         for _ in 0..PAGES {
             let first = (self.random)() % (bucket.keys + bucket.deleted);
             let query = VersionsQuery {

@@ -31,7 +31,7 @@ use crate::os;
 
 const VOLUME: VolumeId = VolumeId::new(1);
 /// For how long an engine may take to let go of its drive.
-const LET_GO: Duration = Duration::from_secs(30);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What one blob costs.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
@@ -191,7 +191,7 @@ impl Drives {
             };
             let engine = &self.members[member].engine;
             let mut answers = engine.read(shard(member), shape.blob, vec![range]).await;
-            answers.pop().context("an answer for the range")??;
+            answers.pop().context("the read returned no result")??;
             anyhow::Ok(())
         };
         try_join_all(shape.fragments_of(unit, 0..len).map(read)).await?;
@@ -218,8 +218,8 @@ impl Drives {
             let (mut engine, begun) = (member.engine, Instant::now());
             // The committer holds it until it has answered its last order.
             while let Err(held) = Arc::try_unwrap(engine) {
-                if begun.elapsed() > LET_GO {
-                    bail!("an engine does not let go of its drive");
+                if begun.elapsed() > RELEASE_TIMEOUT {
+                    bail!("timed out waiting for an engine to release its drive");
                 }
                 engine = held;
                 std::thread::sleep(Duration::from_millis(1));

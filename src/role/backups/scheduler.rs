@@ -187,7 +187,7 @@ impl Worker {
             }
             Err(error) => {
                 let (enclosure, error) = (identity.enclosure.to_string(), format!("{error:#}"));
-                tracing::warn!(enclosure, error, "a metadata backup failed and is retried");
+                tracing::warn!(enclosure, error, "metadata backup failed; will retry");
                 metrics::FAILURES.with_label_values(&[&enclosure]).inc();
                 let delay = self.retry;
                 self.retry = (delay * 2).min(RETRY_MAX);
@@ -243,10 +243,10 @@ impl Worker {
             Ok(None) => Ok(()),
             Ok(Some(new)) => {
                 let folder = new.folder.canonicalize().unwrap_or_default();
-                tracing::debug!(%drive, folder = %folder.display(), "the metadata was backed up");
+                tracing::debug!(%drive, folder = %folder.display(), "metadata backup completed");
                 if let Err(error) = catalog::rotate(&folders(stores), &new, retention) {
                     let error = format!("{error:#}");
-                    tracing::warn!(error, "an old metadata backup was not removed");
+                    tracing::warn!(error, "failed to remove an old metadata backup");
                 }
                 Ok(())
             }

@@ -90,7 +90,7 @@ impl Store {
     ) -> Result<Option<Backup>> {
         let partial = self.folder.join(PARTIAL);
         let (abort, mut aborted) = mpsc::channel(1);
-        let source = Metered {
+        let source = MeteredSource {
             store: self,
             node,
             metadata,
@@ -122,7 +122,7 @@ fn space(fill: Fill, backups: u64) -> u64 {
 }
 
 /// Passes exported rows on while the drive is served and has space for them.
-struct Metered<'a> {
+struct MeteredSource<'a> {
     store: &'a Store,
     node: &'a StorageNode,
     metadata: &'a dyn MetadataClient,
@@ -130,7 +130,7 @@ struct Metered<'a> {
     abort: mpsc::Sender<anyhow::Error>,
 }
 
-impl Metered<'_> {
+impl MeteredSource<'_> {
     /// Reads the export of a group to its end. An abandoned export would occupy one of the few
     /// slots of its replica for a minute, and so block other backups.
     async fn skip_rest(&self, mut query: ExportQuery) {
@@ -154,7 +154,7 @@ impl Metered<'_> {
 }
 
 #[async_trait]
-impl backup::Source for Metered<'_> {
+impl backup::Source for MeteredSource<'_> {
     async fn part(&self, query: ExportQuery) -> Result<ExportPart, MetadataError> {
         let part = self.metadata.export(query.clone()).await?;
         if let Err(error) = self.admit(&part) {
