@@ -1,5 +1,5 @@
-//! The kernel of the erasure codec: the fastest that this CPU runs, unless `ENFILADE_KERNEL` names
-//! another.
+//! Selects the erasure codec's kernel: the fastest that this CPU supports, unless `ENFILADE_KERNEL`
+//! overrides it.
 
 use anyhow::{Context as _, Result};
 use enfilade_storage_node::erasure::Kernel;
@@ -7,11 +7,11 @@ use enfilade_storage_node::erasure::Kernel;
 /// The variable that names a kernel.
 const VARIABLE: &str = "ENFILADE_KERNEL";
 
-/// Chooses the kernel of this process, and logs it. To be called before anything is encoded.
+/// Selects and logs the kernel of this process. Call it before anything is encoded.
 ///
 /// # Errors
-/// When `ENFILADE_KERNEL` names none that this CPU runs: whoever sets it wants that one, and is
-/// told which there are.
+/// When `ENFILADE_KERNEL` names an unsupported kernel. There is no fallback; the error lists the
+/// supported kernels.
 pub(crate) fn choose_kernel() -> Result<()> {
     let forced = std::env::var(VARIABLE).unwrap_or_default();
     named(&forced)
@@ -24,7 +24,7 @@ pub(crate) fn choose_kernel() -> Result<()> {
     Ok(())
 }
 
-/// The kernel of a name, and none of no name.
+/// Parses a kernel name; `None` if it is empty.
 fn named(name: &str) -> Result<Option<Kernel>> {
     match name {
         "" => Ok(None),

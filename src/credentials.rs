@@ -39,10 +39,10 @@ impl fmt::Debug for RootCredentials {
 }
 
 impl RootCredentials {
-    /// Checks that S3 and HTTP can carry them.
+    /// Validates that S3 and HTTP authentication can carry the credentials.
     ///
     /// # Errors
-    /// When they are too short, or hold signs that would be misread.
+    /// When their length is out of range, or they contain unsupported characters.
     pub(crate) fn new(user: String, password: String) -> Result<Self> {
         let printable = |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic());
         ensure!(
@@ -56,7 +56,7 @@ impl RootCredentials {
         Ok(Self { user, password })
     }
 
-    /// Draws new ones.
+    /// Generates random credentials.
     pub(crate) fn generate(env: &Env) -> Self {
         let draw = |len: usize| -> String {
             let sign = |_| char::from(ALPHABET[(env.random.next_u64() >> 58) as usize]);
@@ -68,10 +68,10 @@ impl RootCredentials {
         }
     }
 
-    /// Those of the environment; None when it names none.
+    /// Reads the credentials from the environment; `None` if neither variable is set.
     ///
     /// # Errors
-    /// When only one of the two is set, or they are unfit.
+    /// When only one variable is set, or the values are invalid.
     pub(crate) fn from_environment() -> Result<Option<Self>> {
         let get = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
         match (get(USER_VARIABLE), get(PASSWORD_VARIABLE)) {
@@ -82,10 +82,10 @@ impl RootCredentials {
         }
     }
 
-    /// Those of a file with `NAME=value` lines; None when there is no file.
+    /// Reads the credentials from a file of `NAME=value` lines; `None` if it does not exist.
     ///
     /// # Errors
-    /// When the file cannot be read or lacks one of the two.
+    /// When the file cannot be read or lacks one of the two variables.
     pub(crate) fn from_file(path: &Path) -> Result<Option<Self>> {
         let Some(text) = files::read_if_there(path)? else {
             return Ok(None);
@@ -101,10 +101,10 @@ impl RootCredentials {
         )
     }
 
-    /// Those of the environment, else those of the file.
+    /// Reads the credentials from the environment, falling back to the file.
     ///
     /// # Errors
-    /// When there are none, or they are unfit.
+    /// When they are missing or invalid.
     pub(crate) fn find(path: &Path) -> Result<Self> {
         if let Some(credentials) = Self::from_environment()? {
             return Ok(credentials);
@@ -123,18 +123,17 @@ impl RootCredentials {
         })
     }
 
-    /// Keeps them in a file, as lines that a shell can source.
+    /// Writes the credentials as `NAME=value` lines. A shell can source generated ones.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// When the file cannot be written.
     pub(crate) fn write(&self, path: &Path) -> Result<()> {
         let Self { user, password } = self;
         let text = format!("{USER_VARIABLE}={user}\n{PASSWORD_VARIABLE}={password}\n");
         files::replace(path, text.as_bytes(), Secrecy::Secret)
     }
 
-    /// Whether somebody who gives these is the root user. Takes equally long for every wrong
-    /// password of the same length.
+    /// Whether `user` and `password` match. Takes constant time for inputs of the same length.
     pub(crate) fn are(&self, user: &str, password: &str) -> bool {
         let same_user = self.user.as_bytes().ct_eq(user.as_bytes());
         let same_password = self.password.as_bytes().ct_eq(password.as_bytes());
@@ -167,13 +166,11 @@ fn variable(text: &str, name: &str) -> Result<String> {
     })
 }
 
-/// What a process needs to belong to a cluster: its id, and the credential that its processes show
-/// to each other (PROTOCOLS 10). A secret.
+/// The secret that admits a process to a cluster: the cluster id, and the credential with which
+/// processes authenticate to each other (PROTOCOLS 10).
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Token {
-    /// The cluster.
     pub(crate) cluster: ClusterId,
-    /// What its processes show to each other.
     pub(crate) credential: String,
 }
 
@@ -186,7 +183,7 @@ impl fmt::Debug for Token {
 }
 
 impl Token {
-    /// Draws the id and the credential of a new cluster.
+    /// Generates the id and credential of a new cluster.
     pub(crate) fn generate(env: &Env) -> Self {
         let credential = format!(
             "{:032x}{:032x}",
@@ -199,15 +196,15 @@ impl Token {
         }
     }
 
-    /// The text that a node is given.
+    /// The text form, `CLUSTER.SECRET`.
     pub(crate) fn text(&self) -> String {
         format!("{}.{}", self.cluster, self.credential)
     }
 
-    /// Reads a file that holds one; None when there is none.
+    /// Reads a token file; `None` if it does not exist.
     ///
     /// # Errors
-    /// When the file holds something else.
+    /// When the file contains no valid token.
     pub(crate) fn from_file(path: &Path) -> Result<Option<Self>> {
         let Some(text) = files::read_if_there(path)? else {
             return Ok(None);
@@ -217,10 +214,10 @@ impl Token {
             .map(Some)
     }
 
-    /// Keeps it in a file.
+    /// Writes the token to a file that only its owner can read.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// When the file cannot be written.
     pub(crate) fn write(&self, path: &Path) -> Result<()> {
         files::replace(
             path,

@@ -1,5 +1,4 @@
-//! Small files that must be whole or absent: replaced atomically, synced before anything counts on
-//! them.
+//! Atomic, durable writes of small files, and reading of text files.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -8,20 +7,19 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result};
 
-/// Who may read a file.
+/// The permissions of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Secrecy {
-    /// Its owner only (mode 0600).
+    /// Readable by its owner only (mode 0600).
     Secret,
-    /// Everyone (mode 0644).
+    /// World-readable (mode 0644).
     Public,
 }
 
-/// Replaces a file: after a crash it is the old one or the new one, never a mixture. Durable when
-/// this returns.
+/// Replaces a file atomically and durably: a crash leaves either the old or the new content.
 ///
 /// # Errors
-/// When the folder cannot be written; the old file is then still there.
+/// When the folder cannot be written; the old file is then intact.
 pub(crate) fn replace(path: &Path, content: &[u8], secrecy: Secrecy) -> Result<()> {
     write(path, content, secrecy).with_context(|| format!("cannot write {}", path.display()))
 }
@@ -34,7 +32,7 @@ fn write(path: &Path, content: &[u8], secrecy: Secrecy) -> io::Result<()> {
         Secrecy::Secret => 0o600,
         Secrecy::Public => 0o644,
     };
-    // A left-over of a process with our id would keep its own mode.
+    // A leftover from an earlier process with this pid would keep its old mode.
     match fs::remove_file(&temporary) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -52,10 +50,10 @@ fn write(path: &Path, content: &[u8], secrecy: Secrecy) -> io::Result<()> {
     sync_folder(folder)
 }
 
-/// Makes a folder with all above it, readable by its owner only, durably. Fine when it is there.
+/// Durably creates a folder and its ancestors with mode 0700, unless they exist.
 ///
 /// # Errors
-/// When it cannot be made.
+/// When a folder cannot be created.
 pub(crate) fn make_folder(path: &Path) -> Result<()> {
     let make = || {
         if !path.is_dir() {
@@ -64,10 +62,10 @@ pub(crate) fn make_folder(path: &Path) -> Result<()> {
                 .mode(0o700)
                 .create(path)?;
         }
-        // Also those that are there: whoever made them may have died before this.
+        // Sync existing ancestors too: their creator may have crashed before syncing them.
         for above in path.ancestors().skip(1) {
             match sync_folder(above) {
-                // Not ours, so we did not make what is in it.
+                // This user cannot have created entries in an inaccessible folder.
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => break,
                 synced => synced?,
             }
@@ -77,7 +75,7 @@ pub(crate) fn make_folder(path: &Path) -> Result<()> {
     make().with_context(|| format!("cannot create the folder {}", path.display()))
 }
 
-/// Makes the names in a folder durable.
+/// Syncs the entries of a folder.
 ///
 /// # Errors
 /// When the folder cannot be opened, or its device fails.

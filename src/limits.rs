@@ -1,8 +1,7 @@
-//! What an operator may set of one process: its memory, its rates, its queues and its files.
+//! Per-process limits that an operator can set: memory, rates, queues and open files.
 //!
-//! The settings are those of the crates, which own the defaults; [`table`] names them, bounds them
-//! and says what each costs, and docs/settings.md is made of it. Everything is checked before
-//! anything is opened.
+//! Each crate owns its defaults. [`table`] names, bounds and describes the limits, and generates
+//! the table in docs/settings.md. All limits are validated before anything is opened.
 
 mod table;
 mod unit;
@@ -18,10 +17,10 @@ use serde::{Deserialize, Serialize};
 
 use self::table::SETTINGS;
 
-/// Less than this metadata cannot do with: an empty database takes some MiB.
+/// The minimum metadata capacity: even an empty database takes several MiB.
 const DEVICE_MIN: ByteSize = ByteSize::mib(64);
 
-/// The settings of the parts of a process.
+/// The settings of each component of a process.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Limits {
     /// The metadata service.
@@ -30,11 +29,11 @@ pub(crate) struct Limits {
     pub(crate) node: NodeSettings,
     /// The data path of the gateway.
     pub(crate) path: PathSettings,
-    /// What the gateway knows of the cluster.
+    /// The gateway's view of the cluster.
     pub(crate) view: ViewSettings,
 }
 
-/// Settings by name, as a configuration or flags give them.
+/// Unvalidated limits by name, from a configuration or from flags.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct LimitOverrides(BTreeMap<String, Value>);
@@ -48,7 +47,7 @@ enum Value {
 }
 
 impl LimitOverrides {
-    /// Those of flags; of two with one name the later counts.
+    /// Collects `--limit` flags; the last one wins for a repeated name.
     pub(crate) fn of_flags(flags: &[(String, String)]) -> Self {
         let value = |(name, text): &(String, String)| (name.clone(), Value::Text(text.clone()));
         Self(flags.iter().map(value).collect())
@@ -61,10 +60,10 @@ impl LimitOverrides {
 }
 
 impl Limits {
-    /// The defaults, but for what is given.
+    /// Applies overrides to the defaults.
     ///
     /// # Errors
-    /// The first setting that is not known or cannot work, with what it may be.
+    /// When a setting is unknown or invalid; the error states the allowed values.
     pub(crate) fn new(given: &LimitOverrides) -> Result<Self> {
         let mut limits = Self::default();
         for (name, value) in &given.0 {
@@ -98,11 +97,11 @@ impl Limits {
         Ok(limits)
     }
 
-    /// With so much for metadata on its device, and so much of it set aside for when it is full;
-    /// none: as much as the file system has for it, and the default (PROTOCOLS 8).
+    /// Sets the capacity of the metadata device, and the reserve released when it is full
+    /// (PROTOCOLS 8). `None` means the whole file system, and the default reserve.
     ///
     /// # Errors
-    /// When metadata could not work with it.
+    /// When the capacity is too small, or the reserve exceeds half of it.
     pub(crate) fn with_device(
         mut self,
         capacity: Option<ByteSize>,
@@ -127,7 +126,7 @@ impl Limits {
         Ok(self)
     }
 
-    /// Whether the settings fit together.
+    /// Checks the constraints between settings.
     fn check(&self) -> Result<()> {
         let storage = &self.meta.storage;
         ensure!(

@@ -1,8 +1,8 @@
-//! `enfilade memory`: what one process may use, as a sum derived from its settings (PROTOCOLS 16).
+//! `enfilade memory`: upper bounds on one process's memory and open files, derived from its
+//! settings (PROTOCOLS 16).
 //!
-//! Every part is an upper bound. They are not reached together: in one process the fragments of a
-//! body are in the budget of the gateway and in the queue of a node at the same time, but only once
-//! in memory.
+//! The parts do not peak together: within one process, a fragment counts against both the gateway's
+//! budget and a node's queue, but is in memory only once.
 
 use anyhow::Result;
 use enfilade_gateway::path::{SHARED_CHUNKS, SLOW_UPLOAD_MEMORY};
@@ -16,22 +16,20 @@ use crate::cli::commands::say;
 use crate::limits::Limits;
 use crate::settings::NodeConfig;
 
-/// The program itself, its tables, threads at rest, and what the allocator keeps: measured on an
-/// idle process.
+/// Code, tables, idle threads and allocator overhead, measured on an idle process.
 const PROGRAM: u64 = 48 << 20;
 
-/// Groups of which a process holds replicas while there are no splits: the root group and one
-/// partition.
+/// Raft groups per process before any split: the root group and one partition.
 const GROUPS: u64 = 2;
 
-/// A batch of log entries on its way into RocksDB: our copy and its own.
+/// A batch of log entries being written, and RocksDB's copy of it.
 const LOG_BATCHES: u64 = 2 * (8 << 20);
 
-/// What a drive has beside what all drives share: the engine's rows, RocksDB's versions and files;
-/// and the checksums of what was read of late.
+/// Per-drive overhead: the engine's rows, RocksDB's versions and file metadata, and the cache of
+/// recently read checksums.
 const DRIVE: u64 = (1 << 20) + RECENT_MEMORY as u64;
 
-/// What compaction of a drive copies at once, with its overlay of the index.
+/// The copy buffer and index overlay of one drive's compaction.
 const COMPACTION: u64 = 8 << 20;
 
 /// A connection of a client with its request: two HTTP buffers of 128 KiB, and 64 KiB for the
@@ -41,40 +39,39 @@ const CLIENT: u64 = 320 << 10;
 /// A volume in the view of a gateway.
 const VIEWED_VOLUME: u64 = 256;
 
-/// Files of a drive beside its logs and the tables of its index: log, manifest, lock, folders.
+/// Open files per drive besides logs and index tables: WAL, manifest, lock and folders.
 const DRIVE_FILES: u64 = 10;
 
-/// Files of the process beside those: sockets, logs, the description of the cluster.
+/// Other open files of the process: sockets, logs and the cluster description.
 const PROCESS_FILES: u64 = 64;
 
 /// One part of the sum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct Part {
-    /// What it is.
     name: &'static str,
-    /// How much, at most.
+    /// The upper bound.
     amount: u64,
-    /// The setting that decides it, or what it is multiplied with.
+    /// The setting or formula that determines the amount.
     from: String,
 }
 
-/// What a process may use.
+/// The resource bounds of a process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct Sum {
     drives: u32,
     clients: u32,
     memory: u64,
-    /// The same without the role `gateway`: what promise P9 is about.
+    /// The memory bound without the `gateway` role, which promise P9 limits.
     node_memory: u64,
     memory_parts: Vec<Part>,
     files: u64,
     files_parts: Vec<Part>,
 }
 
-/// Prints the sum for a process with every role.
+/// Prints the bounds for a process with every role.
 ///
 /// # Errors
-/// When a configuration is named that cannot work, or nothing can be printed.
+/// When the configuration is invalid, or the output cannot be written.
 pub(crate) fn run(args: &MemoryArgs) -> Result<()> {
     let limits = match &args.config {
         Some(path) => NodeConfig::load(path)?.limits()?,

@@ -1,4 +1,4 @@
-//! What the standard library lacks: limits of the process, and signals to others.
+//! Operating system facilities that the standard library lacks.
 
 use std::io;
 use std::path::Path;
@@ -7,10 +7,10 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process, setrlimit};
 
-/// Fewer open files than this do not carry an embedded cluster.
+/// The minimum open file limit for an embedded cluster.
 pub(crate) const FILES_MIN: u64 = 1024;
 
-/// Raises the limit of open files as far as the system lets us, and returns it.
+/// Raises the soft limit on open files to the hard limit, and returns the limit in force.
 ///
 /// # Errors
 /// When it stays below [`FILES_MIN`].
@@ -34,10 +34,10 @@ fn file_limit() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
-/// Asks a process of ours to end (SIGTERM).
+/// Sends SIGTERM to a child process. Never signals a process group or init.
 ///
 /// # Errors
-/// When there is no such process, or it is not ours.
+/// When the process does not exist, or belongs to another user.
 pub(crate) fn terminate(pid: u32) -> io::Result<()> {
     let pid = i32::try_from(pid).ok().filter(|pid| *pid > 1);
     let pid = pid.and_then(Pid::from_raw);
@@ -45,27 +45,27 @@ pub(crate) fn terminate(pid: u32) -> io::Result<()> {
     Ok(kill_process(pid, Signal::TERM)?)
 }
 
-/// Bytes that the file system of a folder can hold.
+/// The size in bytes of the file system that contains `folder`.
 ///
 /// # Errors
-/// When there is no such folder.
+/// When the folder does not exist.
 pub(crate) fn file_system_size(folder: &Path) -> io::Result<u64> {
     let stat = rustix::fs::statvfs(folder)?;
     Ok(stat.f_blocks.saturating_mul(stat.f_frsize))
 }
 
-/// CPU time that the calling thread has used.
+/// The CPU time that the calling thread has used.
 ///
 /// # Errors
-/// Never on a system that has the clock; Linux has.
+/// Never on Linux.
 pub(crate) fn thread_cpu_time() -> io::Result<Duration> {
     cpu_time(libc::CLOCK_THREAD_CPUTIME_ID)
 }
 
-/// CPU time that all threads of this process have used.
+/// The CPU time that all threads of this process have used.
 ///
 /// # Errors
-/// Never on a system that has the clock; Linux has.
+/// Never on Linux.
 pub(crate) fn process_cpu_time() -> io::Result<Duration> {
     cpu_time(libc::CLOCK_PROCESS_CPUTIME_ID)
 }
@@ -85,12 +85,11 @@ fn cpu_time(clock: libc::clockid_t) -> io::Result<Duration> {
     Ok(Duration::new(seconds, nanoseconds))
 }
 
-/// When a process began, in clock ticks since the machine did: with its id it names one process
-/// for as long as the machine runs, while ids alone are used again. None when there is none, or it
-/// has ended and only waits to be reaped.
+/// The start time of a process in clock ticks since boot. Pids are reused, but pid and start time
+/// together are unique until a reboot. `None` if the process does not exist or is a zombie.
 pub(crate) fn process_start(pid: u32) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The name, in parentheses, may hold anything; after it come the state and numbers.
+    // The command name, in parentheses, may contain any character; the state follows it.
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_ascii_whitespace();
     let state = fields.next()?;

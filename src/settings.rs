@@ -20,7 +20,7 @@ use crate::limits::{LimitOverrides, Limits};
 /// `ENFILADE_NODE_META__LISTEN=127.0.0.1:7001` overrides `listen` in `[meta]`.
 pub(crate) const OVERRIDE_PREFIX: &str = "ENFILADE_NODE_";
 
-/// One part of what a process can run.
+/// A role that a process can run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Role {
@@ -36,19 +36,17 @@ pub(crate) enum Role {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NodeConfig {
-    /// What the process keeps for itself: its lock and its identity.
+    /// The state folder, which holds the lock and the identity.
     pub(crate) folder: PathBuf,
-    /// What it runs.
     pub(crate) roles: BTreeSet<Role>,
     /// The chain that its enclosure is linked into.
     #[serde(default = "first_chain")]
     pub(crate) chain: ChainId,
-    /// Its enclosure's id, for enclosures that hold the first metadata replicas; others get theirs
-    /// when they join.
+    /// Required for an enclosure with an initial metadata replica; others are assigned an id when
+    /// they join.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) enclosure: Option<EnclosureId>,
-    /// The first metadata replicas, the same in all configurations of a cluster. Others are learnt
-    /// from these.
+    /// The initial metadata replicas, the same on every node. Others are discovered through them.
     pub(crate) metadata: Vec<MetaAddress>,
     /// A file with the token of the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -56,7 +54,7 @@ pub(crate) struct NodeConfig {
     /// The token itself; meant for the environment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) token: Option<String>,
-    /// A file with the root credentials; `ENFILADE_ROOT_*` go before it.
+    /// A file with the root credentials; `ENFILADE_ROOT_*` take precedence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) credentials_file: Option<PathBuf>,
     /// Metrics, health and the admin API.
@@ -73,12 +71,12 @@ pub(crate) struct NodeConfig {
     /// The schedule of metadata backups to the drives of the role `node`.
     #[serde(default, skip_serializing_if = "BackupConfig::is_default")]
     pub(crate) backup: BackupConfig,
-    /// Memory, rates, queues and files of the process, where they are not the defaults.
+    /// Overrides of the process limits.
     #[serde(default, skip_serializing_if = "LimitOverrides::is_empty")]
     pub(crate) limits: LimitOverrides,
 }
 
-/// Where a metadata replica is reached.
+/// The address of a metadata replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct MetaAddress {
@@ -88,13 +86,13 @@ pub(crate) struct MetaAddress {
     pub(crate) address: String,
 }
 
-/// Where something listens.
+/// The addresses of a listener.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Listen {
     /// The address to listen on.
     pub(crate) listen: SocketAddr,
-    /// The address under which others reach it, `host:port`; the same unless said otherwise.
+    /// The `host:port` that peers connect to; defaults to `listen`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) advertise: Option<String>,
 }
@@ -105,15 +103,15 @@ pub(crate) struct Listen {
 pub(crate) struct MetaConfig {
     /// The address to listen on.
     pub(crate) listen: SocketAddr,
-    /// The address under which others reach it.
+    /// The `host:port` that peers connect to; defaults to `listen`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) advertise: Option<String>,
-    /// Where replicas are kept.
+    /// The folder of the replicas.
     pub(crate) folder: PathBuf,
-    /// How much they may take there, when that is less than the file system (PROTOCOLS 8).
+    /// A capacity below the size of the file system (PROTOCOLS 8).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) capacity: Option<Capacity>,
-    /// How much is set aside there for when it is full.
+    /// Space held back until the device is full.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reserve: Option<Capacity>,
 }
@@ -124,30 +122,31 @@ pub(crate) struct MetaConfig {
 pub(crate) struct DrivesConfig {
     /// The address to listen on.
     pub(crate) listen: SocketAddr,
-    /// The address under which others reach it.
+    /// The `host:port` that peers connect to; defaults to `listen`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) advertise: Option<String>,
     /// The drives, by slot.
     #[serde(default)]
     pub(crate) drives: Vec<DriveConfig>,
-    /// A folder of folders: every drive of the cluster that is, or comes, into one is served.
+    /// A folder that is scanned for drives: every subfolder that is a drive of this cluster is
+    /// served, even if it appears later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) shelf: Option<PathBuf>,
-    /// How much each drive on the shelf may hold, when that is less than its file system.
+    /// A capacity for each discovered drive, below the size of its file system.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) shelf_capacity: Option<Capacity>,
 }
 
-/// A drive. Named by its UUID: another or an empty folder there is a drive that is gone
-/// (PROTOCOLS 26).
+/// A drive, identified by its UUID. If its folder is empty or holds another drive, the drive is
+/// lost (PROTOCOLS 26).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct DriveConfig {
-    /// Where it is mounted.
+    /// The mount point.
     pub(crate) folder: PathBuf,
     /// The UUID in its superblock.
     pub(crate) uuid: DriveId,
-    /// How much it may hold, when that is less than the file system.
+    /// A capacity below the size of the file system.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) capacity: Option<Capacity>,
 }
@@ -178,9 +177,9 @@ impl From<Capacity> for String {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct GatewayConfig {
-    /// Where S3 is served.
+    /// The S3 address.
     pub(crate) listen: SocketAddr,
-    /// Host name under which buckets are also sub-domains.
+    /// The base domain for virtual-hosted-style requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) domain: Option<String>,
 }
@@ -190,10 +189,10 @@ fn first_chain() -> ChainId {
 }
 
 impl NodeConfig {
-    /// Reads a file, with the overrides of this process's environment.
+    /// Reads a file and applies the environment's overrides.
     ///
     /// # Errors
-    /// When it cannot be read, names what is not known, or does not hold together.
+    /// When the file cannot be read, has unknown keys, or is inconsistent.
     pub(crate) fn load(path: &Path) -> Result<Self> {
         let text = files::read_if_there(path)?;
         let text = text.with_context(|| format!("{} does not exist", path.display()))?;
@@ -203,10 +202,10 @@ impl NodeConfig {
         Ok(config)
     }
 
-    /// Reads a file as it is: without overrides, its paths as they stand in it.
+    /// Reads a file without applying overrides or resolving relative paths.
     ///
     /// # Errors
-    /// As those of [`NodeConfig::load`].
+    /// As for [`NodeConfig::load`].
     pub(crate) fn load_file(path: &Path) -> Result<Self> {
         let text = files::read_if_there(path)?;
         let text = text.with_context(|| format!("{} does not exist", path.display()))?;
@@ -226,7 +225,7 @@ impl NodeConfig {
         Ok(config)
     }
 
-    /// Takes relative paths to be relative to the file, so that its folder can be moved.
+    /// Resolves relative paths against the file's folder, so that the folder can be moved.
     fn anchor(&mut self, base: &Path) {
         let drives = self.node.iter_mut().flat_map(|node| &mut node.drives);
         let paths = drives.map(|drive| &mut drive.folder);
@@ -279,7 +278,7 @@ impl NodeConfig {
             ids.len() == self.metadata.len(),
             "metadata: an enclosure is listed twice"
         );
-        // Others are given an id when they join, and replicas when they are wanted.
+        // Other nodes are assigned an id when they join, and replicas as needed.
         let founder = self.roles.contains(&Role::Meta) && {
             let [_, own, _] = self.addresses()?;
             self.metadata.iter().any(|replica| replica.address == own)
@@ -306,10 +305,10 @@ impl NodeConfig {
         self.addresses().map(drop)
     }
 
-    /// The settings of the parts of the process.
+    /// The validated limits of the process.
     ///
     /// # Errors
-    /// The first that is not known or cannot work.
+    /// When a setting is unknown or invalid.
     pub(crate) fn limits(&self) -> Result<Limits> {
         let limits = Limits::new(&self.limits)?;
         let Some(meta) = &self.meta else {
@@ -319,10 +318,10 @@ impl NodeConfig {
         limits.with_device(capacity, reserve)
     }
 
-    /// The addresses under which others reach this process: fragments, metadata, admin.
+    /// The advertised shard, metadata and admin addresses.
     ///
     /// # Errors
-    /// When one is not fit to be reached under.
+    /// When peers could not connect to one of them.
     pub(crate) fn addresses(&self) -> Result<[String; 3]> {
         let reach = |what: &str, listen: SocketAddr, advertise: Option<&String>| {
             if let Some(address) = advertise {
@@ -360,7 +359,7 @@ impl NodeConfig {
     /// The token of the cluster.
     ///
     /// # Errors
-    /// When it cannot be read or is none.
+    /// When the token is unreadable or invalid.
     pub(crate) fn read_token(&self) -> Result<Token> {
         match (&self.token, &self.token_file) {
             (Some(text), _) => text.parse().context("token"),
@@ -370,10 +369,10 @@ impl NodeConfig {
         }
     }
 
-    /// The text of a file that reads back as this.
+    /// Serializes the configuration as TOML.
     ///
     /// # Errors
-    /// When a path is no text.
+    /// When a path is not valid UTF-8.
     pub(crate) fn text(&self) -> Result<String> {
         toml::to_string(self).context("cannot encode the configuration")
     }
@@ -390,7 +389,7 @@ fn check_address(what: &str, address: &str) -> Result<()> {
     Ok(())
 }
 
-/// A value as TOML writes it, else as text.
+/// Parses a TOML value, falling back to a string.
 fn literal(text: &str) -> toml::Value {
     let table = format!("value = {text}").parse::<toml::Table>();
     let value = table.ok().and_then(|mut table| table.remove("value"));

@@ -1,4 +1,4 @@
-//! When a process is to stop.
+//! Stop signals and forced exit.
 
 use std::os::fd::AsFd as _;
 use std::sync::mpsc;
@@ -9,24 +9,24 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// How a process ends that is told to stop a second time while it stops.
+/// The exit code after a second stop signal during shutdown.
 const EXIT_INTERRUPTED: i32 = 130;
 
 /// A shutdown that takes longer is abandoned. Kubernetes kills a process after 30 s.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// Why a process is to stop.
+/// The cause of a shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StopReason {
-    /// By Ctrl-C.
+    /// SIGINT (Ctrl-C).
     Interrupted,
-    /// By SIGTERM.
+    /// SIGTERM.
     Terminated,
-    /// Whoever started it is gone, or stops all that it started.
+    /// The parent has exited, or is stopping the whole cluster.
     LeftAlone,
 }
 
-/// Listens for Ctrl-C and SIGTERM from the moment it is made.
+/// Listens for SIGINT and SIGTERM from its creation on.
 pub(crate) struct StopSignals {
     interrupt: Signal,
     terminate: Signal,
@@ -35,11 +35,11 @@ pub(crate) struct StopSignals {
 }
 
 impl StopSignals {
-    /// Begins to listen. A supervised process also stops when its standard input ends: whoever
-    /// started it is gone.
+    /// Installs the signal handlers. A supervised process also stops at the end of its standard
+    /// input, which its parent holds open.
     ///
     /// # Errors
-    /// When the system does not let us, or a supervised process has no pipe as standard input.
+    /// When a handler cannot be installed, or a supervised process's standard input is not a pipe.
     pub(crate) fn listen(supervised: bool) -> Result<Self> {
         let listen = |kind| signal(kind).context("cannot listen for signals");
         // A log file that reaches `ulimit -f` fails the write instead of killing the process. The
@@ -57,7 +57,7 @@ impl StopSignals {
         })
     }
 
-    /// Waits until the process is to stop; why.
+    /// Waits for a stop signal.
     pub(crate) async fn stop(&mut self) -> StopReason {
         tokio::select! {
             _ = self.interrupt.recv() => StopReason::Interrupted,
@@ -103,7 +103,7 @@ fn supervisor() -> Result<pipe::Receiver> {
     pipe::Receiver::from_owned_fd(input).context("--supervised requires a pipe as standard input")
 }
 
-/// Waits for the end of a pipe; for ever when there is none.
+/// Waits for the end of a pipe; never returns without one.
 async fn ended(pipe: Option<&mut pipe::Receiver>) {
     let Some(pipe) = pipe else {
         return std::future::pending().await;

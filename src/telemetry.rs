@@ -1,5 +1,5 @@
-//! Logs to standard error, and panics into the log. A server never waits for its output streams,
-//! and never fails because of them.
+//! Logging to standard error, including panics. A server never blocks on its output streams, and
+//! never fails because of them.
 
 mod queue;
 
@@ -21,16 +21,16 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 static LOG: LineQueue = LineQueue::new();
 
-/// What is logged unless `ENFILADE_LOG` says otherwise: warnings of libraries, news of ours. s3s
-/// logs every mistake of a client as an error, with its body; openraft warns of every election.
+/// The default for `ENFILADE_LOG`: `info` for Enfilade, `warn` for libraries. s3s logs every client
+/// error with its body, and openraft warns of every election, so both are quieter.
 const FILTER_DEFAULT: &str = "warn,openraft=error,s3s=off,enfilade=info,\
                               enfilade_placement=info,enfilade_cluster=info,\
                               enfilade_storage_node=info,enfilade_gateway=info";
 
-/// Begins to log, as `ENFILADE_LOG` filters (`debug`, `warn,enfilade_cluster=trace`, ...).
+/// Starts logging, filtered by `ENFILADE_LOG` (`debug`, `warn,enfilade_cluster=trace`, ...).
 ///
 /// # Errors
-/// When `ENFILADE_LOG` is no filter.
+/// When `ENFILADE_LOG` is not a valid filter.
 pub(crate) fn init() -> Result<()> {
     let writer = std::thread::Builder::new().name("log".to_owned());
     let writer = writer.spawn(|| {
@@ -81,7 +81,7 @@ pub(crate) fn finish(error: Option<&anyhow::Error>) {
     LOG.drain(DRAIN_TIMEOUT);
 }
 
-/// Writes a server's message to standard output, in the background.
+/// Writes a server's message to standard output in the background, after the queued log lines.
 pub(crate) fn announce(text: String) {
     let failed = |error: std::io::Error| tracing::warn!(%error, "cannot write to standard output");
     let write = move || {
@@ -94,10 +94,10 @@ pub(crate) fn announce(text: String) {
     spawned.map_or_else(failed, drop);
 }
 
-/// Enters the metrics of the process itself.
+/// Registers the process, backup and codec metrics.
 ///
 /// # Errors
-/// When they are in the registry already.
+/// When they are already registered.
 pub(crate) fn register(registry: &Registry) -> Result<()> {
     let metrics = ProcessMetrics::new().context("cannot register process metrics")?;
     registry

@@ -1,24 +1,24 @@
-//! The least bytes that any scheme must move: the oracle of promise P6.
+//! A lower bound on the bytes that any scheme must move: the oracle for promise P6.
 //!
-//! The aim of every scheme: each drive holds between `low` and `high` bytes (one shard or two
-//! percent around the lowest level of fill that capacity and spread allow), no domain has more
-//! members of a volume than the topology makes necessary, and nothing is left on drives that go.
-//! Where a plan does not get there, the aim is a state as good as the one that it reaches.
+//! Every scheme must reach a state in which each drive holds between `low` and `high` bytes (within
+//! one shard or two percent of the lowest fill level that capacity and spread allow), no domain has
+//! more members of a volume than the topology forces, and leaving drives are empty. If the plan
+//! falls short of that, the target is a state as good as the plan's.
 //!
-//! The bound is a weak dual. Whatever price `p` a drive asks for each byte that it holds, a volume
-//! pays no less than the cheapest set of drives that it may be on, where a drive that it is on
-//! already costs its price, and another its price and one for the move. All volumes together pay
-//! what they move, plus `p` times what each drive holds, which is at most `p * high`, or `p * low`
-//! if the price is negative. So for *any* prices
+//! The bound follows from weak duality. Give each drive a price `p` per stored byte. A volume pays
+//! at least the cost of its cheapest feasible set of drives, where a current drive costs its price
+//! and a new one its price plus one for the move. In total, volumes pay the bytes moved plus `p`
+//! times each drive's content, which is at most `p * high`, or `p * low` for a negative price. So
+//! for *any* prices
 //!
 //! > moved >= sum over volumes of the cheapest set - sum over drives of `p * high` or `p * low`
 //!
-//! Sets of drives with limits by chain and enclosure form a matroid, so that taking the cheapest
-//! drive that still fits finds the cheapest set. Prices of one on drives that hold too much count
-//! what must leave, of minus one on drives that hold too little what must enter, none what is lost
-//! or crowded; prices from a finished plan ([`crate::plan`]) account for all of it at once. The
-//! largest of these is told, and that of whole shards ([`whole`], and [`contest`] where a plan is
-//! still far from it). Tests compare it with an exhaustive search.
+//! Drive sets with per-chain and per-enclosure limits form a matroid, so a greedy choice finds the
+//! cheapest set. A price of 1 on overfull drives counts the bytes that must leave, -1 on underfull
+//! drives those that must arrive, and all zeros those that are lost or violate spread. The prices
+//! of a finished plan ([`crate::plan`]) cover all three at once. The result is the largest of these
+//! and of the whole-shard bounds ([`whole`], and [`contest`] if the plan is still far above the
+//! bound). Tests compare it with an exhaustive search.
 
 mod contest;
 mod whole;
@@ -29,20 +29,20 @@ use crate::plan::table::Table;
 use crate::plan::tally::is_doubled;
 use crate::plan::{self, finish::Prices};
 
-/// What a plan started from and where it got.
+/// The initial and final state of a plan.
 pub(crate) struct Case<'a> {
     pub(crate) sites: &'a Sites,
     pub(crate) goal: &'a Goal,
-    /// With the members at first and after the plan.
+    /// The members before and after the plan.
     pub(crate) table: &'a Table,
     /// Bytes on each drive before and after.
     pub(crate) before: &'a [u64],
     pub(crate) after: &'a [u64],
-    /// By volume; filled in here.
+    /// Per volume; computed by [`least`].
     pub(crate) can_stay: Vec<bool>,
 }
 
-/// The least bytes that any scheme must move or rebuild; see the module.
+/// The lower bound on the bytes moved or rebuilt.
 pub(crate) fn least(mut case: Case<'_>, prices: Option<&Prices>) -> u64 {
     case.can_stay = case.which_can_stay();
     let count = case.sites.len();
@@ -64,7 +64,7 @@ pub(crate) fn least(mut case: Case<'_>, prices: Option<&Prices>) -> u64 {
     u64::try_from(most).unwrap_or(0).max(case.whole())
 }
 
-/// Drives that a volume may go to, cheapest first.
+/// The possible target drives, cheapest first.
 struct Market {
     drives: Vec<u32>,
     cheapest: i64,
@@ -81,7 +81,7 @@ impl Case<'_> {
         self.goal.high[drive].max(self.after[drive])
     }
 
-    /// The bound that prices give.
+    /// The dual bound for `prices`.
     fn dual(&self, prices: &Prices) -> i128 {
         let mut drives: Vec<u32> = self.sites.all().collect();
         drives.retain(|drive| self.sites.role(*drive) == Role::Takes);
@@ -108,7 +108,7 @@ impl Case<'_> {
         paid - held.sum::<i128>()
     }
 
-    /// What a volume pays for the cheapest set of drives.
+    /// The cost of a volume's cheapest feasible set of drives.
     fn cheapest(&self, volume: usize, prices: &Prices, market: &Market) -> i64 {
         if !self.can_stay[volume] {
             return self.greedy(volume, prices, market);
@@ -124,7 +124,7 @@ impl Case<'_> {
         sum
     }
 
-    /// By volume, whether all members can stay where they were, as far as spread goes.
+    /// For each volume, whether its original placement satisfies the spread limits.
     fn which_can_stay(&self) -> Vec<bool> {
         let mut tally = plan::tally::Tally::new(self.sites);
         let can_stay = |volume: usize| {
@@ -182,8 +182,8 @@ impl Case<'_> {
         paid
     }
 
-    /// How many members of a volume may be where, and how many there are to be: as the limits say,
-    /// or as bad as the plan got.
+    /// An empty tally with the volume's limits, relaxed to what the plan achieved, and the number
+    /// of members to place.
     fn tally(&self, volume: usize) -> (Tally<'_>, usize) {
         let limits = self.goal.limits[self.table.profile(volume)];
         let mut reached = Tally::of(self, usize::MAX, usize::MAX);
@@ -217,7 +217,7 @@ impl Case<'_> {
     }
 }
 
-/// Members of one volume by domain, and how many there may be.
+/// The members of one volume per domain, and the limits on them.
 struct Tally<'a> {
     sites: &'a Sites,
     enclosure: usize,
@@ -237,7 +237,7 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// Takes a drive in, if it fits.
+    /// Adds a drive if the limits allow it.
     fn add(&mut self, drive: u32) -> bool {
         if drive == VACANT {
             return true;
@@ -255,7 +255,7 @@ impl<'a> Tally<'a> {
         true
     }
 
-    /// The most in any enclosure and in any open chain.
+    /// The highest member counts of any enclosure and of any open chain.
     fn worst(&self) -> (usize, usize) {
         let open = |chain: &&(u32, usize)| !self.sites.closed[chain.0 as usize];
         (

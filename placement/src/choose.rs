@@ -1,9 +1,9 @@
-//! Choosing the members of a new volume.
+//! Chooses the members of a new volume.
 //!
-//! Spread comes first ([`crate::spread`]). Among the drives that spread leaves equal, the emptiest
-//! of [`DRAWS`] drives drawn at random is taken: a drive is drawn the more often the larger it is.
-//! Always taking the very emptiest would be more even, but would lead all new volumes to the same
-//! few drives (a hot spot, and no declustering); two or three draws come close to it.
+//! Spread comes first ([`crate::spread`]). Among drives with equal spread, [`DRAWS`] are sampled
+//! with probability proportional to capacity, and the emptiest wins. Always taking the emptiest
+//! drive would be more even, but would put all new volumes on the same few drives, creating a hot
+//! spot and preventing declustered repair. Two or three samples are nearly as even.
 
 use std::collections::BTreeMap;
 
@@ -17,19 +17,19 @@ use crate::volume::{Volume, VolumeState};
 /// A drive that is fuller than this, in percent, gets no new volumes (PROTOCOLS 15).
 pub const FILL_LIMIT_PERCENT: u64 = 90;
 
-/// How many drives are drawn for each member, of which the emptiest is taken.
+/// The number of drives sampled for each member.
 pub const DRAWS: usize = 3;
 
-/// An open volume counts as this share of a mean drive, in percent, until its bytes are reported:
-/// volumes that open before any of them grows still spread their load.
+/// Each open volume counts as this percentage of an average drive, so that volumes opened before
+/// any of them has grown still spread their load.
 const OPEN_VOLUME_PERCENT: u128 = 1;
 
-/// Whether a drive with so many bytes in use has space for a new volume.
+/// Whether a drive with `used` bytes has space for a new volume.
 pub fn is_below_fill_limit(used: u64, capacity: u64) -> bool {
     u128::from(used) <= u128::from(capacity) * u128::from(FILL_LIMIT_PERCENT) / 100
 }
 
-/// How full and how busy drives are. A drive that is not named is empty and idle.
+/// The usage and load of drives. An unlisted drive is empty and idle.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Fill {
     /// Bytes used.
@@ -62,10 +62,10 @@ impl Fill {
 /// The members of a volume to open.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Choice {
-    /// As many as the profile is wide. Vacant ones come last: they hold parity, so that reads of
-    /// whole blobs need no decoding.
+    /// One entry per member of the profile. Vacant members come last, in parity positions, so that
+    /// reads of whole blobs need no decoding.
     pub members: Vec<Option<DriveId>>,
-    /// Where they are spread less than the profile wants, if so; the innermost domain.
+    /// The innermost domain in which the members violate the profile's spread, if any.
     pub violation: Option<Violation>,
 }
 
@@ -78,7 +78,7 @@ pub enum ChooseError {
     TooFewDrives {
         /// Drives that can take a member.
         usable: usize,
-        /// The fewest that a volume of the profile may open with.
+        /// The minimum number of drives for a volume of the profile.
         needed: usize,
     },
 }
@@ -93,11 +93,11 @@ struct Candidate {
     fullness: u128,
 }
 
-/// Chooses the members of a new volume: the best spread that the topology allows, then even fill
-/// by capacity, then even load, with the rest left to chance.
+/// Chooses the members of a new volume: by the best spread that the topology allows, then by fill
+/// relative to capacity, then by load, and otherwise at random.
 ///
-/// The answer depends on nothing but the arguments. With fewer usable drives than the profile is
-/// wide, up to `m - 1` members are vacant, so that at least `k + 1` are there (PROTOCOLS 11).
+/// The result is deterministic. With fewer usable drives than the profile's width, up to `m - 1`
+/// members are vacant, so that at least `k + 1` are present (PROTOCOLS 11).
 ///
 /// # Errors
 /// When fewer than `k + 1` drives are usable.
@@ -155,7 +155,7 @@ fn candidates(topology: &Topology, fill: &Fill) -> Vec<Candidate> {
     candidates
 }
 
-/// The candidates that spoil the spread least, by their index.
+/// The indices of the candidates that give the best spread.
 fn best_spread(candidates: &[Candidate], tally: &Tally) -> Vec<usize> {
     let mut best = Vec::new();
     let mut least = (usize::MAX, usize::MAX);
@@ -172,8 +172,8 @@ fn best_spread(candidates: &[Candidate], tally: &Tally) -> Vec<usize> {
     best
 }
 
-/// The emptiest of [`DRAWS`] out of `pool`, each drawn with a chance that grows with its capacity;
-/// the first drawn among equals. The pool must not be empty.
+/// The emptiest of [`DRAWS`] capacity-weighted samples from `pool`; ties go to the first. The pool
+/// must not be empty.
 fn emptiest_drawn(
     candidates: &[Candidate],
     mut pool: Vec<usize>,

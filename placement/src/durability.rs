@@ -1,14 +1,14 @@
-//! How likely data is to last a year: a Markov chain for a volume, and a simulation that checks it.
+//! Annual durability: a Markov model of a volume, and a simulation that validates it.
 //!
-//! The state of a volume is how many of its members are lost in each of its enclosures. A member
-//! is lost with its drive or with its enclosure, for good, at constant rates, and restored at a
-//! constant rate of its own (repair is declustered: lost members are rebuilt side by side). With
-//! more than `m` members lost at once the volume is gone. Enclosures that hold equally many members
-//! are interchangeable, so that the states are few.
+//! A volume's state is the number of lost members in each of its enclosures. Members are lost
+//! permanently with their drive or enclosure at constant rates. Each is rebuilt at its own constant
+//! rate, because repair is declustered. The volume is lost when more than `m` members are lost at
+//! once. Enclosures with equally many members are interchangeable, which keeps the state space
+//! small.
 //!
-//! What an object's year looks like follows from its volume alone, so that the share of data that a
-//! year costs is the mean over volumes, by bytes. Cuts of a chain lose nothing for good and do not
-//! count; silent rot is found by the scrub and does not count either.
+//! An object's fate depends only on its volume, so the expected annual loss is the byte-weighted
+//! mean over volumes. Chain cuts lose nothing permanently and scrubbing finds silent corruption, so
+//! neither is modelled.
 
 mod hardware;
 
@@ -24,34 +24,34 @@ use crate::volume::{Volume, VolumeState};
 
 const HOURS_A_YEAR: f64 = 8766.0;
 
-/// More states than that are counted as if all enclosures held as many members as the fullest.
+/// Above this many states, every enclosure is assumed to hold as many members as the fullest.
 const STATES: usize = 1200;
 
-/// What fails how often, and how fast it is repaired.
+/// Failure and repair rates.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Rates {
-    /// Failures of a drive a year: 0.01 is one in a hundred drives.
+    /// The annual failure rate of a drive: 0.01 is one drive in a hundred.
     pub drive_a_year: f64,
-    /// Losses of a whole enclosure with all its drives, for good, a year.
+    /// The annual rate of permanently losing an enclosure with all its drives.
     pub enclosure_a_year: f64,
     /// Mean hours from a loss to the end of the rebuild of a member, the wait for `out` included.
     pub repair_hours: f64,
 }
 
 impl Rates {
-    /// Mean hours to restore what a drive held, from the bytes on it, the measured rate of repair
-    /// of the whole cluster in bytes a second, and the hours until it is given up.
+    /// The mean hours to rebuild a drive, from its used bytes, the cluster's measured repair rate
+    /// in bytes per second, and the hours until the drive is marked failed.
     pub fn repair_hours(drive_bytes: u64, bytes_a_second: f64, wait_hours: f64) -> f64 {
         wait_hours + drive_bytes as f64 / bytes_a_second.max(1.0) / 3600.0
     }
 }
 
-/// How likely data is to last.
+/// A durability estimate.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Durability {
-    /// The share of the data that is lost within a year, as it is to be expected.
+    /// The expected fraction of data lost per year.
     pub annual_loss: f64,
-    /// The same of the volume that is worst off.
+    /// The annual loss probability of the most exposed volume.
     pub worst_volume: f64,
 }
 
@@ -67,7 +67,7 @@ pub fn nines(loss: f64) -> f64 {
     (-loss.max(1e-99).log10()).max(0.0)
 }
 
-/// Members of a volume by enclosure: how many it has there and how many of them are lost.
+/// The total and lost members of a volume in each enclosure.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Layout {
     /// Sorted.
@@ -174,7 +174,7 @@ impl Layout {
         layout
     }
 
-    /// The states that can follow, and how often a year they do; none: the volume is gone.
+    /// The successor states and their annual rates; `None` is the loss of the volume.
     fn next(&self, rates: Rates) -> Vec<(Option<Self>, f64)> {
         let mut next = Vec::new();
         let with = |index: usize, lost: u8| {
@@ -203,16 +203,16 @@ impl Layout {
     }
 }
 
-/// States and rates between them; the last column is the loss of the volume.
+/// A transition rate matrix whose last column is the loss of the volume.
 struct Markov {
     rates: Vec<Vec<f64>>,
-    /// What a visit of each state adds to the time before the loss, by its rate of leaving.
+    /// The expected time that a visit to each state adds before the loss, times its exit rate.
     time: Vec<f64>,
 }
 
 impl Markov {
-    /// The chain of a layout with nothing lost as state 0 and the layout itself as state 1, if it
-    /// differs; none when it has too many states.
+    /// Builds the chain. State 0 has no lost members, and state 1 is `layout` if that differs.
+    /// `None` if there are too many states.
     fn new(layout: &Layout, rates: Rates) -> Option<Self> {
         let mut states = vec![layout.whole()];
         let mut known = BTreeMap::from([(layout.whole(), 0usize)]);
@@ -250,9 +250,9 @@ impl Markov {
         })
     }
 
-    /// Takes states away, from the last, until so many are left: whoever went there goes on to
-    /// where it leads. Nothing is ever subtracted (Grassmann, Taksar, Heyman 1985), so that a
-    /// probability of 1e-30 comes out as exact as one of 0.1.
+    /// Eliminates states from the last until `left` remain, redirecting their inbound transitions.
+    /// The method never subtracts (Grassmann, Taksar, Heyman 1985), so a probability of 1e-30 is as
+    /// accurate as one of 0.1.
     fn reduce(&mut self, left: usize) {
         let loss = self.rates.len();
         for state in (left..self.rates.len()).rev() {
@@ -275,7 +275,7 @@ impl Markov {
     }
 }
 
-/// The mean years until a volume that has lost nothing yet is gone, by the Markov chain.
+/// The mean time to data loss of an intact volume in years, by the Markov model.
 pub fn years_to_loss(layout: &Layout, rates: Rates) -> f64 {
     let layout = layout.whole();
     let markov = Markov::new(&layout, rates);
@@ -287,7 +287,7 @@ pub fn years_to_loss(layout: &Layout, rates: Rates) -> f64 {
     markov.time[0] / markov.rates[0][loss]
 }
 
-/// The probability that a volume, as it is now, is gone within a year.
+/// The probability that a volume in its current state is lost within a year.
 pub fn annual_loss(layout: &Layout, rates: Rates) -> f64 {
     if layout.lost() > usize::from(layout.spare) {
         return 1.0;
@@ -296,7 +296,7 @@ pub fn annual_loss(layout: &Layout, rates: Rates) -> f64 {
     if layout.lost() == 0 {
         return later;
     }
-    // Gone before it is whole again, or later.
+    // The volume is lost either before its repair completes, or later.
     let markov = Markov::new(layout, rates);
     let Some(mut markov) = markov.or_else(|| Markov::new(&layout.pessimistic(), rates)) else {
         return 1.0;
@@ -307,7 +307,7 @@ pub fn annual_loss(layout: &Layout, rates: Rates) -> f64 {
     (now + later).min(1.0)
 }
 
-/// Bytes of volumes by their layout: few, however many volumes there are.
+/// The bytes of volumes, aggregated by layout. There are few layouts even for many volumes.
 #[derive(Debug, Clone, Default)]
 pub struct Layouts(BTreeMap<Layout, f64>);
 
@@ -328,7 +328,7 @@ impl Layouts {
         }
     }
 
-    /// What a year costs them, in expectation.
+    /// The expected annual loss of the counted volumes.
     pub fn durability(&self, rates: Rates) -> Durability {
         let (mut lost, mut all, mut worst) = (0.0, 0.0, 0.0f64);
         for (layout, bytes) in &self.0 {
@@ -337,7 +337,7 @@ impl Layouts {
             lost += loss * bytes;
             all += bytes;
         }
-        // Without any bytes yet, all volumes count alike.
+        // While all volumes are empty, they are weighted equally.
         let mean = self
             .0
             .keys()
@@ -351,7 +351,7 @@ impl Layouts {
     }
 }
 
-/// What a year costs a cluster, in expectation. Retired volumes hold nothing and do not count.
+/// The expected annual loss of a cluster. Retired volumes are empty and do not count.
 pub fn durability<'a>(
     topology: &Topology,
     volumes: impl IntoIterator<Item = &'a Volume>,
@@ -364,15 +364,15 @@ pub fn durability<'a>(
     layouts.durability(rates)
 }
 
-/// The mean years until a volume is gone, from `runs` lives member by member: what the Markov chain
-/// is checked against. Takes long when losses are rare.
+/// The mean time to data loss in years over `runs` Monte Carlo simulations, which validates the
+/// Markov model. Slow when losses are rare.
 pub fn simulated_years_to_loss(layout: &Layout, rates: Rates, runs: u32, seed: u64) -> f64 {
     let mut random = SplitMix64::new(seed);
     let total: f64 = (0..runs).map(|_| life(layout, rates, &mut random)).sum();
     total / f64::from(runs.max(1))
 }
 
-/// One life of a volume, in years.
+/// Simulates one volume until it is lost, and returns the years elapsed.
 fn life(layout: &Layout, rates: Rates, random: &mut SplitMix64) -> f64 {
     let mut members: Vec<Vec<bool>> = Vec::new();
     members.extend(
@@ -403,7 +403,7 @@ fn life(layout: &Layout, rates: Rates, random: &mut SplitMix64) -> f64 {
     }
 }
 
-/// What happens next: an enclosure goes, or a member goes or comes back.
+/// Applies the event that `at` selects: an enclosure fails, or a member fails or is repaired.
 fn strike(members: &mut [Vec<bool>], mut at: f64, enclosure: f64, rate: impl Fn(bool) -> f64) {
     for group in members.iter_mut() {
         if at < enclosure {

@@ -1,12 +1,13 @@
-//! What is left of volumes, from the topology alone: whole members, never rot within one.
+//! The remaining redundancy of volumes, from the topology alone. Only whole members count;
+//! corruption within a member does not.
 
 use crate::topology::Topology;
 use crate::volume::{Volume, VolumeState};
 
-/// What is left of one volume.
+/// The remaining redundancy of one volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Survival {
-    /// Members that are there.
+    /// The number of available members.
     pub present: usize,
     /// The indices of the members that are vacant or whose drive or enclosure has failed.
     pub missing: Vec<usize>,
@@ -14,23 +15,23 @@ pub struct Survival {
     pub spare: Option<usize>,
 }
 
-/// What is left of many volumes.
+/// Volume counts by remaining redundancy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Health {
     /// Volumes that have all their members.
     pub whole: usize,
-    /// Volumes that miss members but may lose more.
+    /// Degraded volumes that tolerate a further loss.
     pub degraded: usize,
-    /// Volumes that are readable and may lose no more.
+    /// Readable volumes without any redundancy.
     pub at_risk: usize,
-    /// Volumes with fewer than k members there.
+    /// Volumes with fewer than `k` available members.
     pub unreadable: usize,
     /// Members missing, over all volumes.
     pub missing_members: usize,
 }
 
-/// The indices of the members that are vacant or not there (PROTOCOLS 22: such shards are derived
-/// from the volume table, never stored).
+/// The indices of the vacant or unavailable members. These are derived from the volume table and
+/// never stored (PROTOCOLS 22).
 pub fn missing_members(topology: &Topology, volume: &Volume) -> Vec<usize> {
     let members = volume.members.iter().enumerate();
     members
@@ -39,7 +40,7 @@ pub fn missing_members(topology: &Topology, volume: &Volume) -> Vec<usize> {
         .collect()
 }
 
-/// What is left of a volume.
+/// The remaining redundancy of a volume.
 pub fn survival(topology: &Topology, volume: &Volume) -> Survival {
     let missing = missing_members(topology, volume);
     let present = volume.members.len() - missing.len();
@@ -50,7 +51,7 @@ pub fn survival(topology: &Topology, volume: &Volume) -> Survival {
     }
 }
 
-/// What is left of all volumes; retired ones hold nothing and do not count.
+/// Classifies volumes by remaining redundancy. Retired volumes are empty and do not count.
 pub fn health<'a>(topology: &Topology, volumes: impl IntoIterator<Item = &'a Volume>) -> Health {
     let mut health = Health::default();
     for volume in volumes {

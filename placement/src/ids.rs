@@ -32,10 +32,10 @@ macro_rules! number_id {
                 self.0
             }
 
-            /// The one after this.
+            /// The next id.
             ///
             /// # Panics
-            /// At the largest number, which no cluster reaches.
+            /// On overflow, which no cluster reaches.
             #[must_use]
             pub const fn next(self) -> Self {
                 Self(self.0 + 1)
@@ -88,7 +88,7 @@ macro_rules! wide_id {
         }
 
         impl Serialize for $name {
-            /// As hexadecimal text for people (so also as a key in JSON), else as sixteen bytes.
+            /// Hexadecimal in human-readable formats, so it can be a JSON key; otherwise 16 bytes.
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 if serializer.is_human_readable() {
                     return serializer.collect_str(self);
@@ -122,7 +122,7 @@ macro_rules! wide_id {
         impl FromStr for $name {
             type Err = ParseIdError;
 
-            /// Reads 32 hexadecimal digits; hyphens, as in a UUID, are passed over.
+            /// Parses 32 hexadecimal digits, ignoring hyphens as in a UUID.
             fn from_str(text: &str) -> Result<Self, ParseIdError> {
                 let error = || ParseIdError { what: $what, text: text.to_owned() };
                 let digits: String = text.chars().filter(|c| *c != '-').collect();
@@ -136,7 +136,7 @@ macro_rules! wide_id {
 }
 
 number_id!(
-    /// An enclosure; also the Raft id of its metadata replica. Numbered from 1, never used again.
+    /// An enclosure; also the Raft id of its metadata replica. Numbered from 1, never reused.
     EnclosureId, u32, "enclosure id"
 );
 number_id!(
@@ -144,7 +144,7 @@ number_id!(
     ChainId, u32, "chain id"
 );
 number_id!(
-    /// A volume. Allocated by the root group, never used again.
+    /// A volume. Allocated by the root group, never reused.
     VolumeId, u64, "volume id"
 );
 number_id!(
@@ -161,15 +161,15 @@ number_id!(
     Epoch, u64, "epoch"
 );
 number_id!(
-    /// The life of a cluster: a restore from a backup begins the next (PROTOCOLS 9).
+    /// The incarnation of a cluster, advanced by each restore from a backup (PROTOCOLS 9).
     Incarnation, u32, "incarnation"
 );
 number_id!(
-    /// How often a drive has been attached (PROTOCOLS 26).
+    /// The number of times a drive has been attached (PROTOCOLS 26).
     Generation, u32, "attach generation"
 );
 number_id!(
-    /// A durable order to a node: move, rebuild, drop.
+    /// A durable instruction to a node: move, rebuild or drop a shard.
     IntentId, u64, "intent id"
 );
 number_id!(
@@ -178,7 +178,7 @@ number_id!(
 );
 
 wide_id!(
-    /// A cluster; drawn at birth.
+    /// A cluster; generated at bootstrap.
     ClusterId, "cluster id"
 );
 wide_id!(
@@ -186,7 +186,7 @@ wide_id!(
     DriveId, "drive id"
 );
 wide_id!(
-    /// A blob: random, never used again (PROTOCOLS 19).
+    /// A blob: random, never reused (PROTOCOLS 19).
     BlobId, "blob id"
 );
 wide_id!(
@@ -194,11 +194,11 @@ wide_id!(
     UploadId, "upload id"
 );
 wide_id!(
-    /// The run of a gateway: drawn when it starts.
+    /// One run of a gateway; generated when it starts.
     GatewayId, "gateway id"
 );
 wide_id!(
-    /// A command's request: random; the blob id for writes (PROTOCOLS 2).
+    /// The idempotency key of a command: random, or the blob id for writes (PROTOCOLS 2).
     RequestId, "request id"
 );
 

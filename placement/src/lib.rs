@@ -1,11 +1,11 @@
-//! Vocabulary and placement of Enfilade: pure functions over plain data.
+//! Enfilade's core types and placement decisions: pure functions over plain data.
 //!
-//! This crate holds the words that all others share (ids, profiles, volumes, the topology) and the
-//! decisions about where data lives. It performs no I/O, is never async and reads no clock:
-//! time and randomness come in as arguments, so that every decision replays from its inputs.
+//! This crate defines the types that all others share (ids, profiles, volumes, the topology) and
+//! decides where data lives. It performs no I/O, is never async and reads no clock. Time and
+//! randomness are arguments, so every decision can be replayed from its inputs.
 //!
-//! `serde` is here so that the crates which keep these values in records and commands need no
-//! twin of each type; the encodings themselves (and their version bytes) belong to those crates.
+//! The types implement `serde` so that crates which store them need no duplicates. The encodings
+//! and their version bytes belong to those crates.
 
 pub(crate) mod bound;
 pub mod choose;

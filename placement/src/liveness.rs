@@ -1,8 +1,8 @@
-//! From heartbeats to the states of enclosures, with a brake on automatic `out` (PROTOCOLS 23).
+//! Derives enclosure states from heartbeats, with a brake on automatic `out` (PROTOCOLS 23).
 //!
-//! Heartbeats live in the memory of the leader; [`judge`] says which changes of state to commit.
-//! A new leader counts every enclosure as heard at its election. One that was `out` comes back when
-//! it has really been heard: its drives are reconciled first (PROTOCOLS 26).
+//! Heartbeats exist only in the leader's memory; [`judge`] returns the state changes to commit. A
+//! new leader starts every timeout at its election. An `out` enclosure returns only after an actual
+//! heartbeat, and its drives are reconciled first (PROTOCOLS 26).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,19 +11,19 @@ use crate::choose::{FILL_LIMIT_PERCENT, Fill};
 use crate::ids::{ChainId, DriveId, EnclosureId};
 use crate::topology::{Enclosure, EnclosureState, Topology};
 
-/// After how much silence an enclosure is what.
+/// Heartbeat timeouts, and the limits of the brake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
-    /// From here it is suspect.
+    /// The timeout after which an enclosure is suspect.
     pub suspect: Duration,
-    /// From here it is down. Not below `suspect`.
+    /// The timeout after which an enclosure is down. At least `suspect`.
     pub down: Duration,
-    /// From here it is out, unless braked. Not below `down`.
+    /// The timeout after which an enclosure is out, unless braked. At least `down`.
     pub out: Duration,
-    /// The brake counts enclosures that went out by themselves no longer ago than this.
+    /// The period over which the brake counts automatic `out` transitions.
     pub window: Duration,
-    /// The share of all capacity, in percent, that may go out by itself within the window. A
-    /// single enclosure may whatever its share, or small clusters would never repair themselves.
+    /// The percentage of total capacity that may go out automatically within the window. A single
+    /// enclosure is always allowed, or small clusters would never repair themselves.
     pub capacity_percent: u8,
 }
 
@@ -39,17 +39,17 @@ impl Default for Settings {
     }
 }
 
-/// What the leader has seen.
+/// The leader's heartbeat observations.
 #[derive(Debug, Clone, Default)]
 pub struct Observations {
-    /// How long ago each enclosure was last heard, or the leader was elected if that is later. An
-    /// enclosure that is not named is not judged.
+    /// The time since each enclosure's last heartbeat, or since the election if that is more
+    /// recent. Unlisted enclosures are not judged.
     pub silence: BTreeMap<EnclosureId, Duration>,
-    /// Enclosures that have said something since the leader was elected.
+    /// Enclosures that have sent a heartbeat since the election.
     pub heard: BTreeSet<EnclosureId>,
-    /// Enclosures under maintenance: never out by themselves.
+    /// Enclosures under maintenance, which never go out automatically.
     pub held: BTreeSet<EnclosureId>,
-    /// How long ago enclosures went out by themselves; older than the window may be left away.
+    /// The time since each automatic `out`. Entries older than the window may be omitted.
     pub outs: BTreeMap<EnclosureId, Duration>,
 }
 
@@ -61,17 +61,17 @@ pub type Observed = Observations;
 pub struct Change {
     /// The enclosure.
     pub enclosure: EnclosureId,
-    /// The state that it was judged from: commit only while it still holds.
+    /// The expected current state; commit only if it still holds.
     pub from: EnclosureState,
     /// Its new state.
     pub to: EnclosureState,
 }
 
-/// Why an enclosure does not go out by itself: an operator has to decide.
+/// The reason why an enclosure is not marked out automatically; an operator must decide.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum BrakeReason {
-    /// All of its chain is silent, or all from some place to the tail: more likely a cut link than
-    /// dead enclosures.
+    /// Its chain is silent entirely, or from some position to the tail. A cut link is more likely
+    /// than dead enclosures.
     #[error("chain {0} is unreachable, entirely or from one position to its tail")]
     ChainSilent(ChainId),
     /// More than one enclosure, and more than the allowed share of the capacity.
@@ -79,12 +79,12 @@ pub enum BrakeReason {
         "{enclosures} enclosures with {percent} % of the capacity would be out within the hour"
     )]
     TooMuch {
-        /// How many are silent or went out by themselves within the window.
+        /// The enclosures that are silent, or went out automatically within the window.
         enclosures: usize,
         /// Their share of all capacity, rounded up.
         percent: u8,
     },
-    /// The rest would be filled beyond the limit for new volumes.
+    /// The remaining drives would exceed the fill limit for new volumes.
     #[error("the remaining drives would be over {FILL_LIMIT_PERCENT} % full")]
     NoRoom,
 }
@@ -94,14 +94,14 @@ pub enum BrakeReason {
 pub struct BrakedEnclosure {
     /// The enclosure.
     pub enclosure: EnclosureId,
-    /// Why it is held.
+    /// The reason why the brake holds it.
     pub reason: BrakeReason,
 }
 
 /// The former name of [`BrakedEnclosure`].
 pub type Braked = BrakedEnclosure;
 
-/// What follows from the silence.
+/// The result of [`judge`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Verdict {
     /// Changes to commit, by enclosure; at most one for each.
@@ -110,10 +110,10 @@ pub struct Verdict {
     pub braked: Vec<BrakedEnclosure>,
 }
 
-/// Judges every enclosure by its silence.
+/// Determines each enclosure's state from the time since its last heartbeat.
 ///
-/// Each step is taken from a state that was committed: an enclosure goes `out` only from `down`,
-/// so one that has been silent for long passes through both in two calls.
+/// Transitions start from committed states. An enclosure goes `out` only from `down`, so even a
+/// long silence takes two calls.
 pub fn judge(
     topology: &Topology,
     fill: &Fill,
@@ -160,18 +160,18 @@ pub fn judge(
     verdict
 }
 
-/// What holds enclosures from going out.
+/// The conditions that block automatic `out`.
 struct Brake {
-    /// In each chain that may be cut, the place from which all are silent to the tail.
+    /// For each chain with a suspected cut, the first position of its silent tail.
     cuts: BTreeMap<ChainId, u32>,
-    /// The reason that holds for every enclosure, if there is one.
+    /// A reason that applies to every enclosure, if any.
     general: Option<BrakeReason>,
 }
 
 impl Brake {
-    /// Counts as going out: those that have been silent long enough to be down (they are on their
-    /// way, and the brake must not depend on who of them is first) and those that went out by
-    /// themselves within the window.
+    /// Counts enclosures that went out automatically within the window, and those silent long
+    /// enough to be down. Including the latter makes the result independent of which times out
+    /// first.
     fn new(topology: &Topology, fill: &Fill, observed: &Observations, settings: &Settings) -> Self {
         let recent = observed.outs.iter();
         let recent = recent.filter(|(_, ago)| **ago <= settings.window);
@@ -182,7 +182,7 @@ impl Brake {
                 && silence.is_some_and(|silence| *silence >= settings.down)
         });
         let silent: BTreeSet<EnclosureId> = silent.map(|enclosure| enclosure.id).collect();
-        // One that is back counts as taken within the hour, and not as gone.
+        // An enclosure that has returned still counts against the window, but not as absent.
         let state = |id: &EnclosureId| topology.enclosures.get(id).map(|one| one.state);
         let still = recent
             .iter()
@@ -207,9 +207,9 @@ impl Brake {
     }
 }
 
-/// The place in each chain from which two or more enclosures are gone, to its tail. In a closed
-/// chain one cut strands nothing: only the silence of all of it counts. Enclosures that have been
-/// out for long are no part of the chain; a single silent one at the tail is its own fault.
+/// For each chain, the start of a tail of at least two absent enclosures. One cut strands nothing
+/// in a closed chain, so there only total silence counts. Enclosures that went out long ago are
+/// skipped, and a single silent tail enclosure is assumed to have failed by itself.
 fn cuts(topology: &Topology, gone: &BTreeSet<EnclosureId>) -> BTreeMap<ChainId, u32> {
     let mut chains: BTreeMap<ChainId, Vec<&Enclosure>> = BTreeMap::new();
     for enclosure in topology.enclosures.values() {
@@ -231,7 +231,7 @@ fn cuts(topology: &Topology, gone: &BTreeSet<EnclosureId>) -> BTreeMap<ChainId, 
     cuts
 }
 
-/// Whether more would be taken than may go by itself: one enclosure, or else a share of capacity.
+/// Checks the limit on automatic `out`: one enclosure, or a share of total capacity.
 fn too_much(
     topology: &Topology,
     taken: &BTreeSet<EnclosureId>,
@@ -252,8 +252,8 @@ fn too_much(
     })
 }
 
-/// Whether the drives that remain could not hold what all drives hold now, but for those that are
-/// out for long and rebuilt elsewhere.
+/// Checks that the remaining drives can hold all data, excluding enclosures that went out long ago
+/// and were rebuilt elsewhere.
 fn no_room(topology: &Topology, fill: &Fill, gone: &BTreeSet<EnclosureId>) -> Option<BrakeReason> {
     let (mut used, mut room) = (0u128, 0u128);
     for drive in topology.drives.values() {
@@ -269,17 +269,17 @@ fn no_room(topology: &Topology, fill: &Fill, gone: &BTreeSet<EnclosureId>) -> Op
     (used * 100 > room * u128::from(FILL_LIMIT_PERCENT)).then_some(BrakeReason::NoRoom)
 }
 
-/// An enclosure whose loss could not be made good: what it holds does not fit elsewhere.
+/// An enclosure whose data could not be rebuilt elsewhere for lack of space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Shortfall {
     /// The enclosure.
     pub enclosure: EnclosureId,
-    /// Bytes that would find no room below the limit for new volumes.
+    /// The bytes that would not fit below the fill limit for new volumes.
     pub bytes: u64,
 }
 
-/// The enclosure whose loss would leave most without room in the others (PROTOCOLS 15); none: any
-/// one can be lost and rebuilt. `used` says how many bytes are in use on a drive.
+/// The enclosure whose loss would cause the largest shortfall (PROTOCOLS 15); `None` if any one can
+/// be rebuilt. `used` returns the used bytes of a drive.
 pub fn largest_loss(topology: &Topology, used: impl Fn(DriveId) -> u64) -> Option<Shortfall> {
     let mut held: BTreeMap<EnclosureId, (u128, u128)> = BTreeMap::new();
     for drive in topology.drives.values() {

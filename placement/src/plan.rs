@@ -1,24 +1,24 @@
-//! Planning moves: repair, drain, spread and evenness as one pure function (DESIGN §4 and §8).
+//! Plans repair, drain, spread and rebalancing moves in one pure function (DESIGN §4 and §8).
 //!
-//! [`plan`] aims at the lowest level of fill that capacity and spread allow, and moves no more than
-//! is needed to bring every drive near it: what must go (lost, leaving), in the order of remaining
-//! redundancy; then members that are crowded in one domain; then from drives with too much to
-//! drives with too little. Each shard moves at most once, and straight to where it stays. The bound
-//! in its summary says how little any scheme could move.
+//! [`plan`] targets the lowest fill level that capacity and spread allow, and moves only what is
+//! needed to bring every drive near it. It first places lost and draining members, least redundant
+//! volumes first, then fixes spread violations, then moves shards from overfull to underfull
+//! drives. Each shard moves at most once, directly to its final drive. The summary includes a lower
+//! bound on what any scheme must move.
 //!
 //! # For the executor
-//! - Seal the volumes of [`Plan::seals`] first; only sealed volumes move (PROTOCOLS 12).
-//! - Each [`Move`] is one intent: copy the shard of `from` to `to`, or rebuild it on `to` from the
-//!   other members when [`Move::is_rebuild`]; verify; sync; flip by compare-and-set on the volume's
-//!   epoch (PROTOCOLS 21). A copy whose source dies becomes a rebuild.
-//! - Moves may be made in any order, in any part, concurrently, and be given up: the drives of a
-//!   plan's moves are new to their volumes, and no domain ever holds more members of a volume than
-//!   before or after all of its moves. Their order is that of urgency; of equal urgency each drive
-//!   gets its first shard before any drive its second.
-//! - A move waits while its target would be fuller than [`MOVE_LIMIT_PERCENT`] (PROTOCOLS 15): a
-//!   drive may give shards in the same plan in which it gets some.
-//! - After any change of the topology, or when the moves are done, plan again: a settled cluster
-//!   has an empty plan. Moves under way count as made: give the volumes with the member at its
+//! - Seal the volumes in [`Plan::seals`] first; only sealed volumes move (PROTOCOLS 12).
+//! - Each [`Move`] is one intent: copy the shard from `from` to `to`, or rebuild it on `to` if
+//!   [`Move::is_rebuild`]; verify; sync; switch the member by compare-and-set on the volume's epoch
+//!   (PROTOCOLS 21). A copy whose source fails becomes a rebuild.
+//! - Any subset of the moves may run, in any order or concurrently, and may be aborted. Every
+//!   target drive is new to its volume, and no domain ever holds more members of a volume than
+//!   before or after the whole plan. Moves are sorted by urgency; within one urgency, every drive
+//!   gets its first shard before any gets a second.
+//! - A move waits while its target would exceed [`MOVE_LIMIT_PERCENT`] (PROTOCOLS 15): a drive may
+//!   be both a source and a target in one plan.
+//! - Plan again after any topology change, and when the moves are done; a settled cluster has an
+//!   empty plan. Treat in-flight moves as complete: pass their volumes with the member at its
 //!   target.
 
 pub(crate) mod finish;
@@ -51,56 +51,55 @@ pub use self::level::EVEN_PERCENT;
 pub use self::refuse::Refusal;
 pub use self::state::MOVE_LIMIT_PERCENT;
 
-/// A plan that is so near to its bound, in percent, is not worth a search for a better one.
+/// A plan within this percentage of its lower bound is not optimized further.
 const NEAR_PERCENT: u64 = 1;
 
-/// How far above its bound a plan may be by promise P6.
+/// The percentage by which promise P6 lets a plan exceed its lower bound.
 const PROMISED_PERCENT: u64 = 5;
 
-/// What a plan is made for, besides the volumes.
+/// The inputs of a plan, other than the volumes.
 #[derive(Debug, Clone)]
 pub struct Input<'a> {
-    /// What there is. Drives that are failing or gone and enclosures that are out are given up:
-    /// what they held is rebuilt. Suspect and down enclosures are left as they are.
+    /// The topology. Shards on failing or gone drives and in out enclosures are rebuilt. Suspect
+    /// and down enclosures are left unchanged.
     pub topology: &'a Topology,
-    /// Drives to be emptied; they are copied from as long as they are there.
+    /// Drives to drain. They serve as copy sources while they are available.
     pub leaving: &'a BTreeSet<DriveId>,
-    /// Failing or gone drives that are not given up yet. Drives in enclosures that are suspect or
-    /// down are not given up anyhow; they may be named to say more.
+    /// Failing or gone drives that are still in their grace period. Drives in suspect or down
+    /// enclosures always are; list them only to choose a different [`Wait`].
     pub waiting: &'a BTreeMap<DriveId, Wait>,
-    /// Members that the ledger lists as a whole (PROTOCOLS 22). They are repaired where they are,
-    /// and until then no redundancy: what their volumes have lost besides is the more urgent.
+    /// Members that the ledger lists as entirely damaged (PROTOCOLS 22). They are repaired in place
+    /// and provide no redundancy until then, which makes their volumes' other losses more urgent.
     pub damaged: &'a BTreeSet<(VolumeId, u8)>,
     /// Bytes in use on drives that are not shards of volumes.
     pub other: &'a BTreeMap<DriveId, u64>,
-    /// Decides between equals.
+    /// Breaks ties.
     pub seed: u64,
 }
 
-/// How an absent drive is waited for. Whatever it is, what a volume has there that has no redundant
-/// shard left is not waited for when more than one fault took the others: it is rebuilt at once
-/// (PROTOCOLS 23).
+/// The grace period state of an absent drive. Unless the drive is held, a volume that has lost all
+/// redundancy to more than one fault does not wait, and is rebuilt at once (PROTOCOLS 23).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Wait {
-    /// Somebody works on it: nothing is rebuilt.
+    /// Under maintenance: nothing is rebuilt.
     Held,
-    /// It may be back soon.
+    /// The drive may return soon.
     Usual,
-    /// It should have been back, but to give it up would be an avalanche: volumes without any
-    /// redundant shard are rebuilt, all others wait for an operator.
+    /// The grace period has expired, but failing the drive would cause a rebuild storm. Volumes
+    /// without redundancy are rebuilt; the others wait for an operator.
     Over,
 }
 
-/// Why a shard moves; the order is that of urgency.
+/// The reason for a move, most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Reason {
-    /// It is lost, and rebuilt from others.
+    /// The shard is lost, and is rebuilt from the other members.
     Repair,
-    /// Its drive is to be emptied.
+    /// The shard's drive is being drained.
     Drain,
-    /// Too many members of its volume are in one domain.
+    /// The volume has too many members in one domain.
     Spread,
-    /// Its drive holds more than its share, or another less.
+    /// The source is overfull, or the target underfull.
     Rebalance,
 }
 
@@ -109,15 +108,15 @@ pub enum Reason {
 pub struct Move {
     /// The volume.
     pub volume: VolumeId,
-    /// Which of its members.
+    /// The member index.
     pub member: u8,
-    /// The drive that has it now, or had it before it was lost; none: the member is vacant.
+    /// The current or lost drive; `None` if the member is vacant.
     pub from: Option<DriveId>,
-    /// The drive that gets it. No member of the volume is or was there.
+    /// The target drive, which holds and held no member of the volume.
     pub to: DriveId,
     /// Bytes of the shard.
     pub bytes: u64,
-    /// Why.
+    /// The reason for the move.
     pub reason: Reason,
 }
 
@@ -128,8 +127,8 @@ impl Move {
     }
 }
 
-/// Volumes whose members are spread less than their profile wants, by what one fault takes
-/// ([`crate::spread::wanted`]). A volume may count more than once.
+/// Counts of volumes that violate their profile's spread ([`crate::spread::wanted`]), by failure
+/// domain. A volume may be counted in several.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Violations {
     /// Volumes with two members on one drive.
@@ -145,27 +144,26 @@ pub struct Violations {
 /// The former name of [`Violations`].
 pub type Violated = Violations;
 
-/// What a plan is in numbers.
+/// The statistics of a plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Summary {
     /// Bytes that the plan moves or rebuilds.
     pub moved_bytes: u64,
-    /// The least that any scheme must to get as far; never more than `moved_bytes`.
+    /// A lower bound on the bytes that any scheme must move; at most `moved_bytes`.
     pub bound_bytes: u64,
     /// Bytes of `moved_bytes` that are rebuilt from other members.
     pub rebuilt_bytes: u64,
-    /// Volumes that are spread less than their profile wants, before and after.
+    /// Spread violations before and after.
     pub violations: (Violations, Violations),
     /// Fill of the fullest drive that takes shards, in millionths, before and after.
     pub fullest: (u64, u64),
-    /// The same of the emptiest.
+    /// Fill of the emptiest such drive, in millionths, before and after.
     pub emptiest: (u64, u64),
-    /// Bytes by which drives stay further from the optimum than they should: one shard, or
-    /// [`EVEN_PERCENT`].
+    /// The bytes by which drives remain outside their tolerance of one shard or [`EVEN_PERCENT`].
     pub unmet_bytes: u64,
-    /// Members that must go, and for which there is no drive with room.
+    /// Members that must move, but for which no drive has space.
     pub unplaced: usize,
-    /// Volumes of which too little can be read to rebuild what is lost.
+    /// Volumes with too few readable members to rebuild the lost ones.
     pub unreadable: usize,
     /// Bytes that do not fit below the fill limit (PROTOCOLS 15).
     pub overflow_bytes: u64,
@@ -178,15 +176,15 @@ pub struct Plan {
     pub seals: Vec<VolumeId>,
     /// Most urgent first.
     pub moves: Vec<Move>,
-    /// What it comes to.
+    /// The statistics.
     pub summary: Summary,
 }
 
-/// Plans what is to be moved and rebuilt. The answer depends on nothing but the arguments.
+/// Plans moves and rebuilds. The result is deterministic.
 ///
-/// Volumes come in any order, each once; owned ones are not kept, so that a large table need not
-/// be in memory at once. A million volumes on 24,000 drives take some seconds and less than
-/// 512 MiB.
+/// Each volume must appear once, in any order. Owned volumes are dropped as they are read, so a
+/// large table need not be in memory at once. A million volumes on 24,000 drives take a few seconds
+/// and less than 512 MiB.
 pub fn plan<V: Borrow<Volume>>(input: &Input<'_>, volumes: impl IntoIterator<Item = V>) -> Plan {
     let sites = Sites::new(input);
     let table = Table::new(&sites, volumes);
@@ -237,13 +235,13 @@ pub fn plan<V: Borrow<Volume>>(input: &Input<'_>, volumes: impl IntoIterator<Ite
     }
 }
 
-/// Brings a plan and its bound together, from both sides; returns the bound.
+/// Narrows the gap by shrinking the plan and tightening its lower bound. Returns the bound.
 fn narrow(state: &mut State<'_>, before: &[u64], prices: &Prices, seed: u64) -> u64 {
     let aim = |bound: u64, percent: u64, seals| SearchGoal {
         enough: bound.saturating_add(bound / 100 * percent),
         seals,
     };
-    // Holds for a smaller plan, too: that gets no less far.
+    // The bound stays valid for a smaller plan, whose final state is at least as good.
     let mut bound = bound::least(case(state, before), Some(prices));
     shrink::shrink(state, aim(bound, NEAR_PERCENT, false), seed);
     let moved = state.moved();
@@ -251,7 +249,7 @@ fn narrow(state: &mut State<'_>, before: &[u64], prices: &Prices, seed: u64) -> 
     if bound < enough {
         bound = bound.max(case(state, before).contest(moved, enough));
     }
-    // More volumes are sealed only to keep the promise (PROTOCOLS 14).
+    // Additional volumes are sealed only if the promise requires it (PROTOCOLS 14).
     shrink::shrink(state, aim(bound, PROMISED_PERCENT, true), !seed);
     bound
 }
@@ -276,7 +274,7 @@ fn seals(table: &Table) -> Vec<VolumeId> {
         .collect()
 }
 
-/// The state of things, for the summary.
+/// Spread violations and fill extremes, before or after a plan.
 struct Snapshot {
     violated: Violations,
     fullest: u64,
@@ -300,8 +298,7 @@ impl Snapshot {
     }
 }
 
-/// Makes a plan's moves on the volumes that it was made for: each moved member is at its new drive,
-/// and each volume's epoch is as many higher.
+/// Applies a plan to its volumes: each move updates a member and increments the volume's epoch.
 pub fn apply(plan: &Plan, volumes: &mut BTreeMap<VolumeId, Volume>) {
     for step in &plan.moves {
         if let Some(volume) = volumes.get_mut(&step.volume) {

@@ -30,7 +30,7 @@ pub struct Profile {
     unit: u32,
 }
 
-/// The fields of a profile as they come from a file or another process.
+/// The deserialized fields of a profile, before validation.
 #[derive(Deserialize)]
 struct RawProfile {
     k: u8,
@@ -46,7 +46,7 @@ impl TryFrom<RawProfile> for Profile {
     }
 }
 
-/// A profile that cannot be.
+/// An invalid profile.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProfileError {
     /// Not of the form `k+m`.

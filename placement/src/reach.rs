@@ -1,9 +1,8 @@
-//! What one cut of a chain strands.
+//! The enclosures that one cut of a chain makes unreachable.
 //!
-//! Enclosures are linked one behind the other: position `i` is reached through `0..i`. A cut before
-//! it strands it and all behind it; in a closed chain each is reached from the other side too, so
-//! that one cut strands nothing. Stranded is not lost: nothing is rebuilt for it (PROTOCOLS 23),
-//! but it cannot be read meanwhile.
+//! Enclosures are daisy-chained: position `i` is reached through `0..i`, so a cut before it strands
+//! it and all later ones. A closed chain is reachable from both ends, and one cut strands nothing.
+//! Stranded data is unreadable but not lost, and is not rebuilt (PROTOCOLS 23).
 
 use crate::ids::{ChainId, EnclosureId};
 use crate::topology::Topology;
@@ -21,8 +20,8 @@ pub fn stranded(topology: &Topology, chain: ChainId, position: u32) -> Vec<Enclo
         .collect()
 }
 
-/// Whether a volume can be read whatever single link is cut. A cut at the head of a chain strands
-/// all that any other cut of it does.
+/// Whether a volume stays readable after any single link is cut. A cut at the head of a chain is
+/// the worst case.
 pub fn survives_any_cut(topology: &Topology, volume: &Volume) -> bool {
     topology.chains.keys().all(|chain| {
         let stranded = stranded(topology, *chain, 0);

@@ -1,4 +1,4 @@
-//! Where the replicas of a metadata group live (PROTOCOLS 1).
+//! Placement of the replicas of a metadata group (PROTOCOLS 1).
 
 pub mod even;
 
@@ -27,17 +27,17 @@ pub const fn replica_count(widest_m: usize, enclosures: usize) -> usize {
     count
 }
 
-/// How many of its replicas a group can lose and still answer.
+/// The number of replicas that a group can lose and still have a quorum.
 pub const fn tolerates(replicas: usize) -> usize {
     replicas.saturating_sub(1) / 2
 }
 
-/// The enclosures for the replicas of a new group: each in its own, spread over the chains, heads
-/// before tails (a cut strands the tail), in the order chosen.
+/// Chooses distinct enclosures for a new group, spread over the chains and near their heads,
+/// because a cut strands the tail. The result is in order of choice.
 ///
-/// Fewer than `count`, but still an odd number, when there are too few enclosures that are up and
-/// run the metadata service, or when a chain would hold a majority although there are three or
-/// more. No enclosure states a metadata address in a cluster of one process; then any will do.
+/// Returns fewer than `count`, but an odd number, if too few enclosures are up and run the metadata
+/// service, or if one of three or more chains would hold a majority. In a single-process cluster no
+/// enclosure has a metadata address, and all are eligible.
 pub fn choose_replicas(topology: &Topology, count: usize) -> Vec<EnclosureId> {
     let mut chosen = Vec::new();
     while chosen.len() < count {
@@ -56,8 +56,8 @@ pub fn choose_replicas(topology: &Topology, count: usize) -> Vec<EnclosureId> {
     chosen
 }
 
-/// The enclosure for one more replica beside `present` ones, as when a dead one is replaced: in
-/// the chain that has fewest, nearest to its head. None when every enclosure that could has one.
+/// The enclosure for one more replica: in the chain with the fewest, nearest to its head. `None` if
+/// every eligible enclosure already has one.
 pub fn next_replica(topology: &Topology, present: &[EnclosureId]) -> Option<EnclosureId> {
     let in_chain = per_chain(topology, present);
     candidates(topology)
@@ -69,19 +69,20 @@ pub fn next_replica(topology: &Topology, present: &[EnclosureId]) -> Option<Encl
         .map(|enclosure| enclosure.id)
 }
 
-/// What the replicas of a group are chosen by, beside the topology.
+/// The constraints on a group's replicas, other than the topology.
 #[derive(Debug, Clone, Default)]
 pub struct Constraints {
     /// The widest `m` in use.
     pub widest_m: usize,
-    /// At most so many replicas; 0: as many as `m` asks for.
+    /// The maximum number of replicas; 0 means as many as `m` requires.
     pub most: usize,
-    /// Enclosures that are to be emptied: replicas leave them, and none comes.
+    /// Draining enclosures: replicas leave them, and none is added.
     pub leaving: BTreeSet<EnclosureId>,
-    /// Enclosures that no replica of this group may come to: they still hold one that left.
+    /// Enclosures that cannot receive a replica because they still hold a removed one of this
+    /// group.
     pub barred: BTreeSet<EnclosureId>,
-    /// How many replicas of all groups enclosures hold: of those that are as good otherwise, one
-    /// comes to where there are fewest, and leaves where there are most.
+    /// The replicas of all groups per enclosure. Ties are broken by adding to the least loaded
+    /// enclosure and removing from the most loaded.
     pub loads: BTreeMap<EnclosureId, usize>,
 }
 
@@ -94,14 +95,13 @@ impl Constraints {
     }
 }
 
-/// The replicas that a group is to have that has `current` ones, in order of their ids; the same
-/// when nothing is to be changed.
+/// The desired replicas of a group, sorted by id; equal to `current` if nothing should change.
 ///
-/// One in an enclosure that was given up is replaced when another can take its place, and stays
-/// (dead) when none can: fewer replicas would tolerate no more. One in an enclosure that is to be
-/// emptied leaves also when that makes the group smaller, if the rest cannot have more. A group
-/// grows with the enclosures, and moves replicas so that no chain of three or more holds a
-/// majority. Nothing is changed in a cluster of one process (no enclosure states an address).
+/// A replica in an out enclosure is replaced if possible. Otherwise it stays, because a smaller
+/// group would tolerate no more failures. A replica in a draining enclosure leaves even if that
+/// shrinks the group, when the remaining enclosures cannot hold more. A group grows with the
+/// cluster, and moves replicas so that none of three or more chains holds a majority. Nothing
+/// changes in a single-process cluster, where no enclosure has an address.
 pub fn improve(
     topology: &Topology,
     wish: &Constraints,
@@ -129,7 +129,7 @@ pub fn improve(
         chosen.push(next);
     }
     undo_majorities(topology, &mut chosen, kept);
-    // What has no substitute stays, dead or about to leave, before the group gets smaller.
+    // Keep dead or draining replicas that have no substitute, rather than shrink the group.
     let mut spare = unchanged.iter().filter(|id| lost(id) && stays(id));
     let mut leaving = unchanged.iter().filter(|id| !stays(id));
     while chosen.len() < count.min(unchanged.len()) {
@@ -152,8 +152,8 @@ pub fn improve(
     if chosen.is_empty() { unchanged } else { chosen }
 }
 
-/// How many replicas a group is to have: what was given up counts, as it may come back, and so
-/// does what has not joined yet.
+/// The desired replica count. Members that are out or have not joined yet still count, because they
+/// may appear.
 fn wanted_count(topology: &Topology, wish: &Constraints, current: &[EnclosureId]) -> usize {
     let unknown = |id: &&EnclosureId| !topology.enclosures.contains_key(id);
     let unknown = current.iter().filter(unknown).count();
@@ -187,8 +187,8 @@ fn candidate(
     best.map(|enclosure| enclosure.id)
 }
 
-/// The replica that is missed least: of the chain that has most, where most of other groups are,
-/// then the farthest from its head.
+/// The best replica to remove: one that is out, then in the chain with the most replicas, then on
+/// the most loaded enclosure, then farthest from the head.
 fn worst(topology: &Topology, wish: &Constraints, chosen: &[EnclosureId]) -> Option<EnclosureId> {
     let in_chain = per_chain(topology, chosen);
     let cost = |id: &&EnclosureId| {
@@ -237,7 +237,7 @@ fn chains(topology: &Topology) -> usize {
     chains.collect::<BTreeSet<_>>().len()
 }
 
-/// Whether one chain holds most of the replicas: its loss stops the group.
+/// Whether one chain holds a majority of the replicas, so that its loss breaks the quorum.
 pub fn has_majority(topology: &Topology, replicas: &[EnclosureId]) -> bool {
     let in_chain = per_chain(topology, replicas);
     in_chain.values().any(|held| held * 2 > replicas.len())

@@ -1,7 +1,7 @@
-//! Randomness that replays: the same seed gives the same draws on every machine and version.
+//! Reproducible randomness: a seed gives the same sequence on every machine and in every version.
 //!
-//! Decisions of this crate are committed and re-derived (tests, simulation, audits), so that their
-//! source of randomness must never change under them, as that of a library may.
+//! This crate's decisions are committed and later re-derived (tests, simulation, audits), so the
+//! generator must never change, which a library does not guarantee.
 
 /// The generator SplitMix64 (Steele, Lea, Flood: "Fast splittable pseudorandom number generators",
 /// OOPSLA 2014). Not for secrets.

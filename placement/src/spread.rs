@@ -1,9 +1,9 @@
-//! Spread of members over failure domains: drive, enclosure, chain.
+//! The spread of members over failure domains: drive, enclosure and chain.
 //!
-//! A chain is daisy-linked, so that a fault of its head strands all of it: the whole chain is the
-//! outer domain. The order of aims is that of DESIGN §4: distinct drives, then as few members as
-//! possible on any one enclosure (what lets a volume survive any m enclosures), then on any one
-//! chain. Evenness over enclosures is never given up for evenness over chains.
+//! A fault at the head of a daisy chain strands all of it, so the chain is the outermost domain.
+//! The priorities are those of DESIGN §4: distinct drives, then the fewest members per enclosure
+//! (which lets a volume survive any m enclosures), then per chain. Spread over enclosures is never
+//! traded for spread over chains.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use crate::ids::{ChainId, DriveId, EnclosureId};
 use crate::profile::Profile;
 use crate::topology::{EnclosureState, Topology};
 
-/// What one fault can take.
+/// A failure domain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Domain {
     /// One drive.
@@ -25,11 +25,11 @@ pub enum Domain {
 /// The most members of one volume in any single domain of each kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Spread {
-    /// Members on the drive that has most.
+    /// The maximum on one drive.
     pub drive: usize,
-    /// Members in the enclosure that has most.
+    /// The maximum in one enclosure.
     pub enclosure: usize,
-    /// Members in the open chain that has most; a cut of a closed one strands nothing.
+    /// The maximum in one open chain; a cut strands nothing in a closed one.
     pub chain: usize,
 }
 
@@ -38,14 +38,14 @@ pub struct Spread {
 pub struct Violation {
     /// The kind of domain.
     pub domain: Domain,
-    /// Members in the domain that has most.
+    /// The members in the fullest domain.
     pub worst: usize,
-    /// The most that the profile wants there.
+    /// The profile's limit for that domain.
     pub wanted: usize,
 }
 
 impl Violation {
-    /// Whether one fault of that kind makes data unreadable, not just thinner than wanted.
+    /// Whether one fault in that domain makes data unreadable, rather than only less redundant.
     pub const fn one_fault_loses_data(&self, profile: Profile) -> bool {
         self.worst > profile.m()
     }
@@ -90,9 +90,9 @@ impl Tally {
         *self.chains.entry(chain).or_default() += 1;
     }
 
-    /// What is there already: taking the least rank each time gives the best spread, because each
-    /// domain's count costs more the higher it is, and a chain gets to choose only among its
-    /// enclosures of the lowest count.
+    /// The current member counts of an enclosure and its chain. Always taking the lowest rank gives
+    /// the best spread: the cost is convex in each count, and chains only break ties between
+    /// enclosures.
     pub(crate) fn rank(&self, enclosure: EnclosureId, chain: ChainId) -> (usize, usize) {
         let count = |number: Option<&usize>| number.copied().unwrap_or(0);
         (
@@ -113,7 +113,7 @@ impl Tally {
     }
 }
 
-/// How a volume's members lie: the most in any one domain.
+/// The maximum members of a volume per domain.
 pub fn spread(topology: &Topology, members: &[Option<DriveId>]) -> Spread {
     Tally::of(topology, members).spread(topology)
 }
@@ -128,11 +128,11 @@ pub fn score(topology: &Topology, members: &[Option<DriveId>]) -> Score {
     }
 }
 
-/// What a profile wants: one member a drive and an enclosure (so that any m enclosures may go,
-/// promise P4), and at most m members a chain.
+/// The spread that a profile calls for: one member per drive and per enclosure (so that any m
+/// enclosures may fail, promise P4), and at most m per chain.
 ///
-/// With too few chains for the latter an even share is wanted, so that a cluster of one chain is
-/// not in violation for ever. Enclosures that are out do not count as there.
+/// With too few chains, an even share is accepted, so that a single-chain cluster is not
+/// permanently in violation. Out enclosures are ignored.
 pub fn wanted(topology: &Topology, profile: Profile) -> Spread {
     let enclosures = topology.enclosures.values();
     let chains: BTreeSet<ChainId> = enclosures
@@ -147,8 +147,8 @@ pub fn wanted(topology: &Topology, profile: Profile) -> Spread {
     }
 }
 
-/// The best spread that a new volume can have on the drives that take volumes now. With fewer of
-/// them than the profile is wide, all are taken to be members.
+/// The best spread of a new volume on the drives that accept volumes now. If they are fewer than
+/// the profile's width, all are assumed to be members.
 pub fn achievable(topology: &Topology, profile: Profile) -> Spread {
     let drives = topology.drives.keys();
     let mut places: Vec<(EnclosureId, ChainId)> = drives
@@ -172,7 +172,7 @@ pub fn achievable(topology: &Topology, profile: Profile) -> Spread {
     }
 }
 
-/// Every way in which members are spread less than the profile wants, innermost domain first.
+/// The spread violations of `members`, innermost domain first.
 pub fn violations(
     topology: &Topology,
     profile: Profile,

@@ -1,4 +1,4 @@
-//! What there is: chains, their enclosures, and the drives in them.
+//! The cluster topology: chains, their enclosures, and the drives in them.
 
 use std::collections::BTreeMap;
 
@@ -15,16 +15,16 @@ pub struct Chain {
     pub closed: bool,
 }
 
-/// Whether an enclosure answers.
+/// The liveness of an enclosure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum EnclosureState {
     /// It sends heartbeats.
     Up,
-    /// Late: gets no new volumes.
+    /// Its heartbeat is late; it gets no new volumes.
     Suspect,
     /// Presumed dead.
     Down,
-    /// Given up: its shards are to be rebuilt elsewhere.
+    /// Marked failed: its shards are rebuilt elsewhere.
     Out,
 }
 
@@ -35,9 +35,9 @@ pub struct Enclosure {
     pub id: EnclosureId,
     /// The chain that it is linked into.
     pub chain: ChainId,
-    /// Its place in the chain: 0 is the head.
+    /// The position in the chain; 0 is the head.
     pub position: u32,
-    /// Whether it answers.
+    /// Its liveness.
     pub state: EnclosureState,
     /// Where its shard service listens, `host:port`; empty in a cluster of one process.
     pub shard_address: String,
@@ -52,7 +52,7 @@ pub struct Enclosure {
 pub enum DriveState {
     /// Takes reads and writes.
     Healthy,
-    /// Answers late: gets no new volumes.
+    /// Has high latency; it gets no new volumes.
     Slow,
     /// Over its fill limit: gets no new volumes.
     Full,
@@ -62,9 +62,9 @@ pub enum DriveState {
     Gone,
     /// Came back after `out`: a read-only source until reconciled (PROTOCOLS 26).
     Returned,
-    /// Another drive, one of another cluster, or a copy is where it should be (PROTOCOLS 26).
+    /// Its slot holds another drive, a drive of another cluster, or a copy (PROTOCOLS 26).
     Foreign,
-    /// Given up by an operator: another drive took its place, its shards are to be rebuilt.
+    /// Replaced by an operator; its shards are rebuilt.
     Replaced,
 }
 
@@ -91,11 +91,11 @@ pub struct Drive {
     pub capacity: u64,
     /// Its condition.
     pub state: DriveState,
-    /// How often it was attached (PROTOCOLS 26).
+    /// The number of times it has been attached (PROTOCOLS 26).
     pub generation: Generation,
 }
 
-/// Everything that is known to be there.
+/// All known chains, enclosures and drives.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Topology {
     /// All chains.

@@ -1,4 +1,4 @@
-//! Sizes in bytes, for people: parsed from binary or decimal units, printed with binary ones.
+//! Human-readable byte sizes: parsed from binary or decimal units, printed with binary ones.
 
 use std::fmt;
 use std::str::FromStr;
@@ -30,22 +30,22 @@ const UNITS: [(&str, u32); 6] = [
 ];
 
 impl ByteSize {
-    /// So many bytes.
+    /// A size in bytes.
     pub const fn bytes(bytes: u64) -> Self {
         Self(bytes)
     }
 
-    /// So many KiB.
+    /// A size in KiB.
     pub const fn kib(kib: u64) -> Self {
         Self(kib << 10)
     }
 
-    /// So many MiB.
+    /// A size in MiB.
     pub const fn mib(mib: u64) -> Self {
         Self(mib << 20)
     }
 
-    /// So many GiB.
+    /// A size in GiB.
     pub const fn gib(gib: u64) -> Self {
         Self(gib << 30)
     }
@@ -69,7 +69,7 @@ impl ByteSize {
 }
 
 impl fmt::Display for ByteSize {
-    /// With the largest unit of which there is at least one, to one decimal.
+    /// Uses the largest unit that fits, with one decimal.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let fits = |shift: u32| self.0 >> shift > 0;
         match UNITS.iter().find(|(_, shift)| fits(*shift)) {

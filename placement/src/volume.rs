@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{DriveId, Epoch, VolumeId};
 use crate::profile::Profile;
 
-/// Where a volume is in its life (PROTOCOLS 12 and 14).
+/// The lifecycle state of a volume (PROTOCOLS 12 and 14).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum VolumeState {
     /// Takes appends.
@@ -16,7 +16,7 @@ pub enum VolumeState {
     Sealing,
     /// Immutable; may move.
     Sealed,
-    /// Gone: it held nothing that is referenced.
+    /// Deleted, because nothing in it was referenced.
     Retired,
 }
 
@@ -31,7 +31,7 @@ pub struct Volume {
     pub members: Vec<Option<DriveId>>,
     /// The version of the membership; older ones are refused.
     pub epoch: Epoch,
-    /// Where it is in its life.
+    /// Its lifecycle state.
     pub state: VolumeState,
     /// Bytes of its fullest shard when last reported; grows only.
     pub bytes: u64,
@@ -40,8 +40,8 @@ pub struct Volume {
 }
 
 impl Volume {
-    /// What is left of a retired volume: its id, which is never used again. Whatever is known of it
-    /// is older.
+    /// The tombstone of a retired volume, whose id is never reused. Its epoch supersedes every
+    /// earlier state.
     pub fn retired(id: VolumeId, profile: Profile) -> Self {
         Self {
             id,

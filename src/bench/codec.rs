@@ -1,4 +1,4 @@
-//! `enfilade bench codec`: the erasure codec with every kernel that this CPU runs.
+//! `enfilade bench codec`: throughput of the erasure codec with every supported kernel.
 
 use anyhow::{Context as _, Result};
 use enfilade_placement::Profile;
@@ -8,38 +8,38 @@ use serde::Serialize;
 use super::{Candidate, measure, noise, table};
 use crate::cli::BenchCodecArgs;
 
-/// Measured unless others are asked for.
+/// The default profiles.
 const PROFILES: [(usize, usize); 4] = [(4, 2), (8, 3), (10, 4), (20, 4)];
 
-/// The result, as JSON has it.
+/// The JSON output.
 #[derive(Debug, Serialize)]
 struct Report {
-    /// The kernel that the roles of a process would use here.
+    /// The kernel that a server would select on this machine.
     kernel: &'static str,
     /// Bytes of a fragment.
     unit: u32,
     rates: Vec<Rates>,
 }
 
-/// What one kernel does for one profile, in GB (10^9 bytes) of user data a second of one core.
+/// Throughput of one kernel and profile, in GB/s (10^9 bytes) of user data per core.
 #[derive(Debug, Serialize)]
 struct Rates {
     profile: String,
     kernel: &'static str,
-    /// All parity of a stripe.
+    /// Encoding all parity of a stripe.
     encode: f64,
-    /// One data fragment that is lost.
+    /// Reconstructing one data fragment.
     decode_one: f64,
-    /// As many data fragments as may be lost.
+    /// Reconstructing the maximum number of data fragments.
     decode_most: f64,
-    /// One parity fragment that is lost, its data being there.
+    /// Reconstructing one parity fragment from intact data.
     restore_parity: f64,
 }
 
 /// Measures, and prints.
 ///
 /// # Errors
-/// When the codec refuses a profile.
+/// When the codec rejects a profile.
 pub(crate) fn run(args: &BenchCodecArgs) -> Result<()> {
     let mut profiles: Vec<(usize, usize)> = args
         .profile

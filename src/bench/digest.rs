@@ -1,4 +1,4 @@
-//! `enfilade bench digest`: MD5 with every kernel that this CPU runs, CRCs, SHA.
+//! `enfilade bench digest`: throughput of CRCs, SHA, and every supported MD5 kernel.
 
 use std::hint::black_box;
 
@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::{Candidate, measure, noise, table};
 use crate::cli::BenchDigestArgs;
 
-/// The result, as JSON has it.
+/// The JSON output.
 #[derive(Debug, Serialize)]
 struct Report {
     /// The MD5 kernel that a gateway would use here.
@@ -21,12 +21,12 @@ struct Report {
     rates: Vec<Rate>,
 }
 
-/// What one core does, in GB (10^9 bytes) a second, all bodies together.
+/// Throughput per core over all bodies, in GB/s (10^9 bytes).
 #[derive(Debug, Serialize)]
 struct Rate {
     digest: String,
     kernel: String,
-    /// Bodies that are digested side by side.
+    /// The number of bodies hashed in parallel.
     bodies: usize,
     rate: f64,
 }

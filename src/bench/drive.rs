@@ -1,8 +1,8 @@
-//! `enfilade bench drive`: the engine of one drive, in this process, on a folder that exists.
+//! `enfilade bench drive`: benchmarks one drive's engine, in this process, in an existing folder.
 //!
-//! With `--fio`, fio writes and reads in the same folder in turns with the engine: the same way
-//! into the kernel, and as many bytes between syncs as the engine's groups had in that round. What
-//! is given then is the median of the ratios of all rounds.
+//! With `--fio`, rounds alternate between the engine and fio. fio uses the same folder and I/O
+//! mode, and as many bytes per sync as the engine's commit groups had in that round. The result is
+//! the median of the per-round ratios.
 
 mod fio;
 mod load;
@@ -17,7 +17,7 @@ use self::load::Drive;
 use super::{median, table};
 use crate::cli::{BenchDriveArgs, DriveWork};
 
-/// Bytes of an append or a read, and how many there are at once.
+/// The request size and concurrency of a workload.
 #[derive(Debug, Clone, Copy)]
 struct Pattern {
     bytes: u32,
@@ -43,7 +43,7 @@ const fn patterns(bytes: [u32; 3], at_once: [u32; 3]) -> [Pattern; 9] {
     all
 }
 
-/// Reads: whether in order, and the pattern.
+/// The read workloads; `true` means sequential.
 const READS: [(bool, Pattern); 5] = [
     (
         true,
@@ -93,20 +93,20 @@ struct Line {
     group_bytes: u64,
     /// Median of the rounds, in MB/s (10^6 bytes).
     engine: f64,
-    /// The same of fio.
+    /// fio's median, in MB/s.
     fio: Option<f64>,
     /// Median of engine / fio of each round.
     ratio: Option<f64>,
-    /// The same two with fio working otherwise: as many writers in fio as in the engine, each with
-    /// a file and syncs of its own (none for one writer, which is all that fio has anyway); reads
-    /// at random past the page cache, by io_uring.
+    /// Rate and ratio of the second fio job. For appends it has as many writers as the engine, each
+    /// with its own file and syncs (omitted for one writer). For random reads it uses direct I/O
+    /// and io_uring.
     fio_other: Option<f64>,
     ratio_other: Option<f64>,
     /// fio's command lines.
     commands: Vec<String>,
 }
 
-/// The result, as JSON has it.
+/// The JSON output.
 #[derive(Debug, Serialize)]
 struct Report {
     rounds: u32,
@@ -161,7 +161,7 @@ fn measure(args: &BenchDriveArgs, folder: &std::path::Path) -> Result<Report> {
     let mut rebuilds = Vec::new();
     let records = [4 * KIB, 64 * KIB, 1024 * KIB];
     for bytes in records.into_iter().filter(|_| wants(DriveWork::Rebuild)) {
-        // Few headers are read too quickly to tell.
+        // Large records need a longer log: too few headers are read too quickly to measure.
         let most = if bytes == 1024 * KIB { 4 * most } else { most };
         rebuilds.push(rebuild::measure(
             &runtime,
@@ -176,8 +176,7 @@ fn measure(args: &BenchDriveArgs, folder: &std::path::Path) -> Result<Report> {
     })
 }
 
-/// Appends of a pattern move so many bytes in a round: small ones less, because their time is that
-/// of the syncs.
+/// The bytes appended per round. Small appends get fewer, because syncs dominate their time.
 fn bytes_of(pattern: Pattern, most: u64) -> u64 {
     let syncs = 2048 * u64::from(pattern.bytes) * u64::from(pattern.at_once);
     syncs.min(most)
@@ -223,7 +222,7 @@ fn append_line(
     })
 }
 
-/// What fio did in each round, and the engine in comparison.
+/// fio's rate in each round, and the engine's rate relative to it.
 #[derive(Default)]
 struct Rates {
     rates: Vec<f64>,
@@ -266,7 +265,7 @@ fn read_lines(
         let job = fio::Job::read(&drive.log(), in_order, pattern, bytes);
         let past = fio::Job::read_direct(&drive.log(), pattern, bytes);
         for round in 0..rounds {
-            // A record more, so that the engine knows no checksums of the round before.
+            // One more record invalidates the checksums cached in the previous round.
             drive.prove(runtime)?;
             load::forget_cached(&drive.log())?;
             let rate = drive.read(runtime, in_order, pattern, (bytes, round))?;

@@ -1,5 +1,5 @@
-//! `enfilade bench meta`: puts, gets and listings of records, through groups that run in this
-//! process: with one replica by calls, with more over gRPC on this machine's own network.
+//! `enfilade bench meta`: puts, gets and listings on Raft groups in this process. One replica is
+//! called directly; several communicate by gRPC over loopback.
 
 mod lists;
 
@@ -34,7 +34,7 @@ use crate::role::meta::{Meta, peers};
 /// Measures, and prints.
 ///
 /// # Errors
-/// When the folder cannot be used, or the service does not do what it is asked.
+/// When the folder cannot be used, or a request fails.
 pub(crate) fn run(args: &BenchMetaArgs) -> Result<()> {
     let folder = &args.folder;
     let named = folder.display();
@@ -55,28 +55,28 @@ pub(crate) fn run(args: &BenchMetaArgs) -> Result<()> {
     removed.with_context(|| format!("cannot remove {named}"))
 }
 
-/// The result, as JSON has it.
+/// The JSON output.
 #[derive(Debug, Serialize)]
 struct Report {
     rates: Vec<Rate>,
 }
 
-/// What one kind of call came to.
+/// The measurements of one kind of call.
 #[derive(Debug, Serialize)]
 struct Rate {
     /// `put`, `get` or `list`.
     call: &'static str,
     replicas: u32,
     clients: usize,
-    /// Calls a second.
+    /// Calls per second.
     rate: f64,
     p50_ms: f64,
     p99_ms: f64,
-    /// CPU time of the process, with all replicas, in microseconds a call.
+    /// Process CPU time per call in microseconds, including all replicas.
     cpu_us: f64,
-    /// Writes to the log that shared one sync, of all replicas; none without writes.
+    /// Log writes per sync over all replicas; `None` for reads.
     writes_a_sync: Option<f64>,
-    /// Syncs of all replicas a second.
+    /// Syncs per second over all replicas.
     syncs: Option<f64>,
 }
 
@@ -86,7 +86,7 @@ async fn measure(args: &BenchMetaArgs) -> Result<()> {
     for replicas in &args.replicas {
         let folder = args.folder.join(replicas.to_string());
         let cluster = Arc::new(Cluster::start(&folder, *replicas).await?);
-        // Elections, and the first files.
+        // Warm-up: elections and the first files.
         cluster.load(Kind::Put, 8, Duration::from_secs(1)).await?;
         for clients in &args.clients {
             rates.push(cluster.load(Kind::Put, *clients, time).await?);
@@ -108,12 +108,12 @@ async fn measure(args: &BenchMetaArgs) -> Result<()> {
     Ok(())
 }
 
-/// What groups cost that have nothing to do.
+/// The cost of idle groups.
 #[derive(Debug, Serialize)]
 struct IdleCost {
     groups: u32,
     replicas: u32,
-    /// CPU time a second of one replica's process, on average, as a part of a core.
+    /// The average CPU use per replica, as a fraction of one core.
     core: f64,
 }
 
@@ -126,7 +126,7 @@ async fn idle(args: &BenchMetaArgs, groups: u32) -> Result<()> {
         .map(|r| r.service().clone())
         .collect();
     make_groups(&services, &cluster.members, groups).await?;
-    // Elections.
+    // Wait for the elections.
     tokio::time::sleep(Duration::from_secs(5)).await;
     let (begin, cpu) = (Instant::now(), os::process_cpu_time()?);
     tokio::time::sleep(Duration::from_secs(args.seconds)).await;
@@ -175,7 +175,7 @@ fn text(report: &Report) -> String {
     table(&headings, &rows.collect::<Vec<_>>())
 }
 
-/// What the clients do.
+/// The operation that the clients perform.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Put,
@@ -186,12 +186,12 @@ enum Kind {
 /// A metadata service with a bucket.
 struct Cluster {
     replicas: Vec<Meta>,
-    /// Where the replicas reach each other.
+    /// The peer addresses of the replicas.
     members: BTreeMap<EnclosureId, String>,
     client: Arc<dyn MetadataClient>,
     env: Env,
     bucket: Bucket,
-    /// Keys that are there or are being put: those below this.
+    /// Keys below this number exist or are being written.
     keys: AtomicU64,
 }
 
@@ -255,7 +255,7 @@ impl Cluster {
         }
     }
 
-    /// Has clients call for a while.
+    /// Runs `clients` concurrent clients for `time`.
     async fn load(self: &Arc<Self>, kind: Kind, clients: usize, time: Duration) -> Result<Rate> {
         let (batches, syncs) = (&metrics().log_batch_writes, &metrics().log_sync_seconds);
         let before = (batches.get_sample_sum(), syncs.get_sample_count());

@@ -1,8 +1,8 @@
-//! `enfilade bench`: what this machine does, measured where it is.
+//! `enfilade bench`: microbenchmarks of this machine.
 //!
-//! Figures of one thread are in its own CPU time, so that other work on the machine takes nothing
-//! from them but cache and memory. Candidates take turns, and the median of many short turns is
-//! given: what disturbs hits all alike.
+//! Single-threaded benchmarks use the thread's CPU time, so other load affects them only through
+//! caches and memory. Candidates alternate in short turns and the median is reported, so noise
+//! affects all of them equally.
 
 mod codec;
 mod digest;
@@ -18,10 +18,10 @@ use comfy_table::{CellAlignment, Table, presets};
 use crate::cli::BenchCommand;
 use crate::os;
 
-/// Runs a benchmark, and prints what it found.
+/// Runs a benchmark, and prints its results.
 ///
 /// # Errors
-/// When it cannot run as asked, in words.
+/// When the benchmark cannot run.
 pub(crate) fn run(command: BenchCommand) -> Result<()> {
     match command {
         BenchCommand::Codec(args) => codec::run(&args),
@@ -32,7 +32,7 @@ pub(crate) fn run(command: BenchCommand) -> Result<()> {
     }
 }
 
-/// How long a turn of a candidate takes at least, in CPU time.
+/// The minimum CPU time of one turn.
 const TURN: Duration = Duration::from_millis(4);
 
 /// One of several ways to do the same work.
@@ -50,7 +50,7 @@ impl<'a> Candidate<'a> {
         }
     }
 
-    /// Bytes a second of CPU time of this thread, in one turn.
+    /// Runs one turn, and returns bytes per second of thread CPU time.
     fn turn(&mut self) -> Result<f64> {
         let begin = os::thread_cpu_time()?;
         let (mut calls, mut batch) = (0_usize, 1);
@@ -68,7 +68,7 @@ impl<'a> Candidate<'a> {
     }
 }
 
-/// The median rate of each candidate in GB/s a core: bytes per nanosecond of CPU time.
+/// The median rate of each candidate, in GB/s per core.
 fn measure(candidates: &mut [Candidate<'_>], rounds: u32) -> Result<Vec<f64>> {
     let mut rates = vec![Vec::new(); candidates.len()];
     for candidate in &mut *candidates {
@@ -87,7 +87,7 @@ fn median(mut values: Vec<f64>) -> f64 {
     values.get(values.len() / 2).copied().unwrap_or_default()
 }
 
-/// Bytes that no kernel can guess, the same in every run (xorshift64).
+/// Deterministic pseudorandom bytes (xorshift64).
 fn noise(length: usize, seed: usize) -> Vec<u8> {
     let mut state = 0x9E37_79B9_7F4A_7C15_u64 ^ ((seed as u64 + 1) << 17);
     let mut next = || {
@@ -99,7 +99,7 @@ fn noise(length: usize, seed: usize) -> Vec<u8> {
     (0..length).map(|_| next()).collect()
 }
 
-/// Rows under headings: the first two columns are text, the others numbers.
+/// Formats a table: the first two columns are left-aligned text, the others right-aligned numbers.
 fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING).set_header(headings);

@@ -1,9 +1,8 @@
-//! `enfilade bench small`: what small blobs cost in the full and in the shortened code, from which
-//! the limit between the two is chosen (PROTOCOLS 17).
+//! `enfilade bench small`: the cost of small blobs in the full and the shortened code, which
+//! determines the threshold between the two (PROTOCOLS 17).
 //!
-//! Every member of the profile is a drive in a folder of its own, with a committer of its own, as
-//! if each were a device. Blobs are encoded, appended to all members that store something of them,
-//! and read back, as gateway and nodes do, without the network between them.
+//! Each member is a drive with its own folder and committer, like a separate device. Blobs are
+//! encoded, appended and read back as by a gateway and its nodes, but without the network.
 
 mod drives;
 
@@ -17,7 +16,7 @@ use self::drives::{Cost, Drives};
 use super::table;
 use crate::cli::BenchSmallArgs;
 
-/// Writers that share commit groups, and those that do not.
+/// Writer counts: a single writer, and enough to share commit groups.
 const WRITERS: [u32; 2] = [1, 16];
 
 /// One line of the result.
@@ -27,10 +26,10 @@ struct Line {
     layout: &'static str,
     /// Bytes of a blob.
     blob: u32,
-    /// Drives that store something of a blob, and those that a read of it all asks.
+    /// The drives that store part of a blob, and the drives that a full read uses.
     drives: usize,
     read_drives: usize,
-    /// By one writer, and by many at once.
+    /// The cost with one writer, and with concurrent writers.
     alone: Cost,
     together: Cost,
 }
@@ -113,7 +112,7 @@ fn read_drives(shape: Shape, blob: u32) -> usize {
         .count()
 }
 
-/// A row for each size and layout; the rows of a profile and size stand together.
+/// One row per size and layout, grouped by profile and size.
 fn text(lines: &[Line], blobs: u32) -> String {
     let row = |line: &Line| {
         let of_blob = |bytes: f64| format!("{:.2}", bytes / f64::from(line.blob));

@@ -12,13 +12,12 @@ const DAY: u64 = 86_400;
 pub(super) struct Setting {
     /// Its name in `[limits]`.
     pub(super) name: &'static str,
-    /// What it is counted in.
     pub(super) unit: Unit,
-    /// The least and the most that it may be.
+    /// The inclusive minimum and maximum.
     pub(super) bounds: (u64, u64),
-    /// What it is, and what more of it costs or gives.
+    /// The description in docs/settings.md and in errors.
     pub(super) note: &'static str,
-    /// Where it is kept.
+    /// The field that stores it.
     field: fn(&mut Limits) -> &mut dyn Amount,
 }
 
@@ -27,7 +26,6 @@ impl Setting {
         (self.field)(limits).set(amount);
     }
 
-    /// What it is unless it is set.
     pub(super) fn default_amount(&self) -> u64 {
         (self.field)(&mut Limits::default()).amount()
     }

@@ -1,4 +1,4 @@
-//! Units of settings, and the types that crates keep them in.
+//! The units of settings, and conversions to the field types that store them.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use enfilade_placement::units::ByteSize;
 
 use crate::cli::moves::seconds;
 
-/// What a setting is counted in.
+/// The unit of a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unit {
     /// Bytes.
     Size,
-    /// Bytes a second.
+    /// Bytes per second.
     Rate,
-    /// Things.
+    /// A plain number.
     Count,
     /// Percent.
     Percent,
@@ -23,7 +23,7 @@ pub(super) enum Unit {
 }
 
 impl Unit {
-    /// Reads an amount.
+    /// Parses an amount.
     pub(super) fn parse(self, text: &str) -> Result<u64> {
         let text = text.trim();
         match self {
@@ -35,7 +35,7 @@ impl Unit {
         }
     }
 
-    /// An amount as it is read.
+    /// Formats an amount so that [`Unit::parse`] reads it back.
     pub(super) fn show(self, amount: u64) -> String {
         match self {
             Self::Size => whole(amount, " ", &SIZES),
@@ -57,7 +57,7 @@ const SIZES: [(&str, u64); 5] = [
 
 const TIMES: [(&str, u64); 4] = [("d", 86_400), ("h", 3600), ("m", 60), ("s", 1)];
 
-/// An amount in the largest unit of which it is a whole number.
+/// Formats an amount in the largest unit that divides it.
 fn whole(amount: u64, gap: &str, units: &[(&str, u64)]) -> String {
     let fits = |(_, each): &&(&str, u64)| amount > 0 && amount.is_multiple_of(*each);
     let (unit, each) = units.iter().find(fits).copied().unwrap_or(("", 1));
@@ -69,11 +69,9 @@ fn number(text: &str) -> Result<u64> {
     read.with_context(|| format!("'{text}' is not a whole number"))
 }
 
-/// A field that holds an amount. What does not fit becomes the most that does: bounds keep it away.
+/// A field that stores an amount. Values saturate, which the bounds of each setting rule out.
 pub(super) trait Amount {
-    /// The amount.
     fn amount(&self) -> u64;
-    /// Replaces it.
     fn set(&mut self, amount: u64);
 }
 

@@ -1,4 +1,4 @@
-//! The role `node`: drives, served to gateways and to other nodes.
+//! The `node` role: serves drives to gateways and other nodes.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -29,7 +29,7 @@ use crate::credentials::Token;
 use crate::limits::Limits;
 use crate::settings::{DriveConfig, DrivesConfig, NodeConfig};
 
-/// A node that runs: its service, its agent, and its server when others are to reach it.
+/// A running storage node: its service, its agent and, for remote clients, its HTTP server.
 pub(crate) struct Node {
     service: Arc<StorageNode>,
     agent: Agent,
@@ -37,10 +37,10 @@ pub(crate) struct Node {
     drives: usize,
 }
 
-/// What the drives of a process share, with their metrics entered.
+/// Creates the resources that all drives of a process share, and registers their metrics.
 ///
 /// # Errors
-/// When the registry has such metrics already.
+/// When the metrics are already registered.
 pub(crate) fn host(env: &Env, registry: &Registry, limits: &Limits) -> Result<Host> {
     let host = Host::new(env.clone(), limits.node.clone());
     host.metrics()
@@ -49,7 +49,7 @@ pub(crate) fn host(env: &Env, registry: &Registry, limits: &Limits) -> Result<Ho
     Ok(host)
 }
 
-/// Who the node of an enclosure is.
+/// The identity of an enclosure's storage node.
 pub(crate) const fn identity(
     cluster: ClusterId,
     incarnation: Incarnation,
@@ -64,13 +64,13 @@ pub(crate) const fn identity(
 
 /// Where a node finds its drives.
 pub(crate) struct DriveSources {
-    /// Those that are expected.
+    /// The configured drives.
     pub(crate) specs: Vec<DriveSpec>,
-    /// Where others are looked for.
+    /// The folder in which further drives are discovered.
     pub(crate) shelf: Option<Shelf>,
 }
 
-/// The drives that a configuration names.
+/// The drive sources of a node configuration.
 pub(crate) fn sources(config: &DrivesConfig) -> DriveSources {
     let spec = |(slot, drive): (u32, &DriveConfig)| {
         let capacity = drive.capacity.map(|capacity| capacity.0);
@@ -86,12 +86,12 @@ pub(crate) fn sources(config: &DrivesConfig) -> DriveSources {
     }
 }
 
-/// Makes a drive of an empty folder; nothing when it is that drive of that cluster already.
+/// Formats an empty folder as a drive. Does nothing if it already is that drive of that cluster.
 ///
 /// # Errors
-/// When the folder holds something else, or cannot be written.
+/// When the folder contains something else, or cannot be written.
 pub(crate) fn format(folder: &Path, drive: DriveId, cluster: ClusterId) -> Result<()> {
-    // The drives of an embedded cluster may be copied with all the rest of it.
+    // Not bound to a file system: an embedded cluster may be copied as a whole.
     format_on(folder, drive, cluster, 0)
 }
 
@@ -108,7 +108,7 @@ fn format_on(folder: &Path, drive: DriveId, cluster: ClusterId, file_system: u12
     let superblock = Superblock {
         revision: 1,
         cluster,
-        // Its node enters the life in which it attaches the drive.
+        // The node records the current incarnation when it attaches the drive.
         incarnation: FIRST_LIFE,
         drive,
         file_system,
@@ -120,11 +120,11 @@ fn format_on(folder: &Path, drive: DriveId, cluster: ClusterId, file_system: u12
 }
 
 impl Node {
-    /// Attaches and serves drives, and returns when each is served or was found not to work. With
-    /// a socket it serves them to other processes, too.
+    /// Attaches the drives, and returns once each is served or has failed. With `remote`, also
+    /// serves them to other processes.
     ///
     /// # Errors
-    /// When the socket cannot be used.
+    /// When the listener cannot be used.
     pub(crate) async fn start(
         host: &Host,
         identity: Identity,
@@ -166,27 +166,26 @@ impl Node {
         })
     }
 
-    /// The service itself.
     pub(crate) fn service(&self) -> &Arc<StorageNode> {
         &self.service
     }
 
-    /// The root state as its agent hears of it.
+    /// The agent's view of the root state.
     pub(crate) fn view(&self) -> watch::Receiver<Arc<RootView>> {
         self.agent.view()
     }
 
-    /// The drives that it was told to serve.
+    /// The number of configured drives.
     pub(crate) fn drive_count(&self) -> usize {
         self.drives
     }
 
-    /// Has its volumes taken out of service, before it stops.
+    /// Takes the node's volumes out of service ahead of a shutdown.
     pub(crate) async fn leave(&self) {
         self.agent.leave().await;
     }
 
-    /// Takes no more requests, and lets go of the drives.
+    /// Stops accepting requests, and releases the drives.
     pub(crate) async fn stop(self) {
         if let Some(server) = self.server {
             server.shutdown().await;
@@ -195,16 +194,16 @@ impl Node {
     }
 }
 
-/// Nodes in other processes, found through the view of a gateway or an agent, made of them:
-/// they are told of it afterwards.
+/// Clients of remote nodes, connected late. They need the view of a gateway or an agent, which in
+/// turn needs these clients to be constructed.
 #[derive(Default)]
 pub(crate) struct DeferredNodes(OnceLock<RemoteNodes>);
 
 impl DeferredNodes {
-    /// Makes nodes reachable at the addresses that a view holds.
+    /// Starts resolving node addresses through `view`.
     ///
     /// # Errors
-    /// When the credential cannot be sent.
+    /// When the token's credential is not a valid header value.
     pub(crate) fn follow(&self, view: watch::Receiver<Arc<RootView>>, token: &Token) -> Result<()> {
         let _ = self.0.set(RemoteNodes::new(transport(token)?, view));
         Ok(())
@@ -223,8 +222,8 @@ impl Nodes for DeferredNodes {
     }
 }
 
-/// `enfilade drive add`: formats an empty folder for the cluster of a configuration, and says what
-/// to enter there.
+/// `enfilade drive add`: formats an empty folder for a node's cluster, and prints the entry to add
+/// to its configuration.
 ///
 /// # Errors
 /// When the folder is not empty, or the configuration or its token cannot be read.
@@ -260,7 +259,7 @@ pub(crate) fn add(args: &DriveAddArgs) -> Result<()> {
 /// When the folder is not empty, or cannot be written.
 pub(crate) fn format_new(folder: &Path, cluster: ClusterId) -> Result<DriveId> {
     let drive = DriveId::new(Env::real().random.next_u128());
-    // The file system of what will hold it, when it is not there yet.
+    // A folder that does not exist yet will be on the file system of its nearest ancestor.
     let there = folder.ancestors().find(|folder| folder.exists());
     let file_system = there.map_or(0, file_system_of);
     format_on(folder, drive, cluster, file_system)?;
@@ -269,18 +268,15 @@ pub(crate) fn format_new(folder: &Path, cluster: ClusterId) -> Result<DriveId> {
 
 /// A drive of an embedded cluster, as its node opens it.
 pub(crate) struct EmbeddedDrive {
-    /// Its place in the enclosure.
+    /// The position in the enclosure.
     pub(crate) slot: u32,
-    /// Its folder.
     pub(crate) folder: PathBuf,
-    /// Its UUID.
     pub(crate) id: DriveId,
-    /// What it may hold.
     pub(crate) capacity: Option<ByteSize>,
 }
 
 impl EmbeddedDrive {
-    /// What its node is told.
+    /// The specification from which the node opens the drive.
     pub(crate) fn spec(self) -> DriveSpec {
         DriveSpec::folder(self.id, self.slot, self.folder, self.capacity)
     }

@@ -1,4 +1,4 @@
-//! The role `gateway`: S3.
+//! The `gateway` role: the S3 server.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,13 +17,13 @@ use tokio_util::sync::CancellationToken;
 use crate::credentials::RootCredentials;
 use crate::limits::Limits;
 
-/// A metadata service that has no leader by then will not get one by itself: replicas are missing.
+/// A metadata service without a leader after this time lacks a quorum.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Puts the gateway together. It knows nothing of the cluster yet.
+/// Builds the gateway. It has no view of the cluster yet.
 ///
 /// # Errors
-/// When the credentials are none.
+/// When the credentials are invalid.
 pub(crate) fn build(
     credentials: &RootCredentials,
     domain: Option<&String>,
@@ -40,11 +40,11 @@ pub(crate) fn build(
     Gateway::new(settings, env, metadata, nodes, registry).context("cannot start the gateway")
 }
 
-/// Waits until a gateway can act: it has heard of the cluster, and of a volume to write to, unless
-/// the cluster recovers from a restore and takes no writes.
+/// Waits until the gateway's view contains an open volume, or shows that the cluster is recovering
+/// from a restore and is read-only.
 ///
 /// # Errors
-/// When that takes too long.
+/// When the wait times out.
 pub(crate) async fn wait_ready(gateway: &Gateway) -> Result<()> {
     let mut changes = gateway.view().changes();
     let heard = changes.wait_for(|root| root.is_recovering() || !root.volumes.is_empty());
@@ -55,14 +55,14 @@ pub(crate) async fn wait_ready(gateway: &Gateway) -> Result<()> {
     Ok(())
 }
 
-/// A gateway that serves.
+/// A running S3 server.
 pub(crate) struct S3Server {
     stop: CancellationToken,
     task: JoinHandle<()>,
 }
 
 impl S3Server {
-    /// Begins to serve.
+    /// Starts serving on `listener`.
     pub(crate) fn start(gateway: Gateway, listener: TcpListener) -> Self {
         let stop = CancellationToken::new();
         let stopped = stop.clone();
@@ -74,7 +74,7 @@ impl S3Server {
         Self { stop, task }
     }
 
-    /// Takes no more requests, gives those under way their time, and returns.
+    /// Stops accepting requests, and drains those in flight.
     pub(crate) async fn stop(self) {
         self.stop.cancel();
         if let Err(error) = self.task.await {

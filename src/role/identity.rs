@@ -1,4 +1,4 @@
-//! What the folder of a process remembers: which cluster and enclosure it is of.
+//! `identity.toml`: the cluster and enclosure that a node's folder belongs to.
 
 use std::path::{Path, PathBuf};
 
@@ -11,19 +11,18 @@ use crate::files::{self, Secrecy};
 use crate::role::incarnation;
 use crate::settings::NodeConfig;
 
-/// What an enclosure remembers of itself.
+/// The persistent identity of an enclosure.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Identity {
-    /// The cluster that it belongs to.
     pub(crate) cluster: ClusterId,
-    /// Its id there; none before it has joined.
+    /// `None` until it has joined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) enclosure: Option<EnclosureId>,
-    /// Whether it has joined with a metadata store: a missing one is a loss from then on.
+    /// Whether it has joined with a metadata store. If so, a missing store means data loss.
     #[serde(default)]
     pub(crate) meta: bool,
-    /// The life of the cluster that it takes part in.
+    /// The cluster incarnation that it belongs to.
     #[serde(
         default = "incarnation::first",
         skip_serializing_if = "incarnation::is_first"
@@ -36,10 +35,10 @@ impl Identity {
         folder.join("identity.toml")
     }
 
-    /// What a folder remembers; none when it is new.
+    /// Reads the identity in a folder; `None` if the folder is new.
     ///
     /// # Errors
-    /// When that cannot be read.
+    /// When the file cannot be read or parsed.
     pub(crate) fn of(folder: &Path) -> Result<Option<Self>> {
         let path = Self::path(folder);
         let Some(text) = files::read_if_there(&path)? else {
@@ -49,10 +48,10 @@ impl Identity {
         Ok(Some(kept))
     }
 
-    /// What the folder remembers, or for a new one, what the configuration says.
+    /// Reads the stored identity, or derives one from the configuration if the folder is new.
     ///
     /// # Errors
-    /// When the folder is of another cluster or enclosure.
+    /// When the folder belongs to another cluster or enclosure.
     pub(crate) fn read(config: &NodeConfig, token: &Token) -> Result<Self> {
         let (cluster, enclosure) = (token.cluster, config.enclosure);
         let Some(kept) = Self::of(&config.folder)? else {
@@ -78,7 +77,7 @@ impl Identity {
         Ok(kept)
     }
 
-    /// Remembers it.
+    /// Writes the identity durably.
     ///
     /// # Errors
     /// When the folder cannot be written.
@@ -87,8 +86,7 @@ impl Identity {
         files::replace(&Self::path(folder), text.as_bytes(), Secrecy::Public)
     }
 
-    /// Takes part in a newer life of the cluster from now on. Metadata of the earlier one is set
-    /// aside, and goes on in no life.
+    /// Moves to a newer incarnation, and quarantines the metadata of the old one for good.
     ///
     /// # Errors
     /// When a folder cannot be written.
@@ -101,7 +99,7 @@ impl Identity {
             meta: false,
             ..self.clone()
         };
-        // The file also means that the node has joined; a new node writes it then.
+        // The file's existence means that the node has joined, so a new node must not write it yet.
         if Self::path(&config.folder).exists() {
             new.write(&config.folder)?;
         }

@@ -1,5 +1,5 @@
-//! The lives of a cluster (PROTOCOLS 9): a restore begins the next one, with metadata of its own.
-//! What there was of an earlier life is set aside, never deleted.
+//! Cluster incarnations (PROTOCOLS 9). Each restore starts a new one with its own metadata. The
+//! metadata of earlier incarnations is quarantined, never deleted.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,32 +10,32 @@ use enfilade_placement::Incarnation;
 
 use crate::files;
 
-/// What a metadata folder holds of a life: its database, and snapshots under way.
+/// The per-incarnation parts of a metadata folder: in-flight snapshots and the database.
 const PARTS: [&str; 2] = ["snapshots", "db"];
 
-/// For files that say nothing of a life: the first.
+/// The default for files that record no incarnation.
 pub(crate) const fn first() -> Incarnation {
     FIRST_LIFE
 }
 
-/// Whether a file need not say it.
+/// Whether a file can omit the incarnation.
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde gives a reference")]
 pub(crate) fn is_first(life: &Incarnation) -> bool {
     *life == FIRST_LIFE
 }
 
-/// The folder inside a metadata folder in which the metadata of a new life is made.
+/// The subfolder in which a restore builds the metadata of a new incarnation.
 pub(crate) fn staging(meta: &Path, life: Incarnation) -> PathBuf {
     meta.join(format!("life-{life}"))
 }
 
-/// Whether a folder holds metadata, of whatever life.
+/// Whether a folder holds metadata of any incarnation.
 pub(crate) fn is_used(meta: &Path) -> bool {
     meta.join("db").exists()
 }
 
-/// Takes metadata into service that was made in the cradle of a life, if there is any. May be
-/// broken off anywhere, and done again.
+/// Activates the staged metadata of an incarnation, if there is any. Idempotent, and safe to
+/// interrupt.
 ///
 /// # Errors
 /// When the folder cannot be written.
@@ -51,7 +51,7 @@ pub(crate) fn begin(meta: &Path, life: Incarnation) -> Result<()> {
     Ok(())
 }
 
-/// Renames the metadata of an earlier life, if there is any.
+/// Renames the current metadata, if there is any, to `PART.before-N`.
 ///
 /// # Errors
 /// When the folder cannot be written.
@@ -67,7 +67,7 @@ pub(crate) fn quarantine(meta: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Durable when this returns.
+/// Renames durably.
 fn rename(from: &Path, to: &Path) -> Result<()> {
     let synced = fs::rename(from, to).and_then(|()| {
         let mut folders = [from, to].into_iter().filter_map(Path::parent);

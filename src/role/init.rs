@@ -1,5 +1,5 @@
-//! `enfilade cluster init`: creates a cluster of the metadata processes that a file names. Beside a
-//! fresh `up` the only thing that does (PROTOCOLS 10).
+//! `enfilade cluster init`: bootstraps a cluster on the metadata processes listed in a file. Only
+//! this command and the first `up` create a cluster (PROTOCOLS 10).
 
 use std::path::{Path, PathBuf};
 
@@ -18,44 +18,43 @@ use crate::files;
 use crate::role::meta::OPEN_VOLUMES;
 use crate::settings::Capacity;
 
-/// At this size of a shard its volume is sealed, unless the file says otherwise.
+/// The default shard size at which a volume is sealed.
 const VOLUME_TARGET: ByteSize = ByteSize::gib(64);
 
-/// What a cluster is to be.
+/// The configuration file of `cluster init`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct InitConfig {
-    /// Its erasure code, `k+m`.
+    /// The erasure code, `k+m`.
     profile: String,
-    /// Bytes of a shard at which its volume is sealed.
+    /// The shard size at which a volume is sealed.
     #[serde(default)]
     volume_target: Option<Capacity>,
-    /// How many volumes are kept open.
+    /// The number of volumes kept open.
     #[serde(default)]
     open_volumes: Option<u32>,
-    /// Where the token is kept, or is to be: copy it to all nodes.
+    /// The token file, created if missing. Every node needs a copy.
     token_file: PathBuf,
-    /// The root credentials; `ENFILADE_ROOT_*` go before it.
+    /// The root credentials; `ENFILADE_ROOT_*` take precedence.
     #[serde(default)]
     credentials_file: Option<PathBuf>,
-    /// The enclosures that hold the first metadata replicas. Empty: only make the token.
+    /// The initial metadata replicas. If empty, only the token is created.
     #[serde(default)]
     replicas: Vec<Founder>,
 }
 
-/// An enclosure that holds a first metadata replica.
+/// An enclosure that holds an initial metadata replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Founder {
-    /// Its id.
     enclosure: u32,
-    /// Where its metadata service is reached, `host:port`.
+    /// The `host:port` of its metadata service.
     address: String,
     /// Its admin API, `http://host:port`.
     admin: String,
 }
 
-/// What was made, as JSON.
+/// The JSON output.
 #[derive(Debug, Serialize)]
 struct InitReport {
     cluster: String,
@@ -63,10 +62,10 @@ struct InitReport {
     born: bool,
 }
 
-/// Makes the token unless it is there; and when replicas are named, has them begin the cluster.
+/// Creates the token if it is missing, and bootstraps the cluster if replicas are listed.
 ///
 /// # Errors
-/// When the file does not hold together, or a process does not answer or refuses.
+/// When the file is invalid, or a process is unreachable or rejects the request.
 pub(crate) async fn run(args: InitArgs) -> Result<()> {
     let config = load(&args.config)?;
     let token = match Token::from_file(&config.token_file)? {

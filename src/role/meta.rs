@@ -1,4 +1,4 @@
-//! The role `meta`: metadata replicas, served to the other processes.
+//! The `meta` role: hosts metadata replicas and serves them to other processes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,19 +22,19 @@ use crate::admin::model;
 use crate::credentials::Token;
 use crate::role::identity;
 
-/// How many volumes are kept open, unless said otherwise: two for each of two busy gateways.
+/// The default number of open volumes: two for each of two busy gateways.
 pub(crate) const OPEN_VOLUMES: u32 = 4;
 
-/// Metadata replicas that run.
+/// A running metadata service.
 pub(crate) struct Meta {
     service: MetadataService,
     server: Option<JoinHandle<std::io::Result<()>>>,
 }
 
-/// What the processes of a cluster know each other by, with where replicas are reached.
+/// The peer table: this process's credentials and the replica addresses.
 ///
 /// # Errors
-/// When the credential cannot be sent.
+/// When the token's credential is not a valid header value.
 pub(crate) fn peers(
     token: &Token,
     life: Incarnation,
@@ -55,8 +55,8 @@ pub(crate) fn remote_client(peers: Arc<Peers>, env: Env) -> Arc<dyn MetadataClie
 }
 
 impl Meta {
-    /// Resumes the replicas of the settings' folder; creates no cluster. Serves them when there is
-    /// a listener.
+    /// Resumes the replicas in the configured folder, and serves them if there is a listener. Never
+    /// creates a cluster.
     ///
     /// # Errors
     /// When the folder cannot be used.
@@ -75,12 +75,11 @@ impl Meta {
         Ok(Self { service, server })
     }
 
-    /// The service itself.
     pub(crate) fn service(&self) -> &MetadataService {
         &self.service
     }
 
-    /// A client that calls these replicas without a wire.
+    /// An in-process client of these replicas.
     pub(crate) fn client(&self) -> Arc<dyn MetadataClient> {
         Arc::new(in_process::client(&self.service))
     }
@@ -110,8 +109,8 @@ async fn holds_root(service: &MetadataService) -> bool {
     groups.any(|one| one.group == PartitionId::ROOT && one.applied > 0)
 }
 
-/// Begins a cluster at this process's replicas, when the process that was told to create one says
-/// so (PROTOCOLS 10).
+/// Bootstraps a cluster on this process's replicas, at the request of `up` or `cluster init`
+/// (PROTOCOLS 10).
 pub(crate) struct Bootstrapper {
     service: MetadataService,
     cluster: ClusterId,
@@ -120,7 +119,6 @@ pub(crate) struct Bootstrapper {
 }
 
 impl Bootstrapper {
-    /// For the replicas of a process.
     pub(crate) fn new(service: &MetadataService, identity: &identity::Identity) -> Self {
         Self {
             service: service.clone(),

@@ -1,4 +1,4 @@
-//! Roles: what a process is put together from, and in which order it stops.
+//! The roles that a process can run, and their start-up and shutdown order.
 
 pub(crate) mod backups;
 pub(crate) mod drives;

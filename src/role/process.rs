@@ -1,5 +1,5 @@
-//! The process of one enclosure: `enfilade node`. Runs the roles that its configuration names, in
-//! order, and stops them in the other order. Never creates a cluster (PROTOCOLS 10).
+//! `enfilade node`, the process of one enclosure. It starts the configured roles in order and stops
+//! them in reverse. It never creates a cluster (PROTOCOLS 10).
 
 mod claim;
 mod known_replicas;
@@ -43,22 +43,22 @@ use crate::up::lock::FolderLock;
 
 use claim::{Claim, Decision};
 
-/// A port that another process is just leaving is tried again so long.
+/// How long to retry a port that an exiting process may still hold.
 const BIND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Pause between attempts of what is tried until it works.
+/// The delay between retries.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// How long one question about the cluster waits, while there may be none yet.
+/// The timeout of one metadata request while the cluster may not exist yet.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How often the metadata services are asked in which life of the cluster they are.
+/// The interval between checks of the cluster's incarnation.
 const INCARNATION_POLL: Duration = Duration::from_secs(10);
 
-/// Runs a process until it is told to stop.
+/// Runs the process until a stop signal arrives.
 ///
 /// # Errors
-/// When it cannot start, in words.
+/// When it cannot start, misses a restore, or loses its enclosure id to another node.
 pub(crate) async fn run(args: NodeArgs) -> Result<()> {
     let mut signals = StopSignals::listen(args.supervised)?;
     let config = NodeConfig::load(&args.config)?;
@@ -104,7 +104,8 @@ pub(crate) async fn run(args: NodeArgs) -> Result<()> {
         .as_ref()
         .filter(|_| why != StopReason::LeftAlone)
     {
-        // The rest of the cluster goes on (PROTOCOLS 14).
+        // The rest of the cluster keeps running, so take open volumes out of service (PROTOCOLS
+        // 14).
         node.leave().await;
     }
     let (config, identity) = (process.config.clone(), process.identity.clone());
@@ -112,13 +113,13 @@ pub(crate) async fn run(args: NodeArgs) -> Result<()> {
     let outlived = joined.as_ref().err();
     let outlived = outlived.and_then(|error| error.downcast_ref::<StaleIncarnation>());
     if let Some(StaleIncarnation(life)) = outlived {
-        // Remembered, so that the earlier life never goes on without the cluster.
+        // Persist the new incarnation, so that the old one can never resume on its own.
         identity.advance(&config, *life)?;
     }
     joined
 }
 
-/// Why a process ends that slept through a restore.
+/// The error of a process that missed a restore.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the cluster was restored from a backup and is now in incarnation {0}; restart this process to \
@@ -126,11 +127,11 @@ pub(crate) async fn run(args: NodeArgs) -> Result<()> {
 )]
 struct StaleIncarnation(Incarnation);
 
-/// The parts of a process, as far as they run.
+/// The components of a process; each is `None` until it has started.
 struct Process {
     config: NodeConfig,
     limits: Limits,
-    /// Whoever started it enters the enclosure, so that places in chains follow ids.
+    /// Whether the parent registers the enclosure, so that chain positions follow ids.
     supervised: bool,
     env: Env,
     token: Token,
@@ -152,7 +153,7 @@ struct Process {
 }
 
 impl Process {
-    /// Takes folder and ports, and starts what needs no cluster.
+    /// Locks the folder, binds the ports, and starts the components that need no cluster.
     async fn start(config: NodeConfig, supervised: bool) -> Result<Self> {
         let env = Env::real();
         let limits = config.limits()?;
@@ -163,10 +164,11 @@ impl Process {
         let lock = FolderLock::acquire(&config.folder.join("lock"))?;
         let identity = Identity::read(&config, &token)?;
         if let Some(meta) = &config.meta {
-            // A restore may have broken off at its very end.
+            // Complete a restore that was interrupted in its last step.
             incarnation::begin(&meta.folder, identity.incarnation)?;
         }
-        // Before ports are taken: others that start now, too, would wait for an answer of ours.
+        // Before binding: peers that start at the same time would otherwise wait for this process
+        // to respond.
         let (identity, peers) = adopt_incarnation(&config, identity, &token, supervised).await?;
         let admin_socket = take("the admin API", Some(config.admin.listen)).await?;
         let meta_socket = take("metadata", config.meta.as_ref().map(|m| m.listen)).await?;
@@ -176,7 +178,7 @@ impl Process {
         let registry = Registry::new();
         telemetry::register(&registry)?;
         let admin = Admin::new(credentials.clone(), token.clone(), registry);
-        // Set once each; a second time is impossible here.
+        // These cannot fail: each is the only `set`.
         let _ = admin.enclosures.set(Arc::new(NoEnclosures));
         let mut meta_socket = meta_socket;
         let parts = (&config, &limits);
@@ -216,7 +218,7 @@ impl Process {
         })
     }
 
-    /// Waits for the cluster, enters the enclosure, and starts what needs it.
+    /// Waits for the cluster, registers the enclosure, and starts the remaining components.
     async fn join(&mut self) -> Result<()> {
         self.await_cluster().await?;
         if self.config.node.is_some() || self.config.meta.is_some() {
@@ -225,7 +227,7 @@ impl Process {
             let id = join(metadata, &self.env, number, chain, self.addresses()?).await?;
             self.identity.enclosure = Some(id);
             if self.meta.is_none() {
-                // It holds no replica yet, and can be given one.
+                // Start the metadata service without replicas, so that it can receive one.
                 let (parts, peers) = ((&self.config, &self.limits), &self.peers);
                 let (env, socket) = (&self.env, &mut self.meta_socket);
                 self.meta = start_meta(parts, &self.identity, peers, env, socket).await?;
@@ -296,8 +298,9 @@ impl Process {
         }
     }
 
-    /// Remembers the other replicas, and returns when another node has joined under this node's
-    /// number: two may claim a free one at once, or this one was replaced while it was cut off.
+    /// Keeps the saved replica addresses current. Returns when another node has joined under this
+    /// node's number: two nodes claimed a free number at once, or this one was replaced while it
+    /// was partitioned.
     async fn follow_topology(&self) -> anyhow::Error {
         let id = self.identity.enclosure.filter(|_| !self.supervised);
         let (Some(id), Ok(own)) = (id, self.addresses()) else {
@@ -354,13 +357,13 @@ impl Process {
             &self.limits,
         )?;
         nodes.follow(gateway.view().changes(), &self.token)?;
-        // Unless its own node has the same ones.
+        // No effect if the `node` role has already set them.
         let _ = self.admin.nodes.set(nodes);
         self.s3 = Some(S3Server::start(gateway, socket));
         Ok(())
     }
 
-    /// Waits until the cluster answers; it may not be born yet.
+    /// Waits until the metadata service responds; the cluster may not be bootstrapped yet.
     async fn await_cluster(&self) -> Result<RootView> {
         let mut told = false;
         loop {
@@ -399,8 +402,8 @@ impl Process {
         }
     }
 
-    /// Returns when the cluster has begun another life without this process (PROTOCOLS 9). Whoever
-    /// supervises a process sees to that for it.
+    /// Returns when the cluster has entered a new incarnation without this process (PROTOCOLS 9).
+    /// For a supervised process, the parent handles restores.
     async fn outlived(&self) -> Incarnation {
         if self.supervised {
             return std::future::pending().await;
@@ -436,15 +439,14 @@ impl Process {
     }
 }
 
-/// The life of the cluster that a metadata service is in, when it is newer than ours.
+/// The newest incarnation that a metadata service reports, if it is newer than the local one.
 async fn newer_incarnation(peers: &Peers, identity: &Identity) -> Option<Incarnation> {
     let lives = remote::lives(peers, REQUEST_TIMEOUT).await;
     let newest = lives.into_values().max();
     newest.filter(|life| *life > identity.incarnation)
 }
 
-/// Takes part in the newest life of the cluster that a metadata service is in, as far as one
-/// answers (PROTOCOLS 9).
+/// Adopts the newest incarnation that any reachable metadata service reports (PROTOCOLS 9).
 async fn adopt_incarnation(
     config: &NodeConfig,
     identity: Identity,
@@ -495,7 +497,7 @@ async fn start_meta(
     Ok(Some(started))
 }
 
-/// Binds a socket; a port that is in use is tried again for a while.
+/// Binds a listener, retrying for up to [`BIND_TIMEOUT`].
 async fn take(what: &str, address: Option<SocketAddr>) -> Result<Option<TcpListener>> {
     let Some(address) = address else {
         return Ok(None);

@@ -1,5 +1,4 @@
-//! `enfilade meta restore`: makes the metadata of a cluster of a backup, while none of it runs
-//! (PROTOCOLS 9).
+//! `enfilade meta restore`: offline restore of a cluster's metadata from a backup (PROTOCOLS 9).
 
 use std::path::Path;
 use std::time::Duration;
@@ -19,14 +18,14 @@ use crate::settings::NodeConfig;
 use crate::up;
 use crate::up::lock::FolderLock;
 
-/// A metadata service that runs answers within this time.
+/// A metadata service that does not respond within this time counts as stopped.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Restores the cluster of a folder, or that of a node's configuration.
+/// Restores an embedded cluster, or the cluster of a node's configuration.
 ///
 /// # Errors
-/// When part of it runs, there is metadata that was not said to be given up, or the backup is not
-/// sound or not of this cluster. Nothing has changed then.
+/// When part of the cluster is running, metadata exists and `--replace` is absent, or the backup is
+/// corrupt or belongs to another cluster. Nothing is changed in these cases.
 pub(crate) async fn run(args: &RestoreArgs) -> Result<()> {
     let folder = args
         .folder
@@ -62,7 +61,7 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<()> {
     ))
 }
 
-/// Restores at the node of a configuration.
+/// Restores onto the node that `config` describes.
 async fn node(backup: &Path, config: &Path, replace: Option<ClusterId>) -> Result<Restored> {
     let config = NodeConfig::load(config)?;
     let token = config.read_token()?;
@@ -100,10 +99,10 @@ async fn node(backup: &Path, config: &Path, replace: Option<ClusterId>) -> Resul
     Ok(made)
 }
 
-/// Refuses to restore over metadata, unless the cluster is named whose it is.
+/// Checks that `--replace` names this cluster if the restore would replace existing metadata.
 ///
 /// # Errors
-/// Says what to add.
+/// When the flag is missing or names another cluster.
 pub(crate) fn check_replace(
     cluster: ClusterId,
     used: Option<&Path>,
@@ -126,12 +125,12 @@ pub(crate) fn check_replace(
     Ok(())
 }
 
-/// Makes the metadata of a new life in its cradle, for the one replica that it begins with. The
-/// life is above all that are known, and no other restore has begun it: it is the time of day, in
-/// seconds.
+/// Builds the metadata of a new incarnation, with a single replica, in its staging folder. The
+/// incarnation is the Unix time in seconds, so that separate restores do not collide, and exceeds
+/// every known one.
 ///
 /// # Errors
-/// When the backup is not sound, or of another cluster. Nothing is left then.
+/// When the backup is corrupt or belongs to another cluster. The staging folder is removed.
 pub(crate) fn make(
     backup: &Path,
     cluster: ClusterId,
@@ -157,7 +156,7 @@ pub(crate) fn make(
         incarnation,
     };
     backup::restore(backup, &target).map_err(|error| {
-        // It was ours alone; a left-over is in nobody's way.
+        // Best effort: a leftover staging folder is harmless.
         let _ = std::fs::remove_dir_all(&staging);
         error.into()
     })

@@ -1,5 +1,5 @@
-//! A bounded queue between the threads that log and the stream that takes the log. A stream that
-//! fails or blocks costs log lines, and never stops the threads.
+//! A bounded queue between logging threads and the log stream. If the stream fails or blocks, lines
+//! are dropped; the threads never wait.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -10,7 +10,7 @@ use parking_lot::{Condvar, Mutex};
 /// Lines beyond this many queued bytes are dropped: about 10,000 lines.
 const QUEUED_BYTES_MAX: usize = 2 << 20;
 
-/// Lines on their way to a stream.
+/// Log lines waiting to be written.
 pub(super) struct LineQueue {
     state: Mutex<State>,
     changed: Condvar,

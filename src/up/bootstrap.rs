@@ -1,4 +1,4 @@
-//! What both forms of an embedded cluster need to come into being, and to grow.
+//! Bootstrap and growth of an embedded cluster, shared by the single- and multi-process forms.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -22,15 +22,15 @@ use crate::up::description::{Description, Member};
 use crate::up::layout::Layout;
 use crate::up::run_file::{ProcessState, RunEnclosure, RunFile};
 
-/// At this size of a shard its volume is sealed. Embedded clusters are small; 64 GiB is for those
-/// of real drives.
+/// The shard size at which a volume is sealed. Embedded clusters are small; clusters of real drives
+/// use 64 GiB.
 pub(crate) const VOLUME_TARGET: ByteSize = ByteSize::gib(1);
 
-/// The folder of a cluster, what it is to be, and where it is served.
+/// The folder, description, settings and addresses of an embedded cluster.
 pub(crate) struct ClusterSetup {
-    /// Bytes of a shard at which its volume is sealed.
+    /// The shard size at which a volume is sealed.
     pub(crate) volume_target: ByteSize,
-    /// What metadata may take of its file system, in each process; none: all.
+    /// The metadata capacity of each process; `None` means its whole file system.
     pub(crate) meta_capacity: Option<ByteSize>,
     /// Limits of each process.
     pub(crate) limits: LimitOverrides,
@@ -44,12 +44,12 @@ pub(crate) struct ClusterSetup {
 }
 
 impl ClusterSetup {
-    /// Formats the drives of enclosures that have not joined. Nothing is formatted after that: an
-    /// empty folder is a drive that is gone (PROTOCOLS 26), and an enclosure whose folder is gone
-    /// is missing, and keeps no other from starting.
+    /// Formats the drives of enclosures that have not joined. Drives are never formatted after the
+    /// join: an empty folder then means a lost drive (PROTOCOLS 26). An enclosure whose folder is
+    /// missing does not keep the others from starting.
     ///
     /// # Errors
-    /// When a folder cannot be made, or holds something else.
+    /// When a folder cannot be created, or contains something else.
     pub(crate) fn format_new(&self) -> Result<()> {
         for member in &self.description.members {
             files::make_folder(&self.layout.enclosure(member.id))?;
@@ -69,11 +69,11 @@ impl ClusterSetup {
         Ok(())
     }
 
-    /// Refuses a cluster whose only metadata replica is gone. With more replicas, the process of
-    /// each enclosure rebuilds its own from its peers.
+    /// Rejects a cluster that has lost all its metadata replicas. If any remains, each enclosure
+    /// process rebuilds its own from its peers.
     ///
     /// # Errors
-    /// Names the folder.
+    /// When no replica is left; the error names the folder and the restore steps.
     pub(crate) fn check_metadata(&self) -> Result<()> {
         let members = &self.description.members;
         let holders = members
@@ -96,7 +96,7 @@ impl ClusterSetup {
         }
     }
 
-    /// Adds the newest backup, and the command that restores it, to an error of the metadata.
+    /// Adds the newest backup, and the command that restores it, to a metadata error.
     pub(crate) fn with_restore_steps(&self, error: anyhow::Error) -> anyhow::Error {
         if !self.description.born {
             return error;
@@ -118,7 +118,7 @@ impl ClusterSetup {
         member.drives.iter().enumerate().map(spec).collect()
     }
 
-    /// Where drives that are added, or moved here, are found.
+    /// The folder in which an enclosure discovers added or moved drives.
     pub(crate) fn shelf(&self, member: &Member) -> Shelf {
         Shelf {
             folder: self.layout.shelf(member.id),
@@ -126,9 +126,8 @@ impl ClusterSetup {
         }
     }
 
-    /// The share that each drive has of the file system that holds them all: the one that it had at
-    /// the cluster's birth. Were it another at each start, drives would seem to shrink whenever
-    /// others come, and shards be moved for it.
+    /// Each drive's share of the common file system, fixed at bootstrap. If it were recomputed at
+    /// each start, adding drives would shrink the others and trigger shard moves.
     fn capacity(&self) -> Option<ByteSize> {
         if let Some(bytes) = self.description.drive_bytes {
             return Some(ByteSize::bytes(bytes));
@@ -138,7 +137,7 @@ impl ClusterSetup {
         Some(ByteSize::bytes(total / count))
     }
 
-    /// What `run.json` says of an enclosure that does not run yet.
+    /// The `run.json` entry of an enclosure that is not running yet.
     pub(crate) fn run_enclosure(&self, member: &Member) -> RunEnclosure {
         RunEnclosure {
             id: member.id.get(),
@@ -154,7 +153,7 @@ impl ClusterSetup {
         }
     }
 
-    /// What `run.json` says of us, with these enclosures.
+    /// The content of `run.json` for this process and `enclosures`.
     pub(crate) fn run_file(&self, enclosures: Vec<RunEnclosure>) -> RunFile {
         let pid = std::process::id();
         RunFile {
@@ -168,7 +167,7 @@ impl ClusterSetup {
         }
     }
 
-    /// Notes that the cluster is born, and all its enclosures have joined.
+    /// Records that the cluster is bootstrapped and all its enclosures have joined.
     ///
     /// # Errors
     /// When the folder cannot be written.
@@ -185,10 +184,10 @@ impl ClusterSetup {
         self.description.write(&self.layout)
     }
 
-    /// Describes an enclosure no more that was removed. Its folder stays.
+    /// Drops a removed enclosure from the description. Its folder is kept.
     ///
     /// # Errors
-    /// When the folder of the cluster cannot be written.
+    /// When the description cannot be written.
     pub(crate) fn forget(&mut self, id: EnclosureId) -> Result<()> {
         let mut left = self.description.clone();
         left.members.retain(|member| member.id != id);
@@ -198,11 +197,11 @@ impl ClusterSetup {
         Ok(())
     }
 
-    /// Describes one more enclosure, which has not joined yet. Written down before anything is
-    /// made, so that a crash leaves nothing that is not known.
+    /// Adds an enclosure to the description and formats its drives. The description is written
+    /// first, so that a crash leaves no untracked drives.
     ///
     /// # Errors
-    /// When there is no such chain, or the folder cannot be written.
+    /// When the chain does not exist, or the folder cannot be written.
     pub(crate) fn describe_new(
         &mut self,
         drives: Option<u32>,
@@ -238,10 +237,10 @@ pub(crate) fn is_removed(error: &anyhow::Error) -> bool {
     matches!(refusal, Some(RootRefusal::Removed(_)))
 }
 
-/// Enters an enclosure, or its new addresses.
+/// Registers an enclosure with the metadata service, or updates its addresses.
 ///
 /// # Errors
-/// When the metadata service refuses it or does not answer.
+/// When the metadata service rejects the command or is unreachable.
 pub(crate) async fn join(
     metadata: &dyn MetadataClient,
     env: &Env,

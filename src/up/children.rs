@@ -1,4 +1,4 @@
-//! Processes of enclosures: started, watched and stopped, never started again by themselves.
+//! Starts, monitors and stops enclosure processes. They are never restarted automatically.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -19,27 +19,27 @@ use crate::settings::OVERRIDE_PREFIX;
 use crate::up::layout::Layout;
 use crate::up::run_file::{ProcessState, RunEnclosure, RunFile};
 
-/// A process that does not answer by then has failed to start.
+/// The time a process has to pass its health check after starting.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A process that has not ended by then after it was asked to is killed.
+/// The grace period between a stop request and SIGKILL.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How often a process that starts is asked whether it is ready.
+/// The interval between health checks of a starting process.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How a process is told to stop.
+/// How to stop a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stop {
-    /// SIGTERM: the others go on.
+    /// Send SIGTERM: the rest of the cluster keeps running.
     Ask,
-    /// The end of its standard input: all stop.
+    /// Close its standard input: the whole cluster is stopping.
     WithAll,
     /// SIGKILL.
     Kill,
 }
 
-/// The processes of a cluster, and the file that names them.
+/// The enclosure processes, and the `run.json` that lists them.
 pub(crate) struct Children {
     layout: Layout,
     program: PathBuf,
@@ -52,20 +52,20 @@ struct State {
     handles: BTreeMap<u32, Handle>,
 }
 
-/// A process that was started, until it is forgotten after its end.
+/// A child process that has not been reaped yet.
 struct Handle {
     pid: u32,
-    /// Its end closes, when this is dropped, whatever becomes of us.
+    /// Closing this pipe stops the child, even if the parent is killed.
     _stdin: Option<ChildStdin>,
     kill: mpsc::Sender<()>,
     ended: watch::Receiver<bool>,
 }
 
 impl Children {
-    /// No process yet. `run` names the enclosures.
+    /// Tracks the enclosures in `run`, without starting any.
     ///
     /// # Errors
-    /// When it is not known which program we are.
+    /// When the path of this executable is unknown.
     pub(crate) fn new(layout: Layout, credentials: RootCredentials, run: RunFile) -> Result<Self> {
         let program = std::env::current_exe().context("cannot locate the enfilade executable")?;
         let state = Mutex::new(State {
@@ -80,12 +80,12 @@ impl Children {
         })
     }
 
-    /// What `run.json` says.
+    /// The current content of `run.json`.
     pub(crate) fn run(&self) -> RunFile {
         self.state.lock().run.clone()
     }
 
-    /// Names one more enclosure.
+    /// Adds an enclosure to `run.json`.
     ///
     /// # Errors
     /// When `run.json` cannot be written.
@@ -95,7 +95,7 @@ impl Children {
         state.run.write(&self.layout)
     }
 
-    /// Names an enclosure no more; its process has ended.
+    /// Removes an enclosure whose process has exited from `run.json`.
     ///
     /// # Errors
     /// When `run.json` cannot be written.
@@ -105,7 +105,7 @@ impl Children {
         state.run.write(&self.layout)
     }
 
-    /// Whether the process of an enclosure lives; none when there is no such enclosure.
+    /// Whether an enclosure's process is running; `None` if the enclosure is unknown.
     pub(crate) fn is_alive(&self, id: u32) -> Option<bool> {
         let state = self.state.lock();
         let known = state
@@ -116,10 +116,10 @@ impl Children {
         known.then(|| state.handles.contains_key(&id))
     }
 
-    /// Starts the process of an enclosure. It is not ready yet.
+    /// Starts an enclosure's process without waiting for readiness, and returns its pid.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// When the process is already running or cannot be started.
     pub(crate) fn spawn(self: &Arc<Self>, id: u32) -> Result<u32> {
         let config = self
             .layout
@@ -130,7 +130,7 @@ impl Children {
             .arg("--config")
             .arg(&config)
             .arg("--supervised");
-        // Not in our group: Ctrl-C reaches us alone, and we stop what we started in order.
+        // A separate process group: Ctrl-C reaches only the parent, which shuts down in order.
         command
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
@@ -164,7 +164,7 @@ impl Children {
         Ok(pid)
     }
 
-    /// Waits for the end of a process, and notes it.
+    /// Waits for a process to exit, and records the exit in `run.json`.
     async fn watch(
         self: Arc<Self>,
         id: u32,
@@ -206,10 +206,10 @@ impl Children {
         end.send_replace(true);
     }
 
-    /// Waits until a process does its work.
+    /// Waits until a process has started, and records it as running.
     ///
     /// # Errors
-    /// When it ends before, or takes too long.
+    /// When the process exits first, or the wait times out.
     pub(crate) async fn wait_ready(&self, id: u32) -> Result<()> {
         self.wait_for(id, "started").await?;
         let mut state = self.state.lock();
@@ -220,10 +220,10 @@ impl Children {
         Ok(())
     }
 
-    /// Waits until a process answers at `/health/PART`.
+    /// Waits until `/health/PART` of a process succeeds.
     ///
     /// # Errors
-    /// When it ends before, or takes too long.
+    /// When the process exits first, or the wait times out.
     pub(crate) async fn wait_for(&self, id: u32, part: &str) -> Result<()> {
         let client = self.client(id)?;
         let ended = self
@@ -267,14 +267,14 @@ impl Children {
         AdminClient::new(&format!("http://{address}"), &self.credentials)
     }
 
-    /// Stops a process, and returns when it has ended. Nothing when it does not run.
+    /// Stops a process and waits for its exit. Does nothing if it is not running.
     pub(crate) async fn stop(&self, id: u32, how: Stop) {
         let (kill, mut ended) = {
             let mut state = self.state.lock();
             let Some(handle) = state.handles.get_mut(&id) else {
                 return;
             };
-            // A look at the start would not help: the id is not free before our wait has ended.
+            // No start time check is needed: the pid cannot be reused before the child is reaped.
             let asked = (how == Stop::Ask).then(|| os::terminate(handle.pid));
             if let Some(Err(error)) = &asked {
                 tracing::warn!(id, %error, "failed to send SIGTERM to an enclosure process");
@@ -307,7 +307,7 @@ impl Children {
         let _ = ended.wait_for(|ended| *ended).await;
     }
 
-    /// Stops all, at the same time.
+    /// Stops all processes concurrently.
     pub(crate) async fn stop_all(&self) {
         let ids: Vec<u32> = self.state.lock().handles.keys().copied().collect();
         futures::future::join_all(ids.into_iter().map(|id| self.stop(id, Stop::WithAll))).await;

@@ -1,4 +1,4 @@
-//! Keeps a copy of a cluster in processes apart from its original.
+//! Isolates a copy of a multi-process cluster from its original.
 //!
 //! A copy has the cluster id, the token and the internal ports of the original, so the processes of
 //! both would accept each other. It gets new ports and a new token before any process starts.

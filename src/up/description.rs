@@ -1,5 +1,5 @@
-//! What an embedded cluster is, as its folder says: written before anything is formatted, and from
-//! then on stronger than flags.
+//! `cluster.toml`, the description of an embedded cluster. It is written before any drive is
+//! formatted, and takes precedence over flags from then on.
 
 use std::path::PathBuf;
 
@@ -19,45 +19,44 @@ const ENCLOSURES_DEFAULT: u32 = 6;
 const DRIVES_DEFAULT: u32 = 4;
 const CHAINS_DEFAULT: u32 = 1;
 const PROFILE_DEFAULT: (u8, u8) = (4, 2);
-/// Less would hardly hold the appends that are under way at once.
+/// A smaller drive could barely hold the appends in flight.
 const DRIVE_CAPACITY_MIN: ByteSize = ByteSize::mib(64);
 
-/// The cluster of a folder.
+/// The content of `cluster.toml`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Description {
     /// The version of this file.
     format: u32,
-    /// The cluster.
     pub(crate) cluster: ClusterId,
-    /// Which life it is in: a restore of its metadata begins the next.
+    /// Advanced by each metadata restore.
     #[serde(
         default = "incarnation::first",
         skip_serializing_if = "incarnation::is_first"
     )]
     pub(crate) incarnation: Incarnation,
-    /// Its erasure code.
+    /// The erasure code.
     #[serde(with = "profile_text")]
     pub(crate) profile: Profile,
-    /// Whether every enclosure is a process of its own.
+    /// Whether each enclosure runs in its own process.
     pub(crate) processes: bool,
-    /// How many enclosures it began with.
+    /// The initial number of enclosures.
     pub(crate) enclosures: u32,
-    /// How many drives each of them has.
+    /// The number of drives per enclosure.
     pub(crate) drives: u32,
-    /// Over how many chains they are spread.
+    /// The number of chains.
     pub(crate) chains: u32,
-    /// Whether its birth is complete. Until then drives are formatted at the next start; after it
-    /// an empty folder is a drive that is gone (PROTOCOLS 26).
+    /// Whether bootstrap has completed. Until then, each start formats the drives; afterwards, an
+    /// empty folder means a lost drive (PROTOCOLS 26).
     pub(crate) born: bool,
-    /// Bytes that each drive takes for its own: all share one file system. None: a share of it by
-    /// the number of drives that there are.
+    /// The capacity of each drive. `None` divides the common file system by the current number of
+    /// drives.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) drive_bytes: Option<u64>,
-    /// Enclosures that it had: their ids are not given again.
+    /// Removed enclosures, whose ids are never reused.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) removed: Vec<EnclosureId>,
-    /// The enclosures that it has.
+    /// The current enclosures.
     #[serde(rename = "enclosure")]
     pub(crate) members: Vec<Member>,
 }
@@ -66,11 +65,9 @@ pub(crate) struct Description {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Member {
-    /// Its id.
     pub(crate) id: EnclosureId,
-    /// Its chain.
     pub(crate) chain: ChainId,
-    /// Whether it was given metadata replicas at the cluster's birth.
+    /// Whether it received metadata replicas at bootstrap.
     pub(crate) meta: bool,
     /// Whether its drives were formatted.
     pub(crate) joined: bool,
@@ -78,20 +75,16 @@ pub(crate) struct Member {
     pub(crate) drives: Vec<DriveId>,
 }
 
-/// What the flags of `up` ask for; nothing where they are silent.
+/// The topology flags of `up`; `None` where a flag is absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct TopologyFlags {
-    /// Enclosures.
     pub(crate) enclosures: Option<u32>,
-    /// Drives each.
+    /// Drives per enclosure.
     pub(crate) drives: Option<u32>,
-    /// Chains.
     pub(crate) chains: Option<u32>,
-    /// Erasure code.
     pub(crate) profile: Option<Profile>,
-    /// What each drive may hold.
     pub(crate) drive_capacity: Option<ByteSize>,
-    /// A process for each enclosure.
+    /// One process per enclosure.
     pub(crate) processes: bool,
 }
 
@@ -109,10 +102,10 @@ impl From<&UpArgs> for TopologyFlags {
 }
 
 impl Description {
-    /// The description in a folder; None when it holds no cluster.
+    /// Reads the description; `None` if the folder holds no cluster.
     ///
     /// # Errors
-    /// When it cannot be read, or is of a newer version.
+    /// When the file cannot be read, or has an unsupported format.
     pub(crate) fn read(layout: &Layout) -> Result<Option<Self>> {
         let path = layout.description();
         let Some(text) = files::read_if_there(&path)? else {
@@ -125,12 +118,12 @@ impl Description {
             "{}: unsupported format {format:?}; this version reads format {FORMAT}",
             path.display()
         );
-        // Not checked: it has grown and shrunk since it was new.
+        // `check` applies only to new clusters: this one may have grown or shrunk since.
         let read: Self = toml::from_str(&text).with_context(|| path.display().to_string())?;
         Ok(Some(read))
     }
 
-    /// Writes it, durably.
+    /// Writes the description durably.
     ///
     /// # Errors
     /// When the folder cannot be written.
@@ -140,7 +133,7 @@ impl Description {
         files::replace(&layout.description(), text.as_bytes(), Secrecy::Public)
     }
 
-    /// A new cluster, as wished or by default.
+    /// Describes a new cluster, with defaults for absent flags.
     ///
     /// # Errors
     /// When the topology cannot hold the profile.
@@ -182,10 +175,10 @@ impl Description {
         Ok(new)
     }
 
-    /// Refuses what the flags ask for and the cluster is not.
+    /// Checks that the flags match the existing cluster.
     ///
     /// # Errors
-    /// Names every flag that is in conflict.
+    /// When any flag conflicts; the error lists them all.
     pub(crate) fn check_flags(&self, requested: TopologyFlags) -> Result<()> {
         let mut conflicts = Vec::new();
         let now = u32::try_from(self.members.len()).unwrap_or(u32::MAX);
@@ -225,7 +218,7 @@ impl Description {
         )
     }
 
-    /// Whether the topology can hold the profile.
+    /// Checks that the topology can hold the profile.
     fn check(&self) -> Result<()> {
         let drives: usize = self.members.iter().map(|member| member.drives.len()).sum();
         let Self {
@@ -253,14 +246,14 @@ impl Description {
         Ok(())
     }
 
-    /// An id that was never given.
+    /// The next enclosure id that has never been used.
     pub(crate) fn next_id(&self) -> EnclosureId {
         let given = self.members.iter().map(|member| member.id);
         let last = given.chain(self.removed.iter().copied()).max();
         last.map_or(EnclosureId::new(1), EnclosureId::next)
     }
 
-    /// All drives.
+    /// The total number of drives.
     pub(crate) fn drive_count(&self) -> usize {
         self.members.iter().map(|member| member.drives.len()).sum()
     }
@@ -270,7 +263,7 @@ impl Description {
         backups::shelved_drives(self.members.iter().map(|member| layout.shelf(member.id)))
     }
 
-    /// The chain with the fewest enclosures; the first of them.
+    /// The chain with the fewest enclosures; ties go to the lowest id.
     pub(crate) fn shortest_chain(&self) -> ChainId {
         let length = |chain: &u32| {
             self.members

@@ -1,4 +1,4 @@
-//! Where things are in the folder of an embedded cluster.
+//! The paths within the folder of an embedded cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +11,6 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    /// A cluster in this folder.
     pub(crate) fn new(root: &Path) -> Self {
         Self {
             root: root.to_owned(),
@@ -39,7 +38,7 @@ impl Layout {
         self.root.join("lock")
     }
 
-    /// What the cluster is: its description.
+    /// The cluster description.
     pub(crate) fn description(&self) -> PathBuf {
         self.root.join("cluster.toml")
     }
@@ -54,12 +53,12 @@ impl Layout {
         self.root.join("token")
     }
 
-    /// Which processes run, and where they listen.
+    /// The list of processes and their addresses.
     pub(crate) fn run_file(&self) -> PathBuf {
         self.root.join("run.json")
     }
 
-    /// Everything of one enclosure.
+    /// The folder with all state of one enclosure.
     pub(crate) fn enclosure(&self, id: EnclosureId) -> PathBuf {
         self.enclosures().join(id.to_string())
     }

@@ -1,4 +1,4 @@
-//! One process runs a folder at a time.
+//! Folder locks, so that only one process uses a data folder at a time.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{Read as _, Seek as _, Write as _};
@@ -10,17 +10,17 @@ use enfilade_storage_node::drive::file::FileDrive;
 
 use crate::up::layout::Layout;
 
-/// A folder that is ours until this is dropped or the process ends, however it ends.
+/// An exclusive lock on a folder, released on drop or when the process exits for any reason.
 #[derive(Debug)]
 pub(crate) struct FolderLock {
     _file: File,
 }
 
 impl FolderLock {
-    /// Locks a folder through a file in it.
+    /// Locks the file at `path` and writes this process's id into it.
     ///
     /// # Errors
-    /// When another process has it, which is named, or the file cannot be made.
+    /// When another process holds the lock (the error names it), or the file cannot be created.
     pub(crate) fn acquire(path: &Path) -> Result<Self> {
         let open = OpenOptions::new()
             .read(true)
@@ -54,7 +54,7 @@ impl FolderLock {
 fn holder(path: &Path) -> Option<String> {
     let file = File::open(path).ok()?;
     let held = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
-    // Explicitly: a child that another thread has just forked shares the descriptor.
+    // Unlock explicitly: a child that another thread has just forked shares the descriptor.
     let _ = file.unlock();
     held.then(|| {
         std::io::read_to_string(file)
@@ -64,11 +64,11 @@ fn holder(path: &Path) -> Option<String> {
     })
 }
 
-/// Refuses a folder whose processes still live though the one that started them is gone. Their
-/// locks tell: unlike the ids in `run.json`, locks are not copied with the folder.
+/// Rejects a folder whose enclosure processes outlived their parent. Checks their locks because,
+/// unlike the pids in `run.json`, locks are not copied with the folder.
 ///
 /// # Errors
-/// Names the processes.
+/// When such processes exist; the error lists them.
 pub(crate) fn refuse_survivors(layout: &Layout) -> Result<()> {
     let folders = FileDrive::folders(&layout.enclosures()).into_iter();
     let pids: Vec<String> = folders

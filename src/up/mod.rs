@@ -32,10 +32,10 @@ use crate::telemetry;
 use crate::up::banner::Banner;
 use crate::up::prepare::{PreparedFolder, prepare};
 
-/// Runs a cluster until it is told to stop.
+/// Runs a cluster until a stop signal arrives.
 ///
 /// # Errors
-/// When it cannot start, in words. Whatever happens later is logged, and shown by `status`.
+/// When the cluster cannot start. Later failures are logged and shown by `status`.
 pub(crate) async fn run(args: UpArgs) -> Result<()> {
     let mut signals = StopSignals::listen(false)?;
     let given = LimitOverrides::of_flags(&args.limits);
@@ -69,7 +69,7 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
     Ok(())
 }
 
-/// What every form of a cluster is put together from.
+/// The inputs shared by the single- and multi-process forms.
 struct Startup {
     args: UpArgs,
     limits: Limits,
@@ -77,17 +77,17 @@ struct Startup {
     admin: Arc<Admin>,
 }
 
-/// A cluster that runs.
+/// A started cluster.
 struct RunningCluster {
     banner: String,
     s3: Option<S3Server>,
     admin: Option<AdminServer>,
     backend: Backend,
-    /// Last: locked the data folder until everything has ended.
+    /// Declared last, so that the folder stays locked until everything else is dropped.
     _lock: lock::FolderLock,
 }
 
-/// What is behind the gateway.
+/// The storage and metadata services behind the gateway.
 enum Backend {
     One(Arc<one_process::OneProcess>),
     Many(Arc<processes::Processes>),
@@ -131,7 +131,7 @@ async fn start(startup: &Startup, prepared: PreparedFolder) -> Result<RunningClu
         (Backend::One(one), gateway, shape)
     };
     let s3 = S3Server::start(gateway, s3);
-    // Set once; a second time is impossible here.
+    // Cannot fail: this is the only `set`.
     let _ = startup.admin.ready.set(());
     let banner = Banner {
         credentials: &credentials,
@@ -152,7 +152,7 @@ async fn start(startup: &Startup, prepared: PreparedFolder) -> Result<RunningClu
 }
 
 impl RunningCluster {
-    /// Stops in order: no new requests, then nodes, then metadata.
+    /// Stops the gateway, then the nodes, then the metadata service.
     async fn stop(&mut self) {
         if let Some(s3) = self.s3.take() {
             s3.stop().await;

@@ -46,7 +46,7 @@ pub(crate) struct OneProcess {
 }
 
 impl OneProcess {
-    /// Starts, or resumes, and returns when data can be written.
+    /// Bootstraps or resumes the cluster, and returns once it accepts writes.
     pub(super) async fn start(
         startup: &Startup,
         setup: ClusterSetup,
@@ -57,7 +57,7 @@ impl OneProcess {
         let started = start_meta(startup, &setup).await;
         let started = started.map_err(|error| setup.with_restore_steps(error))?;
         let metadata = started.client();
-        // Set once; a second time is impossible here.
+        // Cannot fail: this is the only `set`.
         let _ = startup.admin.metadata.set(Arc::clone(&metadata));
         let host = drives::host(env, &startup.admin.registry, &startup.limits)?;
         let one = Arc::new(Self {
@@ -88,12 +88,12 @@ impl OneProcess {
     async fn begin(&self, startup: &Startup, credentials: &RootCredentials) -> Result<Gateway> {
         let mut setup = self.setup.lock().await;
         setup.format_new()?;
-        // One after another, so that their places in the chains follow their ids.
+        // Join sequentially, so that chain positions follow enclosure ids.
         let mut removed = Vec::new();
         for member in &setup.description.members {
             match self.join(&setup, member).await {
                 Ok(()) => {}
-                // The crash came before it was forgotten here.
+                // The enclosure was removed, but a crash kept that out of `cluster.toml`.
                 Err(error) if is_removed(&error) => removed.push(member.id),
                 Err(error) => return Err(error),
             }
@@ -106,7 +106,7 @@ impl OneProcess {
         futures::future::try_join_all(starts).await?;
         setup.all_joined()?;
         let nodes: Arc<dyn Nodes> = Arc::new(self.local.clone());
-        // Set once; a second time is impossible here.
+        // Cannot fail: this is the only `set`.
         let _ = startup.admin.nodes.set(Arc::clone(&nodes));
         let gateway = gateway::build(
             credentials,
@@ -122,7 +122,7 @@ impl OneProcess {
         Ok(gateway)
     }
 
-    /// Enters an enclosure.
+    /// Registers an enclosure with the metadata service.
     async fn join(&self, setup: &ClusterSetup, member: &Member) -> Result<()> {
         let (id, chain) = (Some(member.id), member.chain);
         let addresses = Addresses {
@@ -156,7 +156,7 @@ impl OneProcess {
         Ok(())
     }
 
-    /// What it consists of, for people.
+    /// A summary of the cluster for the ready line.
     pub(crate) fn shape(&self) -> String {
         let nodes = self.nodes.lock();
         let drives: usize = nodes.values().map(|(node, _)| node.drive_count()).sum();
@@ -209,7 +209,7 @@ async fn stop_node((node, backups): (Node, Scheduler)) {
     node.stop().await;
 }
 
-/// Resumes the one replica; in a new cluster it begins.
+/// Starts the single metadata replica, and bootstraps it if the cluster is new.
 async fn start_meta(startup: &Startup, setup: &ClusterSetup) -> Result<Meta> {
     let folder = setup.layout.meta(META);
     files::make_folder(&folder)?;
@@ -258,7 +258,7 @@ fn unsupported(what: &str) -> ActError {
 #[async_trait]
 impl Enclosures for OneProcess {
     fn processes(&self) -> Vec<model::Process> {
-        // No process but ours, which answers.
+        // There are no child processes to report.
         Vec::new()
     }
 

@@ -1,4 +1,4 @@
-//! What follows from a description: where metadata replicas go, and what to warn about.
+//! Initial replica placement and start-up warnings, derived from the cluster description.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use enfilade_placement::{
 
 use crate::up::description::Description;
 
-/// The enclosures that hold metadata replicas: one in a cluster of one process, else as many as
-/// PROTOCOLS 1 says.
+/// The enclosures that hold metadata replicas: one in a single-process cluster, otherwise as many
+/// as PROTOCOLS 1 requires.
 pub(crate) fn replicas(description: &Description) -> Vec<EnclosureId> {
     let enclosures = description.members.len();
     let count = if description.processes {
@@ -22,7 +22,7 @@ pub(crate) fn replicas(description: &Description) -> Vec<EnclosureId> {
     choose_replicas(&topology(description), count)
 }
 
-/// What is worth a warning, though it works.
+/// Warnings about a topology that works but tolerates fewer failures than its profile.
 pub(crate) fn warnings(description: &Description) -> Vec<String> {
     let topology = topology(description);
     let profile = description.profile;
@@ -39,7 +39,7 @@ pub(crate) fn warnings(description: &Description) -> Vec<String> {
     )]
 }
 
-/// The topology that a description is going to have.
+/// The topology that the description will produce.
 fn topology(description: &Description) -> Topology {
     let mut topology = Topology::default();
     let mut positions: BTreeMap<_, u32> = BTreeMap::new();

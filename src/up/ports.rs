@@ -1,4 +1,4 @@
-//! Ports for processes that keep theirs over restarts.
+//! Allocation of ports that enclosure processes keep across restarts.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
@@ -8,18 +8,18 @@ use enfilade_cluster::env::Env;
 /// Ports below this are often taken by services.
 const LOWEST: u64 = 10_000;
 
-/// Where the system takes ports for outgoing connections from, unless it says otherwise.
+/// The start of Linux's default ephemeral port range.
 const OUTGOING_DEFAULT: u64 = 32_768;
 
 const ATTEMPTS: u32 = 2_000;
 
-/// Free ports of the loopback interface, each asked from the system by binding it.
+/// Finds free loopback ports by binding them.
 ///
-/// They lie below those of outgoing connections: a port that a process keeps must not be taken by
-/// some client's connection while the process is down.
+/// The ports lie below the ephemeral range, so that an outgoing connection cannot take one while
+/// its process is down.
 ///
 /// # Errors
-/// When there are not enough.
+/// When too few ports are free.
 pub(crate) fn free(count: usize, env: &Env) -> Result<Vec<SocketAddr>> {
     let range = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").ok();
     let outgoing = range.and_then(|text| text.split_ascii_whitespace().next()?.parse().ok());

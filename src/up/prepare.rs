@@ -1,4 +1,4 @@
-//! Everything that can go wrong before anything is created or changed, and then the first files.
+//! Preflight checks of `enfilade up`, followed by the creation of the cluster's first files.
 
 use std::fs;
 use std::io;
@@ -18,7 +18,7 @@ use crate::up::layout::Layout;
 use crate::up::lock::{FolderLock, refuse_survivors};
 use crate::up::{copies, restore};
 
-/// What may lie in a folder that holds no cluster yet: left-overs of a start that broke off early.
+/// Files that an interrupted first start may leave in a folder that holds no cluster yet.
 const EARLY: [&str; 5] = ["lock", "credentials", "token", "run.json", "cluster.toml"];
 
 /// Entries that file systems, file browsers and version control add to an otherwise empty folder.
@@ -37,31 +37,25 @@ const IGNORED: [&str; 12] = [
     ".keep",
 ];
 
-/// A folder that is ours, with a description of the cluster in it, and the sockets to serve on.
+/// A locked data folder with its cluster description, and the bound listeners.
 pub(crate) struct PreparedFolder {
-    /// Where things are.
     pub(crate) layout: Layout,
     /// Held as long as the cluster runs.
     pub(crate) lock: FolderLock,
-    /// What the cluster is.
     pub(crate) description: Description,
-    /// Its token.
     pub(crate) token: Token,
-    /// The root user.
     pub(crate) credentials: RootCredentials,
-    /// Whether the credentials were made just now, and must be shown.
+    /// Determines whether the banner shows the password.
     pub(crate) credential_source: CredentialSource,
-    /// For S3.
     pub(crate) s3: TcpListener,
-    /// For the admin API.
     pub(crate) admin: TcpListener,
 }
 
-/// Checks flags, folder and ports, takes them, and writes down what a new cluster is to be.
+/// Validates the flags, locks the folder, binds the ports, and writes the cluster description.
 ///
 /// # Errors
-/// What cannot be, in words; nothing was created or changed then, but for what a full or failing
-/// device lets half be done.
+/// When a check fails. Nothing is created or changed in that case, although a full or failing
+/// device can leave partial files.
 pub(crate) async fn prepare(args: &UpArgs, env: &Env) -> Result<PreparedFolder> {
     let layout = Layout::new(&args.data);
     let requested = TopologyFlags::from(args);
@@ -136,7 +130,7 @@ pub(crate) async fn prepare(args: &UpArgs, env: &Env) -> Result<PreparedFolder> 
     })
 }
 
-/// Refuses to make a cluster among files of others.
+/// Refuses to create a cluster in a folder that contains unrelated files.
 fn refuse_foreign(layout: &Layout) -> Result<()> {
     let root = layout.root().display();
     let entries = match fs::read_dir(layout.root()) {

@@ -1,5 +1,5 @@
-//! An embedded cluster in processes: one for each enclosure. This one is their parent and a
-//! gateway without state; it starts none again by itself.
+//! An embedded cluster with one process per enclosure. The parent process runs a stateless gateway
+//! and never restarts a child automatically.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -43,12 +43,12 @@ pub(crate) struct Processes {
     env: Env,
     children: Arc<Children>,
     metadata: OnceLock<Arc<dyn MetadataClient>>,
-    /// Held while something is done to enclosures: one thing at a time.
+    /// The lock serializes operations on enclosures.
     setup: tokio::sync::Mutex<ClusterSetup>,
 }
 
 impl Processes {
-    /// Starts all enclosures, and returns when data can be written.
+    /// Starts all enclosures, and returns once the cluster accepts writes.
     pub(super) async fn start(
         startup: &Startup,
         setup: ClusterSetup,
@@ -70,7 +70,7 @@ impl Processes {
         });
         match many.begin(startup, credentials, &configs).await {
             Ok(gateway) => {
-                // Set once; a second time is impossible here.
+                // Cannot fail: this is the only `set`.
                 let _ = startup
                     .admin
                     .enclosures
@@ -125,7 +125,7 @@ impl Processes {
         let mut missing = Vec::new();
         for (id, ready) in ids.iter().zip(futures::future::join_all(waits).await) {
             match ready {
-                // A cluster that exists does without some of its enclosures, and says so.
+                // An existing cluster starts without enclosures that fail.
                 Err(error) if !fresh => {
                     tracing::error!(
                         id,
@@ -179,8 +179,8 @@ impl Processes {
         bail!("the metadata service has no quorum; see the enclosure logs above")
     }
 
-    /// Describes those no more that are missing because they were removed, and that was not written
-    /// down here before a crash.
+    /// Drops missing enclosures that were removed from the cluster just before a crash, and so are
+    /// still in the description.
     async fn forget_removed(
         &self,
         setup: &mut ClusterSetup,
@@ -190,7 +190,7 @@ impl Processes {
         if missing.is_empty() {
             return Ok(());
         }
-        // Without an answer it is not known, and found out at the next start.
+        // If the request fails, the next start checks again.
         if let Ok(view) = metadata.watch(0, Duration::ZERO).await {
             missing.retain(|id| !view.topology.enclosures.contains_key(id));
             self.forget_all(setup, missing).await?;
@@ -208,9 +208,9 @@ impl Processes {
         Ok(())
     }
 
-    /// Enters the enclosures that have not joined or whose addresses changed, one after another, so
-    /// that their places in the chains follow their ids. Their processes wait for it. Answers those
-    /// that were removed.
+    /// Registers the enclosures that have not joined or whose addresses changed; their processes
+    /// wait for this. Registration is sequential, so that chain positions follow ids. Returns the
+    /// enclosures that turn out to have been removed.
     async fn register_new(
         &self,
         setup: &ClusterSetup,
@@ -218,7 +218,7 @@ impl Processes {
         configs: &[NodeConfig],
     ) -> Result<Vec<EnclosureId>> {
         let mut removed = Vec::new();
-        // A cluster that was restored may not know all of them any more.
+        // A restored cluster may lack enclosures that joined after the backup.
         let known = metadata.watch(0, Duration::ZERO).await?.topology.enclosures;
         for (member, config) in setup.description.members.iter().zip(configs) {
             let [shard, meta, admin] = config.addresses()?;
@@ -238,7 +238,7 @@ impl Processes {
         Ok(removed)
     }
 
-    /// Has the first replica begin the cluster (PROTOCOLS 10).
+    /// Asks the first replica to bootstrap the cluster (PROTOCOLS 10).
     async fn bootstrap(&self, setup: &ClusterSetup, configs: &[NodeConfig]) -> Result<()> {
         let metas = setup
             .description
@@ -280,7 +280,7 @@ impl Processes {
             .context("the cluster is starting")
     }
 
-    /// What it consists of, for people.
+    /// A summary of the cluster for the ready line.
     pub(crate) fn shape(&self) -> String {
         let run = self.children.run();
         let all = run.enclosures.len();
@@ -324,7 +324,7 @@ impl Processes {
     }
 }
 
-/// The metadata services, as all configurations name them.
+/// The metadata addresses, which are the same in every configuration.
 fn replicas(configs: &[NodeConfig]) -> Vec<MetaAddress> {
     configs
         .first()
@@ -366,7 +366,7 @@ fn configure(setup: &ClusterSetup, env: &Env) -> Result<Vec<NodeConfig>> {
     let sockets = members.map(|member| sockets(&setup.layout.node_config(member.id), env));
     let sockets = sockets.collect::<Result<Vec<_>>>()?;
     let metas = setup.description.members.iter().zip(&sockets);
-    // All run the metadata service: replicas come and go.
+    // Every enclosure runs the metadata service, because replicas can move to any of them.
     let metadata: Vec<MetaAddress> = metas
         .map(|(member, (_, _, meta))| MetaAddress {
             enclosure: member.id,
@@ -457,7 +457,7 @@ impl Enclosures for Processes {
     }
 
     async fn stop(&self, id: u32, how: model::StopEnclosure) -> Result<model::Acted, ActError> {
-        // Not under the lock: an enclosure that does not come up must be stoppable.
+        // Not under the lock: an enclosure that hangs during start-up must be stoppable.
         match self.children.is_alive(id) {
             None => return Err(ActError::NotFound(id)),
             Some(false) => {

@@ -1,4 +1,5 @@
-//! Restoring an embedded cluster: while it does not run, and then at its next start.
+//! Offline metadata restore of an embedded cluster. An interrupted restore completes at the next
+//! start.
 
 use std::path::Path;
 
@@ -15,12 +16,12 @@ use crate::up::description::{Description, Member};
 use crate::up::layout::Layout;
 use crate::up::lock::{FolderLock, refuse_survivors};
 
-/// Makes the metadata of a folder's cluster of a backup. The first enclosure has the only replica;
-/// in a cluster of processes others get theirs when it runs.
+/// Restores the cluster's metadata from a backup, as a single replica on the first enclosure. A
+/// multi-process cluster adds the other replicas once it runs.
 ///
 /// # Errors
-/// When it runs, holds metadata that was not said to be given up, or the backup is not sound or not
-/// of this cluster.
+/// When the cluster is running, metadata exists and `--replace` is absent, or the backup is corrupt
+/// or belongs to another cluster.
 pub(crate) fn restore(backup: &Path, data: &Path, named: Option<ClusterId>) -> Result<Restored> {
     let layout = Layout::new(data);
     ensure!(
@@ -59,15 +60,14 @@ pub(crate) fn restore(backup: &Path, data: &Path, named: Option<ClusterId>) -> R
     let meta = layout.meta(first.id);
     let place = (meta.as_path(), first.id, address);
     let made = restore::make(backup, description.cluster, description.incarnation, place)?;
-    // From here on it is the cluster's life: what is left to do is done at the next start, too.
+    // This is the commit point: after a crash, the next start completes the remaining steps.
     description.incarnation = made.incarnation;
     description.write(&layout)?;
     apply_incarnation(&layout, &description)?;
     Ok(made)
 }
 
-/// Has all enclosures take part in the life that the description names. May be broken off anywhere,
-/// and done again.
+/// Moves every enclosure to the description's incarnation. Idempotent, and safe to interrupt.
 ///
 /// # Errors
 /// When a folder cannot be written.
@@ -99,7 +99,7 @@ fn apply_to_process(layout: &Layout, description: &Description, member: &Member)
     if !begins {
         incarnation::quarantine(&meta)?;
     }
-    // It is not lost: an enclosure without replicas has it empty.
+    // An enclosure without replicas has an empty folder, not a missing one.
     files::make_folder(&meta)?;
     let new = Identity {
         incarnation: description.incarnation,

@@ -1,5 +1,5 @@
-//! `run.json`: which processes run a cluster, and where they listen. Replaced atomically at every
-//! change; docs/cli.md describes it.
+//! `run.json`: the processes of a cluster and their addresses. It is replaced atomically on every
+//! change, and documented in docs/cli.md.
 
 use std::net::SocketAddr;
 
@@ -14,65 +14,62 @@ use crate::up::layout::Layout;
 pub(crate) struct RunFile {
     /// The process of `up`.
     pub(crate) pid: u32,
-    /// When it began, in ticks since the machine did: ids are used again, the two together not.
+    /// Its start time in ticks since boot, which guards against pid reuse.
     pub(crate) started: Option<u64>,
     /// The absolute path of the folder that they run in. In a copy it names the original.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) root: Option<String>,
-    /// Where S3 is served.
+    /// The S3 address.
     pub(crate) s3: SocketAddr,
-    /// Where metrics, health and the admin API are served.
+    /// The address of metrics, health checks and the admin API.
     pub(crate) admin: SocketAddr,
-    /// Whether every enclosure is a process of its own.
+    /// Whether each enclosure runs in its own process.
     pub(crate) processes: bool,
-    /// The enclosures.
     pub(crate) enclosures: Vec<RunEnclosure>,
 }
 
 /// The process of an enclosure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RunEnclosure {
-    /// The enclosure.
     pub(crate) id: u32,
-    /// Its chain.
     pub(crate) chain: u32,
-    /// Its process; none while it does not run.
+    /// `None` while the process is not running.
     pub(crate) pid: Option<u32>,
-    /// When that began, as in [`RunFile::started`].
+    /// The start time, as in [`RunFile::started`].
     pub(crate) started: Option<u64>,
-    /// Where its metrics and health are served, `host:port`.
+    /// The `host:port` of its metrics and health checks.
     pub(crate) admin: String,
-    /// Whether its process runs.
     pub(crate) state: ProcessState,
-    /// Whether it was given metadata replicas at the cluster's birth.
+    /// Whether it received metadata replicas at bootstrap.
     pub(crate) meta: bool,
-    /// Where its metadata service listens, `host:port`; empty in one process, or without replicas.
+    /// The `host:port` of its metadata service; empty in a single-process cluster, or without
+    /// replicas.
     pub(crate) meta_address: String,
-    /// Where its fragments are served, `host:port`; empty in one process.
+    /// The `host:port` of its shard service; empty in a single-process cluster.
     pub(crate) shard_address: String,
-    /// Everything that it keeps.
+    /// The folder with all its state.
     pub(crate) folder: String,
 }
 
-/// Whether a process runs.
+/// The state of an enclosure process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum ProcessState {
-    /// It was started, and does not answer yet.
+    /// Spawned, but not ready yet.
     Starting,
-    /// It answers.
+    /// Ready.
     Running,
-    /// It was told to stop.
+    /// Stopped on request.
     Stopped,
-    /// It ended by itself, or was killed.
+    /// Exited unexpectedly, or was killed from outside.
     Exited,
 }
 
 impl RunFile {
-    /// The file of a folder; None when there is none.
+    /// Reads the file; `None` if it does not exist.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// When the file cannot be read or parsed.
     pub(crate) fn read(layout: &Layout) -> Result<Option<Self>> {
         let path = layout.run_file();
         let Some(text) = files::read_if_there(&path)? else {

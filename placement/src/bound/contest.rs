@@ -1,43 +1,43 @@
-//! What it adds to the bound that drives want the same shards.
+//! Tightens the lower bound where drives compete for the same shards.
 //!
-//! By [`super::whole`] each of six new drives may take the one small shard that just fills it,
-//! though their enclosure may hold that volume only once. Here each drive still chooses whole
-//! shards by itself, but pays a toll for each to the volume, and one each to the volume's limits in
-//! its enclosure and its chain. A state that keeps all limits pays no more than each toll times its
-//! limit, so for *any* tolls
+//! Under [`super::whole`], six new drives may each take the one small shard that just fills them,
+//! although their enclosure may hold that volume only once. Here each drive still chooses whole
+//! shards independently, but pays three tolls (Lagrange multipliers) per shard: for the volume, and
+//! for the volume's limits in the enclosure and in the chain. A feasible state pays at most each
+//! toll times its limit, so for *any* tolls
 //!
 //! > moved >= sum over drives of the cheapest choice - sum over limits of toll * limit
 //!
-//! Tolls rise where too many drives choose a volume and fall where too few do: the Lagrangian
-//! relaxation of an assignment into knapsacks, by subgradients (Fisher, Management Science 27,
-//! 1981). Only tolls are found with floating point; the bound is counted in whole bytes.
+//! Tolls rise where too many drives choose a volume and fall where too few do. This is the
+//! Lagrangian relaxation of an assignment problem into knapsacks, solved by subgradients (Fisher,
+//! Management Science 27, 1981). Only the tolls use floating point; the bound is an integer.
 
 use super::Case;
 use crate::plan::sites::Role;
 
-/// Volumes times drives beyond which it is not tried, and bytes of a shard: no sum overflows.
+/// The search is skipped above this many volume-drive pairs or shard bytes, so no sum overflows.
 const PAIRS: usize = 8192;
 const SHARD_MAX: u64 = 1 << 42;
 const TOLL_MAX: f64 = (SHARD_MAX * 16) as f64;
 
-/// Rounds at most, and after how many that bring nothing steps get shorter.
+/// The maximum number of rounds, and the rounds without progress after which the step shrinks.
 const ROUNDS: usize = 800;
 const PATIENCE: usize = 30;
 
-/// Pairs that are looked at in all rounds together: repairs may be waiting for the plan.
+/// The budget of pairs examined over all rounds; repairs may be waiting for the plan.
 const LOOKS: usize = 1 << 20;
 
-/// What is left of the last direction in the next one: without it tolls go to and fro.
+/// The momentum of the subgradient direction, which damps oscillation.
 const INERTIA: f64 = 0.9;
 
-/// Parts into which what a drive needs is divided. Shards count as whole parts, rounded up.
+/// The knapsack resolution: a drive's need is split into this many parts, and shards round up.
 const PARTS: u64 = 256;
 
 /// How many drives of a domain may choose a volume.
 #[derive(Debug, Clone, Default)]
 struct Limit {
     members: i64,
-    /// No fewer either: then the toll may be negative.
+    /// Whether the limit is an equality, whose toll may be negative.
     exact: bool,
     bytes: f64,
     toll: i64,
@@ -48,9 +48,9 @@ struct Limit {
 /// A shard that a drive may hold.
 struct Offer {
     bytes: u64,
-    /// Bytes that move for it.
+    /// The bytes moved if the drive takes it.
     cost: i64,
-    /// Those that it counts against.
+    /// The indices of the limits that it counts against.
     limits: [usize; 3],
 }
 
@@ -62,8 +62,7 @@ struct Chooser {
 }
 
 impl Case<'_> {
-    /// The best bound that is found, for a plan that moves `moved` bytes; the search ends at
-    /// `enough`.
+    /// The best bound found for a plan that moves `moved` bytes. The search stops at `enough`.
     pub(crate) fn contest(&self, moved: u64, enough: u64) -> u64 {
         let pairs = self.table.len().saturating_mul(self.sites.len());
         if pairs > PAIRS || self.table.shard_bytes_max() > SHARD_MAX {
@@ -88,8 +87,8 @@ impl Case<'_> {
         u64::try_from(best).unwrap_or(0)
     }
 
-    /// What each drive can choose from, and the limits of all volumes. Members on drives that are
-    /// left as they are take their part of the limits first.
+    /// The offers of each drive, and the limits of all volumes. Members on frozen drives are
+    /// subtracted from the limits first.
     fn offers(&self) -> (Vec<Chooser>, Vec<Limit>) {
         let sites = self.sites;
         let chooser = |drive| Chooser {
@@ -150,7 +149,8 @@ impl Case<'_> {
 }
 
 impl Chooser {
-    /// Chooses what pays, and then as little more or less as its bounds want; what that costs.
+    /// Takes every profitable offer, then adds or drops the cheapest set that meets the drive's
+    /// bounds. Returns the total cost.
     fn choose(&self, limits: &mut [Limit]) -> i64 {
         let tolls = |offer: &Offer| offer.limits.iter().map(|at| limits[*at].toll).sum::<i64>();
         let costs: Vec<i64> = self
@@ -179,13 +179,13 @@ impl Chooser {
     }
 }
 
-/// Those of some shards, given by bytes and cost, that are about `need` bytes or more together, and
-/// cost no more than any that are really enough.
+/// Covering knapsack over `(bytes, cost)` pairs. The result covers about `need` bytes, and costs no
+/// more than any set that really covers them.
 fn cover(shards: &[(u64, i64)], need: u64) -> Vec<usize> {
     let part = need.div_ceil(PARTS);
     let parts = |bytes: u64| usize::try_from(bytes.min(need).div_ceil(part)).unwrap_or(0);
     let width = parts(need) + 1;
-    // A row for each shard: the least that so many parts cost, with the shards before it.
+    // One row per shard: the minimum cost of each number of parts, using the preceding shards.
     let mut least = vec![i64::MAX / 2; width * (shards.len() + 1)];
     least[0] = 0;
     for (index, (bytes, cost)) in shards.iter().enumerate() {
@@ -205,7 +205,7 @@ fn cover(shards: &[(u64, i64)], need: u64) -> Vec<usize> {
     taken
 }
 
-/// Changes tolls so that the bound would rise by `gain` bytes if no drive chose otherwise.
+/// Takes a subgradient step that would raise the bound by `gain` bytes if no choice changed.
 #[expect(
     clippy::cast_possible_truncation,
     reason = "clamped, and any toll will do"

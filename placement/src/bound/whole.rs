@@ -1,17 +1,16 @@
-//! What whole shards add to the bound: a drive gives and gets no parts of them.
+//! Tightens the lower bound by using the fact that shards are indivisible.
 //!
-//! Prices know only bytes. A drive that has a megabyte too much, and nothing but shards of a
-//! hundred, gives a hundred. So, where sizes differ, two more bounds are counted drive by drive:
-//! what must leave those that hold too much, each by the cheapest choice of its own shards that is
-//! enough, beside what leaves its drive anyhow; and what must enter those that hold too little, by
-//! the cheapest choice of shards that they lack. A shard leaves one drive and enters one, so that
-//! each of the two is a bound by itself.
+//! Prices count only bytes, but a drive that is 1 MB overfull and holds only 100 MB shards must
+//! give up 100 MB. Where shard sizes differ, two more bounds are therefore summed per drive. The
+//! outflow is the smallest sufficient subset of each overfull drive's shards, plus the shards that
+//! must move regardless. The inflow is the smallest sufficient subset of the shards that each
+//! underfull drive lacks. Every move leaves one drive and enters one, so each sum is a valid bound.
 
 use super::Case;
 use crate::plan::sites::Role;
 
-/// Drives, shards to choose from, and sums of them, beyond which only bytes are counted: there
-/// whole shards make no difference to speak of.
+/// Above these numbers of drives, candidate shards and subset sums, only bytes are counted: shard
+/// granularity is negligible there.
 const DRIVES: usize = 1024;
 const SHARDS: usize = 64;
 const SUMS: usize = 4096;
@@ -25,7 +24,7 @@ impl Case<'_> {
         self.leave().max(self.enter())
     }
 
-    /// The least that leaves drives.
+    /// The minimum outflow.
     fn leave(&self) -> u64 {
         let mut shards: Vec<Vec<u64>> = vec![Vec::new(); self.sites.len()];
         let even = |drive: u32| matches!(self.sites.role(drive), Role::Takes | Role::Gives);
@@ -42,7 +41,8 @@ impl Case<'_> {
                 shards[*drive as usize].push(bytes);
                 from_full += 1;
             }
-            // What goes anyhow may be from those drives, unless its own is lost or to be emptied.
+            // Members that must move for spread may come from overfull drives; lost or draining
+            // ones cannot.
             let (lost, crowded) = self.goes_anyhow(volume);
             let more = lost + crowded.saturating_sub(from_full);
             sum = sum.saturating_add(bytes.saturating_mul(more as u64));
@@ -56,8 +56,8 @@ impl Case<'_> {
         sum
     }
 
-    /// Members that get a place for one that they cannot keep, and those that are too many
-    /// somewhere.
+    /// The members that must move regardless of fill: those on lost or draining drives, and those
+    /// that exceed a spread limit.
     fn goes_anyhow(&self, volume: usize) -> (usize, usize) {
         if self.can_stay[volume] {
             return (0, 0);
@@ -72,7 +72,7 @@ impl Case<'_> {
         )
     }
 
-    /// The least that enters drives.
+    /// The minimum inflow.
     fn enter(&self) -> u64 {
         let takes = |drive: &u32| self.sites.role(*drive) == Role::Takes;
         let mut sum = 0u64;
@@ -92,13 +92,13 @@ impl Case<'_> {
     }
 }
 
-/// The least sum of some of these shards that is no less than what is needed; what is needed itself
-/// when there are too many to say, and their sum when that is not enough.
+/// The smallest subset sum that is at least `need`. Falls back to `need` if the search is too large
+/// or no subset suffices.
 fn least_sum(shards: &mut [u64], need: u64) -> u64 {
     if shards.len() > SHARDS {
         return need;
     }
-    // Small ones last: by then most sums are known to be too small to matter.
+    // Largest first, which keeps the set of insufficient sums small.
     shards.sort_unstable_by(|a, b| b.cmp(a));
     let mut best = u64::MAX;
     let mut sums = vec![0u64];

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::ids::{DriveId, EnclosureId};
 
-/// The machines of enclosures and the devices of drives. What is not listed shares nothing.
+/// The machines of enclosures and the devices of drives. Unlisted ones share no hardware.
 #[derive(Debug, Clone, Default)]
 pub struct Hardware {
     machines: BTreeMap<EnclosureId, usize>,

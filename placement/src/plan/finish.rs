@@ -1,49 +1,49 @@
-//! What direct moves leave to be done: the shortest ways over other drives.
+//! Completes a plan with indirect moves, by min-cost flow cycle cancelling.
 //!
-//! A plan is a flow: each volume sends its members through its chains and enclosures, which have
-//! limits, to drives, which have bounds. Moving a shard costs one, sending one on that moves anyhow
-//! nothing, and leaving one after all where it was gains one. A flow costs the least if and only if
-//! no cycle of changes has negative cost; here such cycles are looked for (Bellman and Ford) among
-//! drives, and made, until there are none. The distances then prove it: as prices of drives they
-//! make [`crate::bound`] equal to what is moved, where all shards are of one size.
+//! A plan is a flow: each volume sends its members through chains and enclosures, which have
+//! limits, to drives, which have bounds. Moving a shard costs 1, redirecting a shard that already
+//! moves costs 0, and cancelling a move costs -1. A flow is optimal exactly when no cycle has
+//! negative cost, so Bellman-Ford finds such cycles among drives until none remain. The final
+//! distances prove optimality: used as prices, they make [`crate::bound`] equal the bytes moved if
+//! all shards have one size.
 //!
-//! Large clusters are finished on a part of their drives, and without the proof.
+//! Large clusters are optimized on a subset of their drives, without the proof.
 
 use super::sites::{Role, VACANT};
 use super::state::{MOVE_LIMIT_PERCENT, Rule, State};
 use crate::seed::SplitMix64;
 
-/// Drives among which ways are looked for.
+/// The maximum number of drives in the graph.
 const DRIVES: usize = 1024;
 
-/// Places of a drive that are looked at, where there are more drives.
+/// The members examined per drive when the graph covers only a subset of the drives.
 const PLACES: usize = 96;
 
-/// Cycles made at most, and per drive.
+/// The base limit on cancelled cycles; a complete graph adds four per drive.
 const CYCLES: usize = 256;
 
-/// How often ways that could not be made are looked for again.
+/// The maximum number of passes that retry infeasible cycles.
 const AGAIN: usize = 8;
 
 const NONE: i32 = i32::MAX / 4;
 
-/// What it costs to leave a drive with more or less than it may have: more than any way.
+/// The penalty for leaving a drive outside its bounds; it exceeds the cost of any path.
 const UNEVEN: i32 = 10_000;
 
-/// What it costs to leave one member more than there may be in a domain: spread comes first.
+/// The penalty per member above a domain's limit; spread outranks balance.
 const CROWDED: i32 = 20 * UNEVEN;
 
-/// What it costs to fill a drive beyond all limits: nothing is worth it.
+/// The penalty for exceeding the move limit; it outranks everything else.
 const FULL: i32 = 20 * CROWDED;
 
-/// A change of one volume: from a drive to another.
+/// An edge that moves one volume's member between two drives.
 #[derive(Debug, Clone, Copy)]
 struct Arc {
     cost: i32,
     volume: u32,
 }
 
-/// The changes between some drives; the node after the last drive stands for the bounds of all.
+/// The residual graph over some drives. One extra node represents the bounds of all drives.
 struct MoveGraph {
     drives: Vec<u32>,
     node: Vec<u32>,
@@ -54,8 +54,8 @@ struct MoveGraph {
 /// Prices of drives.
 pub(crate) type Prices = Vec<i64>;
 
-/// Makes all changes that bring drives within their bounds or save moves; returns the prices that
-/// prove that there are no more of them, or come close to it.
+/// Applies every cycle that brings drives within their bounds or saves moves. Returns prices that
+/// prove the result optimal or nearly so.
 pub(crate) fn finish(state: &mut State<'_>, seed: u64) -> Prices {
     let mut ways = MoveGraph::new(state, seed);
     let rows = ways.drives.clone();
@@ -77,7 +77,7 @@ pub(crate) fn finish(state: &mut State<'_>, seed: u64) -> Prices {
         if !forgotten || left == 0 {
             break;
         }
-        // What could not be made then may be possible now.
+        // Cycles that were infeasible earlier may be feasible now.
         ways.fill(state, &rows);
     }
     ways.prices(state, &distance)
@@ -93,7 +93,7 @@ impl MoveGraph {
             SplitMix64::new(seed).shuffle(&mut others);
             drives = state.uneven();
             drives.truncate(DRIVES / 2);
-            // Drives that get something come before those that do not.
+            // Prefer drives that already receive shards.
             others.sort_by_key(|drive| state.arrived(*drive).is_empty());
             others.retain(|drive| !drives.contains(drive));
             others.truncate(DRIVES - drives.len());
@@ -115,7 +115,7 @@ impl MoveGraph {
         }
     }
 
-    /// Looks for all changes from drives.
+    /// Recomputes the outgoing edges of the drives in `rows`.
     fn fill(&mut self, state: &mut State<'_>, rows: &[u32]) {
         let count = self.drives.len();
         for drive in rows {
@@ -137,7 +137,7 @@ impl MoveGraph {
         }
     }
 
-    /// Enters where the member at a place can go.
+    /// Adds an edge for each drive to which the member at `place` can move.
     fn reach(&mut self, state: &State<'_>, row: usize, place: u32) {
         let (volume, _) = state.table.at(place);
         if state.table.bytes[volume] == 0 {
@@ -170,7 +170,7 @@ impl MoveGraph {
         }
     }
 
-    /// What it costs to leave one more shard on a drive, and one less.
+    /// The costs of adding one shard to a drive, and of removing one.
     fn ends(state: &State<'_>, drive: u32) -> (i32, i32) {
         let shard = state.shard;
         let index = drive as usize;
@@ -195,7 +195,7 @@ impl MoveGraph {
         (more, less)
     }
 
-    /// A cycle of nodes with negative cost; none: the distances are final.
+    /// Finds a negative cycle; `None` means that the distances are final.
     fn negative_cycle(&self, state: &State<'_>, distance: &mut Vec<i32>) -> Option<Vec<usize>> {
         let count = self.drives.len();
         let ends: Vec<(i32, i32)> = self.drives.iter().map(|d| Self::ends(state, *d)).collect();
@@ -236,8 +236,8 @@ impl MoveGraph {
         None
     }
 
-    /// The shortest part of a negative cycle that, closed, is negative itself. Where two changes of
-    /// a cycle are of one volume and exclude each other, there is such a part without one of them.
+    /// The shortest segment of a negative cycle that is still negative when closed. If two edges
+    /// move the same volume and conflict, such a segment exists without one of them.
     fn shortest(&self, cycle: &[usize], ends: &[(i32, i32)]) -> Vec<usize> {
         let count = self.drives.len();
         let cost = |from: usize, to: usize| match (from == count, to == count) {
@@ -257,8 +257,7 @@ impl MoveGraph {
         cycle.to_vec()
     }
 
-    /// Makes the changes of a cycle, or none, and forgets the one that cannot be made; whether they
-    /// were made.
+    /// Applies a whole cycle and returns true, or rolls it back and removes its infeasible edge.
     fn make(&mut self, state: &mut State<'_>, cycle: &[usize]) -> bool {
         let count = self.drives.len();
         let steps = (0..cycle.len()).map(|at| (cycle[at], cycle[(at + 1) % cycle.len()]));
@@ -289,7 +288,7 @@ impl MoveGraph {
         true
     }
 
-    /// What a shard on each drive is worth: the less it costs to get rid of one, the less.
+    /// The dual price of each drive; it is lower where a shard is cheaper to move away.
     fn prices(&self, state: &State<'_>, distance: &[i32]) -> Prices {
         let count = self.drives.len();
         let mut prices = vec![0; state.sites.len()];
@@ -300,8 +299,8 @@ impl MoveGraph {
     }
 }
 
-/// The volume of an arc, or another that can make the same change at no more cost, because an
-/// earlier change of the cycle was in the way.
+/// The volume of an edge or, if an earlier edge of the cycle blocks it, another that makes the same
+/// move at no higher cost.
 fn volume_for(state: &mut State<'_>, arc: Arc, from: u32, to: u32) -> Option<usize> {
     let fits = |state: &State<'_>, place: u32| {
         let (volume, _) = state.table.at(place);

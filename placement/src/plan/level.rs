@@ -1,12 +1,12 @@
-//! How full each drive should be: the lowest level that capacity and spread allow.
+//! The target fill of each drive: the lowest level that capacity and spread allow.
 //!
-//! Spread bounds what a domain may hold: with at most `h` members of any volume in an enclosure, it
-//! can hold no more than `h` times the bytes of one shard of every volume, however large it is.
-//! Below these bounds all drives are filled to the same share of their capacity. For shards of one
-//! size that is possible up to less than one shard a drive: a fraction of every volume on every
-//! drive, as its target says, keeps all limits, and where a flow with fractions fits, one with
-//! whole numbers does (each volume is a source of its members, through its chains and enclosures,
-//! each with a limit, to the drives).
+//! Spread caps a domain's content. With at most `h` members of any volume, an enclosure of any size
+//! holds at most `h` times the sum of one shard per volume. Below these caps, all drives are filled
+//! to the same fraction of their capacity.
+//!
+//! With equal shard sizes, the target is reachable to within one shard per drive. Each volume is a
+//! source whose members flow through limited chains and enclosures to drives. The targets define a
+//! feasible fractional flow, so an integral one exists too.
 
 use super::sites::{Role, Sites};
 use super::state::MOVE_LIMIT_PERCENT;
@@ -14,15 +14,15 @@ use super::table::Table;
 use crate::choose::FILL_LIMIT_PERCENT;
 use crate::profile::Profile;
 
-/// How far from its target a drive may stay, in percent of the target, where that is more than one
-/// shard. Less is not worth a move, and would be undone by the next writes.
+/// The tolerance around a drive's target, in percent of the target, if that exceeds one shard.
+/// Smaller differences are not worth a move, and the next writes would undo it.
 pub const EVEN_PERCENT: u64 = 2;
 
 /// The most members of a volume in one domain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Limits {
     pub(crate) enclosure: usize,
-    /// Of an open chain; a closed one has no limit, because one cut strands nothing of it.
+    /// Applies to open chains only: one cut strands nothing in a closed chain.
     pub(crate) chain: usize,
     /// Members of a volume.
     pub(crate) width: usize,
@@ -37,28 +37,28 @@ impl Limits {
     }
 }
 
-/// What a plan aims at.
+/// The spread limits and fill targets of a plan.
 #[derive(Debug, Clone)]
 pub(crate) struct Goal {
     /// By profile.
     pub(crate) limits: Vec<Limits>,
     /// Bytes of shards that each drive should hold.
     pub(crate) target: Vec<u64>,
-    /// The least and the most that it may hold instead.
+    /// The tolerated range around the target.
     pub(crate) low: Vec<u64>,
     pub(crate) high: Vec<u64>,
     /// Bytes that fit nowhere.
     pub(crate) overflow: u64,
 }
 
-/// Bounds of bytes by domain.
+/// The maximum bytes of each domain.
 struct Caps {
     drive: Vec<u64>,
     enclosure: Vec<u64>,
     chain: Vec<u64>,
 }
 
-/// The best that can be had.
+/// Computes the best achievable goal.
 pub(crate) fn goal(sites: &Sites, table: &Table, used: &[u64], vacant: u64) -> Goal {
     let sums = table.bytes_of_profiles();
     let stays = |drive: &usize| sites.role[*drive] == Role::Stays;
@@ -67,7 +67,7 @@ pub(crate) fn goal(sites: &Sites, table: &Table, used: &[u64], vacant: u64) -> G
     let mut limits: Vec<Limits> = table.profiles.iter().map(|p| best(sites, *p)).collect();
     let whole = table.shard_bytes_all();
     let mut caps = caps(sites, used, whole, &sums, &limits);
-    // Too little fits: the spread gives way, where it is what stands in the way.
+    // If the data does not fit, relax the spread limit that is the constraint.
     while caps.room(sites, true) < total {
         let of_chains = caps.room(sites, false) >= total;
         if !relax(&mut limits, of_chains) {
@@ -90,7 +90,7 @@ pub(crate) fn goal(sites: &Sites, table: &Table, used: &[u64], vacant: u64) -> G
     }
 }
 
-/// One member more in each domain; whether anything changed.
+/// Raises the chain or enclosure limits by one member. Returns whether any changed.
 fn relax(limits: &mut [Limits], of_chains: bool) -> bool {
     let mut changed = false;
     for limits in limits {
@@ -105,8 +105,8 @@ fn relax(limits: &mut [Limits], of_chains: bool) -> bool {
     changed
 }
 
-/// What each drive may hold at least and at most: one shard more or less than its target, or
-/// [`EVEN_PERCENT`]. In whole shards, where all are of one size.
+/// The tolerated range of each drive: its target plus or minus one shard or [`EVEN_PERCENT`].
+/// Rounded to whole shards if all have one size.
 fn tolerance(sites: &Sites, table: &Table, target: &[u64]) -> (Vec<u64>, Vec<u64>) {
     let (shard, whole) = (table.shard_bytes_max(), table.shard_bytes_all().is_some());
     let bounds = sites.all().map(|drive| {
@@ -127,7 +127,7 @@ fn tolerance(sites: &Sites, table: &Table, target: &[u64]) -> (Vec<u64>, Vec<u64
     bounds.map(|(low, high)| (low.min(high), high)).unzip()
 }
 
-/// The least that the members of a volume can have in the worst enclosure and chain.
+/// The tightest achievable limits on members per enclosure and per chain.
 fn best(sites: &Sites, profile: Profile) -> Limits {
     let stays = |drive: &&u32| !sites.must_go(**drive);
     let count = |drives: &Vec<u32>| drives.iter().filter(stays).count();
@@ -154,7 +154,7 @@ fn best(sites: &Sites, profile: Profile) -> Limits {
     }
 }
 
-/// Bounds of bytes; of a drive in whole shards, where all are of one size.
+/// The byte caps. Drive caps are rounded to whole shards if all have one size.
 fn caps(sites: &Sites, used: &[u64], whole: Option<u64>, sums: &[u64], limits: &[Limits]) -> Caps {
     let all = sums
         .iter()
@@ -201,7 +201,7 @@ fn caps(sites: &Sites, used: &[u64], whole: Option<u64>, sums: &[u64], limits: &
 }
 
 impl Caps {
-    /// Bytes that fit in all.
+    /// The total bytes that fit, with or without the chain caps.
     fn room(&self, sites: &Sites, chains: bool) -> u64 {
         let enclosure = |e: &u32| {
             let drives = sites.drives_in[*e as usize].iter();
@@ -216,7 +216,7 @@ impl Caps {
     }
 }
 
-/// Fills drives, enclosures and chains to one level, as far as their bounds allow.
+/// Water-fills drives, enclosures and chains to one level, subject to their caps.
 fn share_out(sites: &Sites, caps: &Caps, total: u64) -> Vec<u64> {
     let mut target = vec![0u64; caps.drive.len()];
     let fill = |drives: &[u32], level: u64| -> u64 {
@@ -249,7 +249,7 @@ fn share_out(sites: &Sites, caps: &Caps, total: u64) -> Vec<u64> {
     target
 }
 
-/// A full drive; levels are whole numbers below it.
+/// Levels are fixed-point fractions of capacity with this many bits.
 const FULL: u32 = 40;
 
 /// Bytes of shards on a drive that is filled to a level.

@@ -1,15 +1,15 @@
-//! From where volumes end up to an ordered list of moves.
+//! Turns the final placement into an ordered list of moves.
 //!
-//! A plan decides which drives hold a volume. Which member goes to which of its new drives is
-//! decided here: within an enclosure where that is possible, else within a chain. Then an enclosure
-//! either loses members of the volume or gets some, never both, so that whatever part of the moves
-//! is made, in whatever order, no domain has more members than it has before or after all of them.
+//! The plan decides only which drives hold a volume. This module pairs members with their new
+//! drives, within an enclosure if possible, and otherwise within a chain. An enclosure therefore
+//! either loses or gains members of a volume, never both, and no subset or order of the moves gives
+//! a domain more members than it has before or after the whole plan.
 
 use super::sites::{Role, Sites, VACANT};
 use super::table::Table;
 use super::{Move, Reason};
 
-/// The moves, most urgent first; of equal urgency each drive gets its first before any its second.
+/// The moves by urgency. Within one urgency, every drive gets its first before any its second.
 pub(crate) fn of(sites: &Sites, table: &Table) -> Vec<Move> {
     let mut moves: Vec<(Reason, usize, u32, Move)> = Vec::new();
     let mut turn = vec![0u32; sites.len()];
@@ -47,7 +47,7 @@ pub(crate) fn of(sites: &Sites, table: &Table) -> Vec<Move> {
     moves.into_iter().map(|(.., step)| step).collect()
 }
 
-/// Which member goes to which drive.
+/// Pairs each moving member with a target drive.
 fn pairs(
     sites: &Sites,
     table: &Table,

@@ -1,7 +1,7 @@
-//! The order in which a plan takes up work: what must go, what is spread badly, what is uneven.
+//! The greedy passes of a plan: mandatory moves, then spread, then balance.
 //!
-//! Every move here goes straight from a drive that must or should give to one that should take;
-//! where that is not enough, [`super::finish`] finds longer ways.
+//! Each move goes directly from a source to a target drive. Where that is not enough,
+//! [`super::finish`] finds indirect paths.
 
 use std::collections::BTreeSet;
 
@@ -9,20 +9,19 @@ use super::sites::Role;
 use super::state::{Rule, SourceDomain, State};
 use crate::seed::SplitMix64;
 
-/// Sources tried for a shard before a drive is left to longer ways.
+/// The sources tried per shard before a drive is left to indirect paths.
 const SOURCES: usize = 256;
 
-/// What could not be done about members that must go.
+/// Mandatory moves that could not be planned.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Backlog {
     /// Members for which there is no drive.
     pub(crate) unplaced: usize,
-    /// Volumes of which too little can be read to rebuild what is lost.
+    /// Volumes with too few readable members to rebuild the lost ones.
     pub(crate) unreadable: usize,
 }
 
-/// Gives a place to members without a drive that can be kept: vacant, lost, or to be emptied.
-/// Volumes that can afford to lose the fewest come first.
+/// Places vacant, lost and draining members, least redundant volumes first.
 pub(crate) fn must_go(state: &mut State<'_>) -> Backlog {
     let mut work: Vec<(i64, usize)> = Vec::new();
     let mut undone = Backlog::default();
@@ -45,7 +44,7 @@ pub(crate) fn must_go(state: &mut State<'_>) -> Backlog {
     }
     work.sort_unstable();
     for (spare, volume) in work {
-        // What is lost before what only leaves: redundancy first.
+        // Lost members before draining ones: redundancy comes first.
         for role in [Role::Lost, Role::Leaves] {
             if role == Role::Lost && spare < 0 {
                 continue;
@@ -70,8 +69,8 @@ fn signed(count: usize) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
-/// The best place that there is for a member that has none: on a drive that still lacks something
-/// of its share before one that does not; then in the least company.
+/// The best target for a member that must move. Prefers drives below their target, then enclosures
+/// with the fewest members of the volume.
 fn anywhere(state: &State<'_>, volume: usize, place: u32) -> Option<u32> {
     let most = state.limits(volume).enclosure;
     for lacks in [1, i64::MIN] {
@@ -85,7 +84,7 @@ fn anywhere(state: &State<'_>, volume: usize, place: u32) -> Option<u32> {
     state.target(place, i64::MIN, Rule::Any, SourceDomain::Drive)
 }
 
-/// Moves members of which there are too many on one drive, in one enclosure or in one chain.
+/// Moves members that exceed the limit of a drive, an enclosure or a chain.
 pub(crate) fn spread(state: &mut State<'_>) {
     for volume in state.crowded() {
         // Each round moves one member.
@@ -99,8 +98,8 @@ pub(crate) fn spread(state: &mut State<'_>) {
     }
 }
 
-/// Members that are too many somewhere, with what they have to leave: first the one whose drive has
-/// most beyond its share.
+/// The members that exceed a limit, each with the domain that it must leave; most overfull drive
+/// first.
 fn crowd(state: &State<'_>, volume: usize) -> Vec<(u32, SourceDomain)> {
     let sites = state.sites;
     let limits = state.limits(volume);
@@ -123,14 +122,14 @@ fn crowd(state: &State<'_>, volume: usize) -> Vec<(u32, SourceDomain)> {
         crowd.push((state.table.place(volume, member), leave));
     }
     crowd.sort_unstable_by_key(|(place, _)| {
-        // One that moves already moves on for nothing.
+        // Redirecting a member that already moves is free.
         let stays = !state.table.is_moving(*place);
         (stays, state.lacks(state.table.drive(*place)), *place)
     });
     crowd
 }
 
-/// The first of a crowd that can leave, and where to.
+/// The first of these members that can move, and its target.
 fn out_of(state: &State<'_>, crowd: Vec<(u32, SourceDomain)>) -> Option<(u32, u32)> {
     crowd.into_iter().find_map(|(place, leave)| {
         let to = state.target(place, i64::MIN, Rule::Limits, leave)?;
@@ -138,7 +137,7 @@ fn out_of(state: &State<'_>, crowd: Vec<(u32, SourceDomain)>) -> Option<(u32, u3
     })
 }
 
-/// Moves from drives that have too much, then to drives that have too little.
+/// Moves shards off overfull drives, then onto underfull ones.
 pub(crate) fn even(state: &mut State<'_>, seed: u64) {
     let mut random = SplitMix64::new(seed);
     let mut uneven = state.uneven();
@@ -151,8 +150,8 @@ pub(crate) fn even(state: &mut State<'_>, seed: u64) {
     pull_all(state, &uneven, &mut random);
 }
 
-/// The places of a drive in the order in which they are given away: what moves anyhow, sealed
-/// volumes (an open one has to be sealed for it), large shards.
+/// A drive's members in the order in which to move them: those already moving, then sealed volumes
+/// (an open one would have to be sealed), largest first.
 fn places(state: &mut State<'_>, drive: u32, random: &mut SplitMix64) -> Vec<u32> {
     let moving = state.arrived(drive);
     let mut places = state.stayed(drive);
@@ -172,8 +171,7 @@ fn places(state: &mut State<'_>, drive: u32, random: &mut SplitMix64) -> Vec<u32
     places
 }
 
-/// What rules to try in turn: where each enclosure may have one member of a volume, none is better
-/// than another.
+/// The rules to try, in order. They are equivalent if each enclosure may hold only one member.
 fn rules(state: &State<'_>) -> &'static [Rule] {
     let limits = state.goal.limits.iter();
     match limits.map(|limits| limits.enclosure).max() {
@@ -182,14 +180,14 @@ fn rules(state: &State<'_>) -> &'static [Rule] {
     }
 }
 
-/// Gives away what a drive has too much.
+/// Moves a drive's surplus away.
 fn push(state: &mut State<'_>, drive: u32, rule: Rule, random: &mut SplitMix64) {
     if state.surplus(drive) == 0 {
         return;
     }
     let places = places(state, drive, random);
     let bytes = |state: &State<'_>, place: u32| state.table.bytes[state.table.at(place).0];
-    // First what is not too large, then, from the smallest, what is.
+    // First shards that fit in the surplus, then larger ones, smallest first.
     for place in &places {
         if bytes(state, *place) <= state.surplus(drive) {
             push_one(state, drive, *place, rule);
@@ -211,7 +209,7 @@ fn push_one(state: &mut State<'_>, drive: u32, place: u32, rule: Rule) {
     }
 }
 
-/// Gets what drives have too little, from those that have most beyond their share.
+/// Fills underfull drives from those furthest above their target.
 fn pull_all(state: &mut State<'_>, uneven: &[u32], random: &mut SplitMix64) {
     let lacking = |state: &State<'_>| {
         let drives = uneven.iter().copied();
@@ -228,7 +226,7 @@ fn pull_all(state: &mut State<'_>, uneven: &[u32], random: &mut SplitMix64) {
         let mut left: Vec<u32> = uneven.to_vec();
         left.retain(|drive| state.deficit(*drive) > 0);
         left.sort_by_key(|drive| (state.deficit(*drive), *drive));
-        // By turns, so that none takes all the best sources.
+        // Round-robin, so that no drive takes all the best sources.
         while !left.is_empty() {
             left.retain(|drive| {
                 state.deficit(*drive) > 0 && pull(state, *drive, *rule, &mut givers, random)
@@ -237,7 +235,7 @@ fn pull_all(state: &mut State<'_>, uneven: &[u32], random: &mut SplitMix64) {
     }
 }
 
-/// Moves one shard to a drive; whether there was one.
+/// Moves one shard to a drive. Returns whether one was found.
 fn pull(
     state: &mut State<'_>,
     to: u32,

@@ -1,38 +1,38 @@
-//! Plans that would break a promise.
+//! Safety checks for drain and removal plans.
 
 use super::Plan;
 
-/// Why a drain or removal is refused.
+/// The reason for rejecting a drain or removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// What is left would be fuller than the fill limit (PROTOCOLS 15).
+    /// The remaining drives would exceed the fill limit (PROTOCOLS 15).
     #[error("{bytes} bytes fit on no other drive below the fill limit: add drives or delete data")]
     NoRoom {
-        /// Bytes too many.
+        /// The excess bytes.
         bytes: u64,
     },
-    /// What is left has fewer drives than some volume has members, or none with room.
+    /// Too few drives with free space remain for some volume's members.
     #[error("{members} volume members have no target drive: add drives first")]
     TooFewDrives {
         /// Members that would have to stay.
         members: usize,
     },
-    /// Volumes that the loss of any one enclosure leaves readable now would be so no longer.
+    /// Some volumes would no longer survive the loss of one enclosure.
     #[error(
         "{volumes} volumes would no longer survive the loss of one enclosure: add an enclosure"
     )]
     OneEnclosureLoses {
-        /// Volumes that would be worse off.
+        /// The number of such volumes.
         volumes: usize,
     },
 }
 
 impl Plan {
-    /// Whether carrying this plan out, and giving up the drives that it empties, keeps all promises
-    /// that hold now. A plan that repairs or adds is never to be refused.
+    /// Checks that executing this plan and removing the drained drives preserves the current
+    /// guarantees. Do not apply this check to plans that repair or add capacity.
     ///
     /// # Errors
-    /// The first promise that it would break.
+    /// The first guarantee that the plan would break.
     pub const fn allowed(&self) -> Result<(), Refusal> {
         let summary = &self.summary;
         let (before, after) = summary.violations;

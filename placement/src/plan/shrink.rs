@@ -1,11 +1,10 @@
-//! Where shards differ in size, smaller ones may do.
+//! Local search that reduces the bytes moved when shard sizes differ.
 //!
-//! Ways are looked for by the number of moves ([`super::finish`]), which is all there is to it
-//! where all shards are of one size. Else the least is a generalised assignment problem, and is
-//! searched for by ejection chains (Yagiura, Ibaraki, Glover, INFORMS J. Computing 16, 2004): a
-//! shard that moves stays after all, or goes elsewhere; what that takes a drive out of its bounds
-//! by is made up for by the best other change, and so on until all drives are within them again.
-//! Such a trial is kept unless it costs more than a threshold that falls to nothing.
+//! [`super::finish`] minimizes the number of moves, which is optimal for equal shard sizes.
+//! Otherwise this is a generalised assignment problem, searched with ejection chains (Yagiura,
+//! Ibaraki, Glover, INFORMS J. Computing 16, 2004). A trial cancels or redirects one move, then
+//! repeatedly applies the best change that corrects a drive pushed out of its bounds. The trial is
+//! accepted unless its cost exceeds a threshold that decays to zero.
 
 use super::finish::change;
 use super::sites::Role;
@@ -13,32 +12,33 @@ use super::state::{MOVE_LIMIT_PERCENT, Rule, State};
 use super::tally::is_doubled;
 use crate::seed::SplitMix64;
 
-/// Drives and members beyond which it is not tried: there the sizes of single shards matter little.
+/// The search is skipped above these numbers of drives and members: shard sizes matter little
+/// there.
 const DRIVES: usize = 256;
 const PLACES: usize = 32_768;
 
-/// Trials for each member, and members that are looked at in all: effort is counted, not timed, so
-/// that a plan depends on nothing but its arguments.
+/// Trials per member, and the total budget of members examined. Effort is counted rather than
+/// timed, to keep plans deterministic.
 const TRIALS: usize = 48;
 const LOOKS: usize = 3_000_000;
 
-/// Changes of one trial at most.
+/// The maximum length of an ejection chain.
 const CHANGES: usize = 8;
 
-/// Costs are in these parts of a byte that moves. One part is what each other member of its volume
-/// in the same enclosure adds: spread is not given away for next to nothing.
+/// Cost units per byte moved. Each other member of the volume in the same enclosure adds one unit
+/// per byte, so that spread is not traded for a negligible gain.
 const PARTS: i128 = 64;
 
-/// What a search is to reach, and what it may do for it.
+/// The stopping condition and permissions of a search.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SearchGoal {
-    /// Bytes of a plan that is small enough.
+    /// The search stops once the plan moves at most this many bytes.
     pub(crate) enough: u64,
-    /// Whether open volumes may move that the plan does not seal anyhow.
+    /// Whether the search may move open volumes that the plan does not already seal.
     pub(crate) seals: bool,
 }
 
-/// A volume leaves a drive for another.
+/// A move of one volume's member between two drives.
 #[derive(Debug, Clone, Copy)]
 struct Change {
     volume: usize,
@@ -56,16 +56,16 @@ impl Change {
     }
 }
 
-/// Tries changes on the table of a state, and on nothing else of it.
+/// The search state. It modifies only the table of `state`.
 struct Search<'a, 'b> {
     state: &'a mut State<'b>,
-    /// Members that may change their drives, and the drives that take them.
+    /// The movable members, and the drives that accept shards.
     places: Vec<u32>,
     drives: Vec<u32>,
-    /// By drive, the bytes that it can give and take; negative: it is out of its bounds.
+    /// The bytes that each drive can give and take; negative when it is out of bounds.
     spare: Vec<(i128, i128)>,
-    /// By drive, the bytes more that may come before any has left: a move that is planned here
-    /// waits for no other (PROTOCOLS 15).
+    /// The bytes that each drive can receive before any shard leaves it, so that moves planned here
+    /// never wait for another (PROTOCOLS 15).
     room: Vec<i128>,
     /// All changes so far, and the bytes that the plan moves with them.
     made: Vec<Change>,
@@ -73,8 +73,8 @@ struct Search<'a, 'b> {
     random: SplitMix64,
 }
 
-/// Makes a plan smaller. No drive gets further out of its bounds by it, and no volume above its
-/// limits.
+/// Reduces the bytes that a plan moves, without pushing any drive further out of bounds or any
+/// volume above its limits.
 pub(crate) fn shrink(state: &mut State<'_>, aim: SearchGoal, seed: u64) {
     if state.moved() <= aim.enough {
         return;
@@ -162,11 +162,11 @@ impl<'a, 'b> Search<'a, 'b> {
         self.made
     }
 
-    /// Makes the changes of one trial; what they cost in spread, none when drives stay out of their
+    /// Applies one ejection chain. Returns its spread cost, or `None` if drives remain out of
     /// bounds.
     fn trial(&mut self) -> Option<i128> {
         let start = self.made.len();
-        // What a byte out of bounds counts: from hardly more than one that moves to three.
+        // The penalty per byte out of bounds: from just over one to three times a moved byte.
         let weight = PARTS + (1 << self.random.index(8));
         let (mut next, mut cost) = (self.first()?, 0);
         for _ in 0..CHANGES {
@@ -183,7 +183,7 @@ impl<'a, 'b> Search<'a, 'b> {
         None
     }
 
-    /// A shard that moves stays, or another member moves in its place, or it goes elsewhere.
+    /// The first change of a trial: cancel a move, move another member instead, or redirect it.
     fn first(&mut self) -> Option<Change> {
         let table = &self.state.table;
         let moving = || self.places.iter().filter(|place| table.is_moving(**place));
@@ -203,8 +203,8 @@ impl<'a, 'b> Search<'a, 'b> {
         Some(self.change(place, to))
     }
 
-    /// The best of most changes that bring a drive nearer to its bounds, and undo none of those
-    /// since `start`.
+    /// The best change, from a random sample of about three quarters, that brings a drive closer to
+    /// its bounds and undoes no change since `start`.
     fn best_for(&mut self, drive: u32, weight: i128, start: usize) -> Option<Change> {
         let (lacks, here) = (self.spare[drive as usize].0 < 0, [drive]);
         let passed_over = self.random.bits() & self.random.bits();
@@ -238,7 +238,7 @@ impl<'a, 'b> Search<'a, 'b> {
         Change { volume, from, to }
     }
 
-    /// Whether a member may stay on a drive after all, or move to it.
+    /// Whether a member may return or move to a drive.
     fn may(&self, place: u32, to: u32) -> bool {
         let (state, change) = (&*self.state, self.change(place, to));
         if self.was_on(change, to) {
@@ -252,8 +252,8 @@ impl<'a, 'b> Search<'a, 'b> {
             && !self.exposes(change)
     }
 
-    /// Whether one fault would take more members of a volume than it can lose, and than it would
-    /// have at first or takes now. Limits allow that where too little fits otherwise.
+    /// Whether the change lets one fault take more members than the volume tolerates, and more than
+    /// it would originally or now. Limits allow this when they were relaxed for lack of space.
     fn exposes(&self, change: Change) -> bool {
         let (table, sites) = (&self.state.table, self.state.sites);
         let company = |drive| self.state.company(change.volume, drive, change.from);
@@ -279,19 +279,19 @@ impl<'a, 'b> Search<'a, 'b> {
         self.state.table.bytes[change.volume].into()
     }
 
-    /// Bytes by which a drive is out of its bounds with so many more.
+    /// The bytes by which a drive would be out of bounds after adding `more`.
     fn out(&self, drive: u32, more: i128) -> i128 {
         let (gives, takes) = self.spare[drive as usize];
         (more - takes).max(-more - gives).max(0)
     }
 
-    /// Bytes that the plan moves more with a change.
+    /// The increase in bytes moved that a change causes.
     fn more(&self, change: Change) -> i128 {
         let was_on = |drive| i128::from(self.was_on(change, drive));
         (was_on(change.from) - was_on(change.to)) * self.bytes(change)
     }
 
-    /// What it costs that a member has more company in its enclosure after a change.
+    /// The spread cost of a change, from the volume's other members in the two enclosures.
     fn closer(&self, change: Change) -> i128 {
         let near = |drive| self.state.company(change.volume, drive, change.from).0 as i128;
         (near(change.to) - near(change.from)) * self.bytes(change)

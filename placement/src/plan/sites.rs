@@ -1,5 +1,4 @@
-//! The topology as a plan sees it: drives, enclosures and chains by index, and what each drive is
-//! good for.
+//! The planner's indexed form of the topology, and the role of each drive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,18 +9,18 @@ use crate::topology::{Drive, DriveState, EnclosureState, Topology};
 /// No drive holds this member.
 pub(crate) const VACANT: u32 = u32::MAX;
 
-/// What a drive is to a plan.
+/// The role of a drive in a plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// Gives and takes shards.
+    /// Both a source and a target.
     Takes,
-    /// Gives shards when it holds more than its share, and takes none: it is slow or full.
+    /// A source only, because it is slow or full.
     Gives,
-    /// Left as it is: absent and not given up yet, or back and not reconciled yet.
+    /// Frozen: absent but in its grace period, or returned but not reconciled yet.
     Stays,
-    /// To be emptied; can be read.
+    /// Draining, and readable.
     Leaves,
-    /// Given up: what it held has to be rebuilt.
+    /// Failed: its shards must be rebuilt.
     Lost,
 }
 
@@ -36,12 +35,12 @@ pub(crate) struct Sites {
     pub(crate) other: Vec<u64>,
     /// Whether a drive can be read now.
     pub(crate) readable: Vec<bool>,
-    /// The same drive as one that is lost, by a drive that is waited for: what volumes have there
-    /// that cannot wait.
+    /// For a drive in its grace period, the index of an alias with the role `Lost`. Volumes that
+    /// cannot wait use the alias.
     lost_as: Vec<u32>,
-    /// Whether the wait for a drive is over.
+    /// Whether a drive's grace period has expired.
     over: Vec<bool>,
-    /// The fault that took a drive which cannot be read: an enclosure, or the drive by itself.
+    /// The fault that makes a drive unreadable: its enclosure's, or its own.
     fault: Vec<u64>,
     /// The enclosure of a drive.
     pub(crate) enclosure_of: Vec<u32>,
@@ -51,14 +50,14 @@ pub(crate) struct Sites {
     pub(crate) drives_in: Vec<Vec<u32>>,
     /// The enclosures of a chain.
     pub(crate) enclosures_in: Vec<Vec<u32>>,
-    /// Whether a chain is closed to a ring: one cut strands nothing of it.
+    /// Whether a chain is a ring, in which one cut strands nothing.
     pub(crate) closed: Vec<bool>,
     damaged: BTreeSet<(VolumeId, u8)>,
     lookup: Lookup,
 }
 
 impl Sites {
-    /// Counts what there is.
+    /// Indexes the topology.
     pub(crate) fn new(input: &Input<'_>) -> Self {
         let topology = input.topology;
         let chains: BTreeMap<ChainId, u32> =
@@ -120,7 +119,7 @@ impl Sites {
         sites
     }
 
-    /// Adds a drive once more, as one that is lost. No enclosure has it: nothing goes there.
+    /// Adds a lost alias of a drive. It is in no enclosure's list, so it is never a target.
     fn add_lost(&mut self, drive: u32) -> u32 {
         let (lost, drive) = (self.drives.len(), drive as usize);
         self.drives.push(self.drives[drive]);
@@ -132,15 +131,15 @@ impl Sites {
         u32::try_from(lost).unwrap_or(VACANT)
     }
 
-    /// How many members of a volume can be reached, and are in the ledger as a whole.
+    /// The number of reachable members that the ledger lists as entirely damaged.
     pub(crate) fn damaged(&self, volume: VolumeId, members: &[u32]) -> usize {
         let listed = self.damaged.range((volume, 0)..=(volume, u8::MAX));
         let drives = listed.filter_map(|(_, member)| members.get(usize::from(*member)));
         drives.filter(|drive| self.is_readable(**drive)).count()
     }
 
-    /// Takes what a volume has on drives that are waited for as lost, when it cannot wait: it has
-    /// no redundant shard left, and more than one fault took them or the wait is over.
+    /// Treats members in their grace period as lost if the volume cannot wait: it has no redundancy
+    /// left, and either several faults caused that or the grace period has expired.
     pub(crate) fn count_urgent(&self, volume: VolumeId, members: &mut [u32], k: usize) {
         let away = |drive: &u32| !self.is_readable(*drive);
         let there = members.iter().filter(|drive| !away(drive)).count();
@@ -199,7 +198,7 @@ impl Sites {
         matches!(self.role(drive), Role::Leaves | Role::Lost)
     }
 
-    /// Bytes that may be used on a drive up to a limit in percent, less what is no shard.
+    /// The bytes available for shards on a drive that may be filled to `percent`.
     pub(crate) fn room(&self, drive: u32, percent: u64) -> u64 {
         let drive = drive as usize;
         let bytes = u128::from(self.capacity[drive]) * u128::from(percent) / 100;
@@ -226,18 +225,18 @@ fn role(topology: &Topology, drive: &Drive, input: &Input<'_>) -> Role {
         (None | Some(EnclosureState::Out), _) => Role::Lost,
         _ if gone && input.waiting.contains_key(&drive.id) => Role::Stays,
         _ if gone => Role::Lost,
-        // What it holds is neither readable nor given up.
+        // Its shards are unreadable, but not yet considered lost.
         (Some(EnclosureState::Suspect | EnclosureState::Down), _) => Role::Stays,
         _ if input.leaving.contains(&drive.id) => Role::Leaves,
-        // A source until its shards are reconciled (PROTOCOLS 26): what is its own stays.
+        // Read-only until reconciled (PROTOCOLS 26); its valid shards stay.
         (Some(EnclosureState::Up), DriveState::Returned) => Role::Stays,
         (Some(EnclosureState::Up), DriveState::Healthy) if drive.capacity > 0 => Role::Takes,
         (Some(EnclosureState::Up), _) => Role::Gives,
     }
 }
 
-/// From the id of a drive to its index: open addressing, some nanoseconds a look-up, of which a
-/// plan makes one for each member of each volume.
+/// An open-addressing map from drive id to index. A plan does one lookup, of a few nanoseconds, per
+/// member of every volume.
 #[derive(Debug, Clone, Default)]
 struct Lookup(Vec<u32>);
 

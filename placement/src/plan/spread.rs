@@ -1,4 +1,4 @@
-//! Volumes that are spread less than their profile wants, counted for a summary.
+//! Counts spread violations for a plan's summary.
 
 use super::Violations;
 use super::sites::{Role, Sites};
@@ -6,7 +6,7 @@ use super::table::Table;
 use super::tally::{Tally, is_doubled};
 use crate::profile::Profile;
 
-/// Members that a profile wants in one chain at most, as [`crate::spread::wanted`] says.
+/// The profile's limit on members per chain, as in [`crate::spread::wanted`].
 fn wanted_in_chain(sites: &Sites, profile: Profile) -> usize {
     let there = |enclosures: &&Vec<u32>| {
         let drives = enclosures
@@ -19,8 +19,8 @@ fn wanted_in_chain(sites: &Sites, profile: Profile) -> usize {
     share.max(profile.m())
 }
 
-/// Volumes that are spread less than their profile wants: where their members were at first, or are
-/// now. What is lost does not count.
+/// Counts violations in the original placement if `first`, otherwise in the current one. Lost
+/// members are ignored.
 pub(crate) fn violated(sites: &Sites, table: &Table, first: bool) -> Violations {
     let profiles = table.profiles.iter();
     let wanted: Vec<(usize, usize)> = profiles

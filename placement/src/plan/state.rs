@@ -1,4 +1,4 @@
-//! A plan in the making: who holds what after the moves so far, and where a shard can go.
+//! The working state of a plan: the placement after the moves so far, and target selection.
 
 use std::collections::BTreeSet;
 
@@ -7,26 +7,26 @@ use super::sites::{Role, Sites, VACANT};
 use super::table::Table;
 use super::tally::{Tally, is_doubled};
 
-/// No drive is fuller than this in percent after the moves onto it (PROTOCOLS 15).
+/// Moves never fill a drive beyond this percentage (PROTOCOLS 15).
 pub const MOVE_LIMIT_PERCENT: u64 = 92;
 
 /// How a move may change the spread of its volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rule {
-    /// The target's enclosure, or its chain at as many in the enclosure, gets fewer members than
-    /// the source's has.
+    /// The spread improves: the target's enclosure has fewer members than the source's or, at a
+    /// tie, its chain has.
     Better,
     /// As [`Rule::Better`], or the spread stays as good as it is.
     Keep,
-    /// The limits hold, and the target's enclosure has at most so many already.
+    /// The limits hold, and the target's enclosure has at most this many members.
     Near(usize),
     /// The limits hold.
     Limits,
-    /// Anything, on a drive of its own.
+    /// Any drive that holds no other member of the volume.
     Any,
 }
 
-/// What a member has to leave.
+/// The domain that a member must leave.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SourceDomain {
     Drive,
@@ -34,7 +34,7 @@ pub(crate) enum SourceDomain {
     Chain(u32),
 }
 
-/// Places by drive, of members that were there at first.
+/// The places originally on each drive, in compressed sparse row form.
 struct PlacesByDrive {
     start: Vec<u32>,
     places: Vec<u32>,
@@ -66,7 +66,7 @@ impl PlacesByDrive {
     }
 }
 
-/// Who holds what.
+/// The placement and drive usage after the moves so far.
 pub(crate) struct State<'a> {
     pub(crate) sites: &'a Sites,
     pub(crate) goal: &'a Goal,
@@ -74,14 +74,13 @@ pub(crate) struct State<'a> {
     pub(crate) used: Vec<u64>,
     /// Bytes of the largest shard.
     pub(crate) shard: u64,
-    /// Whether it makes no difference which of its shards a drive gives: all are of one size, and
-    /// sealed.
+    /// Whether all shards are interchangeable: equal in size, and sealed.
     pub(crate) alike: bool,
     held: Option<PlacesByDrive>,
-    /// Places that a drive got, also such as left again.
+    /// The places moved onto each drive, including those that moved on again.
     arrived: Vec<Vec<u32>>,
-    /// What the drive of an enclosure lacks that lacks most, and the enclosure; those without any
-    /// drive that takes shards are not in it.
+    /// Enclosures ordered by the largest shortfall of any of their drives. Enclosures without a
+    /// target drive are omitted.
     order: BTreeSet<(i64, u32)>,
     lacks_most: Vec<Option<i64>>,
 }
@@ -106,23 +105,23 @@ impl<'a> State<'a> {
         state
     }
 
-    /// Bytes that a drive lacks of its target; negative: has too much.
+    /// The bytes by which a drive is below its target; negative if it is above.
     pub(crate) fn lacks(&self, drive: u32) -> i64 {
         let target = i64::try_from(self.goal.target[drive as usize]).unwrap_or(i64::MAX);
         target.saturating_sub_unsigned(self.used[drive as usize])
     }
 
-    /// Bytes by which a drive has more than it may.
+    /// The bytes by which a drive exceeds its upper bound.
     pub(crate) fn surplus(&self, drive: u32) -> u64 {
         self.used[drive as usize].saturating_sub(self.goal.high[drive as usize])
     }
 
-    /// Bytes by which a drive has less than it may.
+    /// The bytes by which a drive falls short of its lower bound.
     pub(crate) fn deficit(&self, drive: u32) -> u64 {
         self.goal.low[drive as usize].saturating_sub(self.used[drive as usize])
     }
 
-    /// Drives that hold too much or too little.
+    /// The drives outside their bounds.
     pub(crate) fn uneven(&self) -> Vec<u32> {
         let drives = self.sites.all();
         let even = |drive: &u32| self.surplus(*drive) > 0 || self.deficit(*drive) > 0;
@@ -132,7 +131,7 @@ impl<'a> State<'a> {
             .collect()
     }
 
-    /// Bytes by which drives hold too much or too little.
+    /// The total bytes by which drives are outside their bounds.
     pub(crate) fn unmet(&self) -> u64 {
         let off = |drive: &u32| self.surplus(*drive) + self.deficit(*drive);
         self.uneven().iter().map(off).sum()
@@ -147,7 +146,7 @@ impl<'a> State<'a> {
             .sum()
     }
 
-    /// Volumes that have too many members somewhere.
+    /// The volumes that exceed a spread limit.
     pub(crate) fn crowded(&self) -> Vec<usize> {
         let mut tally = Tally::new(self.sites);
         let mut is_crowded = |volume: &usize| {
@@ -187,7 +186,8 @@ impl<'a> State<'a> {
         there.filter(|drive| !self.sites.must_go(*drive))
     }
 
-    /// Members of a volume in the enclosure of a drive and in its chain, without the drive.
+    /// The volume's members in the enclosure and in the chain of `drive`, excluding `drive` and
+    /// `except`.
     pub(crate) fn company(&self, volume: usize, drive: u32, except: u32) -> (usize, usize) {
         let enclosure = self.sites.enclosure(drive);
         let chain = self.sites.chain(enclosure);
@@ -200,7 +200,7 @@ impl<'a> State<'a> {
         (near, far)
     }
 
-    /// Whether the member at a place may go to a drive, as far as its volume goes.
+    /// Whether the volume's placement rules let the member at `place` move to a drive.
     pub(crate) fn may_go(&self, place: u32, to: u32, rule: Rule) -> bool {
         let (volume, _) = self.table.at(place);
         let members = self.table.members(volume);
@@ -208,7 +208,7 @@ impl<'a> State<'a> {
         free && self.keeps(place, to, rule)
     }
 
-    /// Whether a drive has room for the shard at a place.
+    /// Whether a drive has space for the shard at `place`.
     pub(crate) fn has_room(&self, place: u32, to: u32) -> bool {
         let bytes = self.table.bytes[self.table.at(place).0];
         let full = self.sites.room(to, MOVE_LIMIT_PERCENT);
@@ -226,7 +226,7 @@ impl<'a> State<'a> {
         let there = self.company(volume, to, from);
         let chain = self.sites.chain(self.sites.enclosure(to));
         if there.0 >= limits.enclosure || there.1 >= limits.chain(self.sites, chain) {
-            // Within a domain that has too many it is no worse.
+            // A move within a domain that is already over its limit makes nothing worse.
             return self.crowding(place, to).is_some();
         }
         match rule {
@@ -237,8 +237,8 @@ impl<'a> State<'a> {
         }
     }
 
-    /// By how many members more domains are above their limits after a move; none where any
-    /// enclosure or chain gets above its own that is not.
+    /// The change in the number of members above domain limits; `None` if the move would increase
+    /// it for enclosures or for chains.
     pub(crate) fn crowding(&self, place: u32, to: u32) -> Option<i32> {
         let (volume, _) = self.table.at(place);
         let from = self.table.drive(place);
@@ -273,8 +273,8 @@ impl<'a> State<'a> {
         drive != VACANT && !self.sites.must_go(drive)
     }
 
-    /// Where a member can go: the enclosure whose emptiest drive lacks most, of those that fit,
-    /// lack at least so much, and are outside of what the member has to leave.
+    /// A target for a member: the emptiest suitable drive that is at least `lacks` bytes below its
+    /// target, in the neediest enclosure outside `leave`.
     pub(crate) fn target(
         &self,
         place: u32,
@@ -304,7 +304,7 @@ impl<'a> State<'a> {
                 && !members.contains(drive)
         });
         let best = free.max_by_key(|drive| (self.lacks(*drive), std::cmp::Reverse(*drive)));
-        // To the spread all drives of an enclosure are the same.
+        // All drives of an enclosure are equivalent for spread.
         best.filter(|drive| self.keeps(place, *drive, rule))
     }
 
@@ -337,7 +337,7 @@ impl<'a> State<'a> {
         places
     }
 
-    /// The places on a drive that were there at first.
+    /// The places that were originally on a drive and still are.
     pub(crate) fn stayed(&mut self, drive: u32) -> Vec<u32> {
         let held = match self.held.take() {
             Some(held) => held,
@@ -350,7 +350,7 @@ impl<'a> State<'a> {
         places
     }
 
-    /// The places on a drive: those that moved there, then those that were there at first.
+    /// The places on a drive: those moved there, then the original ones.
     pub(crate) fn places(&mut self, drive: u32) -> Vec<u32> {
         let mut places = self.arrived(drive);
         places.extend(self.stayed(drive));

@@ -1,7 +1,8 @@
 //! The volume table in a compact form: a million volumes of 14 members take about 250 MB.
 //!
-//! What a plan changes is a set: which drives hold a volume. Members that stay keep their index,
-//! so that [`Table::put`] never moves two members where one would do.
+//! A *place* is the index of a member among those of all volumes. A plan changes only the set of
+//! drives that hold a volume. Members that stay keep their index, so [`Table::put`] never moves two
+//! members where one would do.
 
 use std::borrow::Borrow;
 
@@ -20,14 +21,14 @@ pub(crate) struct Table {
     profile: Vec<u8>,
     state: Vec<VolumeState>,
     start: Vec<u32>,
-    /// Where members are now and were at first, by place: the number of a member among all.
+    /// The current and original drive of each place.
     members: Vec<u32>,
     origin: Vec<u32>,
     volume_of: Vec<u32>,
 }
 
 impl Table {
-    /// Takes all volumes that hold anything.
+    /// Builds the table from all volumes that are not retired.
     pub(crate) fn new<V: Borrow<Volume>>(
         sites: &Sites,
         volumes: impl IntoIterator<Item = V>,
@@ -50,7 +51,7 @@ impl Table {
             self.profiles.push(volume.profile);
             self.profiles.len() - 1
         });
-        // More profiles than that share their limits with the last: a cluster has a few.
+        // Profiles beyond the 256th share its limits; a cluster has only a few.
         self.profile.push(u8::try_from(profile).unwrap_or(u8::MAX));
         let first = self.members.len();
         self.start.push(number(first));
@@ -78,17 +79,17 @@ impl Table {
         &self.members[self.range(volume)]
     }
 
-    /// The drives that a volume was on at first.
+    /// The original drives of a volume.
     pub(crate) fn origins(&self, volume: usize) -> &[u32] {
         &self.origin[self.range(volume)]
     }
 
-    /// The drives that the members of all volumes were on at first, by place.
+    /// The original drive of every place.
     pub(crate) fn origins_of_all(&self) -> &[u32] {
         &self.origin
     }
 
-    /// The number of a member among those of all volumes.
+    /// The place of a volume's member.
     pub(crate) fn place(&self, volume: usize, member: usize) -> u32 {
         self.start[volume] + number(member)
     }
@@ -110,7 +111,7 @@ impl Table {
         self.members[place as usize]
     }
 
-    /// The drive that a place was on at first.
+    /// The original drive of a place.
     pub(crate) fn origin(&self, place: u32) -> u32 {
         self.origin[place as usize]
     }
@@ -120,9 +121,8 @@ impl Table {
         self.members[place as usize] != self.origin[place as usize]
     }
 
-    /// Puts the member at a place on a drive that its volume is not on. When another member came
-    /// from there, that one returns, and this one goes to where the other was. Returns the places
-    /// that changed.
+    /// Moves a member to a drive that its volume is not on. If another member originally was there,
+    /// that one returns, and this one takes over its target. Returns the places that changed.
     pub(crate) fn put(&mut self, place: u32, to: u32) -> [Option<u32>; 2] {
         let (volume, _) = self.at(place);
         let start = self.start[volume];
@@ -146,7 +146,7 @@ impl Table {
         self.profiles[self.profile(volume)]
     }
 
-    /// Whether it has to be sealed before anything of it moves (PROTOCOLS 12).
+    /// Whether a volume must be sealed before any member moves (PROTOCOLS 12).
     pub(crate) fn is_open(&self, volume: usize) -> bool {
         matches!(
             self.state[volume],
@@ -160,7 +160,7 @@ impl Table {
         !open && self.shard_bytes_all().is_some()
     }
 
-    /// Bytes of each shard, where all are of one size and not empty.
+    /// The common shard size, if all shards are equal and not empty.
     pub(crate) fn shard_bytes_all(&self) -> Option<u64> {
         let first = self.bytes.first().copied().filter(|bytes| *bytes > 0)?;
         let same = self.bytes.iter().all(|bytes| *bytes == first);
@@ -198,7 +198,7 @@ impl Table {
     }
 }
 
-/// As a number of 32 bits: a table never has more places.
+/// Converts to 32 bits, which suffice for any table.
 fn number(value: usize) -> u32 {
     u32::try_from(value).unwrap_or(u32::MAX)
 }

@@ -1,4 +1,4 @@
-//! Members of one volume counted by domain, for a million volumes one after another.
+//! Counts a volume's members per domain, reusing the counters across a million volumes.
 
 use super::sites::{Sites, VACANT};
 
@@ -6,7 +6,7 @@ use super::sites::{Sites, VACANT};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct MaxMembers {
     pub(crate) enclosure: usize,
-    /// Of the open chains; in a ring one cut strands nothing.
+    /// Covers open chains only; one cut strands nothing in a ring.
     pub(crate) chain: usize,
 }
 
@@ -26,7 +26,7 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// Counts the drives of a volume of which `counts` is true.
+    /// The highest member counts per domain, over the drives for which `counts` is true.
     pub(crate) fn worst(&mut self, drives: &[u32], counts: impl Fn(u32) -> bool) -> MaxMembers {
         let mut worst = MaxMembers::default();
         for drive in drives {

@@ -1,10 +1,9 @@
-//! Evens replicas of metadata groups out over the enclosures (PROTOCOLS 1).
+//! Balances the replicas of metadata groups over the enclosures (PROTOCOLS 1).
 //!
-//! One at a time: each time the one whose move evens out most. A replica goes only where the loads
-//! of two enclosures differ by half more than its weight. So every move makes the sum of the
-//! squares of all loads smaller by at least the square of its weight, and moving ends; and what was
-//! moved does not go back because weights have changed a little. Where all weigh the same, no
-//! layout that is as even needs fewer moves.
+//! Replicas move one at a time, best gain first, and only between enclosures whose loads differ by
+//! at least 1.5 times the replica's weight. Each move thus reduces the sum of squared loads by at
+//! least the squared weight, so balancing terminates, and small weight changes do not reverse a
+//! move. With equal weights, no equally balanced layout needs fewer moves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,27 +11,27 @@ use super::{Constraints, improve};
 use crate::ids::EnclosureId;
 use crate::topology::{EnclosureState, Topology};
 
-/// A group, as far as evenness goes.
+/// A group's inputs to balancing.
 #[derive(Debug, Clone, Default)]
 pub struct Group {
     /// The enclosures of its replicas, in order of their ids.
     pub replicas: Vec<EnclosureId>,
-    /// What a replica costs its enclosure, in a unit that is the same for all groups; not 0.
+    /// The load of one replica, in a unit common to all groups; not 0.
     pub weight: u64,
     /// Enclosures whose replica stays where it is.
     pub fixed: BTreeSet<EnclosureId>,
-    /// What its replicas are chosen by: no move goes against it.
+    /// The constraints that every move must satisfy.
     pub wish: Constraints,
 }
 
-/// A replica that is to go to another enclosure.
+/// A move of a replica to another enclosure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Shift {
     /// Index of its group.
     pub group: usize,
-    /// Its enclosure.
+    /// The source enclosure.
     pub from: EnclosureId,
-    /// Its next one.
+    /// The target enclosure.
     pub to: EnclosureId,
 }
 
@@ -46,11 +45,11 @@ impl Shift {
     }
 }
 
-/// The move that evens out most; none when all is as even as it gets.
+/// The move that improves the balance most; `None` if there is none.
 ///
-/// Only between enclosures that are up, and only of groups all of whose replicas are: whoever has
-/// lost one needs the others. For layouts that [`improve`] leaves as they are, and in a cluster
-/// whose enclosures state metadata addresses; none in one process.
+/// Only enclosures that are up take part, and only groups whose replicas are all up: a degraded
+/// group needs the ones it has. Expects layouts that [`improve`] leaves unchanged. Always `None` in
+/// a single-process cluster, which has no metadata addresses.
 pub fn next_shift(topology: &Topology, groups: &[Group]) -> Option<Shift> {
     let loads = loads(topology, groups);
     let mut best = (0, None);
@@ -76,7 +75,7 @@ pub fn next_shift(topology: &Topology, groups: &[Group]) -> Option<Shift> {
     best.1
 }
 
-/// What each enclosure that may hold replicas carries.
+/// The load of each enclosure that may hold replicas.
 fn loads(topology: &Topology, groups: &[Group]) -> BTreeMap<EnclosureId, u64> {
     let hosts = topology.enclosures.values().filter(|enclosure| {
         enclosure.state == EnclosureState::Up && !enclosure.meta_address.is_empty()
@@ -92,8 +91,7 @@ fn loads(topology: &Topology, groups: &[Group]) -> BTreeMap<EnclosureId, u64> {
     loads
 }
 
-/// By how much a move makes the sum of the squares of two loads smaller, halved; 0 when they do not
-/// differ enough for it.
+/// Half the reduction in the sum of the two squared loads; 0 if they differ too little.
 fn gain(from: u64, to: u64, weight: u64) -> u128 {
     let (apart, weight) = (u128::from(from.saturating_sub(to)), u128::from(weight));
     if apart * 2 < weight * 3 {
@@ -102,7 +100,7 @@ fn gain(from: u64, to: u64, weight: u64) -> u128 {
     weight * (apart - weight)
 }
 
-/// Whether a group may have its replicas as they are after a move.
+/// Whether the group's layout after a move satisfies its constraints.
 fn fits(topology: &Topology, group: &Group, shift: &Shift) -> bool {
     let Constraints {
         leaving, barred, ..

@@ -1,4 +1,4 @@
-//! fio, in the same folder and the same way into the kernel.
+//! fio jobs that use the engine's folder and I/O mode, as a baseline.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,11 +8,11 @@ use serde_json::Value;
 
 use super::Pattern;
 
-/// From so many bytes on, the engine writes a group without the page cache, in pieces of a MiB.
+/// The engine writes commit groups of at least this size with direct I/O, in 1 MiB pieces.
 const DIRECT_MIN: u64 = 64 * 1024;
 const PIECE: u64 = 1024 * 1024;
 
-/// Whether there is a fio to run.
+/// Whether fio is installed.
 pub(super) fn installed() -> bool {
     Command::new("fio").arg("--version").output().is_ok()
 }
@@ -22,14 +22,13 @@ pub(super) struct Job {
     engine: &'static str,
     arguments: Vec<String>,
     direction: &'static str,
-    /// Removed afterwards.
+    /// Files to remove after the run.
     written: Vec<PathBuf>,
 }
 
 impl Job {
-    /// Appends to a new file: one write a group, or pieces of a MiB, and a sync after each group.
-    /// Writes and syncs are as few as the engine's, not as many as its records: that is in fio's
-    /// favour.
+    /// Appends to a new file: each commit group in one write or in 1 MiB pieces, then a sync. This
+    /// matches the engine's writes and syncs rather than its records, which favours fio.
     pub(super) fn append(folder: &Path, pattern: Pattern, bytes: u64, group_bytes: u64) -> Self {
         let one = u64::from(pattern.bytes);
         let group = (group_bytes / one).max(1) * one;
@@ -53,8 +52,8 @@ impl Job {
         }
     }
 
-    /// Appends by as many writers, each to a file of its own that it syncs after each write; for
-    /// three seconds at most.
+    /// Appends with concurrent writers for at most three seconds. Each has its own file and syncs
+    /// after every write.
     pub(super) fn append_each(folder: &Path, pattern: Pattern, bytes: u64) -> Self {
         let direct = u8::from(u64::from(pattern.bytes) >= DIRECT_MIN);
         let size = bytes / u64::from(pattern.at_once) / u64::from(pattern.bytes);
@@ -80,7 +79,7 @@ impl Job {
         }
     }
 
-    /// Reads a file, in order or at random, by threads, through the page cache.
+    /// Reads a file sequentially or randomly, with threads and buffered I/O.
     pub(super) fn read(file: &Path, in_order: bool, pattern: Pattern, bytes: u64) -> Self {
         let arguments = [
             format!("--rw={}", if in_order { "read" } else { "randread" }),
@@ -101,8 +100,7 @@ impl Job {
         }
     }
 
-    /// Reads a file at random as the engine does: past the page cache, by io_uring, as many at
-    /// once.
+    /// Reads a file randomly as the engine does: direct I/O and io_uring at the same queue depth.
     pub(super) fn read_direct(file: &Path, pattern: Pattern, bytes: u64) -> Self {
         let arguments = [
             "--rw=randread".to_owned(),
@@ -123,7 +121,7 @@ impl Job {
         }
     }
 
-    /// How it is called.
+    /// The command line.
     pub(super) fn command(&self) -> String {
         format!(
             "fio --name=drive --ioengine={} {}",
@@ -132,7 +130,7 @@ impl Job {
         )
     }
 
-    /// Runs it; MB/s.
+    /// Runs the job, and returns its throughput in MB/s.
     pub(super) fn run(&self) -> Result<f64> {
         let output = Command::new("fio")
             .args(["--name=drive", "--output-format=json"])

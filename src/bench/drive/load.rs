@@ -1,4 +1,4 @@
-//! A drive of its own, and appends and reads on it.
+//! A scratch drive, and the append and read workloads that run on it.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -27,14 +27,14 @@ use super::{KIB, Pattern};
 use crate::bench::noise;
 
 const DRIVE: DriveId = DriveId::new(0xbe7c);
-/// Bytes of a fragment; smaller records have one smaller one.
+/// The fragment size. A smaller record has one short fragment.
 const UNIT: u32 = 64 * KIB;
 /// The blob of the first writer.
 const FIRST_BLOB: u128 = 1;
-/// For how long an engine may take to let go of its drive.
+/// How long to wait for an engine to release its drive.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What appends came to.
+/// The result of an append workload.
 pub(super) struct AppendStats {
     /// MB/s.
     pub(super) rate: f64,
@@ -76,7 +76,7 @@ impl Drive {
     /// Opens a drive.
     pub(super) fn open(path: &Path) -> Result<Self> {
         let (drive, _) = FileDrive::open(path, DRIVE)?;
-        // 64 appends of a MiB at once are to be taken on, not refused.
+        // Large enough to admit 64 concurrent appends of 1 MiB.
         let settings = Settings {
             drive_queue: ByteSize::mib(128),
             ..Settings::default()
@@ -91,11 +91,11 @@ impl Drive {
         })
     }
 
-    /// Closes the engine; the drive's folder.
+    /// Closes the engine, and returns the drive's folder.
     pub(super) fn close(self, runtime: &Runtime) -> Result<PathBuf> {
         runtime.block_on(self.engine.close())?;
         let (mut engine, begun) = (self.engine, Instant::now());
-        // The committer holds it until it has answered its last order.
+        // The committer holds a reference until it has completed its last request.
         while let Err(held) = Arc::try_unwrap(engine) {
             if begun.elapsed() > RELEASE_TIMEOUT {
                 bail!(
@@ -120,7 +120,7 @@ impl Drive {
         log_in(&self.path)
     }
 
-    /// Appends so many bytes: each writer waits for its ack before it goes on.
+    /// Appends `bytes` in total. Each writer has one append in flight.
     pub(super) fn append(
         &self,
         runtime: &Runtime,
@@ -159,12 +159,12 @@ impl Drive {
         })
     }
 
-    /// Ends the log with a small record, which proves that all before it is synced.
+    /// Appends a small record, which proves that all earlier ones are synced.
     pub(super) fn prove(&self, runtime: &Runtime) -> Result<()> {
         Ok(runtime.block_on(self.engine.mark(shard(), Vec::new()))?)
     }
 
-    /// How many groups there were.
+    /// The number of commit groups so far.
     fn groups(&self) -> u64 {
         let families = self.registry.gather();
         let family = families
@@ -175,7 +175,7 @@ impl Drive {
             .map_or(0, |metric| metric.get_histogram().get_sample_count())
     }
 
-    /// Reads so many bytes of what one writer appended in records of whole fragments; MB/s.
+    /// Reads `bytes` of a single writer's full-fragment records, and returns MB/s.
     pub(super) fn read(
         &self,
         runtime: &Runtime,
@@ -184,7 +184,7 @@ impl Drive {
         (bytes, round): (u64, u32),
     ) -> Result<f64> {
         let log = std::fs::metadata(self.log())?.len();
-        // A little less than the log has, which has headers too.
+        // Slightly less than the log's size, which includes headers.
         let stripes = u32::try_from(log / u64::from(UNIT) * 63 / 64)?;
         let each = bytes / u64::from(pattern.bytes) / u64::from(pattern.at_once);
         let begun = Instant::now();
@@ -257,7 +257,7 @@ async fn write(engine: Arc<Engine>, appends: Vec<Append>) -> Result<()> {
     Ok(())
 }
 
-/// Reads ranges of the first writer's blob, whose bytes are counted from its beginning.
+/// Reads ranges of the first writer's blob; `places` are byte offsets within it.
 async fn fetch(engine: Arc<Engine>, places: Vec<u64>, bytes: u32) -> Result<u64> {
     let mut moved = 0;
     for place in places {
@@ -280,7 +280,7 @@ async fn fetch(engine: Arc<Engine>, places: Vec<u64>, bytes: u32) -> Result<u64>
     Ok(moved)
 }
 
-/// Takes a file out of the page cache, as fio does before it reads one.
+/// Evicts a file from the page cache, as fio does before reading.
 pub(super) fn forget_cached(file: &Path) -> Result<()> {
     let done = Command::new("dd")
         .arg(format!("if={}", file.display()))

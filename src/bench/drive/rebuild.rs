@@ -1,4 +1,4 @@
-//! Building the index from a log, against reading the log's headers one after another.
+//! Compares rebuilding the index from a log with a plain scan of the log's headers.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -18,21 +18,20 @@ pub(super) struct Rebuild {
     /// Bytes of each record's fragments.
     pub(super) bytes: u32,
     pub(super) records: u64,
-    /// Of log, in GB (10^9 bytes) a second.
+    /// Log throughput in GB/s (10^9 bytes).
     pub(super) gigabytes: f64,
-    /// Records a second.
+    /// Records per second.
     pub(super) per_second: f64,
-    /// Headers a second that a plain walk reads, and checks nothing.
+    /// Headers per second of a plain scan without verification.
     pub(super) headers_per_second: f64,
-    /// Records a second over headers a second.
+    /// `per_second` divided by `headers_per_second`.
     pub(super) ratio: f64,
 }
 
-/// The log ends with a record that proves all before it to be synced: else the last commit group,
-/// 16 records, would be read whole and written again, however long the log.
+/// Times opening a drive whose index was removed, minus the fixed cost of creating an empty index.
 ///
-/// Opens a drive whose index was removed; what opening takes where there is neither index nor log
-/// is taken off: making the files of an index.
+/// The log ends with a record that proves all earlier ones synced. Otherwise recovery would read
+/// and rewrite the last commit group (16 records), whatever the log's length.
 pub(super) fn measure(
     runtime: &Runtime,
     folder: &Path,
@@ -77,14 +76,13 @@ pub(super) fn measure(
     })
 }
 
-/// What is left of the time of an opening without what opening takes in any case; all of it where
-/// that hides what is measured.
+/// Subtracts the fixed cost from an open time, unless that would leave only noise.
 fn net(open: f64, empty: f64) -> f64 {
     let net = open - empty;
     if net > open / 10.0 { net } else { open }
 }
 
-/// How long it takes to open the drive without its log and index; the log is put back.
+/// Times opening the drive without its log and index, then restores the log.
 fn open_empty(runtime: &Runtime, drive: &Path, log: &Path) -> Result<Duration> {
     let aside = drive.join("aside.log");
     std::fs::remove_dir_all(drive.join("index")).context("cannot remove the index")?;
@@ -97,7 +95,7 @@ fn open_empty(runtime: &Runtime, drive: &Path, log: &Path) -> Result<Duration> {
     Ok(took)
 }
 
-/// Reads each header of a log, to find the next one; how many there are.
+/// Scans a log header by header, and returns the number of records.
 fn walk(log: &Path) -> Result<u64> {
     let file = File::open(log)?;
     let len = file.metadata()?.len();

@@ -1,4 +1,4 @@
-//! Pages of large buckets, against the same of a small one.
+//! Listing latency of large buckets, relative to a small one.
 
 use std::time::{Duration, Instant};
 
@@ -17,13 +17,13 @@ use crate::cli::BenchMetaArgs;
 /// Pages of each kind.
 const PAGES: u64 = 200;
 
-/// The bucket that the others are measured against has so many keys.
+/// The number of keys in the baseline bucket.
 const SMALL: u64 = 10_000;
 
-/// The longest that is waited for what was deleted to be forgotten.
+/// The maximum wait for tombstones to be compacted away.
 const FORGOTTEN_MAX: Duration = Duration::from_secs(120);
 
-/// The result, as JSON has it.
+/// The JSON output.
 #[derive(Debug, Serialize)]
 struct Report {
     /// Seconds to fill the buckets.
@@ -31,7 +31,7 @@ struct Report {
     pages: Vec<Pages>,
 }
 
-/// What pages of one kind took.
+/// The latency of one kind of listing.
 #[derive(Debug, Serialize)]
 struct Pages {
     /// What was listed.
@@ -42,7 +42,7 @@ struct Pages {
     entries: usize,
     p50_ms: f64,
     p99_ms: f64,
-    /// The median against that of the first row.
+    /// The median relative to that of the first row.
     ratio: f64,
 }
 
@@ -68,7 +68,7 @@ pub(super) async fn run(args: &BenchMetaArgs) -> Result<()> {
         client: &*cluster.client,
         random: &|| cluster.env.random.next_u64(),
     };
-    // In turns, so that what else the machine does meets all alike.
+    // Interleaved, so that background load affects all buckets equally.
     let mut report = Report {
         filled,
         pages: Vec::new(),
@@ -158,7 +158,7 @@ fn text(report: &Report) -> String {
     )
 }
 
-/// Pages that were taken.
+/// The latencies and total entries of listed pages.
 #[derive(Debug, Default)]
 struct PageTimings {
     times: Vec<Duration>,
@@ -166,7 +166,7 @@ struct PageTimings {
 }
 
 impl PageTimings {
-    /// Takes a full page: of as many as there are, the one with this number, or any.
+    /// Lists one full page: number `page` of [`PAGES`] evenly spaced ones, or a random one.
     async fn page(
         &mut self,
         lister: &Lister<'_>,
@@ -216,7 +216,7 @@ impl Lister<'_> {
         }
     }
 
-    /// Pages of versions, from anywhere.
+    /// Lists pages of versions from random positions.
     async fn versions(&self, bucket: &Filling) -> Result<PageTimings> {
         let mut taken = PageTimings::default();
         for _ in 0..PAGES {

@@ -1,4 +1,4 @@
-//! The drives of a volume, and blobs on them.
+//! The drives of one benchmark volume, and blob writes and reads on them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -30,17 +30,17 @@ use crate::bench::noise;
 use crate::os;
 
 const VOLUME: VolumeId = VolumeId::new(1);
-/// For how long an engine may take to let go of its drive.
+/// How long to wait for an engine to release its drive.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What one blob costs.
+/// The average cost of one blob.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub(super) struct Cost {
     /// Bytes on all drives: headers, checksums and padding included.
     pub(super) bytes: f64,
     /// Syncs of all drives.
     pub(super) syncs: f64,
-    /// CPU time of the process to write it, and to read it.
+    /// Process CPU time to write and to read the blob.
     pub(super) put_micros: f64,
     pub(super) get_micros: f64,
 }
@@ -88,7 +88,7 @@ impl Drives {
         })
     }
 
-    /// Writes and reads blobs of so many bytes; what one costs on average.
+    /// Writes and reads blobs of `len` bytes, and returns the average cost.
     pub(super) fn cost(
         &self,
         runtime: &Runtime,
@@ -216,7 +216,7 @@ impl Drives {
         for member in self.members {
             runtime.block_on(member.engine.close())?;
             let (mut engine, begun) = (member.engine, Instant::now());
-            // The committer holds it until it has answered its last order.
+            // The committer holds a reference until it has completed its last request.
             while let Err(held) = Arc::try_unwrap(engine) {
                 if begun.elapsed() > RELEASE_TIMEOUT {
                     bail!("timed out waiting for an engine to release its drive");
@@ -252,7 +252,7 @@ impl Member {
         Ok(Self { engine, registry })
     }
 
-    /// How many commit groups there were: each has one sync.
+    /// The number of commit groups, each of which takes one sync.
     fn syncs(&self) -> u64 {
         let families = self.registry.gather();
         let family = families

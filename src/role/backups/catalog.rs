@@ -77,7 +77,7 @@ pub(crate) fn list(drives: &[PathBuf], cluster: ClusterId) -> Vec<Backup> {
     in_stores(&stores, cluster)
 }
 
-/// The drive folders on some shelves.
+/// The drive folders found in the given shelf folders.
 pub(crate) fn shelved_drives(shelves: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {
     let shelves = shelves.into_iter();
     shelves

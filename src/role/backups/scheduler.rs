@@ -39,7 +39,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The enclosures of one process take turns: a metadata replica serves few exports at a time.
 static TURN: Mutex<()> = Mutex::new(());
 
-/// The background task that backs the metadata up to the drives of one enclosure.
+/// The supervised worker that backs up the metadata to the drives of one enclosure.
 pub(crate) struct Scheduler {
     enclosure: EnclosureId,
     stop: CancellationToken,
@@ -47,7 +47,7 @@ pub(crate) struct Scheduler {
 }
 
 impl Scheduler {
-    /// Starts the task. With backups switched off, it only counts existing ones as used space.
+    /// Starts the worker. With backups disabled, it only counts existing ones as used space.
     pub(crate) fn start(
         node: &Node,
         metadata: &Arc<dyn MetadataClient>,

@@ -70,7 +70,7 @@ pub(crate) fn local_reports() -> Vec<Report> {
     REPORTS.lock().values().copied().collect()
 }
 
-/// Asks the enclosures that take backups for their reports; none if no enclosure answers.
+/// Collects reports from the enclosures that take backups; `None` if none responds.
 pub(crate) async fn summary(view: &RootView, credentials: &RootCredentials) -> Option<Summary> {
     let ask = async |id: EnclosureId| {
         let local = REPORTS.lock().get(&id.get()).copied();
