@@ -22,7 +22,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use clap::Parser as _;
 
-use cli::{BucketCommand, Cli, ClusterCommand, Command};
+use cli::{Cli, Command};
 
 /// Work that blocks a thread when all else has ended has so long; then the process goes anyway.
 const LAST_WORK: Duration = Duration::from_secs(2);
@@ -54,23 +54,20 @@ async fn dispatch(command: Command) -> Result<()> {
     match command {
         Command::Up(args) => up::run(args).await,
         Command::Node(args) => role::process::run(args).await,
-        Command::Cluster(ClusterCommand::Init(args)) => role::init::run(args).await,
-        Command::Cluster(ClusterCommand::Token(args)) => crate::cli::commands::token(&args).await,
-        Command::Drive(command) => crate::cli::drive::run(&command).await,
-        Command::Status(args) => crate::cli::commands::status(&args).await,
-        Command::Enclosure(command) => crate::cli::commands::enclosure(&command).await,
-        Command::Chain(command) => crate::cli::maintenance::chain(&command).await,
-        Command::Volume(command) => crate::cli::commands::volume(&command).await,
-        Command::Rebalance(command) => admin::moves::rebalance(&command).await,
-        Command::Plan(command) => admin::moves::plan(&command).await,
-        Command::Settings(command) => crate::cli::maintenance::settings(&command).await,
-        Command::Partition(command) => admin::groups::run(&command).await,
-        Command::Upgrade(command) => admin::upgrade::run(&command).await,
-        Command::Meta(command) => admin::meta::run(&command).await,
+        Command::Cluster(command) => cli::cluster::run(command).await,
+        Command::Status(args) => cli::status::run(&args).await,
+        Command::Drive(command) => cli::drive::run(&command).await,
+        Command::Enclosure(command) => cli::enclosure::run(&command).await,
+        Command::Chain(command) => cli::chain::run(&command).await,
+        Command::Volume(command) => cli::volume::run(&command).await,
+        Command::Rebalance(command) => cli::rebalance::run(&command).await,
+        Command::Plan(command) => cli::plan::run(&command).await,
+        Command::Settings(command) => cli::settings::run(&command).await,
+        Command::Partition(command) => cli::partition::run(&command).await,
+        Command::Upgrade(command) => cli::upgrade::run(&command).await,
+        Command::Meta(command) => cli::meta::run(&command).await,
+        Command::Bucket(command) => cli::bucket::run(&command).await,
         Command::Bench(command) => bench::run(command),
-        Command::Bucket(BucketCommand::Set(args)) => crate::cli::commands::bucket_set(&args).await,
-        Command::Bucket(BucketCommand::Du(args)) => crate::cli::commands::bucket_du(&args).await,
-        Command::Bucket(BucketCommand::Extents(args)) => admin::extents::show(&args).await,
         Command::Memory(args) => memory::run(&args),
     }
 }

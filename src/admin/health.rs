@@ -9,9 +9,10 @@ use prometheus::proto::MetricFamily;
 use tokio::time::timeout;
 
 use crate::admin::api::routes::Admin;
+use crate::admin::model;
 use crate::admin::status::gather::{Volumes, gather};
 use crate::admin::status::{self, Facts};
-use crate::admin::{metrics, model, ports};
+use crate::admin::status::{metrics, ports};
 use crate::role::backups;
 
 /// The time for gathering facts. A leader election takes a few seconds.

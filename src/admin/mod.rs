@@ -2,23 +2,13 @@
 
 pub(crate) mod api;
 pub(crate) mod client;
-pub(crate) mod extents;
-pub(crate) mod groups;
 mod health;
-mod inspect;
 pub(crate) mod local;
-pub(crate) mod meta;
-mod metrics;
 pub(crate) mod model;
 mod monitor;
-pub(crate) mod moves;
-mod ports;
 pub(crate) mod process;
 pub(crate) mod server;
-mod space;
 pub(crate) mod status;
-mod unreported;
-pub(crate) mod upgrade;
 
 use async_trait::async_trait;
 

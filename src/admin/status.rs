@@ -1,9 +1,15 @@
 //! How the cluster is: pure, from what was gathered. Never a green lie: what is not known to be
 //! well is a reason (promise P10).
 
-pub(super) mod durability;
+pub(super) mod drives;
+pub(crate) mod durability;
 pub(super) mod gather;
+pub(super) mod inspect;
+pub(super) mod metrics;
+pub(super) mod ports;
+pub(super) mod space;
 pub(super) mod tally;
+pub(super) mod unreported;
 mod verdict;
 
 use std::borrow::Cow;
@@ -23,14 +29,12 @@ use enfilade_placement::{
 };
 
 use self::verdict::{process_reason, reasons, warnings};
-use crate::admin::api::drives::{Said, state_of};
-use crate::admin::api::recovery::recovery;
-use crate::admin::inspect::Inspection;
 use crate::admin::model;
-use crate::admin::space::Spaces;
-use crate::admin::status::durability;
+use crate::admin::status::drives::{Said, state_of};
+use crate::admin::status::inspect::Inspection;
+use crate::admin::status::space::Spaces;
 use crate::admin::status::tally::Tally;
-use crate::admin::unreported::Unreported;
+use crate::admin::status::unreported::Unreported;
 
 /// Everything that the metadata service said.
 #[derive(Debug, Clone, Default)]
@@ -145,6 +149,33 @@ pub(crate) fn present_state<'a>(
         }
     }
     view
+}
+
+/// What a restore has left to be done, as the root state says.
+pub(crate) fn recovery(view: &RootView) -> model::recovery::Recovery {
+    let drives = view.topology.drives.values();
+    let drives = drives
+        .filter(|drive| drive.state != DriveState::Replaced)
+        .count();
+    let Some(found) = view.recovery else {
+        return model::recovery::Recovery {
+            state: "none".to_owned(),
+            drives,
+            ..Default::default()
+        };
+    };
+    let left = |until: u64| until.saturating_sub(view.time.0).div_ceil(1000);
+    let kept_seconds = found.kept_until.map(|until| left(until.0));
+    model::recovery::Recovery {
+        state: match view.is_recovering() {
+            true => "recovering".to_owned(),
+            false => "kept".to_owned(),
+        },
+        backup_time: found.backup_ms / 1000,
+        drives,
+        drives_told: found.told as usize,
+        kept_seconds,
+    }
 }
 
 /// How many more members of a volume, and replicas of a group, may be lost now.

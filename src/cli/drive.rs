@@ -1,9 +1,10 @@
-//! Commands about drives.
+//! `enfilade drive`: lists drives and manages their life cycle.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
+use clap::{Args, Subcommand};
 use enfilade_cluster::env::Env;
 use enfilade_placement::DriveId;
 use enfilade_storage_node::drive::file::FileDrive;
@@ -12,11 +13,105 @@ use enfilade_storage_node::host::Host;
 use enfilade_storage_node::settings::Settings;
 
 use super::commands::{client, print, say, show};
-use super::{maintenance, render};
-use crate::admin::{model, moves};
-use crate::cli::{DriveCommand, DriveReplaceArgs, RebuildIndexArgs};
+use super::maintenance::{DrainArgs, drain, named, remove};
+use super::{AdminArgs, plan, render};
+use crate::admin::model::{self, MoveAnswer, MoveAsk};
 use crate::credentials::Token;
 use crate::role::drives;
+
+/// Prepares drives.
+#[derive(Debug, Subcommand)]
+pub(crate) enum DriveCommand {
+    /// Lists drives and how they are.
+    List(AdminArgs),
+    /// Formats an empty folder as a drive, and prints what to enter into the configuration.
+    Add(DriveAddArgs),
+    /// Empties a drive, so that it can be removed; what it held and cannot be read is rebuilt.
+    Drain(DrainDriveArgs),
+    /// Gives a drive up at once: what it held is rebuilt from others, and nothing read from it.
+    Fail(FailDriveArgs),
+    /// Takes a drive that holds nothing any more out of the cluster for good.
+    Remove(RemoveDriveArgs),
+    /// Gives a drive up that failed, and formats an empty folder as the one that takes its slot.
+    Replace(DriveReplaceArgs),
+    /// Throws the index of a drive that nobody serves away, and builds a new one from its logs.
+    RebuildIndex(RebuildIndexArgs),
+}
+
+/// Flags of `drive replace`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct DriveReplaceArgs {
+    /// The UUID of the drive that is given up.
+    pub(crate) old: DriveId,
+    /// The empty folder of the new one: on its node's shelf, or where the old one was.
+    pub(crate) folder: PathBuf,
+    /// The drive in that folder, whose content is thrown away.
+    #[arg(long, value_name = "UUID")]
+    pub(crate) wipe: Option<DriveId>,
+    /// Where to ask.
+    #[command(flatten)]
+    pub(crate) admin: AdminArgs,
+}
+
+/// Flags of `drive rebuild-index`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct RebuildIndexArgs {
+    /// The drive's folder.
+    pub(crate) folder: PathBuf,
+    /// Prints JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+/// Flags of `drive add`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct DriveAddArgs {
+    /// Configuration of the node that will serve the drive.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: PathBuf,
+    /// The empty folder.
+    pub(crate) folder: PathBuf,
+    /// The drive in that folder, whose content is thrown away.
+    #[arg(long, value_name = "UUID")]
+    pub(crate) wipe: Option<DriveId>,
+    /// Prints JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+/// Flags of `drive drain`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct DrainDriveArgs {
+    /// The drives.
+    #[arg(value_name = "UUID", required = true)]
+    pub(crate) ids: Vec<DriveId>,
+    /// How.
+    #[command(flatten)]
+    pub(crate) how: DrainArgs,
+}
+
+/// Flags of `drive fail`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct FailDriveArgs {
+    /// The drive.
+    pub(crate) id: DriveId,
+    /// Also when volumes could lose no more members until it is done.
+    #[arg(long)]
+    pub(crate) force: bool,
+    /// Where to ask.
+    #[command(flatten)]
+    pub(crate) admin: AdminArgs,
+}
+
+/// Flags of `drive remove`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct RemoveDriveArgs {
+    /// The drive.
+    pub(crate) id: DriveId,
+    /// Where to ask.
+    #[command(flatten)]
+    pub(crate) admin: AdminArgs,
+}
 
 /// `enfilade drive ...`.
 pub(crate) async fn run(command: &DriveCommand) -> Result<()> {
@@ -27,9 +122,9 @@ pub(crate) async fn run(command: &DriveCommand) -> Result<()> {
         }
         DriveCommand::Add(args) => drives::add(args),
         DriveCommand::Replace(args) => replace(args).await,
-        DriveCommand::Drain(args) => moves::drain_drives(args).await,
-        DriveCommand::Fail(args) => maintenance::fail_drive(args).await,
-        DriveCommand::Remove(args) => maintenance::remove_drive(args).await,
+        DriveCommand::Drain(args) => drain_drives(args).await,
+        DriveCommand::Fail(args) => fail_drive(args).await,
+        DriveCommand::Remove(args) => remove_drive(args).await,
         DriveCommand::RebuildIndex(args) => {
             let args = args.clone();
             let rebuild = tokio::task::spawn_blocking(move || rebuild_index(&args));
@@ -120,6 +215,38 @@ fn rebuild(folder: &Path) -> Result<serde_json::Value> {
         "damaged": rebuilt.damaged,
         "cut": rebuilt.cut,
     }))
+}
+
+/// `enfilade drive drain`.
+async fn drain_drives(args: &DrainDriveArgs) -> Result<()> {
+    let ask = MoveAsk {
+        drive_ids: args.ids.iter().map(ToString::to_string).collect(),
+        ..MoveAsk::default()
+    };
+    drain(ask, &named("drive", &args.ids), &args.how).await
+}
+
+/// `enfilade drive fail`.
+async fn fail_drive(args: &FailDriveArgs) -> Result<()> {
+    let ask = MoveAsk {
+        force: args.force,
+        ..MoveAsk::default()
+    };
+    let path = format!("drives/{}/fail", args.id);
+    let answer: MoveAnswer = client(&args.admin)?.post(&path, &ask).await?;
+    print(&args.admin, &answer, || {
+        let plan = answer.plan.clone().unwrap_or_default();
+        format!("drive {} is given up\n{}", args.id, plan::shown(&plan))
+    })
+}
+
+/// `enfilade drive remove`.
+async fn remove_drive(args: &RemoveDriveArgs) -> Result<()> {
+    let (path, what) = (
+        format!("drives/{}/remove", args.id),
+        format!("drive {}", args.id),
+    );
+    remove(&args.admin, &path, &what).await
 }
 
 #[cfg(test)]

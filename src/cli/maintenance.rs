@@ -1,116 +1,48 @@
-//! Operators' commands that keep a cluster up: maintenance, failing, removing, settings.
+//! The steps of draining and removal that drives and enclosures share.
+
+use std::fmt::Display;
 
 use anyhow::Result;
-use enfilade_placement::units::ByteSize;
+use clap::Args;
 
-use super::commands::{client, print, show};
-use crate::admin::model::{MoveAnswer, MoveAsk, Tuning};
-use crate::admin::moves;
-use crate::cli::AdminArgs;
-use crate::cli::moves::{
-    ChainCommand, FailDriveArgs, MaintenanceArgs, RemoveDriveArgs, RemoveEnclosureArgs,
-    SettingsCommand,
-};
+use super::commands::{client, print};
+use super::{AdminArgs, plan};
+use crate::admin::model::{MoveAnswer, MoveAsk};
 
-/// `enfilade enclosure maintenance`.
-pub(crate) async fn maintenance(args: &MaintenanceArgs) -> Result<()> {
+/// Flags of every drain.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct DrainArgs {
+    /// Takes it back: what was moved stays where it is now.
+    #[arg(long)]
+    pub(crate) undo: bool,
+    /// Also when the rest has no room for all of it, or is spread less well afterwards.
+    #[arg(long)]
+    pub(crate) force: bool,
+    /// Where to ask.
+    #[command(flatten)]
+    pub(crate) admin: AdminArgs,
+}
+
+pub(super) async fn drain(ask: MoveAsk, what: &str, how: &DrainArgs) -> Result<()> {
     let ask = MoveAsk {
-        undo: args.end,
-        for_seconds: args.seconds,
-        ..MoveAsk::default()
+        undo: how.undo,
+        force: how.force,
+        ..ask
     };
-    let path = format!("enclosures/{}/maintenance", args.id);
-    let answer: MoveAnswer = client(&args.admin)?.post(&path, &ask).await?;
-    print(&args.admin, &answer, || match args.seconds {
-        Some(seconds) => format!(
-            "enclosure {} is not given up for {} minutes\n",
-            args.id,
-            seconds.div_ceil(60)
-        ),
-        None => format!("maintenance of enclosure {} has ended\n", args.id),
+    let answer: MoveAnswer = client(&how.admin)?.post("moves/drain", &ask).await?;
+    print(&how.admin, &answer, || match &answer.plan {
+        Some(plan) => format!("to be emptied: {what}\n{}", plan::shown(plan)),
+        None => format!("not to be emptied any more: {what}\n"),
     })
 }
 
-/// `enfilade chain ...`.
-pub(crate) async fn chain(command: &ChainCommand) -> Result<()> {
-    let (args, verb, now) = match command {
-        ChainCommand::Close(args) => (args, "close", "a ring"),
-        ChainCommand::Open(args) => (args, "open", "open"),
-    };
-    let (path, ask) = (format!("chains/{}/{verb}", args.id), MoveAsk::default());
-    let answer: MoveAnswer = client(&args.admin)?.post(&path, &ask).await?;
-    print(&args.admin, &answer, || {
-        format!("chain {} is {now}\n", args.id)
-    })
+/// Several of one kind, for people.
+pub(super) fn named(kind: &str, ids: &[impl Display]) -> String {
+    let ids = ids.iter().map(|id| format!("{kind} {id}"));
+    ids.collect::<Vec<_>>().join(", ")
 }
 
-/// `enfilade drive fail`.
-pub(crate) async fn fail_drive(args: &FailDriveArgs) -> Result<()> {
-    let ask = MoveAsk {
-        force: args.force,
-        ..MoveAsk::default()
-    };
-    let path = format!("drives/{}/fail", args.id);
-    let answer: MoveAnswer = client(&args.admin)?.post(&path, &ask).await?;
-    print(&args.admin, &answer, || {
-        let plan = answer.plan.clone().unwrap_or_default();
-        format!("drive {} is given up\n{}", args.id, moves::shown(&plan))
-    })
-}
-
-/// `enfilade drive remove`.
-pub(crate) async fn remove_drive(args: &RemoveDriveArgs) -> Result<()> {
-    let (path, what) = (
-        format!("drives/{}/remove", args.id),
-        format!("drive {}", args.id),
-    );
-    remove(&args.admin, &path, &what).await
-}
-
-/// `enfilade enclosure remove`.
-pub(crate) async fn remove_enclosure(args: &RemoveEnclosureArgs) -> Result<()> {
-    let path = format!("enclosures/{}/remove", args.id);
-    remove(&args.admin, &path, &format!("enclosure {}", args.id)).await
-}
-
-async fn remove(args: &AdminArgs, path: &str, what: &str) -> Result<()> {
+pub(super) async fn remove(args: &AdminArgs, path: &str, what: &str) -> Result<()> {
     let answer: MoveAnswer = client(args)?.post(path, &MoveAsk::default()).await?;
     print(args, &answer, || format!("{what} is removed for good\n"))
-}
-
-/// `enfilade settings ...`.
-pub(crate) async fn settings(command: &SettingsCommand) -> Result<()> {
-    match command {
-        SettingsCommand::Show(args) => show(args, "settings", shown).await,
-        SettingsCommand::Set(args) => {
-            let wanted = Tuning {
-                drive_failures_ppm: args.drive_failures,
-                enclosure_losses_ppm: args.enclosure_losses,
-                repair_rate: args.repair_rate.map(ByteSize::get),
-                pace_floor: args.pace_floor.map(ByteSize::get),
-                pace_ceiling: args.pace_ceiling.map(ByteSize::get),
-            };
-            let set: Tuning = client(&args.admin)?.post("settings", &wanted).await?;
-            print(&args.admin, &set, || shown(&set))
-        }
-    }
-}
-
-fn shown(tuning: &Tuning) -> String {
-    let percent = |ppm: Option<u32>| format!("{} %", f64::from(ppm.unwrap_or(0)) / 10_000.0);
-    let rate = |bytes: Option<u64>| format!("{}/s", ByteSize::bytes(bytes.unwrap_or(0)));
-    let lines = [
-        ("drive failures a year", percent(tuning.drive_failures_ppm)),
-        (
-            "enclosure losses a year",
-            percent(tuning.enclosure_losses_ppm),
-        ),
-        ("assumed repair a drive", rate(tuning.repair_rate)),
-        ("pace of moves, least", rate(tuning.pace_floor)),
-        ("pace of moves, most", rate(tuning.pace_ceiling)),
-    ];
-    lines
-        .iter()
-        .map(|(name, value)| format!("{name:<24} {value}\n"))
-        .collect()
 }

@@ -1,13 +1,32 @@
-//! The command line of backups of the metadata: definitions, nothing else.
+//! `enfilade meta`: metadata backup, restore and recovery (PROTOCOLS 9).
 
+use std::fmt::Write as _;
 use std::num::NonZeroU32;
 use std::path::PathBuf;
 
+use anyhow::{Context as _, Result};
+use async_trait::async_trait;
 use clap::{Args, Subcommand};
+use enfilade_cluster::api::encoding::{decode, encode};
+use enfilade_cluster::api::error::MetadataError;
+use enfilade_cluster::api::restore::{ExportPart, ExportQuery};
+use enfilade_cluster::backup::{self, Manifest, Source};
+use enfilade_cluster::env::Env;
 use enfilade_placement::ClusterId;
+use enfilade_placement::units::ByteSize;
+use serde::Serialize;
 
+use super::commands::{client, print, say, show};
 use super::{AdminArgs, DATA_DEFAULT};
+use crate::admin::client::AdminClient;
+use crate::admin::model::extents;
+use crate::admin::model::recovery::{Finish, GonePage, NewerAsk, NewerPage, Recovery};
+use crate::admin::status::duration;
+use crate::role::{backups, restore};
+use crate::settings::NodeConfig;
 use crate::settings::backup::Interval;
+use crate::up::description::Description;
+use crate::up::layout::Layout;
 
 /// Backs the metadata up, and restores it.
 #[derive(Debug, Subcommand)]
@@ -124,4 +143,234 @@ pub(crate) struct RestoreFinishArgs {
     /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
+}
+
+/// `enfilade meta ...`.
+pub(crate) async fn run(command: &MetaCommand) -> Result<()> {
+    match command {
+        MetaCommand::Backup(args) => write(args).await,
+        MetaCommand::List(args) => list(args),
+        MetaCommand::Verify(args) => verify(args),
+        MetaCommand::Restore(args) => match &args.step {
+            None => restore::run(args).await,
+            Some(RestoreStep::Status(args)) => status(args).await,
+            Some(RestoreStep::Finish(args)) => finish(args).await,
+        },
+    }
+}
+
+/// Rows that come through the admin API.
+struct Distant(AdminClient);
+
+#[async_trait]
+impl Source for Distant {
+    async fn part(&self, query: ExportQuery) -> Result<ExportPart, MetadataError> {
+        let part = self.0.post_bytes("export", encode(&query)).await;
+        let part = part.map_err(|error| MetadataError::Unavailable(format!("{error:#}")))?;
+        decode(&part).map_err(|error| MetadataError::Undecodable(error.to_string()))
+    }
+}
+
+/// What a backup holds, as JSON.
+#[derive(Debug, Serialize)]
+struct Contents {
+    cluster: String,
+    incarnation: u32,
+    /// When it was begun, in seconds of Unix time.
+    time: u64,
+    partitions: usize,
+    rows: u64,
+    bytes: u64,
+}
+
+impl Contents {
+    fn of(manifest: &Manifest) -> Self {
+        Self {
+            cluster: manifest.cluster.to_string(),
+            incarnation: manifest.incarnation.get(),
+            time: manifest.begun_ms / 1000,
+            // The last one is that of the root group.
+            partitions: manifest.files.len().saturating_sub(1),
+            rows: manifest.files.iter().map(|file| file.rows).sum(),
+            bytes: manifest.files.iter().map(|file| file.bytes).sum(),
+        }
+    }
+
+    fn text(&self) -> String {
+        let bytes = ByteSize::bytes(self.bytes);
+        let (rows, partitions) = (self.rows, self.partitions);
+        format!(
+            "the backup of cluster {} is sound: {rows} rows of {partitions} partitions, {bytes}\n",
+            self.cluster
+        )
+    }
+}
+
+async fn write(args: &BackupArgs) -> Result<()> {
+    let source = Distant(client(&args.admin)?);
+    let made = backup::write(&source, &args.folder, &Env::real()).await;
+    let made = made.context("there is no backup")?;
+    let contents = Contents::of(&made);
+    print(&args.admin, &contents, || contents.text())
+}
+
+/// A scheduled backup, as JSON.
+#[derive(Debug, Serialize)]
+struct Listed {
+    folder: String,
+    age_seconds: u64,
+    #[serde(flatten)]
+    contents: Contents,
+}
+
+fn list(args: &ListArgs) -> Result<()> {
+    let (drives, cluster) = if let Some(config) = &args.config {
+        let config = NodeConfig::load(config)?;
+        (
+            backups::drive_folders(&config),
+            config.read_token()?.cluster,
+        )
+    } else {
+        let layout = Layout::new(&args.data);
+        let description = Description::read(&layout)?.with_context(|| {
+            let data = args.data.display();
+            format!("{data} holds no cluster: name its folder with --data, or use --config")
+        })?;
+        (description.drive_folders(&layout), description.cluster)
+    };
+    let now_ms = Env::real().clock.wall_ms();
+    let found = backups::list(&drives, cluster).into_iter();
+    let listed: Vec<Listed> = found
+        .map(|backup| Listed {
+            folder: backup.folder.display().to_string(),
+            age_seconds: backup.age_seconds(now_ms),
+            contents: Contents::of(&backup.manifest),
+        })
+        .collect();
+    if args.json {
+        return say(&format!("{}\n", serde_json::to_string_pretty(&listed)?));
+    }
+    if listed.is_empty() {
+        return say("the drives hold no backup\n");
+    }
+    let mut text = format!("{:<12} {:<11} FOLDER\n", "AGE", "SIZE");
+    for one in &listed {
+        let size = ByteSize::bytes(one.contents.bytes).to_string();
+        let age = duration(one.age_seconds);
+        writeln!(text, "{age:<12} {size:<11} {}", one.folder)?;
+    }
+    say(&text)
+}
+
+fn verify(args: &VerifyArgs) -> Result<()> {
+    let contents = Contents::of(&backup::verify(&args.folder)?);
+    match args.json {
+        true => say(&format!("{}\n", serde_json::to_string_pretty(&contents)?)),
+        false => say(&contents.text()),
+    }
+}
+
+async fn status(args: &RestoreStatusArgs) -> Result<()> {
+    if args.newer {
+        return newer(args).await;
+    }
+    if args.gone {
+        return gone(args).await;
+    }
+    show(&args.admin, "restore", text).await
+}
+
+async fn finish(args: &RestoreFinishArgs) -> Result<()> {
+    let how = Finish { force: args.force };
+    let now: Recovery = client(&args.admin)?.post("restore/finish", &how).await?;
+    print(&args.admin, &now, || text(&now))
+}
+
+fn text(recovery: &Recovery) -> String {
+    let (told, drives) = (recovery.drives_told, recovery.drives);
+    match recovery.kept_seconds {
+        Some(seconds) => format!(
+            "the recovery has ended: the cluster takes writes\n\
+             what no record names is kept on drives for {}\n",
+            duration(seconds)
+        ),
+        None if recovery.state == "recovering" => format!(
+            "the cluster recovers: it is only read, and nothing on drives is erased\n\
+             {told} of {drives} drives have told what they hold\n\
+             see what is newer than the backup and what is gone with --newer and --gone, and end \
+             this with `enfilade meta restore finish`\n"
+        ),
+        None => "the cluster does not recover from a restore\n".to_owned(),
+    }
+}
+
+/// A line for each blob, as it comes.
+fn lines<T: Serialize>(
+    json: bool,
+    blobs: &[T],
+    line: impl Fn(&mut String, &T) -> std::fmt::Result,
+) -> Result<()> {
+    let mut text = String::new();
+    for blob in blobs {
+        match json {
+            true => text.push_str(&serde_json::to_string(blob)?),
+            false => line(&mut text, blob)?,
+        }
+        text.push('\n');
+    }
+    say(&text)
+}
+
+async fn newer(args: &RestoreStatusArgs) -> Result<()> {
+    let client = client(&args.admin)?;
+    let (mut ask, mut silent) = (NewerAsk::default(), 0);
+    loop {
+        let page: NewerPage = client.post("restore/newer", &ask).await?;
+        lines(args.admin.json, &page.blobs, |text, blob| {
+            let (part, stored) = (if blob.part { " part" } else { "" }, blob.stored);
+            let place = format!("{}/{}", blob.bucket, blob.key);
+            let (id, volume) = (&blob.blob, blob.volume);
+            write!(
+                text,
+                "{id}{part} {stored} bytes stored in volume {volume}: {place:?}"
+            )
+        })?;
+        silent += page.silent;
+        match page.next {
+            Some(next) => ask.after = Some(next),
+            None => break,
+        }
+    }
+    if silent > 0 {
+        tracing::warn!(
+            silent,
+            "some shards were not looked at: their drives do not answer"
+        );
+    }
+    Ok(())
+}
+
+async fn gone(args: &RestoreStatusArgs) -> Result<()> {
+    let client = client(&args.admin)?;
+    let names: Vec<String> = client.get("buckets").await?;
+    for name in names {
+        let path = format!("buckets/{name}/gone");
+        let mut ask = extents::Ask::default();
+        loop {
+            let page: GonePage = client.post(&path, &ask).await?;
+            lines(args.admin.json, &page.blobs, |text, blob| {
+                let (id, gone, stripes) = (&blob.blob, blob.gone, blob.stripes);
+                write!(text, "{id} {gone} of {stripes} stripes are gone")?;
+                if blob.silent > 0 {
+                    write!(text, ", {} members do not answer", blob.silent)?;
+                }
+                write!(text, ": {:?}", format!("{}/{}", blob.bucket, blob.key))
+            })?;
+            match page.next {
+                Some(next) => ask.after = Some(next),
+                None => break,
+            }
+        }
+    }
+    Ok(())
 }

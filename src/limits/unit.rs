@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow};
 use enfilade_placement::units::ByteSize;
 
-use crate::cli::moves::seconds;
+use crate::cli::parse::seconds;
 
 /// The unit of a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::cli::meta::BackupFlags;
-use crate::cli::moves::seconds;
+use crate::cli::parse::seconds;
 
 const INTERVAL_DEFAULT: Duration = Duration::from_secs(3600);
 const KEEP_DEFAULT: NonZeroU32 = NonZeroU32::new(3).expect("3 is not zero");

@@ -8,9 +8,9 @@ use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use enfilade_cluster::api::encoding::{decode, encode};
 use enfilade_cluster::api::restore::ExportQuery;
-use enfilade_cluster::api::root::{RootCommand, RootView};
+use enfilade_cluster::api::root::RootCommand;
 use enfilade_cluster::api::{MetadataClient, Result as Answered};
-use enfilade_placement::{DriveState, RequestId};
+use enfilade_placement::RequestId;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::{Response, StatusCode};
@@ -18,9 +18,10 @@ use tokio::time::timeout;
 
 use super::inventory::Holdings;
 use super::routes::{Admin, Answer, bytes_of, json, read};
-use crate::admin::extents;
+use crate::admin::api::extents;
 use crate::admin::model;
-use crate::admin::model::recovery::{Finish, GonePage, NewerAsk, Recovery};
+use crate::admin::model::recovery::{Finish, GonePage, NewerAsk};
+use crate::admin::status::recovery;
 
 /// A page asks drives for hundreds of blobs.
 const PAGE_TIME: Duration = Duration::from_secs(60);
@@ -34,33 +35,6 @@ fn away(error: impl ToString) -> Failure {
 
 fn wrong(error: &anyhow::Error) -> Failure {
     (StatusCode::BAD_REQUEST, format!("{error:#}"))
-}
-
-/// What a restore has left to be done, as the root state says.
-pub(crate) fn recovery(view: &RootView) -> Recovery {
-    let drives = view.topology.drives.values();
-    let drives = drives
-        .filter(|drive| drive.state != DriveState::Replaced)
-        .count();
-    let Some(found) = view.recovery else {
-        return Recovery {
-            state: "none".to_owned(),
-            drives,
-            ..Recovery::default()
-        };
-    };
-    let left = |until: u64| until.saturating_sub(view.time.0).div_ceil(1000);
-    let kept_seconds = found.kept_until.map(|until| left(until.0));
-    Recovery {
-        state: match view.is_recovering() {
-            true => "recovering".to_owned(),
-            false => "kept".to_owned(),
-        },
-        backup_time: found.backup_ms / 1000,
-        drives,
-        drives_told: found.told as usize,
-        kept_seconds,
-    }
 }
 
 async fn in_time<T>(page: impl Future<Output = Answered<T>>) -> Result<T, Failure> {

@@ -24,13 +24,14 @@ use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use super::{actions, drives, plans};
+use crate::admin::api::{extents, groups, upgrade};
 use crate::admin::health::{FACTS_TIME, Sources};
-use crate::admin::inspect::Inspector;
 use crate::admin::local::LocalDrives;
 use crate::admin::monitor::Monitor;
 use crate::admin::status::gather::Volumes;
+use crate::admin::status::inspect::Inspector;
 use crate::admin::status::{self, Facts};
-use crate::admin::{ActError, Enclosures, extents, groups, model, upgrade};
+use crate::admin::{ActError, Enclosures, model};
 use crate::credentials::{RootCredentials, Token};
 use crate::role::backups;
 
@@ -186,7 +187,7 @@ impl Admin {
                 self.fact_from(Sources::Processes, show).await
             }
             ["drives"] => {
-                let show = |facts: &Facts| drives::list(facts, &self.processes());
+                let show = |facts: &Facts| status::drives::list(facts, &self.processes());
                 self.fact_from(Sources::Processes, show).await
             }
             ["moves"] => self.fact(plans::moves).await,

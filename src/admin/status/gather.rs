@@ -7,11 +7,11 @@ use enfilade_cluster::api::MetadataClient;
 use enfilade_placement::VolumeId;
 
 use super::tally::Tally;
-use crate::admin::inspect::Inspector;
 use crate::admin::local::LocalDrives;
 use crate::admin::model;
+use crate::admin::status::inspect::Inspector;
+use crate::admin::status::unreported::Unreported;
 use crate::admin::status::{self, Facts};
-use crate::admin::unreported::Unreported;
 
 /// Volumes that are asked for at once, and ledger rows that the status looks at.
 const PAGE: usize = 1000;

@@ -293,7 +293,7 @@ fn a_drive_that_was_given_up_is_no_reason_but_what_was_on_it_is() {
     let status = build(&facts, &[]);
     assert_eq!(status.reasons, ["1 shards of volumes are missing"]);
     assert_eq!((status.drives.total, status.drives.absent), (5, 0));
-    let drives = crate::admin::api::drives::list(&with_volume(&facts, &[]), &[]);
+    let drives = crate::admin::status::drives::list(&with_volume(&facts, &[]), &[]);
     assert_eq!((drives.len(), drives[1].state.as_str()), (6, "replaced"));
     assert_eq!((drives[1].present, drives[1].shards), (false, 1));
     for (state, word) in [
@@ -332,7 +332,7 @@ fn a_reason_is_told_with_the_state_that_it_is_for() {
     let told = format!("is failing: {reason}");
     assert!(status.reasons[0].ends_with(&told), "{:?}", status.reasons);
     assert_eq!(
-        crate::admin::api::drives::list(&facts, &[])[1].reason,
+        crate::admin::status::drives::list(&facts, &[])[1].reason,
         reason
     );
     // What it said before it became another.
@@ -357,7 +357,7 @@ fn two_drives_with_one_uuid_are_an_alarm_for_as_long_as_somebody_says_so() {
     let drive = DriveId::new(2);
     let alarm = format!("ALARM: two drives have the UUID {drive}: enclosure 5: found in a and b");
     assert_eq!(status.reasons, [alarm]);
-    let drives = crate::admin::api::drives::list(&facts, &[]);
+    let drives = crate::admin::status::drives::list(&facts, &[]);
     assert_eq!(drives[1].twins, ["enclosure 5: found in a and b"]);
     // Where it is attached nothing is wrong with it.
     assert_eq!(

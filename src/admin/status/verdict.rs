@@ -3,10 +3,11 @@
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{Drive, DriveState, Enclosure, EnclosureState};
 
-use crate::admin::api::drives::Said;
+use crate::admin::model;
+use crate::admin::status::drives::Said;
 use crate::admin::status::durability;
 use crate::admin::status::{Facts, duration, group_name, word};
-use crate::admin::{model, ports, space};
+use crate::admin::status::{ports, space};
 
 /// Why the cluster is not healthy.
 pub(super) fn reasons(

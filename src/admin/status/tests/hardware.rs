@@ -124,7 +124,7 @@ fn a_drive_that_its_node_does_not_report_is_not_healthy() {
         ),
         (1, 1)
     );
-    let listed = &crate::admin::api::drives::list(&facts, &[])[5];
+    let listed = &crate::admin::status::drives::list(&facts, &[])[5];
     assert_eq!(
         (listed.state.as_str(), listed.present),
         ("unreported", false)

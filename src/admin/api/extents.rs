@@ -4,9 +4,6 @@
 //! drives hold with what they should (PROTOCOLS 13, 22). Pages are linearizable each, not together:
 //! what is written or deleted meanwhile may be there or not.
 
-use std::fmt::Write as _;
-
-use anyhow::Result;
 use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::query::{
     ListedVersion, PAGE_MAX, PartsQuery, UploadsQuery, VersionsQuery,
@@ -17,8 +14,6 @@ use enfilade_placement::{BucketId, Stamp};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
 use crate::admin::model::extents::{Ask, BlobPlace, Cursor, ExtentPlace, Page};
-use crate::cli::BucketExtentsArgs;
-use crate::cli::commands::{client, say};
 
 /// Records that are asked for at once.
 const AT_ONCE: usize = 16;
@@ -161,46 +156,4 @@ fn place(key: &str, blob: &Blob) -> Option<BlobPlace> {
         shortened: *layout == Layout::Shortened,
         extents: extents.iter().map(extent).collect(),
     })
-}
-
-/// `enfilade bucket extents`: a line a blob, as it comes.
-pub(crate) async fn show(args: &BucketExtentsArgs) -> Result<()> {
-    let client = client(&args.admin)?;
-    let names = match &args.name {
-        Some(name) => vec![name.clone()],
-        None => client.get("buckets").await?,
-    };
-    for name in names {
-        let path = format!("buckets/{name}/extents");
-        let mut ask = Ask::default();
-        loop {
-            let page: Page = client.post(&path, &ask).await?;
-            let mut text = String::new();
-            for blob in &page.blobs {
-                match args.admin.json {
-                    true => text.push_str(&serde_json::to_string(blob)?),
-                    false => line(&mut text, blob),
-                }
-                text.push('\n');
-            }
-            say(&text)?;
-            match page.next {
-                Some(next) => ask.after = Some(next),
-                None => break,
-            }
-        }
-    }
-    Ok(())
-}
-
-fn line(text: &mut String, blob: &BlobPlace) {
-    let code = if blob.shortened { "shortened" } else { "full" };
-    let (id, k, m) = (&blob.blob, blob.k, blob.m);
-    let _ = write!(text, "{id} {k}+{m} {code} {} bytes:", blob.bytes);
-    for extent in &blob.extents {
-        let last = u64::from(extent.first_stripe) + u64::from(extent.stripes);
-        let first = extent.first_stripe;
-        let _ = write!(text, " {first}..{last} in volume {}", extent.volume);
-    }
-    let _ = write!(text, " {:?}", blob.key);
 }

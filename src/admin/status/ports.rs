@@ -23,7 +23,7 @@ pub(super) const IN_FLIGHT: usize = 64;
 
 /// The data and metadata ports that refuse a connection or do not answer. Returns within two
 /// connect timeouts, with the failures found by then.
-pub(super) async fn unreachable(enclosures: Vec<&Enclosure>) -> Vec<UnreachablePort> {
+pub(crate) async fn unreachable(enclosures: Vec<&Enclosure>) -> Vec<UnreachablePort> {
     let mut probes = Vec::new();
     for one in enclosures {
         for (port, address) in [
@@ -72,7 +72,7 @@ async fn exchange(address: &str) -> Result<(), String> {
 }
 
 /// The reason for `status`.
-pub(super) fn reason(failed: &UnreachablePort) -> String {
+pub(crate) fn reason(failed: &UnreachablePort) -> String {
     let from = failed
         .from
         .map_or("this process".to_owned(), |id| format!("enclosure {id}"));

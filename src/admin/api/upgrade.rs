@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
 use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::error::MetadataError;
 use enfilade_cluster::api::level::Level;
@@ -12,8 +11,6 @@ use enfilade_placement::RequestId;
 use hyper::StatusCode;
 
 use crate::admin::model::{RoleLevel, Upgrade};
-use crate::cli::UpgradeCommand;
-use crate::cli::commands::{client, print, show};
 
 /// What the cluster is at, and what its processes can do.
 ///
@@ -69,45 +66,10 @@ pub(crate) async fn finish(metadata: &dyn MetadataClient) -> Result<Upgrade, (St
     }
 }
 
-/// `enfilade upgrade ...`.
-pub(crate) async fn run(command: &UpgradeCommand) -> Result<()> {
-    match command {
-        UpgradeCommand::Status(args) => show(args, "upgrade", shown).await,
-        UpgradeCommand::Finish(args) => {
-            let nothing = serde_json::json!({});
-            let now: Upgrade = client(args)?.post("upgrade/finish", &nothing).await?;
-            print(args, &now, || {
-                let level = now.level;
-                format!("the cluster is at level {level}, the newest that its processes can do\n")
-            })
-        }
-    }
-}
-
-fn shown(upgrade: &Upgrade) -> String {
-    let (level, newest) = (upgrade.level, upgrade.newest);
-    let mut text = format!("level {level}\n");
-    if newest > level && upgrade.behind.is_empty() {
-        text.push_str(&format!(
-            "all processes can do level {newest}: `enfilade upgrade finish` raises the cluster to \
-             it; no process can go back to an older release then\n"
-        ));
-    }
-    for why in &upgrade.behind {
-        text.push_str(&format!("- {why}\n"));
-    }
-    let roles = upgrade.roles.iter().map(|role| {
-        let (name, id) = (&role.role, &role.id);
-        let (newest, age) = (role.newest, role.age_seconds);
-        format!("{name:<8} {id:<32} up to level {newest}, heard {age} s ago\n")
-    });
-    text.extend(roles);
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::upgrade::shown;
     use enfilade_placement::{EnclosureId, GatewayId};
 
     /// PROTOCOLS 10.

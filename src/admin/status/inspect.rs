@@ -13,10 +13,10 @@ use enfilade_placement::{DriveId, Enclosure, EnclosureId, EnclosureState, Topolo
 use futures::StreamExt as _;
 use tokio::time::timeout;
 
+use super::ports;
 use crate::admin::client::AdminClient;
 use crate::admin::local::{self, LocalDrives};
 use crate::admin::model::{LocalDrive, LocalQuery, LocalReport, UnreachablePort};
-use crate::admin::ports;
 use crate::credentials::{RootCredentials, Token};
 
 /// The time that processes have for their reports; it includes their own probes.
@@ -81,7 +81,7 @@ impl Inspection {
 /// Inspects the cluster, and remembers the hardware of processes that stop answering.
 pub(crate) struct Inspector {
     /// The credentials for requests between processes: the cluster token, never the root password.
-    pub(super) credentials: RootCredentials,
+    pub(crate) credentials: RootCredentials,
     last: Mutex<Inspection>,
 }
 

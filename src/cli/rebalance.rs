@@ -1,26 +1,48 @@
-//! Operators' commands about moves: `rebalance`, `plan`, `drain`.
+//! `enfilade rebalance`: shows, pauses, resumes and cancels shard moves.
 
-use std::fmt::{Display, Write as _};
+use std::fmt::Write as _;
 use std::time::Duration;
 
 use anyhow::Result;
+use clap::{Args, Subcommand};
 use enfilade_placement::units::ByteSize;
 
-use crate::admin::model::{MoveAnswer, MoveAsk, Moves, Plan};
-use crate::admin::status::durability;
-use crate::cli::commands::{client, print, say};
-use crate::cli::moves::{
-    DrainArgs, DrainDriveArgs, DrainEnclosureArgs, PlanCommand, RebalanceCommand,
-};
-use crate::cli::{AdminArgs, EnclosureOutArgs};
+use super::AdminArgs;
+use super::commands::{client, print, say};
+use crate::admin::model::{MoveAnswer, MoveAsk, Moves};
 
 /// How often a watched status is shown.
 const PERIOD: Duration = Duration::from_secs(1);
+
 /// Characters of the progress bar.
 const BAR: usize = 40;
 
+/// Shows moves and repairs; pauses, resumes and cancels moves.
+#[derive(Debug, Subcommand)]
+pub(crate) enum RebalanceCommand {
+    /// Shows what is moved and rebuilt, and how far it is.
+    Status(RebalanceStatusArgs),
+    /// Stops all moves until they are resumed. Repair goes on.
+    Pause(AdminArgs),
+    /// Lets moves go on.
+    Resume(AdminArgs),
+    /// Gives up the moves that are under way, and pauses. Nothing is lost by it.
+    Cancel(AdminArgs),
+}
+
+/// Flags of `rebalance status`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct RebalanceStatusArgs {
+    /// Shows it anew every second until the data has moved.
+    #[arg(long)]
+    pub(crate) watch: bool,
+    /// Where to ask.
+    #[command(flatten)]
+    pub(crate) admin: AdminArgs,
+}
+
 /// `enfilade rebalance ...`.
-pub(crate) async fn rebalance(command: &RebalanceCommand) -> Result<()> {
+pub(crate) async fn run(command: &RebalanceCommand) -> Result<()> {
     match command {
         RebalanceCommand::Status(args) if args.watch => watch(&args.admin).await,
         RebalanceCommand::Status(args) => {
@@ -101,7 +123,7 @@ fn outcome(moves: &Moves) -> Option<String> {
 }
 
 /// Seconds as `H:MM:SS`.
-fn time(seconds: u64) -> String {
+pub(super) fn time(seconds: u64) -> String {
     let (hours, minutes) = (seconds / 3600, seconds / 60 % 60);
     format!("{hours}:{minutes:02}:{:02}", seconds % 60)
 }
@@ -175,169 +197,6 @@ fn status(moves: &Moves) -> String {
         );
     }
     text
-}
-
-/// `enfilade plan ...`.
-pub(crate) async fn plan(command: &PlanCommand) -> Result<()> {
-    let (path, args, ask) = match command {
-        PlanCommand::Add(args) => {
-            let ask = MoveAsk {
-                drives: Some(args.drives),
-                capacity: args.capacity.map(ByteSize::get),
-                chain: args.chain.map(|chain| chain.get()),
-                ..MoveAsk::default()
-            };
-            ("plan/add", &args.admin, ask)
-        }
-        PlanCommand::Drain(args) => {
-            let enclosures = args.enclosures.iter().chain(&args.named);
-            let ask = MoveAsk {
-                enclosures: enclosures.map(|id| id.get()).collect(),
-                drive_ids: args.drives.iter().map(ToString::to_string).collect(),
-                ..MoveAsk::default()
-            };
-            ("plan/drain", &args.admin, ask)
-        }
-        PlanCommand::Fail(args) | PlanCommand::Remove(args) => {
-            let ask = MoveAsk {
-                drive: args.drive.map(|drive| drive.to_string()),
-                enclosure: args.enclosure.map(|id| id.get()),
-                ..MoveAsk::default()
-            };
-            let path = match command {
-                PlanCommand::Fail(_) => "plan/fail",
-                _ => "plan/remove",
-            };
-            (path, &args.admin, ask)
-        }
-    };
-    let answer: MoveAnswer = client(args)?.post(path, &ask).await?;
-    let plan = answer.plan.unwrap_or_default();
-    print(args, &plan, || shown(&plan))
-}
-
-/// A plan, for people.
-pub(crate) fn shown(plan: &Plan) -> String {
-    let mut text = String::new();
-    let mut line = |name: &str, value: String| {
-        let _ = writeln!(text, "{name:<22} {value}");
-    };
-    let bytes = |bytes: u64| ByteSize::bytes(bytes).to_string();
-    line("moves", plan.moves.to_string());
-    line(
-        "bytes",
-        format!(
-            "{} ({} rebuilt)",
-            bytes(plan.bytes),
-            bytes(plan.rebuilt_bytes)
-        ),
-    );
-    line("least any plan moves", bytes(plan.bound_bytes));
-    line(
-        "time",
-        plan.seconds
-            .map_or("no rate is known yet".to_owned(), |seconds| {
-                format!("{} at the present {}/s", time(seconds), bytes(plan.rate))
-            }),
-    );
-    line("volumes sealed for it", plan.seals.to_string());
-    let sides = |name: &str, of: fn(&crate::admin::model::PlanSide) -> usize| {
-        (
-            name.to_owned(),
-            format!("{} before, {} after", of(&plan.before), of(&plan.after)),
-        )
-    };
-    for (name, value) in [
-        sides("two in one enclosure", |side| side.enclosure_violations),
-        sides("too many in a chain", |side| side.chain_violations),
-        sides("lost with 1 enclosure", |side| side.one_enclosure_loses),
-    ] {
-        line(&name, value);
-    }
-    let percent = |millionths: u64| format!("{}.{} %", millionths / 10_000, millionths / 1000 % 10);
-    line(
-        "fill of drives",
-        format!(
-            "{} to {} before, {} to {} after",
-            percent(plan.before.emptiest),
-            percent(plan.before.fullest),
-            percent(plan.after.emptiest),
-            percent(plan.after.fullest)
-        ),
-    );
-    line(
-        "durability before",
-        durability::shown(&plan.before.durability),
-    );
-    line(
-        "durability after",
-        durability::shown(&plan.after.durability),
-    );
-    for limit in &plan.after.durability.limited_by {
-        line("durability limited by", limit.clone());
-    }
-    for refusal in &plan.refusals {
-        line("WOULD BE REFUSED", refusal.clone());
-    }
-    if plan.unplaced > 0 {
-        line("NOWHERE TO GO", format!("{} shards", plan.unplaced));
-    }
-    if plan.overflow_bytes > 0 {
-        line("DO NOT FIT", bytes(plan.overflow_bytes));
-    }
-    if plan.unreadable > 0 {
-        line("UNREADABLE", format!("{} volumes", plan.unreadable));
-    }
-    text
-}
-
-/// `enfilade enclosure out`.
-pub(crate) async fn out(args: &EnclosureOutArgs) -> Result<()> {
-    let path = format!("enclosures/{}/out", args.id);
-    let answer: MoveAnswer = client(&args.admin)?
-        .post(&path, &MoveAsk::default())
-        .await?;
-    print(&args.admin, &answer, || {
-        let plan = answer.plan.clone().unwrap_or_default();
-        format!("enclosure {} is given up\n{}", args.id, shown(&plan))
-    })
-}
-
-/// `enfilade drive drain`.
-pub(crate) async fn drain_drives(args: &DrainDriveArgs) -> Result<()> {
-    let ask = MoveAsk {
-        drive_ids: args.ids.iter().map(ToString::to_string).collect(),
-        ..MoveAsk::default()
-    };
-    drain(ask, &named("drive", &args.ids), &args.how).await
-}
-
-/// `enfilade enclosure drain`.
-pub(crate) async fn drain_enclosures(args: &DrainEnclosureArgs) -> Result<()> {
-    let ask = MoveAsk {
-        enclosures: args.ids.iter().map(|id| id.get()).collect(),
-        ..MoveAsk::default()
-    };
-    drain(ask, &named("enclosure", &args.ids), &args.how).await
-}
-
-async fn drain(ask: MoveAsk, what: &str, how: &DrainArgs) -> Result<()> {
-    let ask = MoveAsk {
-        undo: how.undo,
-        force: how.force,
-        ..ask
-    };
-    let answer: MoveAnswer = client(&how.admin)?.post("moves/drain", &ask).await?;
-    print(&how.admin, &answer, || match &answer.plan {
-        Some(plan) => format!("to be emptied: {what}\n{}", shown(plan)),
-        None => format!("not to be emptied any more: {what}\n"),
-    })
-}
-
-/// Several of one kind, for people.
-fn named(kind: &str, ids: &[impl Display]) -> String {
-    let ids = ids.iter().map(|id| format!("{kind} {id}"));
-    ids.collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

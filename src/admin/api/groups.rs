@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
 use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::error::MetadataError;
 use enfilade_cluster::api::key::RowPrefix;
@@ -14,69 +13,7 @@ use hyper::StatusCode;
 use crate::admin::api::actions::order;
 use crate::admin::api::plans::Failure;
 use crate::admin::model;
-use crate::admin::status::{Facts, group_name, key_name};
-use crate::cli::commands::{client, print, show};
-use crate::cli::partition::{
-    PartitionCommand, PartitionMoveArgs, PartitionReplicasArgs, PartitionSplitArgs,
-};
-use crate::cli::render;
-
-/// `enfilade partition ...`.
-pub(crate) async fn run(command: &PartitionCommand) -> Result<()> {
-    match command {
-        PartitionCommand::List(args) => {
-            show(args, "groups", |groups: &Vec<model::Group>| {
-                render::groups(groups)
-            })
-            .await
-        }
-        PartitionCommand::Split(args) => split(args).await,
-        PartitionCommand::Move(args) => move_replica(args).await,
-        PartitionCommand::Replicas(args) => set_most(args).await,
-    }
-}
-
-async fn split(args: &PartitionSplitArgs) -> Result<()> {
-    let path = format!("groups/{}/split", args.partition);
-    let body = model::SplitPartition {
-        at: args.at.clone(),
-    };
-    let begun: model::SplitBegun = client(&args.admin)?.post(&path, &body).await?;
-    print(&args.admin, &begun, || {
-        let model::SplitBegun {
-            partition,
-            child,
-            at,
-        } = &begun;
-        format!("partition {partition} is being split: {child} begins at {at}\n")
-    })
-}
-
-async fn move_replica(args: &PartitionMoveArgs) -> Result<()> {
-    let path = format!("groups/{}/move", args.group);
-    let body = model::MoveReplica {
-        from: args.from.get(),
-        to: args.to.get(),
-    };
-    let begun: model::ReplicasBegun = client(&args.admin)?.post(&path, &body).await?;
-    print(&args.admin, &begun, || {
-        let to: Vec<String> = begun.to.iter().map(u32::to_string).collect();
-        format!(
-            "{} is on its way to enclosures {}\n",
-            group_name(begun.group),
-            to.join(" ")
-        )
-    })
-}
-
-async fn set_most(args: &PartitionReplicasArgs) -> Result<()> {
-    let body = model::SetReplicas { most: args.most };
-    let set: model::SetReplicas = client(&args.admin)?.post("groups", &body).await?;
-    print(&args.admin, &set, || match set.most {
-        0 => "groups have as many replicas as the erasure code asks for\n".to_owned(),
-        most => format!("groups have at most {most} replicas\n"),
-    })
-}
+use crate::admin::status::{Facts, key_name};
 
 /// Begins to split a partition.
 ///

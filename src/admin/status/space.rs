@@ -6,9 +6,9 @@ use enfilade_cluster::api::space::is_full;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{DriveId, Topology};
 
-use crate::admin::api::drives::Said;
 use crate::admin::model::Space;
 use crate::admin::status::Facts;
+use crate::admin::status::drives::Said;
 
 /// The share of each drive that is kept free for compaction and deletes, in percent.
 const RESERVE_PERCENT: u64 = 5;

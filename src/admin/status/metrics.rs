@@ -6,7 +6,7 @@ use prometheus::{GaugeVec, Opts, Registry};
 use crate::admin::model::Status;
 
 /// Whether this process is ready, and the status of the cluster if this process exports it.
-pub(super) fn gather(
+pub(crate) fn gather(
     ready: bool,
     status: Option<&Status>,
 ) -> prometheus::Result<Vec<MetricFamily>> {

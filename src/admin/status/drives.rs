@@ -1,0 +1,121 @@
+//! Drive states, combined from the topology and the heartbeats of nodes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use enfilade_cluster::api::heartbeat::DriveReport;
+use enfilade_cluster::api::root::RootView;
+use enfilade_placement::{Drive, DriveId, DriveState, Topology};
+
+use super::space::Spaces;
+use super::{Facts, present_state, word};
+use crate::admin::model;
+
+/// All drives, by enclosure and slot.
+pub(crate) fn list(facts: &Facts, processes: &[model::Process]) -> Vec<model::Drive> {
+    let view = present_state(&facts.view, &facts.unreported, processes);
+    let (topology, said) = (&view.topology, Said::of(facts));
+    let spaces = Spaces::new(facts, topology, &said);
+    let mut drives: Vec<_> = topology.drives.values().collect();
+    drives.sort_by_key(|drive| (drive.enclosure, drive.slot, drive.id));
+    let show = |drive: &Drive| model::Drive {
+        id: drive.id.to_string(),
+        enclosure: drive.enclosure.get(),
+        slot: drive.slot,
+        state: state_of(facts, topology, drive),
+        reason: said.reason(drive).to_owned(),
+        twins: said.twins(drive.id),
+        present: topology.is_present(drive.id),
+        capacity: drive.capacity,
+        generation: u64::from(drive.generation.get()),
+        shards: facts.tally.shards.get(&drive.id).map_or(0, |of| of.0),
+        scrub: said.scrub(drive),
+        space: Some(spaces.of(drive.id)),
+    };
+    drives.into_iter().map(show).collect()
+}
+
+/// The state that is shown for a drive. A drive that cannot be read is never shown as healthy.
+pub(crate) fn state_of(facts: &Facts, topology: &Topology, drive: &Drive) -> String {
+    if facts.unreported.drives.contains(&drive.id) {
+        "unreported".to_owned()
+    } else if drive.state.is_served() && !topology.is_present(drive.id) {
+        "unreachable".to_owned()
+    } else {
+        word(drive.state)
+    }
+}
+
+/// A node that has said nothing for so long may not find a second drive any more.
+const STALE: Duration = Duration::from_secs(60);
+
+/// What nodes say of drives.
+pub(crate) struct Said<'a>(BTreeMap<DriveId, Vec<&'a DriveReport>>);
+
+impl<'a> Said<'a> {
+    pub(crate) fn of(facts: &'a Facts) -> Self {
+        let mut said: BTreeMap<DriveId, Vec<&DriveReport>> = BTreeMap::new();
+        for report in &facts.reports {
+            said.entry(report.beat.drive).or_default().push(report);
+        }
+        Self(said)
+    }
+
+    fn all(&self, drive: DriveId) -> &[&'a DriveReport] {
+        self.0.get(&drive).map_or(&[], Vec::as_slice)
+    }
+
+    /// What the node says that has the drive.
+    pub(crate) fn owner(&self, drive: &Drive) -> Option<&'a DriveReport> {
+        let mut all = self.all(drive.id).iter();
+        all.find(|report| report.enclosure == drive.enclosure)
+            .copied()
+    }
+
+    /// Why a drive is as it is. What its node says of another state is old, or about to come.
+    pub(crate) fn reason(&self, drive: &Drive) -> &'a str {
+        let of_state = |report: &&DriveReport| {
+            report.beat.state == drive.state || drive.state == DriveState::Returned
+        };
+        let report = self.owner(drive).filter(of_state);
+        report.map_or("", |report| report.beat.reason.as_str())
+    }
+
+    /// Where else there is a drive with this UUID.
+    pub(crate) fn twins(&self, drive: DriveId) -> Vec<String> {
+        let all = self.all(drive).iter();
+        let twins = all.filter(|report| report.age < STALE && !report.beat.twin.is_empty());
+        let text =
+            |report: &&DriveReport| format!("enclosure {}: {}", report.enclosure, report.beat.twin);
+        twins.map(text).collect()
+    }
+
+    /// How far the scrub of a drive is.
+    pub(crate) fn scrub(&self, drive: &Drive) -> Option<model::Scrub> {
+        let scrub = self.owner(drive)?.beat.scrub?;
+        Some(model::Scrub {
+            period: scrub.period_s,
+            complete: scrub.complete_s,
+            oldest: scrub.oldest_s,
+            percent: scrub.percent,
+        })
+    }
+
+    /// What samples have shown.
+    pub(crate) fn samples(&self, view: &RootView) -> model::Samples {
+        let drives = view.topology.drives.values();
+        let scrubs = drives.filter_map(|drive| self.owner(drive)?.beat.scrub);
+        scrubs.fold(model::Samples::default(), |sum, scrub| model::Samples {
+            decoded: sum.decoded + scrub.samples.blobs,
+            wrong: sum.wrong + scrub.samples.wrong,
+            unclear: sum.unclear + scrub.samples.unclear,
+        })
+    }
+
+    /// The drive whose scrub is furthest behind.
+    pub(crate) fn last_scrubbed(&self, view: &RootView) -> Option<model::Scrub> {
+        let drives = view.topology.drives.values();
+        let scrubs = drives.filter_map(|drive| self.scrub(drive));
+        scrubs.max_by_key(|scrub| scrub.oldest)
+    }
+}

@@ -1,0 +1,141 @@
+//! `enfilade bucket`: settings, usage and extents of buckets.
+
+use std::fmt::Write as _;
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use enfilade_cluster::api::root::EtagKind;
+
+use super::commands::{client, print, say, show};
+use super::{AdminArgs, render};
+use crate::admin::model;
+use crate::admin::model::extents::{Ask, BlobPlace, Page};
+
+/// Changes the settings of buckets.
+#[derive(Debug, Subcommand)]
+pub(crate) enum BucketCommand {
+    /// Changes the settings of a bucket; what is in it stays as it is.
+    Set(BucketSetArgs),
+    /// Tells what a bucket holds: counts and bytes, exact.
+    Du(BucketDuArgs),
+    /// Lists where the blobs of a bucket are: their stripes, and the volumes that hold them.
+    Extents(BucketExtentsArgs),
+}
+
+/// Flags of `bucket extents`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct BucketExtentsArgs {
+    /// The bucket [default: all, one after the other].
+    pub(crate) name: Option<String>,
+    /// Where to ask.
+    #[command(flatten)]
+    pub(crate) admin: AdminArgs,
+}
+
+/// Flags of `bucket du`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct BucketDuArgs {
+    /// The bucket.
+    pub(crate) name: String,
+    /// Where to ask.
+    #[command(flatten)]
+    pub(crate) admin: AdminArgs,
+}
+
+/// Flags of `bucket set`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct BucketSetArgs {
+    /// The bucket.
+    pub(crate) name: String,
+    /// What the ETags of new objects are: MD5 as in S3, or made of what is computed anyway.
+    #[arg(long, value_name = "KIND", value_enum)]
+    pub(crate) etag: EtagArg,
+    /// Where to ask.
+    #[command(flatten)]
+    pub(crate) admin: AdminArgs,
+}
+
+/// What ETags are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum EtagArg {
+    /// MD5.
+    Md5,
+    /// CRC-64/NVME and length, marked by `-1` at the end.
+    Fast,
+}
+
+/// Runs `enfilade bucket`.
+pub(crate) async fn run(command: &BucketCommand) -> Result<()> {
+    match command {
+        BucketCommand::Set(args) => set(args).await,
+        BucketCommand::Du(args) => du(args).await,
+        BucketCommand::Extents(args) => list_extents(args).await,
+    }
+}
+
+/// `enfilade bucket set`.
+async fn set(args: &BucketSetArgs) -> Result<()> {
+    let body = model::SetBucket {
+        etag: match args.etag {
+            EtagArg::Md5 => EtagKind::Md5,
+            EtagArg::Fast => EtagKind::Fast,
+        },
+    };
+    let path = format!("buckets/{}", args.name);
+    let set: model::BucketSet = client(&args.admin)?.post(&path, &body).await?;
+    print(&args.admin, &set, || {
+        let kind = match set.etag {
+            EtagKind::Md5 => "MD5",
+            EtagKind::Fast => "fast",
+        };
+        format!("bucket {}: ETags of new objects are {kind}\n", set.name)
+    })
+}
+
+/// `enfilade bucket du`.
+async fn du(args: &BucketDuArgs) -> Result<()> {
+    let path = format!("buckets/{}/usage", args.name);
+    show(&args.admin, &path, render::usage).await
+}
+
+/// `enfilade bucket extents`: a line a blob, as it comes.
+async fn list_extents(args: &BucketExtentsArgs) -> Result<()> {
+    let client = client(&args.admin)?;
+    let names = match &args.name {
+        Some(name) => vec![name.clone()],
+        None => client.get("buckets").await?,
+    };
+    for name in names {
+        let path = format!("buckets/{name}/extents");
+        let mut ask = Ask::default();
+        loop {
+            let page: Page = client.post(&path, &ask).await?;
+            let mut text = String::new();
+            for blob in &page.blobs {
+                match args.admin.json {
+                    true => text.push_str(&serde_json::to_string(blob)?),
+                    false => line(&mut text, blob),
+                }
+                text.push('\n');
+            }
+            say(&text)?;
+            match page.next {
+                Some(next) => ask.after = Some(next),
+                None => break,
+            }
+        }
+    }
+    Ok(())
+}
+
+fn line(text: &mut String, blob: &BlobPlace) {
+    let code = if blob.shortened { "shortened" } else { "full" };
+    let (id, k, m) = (&blob.blob, blob.k, blob.m);
+    let _ = write!(text, "{id} {k}+{m} {code} {} bytes:", blob.bytes);
+    for extent in &blob.extents {
+        let last = u64::from(extent.first_stripe) + u64::from(extent.stripes);
+        let first = extent.first_stripe;
+        let _ = write!(text, " {first}..{last} in volume {}", extent.volume);
+    }
+    let _ = write!(text, " {:?}", blob.key);
+}

@@ -1,0 +1,219 @@
+//! `enfilade enclosure`: lists enclosures and manages their life cycle.
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use enfilade_placement::{ChainId, EnclosureId};
+
+use super::commands::{client, print, show};
+use super::maintenance::{DrainArgs, drain, named, remove};
+use super::parse::seconds;
+use super::{AdminArgs, plan, render};
+use crate::admin::model::{self, MoveAnswer, MoveAsk};
+
+/// Lists, adds, starts and stops enclosures.
+#[derive(Debug, Subcommand)]
+pub(crate) enum EnclosureCommand {
+    /// Lists enclosures and their processes.
+    List(AdminArgs),
+    /// Adds an enclosure to an embedded cluster that runs.
+    Add(EnclosureAddArgs),
+    /// Empties an enclosure, so that it can be removed.
+    Drain(DrainEnclosureArgs),
+    /// Gives an enclosure up that is down: what it held is rebuilt elsewhere.
+    Out(EnclosureOutArgs),
+    /// Keeps an enclosure from being given up while somebody works on it.
+    Maintenance(MaintenanceArgs),
+    /// Takes an enclosure that holds nothing any more out of the cluster for good.
+    Remove(RemoveEnclosureArgs),
+    /// Starts the process of an enclosure again (`up --processes`).
+    Start(EnclosureStartArgs),
+    /// Stops the process of an enclosure (`up --processes`).
+    Stop(EnclosureStopArgs),
+}
+
+/// Flags of `enclosure add`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct EnclosureAddArgs {
+    /// How many drives it has [default: as many as the cluster began with].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256))]
+    pub(crate) drives: Option<u32>,
+    /// The chain at whose end it is linked [default: the shortest].
+    #[arg(long, value_name = "ID")]
+    pub(crate) chain: Option<ChainId>,
+    /// Where to ask.
+    #[command(flatten)]
+    pub(crate) admin: AdminArgs,
+}
+
+/// Flags of `enclosure start`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct EnclosureStartArgs {
+    /// The enclosure.
+    pub(crate) id: EnclosureId,
+    /// Where to ask.
+    #[command(flatten)]
+    pub(crate) admin: AdminArgs,
+}
+
+/// Flags of `enclosure out`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct EnclosureOutArgs {
+    /// The enclosure.
+    pub(crate) id: EnclosureId,
+    /// Where to ask.
+    #[command(flatten)]
+    pub(crate) admin: AdminArgs,
+}
+
+/// Flags of `enclosure stop`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct EnclosureStopArgs {
+    /// The enclosure.
+    pub(crate) id: EnclosureId,
+    /// Kills it at once (SIGKILL) instead of asking it to end (SIGTERM).
+    #[arg(long)]
+    pub(crate) kill: bool,
+    /// Where to ask.
+    #[command(flatten)]
+    pub(crate) admin: AdminArgs,
+}
+
+/// Flags of `enclosure drain`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct DrainEnclosureArgs {
+    /// The enclosures.
+    #[arg(value_name = "ID", required = true)]
+    pub(crate) ids: Vec<EnclosureId>,
+    /// How.
+    #[command(flatten)]
+    pub(crate) how: DrainArgs,
+}
+
+/// Flags of `enclosure remove`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct RemoveEnclosureArgs {
+    /// The enclosure.
+    pub(crate) id: EnclosureId,
+    /// Where to ask.
+    #[command(flatten)]
+    pub(crate) admin: AdminArgs,
+}
+
+/// Flags of `enclosure maintenance`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct MaintenanceArgs {
+    /// The enclosure.
+    pub(crate) id: EnclosureId,
+    /// For how long, such as `30m`, `2h` or `90s`; at most a week.
+    #[arg(
+        long = "for",
+        value_name = "TIME",
+        value_parser = seconds,
+        required_unless_present = "end"
+    )]
+    pub(crate) seconds: Option<u64>,
+    /// Ends it.
+    #[arg(long, conflicts_with = "seconds")]
+    pub(crate) end: bool,
+    /// Where to ask.
+    #[command(flatten)]
+    pub(crate) admin: AdminArgs,
+}
+
+/// `enfilade enclosure ...`.
+pub(crate) async fn run(command: &EnclosureCommand) -> Result<()> {
+    match command {
+        EnclosureCommand::List(args) => {
+            let render = |all: &Vec<model::Enclosure>| render::enclosures(all);
+            show(args, "enclosures", render).await
+        }
+        EnclosureCommand::Add(args) => add(args).await,
+        EnclosureCommand::Drain(args) => drain_enclosures(args).await,
+        EnclosureCommand::Out(args) => out(args).await,
+        EnclosureCommand::Maintenance(args) => maintenance(args).await,
+        EnclosureCommand::Remove(args) => remove_enclosure(args).await,
+        EnclosureCommand::Start(args) => start(args).await,
+        EnclosureCommand::Stop(args) => stop(args).await,
+    }
+}
+
+async fn add(args: &EnclosureAddArgs) -> Result<()> {
+    let chain = args.chain.map(|chain| chain.get());
+    let body = model::AddEnclosure {
+        drives: args.drives,
+        chain,
+    };
+    let acted = client(&args.admin)?.post("enclosures", &body).await?;
+    print_acted(&args.admin, &acted, "has joined")
+}
+
+async fn start(args: &EnclosureStartArgs) -> Result<()> {
+    let path = format!("enclosures/{}/start", args.id);
+    let acted = client(&args.admin)?
+        .post(&path, &serde_json::json!({}))
+        .await?;
+    print_acted(&args.admin, &acted, "runs")
+}
+
+async fn stop(args: &EnclosureStopArgs) -> Result<()> {
+    let path = format!("enclosures/{}/stop", args.id);
+    let body = model::StopEnclosure { kill: args.kill };
+    let acted = client(&args.admin)?.post(&path, &body).await?;
+    print_acted(&args.admin, &acted, "has stopped")
+}
+
+fn print_acted(args: &AdminArgs, acted: &model::Acted, what: &str) -> Result<()> {
+    let pid = acted
+        .pid
+        .map(|pid| format!(" (pid {pid})"))
+        .unwrap_or_default();
+    print(args, acted, || {
+        format!("enclosure {} {what}{pid}\n", acted.id)
+    })
+}
+
+/// `enfilade enclosure out`.
+async fn out(args: &EnclosureOutArgs) -> Result<()> {
+    let path = format!("enclosures/{}/out", args.id);
+    let answer: MoveAnswer = client(&args.admin)?
+        .post(&path, &MoveAsk::default())
+        .await?;
+    print(&args.admin, &answer, || {
+        let plan = answer.plan.clone().unwrap_or_default();
+        format!("enclosure {} is given up\n{}", args.id, plan::shown(&plan))
+    })
+}
+
+/// `enfilade enclosure drain`.
+async fn drain_enclosures(args: &DrainEnclosureArgs) -> Result<()> {
+    let ask = MoveAsk {
+        enclosures: args.ids.iter().map(|id| id.get()).collect(),
+        ..MoveAsk::default()
+    };
+    drain(ask, &named("enclosure", &args.ids), &args.how).await
+}
+
+/// `enfilade enclosure maintenance`.
+async fn maintenance(args: &MaintenanceArgs) -> Result<()> {
+    let ask = MoveAsk {
+        undo: args.end,
+        for_seconds: args.seconds,
+        ..MoveAsk::default()
+    };
+    let path = format!("enclosures/{}/maintenance", args.id);
+    let answer: MoveAnswer = client(&args.admin)?.post(&path, &ask).await?;
+    print(&args.admin, &answer, || match args.seconds {
+        Some(seconds) => format!(
+            "enclosure {} is not given up for {} minutes\n",
+            args.id,
+            seconds.div_ceil(60)
+        ),
+        None => format!("maintenance of enclosure {} has ended\n", args.id),
+    })
+}
+
+/// `enfilade enclosure remove`.
+async fn remove_enclosure(args: &RemoveEnclosureArgs) -> Result<()> {
+    let path = format!("enclosures/{}/remove", args.id);
+    remove(&args.admin, &path, &format!("enclosure {}", args.id)).await
+}

@@ -1,0 +1,218 @@
+//! `enfilade plan`: estimates the data movement that a change would cause.
+
+use std::fmt::Write as _;
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use enfilade_placement::units::ByteSize;
+use enfilade_placement::{ChainId, DriveId, EnclosureId};
+
+use super::AdminArgs;
+use super::commands::{client, print};
+use super::rebalance::time;
+use crate::admin::model::{MoveAnswer, MoveAsk, Plan};
+use crate::admin::status::durability;
+
+/// What a change of the cluster would move.
+#[derive(Debug, Subcommand)]
+pub(crate) enum PlanCommand {
+    /// Adding an enclosure.
+    Add(PlanAddArgs),
+    /// Emptying drives or enclosures, all at once.
+    Drain(PlanDrainArgs),
+    /// Losing a drive or an enclosure for good.
+    Fail(PlanSubjectArgs),
+    /// Removing a drive or an enclosure: what is still in the way, and what emptying it would move.
+    Remove(PlanSubjectArgs),
+}
+
+/// Flags of `plan add`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct PlanAddArgs {
+    /// How many drives it has.
+    #[arg(long, value_name = "N", default_value_t = 24)]
+    pub(crate) drives: u32,
+    /// What each of them holds [default: as much as the largest there is].
+    #[arg(long, value_name = "SIZE")]
+    pub(crate) capacity: Option<ByteSize>,
+    /// The chain at whose end it is linked [default: the shortest].
+    #[arg(long, value_name = "ID")]
+    pub(crate) chain: Option<ChainId>,
+    /// Where to ask.
+    #[command(flatten)]
+    pub(crate) admin: AdminArgs,
+}
+
+/// Flags of `plan drain`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct PlanDrainArgs {
+    /// Enclosures.
+    #[arg(value_name = "ID", required_unless_present_any = ["named", "drives"])]
+    pub(crate) enclosures: Vec<EnclosureId>,
+    /// The same.
+    #[arg(long = "enclosure", value_name = "ID")]
+    pub(crate) named: Vec<EnclosureId>,
+    /// A drive; may be given several times.
+    #[arg(long = "drive", value_name = "UUID")]
+    pub(crate) drives: Vec<DriveId>,
+    /// Where to ask.
+    #[command(flatten)]
+    pub(crate) admin: AdminArgs,
+}
+
+/// Flags of `plan fail` and `plan remove`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct PlanSubjectArgs {
+    /// A drive.
+    #[arg(long, value_name = "UUID", required_unless_present = "enclosure")]
+    pub(crate) drive: Option<DriveId>,
+    /// An enclosure.
+    #[arg(long, value_name = "ID", conflicts_with = "drive")]
+    pub(crate) enclosure: Option<EnclosureId>,
+    /// Where to ask.
+    #[command(flatten)]
+    pub(crate) admin: AdminArgs,
+}
+
+/// `enfilade plan ...`.
+pub(crate) async fn run(command: &PlanCommand) -> Result<()> {
+    let (path, args, ask) = match command {
+        PlanCommand::Add(args) => {
+            let ask = MoveAsk {
+                drives: Some(args.drives),
+                capacity: args.capacity.map(ByteSize::get),
+                chain: args.chain.map(|chain| chain.get()),
+                ..MoveAsk::default()
+            };
+            ("plan/add", &args.admin, ask)
+        }
+        PlanCommand::Drain(args) => {
+            let enclosures = args.enclosures.iter().chain(&args.named);
+            let ask = MoveAsk {
+                enclosures: enclosures.map(|id| id.get()).collect(),
+                drive_ids: args.drives.iter().map(ToString::to_string).collect(),
+                ..MoveAsk::default()
+            };
+            ("plan/drain", &args.admin, ask)
+        }
+        PlanCommand::Fail(args) | PlanCommand::Remove(args) => {
+            let ask = MoveAsk {
+                drive: args.drive.map(|drive| drive.to_string()),
+                enclosure: args.enclosure.map(|id| id.get()),
+                ..MoveAsk::default()
+            };
+            let path = match command {
+                PlanCommand::Fail(_) => "plan/fail",
+                _ => "plan/remove",
+            };
+            (path, &args.admin, ask)
+        }
+    };
+    let answer: MoveAnswer = client(args)?.post(path, &ask).await?;
+    let plan = answer.plan.unwrap_or_default();
+    print(args, &plan, || shown(&plan))
+}
+
+/// A plan, for people.
+pub(crate) fn shown(plan: &Plan) -> String {
+    let mut text = String::new();
+    let mut line = |name: &str, value: String| {
+        let _ = writeln!(text, "{name:<22} {value}");
+    };
+    let bytes = |bytes: u64| ByteSize::bytes(bytes).to_string();
+    line("moves", plan.moves.to_string());
+    line(
+        "bytes",
+        format!(
+            "{} ({} rebuilt)",
+            bytes(plan.bytes),
+            bytes(plan.rebuilt_bytes)
+        ),
+    );
+    line("least any plan moves", bytes(plan.bound_bytes));
+    line(
+        "time",
+        plan.seconds
+            .map_or("no rate is known yet".to_owned(), |seconds| {
+                format!("{} at the present {}/s", time(seconds), bytes(plan.rate))
+            }),
+    );
+    line("volumes sealed for it", plan.seals.to_string());
+    let sides = |name: &str, of: fn(&crate::admin::model::PlanSide) -> usize| {
+        (
+            name.to_owned(),
+            format!("{} before, {} after", of(&plan.before), of(&plan.after)),
+        )
+    };
+    for (name, value) in [
+        sides("two in one enclosure", |side| side.enclosure_violations),
+        sides("too many in a chain", |side| side.chain_violations),
+        sides("lost with 1 enclosure", |side| side.one_enclosure_loses),
+    ] {
+        line(&name, value);
+    }
+    let percent = |millionths: u64| format!("{}.{} %", millionths / 10_000, millionths / 1000 % 10);
+    line(
+        "fill of drives",
+        format!(
+            "{} to {} before, {} to {} after",
+            percent(plan.before.emptiest),
+            percent(plan.before.fullest),
+            percent(plan.after.emptiest),
+            percent(plan.after.fullest)
+        ),
+    );
+    line(
+        "durability before",
+        durability::shown(&plan.before.durability),
+    );
+    line(
+        "durability after",
+        durability::shown(&plan.after.durability),
+    );
+    for limit in &plan.after.durability.limited_by {
+        line("durability limited by", limit.clone());
+    }
+    for refusal in &plan.refusals {
+        line("WOULD BE REFUSED", refusal.clone());
+    }
+    if plan.unplaced > 0 {
+        line("NOWHERE TO GO", format!("{} shards", plan.unplaced));
+    }
+    if plan.overflow_bytes > 0 {
+        line("DO NOT FIT", bytes(plan.overflow_bytes));
+    }
+    if plan.unreadable > 0 {
+        line("UNREADABLE", format!("{} volumes", plan.unreadable));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+
+    #[derive(Debug, clap::Parser)]
+    struct Line {
+        #[command(subcommand)]
+        command: PlanCommand,
+    }
+
+    #[test]
+    fn a_plan_of_drains_names_one_or_several_and_not_nothing() {
+        let named = |words: &str| {
+            let line = Line::try_parse_from(format!("plan {words}").split(' '));
+            let Ok(PlanCommand::Drain(args)) = line.map(|line| line.command) else {
+                return None;
+            };
+            Some((args.enclosures.len() + args.named.len(), args.drives.len()))
+        };
+        let uuid = DriveId::new(7);
+        assert_eq!(named("drain 2 5 7"), Some((3, 0)));
+        assert_eq!(named("drain --enclosure 2"), Some((1, 0)));
+        assert_eq!(named(&format!("drain --drive {uuid} 3")), Some((1, 1)));
+        assert_eq!(named("drain"), None);
+    }
+}

@@ -1,0 +1,79 @@
+//! `enfilade settings`: shows and changes cluster-wide settings.
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use enfilade_placement::units::ByteSize;
+
+use super::AdminArgs;
+use super::commands::{client, print, show};
+use super::parse::millionths;
+use crate::admin::model::Tuning;
+
+/// Shows or changes the figures that operators may set.
+#[derive(Debug, Subcommand)]
+pub(crate) enum SettingsCommand {
+    /// Shows them.
+    Show(AdminArgs),
+    /// Changes those that are named; all processes follow within seconds.
+    Set(SettingsSetArgs),
+}
+
+/// Flags of `settings set`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct SettingsSetArgs {
+    /// How many drives of a hundred are expected to fail in a year.
+    #[arg(long, value_name = "PERCENT", value_parser = millionths)]
+    pub(crate) drive_failures: Option<u32>,
+    /// How many enclosures of a hundred are expected to be lost for good in a year.
+    #[arg(long, value_name = "PERCENT", value_parser = millionths)]
+    pub(crate) enclosure_losses: Option<u32>,
+    /// What each drive is assumed to add to repair in a second, while nothing was measured.
+    #[arg(long, value_name = "SIZE", value_parser = ByteSize::parse_rate)]
+    pub(crate) repair_rate: Option<ByteSize>,
+    /// What moves onto a drive take in a second at least, however busy it is.
+    #[arg(long, value_name = "SIZE", value_parser = ByteSize::parse_rate)]
+    pub(crate) pace_floor: Option<ByteSize>,
+    /// What moves onto a drive take in a second at most, however idle it is.
+    #[arg(long, value_name = "SIZE", value_parser = ByteSize::parse_rate)]
+    pub(crate) pace_ceiling: Option<ByteSize>,
+    /// Where to ask.
+    #[command(flatten)]
+    pub(crate) admin: AdminArgs,
+}
+
+/// `enfilade settings ...`.
+pub(crate) async fn run(command: &SettingsCommand) -> Result<()> {
+    match command {
+        SettingsCommand::Show(args) => show(args, "settings", shown).await,
+        SettingsCommand::Set(args) => {
+            let wanted = Tuning {
+                drive_failures_ppm: args.drive_failures,
+                enclosure_losses_ppm: args.enclosure_losses,
+                repair_rate: args.repair_rate.map(ByteSize::get),
+                pace_floor: args.pace_floor.map(ByteSize::get),
+                pace_ceiling: args.pace_ceiling.map(ByteSize::get),
+            };
+            let set: Tuning = client(&args.admin)?.post("settings", &wanted).await?;
+            print(&args.admin, &set, || shown(&set))
+        }
+    }
+}
+
+fn shown(tuning: &Tuning) -> String {
+    let percent = |ppm: Option<u32>| format!("{} %", f64::from(ppm.unwrap_or(0)) / 10_000.0);
+    let rate = |bytes: Option<u64>| format!("{}/s", ByteSize::bytes(bytes.unwrap_or(0)));
+    let lines = [
+        ("drive failures a year", percent(tuning.drive_failures_ppm)),
+        (
+            "enclosure losses a year",
+            percent(tuning.enclosure_losses_ppm),
+        ),
+        ("assumed repair a drive", rate(tuning.repair_rate)),
+        ("pace of moves, least", rate(tuning.pace_floor)),
+        ("pace of moves, most", rate(tuning.pace_ceiling)),
+    ];
+    lines
+        .iter()
+        .map(|(name, value)| format!("{name:<24} {value}\n"))
+        .collect()
+}

@@ -1,0 +1,36 @@
+//! `enfilade status`: prints the health of the cluster.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use clap::Args;
+
+use super::commands::{client, print};
+use super::{AdminArgs, render};
+use crate::admin::model;
+
+/// A process that runs answers sooner, also when it is cut off from the others.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Flags of `status`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct StatusArgs {
+    /// Exits with status 1 unless the cluster is healthy.
+    #[arg(long)]
+    pub(crate) check: bool,
+    /// Where to ask.
+    #[command(flatten)]
+    pub(crate) admin: AdminArgs,
+}
+
+/// `enfilade status`.
+pub(crate) async fn run(args: &StatusArgs) -> Result<()> {
+    let (client, url) = (client(&args.admin)?, &args.admin.admin);
+    let asked = tokio::time::timeout(STATUS_TIMEOUT, client.get("status")).await;
+    let status: model::Status = asked.with_context(|| {
+        format!("the admin API at {url} does not answer: ask another node with --admin")
+    })??;
+    print(&args.admin, &status, || render::status(&status))?;
+    ensure!(status.healthy || !args.check, "the cluster is not healthy");
+    Ok(())
+}

@@ -1,0 +1,55 @@
+//! `enfilade upgrade`: shows feature levels and finishes a rolling upgrade.
+
+use anyhow::Result;
+use clap::Subcommand;
+
+use super::AdminArgs;
+use super::commands::{client, print, show};
+use crate::admin::model::Upgrade;
+use crate::admin::model::recovery::Finish;
+
+/// Shows which releases the processes run, and ends an upgrade.
+#[derive(Debug, Subcommand)]
+pub(crate) enum UpgradeCommand {
+    /// Shows the level of the cluster, and the newest that each process can do.
+    Status(AdminArgs),
+    /// Raises the cluster to the newest level, once all processes can do it. There is no way back.
+    Finish(AdminArgs),
+}
+
+/// `enfilade upgrade ...`.
+pub(crate) async fn run(command: &UpgradeCommand) -> Result<()> {
+    match command {
+        UpgradeCommand::Status(args) => show(args, "upgrade", shown).await,
+        UpgradeCommand::Finish(args) => {
+            let nothing = serde_json::json!({});
+            let now: Upgrade = client(args)?.post("upgrade/finish", &nothing).await?;
+            print(args, &now, || {
+                let level = now.level;
+                format!("the cluster is at level {level}, the newest that its processes can do\n")
+            })
+        }
+    }
+}
+
+/// Formats the output of `upgrade status`.
+pub(crate) fn shown(upgrade: &Upgrade) -> String {
+    let (level, newest) = (upgrade.level, upgrade.newest);
+    let mut text = format!("level {level}\n");
+    if newest > level && upgrade.behind.is_empty() {
+        text.push_str(&format!(
+            "all processes can do level {newest}: `enfilade upgrade finish` raises the cluster to \
+             it; no process can go back to an older release then\n"
+        ));
+    }
+    for why in &upgrade.behind {
+        text.push_str(&format!("- {why}\n"));
+    }
+    let roles = upgrade.roles.iter().map(|role| {
+        let (name, id) = (&role.role, &role.id);
+        let (newest, age) = (role.newest, role.age_seconds);
+        format!("{name:<8} {id:<32} up to level {newest}, heard {age} s ago\n")
+    });
+    text.extend(roles);
+    text
+}
