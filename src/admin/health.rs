@@ -97,7 +97,7 @@ impl Admin {
         &self,
         query: &model::LocalQuery,
     ) -> Result<model::LocalReport> {
-        let metadata = self.metadata.get().context("the process is starting")?;
+        let metadata = self.metadata()?;
         let view = self.monitor.view();
         let probed = view.topology.enclosures.values();
         let probed = probed.filter(|one| query.probe.contains(&one.id.get()));
@@ -113,7 +113,7 @@ impl Admin {
 
     /// Gathers facts within [`FACTS_TIME`].
     pub(super) async fn facts_with(&self, volumes: Volumes, sources: Sources) -> Result<Facts> {
-        let metadata = self.metadata.get().context("the process is starting")?;
+        let metadata = self.metadata()?;
         let processes = self.processes();
         let inspector = (sources == Sources::Processes).then_some((&self.inspector, &*self.local));
         let gathered = gather(metadata.as_ref(), &processes, volumes, inspector);

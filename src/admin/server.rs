@@ -1,25 +1,24 @@
 //! The HTTP server of the admin API, metrics and health.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use bytes::Bytes;
+use axum::Router;
 use enfilade_cluster::connections::{Acceptor, Connection};
 use enfilade_cluster::descriptors::Port;
 use enfilade_cluster::env::Env;
-use http_body_util::Full;
+use hyper::Request;
 use hyper::body::Incoming;
-use hyper::service::service_fn;
-use hyper::{Request, Response};
+use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::server::graceful::Watcher;
+use hyper_util::service::TowerToHyperService;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio_util::sync::CancellationToken;
 
-use crate::admin::api::routes::Admin;
+use crate::admin::api::routes::{Admin, router};
 
 /// Connections at a time. A scraper and a few operators need a handful; each costs some 20 KiB.
 const CONNECTIONS_MAX: usize = 256;
@@ -68,7 +67,8 @@ impl AdminServer {
         let stop = CancellationToken::new();
         let clock = Env::real().clock;
         let acceptor = Acceptor::new(listener, Port::Admin, CONNECTIONS_MAX, HEADER_TIME, clock);
-        let handler = move |connection, watcher| serve(connection, watcher, Arc::clone(&admin));
+        let router = router(admin);
+        let handler = move |connection, watcher| serve(connection, watcher, router.clone());
         let task =
             tokio::spawn(acceptor.serve(stop.clone().cancelled_owned(), DRAIN_TIME, handler));
         Self { stop, task }
@@ -83,14 +83,15 @@ impl AdminServer {
     }
 }
 
-async fn serve(connection: Connection, watcher: Watcher, admin: Arc<Admin>) {
+async fn serve(connection: Connection, watcher: Watcher, router: Router) {
+    let router = TowerToHyperService::new(router);
     let activity = connection.activity();
     let service = service_fn(move |request: Request<Incoming>| {
-        let (admin, call) = (Arc::clone(&admin), activity.begin());
+        let (response, call) = (router.call(request), activity.begin());
         async move {
             // No route reads a body before it has checked the credentials.
             call.protect();
-            Ok::<Response<Full<Bytes>>, Infallible>(admin.answer(request).await)
+            response.await
         }
     });
     let connection = hyper::server::conn::http1::Builder::new()

@@ -1,28 +1,114 @@
-//! Drives in the admin API: how they are, and giving one up.
+//! Lists, drains, fails, removes and replaces drives.
 
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::root::{RootCommand, RootRefusal};
-use enfilade_cluster::env::Env;
-use enfilade_placement::{DriveId, RequestId};
-use hyper::StatusCode;
+use axum::routing::{get, post};
+use enfilade_cluster::api::damage;
+use enfilade_cluster::api::moves::Subject;
+use enfilade_cluster::api::root::RootCommand;
+use enfilade_placement::{DriveId, DriveState, VolumeState};
+use serde_json::{Value, json};
 
-/// Gives a drive up.
-///
-/// # Errors
-/// Why not, with the status of the answer.
-pub(crate) async fn replace(
-    metadata: &dyn MetadataClient,
-    old: DriveId,
-    new: DriveId,
-) -> Result<(), (StatusCode, String)> {
-    let request = RequestId::new(Env::real().random.next_u128());
-    let command = RootCommand::ReplaceDrive { old, new };
-    match metadata.root(request, command).await {
-        Ok(Ok(_)) => Ok(()),
-        Ok(Err(refusal @ RootRefusal::NotFound(_))) => {
-            Err((StatusCode::NOT_FOUND, refusal.to_string()))
-        }
-        Ok(Err(refusal)) => Err((StatusCode::CONFLICT, refusal.to_string())),
-        Err(error) => Err((StatusCode::SERVICE_UNAVAILABLE, error.to_string())),
+use super::actions::{drain_subjects, remove_subject};
+use super::error::{AdminError, Reply};
+use super::extract::{Cluster, Json, Param, Target};
+use super::plans::{Change, what_if};
+use super::routes::Routes;
+use crate::admin::health::Sources;
+use crate::admin::model::{MoveAnswer, MoveAsk};
+use crate::admin::status::gather::Volumes;
+use crate::admin::{model, status};
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .route("/drives", get(list))
+        .route("/drives/{id}/drain", post(drain))
+        .route("/drives/{id}/fail", post(fail))
+        .route("/drives/{id}/remove", post(remove))
+        .route("/drives/{id}/replace", post(replace))
+}
+
+async fn list(cluster: Cluster) -> Reply<Vec<model::Drive>> {
+    let facts = cluster
+        .facts_with(Volumes::Sums, Sources::Processes)
+        .await?;
+    Ok(Json(status::drives::list(
+        &facts,
+        &cluster.admin.processes(),
+    )))
+}
+
+async fn drain(
+    Target(id): Target<DriveId>,
+    cluster: Cluster,
+    Json(request): Json<MoveAsk>,
+) -> Reply<MoveAnswer> {
+    drain_subjects(&cluster, vec![Subject::Drive(id)], &request).await
+}
+
+/// Marks a drive as failed, whether or not it works, so that its shards are rebuilt.
+async fn fail(
+    Target(id): Target<DriveId>,
+    cluster: Cluster,
+    Json(request): Json<MoveAsk>,
+) -> Reply<MoveAnswer> {
+    let facts = cluster.planning_facts().await?;
+    let plan = what_if(&facts, &Change::Fail(Subject::Drive(id)))
+        .await?
+        .shown;
+    let mut topology = facts.view.topology.clone();
+    if let Some(drive) = topology.drives.get_mut(&id) {
+        drive.state = DriveState::Replaced;
     }
+    let present = facts.view.topology.is_present(id);
+    let live = facts.volumes.iter();
+    let live = live.filter(|one| one.state != VolumeState::Retired && one.member_of(id).is_some());
+    let (mut unreadable, mut at_risk) = (0usize, 0usize);
+    let live: Vec<_> = live.filter(|_| present).collect();
+    let ledger = damage::rows_of(cluster.metadata.as_ref(), &live).await?;
+    for volume in live {
+        match damage::spare(&topology, volume, &ledger) {
+            None => unreadable += 1,
+            Some(0) => at_risk += 1,
+            Some(_) => {}
+        }
+    }
+    if unreadable > 0 {
+        return Err(AdminError::conflict(format!(
+            "{unreadable} volumes would be unreadable without this drive: drain it instead"
+        )));
+    }
+    if at_risk > 0 && !request.force {
+        return Err(AdminError::conflict(format!(
+            "{at_risk} volumes would have no redundancy until they are rebuilt: drain the drive \
+             instead, or use --force"
+        )));
+    }
+    // Drain first, so that a drive that comes back serves reads but receives no new data.
+    let (subject, on) = (Subject::Drive(id), true);
+    cluster.submit(RootCommand::Drain { subject, on }).await?;
+    let state = DriveState::Replaced;
+    cluster
+        .submit(RootCommand::SetDrive { drive: id, state })
+        .await?;
+    Ok(Json(plan.into()))
+}
+
+async fn remove(
+    Target(id): Target<DriveId>,
+    cluster: Cluster,
+    _: Json<MoveAsk>,
+) -> Reply<MoveAnswer> {
+    remove_subject(&cluster, Subject::Drive(id)).await?;
+    Ok(Json(MoveAnswer::default()))
+}
+
+async fn replace(
+    Param(old): Param<DriveId>,
+    cluster: Cluster,
+    Json(request): Json<model::ReplaceDrive>,
+) -> Reply<Value> {
+    let new = request.by;
+    cluster
+        .submit(RootCommand::ReplaceDrive { old, new })
+        .await?;
+    Ok(Json(json!({})))
 }

@@ -1,53 +1,50 @@
-//! Metadata groups: the operator's commands, and what the admin API does for them.
+//! Lists metadata groups, splits partitions and moves replicas.
 
-use std::time::Duration;
-
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::error::MetadataError;
+use axum::routing::{get, post};
 use enfilade_cluster::api::key::RowPrefix;
 use enfilade_cluster::api::root::{RootCommand, RootReply};
 use enfilade_placement::replicas::REPLICAS_MAX;
 use enfilade_placement::{EnclosureId, PartitionId};
-use hyper::StatusCode;
 
-use crate::admin::api::actions::order;
-use crate::admin::api::plans::Failure;
-use crate::admin::model;
-use crate::admin::status::{Facts, key_name};
+use super::buckets::bucket_id;
+use super::error::{AdminError, Reply};
+use super::extract::{Cluster, Json, Param};
+use super::routes::Routes;
+use crate::admin::{model, status};
 
-/// Begins to split a partition.
-///
-/// # Errors
-/// Why not.
-pub(crate) async fn begin_split(
-    metadata: &dyn MetadataClient,
-    id: u32,
-    how: &model::SplitPartition,
-) -> Result<model::SplitBegun, Failure> {
-    let away = |error: MetadataError| (StatusCode::SERVICE_UNAVAILABLE, error.to_string());
-    let view = metadata.watch(0, Duration::ZERO).await.map_err(away)?;
-    let found = view.partitions.get(&PartitionId::new(id));
-    let absent = || (StatusCode::NOT_FOUND, format!("there is no partition {id}"));
-    let partition = found.ok_or_else(absent)?;
-    let at = match &how.at {
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .route("/groups", get(list).post(limit_replicas))
+        .route("/groups/{id}/split", post(split))
+        .route("/groups/{id}/move", post(move_replica))
+}
+
+async fn list(cluster: Cluster) -> Reply<Vec<model::Group>> {
+    Ok(Json(status::build(&cluster.facts().await?, &[]).groups))
+}
+
+/// Starts a split at the given key, or at the middle of the partition.
+async fn split(
+    cluster: Cluster,
+    Param(id): Param<u32>,
+    Json(request): Json<model::SplitPartition>,
+) -> Reply<model::SplitBegun> {
+    let view = cluster.view().await?;
+    let Some(partition) = view.partitions.get(&PartitionId::new(id)) else {
+        return Err(AdminError::not_found(format!(
+            "partition {id} does not exist"
+        )));
+    };
+    let at = match &request.at {
         Some(name) => {
             let (bucket, key) = name.split_once('/').unwrap_or((name.as_str(), ""));
-            let absent = || {
-                (
-                    StatusCode::NOT_FOUND,
-                    format!("there is no bucket {bucket}"),
-                )
-            };
-            let bucket = view.buckets.get(bucket).ok_or_else(absent)?;
-            RowPrefix::of_keys_from(bucket.id, key)
+            RowPrefix::of_keys_from(bucket_id(&view, bucket)?, key)
         }
         None => {
-            let middle = metadata.middle(partition.id).await.map_err(away)?;
-            let few = || {
-                let text = format!("partition {id} holds too few keys to have a middle");
-                (StatusCode::CONFLICT, text)
-            };
-            middle.ok_or_else(few)?
+            let middle = cluster.metadata.middle(partition.id).await?;
+            middle.ok_or_else(|| {
+                AdminError::conflict(format!("partition {id} has too few keys to split"))
+            })?
         }
     };
     let command = RootCommand::BeginSplit {
@@ -55,40 +52,36 @@ pub(crate) async fn begin_split(
         epoch: partition.epoch,
         at,
     };
-    match order(metadata, command).await? {
-        RootReply::Split(split) => Ok(model::SplitBegun {
+    match cluster.submit(command).await? {
+        RootReply::Split(split) => Ok(Json(model::SplitBegun {
             partition: split.partition.get(),
             child: split.child.get(),
-            at: key_name(&view, &split.at),
-        }),
-        reply => {
-            let text = format!("the root group answered {reply:?}");
-            Err((StatusCode::INTERNAL_SERVER_ERROR, text))
-        }
+            at: status::key_name(&view, &split.at),
+        })),
+        reply => Err(AdminError::internal(format!(
+            "unexpected response from the root group: {reply:?}"
+        ))),
     }
 }
 
-/// Begins to move a replica.
-///
-/// # Errors
-/// Why not.
-pub(crate) async fn begin_move(
-    metadata: &dyn MetadataClient,
-    facts: &Facts,
-    group: u32,
-    how: &model::MoveReplica,
-) -> Result<model::ReplicasBegun, Failure> {
-    let group = PartitionId::new(group);
-    let (from, to) = (EnclosureId::new(how.from), EnclosureId::new(how.to));
+/// Starts to move a replica to another enclosure.
+async fn move_replica(
+    cluster: Cluster,
+    Param(id): Param<u32>,
+    Json(request): Json<model::MoveReplica>,
+) -> Reply<model::ReplicasBegun> {
+    let facts = cluster.facts().await?;
+    let group = PartitionId::new(id);
+    let (from, to) = (EnclosureId::new(request.from), EnclosureId::new(request.to));
     let before = facts.view.replicas_of(group).to_vec();
     if !before.contains(&from) {
-        let text = format!("group {group} has no replica in enclosure {from}");
-        return Err((StatusCode::NOT_FOUND, text));
+        let message = format!("group {group} has no replica in enclosure {from}");
+        return Err(AdminError::not_found(message));
     }
-    let serves = facts.view.topology.enclosures.get(&to);
-    if serves.is_none_or(|enclosure| enclosure.meta_address.is_empty()) {
-        let text = format!("enclosure {to} is not there, or runs no metadata service");
-        return Err((StatusCode::NOT_FOUND, text));
+    let target = facts.view.topology.enclosures.get(&to);
+    if target.is_none_or(|enclosure| enclosure.meta_address.is_empty()) {
+        let message = format!("enclosure {to} does not exist or runs no metadata service");
+        return Err(AdminError::not_found(message));
     }
     let mut after: Vec<EnclosureId> = before.iter().copied().filter(|id| *id != from).collect();
     after.push(to);
@@ -100,27 +93,25 @@ pub(crate) async fn begin_move(
         replaces: None,
         placed: Some(to),
     };
-    order(metadata, command).await?;
-    Ok(model::ReplicasBegun {
+    cluster.submit(command).await?;
+    Ok(Json(model::ReplicasBegun {
         group: group.get(),
         to: after.iter().map(|id| id.get()).collect(),
-    })
+    }))
 }
 
-/// Sets how many replicas groups have at most.
-///
-/// # Errors
-/// Why not.
-pub(crate) async fn limit(
-    metadata: &dyn MetadataClient,
-    how: &model::SetReplicas,
-) -> Result<(), Failure> {
-    let most = how.most;
+/// Sets the maximum number of replicas per group.
+async fn limit_replicas(
+    cluster: Cluster,
+    Json(request): Json<model::SetReplicas>,
+) -> Reply<model::SetReplicas> {
+    let most = request.most;
     let odd = usize::try_from(most).is_ok_and(|most| most % 2 == 1 && most <= REPLICAS_MAX);
     if most != 0 && !odd {
-        let text = "an odd number of replicas up to 7 is needed, or 0".to_owned();
-        return Err((StatusCode::BAD_REQUEST, text));
+        return Err(AdminError::bad_request(format!(
+            "the replica limit must be an odd number up to {REPLICAS_MAX}, or 0"
+        )));
     }
-    order(metadata, RootCommand::SetReplicas { most }).await?;
-    Ok(())
+    cluster.submit(RootCommand::SetReplicas { most }).await?;
+    Ok(Json(request))
 }

@@ -1,8 +1,9 @@
-//! Moves in the admin API: how far they are, and what a change would move.
+//! Dry runs: the data movement that a change would cause, and its effect on durability.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use enfilade_cluster::api::moves::{Stage, Subject};
+use axum::routing::post;
+use enfilade_cluster::api::moves::Subject;
 use enfilade_cluster::api::outlook::Outlook;
 use enfilade_cluster::api::root::RootView;
 use enfilade_placement::plan::{self, Input, Summary, Violated, Wait};
@@ -10,99 +11,65 @@ use enfilade_placement::{
     ChainId, Drive, DriveId, DriveState, Enclosure, EnclosureId, EnclosureState, Generation,
     Topology, Volume, VolumeState,
 };
-use hyper::StatusCode;
 
+use super::actions::removal_blockers;
+use super::error::{AdminError, Reply};
+use super::extract::{Cluster, Json};
+use super::routes::Routes;
 use crate::admin::model;
-use crate::admin::status::durability;
+use crate::admin::model::{MoveAnswer, MoveAsk};
 use crate::admin::status::tally::Tally;
-use crate::admin::status::{Facts, word};
+use crate::admin::status::{Facts, durability};
 
-/// A failure, with the status of the answer.
-pub(crate) type Failure = (StatusCode, String);
-
-/// How far moves are.
-pub(crate) fn moves(facts: &Facts) -> model::Moves {
-    let (moves, topology) = (&facts.view.moves, &facts.view.topology);
-    let show = |intent: &enfilade_cluster::api::moves::Intent| model::Move {
-        volume: intent.volume.get(),
-        member: intent.member,
-        from: intent.from.map(|drive| drive.to_string()),
-        to: intent.to.to_string(),
-        reason: intent.reason.word().to_owned(),
-        stage: word(intent.stage),
-    };
-    let holds = |drive: DriveId, subject: Subject| match subject {
-        Subject::Drive(id) => id == drive,
-        Subject::Enclosure(id) => {
-            let enclosure = topology.drives.get(&drive).map(|drive| drive.enclosure);
-            enclosure == Some(id)
-        }
-    };
-    let shards = |subject: Subject| facts.tally.shards_on(|drive| holds(drive, subject));
-    let drain = |subject: &Subject| {
-        let shards = shards(*subject);
-        let (drive, enclosure) = match subject {
-            Subject::Drive(id) => (Some(id.to_string()), None),
-            Subject::Enclosure(id) => (None, Some(id.get())),
-        };
-        model::Drain {
-            drive,
-            enclosure,
-            shards,
-        }
-    };
-    let drains: Vec<model::Drain> = moves.drains.iter().map(drain).collect();
-    model::Moves {
-        waiting_for: waiting_for(&facts.view, &drains),
-        paused: moves.paused,
-        plan_bytes: moves.plan.bytes,
-        bound_bytes: moves.plan.bound_bytes,
-        moved_bytes: moves.done_bytes().min(moves.plan.bytes),
-        backlog_bytes: moves.backlog_bytes(),
-        rate: moves.rate,
-        repair_rate: moves.repair_rate,
-        unplaced: moves.plan.unplaced,
-        unreadable: moves.plan.unreadable,
-        rebuilt_bytes_total: moves.rebuilt_bytes,
-        moved_bytes_total: moves.moved_bytes,
-        under_way: moves.intents.iter().map(show).collect(),
-        drains,
-    }
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .route("/plan/add", post(plan_add))
+        .route("/plan/drain", post(plan_drain))
+        .route("/plan/fail", post(plan_fail))
+        .route("/plan/remove", post(plan_remove))
 }
 
-/// The conditions that the remaining moves wait for, while none is being copied.
-fn waiting_for(view: &RootView, drains: &[model::Drain]) -> Vec<String> {
-    let moves = &view.moves;
-    let remaining = moves.backlog_bytes() > 0 || drains.iter().any(|drain| drain.shards > 0);
-    if !remaining || moves.intents.iter().any(|one| one.stage == Stage::Make) {
-        return Vec::new();
-    }
-    let mut causes = Vec::new();
-    if moves.paused {
-        causes.push("`enfilade rebalance resume`".to_owned());
-    }
-    for id in drains.iter().filter_map(|drain| drain.enclosure) {
-        let holds = |group| view.replicas_of(group).contains(&EnclosureId::new(id));
-        if view.groups().any(holds) {
-            causes.push(format!("metadata replicas to leave enclosure {id}"));
-        }
-    }
-    let mut volumes = view.volumes.values();
-    if volumes.any(|volume| volume.state == VolumeState::Sealing) {
-        causes.push("volumes to be sealed".to_owned());
-    }
-    if moves.plan.unplaced > 0 {
-        causes.push("free space on other drives".to_owned());
-    }
-    if causes.is_empty() {
-        causes.push("the next plan".to_owned());
-    }
-    causes
+async fn plan_add(cluster: Cluster, Json(request): Json<MoveAsk>) -> Reply<MoveAnswer> {
+    let change = Change::Add {
+        drives: request.drives.unwrap_or(24).clamp(1, 1000),
+        capacity: request.capacity,
+        chain: request.chain.map(ChainId::new),
+    };
+    let facts = cluster.planning_facts().await?;
+    Ok(Json(what_if(&facts, &change).await?.shown.into()))
+}
+
+async fn plan_drain(cluster: Cluster, Json(request): Json<MoveAsk>) -> Reply<MoveAnswer> {
+    let change = Change::Drain(subjects(&request)?);
+    let facts = cluster.planning_facts().await?;
+    Ok(Json(
+        what_if(&facts, &change)
+            .await?
+            .with_refusals(Vec::new())
+            .into(),
+    ))
+}
+
+async fn plan_fail(cluster: Cluster, Json(request): Json<MoveAsk>) -> Reply<MoveAnswer> {
+    let change = Change::Fail(subject(&request)?);
+    let facts = cluster.planning_facts().await?;
+    Ok(Json(what_if(&facts, &change).await?.shown.into()))
+}
+
+async fn plan_remove(cluster: Cluster, Json(request): Json<MoveAsk>) -> Reply<MoveAnswer> {
+    let subject = subject(&request)?;
+    let facts = cluster.planning_facts().await?;
+    let planned = what_if(&facts, &Change::Drain(vec![subject])).await?;
+    Ok(Json(
+        planned
+            .with_refusals(removal_blockers(&facts, subject))
+            .into(),
+    ))
 }
 
 /// A change of the cluster.
 #[derive(Debug, Clone)]
-pub(crate) enum Change {
+pub(super) enum Change {
     Add {
         drives: u32,
         capacity: Option<u64>,
@@ -117,10 +84,12 @@ pub(crate) enum Change {
 ///
 /// # Errors
 /// When it names none, or both.
-pub(crate) fn subject(how: &model::MoveAsk) -> Result<Subject, Failure> {
-    match subjects(how)?[..] {
+pub(super) fn subject(request: &MoveAsk) -> Result<Subject, AdminError> {
+    match subjects(request)?[..] {
         [subject] => Ok(subject),
-        _ => Err(wrong("name one drive or one enclosure")),
+        _ => Err(AdminError::bad_request(
+            "specify exactly one drive or enclosure",
+        )),
     }
 }
 
@@ -128,36 +97,45 @@ pub(crate) fn subject(how: &model::MoveAsk) -> Result<Subject, Failure> {
 ///
 /// # Errors
 /// When it names none.
-pub(crate) fn subjects(how: &model::MoveAsk) -> Result<Vec<Subject>, Failure> {
-    let enclosures = how.enclosure.iter().chain(&how.enclosures);
+pub(super) fn subjects(request: &MoveAsk) -> Result<Vec<Subject>, AdminError> {
+    let enclosures = request.enclosure.iter().chain(&request.enclosures);
     let enclosures = enclosures.map(|id| Ok(Subject::Enclosure(EnclosureId::new(*id))));
-    let drives = how.drive.iter().chain(&how.drive_ids).map(|drive| {
+    let drives = request.drive.iter().chain(&request.drive_ids).map(|drive| {
         let id = drive.parse();
         id.map(Subject::Drive)
-            .map_err(|_| wrong("a drive's id is no UUID"))
+            .map_err(|_| AdminError::bad_request("invalid drive id: expected a UUID"))
     });
-    let named: Vec<Subject> = enclosures.chain(drives).collect::<Result<_, Failure>>()?;
+    let named: Vec<Subject> = enclosures
+        .chain(drives)
+        .collect::<Result<_, AdminError>>()?;
     match named.is_empty() {
-        true => Err(wrong("name a drive or an enclosure")),
+        true => Err(AdminError::bad_request("specify a drive or an enclosure")),
         false => Ok(named),
     }
 }
 
-fn wrong(text: &str) -> Failure {
-    (StatusCode::BAD_REQUEST, text.to_owned())
+/// A plan, and what it comes to for people.
+pub(super) struct WhatIf {
+    pub(super) plan: plan::Plan,
+    pub(super) shown: model::Plan,
 }
 
-/// A plan, and what it comes to for people.
-pub(crate) struct WhatIf {
-    pub(crate) plan: plan::Plan,
-    pub(crate) shown: model::Plan,
+impl WhatIf {
+    /// The summary of a drain, with `refusals` followed by the planner's own objection, if any.
+    fn with_refusals(self, mut refusals: Vec<String>) -> model::Plan {
+        refusals.extend(self.plan.allowed().err().map(|reason| reason.to_string()));
+        model::Plan {
+            refusals,
+            ..self.shown
+        }
+    }
 }
 
 /// What a change would move, and how safe data is before and after. Changes nothing.
 ///
 /// # Errors
 /// When there is nothing to be changed.
-pub(crate) async fn what_if(facts: &Facts, change: &Change) -> Result<WhatIf, Failure> {
+pub(super) async fn what_if(facts: &Facts, change: &Change) -> Result<WhatIf, AdminError> {
     let mut topology = facts.view.topology.clone();
     let mut leaving = facts.view.moves.leaving(&topology);
     match change {
@@ -220,10 +198,9 @@ pub(crate) async fn what_if(facts: &Facts, change: &Change) -> Result<WhatIf, Fa
         shown.after.durability = safe(&topology, &after);
         WhatIf { plan, shown }
     });
-    planned.await.map_err(|_| {
-        let text = "the planner stopped".to_owned();
-        (StatusCode::INTERNAL_SERVER_ERROR, text)
-    })
+    planned
+        .await
+        .map_err(|error| AdminError::internal(format!("the planner failed: {error}")))
 }
 
 /// Absent drives that are not given up, as far as the root state tells: they are not part of the
@@ -242,7 +219,7 @@ fn waiting(view: &RootView, leaving: &BTreeSet<DriveId>) -> BTreeMap<DriveId, Wa
     kept.map(|drive| (drive.id, wait(drive))).collect()
 }
 
-fn drives_of(topology: &Topology, subject: Subject) -> Result<Vec<DriveId>, Failure> {
+fn drives_of(topology: &Topology, subject: Subject) -> Result<Vec<DriveId>, AdminError> {
     let drives = topology.drives.values();
     let found: Vec<DriveId> = match subject {
         Subject::Drive(id) => drives
@@ -255,8 +232,10 @@ fn drives_of(topology: &Topology, subject: Subject) -> Result<Vec<DriveId>, Fail
             .collect(),
     };
     if found.is_empty() {
-        let text = "there is no such drive, or the enclosure has none".to_owned();
-        return Err((StatusCode::NOT_FOUND, text));
+        return Err(AdminError::not_found(match subject {
+            Subject::Drive(id) => format!("drive {id} does not exist"),
+            Subject::Enclosure(id) => format!("enclosure {id} does not exist or has no drives"),
+        }));
     }
     Ok(found)
 }

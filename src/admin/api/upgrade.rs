@@ -1,29 +1,51 @@
-//! Levels: what the processes of a cluster can do, and raising the cluster to it (PROTOCOLS 10).
+//! Feature levels: what each process supports, and raising the cluster's level (PROTOCOLS 10).
 
-use std::time::Duration;
-
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::error::MetadataError;
+use axum::routing::{get, post};
 use enfilade_cluster::api::level::Level;
 use enfilade_cluster::api::roles::{Role, RoleReport, SILENCE, behind};
 use enfilade_cluster::api::root::{RootCommand, RootView};
-use enfilade_placement::RequestId;
-use hyper::StatusCode;
+use tokio::time::timeout;
 
+use super::error::{AdminError, Reply};
+use super::extract::{Cluster, Json};
+use super::routes::Routes;
+use crate::admin::health::FACTS_TIME;
 use crate::admin::model::{RoleLevel, Upgrade};
 
-/// What the cluster is at, and what its processes can do.
-///
-/// # Errors
-/// When the metadata service does not answer.
-pub(crate) async fn look(metadata: &dyn MetadataClient) -> Result<Upgrade, MetadataError> {
-    let view = metadata.watch(0, Duration::ZERO).await?;
-    Ok(told(&view, &metadata.roles().await?))
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .route("/upgrade", get(show))
+        .route("/upgrade/finish", post(finish))
 }
 
-fn told(view: &RootView, reports: &[RoleReport]) -> Upgrade {
-    let heard = reports.iter().filter(|report| report.age <= SILENCE);
-    let newest = heard.map(|report| report.newest.get()).max();
+async fn show(cluster: Cluster) -> Reply<Upgrade> {
+    timeout(FACTS_TIME, levels(&cluster)).await?.map(Json)
+}
+
+async fn finish(cluster: Cluster) -> Reply<Upgrade> {
+    timeout(FACTS_TIME, raise_level(&cluster)).await?.map(Json)
+}
+
+async fn levels(cluster: &Cluster) -> Result<Upgrade, AdminError> {
+    let view = cluster.view().await?;
+    Ok(summarize(&view, &cluster.metadata.roles().await?))
+}
+
+/// Raises the cluster to the newest level of any process. The root group refuses unless all
+/// processes support that level.
+async fn raise_level(cluster: &Cluster) -> Result<Upgrade, AdminError> {
+    let before = levels(cluster).await?;
+    if before.newest == before.level {
+        return Ok(before);
+    }
+    let to = Level::new(before.newest);
+    cluster.submit(RootCommand::RaiseLevel { to }).await?;
+    levels(cluster).await
+}
+
+fn summarize(view: &RootView, reports: &[RoleReport]) -> Upgrade {
+    let recent = reports.iter().filter(|report| report.age <= SILENCE);
+    let newest = recent.map(|report| report.newest.get()).max();
     let newest = newest.unwrap_or(0).max(view.level);
     let role = |report: &RoleReport| {
         let (role, id) = match report.role {
@@ -46,29 +68,9 @@ fn told(view: &RootView, reports: &[RoleReport]) -> Upgrade {
     }
 }
 
-/// Raises the cluster to the newest level that any process can do, when all can.
-///
-/// # Errors
-/// Who cannot, or that the metadata service does not answer.
-pub(crate) async fn finish(metadata: &dyn MetadataClient) -> Result<Upgrade, (StatusCode, String)> {
-    let away = |error: MetadataError| (StatusCode::SERVICE_UNAVAILABLE, error.to_string());
-    let before = look(metadata).await.map_err(away)?;
-    if before.newest == before.level {
-        return Ok(before);
-    }
-    let to = Level::new(before.newest);
-    let request = RequestId::new(rand::random());
-    let raised = metadata.root(request, RootCommand::RaiseLevel { to }).await;
-    let refused = raised.map_err(away)?.err();
-    match refused {
-        Some(refusal) => Err((StatusCode::CONFLICT, refusal.to_string())),
-        None => look(metadata).await.map_err(away),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
+
     use crate::cli::upgrade::shown;
     use enfilade_placement::{EnclosureId, GatewayId};
 
@@ -89,7 +91,7 @@ mod tests {
             report(Role::Meta(EnclosureId::new(1)), 2),
             report(Role::Gateway(GatewayId::new(7)), 1),
         ];
-        let before = told(&view, &reports);
+        let before = summarize(&view, &reports);
         assert_eq!(
             (before.level, before.newest, before.behind.len()),
             (1, 2, 1)
@@ -100,10 +102,10 @@ mod tests {
             shown(&before)
         );
         reports[1].newest = Level::new(2);
-        assert!(shown(&told(&view, &reports)).contains("upgrade finish"));
+        assert!(shown(&summarize(&view, &reports)).contains("upgrade finish"));
         reports
             .iter_mut()
             .for_each(|report| report.newest = Level::FIRST);
-        assert_eq!(told(&view, &reports).newest, 1);
+        assert_eq!(summarize(&view, &reports).newest, 1);
     }
 }

@@ -204,3 +204,12 @@ pub(crate) struct MoveAnswer {
     /// The intents that were given up.
     pub(crate) cancelled: usize,
 }
+
+impl From<Plan> for MoveAnswer {
+    fn from(plan: Plan) -> Self {
+        Self {
+            plan: Some(plan),
+            cancelled: 0,
+        }
+    }
+}

@@ -3,6 +3,7 @@ use std::time::Duration;
 use enfilade_cluster::api::heartbeat::{DriveBeat, DriveReport};
 use enfilade_cluster::api::moves::{Intent, Reason, Stage};
 use enfilade_placement::{Chain, Epoch, IntentId, Profile, VolumeId};
+use hyper::StatusCode;
 
 use super::*;
 
@@ -152,7 +153,10 @@ async fn adding_and_failing_are_planned_without_being_done() {
     assert_eq!(lost.rebuilt_bytes, 10 * SHARD);
     assert_eq!(facts.view.topology.enclosures.len(), 6);
     let unknown = Change::Fail(Subject::Drive(DriveId::new(999)));
-    let refused = what_if(&facts, &unknown).await.err().map(|error| error.0);
+    let refused = what_if(&facts, &unknown)
+        .await
+        .err()
+        .map(|error| error.status);
     assert_eq!(refused, Some(StatusCode::NOT_FOUND));
 }
 

@@ -1,0 +1,86 @@
+//! Bucket names, settings, usage and extents.
+
+use std::time::Duration;
+
+use axum::routing::{get, post};
+use enfilade_cluster::api::root::{RootCommand, RootReply, RootView};
+use enfilade_placement::BucketId;
+use tokio::time::timeout;
+
+use super::error::{AdminError, Reply};
+use super::extents;
+use super::extract::{Cluster, Json, Param};
+use super::routes::Routes;
+use crate::admin::health::FACTS_TIME;
+use crate::admin::model;
+
+/// The timeout for a page of extents, which reads hundreds of records.
+const EXTENTS_TIME: Duration = Duration::from_secs(60);
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .route("/buckets", get(list))
+        .route("/buckets/{name}", post(set))
+        .route("/buckets/{name}/usage", get(usage))
+        .route("/buckets/{name}/extents", post(list_extents))
+}
+
+async fn list(cluster: Cluster) -> Reply<Vec<String>> {
+    let facts = cluster.facts().await?;
+    Ok(Json(facts.view.buckets.keys().cloned().collect()))
+}
+
+async fn set(
+    Param(name): Param<String>,
+    cluster: Cluster,
+    Json(request): Json<model::SetBucket>,
+) -> Reply<model::BucketSet> {
+    let etag = request.etag;
+    let command = RootCommand::SetEtag { name, etag };
+    let RootReply::Bucket(bucket) = cluster.submit_with_timeout(command).await? else {
+        return Err(AdminError::internal(
+            "unexpected response from the root group",
+        ));
+    };
+    let (name, etag) = (bucket.name, bucket.etag);
+    Ok(Json(model::BucketSet { name, etag }))
+}
+
+async fn usage(Param(name): Param<String>, cluster: Cluster) -> Reply<model::BucketUsage> {
+    let usage = async {
+        let bucket = bucket_id(&cluster.view().await?, &name)?;
+        Ok::<_, AdminError>(cluster.metadata.usage(bucket).await?)
+    };
+    let usage = timeout(FACTS_TIME, usage).await??;
+    Ok(Json(model::BucketUsage {
+        name,
+        objects: usage.objects,
+        bytes: usage.bytes,
+        older_versions: usage.older,
+        older_bytes: usage.older_bytes,
+        delete_markers: usage.markers,
+        uploads: usage.uploads,
+        parts: usage.parts,
+        part_bytes: usage.part_bytes,
+    }))
+}
+
+async fn list_extents(
+    Param(name): Param<String>,
+    cluster: Cluster,
+    Json(request): Json<model::extents::Ask>,
+) -> Reply<model::extents::Page> {
+    let page = async {
+        let bucket = bucket_id(&cluster.view().await?, &name)?;
+        Ok(Json(
+            extents::page(cluster.metadata.as_ref(), bucket, request).await?,
+        ))
+    };
+    timeout(EXTENTS_TIME, page).await?
+}
+
+/// Resolves a bucket name, or fails with 404.
+pub(super) fn bucket_id(view: &RootView, name: &str) -> Result<BucketId, AdminError> {
+    let id = view.buckets.get(name).map(|bucket| bucket.id);
+    id.ok_or_else(|| AdminError::not_found(format!("bucket {name} does not exist")))
+}

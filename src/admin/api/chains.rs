@@ -1,0 +1,36 @@
+//! Records whether a chain is cabled as a ring.
+
+use axum::routing::post;
+use enfilade_cluster::api::root::RootCommand;
+use enfilade_placement::ChainId;
+
+use super::error::Reply;
+use super::extract::{Cluster, Json, Target};
+use super::routes::Routes;
+use crate::admin::model::{MoveAnswer, MoveAsk};
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .route("/chains/{id}/close", post(close))
+        .route("/chains/{id}/open", post(open))
+}
+
+async fn close(
+    Target(id): Target<ChainId>,
+    cluster: Cluster,
+    _: Json<MoveAsk>,
+) -> Reply<MoveAnswer> {
+    let command = RootCommand::SetChain { id, closed: true };
+    cluster.submit_with_timeout(command).await?;
+    Ok(Json(MoveAnswer::default()))
+}
+
+async fn open(
+    Target(id): Target<ChainId>,
+    cluster: Cluster,
+    _: Json<MoveAsk>,
+) -> Reply<MoveAnswer> {
+    let command = RootCommand::SetChain { id, closed: false };
+    cluster.submit_with_timeout(command).await?;
+    Ok(Json(MoveAnswer::default()))
+}

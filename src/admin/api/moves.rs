@@ -1,0 +1,144 @@
+//! The progress of shard moves, and the operations that control them.
+
+use axum::routing::{get, post};
+use enfilade_cluster::api::moves::{Reason, Stage, Subject};
+use enfilade_cluster::api::root::{RootCommand, RootView};
+use enfilade_placement::{DriveId, EnclosureId, VolumeState};
+
+use super::actions::drain_subjects;
+use super::error::Reply;
+use super::extract::{Cluster, Json};
+use super::plans::subjects;
+use super::routes::Routes;
+use crate::admin::model;
+use crate::admin::model::{MoveAnswer, MoveAsk};
+use crate::admin::status::{Facts, word};
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .route("/moves", get(show))
+        .route("/moves/pause", post(pause))
+        .route("/moves/resume", post(resume))
+        .route("/moves/cancel", post(cancel))
+        .route("/moves/drain", post(drain))
+}
+
+async fn show(cluster: Cluster) -> Reply<model::Moves> {
+    Ok(Json(moves(&cluster.facts().await?)))
+}
+
+async fn pause(cluster: Cluster, _: Json<MoveAsk>) -> Reply<MoveAnswer> {
+    cluster
+        .submit_with_timeout(RootCommand::PauseMoves(true))
+        .await?;
+    Ok(Json(MoveAnswer::default()))
+}
+
+async fn resume(cluster: Cluster, _: Json<MoveAsk>) -> Reply<MoveAnswer> {
+    cluster
+        .submit_with_timeout(RootCommand::PauseMoves(false))
+        .await?;
+    Ok(Json(MoveAnswer::default()))
+}
+
+/// Pauses moves and cancels those that are still copying. Repairs continue.
+async fn cancel(cluster: Cluster, _: Json<MoveAsk>) -> Reply<MoveAnswer> {
+    let facts = cluster.facts().await?;
+    cluster.submit(RootCommand::PauseMoves(true)).await?;
+    let intents = facts.view.moves.intents.iter();
+    let ids: Vec<_> = intents
+        .filter(|one| one.stage == Stage::Make && one.reason != Reason::Repair)
+        .map(|one| one.id)
+        .collect();
+    let cancelled = ids.len();
+    cluster.submit(RootCommand::CancelMoves(ids)).await?;
+    Ok(Json(MoveAnswer {
+        plan: None,
+        cancelled,
+    }))
+}
+
+/// Drains several drives and enclosures together, so that no shard moves from one to another.
+async fn drain(cluster: Cluster, Json(request): Json<MoveAsk>) -> Reply<MoveAnswer> {
+    drain_subjects(&cluster, subjects(&request)?, &request).await
+}
+
+/// How far moves are.
+fn moves(facts: &Facts) -> model::Moves {
+    let (moves, topology) = (&facts.view.moves, &facts.view.topology);
+    let show = |intent: &enfilade_cluster::api::moves::Intent| model::Move {
+        volume: intent.volume.get(),
+        member: intent.member,
+        from: intent.from.map(|drive| drive.to_string()),
+        to: intent.to.to_string(),
+        reason: intent.reason.word().to_owned(),
+        stage: word(intent.stage),
+    };
+    let holds = |drive: DriveId, subject: Subject| match subject {
+        Subject::Drive(id) => id == drive,
+        Subject::Enclosure(id) => {
+            let enclosure = topology.drives.get(&drive).map(|drive| drive.enclosure);
+            enclosure == Some(id)
+        }
+    };
+    let shards = |subject: Subject| facts.tally.shards_on(|drive| holds(drive, subject));
+    let drain = |subject: &Subject| {
+        let shards = shards(*subject);
+        let (drive, enclosure) = match subject {
+            Subject::Drive(id) => (Some(id.to_string()), None),
+            Subject::Enclosure(id) => (None, Some(id.get())),
+        };
+        model::Drain {
+            drive,
+            enclosure,
+            shards,
+        }
+    };
+    let drains: Vec<model::Drain> = moves.drains.iter().map(drain).collect();
+    model::Moves {
+        waiting_for: waiting_for(&facts.view, &drains),
+        paused: moves.paused,
+        plan_bytes: moves.plan.bytes,
+        bound_bytes: moves.plan.bound_bytes,
+        moved_bytes: moves.done_bytes().min(moves.plan.bytes),
+        backlog_bytes: moves.backlog_bytes(),
+        rate: moves.rate,
+        repair_rate: moves.repair_rate,
+        unplaced: moves.plan.unplaced,
+        unreadable: moves.plan.unreadable,
+        rebuilt_bytes_total: moves.rebuilt_bytes,
+        moved_bytes_total: moves.moved_bytes,
+        under_way: moves.intents.iter().map(show).collect(),
+        drains,
+    }
+}
+
+/// The conditions that the remaining moves wait for, while none is being copied.
+fn waiting_for(view: &RootView, drains: &[model::Drain]) -> Vec<String> {
+    let moves = &view.moves;
+    let remaining = moves.backlog_bytes() > 0 || drains.iter().any(|drain| drain.shards > 0);
+    if !remaining || moves.intents.iter().any(|one| one.stage == Stage::Make) {
+        return Vec::new();
+    }
+    let mut causes = Vec::new();
+    if moves.paused {
+        causes.push("`enfilade rebalance resume`".to_owned());
+    }
+    for id in drains.iter().filter_map(|drain| drain.enclosure) {
+        let holds = |group| view.replicas_of(group).contains(&EnclosureId::new(id));
+        if view.groups().any(holds) {
+            causes.push(format!("metadata replicas to leave enclosure {id}"));
+        }
+    }
+    let mut volumes = view.volumes.values();
+    if volumes.any(|volume| volume.state == VolumeState::Sealing) {
+        causes.push("volumes to be sealed".to_owned());
+    }
+    if moves.plan.unplaced > 0 {
+        causes.push("free space on other drives".to_owned());
+    }
+    if causes.is_empty() {
+        causes.push("the next plan".to_owned());
+    }
+    causes
+}
