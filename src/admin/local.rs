@@ -3,12 +3,13 @@
 mod reclaim;
 
 use std::os::unix::fs::MetadataExt as _;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::root::RootView;
 use enfilade_storage_node::engine::Engine;
 use enfilade_storage_node::server::StorageNode;
+use parking_lot::Mutex;
 
 use self::reclaim::Reclaimable;
 use crate::admin::model::{FileSystem, LocalDrive, LocalReport};
@@ -24,7 +25,7 @@ pub(crate) struct LocalDrives {
 impl LocalDrives {
     /// Includes the drives of `node` in reports for as long as the node exists.
     pub(crate) fn add(&self, node: &Arc<StorageNode>) {
-        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut nodes = self.nodes.lock();
         nodes.retain(|node| node.strong_count() > 0);
         nodes.push(Arc::downgrade(node));
     }
@@ -66,7 +67,7 @@ impl LocalDrives {
     }
 
     fn nodes(&self) -> Vec<Arc<StorageNode>> {
-        let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let nodes = self.nodes.lock();
         nodes.iter().filter_map(Weak::upgrade).collect()
     }
 }
@@ -80,7 +81,7 @@ pub(super) fn machine() -> String {
 fn file_system(engine: &Engine) -> Option<FileSystem> {
     let (folder, space) = engine.file_system()?;
     let id = std::fs::metadata(folder).ok()?.dev();
-    let number = format!("{}:{}", libc::major(id), libc::minor(id));
+    let number = format!("{}:{}", rustix::fs::major(id), rustix::fs::minor(id));
     let block = std::path::Path::new("/sys/dev/block").join(&number);
     let is_partition = block.join("partition").exists();
     let parent = is_partition.then(|| std::fs::read_to_string(block.join("../dev")).ok());

@@ -1,14 +1,16 @@
 //! Background work of the admin API: follows the root state for readiness, and refreshes the
 //! status that `/metrics` exports.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::root::RootView;
 use enfilade_cluster::env::Env;
+use enfilade_cluster::workers::Supervisor;
 use enfilade_gateway::settings::ViewSettings;
-use tokio_util::task::AbortOnDropHandle;
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
 
 use crate::admin::api::routes::Admin;
 use crate::admin::model::Status;
@@ -28,7 +30,7 @@ pub(super) struct Monitor {
     /// A gateway refuses requests by the same rule.
     settings: ViewSettings,
     state: Mutex<State>,
-    _task: AbortOnDropHandle<()>,
+    _workers: Supervisor,
 }
 
 #[derive(Default)]
@@ -43,30 +45,31 @@ impl Monitor {
     /// Starts the background task, which ends when `admin` is dropped.
     pub(super) fn start(admin: Weak<Admin>) -> Self {
         let env = Env::real();
-        let clock = env.clone();
-        let task = tokio::spawn(async move {
-            tokio::join!(follow(&admin, &clock), export(&admin, &clock));
+        let workers = Supervisor::new(Arc::clone(&env.clock), CancellationToken::new());
+        let (shared, worker_env) = (admin.clone(), env.clone());
+        workers.spawn("admin_readiness", move || {
+            follow(shared.clone(), worker_env.clone())
+        });
+        let worker_env = env.clone();
+        workers.spawn("admin_status", move || {
+            export(admin.clone(), worker_env.clone())
         });
         Self {
             env,
             settings: ViewSettings::default(),
             state: Mutex::default(),
-            _task: AbortOnDropHandle::new(task),
+            _workers: workers,
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The root state as last received, however old.
     pub(super) fn view(&self) -> Arc<RootView> {
-        Arc::clone(&self.state().view)
+        Arc::clone(&self.state.lock().view)
     }
 
     /// Whether a quorum confirmed the root state within the lease.
     pub(super) fn is_confirmed(&self) -> bool {
-        let (now, confirmed) = (self.env.clock.now(), self.state().confirmed);
+        let (now, confirmed) = (self.env.clock.now(), self.state.lock().confirmed);
         confirmed.is_some_and(|at| now.saturating_sub(at) <= self.settings.lease)
     }
 
@@ -82,7 +85,7 @@ impl Monitor {
     async fn ask(&self, metadata: &dyn MetadataClient) {
         let sent = self.env.clock.now();
         if let Ok(view) = metadata.watch(0, Duration::ZERO).await {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.confirmed = state.confirmed.max(Some(sent));
             state.view = Arc::new(view);
         }
@@ -90,18 +93,18 @@ impl Monitor {
 
     /// The status that `/metrics` exports.
     pub(super) fn status(&self) -> Option<Arc<Status>> {
-        self.state().status.clone()
+        self.state.lock().status.clone()
     }
 
     /// Sets the status that `/metrics` exports.
     pub(super) fn set_status(&self, status: Option<Status>) {
         let nines = status.as_ref().map_or(0.0, |one| one.durability.nines);
         enfilade_cluster::metrics::metrics().durability.set(nines);
-        self.state().status = status.map(Arc::new);
+        self.state.lock().status = status.map(Arc::new);
     }
 }
 
-async fn follow(admin: &Weak<Admin>, env: &Env) {
+async fn follow(admin: Weak<Admin>, env: Env) {
     let poll = ViewSettings::default().poll;
     loop {
         if let Some(admin) = admin.upgrade().filter(|one| one.ready.get().is_some())
@@ -113,7 +116,7 @@ async fn follow(admin: &Weak<Admin>, env: &Env) {
     }
 }
 
-async fn export(admin: &Weak<Admin>, env: &Env) {
+async fn export(admin: Weak<Admin>, env: Env) {
     let mut due = Duration::ZERO;
     loop {
         let began = env.clock.now();

@@ -1,8 +1,7 @@
 //! Metrics of the process itself, under the names that Prometheus's own libraries give them.
 
-use std::sync::{Mutex, PoisonError};
-
 use enfilade_cluster::env::Env;
+use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{Counter, Gauge, Opts};
@@ -63,10 +62,7 @@ impl Collector for ProcessMetrics {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let _alone = self
-            .collecting
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.collecting.lock();
         let cpu = crate::os::process_cpu_time().unwrap_or_default();
         self.cpu
             .inc_by((cpu.as_secs_f64() - self.cpu.get()).max(0.0));

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use enfilade_cluster::api::MetadataClient;
@@ -11,6 +10,7 @@ use enfilade_cluster::api::root::RootView;
 use enfilade_placement::durability::Hardware;
 use enfilade_placement::{DriveId, Enclosure, EnclosureId, EnclosureState, Topology};
 use futures::StreamExt as _;
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::ports;
@@ -126,7 +126,7 @@ impl Inspector {
             requests.collect::<Vec<_>>(),
             ports::unreachable(all),
         );
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         forget_removed(&mut last, &view.topology);
         (last.served, last.unreachable) = (BTreeMap::new(), unreachable);
         // A node on loopback is on this machine, even if it is too busy or too old to say so.
