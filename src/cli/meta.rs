@@ -17,7 +17,7 @@ use enfilade_placement::units::ByteSize;
 use serde::Serialize;
 
 use super::commands::{client, print, say, show};
-use super::{AdminArgs, DATA_DEFAULT};
+use super::{AdminArgs, DATA_DEFAULT, render};
 use crate::admin::client::AdminClient;
 use crate::admin::model::extents;
 use crate::admin::model::recovery::{Finish, GonePage, NewerAsk, NewerPage, Recovery};
@@ -253,13 +253,12 @@ fn list(args: &ListArgs) -> Result<()> {
     if listed.is_empty() {
         return say("the drives hold no backup\n");
     }
-    let mut text = format!("{:<12} {:<11} FOLDER\n", "AGE", "SIZE");
-    for one in &listed {
+    let mut rows = vec![["AGE", "SIZE", "FOLDER"].map(str::to_owned).to_vec()];
+    for one in listed {
         let size = ByteSize::bytes(one.contents.bytes).to_string();
-        let age = duration(one.age_seconds);
-        writeln!(text, "{age:<12} {size:<11} {}", one.folder)?;
+        rows.push(vec![duration(one.age_seconds), size, one.folder]);
     }
-    say(&text)
+    say(&render::table(&rows))
 }
 
 fn verify(args: &VerifyArgs) -> Result<()> {

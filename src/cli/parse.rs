@@ -2,20 +2,18 @@
 
 use anyhow::Result;
 
-/// A time with its unit, in seconds.
+/// Parses a duration such as `90s` or `1h30m` into a positive, whole number of seconds.
 pub(crate) fn seconds(text: &str) -> Result<u64, String> {
-    let wrong = || format!("'{text}' is no time: write a number and s, m, h or d");
-    let unit = text.chars().next_back().ok_or_else(wrong)?;
-    let each = match unit {
-        's' => 1,
-        'm' => 60,
-        'h' => 3600,
-        'd' => 86_400,
-        _ => return Err(wrong()),
-    };
-    let number: u64 = text[..text.len() - 1].parse().map_err(|_| wrong())?;
-    let seconds = number.checked_mul(each).filter(|seconds| *seconds > 0);
-    seconds.ok_or_else(wrong)
+    // humantime rejects a leading plus sign, which existing configurations may contain.
+    match humantime::parse_duration(text.strip_prefix('+').unwrap_or(text)) {
+        Ok(time) if time.as_secs() > 0 && time.subsec_nanos() == 0 => Ok(time.as_secs()),
+        Ok(_) => Err(format!(
+            "'{text}' is not a positive, whole number of seconds"
+        )),
+        Err(_) => Err(format!(
+            "'{text}' is not a duration: write a number and s, m, h or d"
+        )),
+    }
 }
 
 /// Percent, in millionths.
@@ -40,7 +38,10 @@ mod tests {
         assert_eq!(seconds("30m"), Ok(1800));
         assert_eq!(seconds("90s"), Ok(90));
         assert_eq!(seconds("1d"), Ok(86_400));
-        for wrong in ["", "m", "30", "0m", "-1s", "3x"] {
+        assert_eq!(seconds("+02h"), Ok(7200));
+        assert_eq!(seconds("1h30m"), Ok(5400));
+        assert_eq!(seconds(&format!("{}s", u64::MAX)), Ok(u64::MAX));
+        for wrong in ["", "m", "30", "0m", "-1s", "3x", "500ms", "1.5s"] {
             assert!(seconds(wrong).is_err(), "{wrong}");
         }
         assert_eq!(millionths("1.5"), Ok(15_000));

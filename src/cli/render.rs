@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use comfy_table::{Table, presets};
 use enfilade_placement::units::ByteSize;
 
 use crate::admin::model::{
@@ -406,29 +407,17 @@ pub(crate) fn usage(usage: &BucketUsage) -> String {
     ])
 }
 
-/// Columns as wide as their widest cell.
-fn table(rows: &[Vec<String>]) -> String {
-    let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let width = |column: usize| {
-        rows.iter()
-            .filter_map(|row| row.get(column))
-            .map(String::len)
-            .max()
-    };
-    let widths: Vec<usize> = (0..columns)
-        .map(|column| width(column).unwrap_or(0))
-        .collect();
-    let mut text = String::new();
-    for row in rows {
-        let cells = row
-            .iter()
-            .zip(&widths)
-            .map(|(cell, width)| format!("{cell:<width$}"));
-        let cells: Vec<String> = cells.collect();
-        text.push_str(cells.join("  ").trim_end());
-        text.push('\n');
+/// Formats rows as left-aligned columns, two spaces apart, without borders or wrapping.
+pub(super) fn table(rows: &[Vec<String>]) -> String {
+    let mut table = Table::new();
+    table.load_preset(presets::NOTHING).add_rows(rows);
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 2));
     }
-    text
+    table
+        .lines()
+        .map(|line| format!("{}\n", line.trim_end()))
+        .collect()
 }
 
 #[cfg(test)]
@@ -443,6 +432,7 @@ mod tests {
             table(&[row(["A", "LONG"]), row(["word", "x"])]),
             "A     LONG\nword  x\n"
         );
+        assert_eq!(table(&[row(["é", ""]), row(["ab", "x"])]), "é\nab  x\n");
     }
 
     #[test]
