@@ -25,7 +25,7 @@ use clap::Parser as _;
 use cli::{Cli, Command};
 
 /// Work that blocks a thread when all else has ended has so long; then the process goes anyway.
-const LAST_WORK: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
@@ -44,9 +44,9 @@ fn run(command: Command) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build();
-    let runtime = runtime.context("cannot start threads")?;
+    let runtime = runtime.context("failed to start the async runtime")?;
     let result = runtime.block_on(dispatch(command));
-    runtime.shutdown_timeout(LAST_WORK);
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     result
 }
 

@@ -15,14 +15,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
-use crate::admin::model::Failure;
+use crate::admin::model::ErrorBody;
 use crate::credentials::RootCredentials;
 
 /// The longest answer: a list of a million volumes fits.
-const ANSWER_MAX: usize = 512 << 20;
+const RESPONSE_MAX: usize = 512 << 20;
 
 /// Starting an enclosure may take a while: its logs are read.
-const ANSWER_TIME: Duration = Duration::from_secs(120);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The admin API at an address.
 pub(crate) struct AdminClient {
@@ -37,7 +37,9 @@ impl AdminClient {
     /// # Errors
     /// When that is not the URL of an HTTP server.
     pub(crate) fn new(url: &str, credentials: &RootCredentials) -> Result<Self> {
-        let uri: Uri = url.parse().with_context(|| format!("'{url}' is no URL"))?;
+        let uri: Uri = url
+            .parse()
+            .with_context(|| format!("'{url}' is not a valid URL"))?;
         ensure!(
             uri.scheme_str() == Some("http") && uri.host().is_some() && uri.path() == "/",
             "'{url}' is not of the form http://host:port"
@@ -58,7 +60,7 @@ impl AdminClient {
     /// # Errors
     /// What the API complains about, or that it does not answer.
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        self.ask(Method::GET, path, Bytes::new()).await
+        self.request_json(Method::GET, path, Bytes::new()).await
     }
 
     /// Has something done.
@@ -70,8 +72,9 @@ impl AdminClient {
         path: &str,
         body: &impl Serialize,
     ) -> Result<T> {
-        let body = serde_json::to_vec(body).context("cannot encode the request")?;
-        self.ask(Method::POST, path, Bytes::from(body)).await
+        let body = serde_json::to_vec(body).context("failed to encode the request")?;
+        self.request_json(Method::POST, path, Bytes::from(body))
+            .await
     }
 
     /// Asks for something that is no JSON, by something that is none.
@@ -82,10 +85,15 @@ impl AdminClient {
         self.exchange(Method::POST, path, Bytes::from(body)).await
     }
 
-    async fn ask<T: DeserializeOwned>(&self, method: Method, path: &str, body: Bytes) -> Result<T> {
+    async fn request_json<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<T> {
         let bytes = self.exchange(method, path, body).await?;
         serde_json::from_slice(&bytes)
-            .with_context(|| format!("{}: an answer that is not understood", self.base))
+            .with_context(|| format!("{}: failed to decode the response", self.base))
     }
 
     async fn exchange(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes> {
@@ -93,8 +101,8 @@ impl AdminClient {
             .send(method, &format!("/admin/v1/{path}"), body)
             .await?;
         if !status.is_success() {
-            let failure = serde_json::from_slice::<Failure>(&bytes);
-            let text = failure.map_or_else(|_| format!("answered {status}"), |f| f.error);
+            let failure = serde_json::from_slice::<ErrorBody>(&bytes);
+            let text = failure.map_or_else(|_| format!("HTTP status {status}"), |f| f.error);
             bail!("{}: {text}", self.base);
         }
         Ok(bytes)
@@ -115,19 +123,19 @@ impl AdminClient {
             .header(AUTHORIZATION, &self.authorization)
             .header(CONTENT_TYPE, "application/json")
             .body(Full::new(body))
-            .context("cannot make the request")?;
+            .context("failed to build the request")?;
         let exchange = async {
             let response = self.client.request(request).await.map_err(|error| {
-                anyhow!(error).context(format!("the admin API at {} does not answer", self.base))
+                anyhow!(error).context(format!("cannot reach the admin API at {}", self.base))
             })?;
             let status = response.status();
-            let body = Limited::new(response.into_body(), ANSWER_MAX)
+            let body = Limited::new(response.into_body(), RESPONSE_MAX)
                 .collect()
                 .await;
-            let body = body.map_err(|error| anyhow!("the answer broke off: {error}"))?;
+            let body = body.map_err(|error| anyhow!("failed to read the response: {error}"))?;
             Ok((status, body.to_bytes()))
         };
-        let answered = timeout(ANSWER_TIME, exchange).await;
-        answered.with_context(|| format!("the admin API at {} does not answer", self.base))?
+        let response = timeout(REQUEST_TIMEOUT, exchange).await;
+        response.with_context(|| format!("request to the admin API at {} timed out", self.base))?
     }
 }

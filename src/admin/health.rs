@@ -16,7 +16,7 @@ use crate::admin::status::{metrics, ports};
 use crate::role::backups;
 
 /// The time for gathering facts. A leader election takes a few seconds.
-pub(super) const FACTS_TIME: Duration = Duration::from_secs(10);
+pub(super) const FACTS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether the processes of the cluster are asked in addition to the metadata service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,12 +102,12 @@ impl Admin {
         let probed = view.topology.enclosures.values();
         let probed = probed.filter(|one| query.probe.contains(&one.id.get()));
         let (report, unreachable) = tokio::join!(
-            timeout(FACTS_TIME, self.local.report(metadata.as_ref(), &view)),
+            timeout(FACTS_TIMEOUT, self.local.report(metadata.as_ref(), &view)),
             ports::unreachable(probed.collect()),
         );
         Ok(model::LocalReport {
             unreachable,
-            ..report.context("the drives did not answer in time")?
+            ..report.context("timed out while querying the local drives")?
         })
     }
 
@@ -117,7 +117,7 @@ impl Admin {
         let processes = self.processes();
         let inspector = (sources == Sources::Processes).then_some((&self.inspector, &*self.local));
         let gathered = gather(metadata.as_ref(), &processes, volumes, inspector);
-        let gathered = timeout(FACTS_TIME, gathered).await;
-        gathered.context("no answer in time")?
+        let gathered = timeout(FACTS_TIMEOUT, gathered).await;
+        gathered.context("timed out while reading the cluster state")?
     }
 }

@@ -37,7 +37,7 @@ pub(crate) trait Enclosures: Send + Sync + 'static {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ActError {
     /// There is none of that id.
-    #[error("there is no enclosure {0}")]
+    #[error("enclosure {0} does not exist")]
     NotFound(u32),
     /// It is in a state that does not allow it.
     #[error("{0}")]
@@ -77,5 +77,7 @@ impl Enclosures for NoEnclosures {
 }
 
 fn refused() -> ActError {
-    ActError::Unsupported("this process supervises no others: ask that of `enfilade up`".to_owned())
+    ActError::Unsupported(
+        "this process does not supervise enclosures: send the request to `enfilade up`".to_owned(),
+    )
 }

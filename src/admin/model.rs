@@ -17,7 +17,7 @@ pub(crate) use self::local::{
     FileSystem, LocalDrive, LocalQuery, LocalReport, Space, UnreachablePort,
 };
 pub(crate) use self::moves::{
-    Drain, Durability, Move, MoveAnswer, MoveAsk, Moves, Plan, PlanSide, Tuning,
+    Drain, Durability, Move, MoveRequest, MoveResponse, Moves, Plan, PlanSide, Tuning,
 };
 pub(crate) use self::roles::{MetaDevice, RoleLevel, Upgrade};
 
@@ -51,7 +51,7 @@ pub(crate) struct Status {
     /// Volumes.
     pub(crate) volumes: Volumes,
     /// Fragments that are missing or corrupt.
-    pub(crate) missing: Missing,
+    pub(crate) missing: MissingData,
     /// How likely data is to last.
     pub(crate) durability: Durability,
     /// Raft groups.
@@ -241,7 +241,7 @@ pub(crate) struct Volumes {
 
 /// The ledger (PROTOCOLS 22).
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(crate) struct Missing {
+pub(crate) struct MissingData {
     /// Shards that are missing as a whole: members of volumes that are vacant or absent.
     pub(crate) shards: usize,
     /// Bytes of those shards, at most.
@@ -296,7 +296,7 @@ pub(crate) struct SplitPartition {
 
 /// A partition that is being split.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SplitBegun {
+pub(crate) struct SplitResponse {
     /// The partition.
     pub(crate) partition: u32,
     /// The new one.
@@ -317,7 +317,7 @@ pub(crate) struct MoveReplica {
 
 /// A group whose replicas are on their way.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ReplicasBegun {
+pub(crate) struct ReplicaMoveResponse {
     /// The group.
     pub(crate) group: u32,
     /// The enclosures that it is to have replicas in.
@@ -431,7 +431,7 @@ pub(crate) struct SetBucket {
 
 /// The settings of a bucket, as they now are.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BucketSet {
+pub(crate) struct BucketSettings {
     /// The bucket.
     pub(crate) name: String,
     /// What the ETags of new objects are: `md5`, `fast`.
@@ -492,7 +492,7 @@ pub(crate) struct TokenText {
 
 /// Any failure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Failure {
+pub(crate) struct ErrorBody {
     /// What went wrong, for people.
     pub(crate) error: String,
 }

@@ -27,7 +27,7 @@ impl ProcessMetrics {
         let gauge = |name: &str, help: &str| Gauge::with_opts(Opts::new(name, help));
         let start_time = gauge(
             "process_start_time_seconds",
-            "Start of the process, in Unix time.",
+            "Start time of the process, in Unix time.",
         )?;
         start_time.set(Env::real().clock.wall_ms() as f64 / 1000.0);
         Ok(Self {
@@ -37,10 +37,13 @@ impl ProcessMetrics {
             memory: gauge("process_resident_memory_bytes", "Resident memory.")?,
             memory_peak: gauge(
                 "process_resident_memory_peak_bytes",
-                "Most resident memory so far.",
+                "Peak resident memory.",
             )?,
             files: gauge("process_open_fds", "Open file descriptors.")?,
-            files_max: gauge("process_max_fds", "The most that may be open.")?,
+            files_max: gauge(
+                "process_max_fds",
+                "Maximum number of open file descriptors.",
+            )?,
         })
     }
 

@@ -28,13 +28,13 @@ const CONNECTIONS_MAX: usize = 256;
 const BACKLOG: u32 = 4096;
 
 /// A client that has not sent its request by then is cut off.
-const HEADER_TIME: Duration = Duration::from_secs(10);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The most that is buffered of a request before its credentials are checked.
 const HEADER_BYTES_MAX: usize = 16 << 10;
 
 /// Requests that still run when the process ends have so long.
-const DRAIN_TIME: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A server that runs until it is stopped.
 pub(crate) struct AdminServer {
@@ -66,11 +66,17 @@ impl AdminServer {
     pub(crate) fn start(listener: TcpListener, admin: Arc<Admin>) -> Self {
         let stop = CancellationToken::new();
         let clock = Env::real().clock;
-        let acceptor = Acceptor::new(listener, Port::Admin, CONNECTIONS_MAX, HEADER_TIME, clock);
+        let acceptor = Acceptor::new(
+            listener,
+            Port::Admin,
+            CONNECTIONS_MAX,
+            HEADER_TIMEOUT,
+            clock,
+        );
         let router = router(admin);
         let handler = move |connection, watcher| serve(connection, watcher, router.clone());
         let task =
-            tokio::spawn(acceptor.serve(stop.clone().cancelled_owned(), DRAIN_TIME, handler));
+            tokio::spawn(acceptor.serve(stop.clone().cancelled_owned(), DRAIN_TIMEOUT, handler));
         Self { stop, task }
     }
 
@@ -78,7 +84,7 @@ impl AdminServer {
     pub(crate) async fn stop(self) {
         self.stop.cancel();
         if let Err(error) = self.task.await {
-            tracing::error!(%error, "the admin server broke off");
+            tracing::error!(%error, "the admin server task failed");
         }
     }
 }
@@ -98,6 +104,6 @@ async fn serve(connection: Connection, watcher: Watcher, router: Router) {
         .max_header_size(HEADER_BYTES_MAX)
         .serve_connection(TokioIo::new(connection), service);
     if let Err(error) = watcher.watch(connection).await {
-        tracing::debug!(%error, "an admin connection broke off");
+        tracing::debug!(%error, "an admin connection failed");
     }
 }

@@ -30,11 +30,11 @@ use enfilade_placement::{
 
 use self::verdict::{process_reason, reasons, warnings};
 use crate::admin::model;
-use crate::admin::status::drives::{Said, state_of};
+use crate::admin::status::drives::{DriveReports, state_of};
 use crate::admin::status::inspect::Inspection;
 use crate::admin::status::space::Spaces;
 use crate::admin::status::tally::Tally;
-use crate::admin::status::unreported::Unreported;
+use crate::admin::status::unreported::UnreportedDrives;
 
 /// Everything that the metadata service said.
 #[derive(Debug, Clone, Default)]
@@ -56,13 +56,13 @@ pub(crate) struct Facts {
     /// The reports that the processes gave when they were asked directly.
     pub(crate) inspection: Inspection,
     /// Drives that their nodes do not report.
-    pub(crate) unreported: Unreported,
+    pub(crate) unreported: UnreportedDrives,
 }
 
 /// The status while the metadata service does not answer.
 pub(crate) fn unknown(cause: &str, processes: &[model::Process]) -> model::Status {
     let mut status = model::Status {
-        reasons: vec![format!("the metadata service does not answer: {cause}")],
+        reasons: vec![format!("the metadata service is unavailable: {cause}")],
         ..model::Status::default()
     };
     status
@@ -76,9 +76,9 @@ pub(crate) fn unknown(cause: &str, processes: &[model::Process]) -> model::Statu
 /// What is known of processes goes before missed heartbeats: shards of an enclosure whose process
 /// has ended are missing from that moment.
 pub(crate) fn build(facts: &Facts, processes: &[model::Process]) -> model::Status {
-    let (groups, said) = (groups(facts), Said::of(facts));
-    let sober = present_state(&facts.view, &facts.unreported, processes);
-    let spaces = Spaces::new(facts, &sober.topology, &said);
+    let (groups, reports) = (groups(facts), DriveReports::of(facts));
+    let effective = present_state(&facts.view, &facts.unreported, processes);
+    let spaces = Spaces::new(facts, &effective.topology, &reports);
     let hardware = facts.inspection.hardware();
     let mut status = model::Status {
         metadata: true,
@@ -99,11 +99,16 @@ pub(crate) fn build(facts: &Facts, processes: &[model::Process]) -> model::Statu
                 .unwrap_or(0),
         },
         chains: chains(&facts.view),
-        enclosures: enclosures(facts, &sober.topology, &spaces, processes),
-        drives: drives(facts, &sober, &said),
+        enclosures: enclosures(facts, &effective.topology, &spaces, processes),
+        drives: drives(facts, &effective, &reports),
         volumes: volumes(&facts.tally),
         missing: missing(facts),
-        durability: durability::durability(&sober, &sober.topology, &hardware, &facts.tally),
+        durability: durability::durability(
+            &effective,
+            &effective.topology,
+            &hardware,
+            &facts.tally,
+        ),
         space: Some(spaces.cluster),
         full: spaces.full,
         tolerance_left: Some(tolerance_left(facts, &groups)),
@@ -112,8 +117,8 @@ pub(crate) fn build(facts: &Facts, processes: &[model::Process]) -> model::Statu
         meta_devices: meta_devices(facts),
         ..model::Status::default()
     };
-    status.reasons = reasons(&status, facts, &said, processes);
-    status.warnings = warnings(&status, facts, &said);
+    status.reasons = reasons(&status, facts, &reports, processes);
+    status.warnings = warnings(&status, facts, &reports);
     status.healthy = status.reasons.is_empty();
     status
 }
@@ -139,7 +144,7 @@ pub(crate) fn without_ended<'a>(
 /// ended are down, and drives that their node does not report are gone.
 pub(crate) fn present_state<'a>(
     view: &'a RootView,
-    unreported: &Unreported,
+    unreported: &UnreportedDrives,
     processes: &[model::Process],
 ) -> Cow<'a, RootView> {
     let mut view = without_ended(view, processes);
@@ -268,10 +273,10 @@ fn maintained(view: &RootView, id: EnclosureId) -> Option<u64> {
     (left > 0).then(|| left.div_ceil(1000))
 }
 
-fn drives(facts: &Facts, view: &RootView, said: &Said<'_>) -> model::Drives {
+fn drives(facts: &Facts, view: &RootView, reports: &DriveReports<'_>) -> model::Drives {
     let mut drives = model::Drives {
-        scrub: said.last_scrubbed(view),
-        samples: said.samples(view),
+        scrub: reports.last_scrubbed(view),
+        samples: reports.samples(view),
         ..model::Drives::default()
     };
     // What was given up counts no more; what was on it is missing until it is rebuilt.
@@ -303,8 +308,8 @@ fn volumes(tally: &Tally) -> model::Volumes {
 
 /// The metadata devices of which anybody says something.
 fn meta_devices(facts: &Facts) -> Vec<model::MetaDevice> {
-    let said = facts.roles.iter().filter(|report| report.age <= SILENCE);
-    let devices = said.filter_map(|report| report.device.as_ref());
+    let reports = facts.roles.iter().filter(|report| report.age <= SILENCE);
+    let devices = reports.filter_map(|report| report.device.as_ref());
     let of = |device: &DeviceStatus| model::MetaDevice {
         enclosure: device.replica.get(),
         folder: device.folder.clone(),
@@ -318,8 +323,8 @@ fn meta_devices(facts: &Facts) -> Vec<model::MetaDevice> {
     devices.map(of).collect()
 }
 
-fn missing(facts: &Facts) -> model::Missing {
-    model::Missing {
+fn missing(facts: &Facts) -> model::MissingData {
+    model::MissingData {
         shards: facts.tally.health.missing_members,
         shard_bytes: facts.tally.missing_bytes,
         ranges: facts.view.ledger_rows.max(facts.ledger.len() as u64),
@@ -334,14 +339,14 @@ fn groups(facts: &Facts) -> Vec<model::Group> {
 }
 
 fn group(id: PartitionId, facts: &Facts) -> model::Group {
-    let mut said: Vec<&GroupStatus> = facts.groups.iter().filter(|g| g.group == id).collect();
-    said.sort_by_key(|status| status.replica);
-    let newest = said
+    let mut reports: Vec<&GroupStatus> = facts.groups.iter().filter(|g| g.group == id).collect();
+    reports.sort_by_key(|status| status.replica);
+    let newest = reports
         .iter()
         .max_by_key(|status| (status.term, status.applied));
     let planned = facts.view.replicas_of(id);
     let voters = newest.map_or(planned, |status| status.voters.as_slice());
-    let usage = said.iter().map(|status| status.usage);
+    let usage = reports.iter().map(|status| status.usage);
     let usage = usage.fold(Usage::default(), |mut sum, usage| {
         sum += usage;
         sum
@@ -350,7 +355,7 @@ fn group(id: PartitionId, facts: &Facts) -> model::Group {
     let numbers = |ids: &[EnclosureId]| ids.iter().map(|id| id.get()).collect();
     let change = facts.view.replicas.changes.get(&id);
     let answers = |voter: &&enfilade_placement::EnclosureId| {
-        said.iter().any(|status| status.replica == **voter)
+        reports.iter().any(|status| status.replica == **voter)
     };
     model::Group {
         id: id.get(),
@@ -364,7 +369,7 @@ fn group(id: PartitionId, facts: &Facts) -> model::Group {
             .filter(|voter| !answers(voter))
             .map(|voter| voter.get())
             .collect(),
-        catching_up: said
+        catching_up: reports
             .iter()
             .filter(|status| !status.votes && voters.contains(&status.replica))
             .map(|status| status.replica.get())
@@ -381,7 +386,7 @@ fn group(id: PartitionId, facts: &Facts) -> model::Group {
         objects: usage.objects + usage.older,
         bytes: usage.bytes + usage.older_bytes + usage.part_bytes,
         tolerates: tolerates(voters.len()),
-        replicas: said
+        replicas: reports
             .iter()
             .map(|status| model::Replica {
                 enclosure: status.replica.get(),

@@ -9,7 +9,7 @@ use enfilade_cluster::api::root::EtagKind;
 use super::commands::{client, print, say, show};
 use super::{AdminArgs, render};
 use crate::admin::model;
-use crate::admin::model::extents::{Ask, BlobPlace, Page};
+use crate::admin::model::extents::{BlobPlace, ExtentsRequest, Page};
 
 /// Changes the settings of buckets.
 #[derive(Debug, Subcommand)]
@@ -82,7 +82,7 @@ async fn set(args: &BucketSetArgs) -> Result<()> {
         },
     };
     let path = format!("buckets/{}", args.name);
-    let set: model::BucketSet = client(&args.admin)?.post(&path, &body).await?;
+    let set: model::BucketSettings = client(&args.admin)?.post(&path, &body).await?;
     print(&args.admin, &set, || {
         let kind = match set.etag {
             EtagKind::Md5 => "MD5",
@@ -107,9 +107,9 @@ async fn list_extents(args: &BucketExtentsArgs) -> Result<()> {
     };
     for name in names {
         let path = format!("buckets/{name}/extents");
-        let mut ask = Ask::default();
+        let mut request = ExtentsRequest::default();
         loop {
-            let page: Page = client.post(&path, &ask).await?;
+            let page: Page = client.post(&path, &request).await?;
             let mut text = String::new();
             for blob in &page.blobs {
                 match args.admin.json {
@@ -120,7 +120,7 @@ async fn list_extents(args: &BucketExtentsArgs) -> Result<()> {
             }
             say(&text)?;
             match page.next {
-                Some(next) => ask.after = Some(next),
+                Some(next) => request.after = Some(next),
                 None => break,
             }
         }

@@ -6,7 +6,7 @@ use enfilade_placement::ChainId;
 
 use super::AdminArgs;
 use super::commands::{client, print};
-use crate::admin::model::{MoveAnswer, MoveAsk};
+use crate::admin::model::{MoveRequest, MoveResponse};
 
 /// `enfilade chain ...`.
 #[derive(Debug, Subcommand)]
@@ -33,9 +33,9 @@ pub(crate) async fn run(command: &ChainCommand) -> Result<()> {
         ChainCommand::Close(args) => (args, "close", "a ring"),
         ChainCommand::Open(args) => (args, "open", "open"),
     };
-    let (path, ask) = (format!("chains/{}/{verb}", args.id), MoveAsk::default());
-    let answer: MoveAnswer = client(&args.admin)?.post(&path, &ask).await?;
-    print(&args.admin, &answer, || {
+    let (path, request) = (format!("chains/{}/{verb}", args.id), MoveRequest::default());
+    let response: MoveResponse = client(&args.admin)?.post(&path, &request).await?;
+    print(&args.admin, &response, || {
         format!("chain {} is {now}\n", args.id)
     })
 }

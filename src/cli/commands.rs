@@ -32,7 +32,7 @@ pub(crate) fn print(
     if args.json {
         say(&format!(
             "{}\n",
-            serde_json::to_string_pretty(value).context("cannot encode")?
+            serde_json::to_string_pretty(value).context("failed to encode the output as JSON")?
         ))
     } else {
         say(&text())

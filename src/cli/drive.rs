@@ -15,7 +15,7 @@ use enfilade_storage_node::settings::Settings;
 use super::commands::{client, print, say, show};
 use super::maintenance::{DrainArgs, drain, named, remove};
 use super::{AdminArgs, plan, render};
-use crate::admin::model::{self, MoveAnswer, MoveAsk};
+use crate::admin::model::{self, MoveRequest, MoveResponse};
 use crate::credentials::Token;
 use crate::role::drives;
 
@@ -128,7 +128,7 @@ pub(crate) async fn run(command: &DriveCommand) -> Result<()> {
         DriveCommand::RebuildIndex(args) => {
             let args = args.clone();
             let rebuild = tokio::task::spawn_blocking(move || rebuild_index(&args));
-            rebuild.await.context("the rebuild stopped")?
+            rebuild.await.context("the index rebuild task failed")?
         }
     }
 }
@@ -141,17 +141,20 @@ async fn replace(args: &DriveReplaceArgs) -> Result<()> {
     let client = client(&args.admin)?;
     let all: Vec<model::Drive> = client.get("drives").await?;
     let old = all.iter().find(|drive| drive.id == args.old.to_string());
-    let old = old.with_context(|| format!("the cluster knows no drive {}", args.old))?;
+    let old = old.with_context(|| format!("drive {} is not part of the cluster", args.old))?;
     ensure!(
         !old.present,
-        "drive {} is {} and in service: take it out first",
+        "drive {} is {} and in service: drain it or run `enfilade drive fail` first",
         old.id,
         old.state
     );
     let token: model::TokenText = client.get("token").await?;
-    let token: Token = token.token.parse().context("the cluster's token")?;
+    let token: Token = token
+        .token
+        .parse()
+        .context("the admin API returned an invalid cluster token")?;
     if let Some(wiped) = args.wipe {
-        let what = || format!("wiping {}", args.folder.display());
+        let what = || format!("failed to wipe {}", args.folder.display());
         FileDrive::wipe(&args.folder, wiped).with_context(what)?;
     }
     let known = |drive: DriveId| all.iter().any(|one| one.id == drive.to_string());
@@ -173,7 +176,7 @@ async fn replace(args: &DriveReplaceArgs) -> Result<()> {
     });
     print(&args.admin, &made, || {
         format!(
-            "drive {new} takes slot {} of enclosure {}; {} shards of drive {} are to be rebuilt\n",
+            "drive {new} takes slot {} of enclosure {}; {} shards of drive {} will be rebuilt\n",
             old.slot, old.enclosure, old.shards, args.old
         )
     })
@@ -181,7 +184,7 @@ async fn replace(args: &DriveReplaceArgs) -> Result<()> {
 
 /// Builds the index of a drive that nobody serves from its logs.
 fn rebuild_index(args: &RebuildIndexArgs) -> Result<()> {
-    let what = || format!("rebuilding the index of {}", args.folder.display());
+    let what = || format!("failed to rebuild the index of {}", args.folder.display());
     let json = rebuild(&args.folder).with_context(what)?;
     if args.json {
         return say(&format!("{}\n", serde_json::to_string_pretty(&json)?));
@@ -189,7 +192,7 @@ fn rebuild_index(args: &RebuildIndexArgs) -> Result<()> {
     let number = |name: &str| json[name].as_u64().unwrap_or_default();
     say(&format!(
         "drive {}: {} shards, {} records, {} fragments ({} bytes)\n\
-         corrupt fragments: {}, unreadable places: {}, bytes cut off that were never acked: {}\n",
+         corrupt fragments: {}, unreadable regions: {}, unacknowledged bytes truncated: {}\n",
         json["drive"].as_str().unwrap_or_default(),
         number("shards"),
         number("records"),
@@ -219,24 +222,28 @@ fn rebuild(folder: &Path) -> Result<serde_json::Value> {
 
 /// `enfilade drive drain`.
 async fn drain_drives(args: &DrainDriveArgs) -> Result<()> {
-    let ask = MoveAsk {
+    let request = MoveRequest {
         drive_ids: args.ids.iter().map(ToString::to_string).collect(),
-        ..MoveAsk::default()
+        ..MoveRequest::default()
     };
-    drain(ask, &named("drive", &args.ids), &args.how).await
+    drain(request, &named("drive", &args.ids), &args.how).await
 }
 
 /// `enfilade drive fail`.
 async fn fail_drive(args: &FailDriveArgs) -> Result<()> {
-    let ask = MoveAsk {
+    let request = MoveRequest {
         force: args.force,
-        ..MoveAsk::default()
+        ..MoveRequest::default()
     };
     let path = format!("drives/{}/fail", args.id);
-    let answer: MoveAnswer = client(&args.admin)?.post(&path, &ask).await?;
-    print(&args.admin, &answer, || {
-        let plan = answer.plan.clone().unwrap_or_default();
-        format!("drive {} is given up\n{}", args.id, plan::shown(&plan))
+    let response: MoveResponse = client(&args.admin)?.post(&path, &request).await?;
+    print(&args.admin, &response, || {
+        let plan = response.plan.clone().unwrap_or_default();
+        format!(
+            "drive {} is marked failed\n{}",
+            args.id,
+            plan::format_plan(&plan)
+        )
     })
 }
 

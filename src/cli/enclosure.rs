@@ -8,7 +8,7 @@ use super::commands::{client, print, show};
 use super::maintenance::{DrainArgs, drain, named, remove};
 use super::parse::seconds;
 use super::{AdminArgs, plan, render};
-use crate::admin::model::{self, MoveAnswer, MoveAsk};
+use crate::admin::model::{self, MoveRequest, MoveResponse};
 
 /// Lists, adds, starts and stops enclosures.
 #[derive(Debug, Subcommand)]
@@ -152,7 +152,7 @@ async fn start(args: &EnclosureStartArgs) -> Result<()> {
     let acted = client(&args.admin)?
         .post(&path, &serde_json::json!({}))
         .await?;
-    print_acted(&args.admin, &acted, "runs")
+    print_acted(&args.admin, &acted, "is running")
 }
 
 async fn stop(args: &EnclosureStopArgs) -> Result<()> {
@@ -175,36 +175,40 @@ fn print_acted(args: &AdminArgs, acted: &model::Acted, what: &str) -> Result<()>
 /// `enfilade enclosure out`.
 async fn out(args: &EnclosureOutArgs) -> Result<()> {
     let path = format!("enclosures/{}/out", args.id);
-    let answer: MoveAnswer = client(&args.admin)?
-        .post(&path, &MoveAsk::default())
+    let response: MoveResponse = client(&args.admin)?
+        .post(&path, &MoveRequest::default())
         .await?;
-    print(&args.admin, &answer, || {
-        let plan = answer.plan.clone().unwrap_or_default();
-        format!("enclosure {} is given up\n{}", args.id, plan::shown(&plan))
+    print(&args.admin, &response, || {
+        let plan = response.plan.clone().unwrap_or_default();
+        format!(
+            "enclosure {} is marked out\n{}",
+            args.id,
+            plan::format_plan(&plan)
+        )
     })
 }
 
 /// `enfilade enclosure drain`.
 async fn drain_enclosures(args: &DrainEnclosureArgs) -> Result<()> {
-    let ask = MoveAsk {
+    let request = MoveRequest {
         enclosures: args.ids.iter().map(|id| id.get()).collect(),
-        ..MoveAsk::default()
+        ..MoveRequest::default()
     };
-    drain(ask, &named("enclosure", &args.ids), &args.how).await
+    drain(request, &named("enclosure", &args.ids), &args.how).await
 }
 
 /// `enfilade enclosure maintenance`.
 async fn maintenance(args: &MaintenanceArgs) -> Result<()> {
-    let ask = MoveAsk {
+    let request = MoveRequest {
         undo: args.end,
         for_seconds: args.seconds,
-        ..MoveAsk::default()
+        ..MoveRequest::default()
     };
     let path = format!("enclosures/{}/maintenance", args.id);
-    let answer: MoveAnswer = client(&args.admin)?.post(&path, &ask).await?;
-    print(&args.admin, &answer, || match args.seconds {
+    let response: MoveResponse = client(&args.admin)?.post(&path, &request).await?;
+    print(&args.admin, &response, || match args.seconds {
         Some(seconds) => format!(
-            "enclosure {} is not given up for {} minutes\n",
+            "enclosure {} is under maintenance for {} minutes\n",
             args.id,
             seconds.div_ceil(60)
         ),

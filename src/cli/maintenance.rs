@@ -7,7 +7,7 @@ use clap::Args;
 
 use super::commands::{client, print};
 use super::{AdminArgs, plan};
-use crate::admin::model::{MoveAnswer, MoveAsk};
+use crate::admin::model::{MoveRequest, MoveResponse};
 
 /// Flags of every drain.
 #[derive(Debug, Clone, Args)]
@@ -23,16 +23,16 @@ pub(crate) struct DrainArgs {
     pub(crate) admin: AdminArgs,
 }
 
-pub(super) async fn drain(ask: MoveAsk, what: &str, how: &DrainArgs) -> Result<()> {
-    let ask = MoveAsk {
+pub(super) async fn drain(request: MoveRequest, what: &str, how: &DrainArgs) -> Result<()> {
+    let request = MoveRequest {
         undo: how.undo,
         force: how.force,
-        ..ask
+        ..request
     };
-    let answer: MoveAnswer = client(&how.admin)?.post("moves/drain", &ask).await?;
-    print(&how.admin, &answer, || match &answer.plan {
-        Some(plan) => format!("to be emptied: {what}\n{}", plan::shown(plan)),
-        None => format!("not to be emptied any more: {what}\n"),
+    let response: MoveResponse = client(&how.admin)?.post("moves/drain", &request).await?;
+    print(&how.admin, &response, || match &response.plan {
+        Some(plan) => format!("draining {what}\n{}", plan::format_plan(plan)),
+        None => format!("drain cancelled for {what}\n"),
     })
 }
 
@@ -43,6 +43,8 @@ pub(super) fn named(kind: &str, ids: &[impl Display]) -> String {
 }
 
 pub(super) async fn remove(args: &AdminArgs, path: &str, what: &str) -> Result<()> {
-    let answer: MoveAnswer = client(args)?.post(path, &MoveAsk::default()).await?;
-    print(args, &answer, || format!("{what} is removed for good\n"))
+    let response: MoveResponse = client(args)?.post(path, &MoveRequest::default()).await?;
+    print(args, &response, || {
+        format!("{what} is permanently removed\n")
+    })
 }

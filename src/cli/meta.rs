@@ -20,7 +20,7 @@ use super::commands::{client, print, say, show};
 use super::{AdminArgs, DATA_DEFAULT, render};
 use crate::admin::client::AdminClient;
 use crate::admin::model::extents;
-use crate::admin::model::recovery::{Finish, GonePage, NewerAsk, NewerPage, Recovery};
+use crate::admin::model::recovery::{FinishRequest, GonePage, NewerPage, NewerRequest, Recovery};
 use crate::admin::status::duration;
 use crate::role::{backups, restore};
 use crate::settings::NodeConfig;
@@ -160,10 +160,10 @@ pub(crate) async fn run(command: &MetaCommand) -> Result<()> {
 }
 
 /// Rows that come through the admin API.
-struct Distant(AdminClient);
+struct RemoteSource(AdminClient);
 
 #[async_trait]
-impl Source for Distant {
+impl Source for RemoteSource {
     async fn part(&self, query: ExportQuery) -> Result<ExportPart, MetadataError> {
         let part = self.0.post_bytes("export", encode(&query)).await;
         let part = part.map_err(|error| MetadataError::Unavailable(format!("{error:#}")))?;
@@ -173,7 +173,7 @@ impl Source for Distant {
 
 /// What a backup holds, as JSON.
 #[derive(Debug, Serialize)]
-struct Contents {
+struct BackupSummary {
     cluster: String,
     incarnation: u32,
     /// When it was begun, in seconds of Unix time.
@@ -183,7 +183,7 @@ struct Contents {
     bytes: u64,
 }
 
-impl Contents {
+impl BackupSummary {
     fn of(manifest: &Manifest) -> Self {
         Self {
             cluster: manifest.cluster.to_string(),
@@ -200,27 +200,27 @@ impl Contents {
         let bytes = ByteSize::bytes(self.bytes);
         let (rows, partitions) = (self.rows, self.partitions);
         format!(
-            "the backup of cluster {} is sound: {rows} rows of {partitions} partitions, {bytes}\n",
+            "the backup of cluster {} is valid: {rows} rows in {partitions} partitions, {bytes}\n",
             self.cluster
         )
     }
 }
 
 async fn write(args: &BackupArgs) -> Result<()> {
-    let source = Distant(client(&args.admin)?);
+    let source = RemoteSource(client(&args.admin)?);
     let made = backup::write(&source, &args.folder, &Env::real()).await;
-    let made = made.context("there is no backup")?;
-    let contents = Contents::of(&made);
+    let made = made.context("failed to write the backup")?;
+    let contents = BackupSummary::of(&made);
     print(&args.admin, &contents, || contents.text())
 }
 
 /// A scheduled backup, as JSON.
 #[derive(Debug, Serialize)]
-struct Listed {
+struct ListedBackup {
     folder: String,
     age_seconds: u64,
     #[serde(flatten)]
-    contents: Contents,
+    contents: BackupSummary,
 }
 
 fn list(args: &ListArgs) -> Result<()> {
@@ -234,24 +234,24 @@ fn list(args: &ListArgs) -> Result<()> {
         let layout = Layout::new(&args.data);
         let description = Description::read(&layout)?.with_context(|| {
             let data = args.data.display();
-            format!("{data} holds no cluster: name its folder with --data, or use --config")
+            format!("{data} holds no cluster: specify its directory with --data, or use --config")
         })?;
         (description.drive_folders(&layout), description.cluster)
     };
     let now_ms = Env::real().clock.wall_ms();
     let found = backups::list(&drives, cluster).into_iter();
-    let listed: Vec<Listed> = found
-        .map(|backup| Listed {
+    let listed: Vec<ListedBackup> = found
+        .map(|backup| ListedBackup {
             folder: backup.folder.display().to_string(),
             age_seconds: backup.age_seconds(now_ms),
-            contents: Contents::of(&backup.manifest),
+            contents: BackupSummary::of(&backup.manifest),
         })
         .collect();
     if args.json {
         return say(&format!("{}\n", serde_json::to_string_pretty(&listed)?));
     }
     if listed.is_empty() {
-        return say("the drives hold no backup\n");
+        return say("no backups found on the drives\n");
     }
     let mut rows = vec![["AGE", "SIZE", "FOLDER"].map(str::to_owned).to_vec()];
     for one in listed {
@@ -262,7 +262,7 @@ fn list(args: &ListArgs) -> Result<()> {
 }
 
 fn verify(args: &VerifyArgs) -> Result<()> {
-    let contents = Contents::of(&backup::verify(&args.folder)?);
+    let contents = BackupSummary::of(&backup::verify(&args.folder)?);
     match args.json {
         true => say(&format!("{}\n", serde_json::to_string_pretty(&contents)?)),
         false => say(&contents.text()),
@@ -280,7 +280,7 @@ async fn status(args: &RestoreStatusArgs) -> Result<()> {
 }
 
 async fn finish(args: &RestoreFinishArgs) -> Result<()> {
-    let how = Finish { force: args.force };
+    let how = FinishRequest { force: args.force };
     let now: Recovery = client(&args.admin)?.post("restore/finish", &how).await?;
     print(&args.admin, &now, || text(&now))
 }
@@ -289,17 +289,17 @@ fn text(recovery: &Recovery) -> String {
     let (told, drives) = (recovery.drives_told, recovery.drives);
     match recovery.kept_seconds {
         Some(seconds) => format!(
-            "the recovery has ended: the cluster takes writes\n\
-             what no record names is kept on drives for {}\n",
+            "recovery is complete: the cluster accepts writes\n\
+             unreferenced data stays on the drives for another {}\n",
             duration(seconds)
         ),
         None if recovery.state == "recovering" => format!(
-            "the cluster recovers: it is only read, and nothing on drives is erased\n\
-             {told} of {drives} drives have told what they hold\n\
-             see what is newer than the backup and what is gone with --newer and --gone, and end \
-             this with `enfilade meta restore finish`\n"
+            "the cluster is recovering: it is read-only and garbage collection is paused\n\
+             {told} of {drives} drives have reported their shards\n\
+             list data newer than the backup with --newer and lost data with --gone, then run \
+             `enfilade meta restore finish`\n"
         ),
-        None => "the cluster does not recover from a restore\n".to_owned(),
+        None => "no recovery is in progress\n".to_owned(),
     }
 }
 
@@ -322,9 +322,9 @@ fn lines<T: Serialize>(
 
 async fn newer(args: &RestoreStatusArgs) -> Result<()> {
     let client = client(&args.admin)?;
-    let (mut ask, mut silent) = (NewerAsk::default(), 0);
+    let (mut request, mut silent) = (NewerRequest::default(), 0);
     loop {
-        let page: NewerPage = client.post("restore/newer", &ask).await?;
+        let page: NewerPage = client.post("restore/newer", &request).await?;
         lines(args.admin.json, &page.blobs, |text, blob| {
             let (part, stored) = (if blob.part { " part" } else { "" }, blob.stored);
             let place = format!("{}/{}", blob.bucket, blob.key);
@@ -336,14 +336,14 @@ async fn newer(args: &RestoreStatusArgs) -> Result<()> {
         })?;
         silent += page.silent;
         match page.next {
-            Some(next) => ask.after = Some(next),
+            Some(next) => request.after = Some(next),
             None => break,
         }
     }
     if silent > 0 {
         tracing::warn!(
             silent,
-            "some shards were not looked at: their drives do not answer"
+            "the list is incomplete: skipped shards on drives that are not responding"
         );
     }
     Ok(())
@@ -354,19 +354,19 @@ async fn gone(args: &RestoreStatusArgs) -> Result<()> {
     let names: Vec<String> = client.get("buckets").await?;
     for name in names {
         let path = format!("buckets/{name}/gone");
-        let mut ask = extents::Ask::default();
+        let mut request = extents::ExtentsRequest::default();
         loop {
-            let page: GonePage = client.post(&path, &ask).await?;
+            let page: GonePage = client.post(&path, &request).await?;
             lines(args.admin.json, &page.blobs, |text, blob| {
                 let (id, gone, stripes) = (&blob.blob, blob.gone, blob.stripes);
-                write!(text, "{id} {gone} of {stripes} stripes are gone")?;
+                write!(text, "{id} {gone} of {stripes} stripes are lost")?;
                 if blob.silent > 0 {
-                    write!(text, ", {} members do not answer", blob.silent)?;
+                    write!(text, ", {} members are not responding", blob.silent)?;
                 }
                 write!(text, ": {:?}", format!("{}/{}", blob.bucket, blob.key))
             })?;
             match page.next {
-                Some(next) => ask.after = Some(next),
+                Some(next) => request.after = Some(next),
                 None => break,
             }
         }

@@ -21,7 +21,7 @@ pub(super) fn millionths(text: &str) -> Result<u32, String> {
     let percent: f64 = text
         .trim_end_matches(['%', ' '])
         .parse()
-        .map_err(|_| format!("'{text}' is no number of percent"))?;
+        .map_err(|_| format!("'{text}' is not a percentage"))?;
     if !(0.0..=1000.0).contains(&percent) {
         return Err(format!("'{text}' is not between 0 and 1000 percent"));
     }

@@ -81,14 +81,14 @@ async fn split(args: &PartitionSplitArgs) -> Result<()> {
     let body = model::SplitPartition {
         at: args.at.clone(),
     };
-    let begun: model::SplitBegun = client(&args.admin)?.post(&path, &body).await?;
-    print(&args.admin, &begun, || {
-        let model::SplitBegun {
+    let response: model::SplitResponse = client(&args.admin)?.post(&path, &body).await?;
+    print(&args.admin, &response, || {
+        let model::SplitResponse {
             partition,
             child,
             at,
-        } = &begun;
-        format!("partition {partition} is being split: {child} begins at {at}\n")
+        } = &response;
+        format!("partition {partition} is being split: partition {child} starts at {at}\n")
     })
 }
 
@@ -98,12 +98,12 @@ async fn move_replica(args: &PartitionMoveArgs) -> Result<()> {
         from: args.from.get(),
         to: args.to.get(),
     };
-    let begun: model::ReplicasBegun = client(&args.admin)?.post(&path, &body).await?;
-    print(&args.admin, &begun, || {
-        let to: Vec<String> = begun.to.iter().map(u32::to_string).collect();
+    let response: model::ReplicaMoveResponse = client(&args.admin)?.post(&path, &body).await?;
+    print(&args.admin, &response, || {
+        let to: Vec<String> = response.to.iter().map(u32::to_string).collect();
         format!(
-            "{} is on its way to enclosures {}\n",
-            group_name(begun.group),
+            "{} is moving to enclosures {}\n",
+            group_name(response.group),
             to.join(" ")
         )
     })
@@ -113,7 +113,7 @@ async fn set_most(args: &PartitionReplicasArgs) -> Result<()> {
     let body = model::SetReplicas { most: args.most };
     let set: model::SetReplicas = client(&args.admin)?.post("groups", &body).await?;
     print(&args.admin, &set, || match set.most {
-        0 => "groups have as many replicas as the erasure code asks for\n".to_owned(),
+        0 => "the replica count of groups follows the erasure code (2m+1)\n".to_owned(),
         most => format!("groups have at most {most} replicas\n"),
     })
 }

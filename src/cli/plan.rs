@@ -10,7 +10,7 @@ use enfilade_placement::{ChainId, DriveId, EnclosureId};
 use super::AdminArgs;
 use super::commands::{client, print};
 use super::rebalance::time;
-use crate::admin::model::{MoveAnswer, MoveAsk, Plan};
+use crate::admin::model::{MoveRequest, MoveResponse, Plan};
 use crate::admin::status::durability;
 
 /// What a change of the cluster would move.
@@ -76,45 +76,45 @@ pub(crate) struct PlanSubjectArgs {
 
 /// `enfilade plan ...`.
 pub(crate) async fn run(command: &PlanCommand) -> Result<()> {
-    let (path, args, ask) = match command {
+    let (path, args, request) = match command {
         PlanCommand::Add(args) => {
-            let ask = MoveAsk {
+            let request = MoveRequest {
                 drives: Some(args.drives),
                 capacity: args.capacity.map(ByteSize::get),
                 chain: args.chain.map(|chain| chain.get()),
-                ..MoveAsk::default()
+                ..MoveRequest::default()
             };
-            ("plan/add", &args.admin, ask)
+            ("plan/add", &args.admin, request)
         }
         PlanCommand::Drain(args) => {
             let enclosures = args.enclosures.iter().chain(&args.named);
-            let ask = MoveAsk {
+            let request = MoveRequest {
                 enclosures: enclosures.map(|id| id.get()).collect(),
                 drive_ids: args.drives.iter().map(ToString::to_string).collect(),
-                ..MoveAsk::default()
+                ..MoveRequest::default()
             };
-            ("plan/drain", &args.admin, ask)
+            ("plan/drain", &args.admin, request)
         }
         PlanCommand::Fail(args) | PlanCommand::Remove(args) => {
-            let ask = MoveAsk {
+            let request = MoveRequest {
                 drive: args.drive.map(|drive| drive.to_string()),
                 enclosure: args.enclosure.map(|id| id.get()),
-                ..MoveAsk::default()
+                ..MoveRequest::default()
             };
             let path = match command {
                 PlanCommand::Fail(_) => "plan/fail",
                 _ => "plan/remove",
             };
-            (path, &args.admin, ask)
+            (path, &args.admin, request)
         }
     };
-    let answer: MoveAnswer = client(args)?.post(path, &ask).await?;
-    let plan = answer.plan.unwrap_or_default();
-    print(args, &plan, || shown(&plan))
+    let response: MoveResponse = client(args)?.post(path, &request).await?;
+    let plan = response.plan.unwrap_or_default();
+    print(args, &plan, || format_plan(&plan))
 }
 
 /// A plan, for people.
-pub(crate) fn shown(plan: &Plan) -> String {
+pub(crate) fn format_plan(plan: &Plan) -> String {
     let mut text = String::new();
     let mut line = |name: &str, value: String| {
         let _ = writeln!(text, "{name:<22} {value}");
@@ -129,15 +129,15 @@ pub(crate) fn shown(plan: &Plan) -> String {
             bytes(plan.rebuilt_bytes)
         ),
     );
-    line("least any plan moves", bytes(plan.bound_bytes));
+    line("lower bound", bytes(plan.bound_bytes));
     line(
         "time",
         plan.seconds
-            .map_or("no rate is known yet".to_owned(), |seconds| {
-                format!("{} at the present {}/s", time(seconds), bytes(plan.rate))
+            .map_or("unknown (no rate measured yet)".to_owned(), |seconds| {
+                format!("{} at the current {}/s", time(seconds), bytes(plan.rate))
             }),
     );
-    line("volumes sealed for it", plan.seals.to_string());
+    line("volumes to seal", plan.seals.to_string());
     let sides = |name: &str, of: fn(&crate::admin::model::PlanSide) -> usize| {
         (
             name.to_owned(),
@@ -145,15 +145,15 @@ pub(crate) fn shown(plan: &Plan) -> String {
         )
     };
     for (name, value) in [
-        sides("two in one enclosure", |side| side.enclosure_violations),
-        sides("too many in a chain", |side| side.chain_violations),
+        sides("enclosure violations", |side| side.enclosure_violations),
+        sides("chain violations", |side| side.chain_violations),
         sides("lost with 1 enclosure", |side| side.one_enclosure_loses),
     ] {
         line(&name, value);
     }
     let percent = |millionths: u64| format!("{}.{} %", millionths / 10_000, millionths / 1000 % 10);
     line(
-        "fill of drives",
+        "drive utilization",
         format!(
             "{} to {} before, {} to {} after",
             percent(plan.before.emptiest),
@@ -164,11 +164,11 @@ pub(crate) fn shown(plan: &Plan) -> String {
     );
     line(
         "durability before",
-        durability::shown(&plan.before.durability),
+        durability::describe(&plan.before.durability),
     );
     line(
         "durability after",
-        durability::shown(&plan.after.durability),
+        durability::describe(&plan.after.durability),
     );
     for limit in &plan.after.durability.limited_by {
         line("durability limited by", limit.clone());
@@ -177,10 +177,10 @@ pub(crate) fn shown(plan: &Plan) -> String {
         line("WOULD BE REFUSED", refusal.clone());
     }
     if plan.unplaced > 0 {
-        line("NOWHERE TO GO", format!("{} shards", plan.unplaced));
+        line("NO TARGET DRIVE", format!("{} shards", plan.unplaced));
     }
     if plan.overflow_bytes > 0 {
-        line("DO NOT FIT", bytes(plan.overflow_bytes));
+        line("OVER CAPACITY", bytes(plan.overflow_bytes));
     }
     if plan.unreadable > 0 {
         line("UNREADABLE", format!("{} volumes", plan.unreadable));

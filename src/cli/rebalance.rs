@@ -9,7 +9,7 @@ use enfilade_placement::units::ByteSize;
 
 use super::AdminArgs;
 use super::commands::{client, print, say};
-use crate::admin::model::{MoveAnswer, MoveAsk, Moves};
+use crate::admin::model::{MoveRequest, MoveResponse, Moves};
 
 /// How often a watched status is shown.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -51,18 +51,18 @@ pub(crate) async fn run(command: &RebalanceCommand) -> Result<()> {
         }
         RebalanceCommand::Pause(args) => {
             act(args, "moves/pause", |_| {
-                "moves are paused; repair goes on\n".to_owned()
+                "moves are paused; repair continues\n".to_owned()
             })
             .await
         }
         RebalanceCommand::Resume(args) => {
-            act(args, "moves/resume", |_| "moves go on\n".to_owned()).await
+            act(args, "moves/resume", |_| "moves are resumed\n".to_owned()).await
         }
         RebalanceCommand::Cancel(args) => {
-            act(args, "moves/cancel", |answer| {
+            act(args, "moves/cancel", |response| {
                 format!(
-                    "{} moves are given up, and moves are paused\n",
-                    answer.cancelled
+                    "cancelled {} moves; further moves are paused\n",
+                    response.cancelled
                 )
             })
             .await
@@ -70,9 +70,13 @@ pub(crate) async fn run(command: &RebalanceCommand) -> Result<()> {
     }
 }
 
-async fn act(args: &AdminArgs, path: &str, text: impl FnOnce(&MoveAnswer) -> String) -> Result<()> {
-    let answer: MoveAnswer = client(args)?.post(path, &MoveAsk::default()).await?;
-    print(args, &answer, || text(&answer))
+async fn act(
+    args: &AdminArgs,
+    path: &str,
+    text: impl FnOnce(&MoveResponse) -> String,
+) -> Result<()> {
+    let response: MoveResponse = client(args)?.post(path, &MoveRequest::default()).await?;
+    print(args, &response, || text(&response))
 }
 
 /// Shows the status anew until the data has moved; in JSON a line a turn.
@@ -111,7 +115,8 @@ fn outcome(moves: &Moves) -> Option<String> {
     }
     Some(match moves.under_way.len() {
         _ if stuck => format!(
-            "nothing more can move: {} shards have nowhere to go, {} volumes are unreadable\n",
+            "no further moves are possible: {} shards have no target drive, {} volumes are \
+             unreadable\n",
             moves.unplaced, moves.unreadable
         ),
         0 => "all data has moved\n".to_owned(),
@@ -142,7 +147,7 @@ fn bar(moves: &Moves, rate: u64) -> String {
         false => format!(", waiting for {}", moves.waiting_for.join(" and ")),
     };
     format!(
-        "[{}{}] {} of {}, {}/s, {left} left, {} under way{}{waiting}",
+        "[{}{}] {} of {}, {}/s, {left} left, {} in flight{}{waiting}",
         "#".repeat(filled),
         ".".repeat(BAR - filled),
         ByteSize::bytes(moves.moved_bytes),
@@ -156,25 +161,25 @@ fn bar(moves: &Moves, rate: u64) -> String {
 fn status(moves: &Moves) -> String {
     let mut text = format!("{}\n", bar(moves, moves.rate));
     let bound = ByteSize::bytes(moves.bound_bytes);
-    let _ = writeln!(text, "least that any plan must move: {bound}");
+    let _ = writeln!(text, "lower bound for any plan: {bound}");
     for (what, rate) in [
         ("moved and rebuilt", moves.rate),
         ("rebuilt", moves.repair_rate),
     ] {
         if rate > 0 {
             let rate = ByteSize::bytes(rate);
-            let _ = writeln!(text, "{what} lately: {rate}/s");
+            let _ = writeln!(text, "recently {what}: {rate}/s");
         }
     }
     if moves.unplaced > 0 {
         let count = moves.unplaced;
-        let _ = writeln!(text, "{count} shards have nowhere to go: add drives");
+        let _ = writeln!(text, "{count} shards have no target drive: add drives");
     }
     if moves.unreadable > 0 {
         let count = moves.unreadable;
         let _ = writeln!(
             text,
-            "{count} volumes cannot be rebuilt: too little of them is readable"
+            "{count} volumes cannot be rebuilt: too few of their shards are readable"
         );
     }
     for drain in &moves.drains {
@@ -183,13 +188,13 @@ fn status(moves: &Moves) -> String {
             (None, enclosure) => format!("enclosure {}", enclosure.unwrap_or(0)),
         };
         let left = match drain.shards {
-            0 => "holds no shards any more".to_owned(),
+            0 => "is empty".to_owned(),
             shards => format!("still holds {shards} shards"),
         };
         let _ = writeln!(text, "{what} {left}");
     }
     for one in &moves.under_way {
-        let from = one.from.as_deref().unwrap_or("nowhere");
+        let from = one.from.as_deref().unwrap_or("none");
         let _ = writeln!(
             text,
             "volume {} member {}: {} from {from} to {} ({})",
@@ -218,7 +223,7 @@ mod tests {
         assert_eq!(outcome(&moves), None);
         assert!(bar(&moves, 0).ends_with("waiting for the next plan"));
         moves.unplaced = 1;
-        assert!(outcome(&moves).unwrap().contains("1 shards have nowhere"));
+        assert!(outcome(&moves).unwrap().contains("1 shards have no target"));
         (moves.unplaced, moves.drains[0].shards) = (0, 0);
         moves.under_way.push(Move {
             volume: 1,

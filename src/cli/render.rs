@@ -67,11 +67,11 @@ fn survives(status: &Status) -> String {
     let left = status.tolerance_left.unwrap_or(designed);
     if left == designed {
         let (m, f) = (designed.m, designed.f);
-        return format!("m = {m} lost members of a volume, f = {f} lost metadata replicas");
+        return format!("m = {m} lost shards per volume, f = {f} lost metadata replicas");
     }
     format!(
-        "{} more lost members of a volume ({} when whole), {} more lost metadata replicas ({} when \
-         whole)",
+        "{} more lost shards per volume ({} when healthy), {} more lost metadata replicas ({} \
+         when healthy)",
         left.m, designed.m, left.f, designed.f
     )
 }
@@ -98,8 +98,7 @@ fn data(text: &mut String, status: &Status) {
     if status.space.is_some() {
         let [used, free, usable, reclaimable] = space_cells(status.space);
         let space = format!(
-            "{used} used, {free} free, {usable} usable for objects, {reclaimable} reclaimable \
-             (to be freed)"
+            "{used} used, {free} free, {usable} usable for objects, {reclaimable} reclaimable"
         );
         line(text, "space", &space);
     }
@@ -107,7 +106,7 @@ fn data(text: &mut String, status: &Status) {
         line(text, "scrub", &scrub_line(scrub));
         let samples = &drives.samples;
         let found = format!(
-            "{} blobs decoded and compared, {} wrong fragments, {} blobs unclear",
+            "{} blobs verified, {} corrupt fragments, {} unrepairable blobs",
             samples.decoded, samples.wrong, samples.unclear
         );
         line(text, "samples", &found);
@@ -137,7 +136,11 @@ fn data(text: &mut String, status: &Status) {
             missing.ranges
         ),
     );
-    line(text, "durability", &durability::shown(&status.durability));
+    line(
+        text,
+        "durability",
+        &durability::describe(&status.durability),
+    );
     if let Some(backups) = &status.backups {
         line(text, "backups", &backups.to_string());
     }
@@ -146,12 +149,12 @@ fn data(text: &mut String, status: &Status) {
 /// How far scrub is on the drive that is furthest behind.
 fn scrub_line(scrub: &Scrub) -> String {
     let complete = match scrub.complete {
-        Some(age) => format!("everything within {}", duration(age)),
-        None if scrub.oldest == 0 => "there is nothing yet".to_owned(),
-        None => format!("not everything yet, after {}", duration(scrub.oldest)),
+        Some(age) => format!("all data verified within the last {}", duration(age)),
+        None if scrub.oldest == 0 => "no data yet".to_owned(),
+        None => format!("first pass incomplete after {}", duration(scrub.oldest)),
     };
     let (period, percent) = (duration(scrub.period), scrub.percent);
-    format!("{complete}; {percent} % of the drive furthest behind is not due (period {period})")
+    format!("{complete}; the slowest drive is {percent} % up to date (period {period})")
 }
 
 /// Who leads the metadata groups.
@@ -167,7 +170,7 @@ fn leaders(text: &mut String, status: &Status) {
             text,
             name.trim_start_matches("the "),
             &format!(
-                "{leader}, {answering} of {voters} replicas answer, term {}",
+                "{leader}, {answering} of {voters} replicas responding, term {}",
                 group.term
             ),
         );
@@ -270,7 +273,7 @@ fn scrubbed(scrub: &Scrub) -> String {
 /// Why a drive is not as it should be.
 fn why(drive: &Drive) -> String {
     let twins = drive.twins.iter();
-    let twins = twins.map(|twin| format!("ALARM: another one has its UUID: {twin}"));
+    let twins = twins.map(|twin| format!("ALARM: another drive has the same UUID: {twin}"));
     let reason = Some(drive.reason.clone()).filter(|reason| !reason.is_empty());
     let all: Vec<String> = reason.into_iter().chain(twins).collect();
     all.join("; ")
@@ -403,7 +406,7 @@ pub(crate) fn usage(usage: &BucketUsage) -> String {
         ),
         row("delete markers", usage.delete_markers, None),
         row("open uploads", usage.uploads, None),
-        row("their parts", usage.parts, Some(usage.part_bytes)),
+        row("uploaded parts", usage.parts, Some(usage.part_bytes)),
     ])
 }
 

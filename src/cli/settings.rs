@@ -44,7 +44,7 @@ pub(crate) struct SettingsSetArgs {
 /// `enfilade settings ...`.
 pub(crate) async fn run(command: &SettingsCommand) -> Result<()> {
     match command {
-        SettingsCommand::Show(args) => show(args, "settings", shown).await,
+        SettingsCommand::Show(args) => show(args, "settings", format_settings).await,
         SettingsCommand::Set(args) => {
             let wanted = Tuning {
                 drive_failures_ppm: args.drive_failures,
@@ -54,23 +54,23 @@ pub(crate) async fn run(command: &SettingsCommand) -> Result<()> {
                 pace_ceiling: args.pace_ceiling.map(ByteSize::get),
             };
             let set: Tuning = client(&args.admin)?.post("settings", &wanted).await?;
-            print(&args.admin, &set, || shown(&set))
+            print(&args.admin, &set, || format_settings(&set))
         }
     }
 }
 
-fn shown(tuning: &Tuning) -> String {
+fn format_settings(tuning: &Tuning) -> String {
     let percent = |ppm: Option<u32>| format!("{} %", f64::from(ppm.unwrap_or(0)) / 10_000.0);
     let rate = |bytes: Option<u64>| format!("{}/s", ByteSize::bytes(bytes.unwrap_or(0)));
     let lines = [
-        ("drive failures a year", percent(tuning.drive_failures_ppm)),
+        ("annual drive failures", percent(tuning.drive_failures_ppm)),
         (
-            "enclosure losses a year",
+            "annual enclosure losses",
             percent(tuning.enclosure_losses_ppm),
         ),
-        ("assumed repair a drive", rate(tuning.repair_rate)),
-        ("pace of moves, least", rate(tuning.pace_floor)),
-        ("pace of moves, most", rate(tuning.pace_ceiling)),
+        ("repair rate per drive", rate(tuning.repair_rate)),
+        ("minimum move rate", rate(tuning.pace_floor)),
+        ("maximum move rate", rate(tuning.pace_ceiling)),
     ];
     lines
         .iter()

@@ -28,7 +28,7 @@ pub(crate) async fn run(args: &StatusArgs) -> Result<()> {
     let (client, url) = (client(&args.admin)?, &args.admin.admin);
     let asked = tokio::time::timeout(STATUS_TIMEOUT, client.get("status")).await;
     let status: model::Status = asked.with_context(|| {
-        format!("the admin API at {url} does not answer: ask another node with --admin")
+        format!("request to the admin API at {url} timed out: try another node with --admin")
     })??;
     print(&args.admin, &status, || render::status(&status))?;
     ensure!(status.healthy || !args.check, "the cluster is not healthy");

@@ -20,26 +20,26 @@ pub(crate) enum UpgradeCommand {
 /// `enfilade upgrade ...`.
 pub(crate) async fn run(command: &UpgradeCommand) -> Result<()> {
     match command {
-        UpgradeCommand::Status(args) => show(args, "upgrade", shown).await,
+        UpgradeCommand::Status(args) => show(args, "upgrade", format_upgrade).await,
         UpgradeCommand::Finish(args) => {
             let nothing = serde_json::json!({});
             let now: Upgrade = client(args)?.post("upgrade/finish", &nothing).await?;
             print(args, &now, || {
                 let level = now.level;
-                format!("the cluster is at level {level}, the newest that its processes can do\n")
+                format!("the cluster is at level {level}, the newest that its processes support\n")
             })
         }
     }
 }
 
 /// Formats the output of `upgrade status`.
-pub(crate) fn shown(upgrade: &Upgrade) -> String {
+pub(crate) fn format_upgrade(upgrade: &Upgrade) -> String {
     let (level, newest) = (upgrade.level, upgrade.newest);
     let mut text = format!("level {level}\n");
     if newest > level && upgrade.behind.is_empty() {
         text.push_str(&format!(
-            "all processes can do level {newest}: `enfilade upgrade finish` raises the cluster to \
-             it; no process can go back to an older release then\n"
+            "all processes support level {newest}: run `enfilade upgrade finish` to raise the \
+             cluster to it; processes cannot be downgraded afterwards\n"
         ));
     }
     for why in &upgrade.behind {
@@ -48,7 +48,7 @@ pub(crate) fn shown(upgrade: &Upgrade) -> String {
     let roles = upgrade.roles.iter().map(|role| {
         let (name, id) = (&role.role, &role.id);
         let (newest, age) = (role.newest, role.age_seconds);
-        format!("{name:<8} {id:<32} up to level {newest}, heard {age} s ago\n")
+        format!("{name:<8} {id:<32} up to level {newest}, last seen {age} s ago\n")
     });
     text.extend(roles);
     text

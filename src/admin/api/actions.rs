@@ -6,21 +6,21 @@ use enfilade_placement::DriveId;
 
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json};
-use super::plans::{Change, what_if};
-use crate::admin::model::{MoveAnswer, MoveAsk};
+use super::plans::{Change, dry_run};
+use crate::admin::model::{MoveRequest, MoveResponse};
 use crate::admin::status::Facts;
 
 /// Starts or cancels the drain of `subjects`, and responds with one plan for all of them.
 pub(super) async fn drain_subjects(
     cluster: &Cluster,
     subjects: Vec<Subject>,
-    request: &MoveAsk,
-) -> Reply<MoveAnswer> {
+    request: &MoveRequest,
+) -> Reply<MoveResponse> {
     let facts = cluster.planning_facts().await?;
     let on = !request.undo;
-    let mut response = MoveAnswer::default();
+    let mut response = MoveResponse::default();
     if on {
-        let planned = what_if(&facts, &Change::Drain(subjects.clone())).await?;
+        let planned = dry_run(&facts, &Change::Drain(subjects.clone())).await?;
         if let Some(reason) = planned.plan.allowed().err().filter(|_| !request.force) {
             return Err(AdminError::conflict(format!("{reason}, or use --force")));
         }

@@ -11,11 +11,11 @@ use super::error::{AdminError, Reply};
 use super::extents;
 use super::extract::{Cluster, Json, Param};
 use super::routes::Routes;
-use crate::admin::health::FACTS_TIME;
+use crate::admin::health::FACTS_TIMEOUT;
 use crate::admin::model;
 
 /// The timeout for a page of extents, which reads hundreds of records.
-const EXTENTS_TIME: Duration = Duration::from_secs(60);
+const EXTENTS_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn routes() -> Routes {
     Routes::new()
@@ -34,7 +34,7 @@ async fn set(
     Param(name): Param<String>,
     cluster: Cluster,
     Json(request): Json<model::SetBucket>,
-) -> Reply<model::BucketSet> {
+) -> Reply<model::BucketSettings> {
     let etag = request.etag;
     let command = RootCommand::SetEtag { name, etag };
     let RootReply::Bucket(bucket) = cluster.submit_with_timeout(command).await? else {
@@ -43,7 +43,7 @@ async fn set(
         ));
     };
     let (name, etag) = (bucket.name, bucket.etag);
-    Ok(Json(model::BucketSet { name, etag }))
+    Ok(Json(model::BucketSettings { name, etag }))
 }
 
 async fn usage(Param(name): Param<String>, cluster: Cluster) -> Reply<model::BucketUsage> {
@@ -51,7 +51,7 @@ async fn usage(Param(name): Param<String>, cluster: Cluster) -> Reply<model::Buc
         let bucket = bucket_id(&cluster.view().await?, &name)?;
         Ok::<_, AdminError>(cluster.metadata.usage(bucket).await?)
     };
-    let usage = timeout(FACTS_TIME, usage).await??;
+    let usage = timeout(FACTS_TIMEOUT, usage).await??;
     Ok(Json(model::BucketUsage {
         name,
         objects: usage.objects,
@@ -68,7 +68,7 @@ async fn usage(Param(name): Param<String>, cluster: Cluster) -> Reply<model::Buc
 async fn list_extents(
     Param(name): Param<String>,
     cluster: Cluster,
-    Json(request): Json<model::extents::Ask>,
+    Json(request): Json<model::extents::ExtentsRequest>,
 ) -> Reply<model::extents::Page> {
     let page = async {
         let bucket = bucket_id(&cluster.view().await?, &name)?;
@@ -76,7 +76,7 @@ async fn list_extents(
             extents::page(cluster.metadata.as_ref(), bucket, request).await?,
         ))
     };
-    timeout(EXTENTS_TIME, page).await?
+    timeout(EXTENTS_TIMEOUT, page).await?
 }
 
 /// Resolves a bucket name, or fails with 404.

@@ -7,7 +7,7 @@ use enfilade_placement::ChainId;
 use super::error::Reply;
 use super::extract::{Cluster, Json, Target};
 use super::routes::Routes;
-use crate::admin::model::{MoveAnswer, MoveAsk};
+use crate::admin::model::{MoveRequest, MoveResponse};
 
 pub(super) fn routes() -> Routes {
     Routes::new()
@@ -18,19 +18,19 @@ pub(super) fn routes() -> Routes {
 async fn close(
     Target(id): Target<ChainId>,
     cluster: Cluster,
-    _: Json<MoveAsk>,
-) -> Reply<MoveAnswer> {
+    _: Json<MoveRequest>,
+) -> Reply<MoveResponse> {
     let command = RootCommand::SetChain { id, closed: true };
     cluster.submit_with_timeout(command).await?;
-    Ok(Json(MoveAnswer::default()))
+    Ok(Json(MoveResponse::default()))
 }
 
 async fn open(
     Target(id): Target<ChainId>,
     cluster: Cluster,
-    _: Json<MoveAsk>,
-) -> Reply<MoveAnswer> {
+    _: Json<MoveRequest>,
+) -> Reply<MoveResponse> {
     let command = RootCommand::SetChain { id, closed: false };
     cluster.submit_with_timeout(command).await?;
-    Ok(Json(MoveAnswer::default()))
+    Ok(Json(MoveResponse::default()))
 }

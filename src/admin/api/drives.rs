@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 use super::actions::{drain_subjects, remove_subject};
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json, Param, Target};
-use super::plans::{Change, what_if};
+use super::plans::{Change, dry_run};
 use super::routes::Routes;
 use crate::admin::health::Sources;
-use crate::admin::model::{MoveAnswer, MoveAsk};
+use crate::admin::model::{MoveRequest, MoveResponse};
 use crate::admin::status::gather::Volumes;
 use crate::admin::{model, status};
 
@@ -39,8 +39,8 @@ async fn list(cluster: Cluster) -> Reply<Vec<model::Drive>> {
 async fn drain(
     Target(id): Target<DriveId>,
     cluster: Cluster,
-    Json(request): Json<MoveAsk>,
-) -> Reply<MoveAnswer> {
+    Json(request): Json<MoveRequest>,
+) -> Reply<MoveResponse> {
     drain_subjects(&cluster, vec![Subject::Drive(id)], &request).await
 }
 
@@ -48,10 +48,10 @@ async fn drain(
 async fn fail(
     Target(id): Target<DriveId>,
     cluster: Cluster,
-    Json(request): Json<MoveAsk>,
-) -> Reply<MoveAnswer> {
+    Json(request): Json<MoveRequest>,
+) -> Reply<MoveResponse> {
     let facts = cluster.planning_facts().await?;
-    let plan = what_if(&facts, &Change::Fail(Subject::Drive(id)))
+    let plan = dry_run(&facts, &Change::Fail(Subject::Drive(id)))
         .await?
         .shown;
     let mut topology = facts.view.topology.clone();
@@ -95,10 +95,10 @@ async fn fail(
 async fn remove(
     Target(id): Target<DriveId>,
     cluster: Cluster,
-    _: Json<MoveAsk>,
-) -> Reply<MoveAnswer> {
+    _: Json<MoveRequest>,
+) -> Reply<MoveResponse> {
     remove_subject(&cluster, Subject::Drive(id)).await?;
-    Ok(Json(MoveAnswer::default()))
+    Ok(Json(MoveResponse::default()))
 }
 
 async fn replace(

@@ -8,10 +8,10 @@ use enfilade_placement::{EnclosureId, EnclosureState};
 use super::actions::{drain_subjects, remove_subject};
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, EnclosureControl, Json, Param, Target};
-use super::plans::{Change, what_if};
+use super::plans::{Change, dry_run};
 use super::routes::Routes;
 use crate::admin::health::Sources;
-use crate::admin::model::{MoveAnswer, MoveAsk};
+use crate::admin::model::{MoveRequest, MoveResponse};
 use crate::admin::status::gather::Volumes;
 use crate::admin::{model, status};
 
@@ -59,8 +59,8 @@ async fn stop(
 async fn drain(
     Target(id): Target<EnclosureId>,
     cluster: Cluster,
-    Json(request): Json<MoveAsk>,
-) -> Reply<MoveAnswer> {
+    Json(request): Json<MoveRequest>,
+) -> Reply<MoveResponse> {
     drain_subjects(&cluster, vec![Subject::Enclosure(id)], &request).await
 }
 
@@ -68,15 +68,15 @@ async fn drain(
 async fn out(
     Target(id): Target<EnclosureId>,
     cluster: Cluster,
-    _: Json<MoveAsk>,
-) -> Reply<MoveAnswer> {
+    _: Json<MoveRequest>,
+) -> Reply<MoveResponse> {
     let facts = cluster.planning_facts().await?;
     let enclosure = facts.view.topology.enclosures.get(&id);
     if enclosure.is_some_and(|one| one.state == EnclosureState::Up) {
         let message = format!("enclosure {id} is up: drain it, or stop it first");
         return Err(AdminError::conflict(message));
     }
-    let planned = what_if(&facts, &Change::Fail(Subject::Enclosure(id))).await?;
+    let planned = dry_run(&facts, &Change::Fail(Subject::Enclosure(id))).await?;
     let state = EnclosureState::Out;
     cluster
         .submit(RootCommand::SetEnclosure { id, state })
@@ -87,8 +87,8 @@ async fn out(
 async fn maintenance(
     Target(id): Target<EnclosureId>,
     cluster: Cluster,
-    Json(request): Json<MoveAsk>,
-) -> Reply<MoveAnswer> {
+    Json(request): Json<MoveRequest>,
+) -> Reply<MoveResponse> {
     let for_ms = match request.for_seconds {
         _ if request.undo => 0,
         Some(seconds) if seconds > 0 => seconds.saturating_mul(1000),
@@ -101,15 +101,15 @@ async fn maintenance(
     cluster
         .submit_with_timeout(RootCommand::Maintain { id, for_ms })
         .await?;
-    Ok(Json(MoveAnswer::default()))
+    Ok(Json(MoveResponse::default()))
 }
 
 /// Removes an enclosure, and stops its process if this process supervises it.
 async fn remove(
     Target(id): Target<EnclosureId>,
     cluster: Cluster,
-    _: Json<MoveAsk>,
-) -> Reply<MoveAnswer> {
+    _: Json<MoveRequest>,
+) -> Reply<MoveResponse> {
     remove_subject(&cluster, Subject::Enclosure(id)).await?;
     if let Some(control) = cluster.admin.enclosures.get() {
         control
@@ -117,5 +117,5 @@ async fn remove(
             .await
             .map_err(AdminError::internal)?;
     }
-    Ok(Json(MoveAnswer::default()))
+    Ok(Json(MoveResponse::default()))
 }

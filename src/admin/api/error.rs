@@ -65,7 +65,7 @@ impl AdminError {
 impl IntoResponse for AdminError {
     fn into_response(self) -> Response {
         let error = self.message;
-        (self.status, Json(model::Failure { error })).into_response()
+        (self.status, Json(model::ErrorBody { error })).into_response()
     }
 }
 

@@ -9,14 +9,14 @@ use enfilade_cluster::api::query::{
     ListedVersion, PAGE_MAX, PartsQuery, UploadsQuery, VersionsQuery,
 };
 use enfilade_cluster::api::record::{Blob, Content, Layout, Place, VersionKind};
-use enfilade_cluster::api::{MetadataClient, Result as Answered};
+use enfilade_cluster::api::{MetadataClient, Result as MetadataResult};
 use enfilade_placement::{BucketId, Stamp};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
-use crate::admin::model::extents::{Ask, BlobPlace, Cursor, ExtentPlace, Page};
+use crate::admin::model::extents::{BlobPlace, Cursor, ExtentPlace, ExtentsRequest, Page};
 
 /// Records that are asked for at once.
-const AT_ONCE: usize = 16;
+const CONCURRENCY: usize = 16;
 /// Keys of one page: a page is small enough to come in time.
 const KEYS: u32 = 500;
 /// Blobs of one record that are asked for at once.
@@ -31,9 +31,9 @@ const PARTS: u32 = 1000;
 pub(crate) async fn page(
     metadata: &dyn MetadataClient,
     bucket: BucketId,
-    ask: Ask,
-) -> Answered<Page> {
-    match ask.after.unwrap_or_default() {
+    request: ExtentsRequest,
+) -> MetadataResult<Page> {
+    match request.after.unwrap_or_default() {
         Cursor::Versions(after) => versions(metadata, bucket, after).await,
         Cursor::Uploads(after) => uploads(metadata, bucket, after).await,
     }
@@ -43,7 +43,7 @@ async fn versions(
     metadata: &dyn MetadataClient,
     bucket: BucketId,
     after: Option<(String, Option<Stamp>)>,
-) -> Answered<Page> {
+) -> MetadataResult<Page> {
     let query = VersionsQuery {
         after,
         limit: KEYS,
@@ -54,7 +54,7 @@ async fn versions(
     let objects = objects.filter(|version| version.kind == VersionKind::Object);
     let found: Vec<Vec<BlobPlace>> = stream::iter(objects)
         .map(|version| of_version(metadata, bucket, version))
-        .buffered(AT_ONCE)
+        .buffered(CONCURRENCY)
         .try_collect()
         .await?;
     Ok(Page {
@@ -70,7 +70,7 @@ async fn of_version(
     metadata: &dyn MetadataClient,
     bucket: BucketId,
     listed: ListedVersion,
-) -> Answered<Vec<BlobPlace>> {
+) -> MetadataResult<Vec<BlobPlace>> {
     let (key, stamp) = (listed.object.key, listed.object.stamp);
     let at = ObjectKey::new(bucket, key.clone());
     let Some(found) = metadata.object(&at, Some(stamp.into())).await? else {
@@ -96,7 +96,7 @@ async fn uploads(
     metadata: &dyn MetadataClient,
     bucket: BucketId,
     after: Option<(String, Option<enfilade_placement::UploadId>)>,
-) -> Answered<Page> {
+) -> MetadataResult<Page> {
     let query = UploadsQuery {
         after,
         limit: PAGE_MAX,

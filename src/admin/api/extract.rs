@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use super::error::AdminError;
 use super::routes::{Admin, Starting};
 use crate::admin::Enclosures;
-use crate::admin::health::{FACTS_TIME, Sources};
+use crate::admin::health::{FACTS_TIMEOUT, Sources};
 use crate::admin::status::Facts;
 use crate::admin::status::gather::Volumes;
 
@@ -162,7 +162,7 @@ impl Cluster {
         &self,
         command: RootCommand,
     ) -> Result<RootReply, AdminError> {
-        timeout(FACTS_TIME, self.submit(command)).await?
+        timeout(FACTS_TIMEOUT, self.submit(command)).await?
     }
 }
 

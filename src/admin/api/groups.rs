@@ -28,7 +28,7 @@ async fn split(
     cluster: Cluster,
     Param(id): Param<u32>,
     Json(request): Json<model::SplitPartition>,
-) -> Reply<model::SplitBegun> {
+) -> Reply<model::SplitResponse> {
     let view = cluster.view().await?;
     let Some(partition) = view.partitions.get(&PartitionId::new(id)) else {
         return Err(AdminError::not_found(format!(
@@ -53,7 +53,7 @@ async fn split(
         at,
     };
     match cluster.submit(command).await? {
-        RootReply::Split(split) => Ok(Json(model::SplitBegun {
+        RootReply::Split(split) => Ok(Json(model::SplitResponse {
             partition: split.partition.get(),
             child: split.child.get(),
             at: status::key_name(&view, &split.at),
@@ -69,7 +69,7 @@ async fn move_replica(
     cluster: Cluster,
     Param(id): Param<u32>,
     Json(request): Json<model::MoveReplica>,
-) -> Reply<model::ReplicasBegun> {
+) -> Reply<model::ReplicaMoveResponse> {
     let facts = cluster.facts().await?;
     let group = PartitionId::new(id);
     let (from, to) = (EnclosureId::new(request.from), EnclosureId::new(request.to));
@@ -94,7 +94,7 @@ async fn move_replica(
         placed: Some(to),
     };
     cluster.submit(command).await?;
-    Ok(Json(model::ReplicasBegun {
+    Ok(Json(model::ReplicaMoveResponse {
         group: group.get(),
         to: after.iter().map(|id| id.get()).collect(),
     }))

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use enfilade_cluster::api::record::Layout;
 use enfilade_cluster::api::restore::{FoundQuery, FoundShard};
 use enfilade_cluster::api::root::RootView;
-use enfilade_cluster::api::{MetadataClient, Result as Answered};
+use enfilade_cluster::api::{MetadataClient, Result as MetadataResult};
 use enfilade_placement::{
     BlobId, BucketId, DriveId, Epoch, PartitionId, Profile, Volume, VolumeId,
 };
@@ -25,12 +25,12 @@ const BLOBS: u32 = 500;
 /// Shards of one volume: its members, and copies that moves have left.
 const SHARDS: u32 = 1000;
 /// Records, and blobs, that are looked at at once.
-const AT_ONCE: usize = 32;
+const CONCURRENCY: usize = 32;
 /// Dead blobs of a volume that are asked for: more are not waiting anywhere.
 const DEAD_MAX: usize = 1 << 20;
 
 /// Asks drives what they hold.
-pub(crate) struct Holdings {
+pub(crate) struct Inventory {
     /// Which drives there are.
     pub(crate) view: RootView,
     /// What records name.
@@ -41,16 +41,21 @@ pub(crate) struct Holdings {
 
 /// A shard on a drive.
 #[derive(Debug, Clone, Copy)]
-struct Place {
+struct ShardLocation {
     drive: DriveId,
     volume: VolumeId,
     member: u8,
     epoch: Epoch,
 }
 
-impl Holdings {
+impl Inventory {
     /// The next blobs of a shard; none when its drive does not answer.
-    async fn page(&self, at: Place, after: Option<BlobId>, limit: u32) -> Option<InventoryPage> {
+    async fn page(
+        &self,
+        at: ShardLocation,
+        after: Option<BlobId>,
+        limit: u32,
+    ) -> Option<InventoryPage> {
         let drive = self.view.topology.drives.get(&at.drive)?;
         let node = self.nodes.node(drive.enclosure)?;
         let at = ShardAddress {
@@ -70,7 +75,7 @@ impl Holdings {
     ///
     /// # Errors
     /// When the metadata service does not answer.
-    pub(crate) async fn newer(&self, from: Option<NewerCursor>) -> Answered<NewerPage> {
+    pub(crate) async fn newer(&self, from: Option<NewerCursor>) -> MetadataResult<NewerPage> {
         let (first, after) = match from {
             None => (0, None),
             Some(from) => (from.volume, from.blob.and_then(|blob| blob.parse().ok())),
@@ -84,7 +89,7 @@ impl Holdings {
         let Some(volume) = found.first().map(|(_, shard)| shard.volume) else {
             return Ok(NewerPage::default());
         };
-        let place = |(drive, shard): &(DriveId, FoundShard)| Place {
+        let place = |(drive, shard): &(DriveId, FoundShard)| ShardLocation {
             drive: *drive,
             volume,
             member: shard.member,
@@ -113,9 +118,9 @@ impl Holdings {
     async fn unnamed(
         &self,
         volume: VolumeId,
-        held: BTreeMap<BlobId, Held>,
-    ) -> Answered<Vec<NewerBlob>> {
-        let look = |(blob, held): (BlobId, Held)| {
+        held: BTreeMap<BlobId, StoredBlob>,
+    ) -> MetadataResult<Vec<NewerBlob>> {
+        let look = |(blob, held): (BlobId, StoredBlob)| {
             let owner = held.owner?;
             Some(async move {
                 let named = self.metadata.blob(&owner.at, blob).await?;
@@ -123,7 +128,8 @@ impl Holdings {
             })
         };
         let looks: Vec<_> = held.into_iter().filter_map(look).collect();
-        let looked: Vec<Answered<_>> = stream::iter(looks).buffered(AT_ONCE).collect().await;
+        let looked: Vec<MetadataResult<_>> =
+            stream::iter(looks).buffered(CONCURRENCY).collect().await;
         let mut unnamed = Vec::new();
         for found in looked {
             unnamed.extend(found?);
@@ -149,7 +155,7 @@ impl Holdings {
         Ok(newer.map(show).collect())
     }
 
-    async fn dead(&self, partition: PartitionId, volume: VolumeId) -> Answered<Vec<BlobId>> {
+    async fn dead(&self, partition: PartitionId, volume: VolumeId) -> MetadataResult<Vec<BlobId>> {
         self.metadata.dead(partition, volume, DEAD_MAX).await
     }
 
@@ -163,7 +169,11 @@ impl Holdings {
     ///
     /// # Errors
     /// When the metadata service does not answer.
-    pub(crate) async fn gone(&self, bucket: &str, named: &[BlobPlace]) -> Answered<Vec<GoneBlob>> {
+    pub(crate) async fn gone(
+        &self,
+        bucket: &str,
+        named: &[BlobPlace],
+    ) -> MetadataResult<Vec<GoneBlob>> {
         let extents = named.iter().flat_map(|blob| &blob.extents);
         let ids: BTreeSet<VolumeId> = extents.map(|extent| VolumeId::new(extent.volume)).collect();
         let ids: Vec<VolumeId> = ids.into_iter().collect();
@@ -176,7 +186,7 @@ impl Holdings {
             .iter()
             .map(|blob| self.look(bucket, blob, &volumes))
             .collect();
-        let looked = stream::iter(looks).buffered(AT_ONCE);
+        let looked = stream::iter(looks).buffered(CONCURRENCY);
         Ok(looked.filter_map(std::future::ready).collect().await)
     }
 
@@ -230,7 +240,7 @@ impl Holdings {
     async fn members(&self, volume: &Volume, shape: Shape) -> Vec<Option<InventoryBlob>> {
         let before = shape.blob.get().checked_sub(1).map(BlobId::new);
         let asks = shape.stored().map(|member| async move {
-            let place = Place {
+            let place = ShardLocation {
                 drive: volume.members.get(member).copied()??,
                 volume: volume.id,
                 member: u8::try_from(member).ok()?,
@@ -258,23 +268,25 @@ impl Holdings {
 
 /// What drives hold of a blob in a volume.
 #[derive(Debug, Default)]
-struct Held {
+struct StoredBlob {
     owner: Option<Owner>,
     stored: u64,
 }
 
 /// What some shards hold together, as far as all of them have told: up to the blob that is
 /// answered, or to the end.
-fn merged(pages: impl Iterator<Item = InventoryPage>) -> (BTreeMap<BlobId, Held>, Option<BlobId>) {
+fn merged(
+    pages: impl Iterator<Item = InventoryPage>,
+) -> (BTreeMap<BlobId, StoredBlob>, Option<BlobId>) {
     let pages: Vec<InventoryPage> = pages.collect();
     let ends = pages.iter().filter(|page| page.more);
     let end = ends
         .filter_map(|page| page.blobs.last())
         .map(|held| held.blob)
         .min();
-    let mut all: BTreeMap<BlobId, Held> = BTreeMap::new();
-    let told = pages.into_iter().flat_map(|page| page.blobs);
-    for held in told.filter(|held| end.is_none_or(|end| held.blob <= end)) {
+    let mut all: BTreeMap<BlobId, StoredBlob> = BTreeMap::new();
+    let reported = pages.into_iter().flat_map(|page| page.blobs);
+    for held in reported.filter(|held| end.is_none_or(|end| held.blob <= end)) {
         let one = all.entry(held.blob).or_default();
         one.stored += held.fragments().map(|(_, len)| u64::from(len)).sum::<u64>();
         one.owner = one.owner.take().or(held.owner);

@@ -11,7 +11,7 @@ use super::extract::{Cluster, Json};
 use super::plans::subjects;
 use super::routes::Routes;
 use crate::admin::model;
-use crate::admin::model::{MoveAnswer, MoveAsk};
+use crate::admin::model::{MoveRequest, MoveResponse};
 use crate::admin::status::{Facts, word};
 
 pub(super) fn routes() -> Routes {
@@ -27,22 +27,22 @@ async fn show(cluster: Cluster) -> Reply<model::Moves> {
     Ok(Json(moves(&cluster.facts().await?)))
 }
 
-async fn pause(cluster: Cluster, _: Json<MoveAsk>) -> Reply<MoveAnswer> {
+async fn pause(cluster: Cluster, _: Json<MoveRequest>) -> Reply<MoveResponse> {
     cluster
         .submit_with_timeout(RootCommand::PauseMoves(true))
         .await?;
-    Ok(Json(MoveAnswer::default()))
+    Ok(Json(MoveResponse::default()))
 }
 
-async fn resume(cluster: Cluster, _: Json<MoveAsk>) -> Reply<MoveAnswer> {
+async fn resume(cluster: Cluster, _: Json<MoveRequest>) -> Reply<MoveResponse> {
     cluster
         .submit_with_timeout(RootCommand::PauseMoves(false))
         .await?;
-    Ok(Json(MoveAnswer::default()))
+    Ok(Json(MoveResponse::default()))
 }
 
 /// Pauses moves and cancels those that are still copying. Repairs continue.
-async fn cancel(cluster: Cluster, _: Json<MoveAsk>) -> Reply<MoveAnswer> {
+async fn cancel(cluster: Cluster, _: Json<MoveRequest>) -> Reply<MoveResponse> {
     let facts = cluster.facts().await?;
     cluster.submit(RootCommand::PauseMoves(true)).await?;
     let intents = facts.view.moves.intents.iter();
@@ -52,14 +52,14 @@ async fn cancel(cluster: Cluster, _: Json<MoveAsk>) -> Reply<MoveAnswer> {
         .collect();
     let cancelled = ids.len();
     cluster.submit(RootCommand::CancelMoves(ids)).await?;
-    Ok(Json(MoveAnswer {
+    Ok(Json(MoveResponse {
         plan: None,
         cancelled,
     }))
 }
 
 /// Drains several drives and enclosures together, so that no shard moves from one to another.
-async fn drain(cluster: Cluster, Json(request): Json<MoveAsk>) -> Reply<MoveAnswer> {
+async fn drain(cluster: Cluster, Json(request): Json<MoveRequest>) -> Reply<MoveResponse> {
     drain_subjects(&cluster, subjects(&request)?, &request).await
 }
 

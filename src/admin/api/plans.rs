@@ -17,7 +17,7 @@ use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json};
 use super::routes::Routes;
 use crate::admin::model;
-use crate::admin::model::{MoveAnswer, MoveAsk};
+use crate::admin::model::{MoveRequest, MoveResponse};
 use crate::admin::status::tally::Tally;
 use crate::admin::status::{Facts, durability};
 
@@ -29,37 +29,37 @@ pub(super) fn routes() -> Routes {
         .route("/plan/remove", post(plan_remove))
 }
 
-async fn plan_add(cluster: Cluster, Json(request): Json<MoveAsk>) -> Reply<MoveAnswer> {
+async fn plan_add(cluster: Cluster, Json(request): Json<MoveRequest>) -> Reply<MoveResponse> {
     let change = Change::Add {
         drives: request.drives.unwrap_or(24).clamp(1, 1000),
         capacity: request.capacity,
         chain: request.chain.map(ChainId::new),
     };
     let facts = cluster.planning_facts().await?;
-    Ok(Json(what_if(&facts, &change).await?.shown.into()))
+    Ok(Json(dry_run(&facts, &change).await?.shown.into()))
 }
 
-async fn plan_drain(cluster: Cluster, Json(request): Json<MoveAsk>) -> Reply<MoveAnswer> {
+async fn plan_drain(cluster: Cluster, Json(request): Json<MoveRequest>) -> Reply<MoveResponse> {
     let change = Change::Drain(subjects(&request)?);
     let facts = cluster.planning_facts().await?;
     Ok(Json(
-        what_if(&facts, &change)
+        dry_run(&facts, &change)
             .await?
             .with_refusals(Vec::new())
             .into(),
     ))
 }
 
-async fn plan_fail(cluster: Cluster, Json(request): Json<MoveAsk>) -> Reply<MoveAnswer> {
+async fn plan_fail(cluster: Cluster, Json(request): Json<MoveRequest>) -> Reply<MoveResponse> {
     let change = Change::Fail(subject(&request)?);
     let facts = cluster.planning_facts().await?;
-    Ok(Json(what_if(&facts, &change).await?.shown.into()))
+    Ok(Json(dry_run(&facts, &change).await?.shown.into()))
 }
 
-async fn plan_remove(cluster: Cluster, Json(request): Json<MoveAsk>) -> Reply<MoveAnswer> {
+async fn plan_remove(cluster: Cluster, Json(request): Json<MoveRequest>) -> Reply<MoveResponse> {
     let subject = subject(&request)?;
     let facts = cluster.planning_facts().await?;
-    let planned = what_if(&facts, &Change::Drain(vec![subject])).await?;
+    let planned = dry_run(&facts, &Change::Drain(vec![subject])).await?;
     Ok(Json(
         planned
             .with_refusals(removal_blockers(&facts, subject))
@@ -84,7 +84,7 @@ pub(super) enum Change {
 ///
 /// # Errors
 /// When it names none, or both.
-pub(super) fn subject(request: &MoveAsk) -> Result<Subject, AdminError> {
+pub(super) fn subject(request: &MoveRequest) -> Result<Subject, AdminError> {
     match subjects(request)?[..] {
         [subject] => Ok(subject),
         _ => Err(AdminError::bad_request(
@@ -97,7 +97,7 @@ pub(super) fn subject(request: &MoveAsk) -> Result<Subject, AdminError> {
 ///
 /// # Errors
 /// When it names none.
-pub(super) fn subjects(request: &MoveAsk) -> Result<Vec<Subject>, AdminError> {
+pub(super) fn subjects(request: &MoveRequest) -> Result<Vec<Subject>, AdminError> {
     let enclosures = request.enclosure.iter().chain(&request.enclosures);
     let enclosures = enclosures.map(|id| Ok(Subject::Enclosure(EnclosureId::new(*id))));
     let drives = request.drive.iter().chain(&request.drive_ids).map(|drive| {
@@ -115,12 +115,12 @@ pub(super) fn subjects(request: &MoveAsk) -> Result<Vec<Subject>, AdminError> {
 }
 
 /// A plan, and what it comes to for people.
-pub(super) struct WhatIf {
+pub(super) struct DryRun {
     pub(super) plan: plan::Plan,
     pub(super) shown: model::Plan,
 }
 
-impl WhatIf {
+impl DryRun {
     /// The summary of a drain, with `refusals` followed by the planner's own objection, if any.
     fn with_refusals(self, mut refusals: Vec<String>) -> model::Plan {
         refusals.extend(self.plan.allowed().err().map(|reason| reason.to_string()));
@@ -135,7 +135,7 @@ impl WhatIf {
 ///
 /// # Errors
 /// When there is nothing to be changed.
-pub(super) async fn what_if(facts: &Facts, change: &Change) -> Result<WhatIf, AdminError> {
+pub(super) async fn dry_run(facts: &Facts, change: &Change) -> Result<DryRun, AdminError> {
     let mut topology = facts.view.topology.clone();
     let mut leaving = facts.view.moves.leaving(&topology);
     match change {
@@ -196,7 +196,7 @@ pub(super) async fn what_if(facts: &Facts, change: &Change) -> Result<WhatIf, Ad
         plan::apply(&plan, &mut after);
         let after: Vec<Volume> = after.into_values().collect();
         shown.after.durability = safe(&topology, &after);
-        WhatIf { plan, shown }
+        DryRun { plan, shown }
     });
     planned
         .await

@@ -14,13 +14,13 @@ use super::buckets::bucket_id;
 use super::error::{AdminError, Reply};
 use super::extents;
 use super::extract::{Cluster, Json, Param, RawBody};
-use super::inventory::Holdings;
+use super::inventory::Inventory;
 use super::routes::{Routes, Starting};
-use crate::admin::model::recovery::{Finish, GonePage, NewerAsk, NewerPage, Recovery};
+use crate::admin::model::recovery::{FinishRequest, GonePage, NewerPage, NewerRequest, Recovery};
 use crate::admin::{model, status};
 
 /// The timeout for a page, which queries drives for hundreds of blobs.
-const PAGE_TIME: Duration = Duration::from_secs(60);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn routes() -> Routes {
     Routes::new()
@@ -35,7 +35,7 @@ pub(super) fn routes() -> Routes {
 async fn export(cluster: Cluster, RawBody(body): RawBody) -> Result<Response, AdminError> {
     let query: ExportQuery = decode(&body)
         .map_err(|error| AdminError::bad_request(format!("invalid export request: {error}")))?;
-    let part = timeout(PAGE_TIME, cluster.metadata.export(query)).await??;
+    let part = timeout(PAGE_TIMEOUT, cluster.metadata.export(query)).await??;
     Ok(encode(&part).into_response())
 }
 
@@ -44,10 +44,10 @@ async fn progress(cluster: Cluster) -> Reply<Recovery> {
 }
 
 /// Lists blobs on drives that no record references.
-async fn newer(cluster: Cluster, Json(request): Json<NewerAsk>) -> Reply<NewerPage> {
-    let holdings = holdings(&cluster).await?;
+async fn newer(cluster: Cluster, Json(request): Json<NewerRequest>) -> Reply<NewerPage> {
+    let inventory = inventory(&cluster).await?;
     Ok(Json(
-        timeout(PAGE_TIME, holdings.newer(request.after)).await??,
+        timeout(PAGE_TIMEOUT, inventory.newer(request.after)).await??,
     ))
 }
 
@@ -55,22 +55,22 @@ async fn newer(cluster: Cluster, Json(request): Json<NewerAsk>) -> Reply<NewerPa
 async fn gone(
     Param(name): Param<String>,
     cluster: Cluster,
-    Json(request): Json<model::extents::Ask>,
+    Json(request): Json<model::extents::ExtentsRequest>,
 ) -> Reply<GonePage> {
-    let holdings = holdings(&cluster).await?;
-    let bucket = bucket_id(&holdings.view, &name)?;
+    let inventory = inventory(&cluster).await?;
+    let bucket = bucket_id(&inventory.view, &name)?;
     let page = async {
         let referenced = extents::page(cluster.metadata.as_ref(), bucket, request).await?;
         Ok(Json(GonePage {
-            blobs: holdings.gone(&name, &referenced.blobs).await?,
+            blobs: inventory.gone(&name, &referenced.blobs).await?,
             next: referenced.next,
         }))
     };
-    timeout(PAGE_TIME, page).await?
+    timeout(PAGE_TIMEOUT, page).await?
 }
 
 /// Ends recovery, so that the cluster accepts writes again.
-async fn finish(cluster: Cluster, Json(request): Json<Finish>) -> Reply<Recovery> {
+async fn finish(cluster: Cluster, Json(request): Json<FinishRequest>) -> Reply<Recovery> {
     let view = cluster.view().await?;
     // The root group still waits for the listed drives that are present.
     let without = match request.force {
@@ -81,9 +81,9 @@ async fn finish(cluster: Cluster, Json(request): Json<Finish>) -> Reply<Recovery
     progress(cluster).await
 }
 
-async fn holdings(cluster: &Cluster) -> Result<Holdings, AdminError> {
+async fn inventory(cluster: &Cluster) -> Result<Inventory, AdminError> {
     let nodes = Arc::clone(cluster.admin.nodes.get().ok_or(Starting)?);
-    Ok(Holdings {
+    Ok(Inventory {
         view: cluster.view().await?,
         metadata: Arc::clone(&cluster.metadata),
         nodes,

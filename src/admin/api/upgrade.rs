@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json};
 use super::routes::Routes;
-use crate::admin::health::FACTS_TIME;
+use crate::admin::health::FACTS_TIMEOUT;
 use crate::admin::model::{RoleLevel, Upgrade};
 
 pub(super) fn routes() -> Routes {
@@ -19,11 +19,13 @@ pub(super) fn routes() -> Routes {
 }
 
 async fn show(cluster: Cluster) -> Reply<Upgrade> {
-    timeout(FACTS_TIME, levels(&cluster)).await?.map(Json)
+    timeout(FACTS_TIMEOUT, levels(&cluster)).await?.map(Json)
 }
 
 async fn finish(cluster: Cluster) -> Reply<Upgrade> {
-    timeout(FACTS_TIME, raise_level(&cluster)).await?.map(Json)
+    timeout(FACTS_TIMEOUT, raise_level(&cluster))
+        .await?
+        .map(Json)
 }
 
 async fn levels(cluster: &Cluster) -> Result<Upgrade, AdminError> {
@@ -71,7 +73,7 @@ fn summarize(view: &RootView, reports: &[RoleReport]) -> Upgrade {
 #[cfg(test)]
 mod tests {
 
-    use crate::cli::upgrade::shown;
+    use crate::cli::upgrade::format_upgrade;
     use enfilade_placement::{EnclosureId, GatewayId};
 
     /// PROTOCOLS 10.
@@ -97,12 +99,12 @@ mod tests {
             (1, 2, 1)
         );
         assert!(
-            !shown(&before).contains("upgrade finish"),
+            !format_upgrade(&before).contains("upgrade finish"),
             "{}",
-            shown(&before)
+            format_upgrade(&before)
         );
         reports[1].newest = Level::new(2);
-        assert!(shown(&summarize(&view, &reports)).contains("upgrade finish"));
+        assert!(format_upgrade(&summarize(&view, &reports)).contains("upgrade finish"));
         reports
             .iter_mut()
             .for_each(|report| report.newest = Level::FIRST);

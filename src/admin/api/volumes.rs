@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use super::error::Reply;
 use super::extract::{Cluster, Json};
 use super::routes::Routes;
-use crate::admin::health::{FACTS_TIME, Sources};
+use crate::admin::health::{FACTS_TIMEOUT, Sources};
 use crate::admin::status::gather::Volumes;
 use crate::admin::{model, status};
 
@@ -32,7 +32,7 @@ async fn list(cluster: Cluster) -> Reply<Vec<model::Volume>> {
 
 /// Lists the ledger rows, which the status only counts.
 async fn ledger(cluster: Cluster) -> Reply<Vec<model::Fault>> {
-    let rows = timeout(FACTS_TIME, cluster.metadata.ledger(LEDGER_MAX)).await??;
+    let rows = timeout(FACTS_TIMEOUT, cluster.metadata.ledger(LEDGER_MAX)).await??;
     Ok(Json(faults(&rows)))
 }
 

@@ -73,7 +73,7 @@ impl Reclaimable {
             for (id, shards) in &turn {
                 self.cursor = Some(*id);
                 if let Err(error) = self.measure(metadata, view, *id, shards).await {
-                    tracing::debug!(volume = %id, %error, "cannot measure reclaimable space");
+                    tracing::debug!(volume = %id, %error, "failed to measure reclaimable space");
                 }
             }
         };

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// `POST /admin/v1/buckets/NAME/extents`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Ask {
+pub(crate) struct ExtentsRequest {
     /// Where the page begins: what the page before said.
     #[serde(default)]
     pub(crate) after: Option<Cursor>,

@@ -67,7 +67,7 @@ pub(crate) struct Drain {
 /// The body of what asks for a plan or changes moves.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct MoveAsk {
+pub(crate) struct MoveRequest {
     /// `plan/add`: how many drives.
     #[serde(default)]
     pub(crate) drives: Option<u32>,
@@ -198,14 +198,14 @@ pub(crate) struct Tuning {
 
 /// The answer to what changes moves.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-pub(crate) struct MoveAnswer {
+pub(crate) struct MoveResponse {
     /// What it comes to, when that was asked or had to be known.
     pub(crate) plan: Option<Plan>,
     /// The intents that were given up.
     pub(crate) cancelled: usize,
 }
 
-impl From<Plan> for MoveAnswer {
+impl From<Plan> for MoveResponse {
     fn from(plan: Plan) -> Self {
         Self {
             plan: Some(plan),

@@ -21,7 +21,7 @@ pub(crate) struct Recovery {
 /// `POST /admin/v1/restore/finish`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Finish {
+pub(crate) struct FinishRequest {
     /// Does without drives that are not there.
     #[serde(default)]
     pub(crate) force: bool,
@@ -30,7 +30,7 @@ pub(crate) struct Finish {
 /// `POST /admin/v1/restore/newer`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct NewerAsk {
+pub(crate) struct NewerRequest {
     /// Where the page begins: what the page before said.
     #[serde(default)]
     pub(crate) after: Option<NewerCursor>,

@@ -14,8 +14,8 @@ use crate::admin::model;
 /// All drives, by enclosure and slot.
 pub(crate) fn list(facts: &Facts, processes: &[model::Process]) -> Vec<model::Drive> {
     let view = present_state(&facts.view, &facts.unreported, processes);
-    let (topology, said) = (&view.topology, Said::of(facts));
-    let spaces = Spaces::new(facts, topology, &said);
+    let (topology, reports) = (&view.topology, DriveReports::of(facts));
+    let spaces = Spaces::new(facts, topology, &reports);
     let mut drives: Vec<_> = topology.drives.values().collect();
     drives.sort_by_key(|drive| (drive.enclosure, drive.slot, drive.id));
     let show = |drive: &Drive| model::Drive {
@@ -23,13 +23,13 @@ pub(crate) fn list(facts: &Facts, processes: &[model::Process]) -> Vec<model::Dr
         enclosure: drive.enclosure.get(),
         slot: drive.slot,
         state: state_of(facts, topology, drive),
-        reason: said.reason(drive).to_owned(),
-        twins: said.twins(drive.id),
+        reason: reports.reason(drive).to_owned(),
+        twins: reports.twins(drive.id),
         present: topology.is_present(drive.id),
         capacity: drive.capacity,
         generation: u64::from(drive.generation.get()),
         shards: facts.tally.shards.get(&drive.id).map_or(0, |of| of.0),
-        scrub: said.scrub(drive),
+        scrub: reports.scrub(drive),
         space: Some(spaces.of(drive.id)),
     };
     drives.into_iter().map(show).collect()
@@ -50,15 +50,15 @@ pub(crate) fn state_of(facts: &Facts, topology: &Topology, drive: &Drive) -> Str
 const STALE: Duration = Duration::from_secs(60);
 
 /// What nodes say of drives.
-pub(crate) struct Said<'a>(BTreeMap<DriveId, Vec<&'a DriveReport>>);
+pub(crate) struct DriveReports<'a>(BTreeMap<DriveId, Vec<&'a DriveReport>>);
 
-impl<'a> Said<'a> {
+impl<'a> DriveReports<'a> {
     pub(crate) fn of(facts: &'a Facts) -> Self {
-        let mut said: BTreeMap<DriveId, Vec<&DriveReport>> = BTreeMap::new();
+        let mut reports: BTreeMap<DriveId, Vec<&DriveReport>> = BTreeMap::new();
         for report in &facts.reports {
-            said.entry(report.beat.drive).or_default().push(report);
+            reports.entry(report.beat.drive).or_default().push(report);
         }
-        Self(said)
+        Self(reports)
     }
 
     fn all(&self, drive: DriveId) -> &[&'a DriveReport] {

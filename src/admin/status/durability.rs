@@ -102,14 +102,15 @@ pub(crate) fn shortfall(topology: &Topology, tally: &Tally) -> Option<Shortfall>
 }
 
 /// For people: nines, and what they follow from.
-pub(crate) fn shown(durability: &model::Durability) -> String {
+pub(crate) fn describe(durability: &model::Durability) -> String {
     let rate = enfilade_placement::units::ByteSize::bytes(durability.repair_rate);
     let how = match durability.repair_measured {
         true => "measured",
         false => "assumed",
     };
     format!(
-        "{:.2} nines a year (drives fail {} % a year, enclosures {} %, repair at {rate}/s, {how})",
+        "{:.2} nines per year (annual failure rate: drives {} %, enclosures {} %; repair at \
+         {rate}/s, {how})",
         durability.nines,
         percent(durability.drive_failures),
         percent(durability.enclosure_losses),

@@ -10,14 +10,14 @@ use super::tally::Tally;
 use crate::admin::local::LocalDrives;
 use crate::admin::model;
 use crate::admin::status::inspect::Inspector;
-use crate::admin::status::unreported::Unreported;
+use crate::admin::status::unreported::UnreportedDrives;
 use crate::admin::status::{self, Facts};
 
 /// Volumes that are asked for at once, and ledger rows that the status looks at.
 const PAGE: usize = 1000;
 
 /// How often volumes are looked through when drives come meanwhile.
-const LOOKS: usize = 3;
+const SCAN_ATTEMPTS: usize = 3;
 
 /// Samples of the heartbeats, and the pause between them: together two heartbeat intervals.
 const SAMPLES: usize = 10;
@@ -81,7 +81,8 @@ async fn compare_drives(
         facts.reports = metadata.drive_reports().await?;
         samples.push(facts.reports.clone());
         let view = status::without_ended(&facts.view, processes);
-        facts.unreported = Unreported::find(&view.topology, &samples, &facts.inspection.served);
+        facts.unreported =
+            UnreportedDrives::find(&view.topology, &samples, &facts.inspection.served);
         if facts.unreported.drives.is_empty() || samples.len() == SAMPLES {
             return Ok(());
         }
@@ -96,22 +97,22 @@ async fn count_volumes(
     facts: &mut Facts,
 ) -> Result<()> {
     let hardware = facts.inspection.hardware();
-    for _ in 0..LOOKS {
+    for _ in 0..SCAN_ATTEMPTS {
         (facts.tally, facts.volumes) = (Tally::default(), Vec::new());
-        let sober = status::present_state(&facts.view, &facts.unreported, processes);
+        let effective = status::present_state(&facts.view, &facts.unreported, processes);
         let mut after: Option<VolumeId> = None;
         loop {
             let page = metadata.all_volumes(after, PAGE).await?;
             let Some(last) = page.last() else { break };
             after = Some(last.id);
             for volume in &page {
-                facts.tally.add(&sober.topology, &hardware, volume);
+                facts.tally.add(&effective.topology, &hardware, volume);
             }
             if wanted == Volumes::All {
                 facts.volumes.extend(page);
             }
         }
-        drop(sober);
+        drop(effective);
         if facts.tally.is_known(&facts.view.topology) {
             break;
         }

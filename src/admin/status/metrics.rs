@@ -13,7 +13,7 @@ pub(crate) fn gather(
     let gauges = Gauges(Registry::new());
     gauges.one(
         "enfilade_admin_ready",
-        "1 while /health/ready answers 200",
+        "1 while /health/ready returns 200",
         f64::from(u8::from(ready)),
     )?;
     if let Some(status) = status {
@@ -48,7 +48,7 @@ fn redundancy(gauges: &Gauges, status: &Status) -> prometheus::Result<()> {
     let volumes = &status.volumes;
     gauges.by(
         "enfilade_admin_volumes",
-        "Volumes by the redundancy that they have left",
+        "Volumes by remaining redundancy",
         "health",
         [
             ("whole", volumes.whole as f64),
@@ -85,7 +85,7 @@ fn drives(gauges: &Gauges, status: &Status) -> prometheus::Result<()> {
     let space = status.space.unwrap_or_default();
     gauges.by(
         "enfilade_admin_space_bytes",
-        "Space of the cluster",
+        "Used, free, usable and reclaimable space of the cluster",
         "kind",
         [
             ("used", space.used as f64),

@@ -67,7 +67,7 @@ async fn exchange(address: &str) -> Result<(), String> {
     };
     match timeout(PROBE_TIMEOUT, answered).await {
         Ok(result) => result.map(drop).map_err(|error| error.to_string()),
-        Err(_) => Err("it accepts the connection and does not answer".to_owned()),
+        Err(_) => Err("it accepts the connection but does not respond".to_owned()),
     }
 }
 

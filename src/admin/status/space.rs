@@ -8,7 +8,7 @@ use enfilade_placement::{DriveId, Topology};
 
 use crate::admin::model::Space;
 use crate::admin::status::Facts;
-use crate::admin::status::drives::Said;
+use crate::admin::status::drives::DriveReports;
 
 /// The share of each drive that is kept free for compaction and deletes, in percent.
 const RESERVE_PERCENT: u64 = 5;
@@ -24,11 +24,13 @@ pub(crate) struct Spaces {
 
 impl Spaces {
     /// Computes the space of the drives that are present in `topology`.
-    pub(crate) fn new(facts: &Facts, topology: &Topology, said: &Said<'_>) -> Self {
+    pub(crate) fn new(facts: &Facts, topology: &Topology, reports: &DriveReports<'_>) -> Self {
         let mut drives = BTreeMap::new();
         let mut file_systems: BTreeMap<_, (u64, Vec<DriveId>)> = BTreeMap::new();
         for drive in topology.drives.values() {
-            let report = said.owner(drive).filter(|_| topology.is_present(drive.id));
+            let report = reports
+                .owner(drive)
+                .filter(|_| topology.is_present(drive.id));
             let Some(report) = report else { continue };
             let local = facts.inspection.drives.get(&drive.id);
             let backups = local.map_or(0, |one| one.backups);
@@ -126,8 +128,8 @@ pub(crate) fn full_reason(space: &Space) -> String {
         ),
     };
     format!(
-        "the cluster is full and refuses writes: {pending}delete objects or add drives; the space \
-         of refused uploads returns by itself"
+        "the cluster is full and refuses writes: {pending}delete objects or add drives; space \
+         used by refused uploads is reclaimed automatically"
     )
 }
 

@@ -101,9 +101,9 @@ fn with_volume(facts: &Facts, processes: &[model::Process]) -> Facts {
         bytes: 1000,
         violation: false,
     };
-    let sober = present_state(&facts.view, &facts.unreported, processes);
+    let effective = present_state(&facts.view, &facts.unreported, processes);
     let mut facts = facts.clone();
-    facts.tally = Tally::of(&sober.topology, &facts.inspection.hardware(), [&volume]);
+    facts.tally = Tally::of(&effective.topology, &facts.inspection.hardware(), [&volume]);
     facts
 }
 
@@ -167,7 +167,7 @@ fn lost_enclosures_are_reasons_and_their_shards_are_missing() {
     let text = crate::cli::render::status(&status);
     for line in [
         "6 (4 healthy, 2 unreachable)",
-        "0 more lost members of a volume (2 when whole), 1 more lost metadata replicas",
+        "0 more lost shards per volume (2 when healthy), 1 more lost metadata replicas",
     ] {
         assert!(text.contains(line), "{text}");
     }
@@ -179,7 +179,7 @@ fn lost_enclosures_are_reasons_and_their_shards_are_missing() {
     );
     for reason in [
         "enclosure 2 is down",
-        "the root group in enclosure 2 does not answer",
+        "the root group in enclosure 2 is not responding",
     ] {
         assert!(
             status.reasons.iter().any(|r| r.contains(reason)),
@@ -280,7 +280,7 @@ fn a_single_replica_is_warned_about_and_silence_is_never_green() {
         status.voters = vec![EnclosureId::new(1)];
     }
     let status = build(&facts, &[]);
-    assert!(status.healthy && status.warnings[0].contains("survives the loss of 0"));
+    assert!(status.healthy && status.warnings[0].contains("single replica: losing enclosure 1"));
     let silent = unknown("nobody there", &[process(1, "running")]);
     assert!(!silent.healthy && silent.reasons[0].contains("nobody there"));
 }
@@ -388,7 +388,7 @@ fn scrub_that_is_late_by_two_periods_is_warned_of() {
     }
     let status = build(&facts, &[]);
     assert!(status.healthy);
-    let late = "was not scrubbed for 4 min; the period is 1 min";
+    let late = "has not been scrubbed for 4 min; the scrub period is 1 min";
     assert_eq!(status.warnings.len(), 1);
     assert!(status.warnings[0].ends_with(late), "{:?}", status.warnings);
     assert_eq!(status.drives.scrub.unwrap().oldest, 250);
@@ -418,11 +418,11 @@ fn wrong_bytes_under_right_checksums_are_warned_of_and_are_alarming_when_nobody_
     say(&mut facts, 1, 3, 0);
     let status = build(&facts, &[]);
     assert!(status.healthy);
-    assert!(status.warnings[0].starts_with("3 fragments held wrong bytes"));
+    assert!(status.warnings[0].starts_with("3 fragments were silently corrupted"));
     say(&mut facts, 2, 0, 1);
     let status = build(&facts, &[]);
     assert!(!status.healthy);
-    assert!(status.reasons[0].starts_with("ALARM: 1 blobs are not what was written"));
+    assert!(status.reasons[0].starts_with("ALARM: 1 blobs are corrupt"));
     assert_eq!(status.drives.samples.decoded, 200);
 }
 

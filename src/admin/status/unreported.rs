@@ -13,7 +13,7 @@ type Drives = BTreeSet<DriveId>;
 
 /// The result of comparing the topology with what nodes report.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Unreported {
+pub(crate) struct UnreportedDrives {
     /// Drives that the node at their enclosure's address does not report.
     pub(crate) drives: Drives,
     /// Enclosure numbers that two nodes use, with the drives of each node.
@@ -33,7 +33,7 @@ fn omitted(topology: &Topology, reports: &[DriveReport]) -> Drives {
     drives.map(|drive| drive.id).collect()
 }
 
-impl Unreported {
+impl UnreportedDrives {
     /// Compares the topology with `samples` of the heartbeats, oldest first, and with the drives
     /// that the process at each enclosure's address said it serves.
     pub(crate) fn find(

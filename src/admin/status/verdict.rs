@@ -4,7 +4,7 @@ use enfilade_placement::units::ByteSize;
 use enfilade_placement::{Drive, DriveState, Enclosure, EnclosureState};
 
 use crate::admin::model;
-use crate::admin::status::drives::Said;
+use crate::admin::status::drives::DriveReports;
 use crate::admin::status::durability;
 use crate::admin::status::{Facts, duration, group_name, word};
 use crate::admin::status::{ports, space};
@@ -13,7 +13,7 @@ use crate::admin::status::{ports, space};
 pub(super) fn reasons(
     status: &model::Status,
     facts: &Facts,
-    said: &Said<'_>,
+    reports: &DriveReports<'_>,
     processes: &[model::Process],
 ) -> Vec<String> {
     let mut reasons: Vec<String> = processes.iter().filter_map(process_reason).collect();
@@ -26,8 +26,9 @@ pub(super) fn reasons(
     let recovery = &status.recovery;
     if recovery.state == "recovering" {
         reasons.push(format!(
-            "the cluster was restored, takes no writes and erases nothing: {} of {} drives have \
-             told what they hold; `enfilade meta restore finish` ends it",
+            "the cluster was restored from a backup and is read-only, with garbage collection \
+             paused: {} of {} drives have reported their shards; run `enfilade meta restore \
+             finish` to resume writes",
             recovery.drives_told, recovery.drives
         ));
     }
@@ -37,7 +38,7 @@ pub(super) fn reasons(
         }
     }
     for drive in view.topology.drives.values() {
-        reasons.extend(drive_reasons(drive, said));
+        reasons.extend(drive_reasons(drive, reports));
     }
     for group in &status.groups {
         let name = group_name(group.id);
@@ -51,7 +52,7 @@ pub(super) fn reasons(
         }
         for silent in &group.silent {
             reasons.push(format!(
-                "the replica of {name} in enclosure {silent} does not answer"
+                "the replica of {name} in enclosure {silent} is not responding"
             ));
         }
     }
@@ -87,7 +88,7 @@ fn data_reasons(status: &model::Status) -> Vec<String> {
     }
     if volumes.at_risk > 0 {
         reasons.push(format!(
-            "{} volumes can lose no more members",
+            "{} volumes have no redundancy left",
             volumes.at_risk
         ));
     }
@@ -106,8 +107,8 @@ fn data_reasons(status: &model::Status) -> Vec<String> {
     let unclear = status.drives.samples.unclear;
     if unclear > 0 {
         reasons.push(format!(
-            "ALARM: {unclear} blobs are not what was written, and no fragment can be blamed: the \
-             logs of the nodes name them"
+            "ALARM: {unclear} blobs are corrupt and the faulty fragments cannot be identified: \
+             see the node logs for the blob ids"
         ));
     }
     let suspended = volumes.by_state.get("suspended").copied().unwrap_or(0);
@@ -125,7 +126,7 @@ fn device_reasons(device: &model::MetaDevice) -> Vec<String> {
         let (percent, capacity) = (device.percent(), ByteSize::bytes(device.capacity));
         reasons.push(format!(
             "the metadata device of enclosure {id} is full ({percent} % of {capacity}, {folder}): \
-             writes are refused until deletes or a larger device make room"
+             writes are refused until you delete objects or enlarge the device"
         ));
     }
     if !device.failure.is_empty() {
@@ -138,19 +139,19 @@ fn device_reasons(device: &model::MetaDevice) -> Vec<String> {
 }
 
 /// What is wrong with a drive.
-fn drive_reasons(drive: &Drive, said: &Said<'_>) -> Vec<String> {
+fn drive_reasons(drive: &Drive, reports: &DriveReports<'_>) -> Vec<String> {
     let (id, slot) = (drive.id, drive.slot);
     let place = format!("slot {slot} of enclosure {}", drive.enclosure);
     let mut reasons = Vec::new();
     if !matches!(drive.state, DriveState::Healthy | DriveState::Replaced) {
         let mut reason = format!("drive {id} ({place}) is {}", word(drive.state));
-        let why = said.reason(drive);
+        let why = reports.reason(drive);
         if !why.is_empty() {
             reason = format!("{reason}: {why}");
         }
         reasons.push(reason);
     }
-    for twin in said.twins(id) {
+    for twin in reports.twins(id) {
         reasons.push(format!("ALARM: two drives have the UUID {id}: {twin}"));
     }
     reasons
@@ -179,7 +180,7 @@ fn tight_devices(status: &model::Status) -> impl Iterator<Item = String> {
         let capacity = ByteSize::bytes(device.capacity);
         format!(
             "the metadata device of enclosure {id} is nearly full ({percent} % of {capacity}, \
-             {folder}): small objects are kept on drives; from 90 % on writes are refused"
+             {folder}): small objects are now stored on drives, and writes are refused at 90 %"
         )
     })
 }
@@ -188,9 +189,19 @@ fn tight_devices(status: &model::Status) -> impl Iterator<Item = String> {
 fn durability_warnings(status: &model::Status) -> Vec<String> {
     let mut warnings = Vec::new();
     let model::Tolerance { m, f } = status.tolerance;
-    if f < m {
+    let single = status.groups.iter().find(|group| group.voters.len() == 1);
+    if let Some(id) = single
+        .and_then(|group| group.voters.first())
+        .filter(|_| f < m)
+    {
         warnings.push(format!(
-            "metadata survives the loss of {f} enclosures and data the loss of {m}: run {} \
+            "metadata has a single replica: losing enclosure {id} makes objects unavailable; \
+             run {} metadata replicas on separate machines (`up` replicates only with --processes)",
+            2 * m + 1
+        ));
+    } else if f < m {
+        warnings.push(format!(
+            "metadata tolerates the loss of {f} enclosures, but data tolerates {m}: run {} \
              metadata replicas on separate machines to protect both equally",
             2 * m + 1
         ));
@@ -207,20 +218,25 @@ fn durability_warnings(status: &model::Status) -> Vec<String> {
 }
 
 /// What an operator should know although it is healthy.
-pub(super) fn warnings(status: &model::Status, facts: &Facts, said: &Said<'_>) -> Vec<String> {
+pub(super) fn warnings(
+    status: &model::Status,
+    facts: &Facts,
+    reports: &DriveReports<'_>,
+) -> Vec<String> {
     let mut warnings = Vec::new();
     if let Some(seconds) = status.recovery.kept_seconds {
         warnings.push(format!(
-            "the cluster was restored: what no record names is kept on drives for {}",
+            "the cluster was restored from a backup: unreferenced data stays on the drives for \
+             another {}",
             duration(seconds)
         ));
     }
     for drive in facts.view.topology.drives.values() {
-        let scrub = said.scrub(drive);
+        let scrub = reports.scrub(drive);
         let late = scrub.filter(|scrub| scrub.oldest > scrub.period.saturating_mul(SCRUB_LATE));
         if let Some(scrub) = late {
             warnings.push(format!(
-                "drive {} holds what was not scrubbed for {}; the period is {}",
+                "drive {} has data that has not been scrubbed for {}; the scrub period is {}",
                 drive.id,
                 duration(scrub.oldest),
                 duration(scrub.period)
@@ -230,8 +246,8 @@ pub(super) fn warnings(status: &model::Status, facts: &Facts, said: &Said<'_>) -
     let wrong = status.drives.samples.wrong;
     if wrong > 0 {
         warnings.push(format!(
-            "{wrong} fragments held wrong bytes under right checksums: memory, or a defect, spoils \
-             what is written"
+            "{wrong} fragments were silently corrupted before they were checksummed: suspect \
+             faulty memory or a software bug"
         ));
     }
     warnings.extend(tight_devices(status));
@@ -244,14 +260,14 @@ pub(super) fn warnings(status: &model::Status, facts: &Facts, said: &Said<'_>) -
         if let Some(child) = group.splitting {
             let name = group_name(group.id);
             warnings.push(format!(
-                "{name} is being split: {child} gets a part of its keys"
+                "{name} is being split: partition {child} takes over part of its key range"
             ));
         }
     }
     if status.volumes.violations > 0 {
         let count = status.volumes.violations;
         warnings.push(format!(
-            "{count} volumes are spread less than their profile wants"
+            "{count} volumes span fewer failure domains than their profile requires"
         ));
     }
     if let Some(short) = durability::shortfall(&facts.view.topology, &facts.tally) {

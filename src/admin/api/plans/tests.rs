@@ -47,15 +47,15 @@ fn durability(facts: &Facts) -> model::Durability {
     safety::durability(&facts.view, topology, &hardware, &tally)
 }
 
-async fn drain(facts: &Facts, enclosure: u32) -> WhatIf {
+async fn drain(facts: &Facts, enclosure: u32) -> DryRun {
     let subject = Subject::Enclosure(EnclosureId::new(enclosure));
-    what_if(facts, &Change::Drain(vec![subject])).await.unwrap()
+    dry_run(facts, &Change::Drain(vec![subject])).await.unwrap()
 }
 
 #[tokio::test]
 async fn a_drain_that_leaves_everything_as_safe_as_it_was_is_accepted() {
     let facts = facts(7, 40);
-    let WhatIf { plan, shown } = drain(&facts, 2).await;
+    let DryRun { plan, shown } = drain(&facts, 2).await;
     assert_eq!(plan.allowed(), Ok(()));
     let plan = shown;
     assert!(
@@ -100,7 +100,7 @@ async fn what_is_under_way_counts_as_done_and_what_takes_room_otherwise_is_seen(
     let (most, full) = (900 * SHARD, 1 << 40);
     for (used, logs, fits) in [(most, most, true), (full, full, false), (full, 0, false)] {
         let seventh = (0..4).map(|slot| drive_of(&facts, 7, slot));
-        let said = seventh.map(|drive| DriveReport {
+        let reports = seventh.map(|drive| DriveReport {
             enclosure: EnclosureId::new(7),
             age: Duration::ZERO,
             beat: DriveBeat {
@@ -109,7 +109,7 @@ async fn what_is_under_way_counts_as_done_and_what_takes_room_otherwise_is_seen(
             },
         });
         let facts = Facts {
-            reports: said.collect(),
+            reports: reports.collect(),
             ..facts.clone()
         };
         let moves = drain(&facts, 2).await.plan.moves;
@@ -124,7 +124,7 @@ async fn what_is_emptied_together_gets_nothing_of_each_other() {
     let facts = facts(8, 40);
     let both = [2, 5].map(|id| Subject::Enclosure(EnclosureId::new(id)));
     let change = Change::Drain(both.to_vec());
-    let WhatIf { plan, shown } = what_if(&facts, &change).await.unwrap();
+    let DryRun { plan, shown } = dry_run(&facts, &change).await.unwrap();
     assert_eq!((plan.allowed(), shown.bytes), (Ok(()), 80 * SHARD));
     let goes_to = |id: u32| {
         let topology = &facts.view.topology;
@@ -142,18 +142,18 @@ async fn adding_and_failing_are_planned_without_being_done() {
         capacity: None,
         chain: None,
     };
-    let grown = what_if(&facts, &add).await.unwrap().shown;
+    let grown = dry_run(&facts, &add).await.unwrap().shown;
     assert!(
         grown.bytes > 20 * SHARD && grown.rebuilt_bytes == 0,
         "{grown:?}"
     );
     assert!(grown.after.fullest < grown.before.fullest);
     let fail = Change::Fail(Subject::Drive(drive_of(&facts, 1, 0)));
-    let lost = what_if(&facts, &fail).await.unwrap().shown;
+    let lost = dry_run(&facts, &fail).await.unwrap().shown;
     assert_eq!(lost.rebuilt_bytes, 10 * SHARD);
     assert_eq!(facts.view.topology.enclosures.len(), 6);
     let unknown = Change::Fail(Subject::Drive(DriveId::new(999)));
-    let refused = what_if(&facts, &unknown)
+    let refused = dry_run(&facts, &unknown)
         .await
         .err()
         .map(|error| error.status);
@@ -168,10 +168,10 @@ async fn a_plan_tells_how_long_it_takes_and_how_safe_data_is_before_and_after() 
         capacity: None,
         chain: None,
     };
-    let unknown = what_if(&facts, &add).await.unwrap().shown;
+    let unknown = dry_run(&facts, &add).await.unwrap().shown;
     assert_eq!((unknown.rate, unknown.seconds), (0, None));
     facts.view.moves.rate = SHARD;
-    let known = what_if(&facts, &add).await.unwrap().shown;
+    let known = dry_run(&facts, &add).await.unwrap().shown;
     assert_eq!(known.seconds, Some(known.bytes / SHARD));
     let (before, after) = (&known.before.durability, &known.after.durability);
     assert!(before.nines > 3.0 && after.nines > 3.0, "{known:?}");
@@ -179,7 +179,7 @@ async fn a_plan_tells_how_long_it_takes_and_how_safe_data_is_before_and_after() 
     // What is lost, until it is rebuilt, is not as safe; afterwards it is.
     let id = drive_of(&facts, 1, 0);
     let fail = Change::Fail(Subject::Drive(id));
-    let lost = what_if(&facts, &fail).await.unwrap().shown;
+    let lost = dry_run(&facts, &fail).await.unwrap().shown;
     facts.view.topology.drives.get_mut(&id).unwrap().state = DriveState::Gone;
     let now = durability(&facts);
     assert!(now.nines < lost.after.durability.nines, "{now:?} {lost:?}");

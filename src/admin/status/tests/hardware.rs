@@ -111,7 +111,7 @@ fn doubled() -> (Facts, [Vec<DriveReport>; 2]) {
 #[test]
 fn a_drive_that_its_node_does_not_report_is_not_healthy() {
     let (mut facts, [first, _]) = doubled();
-    facts.unreported = Unreported::find(&facts.view.topology, &[first], &BTreeMap::new());
+    facts.unreported = UnreportedDrives::find(&facts.view.topology, &[first], &BTreeMap::new());
     let status = build(&facts, &[]);
     assert!(
         status.reasons[0].contains("enclosure 5 does not report"),
@@ -135,10 +135,10 @@ fn a_drive_that_its_node_does_not_report_is_not_healthy() {
 fn two_nodes_with_one_enclosure_number_are_named() {
     let (mut facts, samples) = doubled();
     let topology = &facts.view.topology;
-    let by_heartbeats = Unreported::find(topology, &samples, &BTreeMap::new());
+    let by_heartbeats = UnreportedDrives::find(topology, &samples, &BTreeMap::new());
     let served = BTreeMap::from([(EnclosureId::new(5), BTreeSet::from([drive(5).id]))]);
     assert_eq!(
-        Unreported::find(topology, &samples[1..], &served),
+        UnreportedDrives::find(topology, &samples[1..], &served),
         by_heartbeats
     );
     assert_eq!(by_heartbeats.drives, BTreeSet::from([drive(6).id]));
