@@ -1,4 +1,5 @@
-//! The command line: definitions, nothing else.
+//! The command line. Each top-level command has a module with its flags and its implementation;
+//! `up`, `node`, `memory` and `bench` are implemented outside this module.
 
 pub(crate) mod bench;
 pub(crate) mod bucket;
@@ -33,110 +34,109 @@ pub(crate) use self::bench::{
 pub(crate) use self::cluster::InitArgs;
 pub(crate) use self::drive::DriveAddArgs;
 
-/// The folder of an embedded cluster, unless another is named.
+/// The default data directory of an embedded cluster.
 pub(crate) const DATA_DEFAULT: &str = "./data";
 
 /// A distributed, erasure-coded object store for DPU-JBOFs.
 #[derive(Debug, Parser)]
 #[command(name = "enfilade", version, about, propagate_version = true)]
 pub(crate) struct Cli {
-    /// What to do.
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
-/// What to do.
+/// The top-level commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Runs an embedded cluster in the foreground; creates it in an empty folder.
+    /// Runs an embedded cluster in the foreground, creating it if the directory is empty.
     Up(UpArgs),
-    /// Runs the process of one enclosure, with the roles that its configuration names.
+    /// Runs the process of one enclosure with the roles in its configuration.
     Node(NodeArgs),
-    /// Creates clusters, and lets enclosures join them.
+    /// Bootstraps a cluster and prints its join token.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Prepares drives.
+    /// Lists, adds, drains, fails, replaces and removes drives.
     #[command(subcommand)]
     Drive(drive::DriveCommand),
-    /// Shows how the cluster is.
+    /// Shows the health, capacity and durability of the cluster.
     Status(status::StatusArgs),
-    /// Lists, adds, starts and stops enclosures.
+    /// Lists, adds, drains, removes, starts and stops enclosures.
     #[command(subcommand)]
     Enclosure(enclosure::EnclosureCommand),
-    /// Says how chains of enclosures are cabled.
+    /// Records how chains of enclosures are cabled.
     #[command(subcommand)]
     Chain(chain::ChainCommand),
-    /// Shows volumes.
+    /// Lists volumes and their missing or corrupt fragments.
     #[command(subcommand)]
     Volume(volume::VolumeCommand),
     /// Shows moves and repairs; pauses, resumes and cancels moves.
     #[command(subcommand)]
     Rebalance(rebalance::RebalanceCommand),
-    /// Says what a change of the cluster would move, and changes nothing.
+    /// Shows the data movement that a change would cause, without applying it.
     #[command(subcommand)]
     Plan(plan::PlanCommand),
-    /// Shows or changes the figures that operators may set.
+    /// Shows or changes cluster-wide settings.
     #[command(subcommand)]
     Settings(settings::SettingsCommand),
-    /// Shows metadata groups and where their replicas are; moves replicas.
+    /// Lists metadata groups, splits partitions and moves replicas.
     #[command(subcommand)]
     Partition(partition::PartitionCommand),
-    /// Shows which releases the processes run, and ends an upgrade.
+    /// Shows feature levels and finishes a rolling upgrade.
     #[command(subcommand)]
     Upgrade(upgrade::UpgradeCommand),
-    /// Backs the metadata up, and restores it.
+    /// Backs up and restores the metadata.
     #[command(subcommand)]
     Meta(meta::MetaCommand),
-    /// Measures what this machine does.
+    /// Runs benchmarks on this machine.
     #[command(subcommand)]
     Bench(BenchCommand),
-    /// Changes the settings of buckets.
+    /// Shows the usage and extents of buckets, and changes their settings.
     #[command(subcommand)]
     Bucket(bucket::BucketCommand),
-    /// Explains how much memory and how many files a process may use.
+    /// Shows the memory and open-file budget of a process.
     Memory(MemoryArgs),
 }
 
 /// Flags of `up`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct UpArgs {
-    /// Folder of the cluster.
+    /// Data directory of the cluster.
     #[arg(long, value_name = "DIR", default_value = DATA_DEFAULT)]
     pub(crate) data: PathBuf,
-    /// How many enclosures a new cluster has [default: 6].
+    /// Number of enclosures in a new cluster [default: 6].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) enclosures: Option<u32>,
-    /// How many drives each enclosure of a new cluster has [default: 4].
+    /// Number of drives per enclosure in a new cluster [default: 4].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256))]
     pub(crate) drives: Option<u32>,
-    /// Over how many chains the enclosures of a new cluster are spread [default: 1].
+    /// Number of chains in a new cluster [default: 1].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) chains: Option<u32>,
-    /// Erasure code of a new cluster, data and parity fragments [default: 4+2].
+    /// Erasure code of a new cluster, as data+parity fragments [default: 4+2].
     #[arg(long, value_name = "K+M")]
     pub(crate) profile: Option<Profile>,
-    /// Bytes of a shard at which its volume is sealed, for a new cluster [default: 1 GiB].
+    /// Shard size at which a new cluster seals a volume [default: 1 GiB].
     #[arg(long, value_name = "SIZE")]
     pub(crate) volume_target: Option<ByteSize>,
-    /// What each drive of a new cluster may hold [default: an equal share of the file system].
+    /// Capacity of each drive in a new cluster [default: an equal share of the file system].
     #[arg(long, value_name = "SIZE")]
     pub(crate) drive_capacity: Option<ByteSize>,
-    /// Where S3 is served; port 0 takes a free one.
+    /// Listen address for S3; port 0 picks a free port.
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9000")]
     pub(crate) s3: SocketAddr,
-    /// Where metrics, health and the admin API are served; port 0 takes a free one.
+    /// Listen address for the admin API, metrics and health; port 0 picks a free port.
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9001")]
     pub(crate) admin: SocketAddr,
-    /// Host name under which buckets are also served as sub-domains (virtual-hosted style).
+    /// Base domain for virtual-hosted-style requests (BUCKET.HOST).
     #[arg(long, value_name = "HOST")]
     pub(crate) domain: Option<String>,
-    /// Runs every enclosure in a process of its own.
+    /// Runs each enclosure in its own process.
     #[arg(long)]
     pub(crate) processes: bool,
-    /// How much metadata may take of its file system, for each process that has any [default: all].
+    /// Metadata space limit per process [default: the whole file system].
     #[arg(long, value_name = "SIZE")]
     pub(crate) meta_capacity: Option<ByteSize>,
-    /// Sets a limit of each process, such as `write_budget=512MiB`; docs/settings.md lists them.
+    /// Sets a per-process limit, such as `write_budget=512MiB`; see docs/settings.md.
     #[arg(long = "limit", value_name = "NAME=VALUE", value_parser = named_value)]
     pub(crate) limits: Vec<(String, String)>,
     /// Scheduled metadata backups.
@@ -144,7 +144,7 @@ pub(crate) struct UpArgs {
     pub(crate) backups: meta::BackupFlags,
 }
 
-/// A name and its value.
+/// Parses `NAME=VALUE`.
 fn named_value(text: &str) -> Result<(String, String), String> {
     let parts = text.split_once('=').filter(|(name, _)| !name.is_empty());
     let (name, value) = parts.ok_or_else(|| format!("'{text}' is not NAME=VALUE"))?;
@@ -154,10 +154,10 @@ fn named_value(text: &str) -> Result<(String, String), String> {
 /// Flags of `node`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct NodeArgs {
-    /// Configuration (TOML); ENFILADE_NODE_* override its entries.
+    /// Configuration file (TOML); ENFILADE_NODE_* variables override its entries.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: PathBuf,
-    /// Stops when standard input closes: for a process that another one supervises.
+    /// Exits when standard input closes; for use by a supervising process.
     #[arg(long, hide = true)]
     pub(crate) supervised: bool,
 }
@@ -165,13 +165,13 @@ pub(crate) struct NodeArgs {
 /// Flags of `memory`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct MemoryArgs {
-    /// Drives that the process serves.
+    /// Number of drives that the process serves.
     #[arg(long, value_name = "N", default_value_t = 24)]
     pub(crate) drives: u32,
-    /// Clients at a time.
+    /// Number of concurrent clients.
     #[arg(long, value_name = "N", default_value_t = 512)]
     pub(crate) clients: u32,
-    /// The configuration of a node, whose limits count instead of the defaults.
+    /// Uses the limits in this node configuration instead of the defaults.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Prints JSON.
@@ -179,10 +179,10 @@ pub(crate) struct MemoryArgs {
     pub(crate) json: bool,
 }
 
-/// Where admin commands ask, and how they answer.
+/// The connection and output flags of all admin commands.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct AdminArgs {
-    /// The admin API of any process of the cluster.
+    /// URL of the admin API of any process in the cluster.
     #[arg(
         long,
         value_name = "URL",
@@ -190,11 +190,11 @@ pub(crate) struct AdminArgs {
         default_value = "http://127.0.0.1:9001"
     )]
     pub(crate) admin: String,
-    /// Folder of an embedded cluster, whose credentials are used when ENFILADE_ROOT_USER and
-    /// ENFILADE_ROOT_PASSWORD are not set.
+    /// Data directory of an embedded cluster; its credentials are used unless ENFILADE_ROOT_USER
+    /// and ENFILADE_ROOT_PASSWORD are set.
     #[arg(long, value_name = "DIR", default_value = DATA_DEFAULT)]
     pub(crate) data: PathBuf,
-    /// Prints JSON, with the names of docs/cli.md.
+    /// Prints JSON.
     #[arg(long)]
     pub(crate) json: bool,
 }

@@ -24,7 +24,7 @@ use clap::Parser as _;
 
 use cli::{Cli, Command};
 
-/// Work that blocks a thread when all else has ended has so long; then the process goes anyway.
+/// The time that blocking tasks get to finish at shutdown before the process exits anyway.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn main() -> ExitCode {

@@ -18,13 +18,13 @@ use tokio::time::timeout;
 use crate::admin::model::ErrorBody;
 use crate::credentials::RootCredentials;
 
-/// The longest answer: a list of a million volumes fits.
+/// The maximum response size; enough to list a million volumes.
 const RESPONSE_MAX: usize = 512 << 20;
 
-/// Starting an enclosure may take a while: its logs are read.
+/// Long enough to start an enclosure, which reads its logs.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The admin API at an address.
+/// An authenticated client of one admin API endpoint.
 pub(crate) struct AdminClient {
     base: String,
     authorization: String,
@@ -32,10 +32,10 @@ pub(crate) struct AdminClient {
 }
 
 impl AdminClient {
-    /// A client of the API at `url`, such as `http://127.0.0.1:9001`.
+    /// Creates a client for `url`, such as `http://127.0.0.1:9001`.
     ///
     /// # Errors
-    /// When that is not the URL of an HTTP server.
+    /// When `url` is not of the form `http://host:port`.
     pub(crate) fn new(url: &str, credentials: &RootCredentials) -> Result<Self> {
         let uri: Uri = url
             .parse()
@@ -55,18 +55,18 @@ impl AdminClient {
         })
     }
 
-    /// Asks for something.
+    /// Sends a GET request to `path` below `/admin/v1/` and decodes the JSON response.
     ///
     /// # Errors
-    /// What the API complains about, or that it does not answer.
+    /// When the API returns an error, is unreachable or times out.
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
         self.request_json(Method::GET, path, Bytes::new()).await
     }
 
-    /// Has something done.
+    /// Sends a POST request with a JSON body and decodes the JSON response.
     ///
     /// # Errors
-    /// As those of [`AdminClient::get`]; it may have been done when no answer comes.
+    /// As for [`AdminClient::get`]. The operation may have been applied if no response arrives.
     pub(crate) async fn post<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -77,10 +77,10 @@ impl AdminClient {
             .await
     }
 
-    /// Asks for something that is no JSON, by something that is none.
+    /// Sends a POST request with binary request and response bodies.
     ///
     /// # Errors
-    /// As those of [`AdminClient::get`].
+    /// As for [`AdminClient::get`].
     pub(crate) async fn post_bytes(&self, path: &str, body: Vec<u8>) -> Result<Bytes> {
         self.exchange(Method::POST, path, Bytes::from(body)).await
     }
@@ -108,7 +108,7 @@ impl AdminClient {
         Ok(bytes)
     }
 
-    /// Whether the process answers at `/health/PART` that it is so.
+    /// Whether the probe `/health/PART` succeeds within two seconds.
     pub(crate) async fn is(&self, part: &str) -> bool {
         let path = format!("/health/{part}");
         let sent = self.send(Method::GET, &path, Bytes::new());

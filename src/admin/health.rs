@@ -1,4 +1,4 @@
-//! The routes that report health: readiness, metrics, the status and the report of this process.
+//! Computes the readiness, health metrics, status and local report that the admin API serves.
 
 use std::time::Duration;
 
@@ -15,15 +15,15 @@ use crate::admin::status::{self, Facts};
 use crate::admin::status::{metrics, ports};
 use crate::role::backups;
 
-/// The time for gathering facts. A leader election takes a few seconds.
+/// The timeout for gathering facts. It covers a leader election, which takes a few seconds.
 pub(super) const FACTS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Whether the processes of the cluster are asked in addition to the metadata service.
+/// The sources to query for facts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sources {
-    /// Only the metadata service is asked.
+    /// Only the metadata service.
     Metadata,
-    /// The processes are asked too, which takes seconds when one of them does not answer.
+    /// Also every process, which takes seconds when one of them does not respond.
     Processes,
 }
 
@@ -39,7 +39,7 @@ fn lacks_drives(view: &RootView) -> bool {
 }
 
 impl Admin {
-    /// Why this process cannot serve requests; none when it can.
+    /// The reason why this process cannot serve requests, or `None` if it is ready.
     pub(super) async fn unready(&self) -> Option<&'static str> {
         let Some(metadata) = self.ready.get().and(self.metadata.get()) else {
             return Some("starting\n");
@@ -51,7 +51,7 @@ impl Admin {
             .then_some("not ready: too few drives are available to read objects\n")
     }
 
-    /// Whether `/metrics` of this process exports the status: the root leader does, and `up`.
+    /// Whether this process exports the cluster status in `/metrics`. The root leader and `up` do.
     pub(super) fn exports_status(&self) -> bool {
         let leads = enfilade_cluster::metrics::metrics().leads_root();
         self.ready.get().is_some() && (leads || !self.processes().is_empty())
@@ -111,7 +111,7 @@ impl Admin {
         })
     }
 
-    /// Gathers facts within [`FACTS_TIME`].
+    /// Gathers facts within [`FACTS_TIMEOUT`].
     pub(super) async fn facts_with(&self, volumes: Volumes, sources: Sources) -> Result<Facts> {
         let metadata = self.metadata()?;
         let processes = self.processes();

@@ -1,4 +1,5 @@
-//! The admin API of a process, and the commands that talk to it.
+//! The admin API: its server, client and JSON model, and the cluster status that it reports. The
+//! commands that call it are in [`crate::cli`].
 
 pub(crate) mod api;
 pub(crate) mod client;
@@ -12,45 +13,45 @@ pub(crate) mod status;
 
 use async_trait::async_trait;
 
-/// What can be done to the enclosures of a cluster from here.
+/// Controls the enclosure processes that this process supervises.
 #[async_trait]
 pub(crate) trait Enclosures: Send + Sync + 'static {
-    /// The processes of enclosures that were started from here.
+    /// Lists the supervised processes.
     fn processes(&self) -> Vec<model::Process>;
 
-    /// Starts the process of an enclosure again, with the same ports and folder. Returns when it
-    /// answers.
+    /// Restarts an enclosure's process with the same ports and directory, and waits until it
+    /// responds.
     async fn start(&self, id: u32) -> Result<model::Acted, ActError>;
 
-    /// Stops the process of an enclosure. Returns when it has ended.
+    /// Stops an enclosure's process and waits for it to exit.
     async fn stop(&self, id: u32, how: model::StopEnclosure) -> Result<model::Acted, ActError>;
 
-    /// Adds an enclosure, and returns when it has joined.
+    /// Adds an enclosure and waits until it has joined the cluster.
     async fn add(&self, new: model::AddEnclosure) -> Result<model::Acted, ActError>;
 
-    /// Stops an enclosure that is no part of the cluster any more, if it was started from here, and
-    /// does not start it again. Its folder stays.
+    /// Permanently stops the process of a removed enclosure, if it is supervised here. Its
+    /// directory is kept.
     async fn forget(&self, id: u32) -> Result<(), ActError>;
 }
 
-/// Why nothing was done to an enclosure.
+/// The failure of an operation on an enclosure.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ActError {
-    /// There is none of that id.
+    /// No enclosure has this id.
     #[error("enclosure {0} does not exist")]
     NotFound(u32),
-    /// It is in a state that does not allow it.
+    /// The enclosure's state does not allow the operation.
     #[error("{0}")]
     Conflict(String),
-    /// Not from this process.
+    /// This process cannot perform the operation.
     #[error("{0}")]
     Unsupported(String),
-    /// It was tried and failed.
+    /// The operation was attempted and failed.
     #[error("{0:#}")]
     Failed(#[from] anyhow::Error),
 }
 
-/// A process that has no enclosures but perhaps its own.
+/// The implementation for a process that supervises no others.
 pub(crate) struct NoEnclosures;
 
 #[async_trait]

@@ -1,5 +1,5 @@
-//! What the admin API says, as JSON: the server writes it, commands read it, docs/cli.md explains
-//! every name. Names stay; new ones may come.
+//! The JSON requests and responses of the admin API, shared by the server and the CLI. Field names
+//! are a stable interface: fields may be added, but not renamed or removed.
 
 pub(crate) mod extents;
 mod local;
@@ -24,35 +24,31 @@ pub(crate) use self::roles::{MetaDevice, RoleLevel, Upgrade};
 /// `GET /admin/v1/status`.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(crate) struct Status {
-    /// Whether nothing is missing anywhere, as far as is known.
+    /// Whether no fault is known.
     pub(crate) healthy: bool,
-    /// Why it is not healthy; empty when it is.
+    /// The faults that make the cluster unhealthy.
     pub(crate) reasons: Vec<String>,
-    /// What an operator should know although it is healthy.
+    /// Conditions that need attention but do not make the cluster unhealthy.
     pub(crate) warnings: Vec<String>,
-    /// Whether the metadata service answered. When not, the rest is not known.
+    /// Whether the metadata service responded. If not, the fields that depend on it are defaults.
     pub(crate) metadata: bool,
-    /// The cluster.
+    /// The cluster id.
     pub(crate) cluster: String,
-    /// Its incarnation.
+    /// The cluster's incarnation.
     pub(crate) incarnation: u32,
-    /// What a restore of the metadata has left to be done.
+    /// The progress of recovery after a metadata restore.
     pub(crate) recovery: recovery::Recovery,
     /// The erasure code of new volumes.
     pub(crate) profile: String,
-    /// How many losses are survived.
+    /// The number of failures that the cluster tolerates when healthy.
     pub(crate) tolerance: Tolerance,
-    /// Chains.
     pub(crate) chains: Vec<Chain>,
-    /// Enclosures.
     pub(crate) enclosures: Vec<Enclosure>,
-    /// Drives.
     pub(crate) drives: Drives,
-    /// Volumes.
     pub(crate) volumes: Volumes,
     /// Fragments that are missing or corrupt.
     pub(crate) missing: MissingData,
-    /// How likely data is to last.
+    /// The durability estimate.
     pub(crate) durability: Durability,
     /// Raft groups.
     pub(crate) groups: Vec<Group>,
@@ -70,12 +66,12 @@ pub(crate) struct Status {
     /// Ports of enclosures that do not accept connections.
     #[serde(default)]
     pub(crate) unreachable_ports: Vec<UnreachablePort>,
-    /// Scheduled metadata backups; none if no enclosure that takes them has answered.
+    /// Scheduled metadata backups; `None` if no enclosure that takes them responded.
     #[serde(default)]
     pub(crate) backups: Option<crate::role::backups::Summary>,
 }
 
-/// PROTOCOLS 1.
+/// The number of failures that data and metadata tolerate (PROTOCOLS 1).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Tolerance {
     /// Fragments of a stripe that may be lost: m of the profile.
@@ -87,42 +83,39 @@ pub(crate) struct Tolerance {
 /// A chain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Chain {
-    /// Its id.
     pub(crate) id: u32,
-    /// Whether it is a ring.
+    /// Whether the chain is cabled as a ring.
     pub(crate) closed: bool,
-    /// Its enclosures, from the head.
+    /// The enclosures in order, from the head.
     pub(crate) enclosures: Vec<u32>,
 }
 
 /// An enclosure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Enclosure {
-    /// Its id.
     pub(crate) id: u32,
-    /// Its chain.
     pub(crate) chain: u32,
-    /// Its place in the chain, from 0.
+    /// The position in the chain, from 0.
     pub(crate) position: u32,
-    /// `up`, `suspect`, `down` or `out`, as the metadata service judges.
+    /// `up`, `suspect`, `down` or `out`, according to the metadata service.
     pub(crate) state: String,
-    /// Its drives.
+    /// The number of drives.
     pub(crate) drives: usize,
-    /// Those of them that are healthy.
+    /// The number of healthy drives.
     pub(crate) drives_healthy: usize,
-    /// Bytes that they can hold.
+    /// The total capacity of the drives, in bytes.
     pub(crate) capacity: u64,
-    /// Members of volumes on it.
+    /// The number of shards on the drives.
     pub(crate) shards: usize,
-    /// For how many more seconds its `out` is held off; none: it is not under maintenance.
+    /// The remaining maintenance time, during which the enclosure is not marked out.
     pub(crate) maintenance_seconds: Option<u64>,
-    /// Whether it holds metadata replicas.
+    /// Whether the enclosure holds metadata replicas.
     pub(crate) meta: bool,
-    /// Where its metrics and health are served.
+    /// The address of the enclosure's admin API.
     pub(crate) admin: String,
-    /// Its process, when this admin API belongs to the process that started it.
+    /// The enclosure's process, if the responding process supervises it.
     pub(crate) process: Option<Process>,
-    /// The space of its drives that are present.
+    /// The space of the drives that are present.
     #[serde(default)]
     pub(crate) space: Option<Space>,
 }
@@ -130,84 +123,80 @@ pub(crate) struct Enclosure {
 /// A process that `up` started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Process {
-    /// The enclosure.
+    /// The enclosure id.
     pub(crate) id: u32,
-    /// Its pid; none while it does not run.
+    /// `None` while the process is not running.
     pub(crate) pid: Option<u32>,
     /// `starting`, `running`, `stopped` or `exited`.
     pub(crate) state: String,
 }
 
-/// Drives, counted.
+/// Totals over all drives.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Drives {
-    /// All.
     pub(crate) total: usize,
-    /// By condition: `healthy`, `slow`, `full`, `failing`, `gone`, `foreign`, `returned`,
-    /// `unreachable`, `unreported`; those that were given up do not count.
+    /// Counts by state: `healthy`, `slow`, `full`, `failing`, `gone`, `foreign`, `returned`,
+    /// `unreachable` or `unreported`. Replaced drives are excluded.
     pub(crate) by_state: BTreeMap<String, usize>,
-    /// Those that cannot be read from: they or their enclosure have failed.
+    /// Drives that are unreadable because they or their enclosure failed.
     pub(crate) absent: usize,
-    /// Bytes that all can hold.
+    /// The total capacity, in bytes.
     pub(crate) capacity: u64,
-    /// How far scrub is: on the drive that is furthest behind.
+    /// The scrub progress of the drive that is furthest behind.
     pub(crate) scrub: Option<Scrub>,
-    /// What samples have shown, all drives together.
     pub(crate) samples: Samples,
 }
 
-/// What decoding blobs, by chance, has shown since the nodes run.
+/// The results of verifying randomly sampled blobs since the nodes started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Samples {
     /// Blobs that were decoded and compared with their records.
     pub(crate) decoded: u64,
-    /// Fragments that held wrong bytes under right checksums.
+    /// Fragments with corrupt data but valid checksums.
     pub(crate) wrong: u64,
-    /// Blobs that are not what was written, and of which no fragment can be blamed.
+    /// Corrupt blobs whose faulty fragments could not be identified.
     pub(crate) unclear: u64,
 }
 
-/// How far the scrub of a drive is.
+/// The scrub progress of a drive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Scrub {
-    /// Within which everything is to be scrubbed, in seconds.
+    /// The target time for a full scrub, in seconds.
     pub(crate) period: u64,
-    /// How long ago everything had been, in seconds that the drive was served; none: not yet, or
-    /// there is nothing.
+    /// The age of the last full scrub, in seconds of drive service time; `None` if there was none
+    /// or the drive is empty.
     pub(crate) complete: Option<u64>,
-    /// For how long the shard was not scrubbed that was not for longest.
+    /// The longest time that any shard has gone without a scrub, in seconds.
     pub(crate) oldest: u64,
-    /// How much of what the drive holds is not due, in percent.
+    /// The share of the drive's data that is not due for a scrub.
     pub(crate) percent: u8,
 }
 
-/// One of `GET /admin/v1/drives`.
+/// An element of `GET /admin/v1/drives`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Drive {
-    /// Its UUID.
+    /// The drive's UUID.
     pub(crate) id: String,
-    /// The enclosure that it is attached to.
     pub(crate) enclosure: u32,
-    /// Its slot there.
     pub(crate) slot: u32,
     /// `healthy`, `slow`, `full`, `failing`, `gone`, `foreign`, `returned`, `replaced`,
     /// `unreachable` (its enclosure is down) or `unreported` (its node does not report it).
     pub(crate) state: String,
-    /// Why it is not healthy, as its node says; empty when it is, or nobody says why.
+    /// The cause of an unhealthy state, as reported by the node; may be empty.
     pub(crate) reason: String,
-    /// Where another drive with the same UUID was found; empty when nowhere.
+    /// The locations of other drives with the same UUID.
     pub(crate) twins: Vec<String>,
-    /// Whether it can be read from: neither it nor its enclosure has failed.
+    /// Whether the drive is readable: neither it nor its enclosure has failed.
     pub(crate) present: bool,
-    /// Bytes that it can hold.
+    /// The capacity in bytes.
     pub(crate) capacity: u64,
-    /// How often it was attached.
+    /// The number of times that the drive was attached.
     pub(crate) generation: u64,
-    /// Members of volumes on it.
+    /// The number of shards on the drive.
     pub(crate) shards: usize,
-    /// How far its scrub is; none while nobody says.
+    /// `None` until the node reports scrub progress.
     pub(crate) scrub: Option<Scrub>,
-    /// Its space; all zero while it is absent.
+    /// All zero while the drive is absent.
     #[serde(default)]
     pub(crate) space: Option<Space>,
 }
@@ -216,35 +205,34 @@ pub(crate) struct Drive {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ReplaceDrive {
-    /// The drive that takes its slot.
+    /// The replacement drive.
     pub(crate) by: DriveId,
 }
 
-/// Volumes, counted.
+/// Volume counts.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Volumes {
-    /// All of them.
     pub(crate) total: usize,
     /// By state: `open`, `suspended`, `sealing`, `sealed`.
     pub(crate) by_state: BTreeMap<String, usize>,
-    /// With all members.
+    /// Volumes with all members.
     pub(crate) whole: usize,
-    /// Without some, and able to lose more.
+    /// Volumes that lack members but still have redundancy.
     pub(crate) degraded: usize,
-    /// Readable, and able to lose no more.
+    /// Readable volumes with no redundancy left.
     pub(crate) at_risk: usize,
-    /// With fewer than k members.
+    /// Volumes with fewer than k members.
     pub(crate) unreadable: usize,
-    /// Spread less than the profile wants.
+    /// Volumes that span fewer failure domains than their profile requires.
     pub(crate) violations: usize,
 }
 
-/// The ledger (PROTOCOLS 22).
+/// Missing shards and the ledger's total (PROTOCOLS 22).
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct MissingData {
-    /// Shards that are missing as a whole: members of volumes that are vacant or absent.
+    /// Shards that are missing entirely: volume members that are vacant or absent.
     pub(crate) shards: usize,
-    /// Bytes of those shards, at most.
+    /// An upper bound on the size of those shards.
     pub(crate) shard_bytes: u64,
     /// Further ranges of fragments that are known to be missing or corrupt.
     pub(crate) ranges: u64,
@@ -253,36 +241,36 @@ pub(crate) struct MissingData {
 /// A Raft group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Group {
-    /// Its id; 0 is the root group.
+    /// The group id; 0 is the root group.
     pub(crate) id: u32,
-    /// The enclosure of the leader, as the newest term has it.
+    /// The leader's enclosure in the newest term.
     pub(crate) leader: Option<u32>,
     /// The newest term.
     pub(crate) term: u64,
-    /// The enclosures that vote.
+    /// The enclosures of the voting replicas.
     pub(crate) voters: Vec<u32>,
-    /// Those that do not answer.
+    /// Voters that do not respond.
     pub(crate) silent: Vec<u32>,
-    /// Those that lost their state and do not vote until they have caught up.
+    /// Voters that lost their state and do not vote until they have caught up.
     #[serde(default)]
     pub(crate) catching_up: Vec<u32>,
-    /// Those that learn, and do not vote yet.
+    /// The enclosures of the non-voting replicas.
     pub(crate) learners: Vec<u32>,
-    /// The enclosures that it is to have replicas in, while they change; else none.
+    /// The target enclosures of a membership change in progress; otherwise empty.
     pub(crate) moving_to: Vec<u32>,
-    /// The partition that it is being split into, besides itself.
+    /// The new partition of a split in progress.
     pub(crate) splitting: Option<u32>,
-    /// The first and the last key of its range, as `BUCKET/KEY`; empty where it has no end.
+    /// The bounds of the key range, as `BUCKET/KEY`; empty where the range is unbounded.
     pub(crate) range: (String, String),
-    /// The version of its range.
+    /// The version of the key range.
     pub(crate) epoch: u64,
-    /// What buckets hold in it: objects, and bytes of all that they hold.
+    /// The number of objects, including older versions.
     pub(crate) objects: i64,
-    /// As above.
+    /// The size of the objects, older versions and uploaded parts.
     pub(crate) bytes: i64,
-    /// Replicas that it may lose when all are there.
+    /// The number of replica failures that the group tolerates when healthy.
     pub(crate) tolerates: usize,
-    /// The replicas that answer.
+    /// The replicas that responded.
     pub(crate) replicas: Vec<Replica>,
 }
 
@@ -290,18 +278,17 @@ pub(crate) struct Group {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SplitPartition {
-    /// Where the new partition begins, as `BUCKET/KEY`; none: in the middle.
+    /// The first key of the new partition, as `BUCKET/KEY`; `None` splits in the middle.
     pub(crate) at: Option<String>,
 }
 
-/// A partition that is being split.
+/// The response to a split that has started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SplitResponse {
-    /// The partition.
     pub(crate) partition: u32,
-    /// The new one.
+    /// The new partition.
     pub(crate) child: u32,
-    /// Where that begins, as `BUCKET/KEY`.
+    /// The first key of the new partition, as `BUCKET/KEY`.
     pub(crate) at: String,
 }
 
@@ -309,18 +296,17 @@ pub(crate) struct SplitResponse {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct MoveReplica {
-    /// The enclosure that has a replica.
+    /// The source enclosure.
     pub(crate) from: u32,
-    /// The enclosure that is to have it.
+    /// The target enclosure.
     pub(crate) to: u32,
 }
 
-/// A group whose replicas are on their way.
+/// The response to a replica move that has started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReplicaMoveResponse {
-    /// The group.
     pub(crate) group: u32,
-    /// The enclosures that it is to have replicas in.
+    /// The enclosures of the group's replicas after the move.
     pub(crate) to: Vec<u32>,
 }
 
@@ -328,61 +314,54 @@ pub(crate) struct ReplicaMoveResponse {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SetReplicas {
-    /// How many replicas a group has at most; 0: as many as the erasure code asks for.
+    /// The maximum number of replicas per group; 0 follows the erasure code (2m+1).
     pub(crate) most: u32,
 }
 
 /// A replica of a Raft group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Replica {
-    /// Its enclosure.
     pub(crate) enclosure: u32,
-    /// The enclosure of the leader, as far as it knows.
+    /// The leader's enclosure, as known to this replica.
     pub(crate) leader: Option<u32>,
-    /// Raft's term.
     pub(crate) term: u64,
-    /// The last log entry that it applied.
+    /// The index of the last applied log entry.
     pub(crate) applied: u64,
 }
 
-/// One of `GET /admin/v1/volumes`.
+/// An element of `GET /admin/v1/volumes`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Volume {
-    /// Its id.
     pub(crate) id: u64,
     /// `open`, `suspended`, `sealing` or `sealed`.
     pub(crate) state: String,
-    /// Its erasure code.
+    /// The erasure code, `k+m`.
     pub(crate) profile: String,
-    /// Its epoch.
     pub(crate) epoch: u64,
-    /// Bytes of its fullest shard when last reported.
+    /// The size of the largest shard when last reported.
     pub(crate) bytes: u64,
-    /// Whether it is spread less than the profile wants.
+    /// Whether the volume spans fewer failure domains than its profile requires.
     pub(crate) violation: bool,
     /// The indices of members that are vacant or absent.
     pub(crate) missing: Vec<usize>,
-    /// Its members, in order.
+    /// The members in order; `None` where vacant.
     pub(crate) members: Vec<Option<Member>>,
 }
 
 /// A member of a volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Member {
-    /// The drive.
     pub(crate) drive: String,
-    /// Its enclosure; none when the drive is not known.
+    /// `None` if the drive is unknown.
     pub(crate) enclosure: Option<u32>,
 }
 
-/// One of `GET /admin/v1/ledger`.
+/// An element of `GET /admin/v1/ledger`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Fault {
-    /// The volume.
     pub(crate) volume: u64,
-    /// The member.
     pub(crate) member: u8,
-    /// The blob; none: the whole shard.
+    /// `None` if the whole shard is affected.
     pub(crate) blob: Option<String>,
     /// The first and the last stripe.
     pub(crate) stripes: Option<(u32, u32)>,
@@ -392,10 +371,10 @@ pub(crate) struct Fault {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct AddEnclosure {
-    /// How many drives.
+    /// The number of drives.
     #[serde(default)]
     pub(crate) drives: Option<u32>,
-    /// The chain.
+    /// The chain to append the enclosure to.
     #[serde(default)]
     pub(crate) chain: Option<u32>,
 }
@@ -404,19 +383,19 @@ pub(crate) struct AddEnclosure {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct StopEnclosure {
-    /// By SIGKILL.
+    /// Sends SIGKILL instead of SIGTERM.
     #[serde(default)]
     pub(crate) kill: bool,
 }
 
-/// The answer to whatever acts on an enclosure.
+/// The response to adding, starting or stopping an enclosure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Acted {
-    /// The enclosure.
+    /// The enclosure id.
     pub(crate) id: u32,
-    /// What it is now: `running`, `stopped`.
+    /// The resulting state: `running` or `stopped`.
     pub(crate) state: String,
-    /// Its process, if one runs.
+    /// `None` if no process is running.
     pub(crate) pid: Option<u32>,
 }
 
@@ -424,45 +403,42 @@ pub(crate) struct Acted {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SetBucket {
-    /// What the ETags of new objects are.
+    /// The ETag algorithm for new objects.
     #[serde(with = "etag_kind")]
     pub(crate) etag: EtagKind,
 }
 
-/// The settings of a bucket, as they now are.
+/// The settings of a bucket after an update.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BucketSettings {
-    /// The bucket.
     pub(crate) name: String,
-    /// What the ETags of new objects are: `md5`, `fast`.
+    /// The ETag algorithm for new objects: `md5` or `fast`.
     #[serde(with = "etag_kind")]
     pub(crate) etag: EtagKind,
 }
 
-/// `GET /admin/v1/buckets/NAME/usage`: what a bucket holds.
+/// `GET /admin/v1/buckets/NAME/usage`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BucketUsage {
-    /// The bucket.
     pub(crate) name: String,
-    /// Keys with an object.
+    /// The number of current objects.
     pub(crate) objects: i64,
-    /// Bytes of those objects.
+    /// The size of the current objects.
     pub(crate) bytes: i64,
-    /// Older versions.
+    /// The number of noncurrent versions.
     pub(crate) older_versions: i64,
-    /// Bytes of those.
+    /// The size of the noncurrent versions.
     pub(crate) older_bytes: i64,
-    /// Delete markers.
     pub(crate) delete_markers: i64,
-    /// Open uploads.
+    /// The number of incomplete multipart uploads.
     pub(crate) uploads: i64,
-    /// Their parts.
+    /// The number of parts in those uploads.
     pub(crate) parts: i64,
-    /// Bytes of those parts.
+    /// The size of those parts.
     pub(crate) part_bytes: i64,
 }
 
-/// Names in JSON, which are not those of the encoding in the metadata.
+/// The JSON names of [`EtagKind`], which differ from its stored encoding.
 mod etag_kind {
     use enfilade_cluster::api::root::EtagKind;
     use serde::{Deserialize as _, Deserializer, Serializer, de};
@@ -486,37 +462,37 @@ mod etag_kind {
 /// `GET /admin/v1/token`. A secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TokenText {
-    /// With this a node joins.
+    /// The token that nodes present to join the cluster.
     pub(crate) token: String,
 }
 
-/// Any failure.
+/// The body of every error response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ErrorBody {
-    /// What went wrong, for people.
+    /// A human-readable message.
     pub(crate) error: String,
 }
 
-/// `POST /admin/v1/birth`: what a cluster begins with. Also the file of `enfilade cluster init`.
+/// `POST /admin/v1/birth`: the bootstrap parameters. Also the file format of `enfilade cluster
+/// init`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Birth {
     /// The erasure code of new volumes, `k+m`.
     pub(crate) profile: String,
-    /// Bytes of a shard at which its volume is sealed.
+    /// The shard size at which a volume is sealed, in bytes.
     pub(crate) volume_target: u64,
-    /// How many volumes are kept open.
+    /// The number of volumes to keep open.
     pub(crate) open_volumes: u32,
-    /// The enclosures that hold the first metadata replicas.
+    /// The enclosures that hold the initial metadata replicas.
     pub(crate) replicas: Vec<Founder>,
 }
 
-/// An enclosure that holds a first metadata replica.
+/// An enclosure that holds an initial metadata replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Founder {
-    /// Its id.
     pub(crate) id: u32,
-    /// Where its metadata service is reached, `host:port`.
+    /// The address of the metadata service, `host:port`.
     pub(crate) meta: String,
 }

@@ -24,7 +24,7 @@ const STATUS_PERIOD: Duration = Duration::from_secs(10);
 /// The pause after a refresh is at least this many times its duration: it reads every volume.
 const PAUSE_FACTOR: u32 = 5;
 
-/// The latest root state and status, refreshed by a background task.
+/// The latest root state and status, refreshed by supervised background workers.
 pub(super) struct Monitor {
     env: Env,
     /// A gateway refuses requests by the same rule.
@@ -36,13 +36,13 @@ pub(super) struct Monitor {
 #[derive(Default)]
 struct State {
     view: Arc<RootView>,
-    /// When the last request that a quorum answered was sent.
+    /// The send time of the last request that a quorum confirmed.
     confirmed: Option<Duration>,
     status: Option<Arc<Status>>,
 }
 
 impl Monitor {
-    /// Starts the background task, which ends when `admin` is dropped.
+    /// Starts the workers, which are aborted when `admin` is dropped.
     pub(super) fn start(admin: Weak<Admin>) -> Self {
         let env = Env::real();
         let workers = Supervisor::new(Arc::clone(&env.clock), CancellationToken::new());
@@ -73,7 +73,7 @@ impl Monitor {
         confirmed.is_some_and(|at| now.saturating_sub(at) <= self.settings.lease)
     }
 
-    /// Like [`Self::is_confirmed`], but asks once more before it says no.
+    /// Like [`Self::is_confirmed`], but retries once before it returns false.
     pub(super) async fn confirm(&self, metadata: &dyn MetadataClient) -> bool {
         if !self.is_confirmed() {
             let asked = self.ask(metadata);

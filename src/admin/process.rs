@@ -6,7 +6,7 @@ use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{Counter, Gauge, Opts};
 
-/// Reads `/proc/self` whenever metrics are asked for.
+/// A collector that reads `/proc/self` on every scrape.
 pub(crate) struct ProcessMetrics {
     memory: Gauge,
     memory_peak: Gauge,

@@ -20,20 +20,20 @@ use tokio_util::sync::CancellationToken;
 
 use crate::admin::api::routes::{Admin, router};
 
-/// Connections at a time. A scraper and a few operators need a handful; each costs some 20 KiB.
+/// The connection limit. A scraper and a few operators need a handful; each costs about 20 KiB.
 const CONNECTIONS_MAX: usize = 256;
 
-/// Connections that may wait to be accepted. The library's 128 overflow when a few hundred clients
-/// come at once, and the kernel of one that is turned away tries again after 1, 3 and 7 seconds.
+/// The listen backlog. The default of 128 overflows when a few hundred clients connect at once, and
+/// a dropped SYN is retransmitted only after 1, 3 and 7 seconds.
 const BACKLOG: u32 = 4096;
 
-/// A client that has not sent its request by then is cut off.
+/// A connection that sends no request within this time is closed.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The most that is buffered of a request before its credentials are checked.
+/// The maximum size of request headers, which are buffered before authentication.
 const HEADER_BYTES_MAX: usize = 16 << 10;
 
-/// Requests that still run when the process ends have so long.
+/// The grace period for in-flight requests at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A server that runs until it is stopped.
@@ -42,10 +42,10 @@ pub(crate) struct AdminServer {
     task: tokio::task::JoinHandle<()>,
 }
 
-/// Binds a socket, saying clearly what could not be.
+/// Binds a listener. `what` names the service in the error message.
 ///
 /// # Errors
-/// When the port is in use or not ours to take.
+/// When the address is in use or may not be bound.
 pub(crate) async fn bind(what: &str, address: SocketAddr) -> Result<TcpListener> {
     listen(address).with_context(|| format!("cannot serve {what} on {address}"))
 }
@@ -55,14 +55,14 @@ fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
-    // As the library does; a port is free for us as soon as nobody listens on it.
+    // As tokio's own `bind` does, so that connections in TIME_WAIT do not block a restart.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }
 
 impl AdminServer {
-    /// Begins to serve.
+    /// Starts serving on `listener`.
     pub(crate) fn start(listener: TcpListener, admin: Arc<Admin>) -> Self {
         let stop = CancellationToken::new();
         let clock = Env::real().clock;
@@ -80,7 +80,7 @@ impl AdminServer {
         Self { stop, task }
     }
 
-    /// Takes no more connections, lets running requests end for a while, and stops.
+    /// Stops accepting connections and waits briefly for in-flight requests.
     pub(crate) async fn stop(self) {
         self.stop.cancel();
         if let Err(error) = self.task.await {
@@ -95,7 +95,7 @@ async fn serve(connection: Connection, watcher: Watcher, router: Router) {
     let service = service_fn(move |request: Request<Incoming>| {
         let (response, call) = (router.call(request), activity.begin());
         async move {
-            // No route reads a body before it has checked the credentials.
+            // Safe before authentication: no route reads a body until the credentials are checked.
             call.protect();
             response.await
         }

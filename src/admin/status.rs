@@ -1,5 +1,5 @@
-//! How the cluster is: pure, from what was gathered. Never a green lie: what is not known to be
-//! well is a reason (promise P10).
+//! The cluster status. [`gather`] collects [`Facts`], and [`build`] is a pure function of them.
+//! Anything not known to be working makes the cluster unhealthy (promise P10).
 
 pub(super) mod drives;
 pub(crate) mod durability;
@@ -36,30 +36,30 @@ use crate::admin::status::space::Spaces;
 use crate::admin::status::tally::Tally;
 use crate::admin::status::unreported::UnreportedDrives;
 
-/// Everything that the metadata service said.
+/// The inputs of the status, from the metadata service and the processes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Facts {
     /// The root state.
     pub(crate) view: RootView,
-    /// What all volumes come to, with enclosures whose process has ended taken for down.
+    /// Totals over all volumes. Enclosures whose process has exited count as down.
     pub(crate) tally: Tally,
-    /// All volumes, where they were asked for: plans and lists need them.
+    /// Every volume, if requested; only plans and listings need them.
     pub(crate) volumes: Vec<Volume>,
     /// Rows of the ledger.
     pub(crate) ledger: Vec<LedgerRow>,
-    /// What replicas say of their groups.
+    /// Each replica's view of its group.
     pub(crate) groups: Vec<GroupStatus>,
-    /// What nodes say of their drives.
+    /// The drive reports from heartbeats.
     pub(crate) reports: Vec<DriveReport>,
-    /// What the roles of processes say.
+    /// The reports of each process's roles.
     pub(crate) roles: Vec<RoleReport>,
-    /// The reports that the processes gave when they were asked directly.
+    /// The results of querying the processes directly.
     pub(crate) inspection: Inspection,
     /// Drives that their nodes do not report.
     pub(crate) unreported: UnreportedDrives,
 }
 
-/// The status while the metadata service does not answer.
+/// The status while the metadata service is unavailable.
 pub(crate) fn unknown(cause: &str, processes: &[model::Process]) -> model::Status {
     let mut status = model::Status {
         reasons: vec![format!("the metadata service is unavailable: {cause}")],
@@ -71,10 +71,10 @@ pub(crate) fn unknown(cause: &str, processes: &[model::Process]) -> model::Statu
     status
 }
 
-/// The status that follows from facts.
+/// Computes the status.
 ///
-/// What is known of processes goes before missed heartbeats: shards of an enclosure whose process
-/// has ended are missing from that moment.
+/// Process state takes precedence over heartbeats: the shards of an enclosure count as missing as
+/// soon as its process exits.
 pub(crate) fn build(facts: &Facts, processes: &[model::Process]) -> model::Status {
     let (groups, reports) = (groups(facts), DriveReports::of(facts));
     let effective = present_state(&facts.view, &facts.unreported, processes);
@@ -123,7 +123,7 @@ pub(crate) fn build(facts: &Facts, processes: &[model::Process]) -> model::Statu
     status
 }
 
-/// The root state, with enclosures whose process has ended taken for down.
+/// The root state, with enclosures whose process has exited marked down.
 pub(crate) fn without_ended<'a>(
     view: &'a RootView,
     processes: &[model::Process],
@@ -140,8 +140,8 @@ pub(crate) fn without_ended<'a>(
     view
 }
 
-/// The root state, corrected by what is known sooner or better here: enclosures whose process has
-/// ended are down, and drives that their node does not report are gone.
+/// The root state, corrected by local knowledge: enclosures whose process has exited are down, and
+/// drives that their node does not report are gone.
 pub(crate) fn present_state<'a>(
     view: &'a RootView,
     unreported: &UnreportedDrives,
@@ -156,7 +156,7 @@ pub(crate) fn present_state<'a>(
     view
 }
 
-/// What a restore has left to be done, as the root state says.
+/// The progress of recovery after a restore.
 pub(crate) fn recovery(view: &RootView) -> model::recovery::Recovery {
     let drives = view.topology.drives.values();
     let drives = drives
@@ -183,7 +183,7 @@ pub(crate) fn recovery(view: &RootView) -> model::recovery::Recovery {
     }
 }
 
-/// How many more members of a volume, and replicas of a group, may be lost now.
+/// The number of further failures that the worst volume and the worst group tolerate.
 fn tolerance_left(facts: &Facts, groups: &[model::Group]) -> model::Tolerance {
     let designed = facts.view.profile.map_or(0, enfilade_placement::Profile::m);
     let left = |group: &model::Group| {
@@ -196,7 +196,7 @@ fn tolerance_left(facts: &Facts, groups: &[model::Group]) -> model::Tolerance {
     }
 }
 
-/// A word of ours in the form that JSON and people see.
+/// The lower-case name of a state, as used in JSON and text output.
 pub(crate) fn word(state: impl Debug) -> String {
     format!("{state:?}").to_lowercase()
 }
@@ -266,7 +266,7 @@ fn enclosures(
     topology.enclosures.values().map(of).collect()
 }
 
-/// For how many more seconds an enclosure's `out` is held off.
+/// The remaining maintenance time of an enclosure, in seconds.
 fn maintained(view: &RootView, id: EnclosureId) -> Option<u64> {
     let until = view.maintenance.get(&id)?;
     let left = until.0.checked_sub(view.time.0)?;
@@ -279,7 +279,7 @@ fn drives(facts: &Facts, view: &RootView, reports: &DriveReports<'_>) -> model::
         samples: reports.samples(view),
         ..model::Drives::default()
     };
-    // What was given up counts no more; what was on it is missing until it is rebuilt.
+    // Replaced drives are excluded; their shards count as missing until they are rebuilt.
     let counts = |drive: &&Drive| drive.state != DriveState::Replaced;
     for drive in view.topology.drives.values().filter(counts) {
         drives.total += 1;
@@ -306,7 +306,7 @@ fn volumes(tally: &Tally) -> model::Volumes {
     }
 }
 
-/// The metadata devices of which anybody says something.
+/// The metadata devices that have a recent report.
 fn meta_devices(facts: &Facts) -> Vec<model::MetaDevice> {
     let reports = facts.roles.iter().filter(|report| report.age <= SILENCE);
     let devices = reports.filter_map(|report| report.device.as_ref());
@@ -398,7 +398,7 @@ fn group(id: PartitionId, facts: &Facts) -> model::Group {
     }
 }
 
-/// A time for people, in the two largest units.
+/// Formats a duration in at most its two largest units.
 pub(crate) fn duration(seconds: u64) -> String {
     let (days, hours) = (seconds / 86_400, seconds / 3_600 % 24);
     let (minutes, rest) = (seconds / 60 % 60, seconds % 60);
@@ -410,7 +410,7 @@ pub(crate) fn duration(seconds: u64) -> String {
     }
 }
 
-/// A place in the key space in words, `BUCKET/KEY`.
+/// Formats a position in the key space as `BUCKET/KEY`.
 pub(super) fn key_name(view: &RootView, row: &RowPrefix) -> String {
     let Some((bucket, key)) = row.parts() else {
         return String::new();
@@ -420,7 +420,7 @@ pub(super) fn key_name(view: &RootView, row: &RowPrefix) -> String {
     format!("{bucket}/{key}")
 }
 
-/// What people call a group.
+/// The display name of a metadata group.
 pub(crate) fn group_name(id: u32) -> String {
     if id == PartitionId::ROOT.get() {
         "the root group".to_owned()
@@ -429,7 +429,7 @@ pub(crate) fn group_name(id: u32) -> String {
     }
 }
 
-/// A volume, as the API shows it.
+/// Converts a volume to its API representation.
 pub(crate) fn volume(view: &RootView, volume: &Volume) -> model::Volume {
     let Survival { missing, .. } = survival(&view.topology, volume);
     let member = |drive: &Option<enfilade_placement::DriveId>| {

@@ -11,23 +11,22 @@ use super::{AdminArgs, render};
 use crate::admin::model;
 use crate::admin::model::extents::{BlobPlace, ExtentsRequest, Page};
 
-/// Changes the settings of buckets.
+/// Subcommands of `bucket`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BucketCommand {
-    /// Changes the settings of a bucket; what is in it stays as it is.
+    /// Changes the settings of a bucket. Existing objects are not affected.
     Set(BucketSetArgs),
-    /// Tells what a bucket holds: counts and bytes, exact.
+    /// Shows the exact object counts and sizes of a bucket.
     Du(BucketDuArgs),
-    /// Lists where the blobs of a bucket are: their stripes, and the volumes that hold them.
+    /// Lists the blobs of a bucket with their stripes and volumes.
     Extents(BucketExtentsArgs),
 }
 
 /// Flags of `bucket extents`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct BucketExtentsArgs {
-    /// The bucket [default: all, one after the other].
+    /// Bucket name [default: all buckets].
     pub(crate) name: Option<String>,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
@@ -35,9 +34,8 @@ pub(crate) struct BucketExtentsArgs {
 /// Flags of `bucket du`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct BucketDuArgs {
-    /// The bucket.
+    /// Bucket name.
     pub(crate) name: String,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
@@ -45,22 +43,21 @@ pub(crate) struct BucketDuArgs {
 /// Flags of `bucket set`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct BucketSetArgs {
-    /// The bucket.
+    /// Bucket name.
     pub(crate) name: String,
-    /// What the ETags of new objects are: MD5 as in S3, or made of what is computed anyway.
+    /// ETag algorithm for new objects.
     #[arg(long, value_name = "KIND", value_enum)]
     pub(crate) etag: EtagArg,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
 
-/// What ETags are.
+/// The ETag algorithms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum EtagArg {
-    /// MD5.
+    /// MD5, as in Amazon S3.
     Md5,
-    /// CRC-64/NVME and length, marked by `-1` at the end.
+    /// CRC-64/NVME and length, with the suffix `-1`; needs no extra hashing.
     Fast,
 }
 
@@ -73,7 +70,6 @@ pub(crate) async fn run(command: &BucketCommand) -> Result<()> {
     }
 }
 
-/// `enfilade bucket set`.
 async fn set(args: &BucketSetArgs) -> Result<()> {
     let body = model::SetBucket {
         etag: match args.etag {
@@ -92,13 +88,12 @@ async fn set(args: &BucketSetArgs) -> Result<()> {
     })
 }
 
-/// `enfilade bucket du`.
 async fn du(args: &BucketDuArgs) -> Result<()> {
     let path = format!("buckets/{}/usage", args.name);
     show(&args.admin, &path, render::usage).await
 }
 
-/// `enfilade bucket extents`: a line a blob, as it comes.
+/// Prints one line per blob, as the pages arrive.
 async fn list_extents(args: &BucketExtentsArgs) -> Result<()> {
     let client = client(&args.admin)?;
     let names = match &args.name {

@@ -8,26 +8,25 @@ use super::AdminArgs;
 use super::commands::{client, print};
 use crate::admin::model::{MoveRequest, MoveResponse};
 
-/// `enfilade chain ...`.
+/// Subcommands of `chain`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ChainCommand {
-    /// The chain is cabled as a ring: one cut strands nothing of it.
+    /// Records that a chain is cabled as a ring, so a single cut isolates no enclosure.
     Close(ChainArgs),
-    /// The chain is no ring any more: volumes are spread so that they survive its cut.
+    /// Records that a chain is not a ring, so volumes are placed to survive a cut.
     Open(ChainArgs),
 }
 
 /// Flags of `chain close` and `chain open`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ChainArgs {
-    /// The chain.
+    /// Chain id.
     pub(crate) id: ChainId,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
 
-/// `enfilade chain ...`.
+/// Runs `enfilade chain`.
 pub(crate) async fn run(command: &ChainCommand) -> Result<()> {
     let (args, verb, now) = match command {
         ChainCommand::Close(args) => (args, "close", "a ring"),

@@ -10,19 +10,19 @@ use super::commands::show;
 use crate::admin::model;
 use crate::credentials::Token;
 
-/// Creates clusters, and lets enclosures join them.
+/// Subcommands of `cluster`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Creates a cluster out of processes that run and wait to be born.
+    /// Bootstraps a cluster from running nodes that do not belong to one yet.
     Init(InitArgs),
-    /// Prints the token with which a node joins. It is a secret.
+    /// Prints the secret token that nodes need to join the cluster.
     Token(AdminArgs),
 }
 
 /// Flags of `cluster init`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct InitArgs {
-    /// Description of the cluster to be (TOML).
+    /// Description of the new cluster (TOML).
     #[arg(long, value_name = "FILE")]
     pub(crate) config: PathBuf,
     /// Prints JSON.
@@ -38,7 +38,6 @@ pub(crate) async fn run(command: ClusterCommand) -> Result<()> {
     }
 }
 
-/// `enfilade cluster token`.
 async fn token(args: &AdminArgs) -> Result<()> {
     show(args, "token", |token: &model::TokenText| {
         format!("{}\n", token.token)

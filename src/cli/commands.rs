@@ -1,4 +1,4 @@
-//! Operators' commands: ask the admin API, print what it says.
+//! The admin client and the output functions that all commands share.
 
 use anyhow::{Context as _, Result};
 use serde::Serialize;
@@ -14,7 +14,7 @@ pub(crate) fn client(args: &AdminArgs) -> Result<AdminClient> {
     AdminClient::new(&args.admin, &credentials)
 }
 
-/// Asks, and prints the very JSON, or text.
+/// Fetches `path` and prints it as JSON or as text.
 pub(crate) async fn show<T: Serialize + DeserializeOwned>(
     args: &AdminArgs,
     path: &str,
@@ -39,7 +39,7 @@ pub(crate) fn print(
     }
 }
 
-/// Writes to standard output; a reader that went away is no error.
+/// Writes to standard output. A broken pipe is not an error.
 pub(crate) fn say(text: &str) -> Result<()> {
     use std::io::Write as _;
     let mut out = std::io::stdout().lock();

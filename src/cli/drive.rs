@@ -19,36 +19,35 @@ use crate::admin::model::{self, MoveRequest, MoveResponse};
 use crate::credentials::Token;
 use crate::role::drives;
 
-/// Prepares drives.
+/// Subcommands of `drive`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum DriveCommand {
-    /// Lists drives and how they are.
+    /// Lists drives with their state, space and scrub progress.
     List(AdminArgs),
-    /// Formats an empty folder as a drive, and prints what to enter into the configuration.
+    /// Formats an empty directory as a drive and prints its configuration entry.
     Add(DriveAddArgs),
-    /// Empties a drive, so that it can be removed; what it held and cannot be read is rebuilt.
+    /// Moves all data off drives so that they can be removed. Unreadable shards are rebuilt.
     Drain(DrainDriveArgs),
-    /// Gives a drive up at once: what it held is rebuilt from others, and nothing read from it.
+    /// Marks a drive as failed and rebuilds its data from other drives, without reading it.
     Fail(FailDriveArgs),
-    /// Takes a drive that holds nothing any more out of the cluster for good.
+    /// Permanently removes an empty drive from the cluster.
     Remove(RemoveDriveArgs),
-    /// Gives a drive up that failed, and formats an empty folder as the one that takes its slot.
+    /// Replaces a failed drive: formats an empty directory and assigns it the same slot.
     Replace(DriveReplaceArgs),
-    /// Throws the index of a drive that nobody serves away, and builds a new one from its logs.
+    /// Discards the index of an offline drive and rebuilds it from the logs.
     RebuildIndex(RebuildIndexArgs),
 }
 
 /// Flags of `drive replace`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct DriveReplaceArgs {
-    /// The UUID of the drive that is given up.
+    /// UUID of the failed drive.
     pub(crate) old: DriveId,
-    /// The empty folder of the new one: on its node's shelf, or where the old one was.
+    /// Empty directory for the new drive: on the node's shelf, or at the old drive's path.
     pub(crate) folder: PathBuf,
-    /// The drive in that folder, whose content is thrown away.
+    /// Erases the drive with this UUID from the directory first.
     #[arg(long, value_name = "UUID")]
     pub(crate) wipe: Option<DriveId>,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
@@ -56,7 +55,7 @@ pub(crate) struct DriveReplaceArgs {
 /// Flags of `drive rebuild-index`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RebuildIndexArgs {
-    /// The drive's folder.
+    /// Directory of the drive.
     pub(crate) folder: PathBuf,
     /// Prints JSON.
     #[arg(long)]
@@ -69,9 +68,9 @@ pub(crate) struct DriveAddArgs {
     /// Configuration of the node that will serve the drive.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: PathBuf,
-    /// The empty folder.
+    /// Empty directory to format.
     pub(crate) folder: PathBuf,
-    /// The drive in that folder, whose content is thrown away.
+    /// Erases the drive with this UUID from the directory first.
     #[arg(long, value_name = "UUID")]
     pub(crate) wipe: Option<DriveId>,
     /// Prints JSON.
@@ -82,10 +81,9 @@ pub(crate) struct DriveAddArgs {
 /// Flags of `drive drain`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct DrainDriveArgs {
-    /// The drives.
+    /// Drives to drain.
     #[arg(value_name = "UUID", required = true)]
     pub(crate) ids: Vec<DriveId>,
-    /// How.
     #[command(flatten)]
     pub(crate) how: DrainArgs,
 }
@@ -93,12 +91,11 @@ pub(crate) struct DrainDriveArgs {
 /// Flags of `drive fail`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct FailDriveArgs {
-    /// The drive.
+    /// Drive UUID.
     pub(crate) id: DriveId,
-    /// Also when volumes could lose no more members until it is done.
+    /// Proceeds even if volumes are left without redundancy until the rebuild finishes.
     #[arg(long)]
     pub(crate) force: bool,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
@@ -106,14 +103,13 @@ pub(crate) struct FailDriveArgs {
 /// Flags of `drive remove`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RemoveDriveArgs {
-    /// The drive.
+    /// Drive UUID.
     pub(crate) id: DriveId,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
 
-/// `enfilade drive ...`.
+/// Runs `enfilade drive`.
 pub(crate) async fn run(command: &DriveCommand) -> Result<()> {
     match command {
         DriveCommand::List(args) => {
@@ -133,10 +129,10 @@ pub(crate) async fn run(command: &DriveCommand) -> Result<()> {
     }
 }
 
-/// Formats a folder, and tells the cluster that this drive takes the slot of one that failed.
+/// Formats a directory and registers the new drive in the slot of a failed one.
 ///
-/// The cluster is asked before anything is formatted. When the answer to the last step is lost, the
-/// same command again finds the drive that it made, and goes on with it.
+/// The request is validated against the cluster before anything is formatted. If the last response
+/// is lost, a retry finds the drive that it formatted and continues with it.
 async fn replace(args: &DriveReplaceArgs) -> Result<()> {
     let client = client(&args.admin)?;
     let all: Vec<model::Drive> = client.get("drives").await?;
@@ -182,7 +178,7 @@ async fn replace(args: &DriveReplaceArgs) -> Result<()> {
     })
 }
 
-/// Builds the index of a drive that nobody serves from its logs.
+/// Rebuilds the index of an offline drive from its logs.
 fn rebuild_index(args: &RebuildIndexArgs) -> Result<()> {
     let what = || format!("failed to rebuild the index of {}", args.folder.display());
     let json = rebuild(&args.folder).with_context(what)?;
@@ -220,7 +216,6 @@ fn rebuild(folder: &Path) -> Result<serde_json::Value> {
     }))
 }
 
-/// `enfilade drive drain`.
 async fn drain_drives(args: &DrainDriveArgs) -> Result<()> {
     let request = MoveRequest {
         drive_ids: args.ids.iter().map(ToString::to_string).collect(),
@@ -229,7 +224,6 @@ async fn drain_drives(args: &DrainDriveArgs) -> Result<()> {
     drain(request, &named("drive", &args.ids), &args.how).await
 }
 
-/// `enfilade drive fail`.
 async fn fail_drive(args: &FailDriveArgs) -> Result<()> {
     let request = MoveRequest {
         force: args.force,
@@ -247,7 +241,6 @@ async fn fail_drive(args: &FailDriveArgs) -> Result<()> {
     })
 }
 
-/// `enfilade drive remove`.
 async fn remove_drive(args: &RemoveDriveArgs) -> Result<()> {
     let (path, what) = (
         format!("drives/{}/remove", args.id),

@@ -10,22 +10,22 @@ use super::parse::seconds;
 use super::{AdminArgs, plan, render};
 use crate::admin::model::{self, MoveRequest, MoveResponse};
 
-/// Lists, adds, starts and stops enclosures.
+/// Subcommands of `enclosure`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum EnclosureCommand {
     /// Lists enclosures and their processes.
     List(AdminArgs),
-    /// Adds an enclosure to an embedded cluster that runs.
+    /// Adds an enclosure to a running embedded cluster.
     Add(EnclosureAddArgs),
-    /// Empties an enclosure, so that it can be removed.
+    /// Moves all data off enclosures so that they can be removed.
     Drain(DrainEnclosureArgs),
-    /// Gives an enclosure up that is down: what it held is rebuilt elsewhere.
+    /// Marks a down enclosure as out and rebuilds its data elsewhere.
     Out(EnclosureOutArgs),
-    /// Keeps an enclosure from being given up while somebody works on it.
+    /// Prevents an enclosure from being marked out during planned downtime.
     Maintenance(MaintenanceArgs),
-    /// Takes an enclosure that holds nothing any more out of the cluster for good.
+    /// Permanently removes an empty enclosure from the cluster.
     Remove(RemoveEnclosureArgs),
-    /// Starts the process of an enclosure again (`up --processes`).
+    /// Restarts the process of an enclosure (`up --processes`).
     Start(EnclosureStartArgs),
     /// Stops the process of an enclosure (`up --processes`).
     Stop(EnclosureStopArgs),
@@ -34,13 +34,12 @@ pub(crate) enum EnclosureCommand {
 /// Flags of `enclosure add`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct EnclosureAddArgs {
-    /// How many drives it has [default: as many as the cluster began with].
+    /// Number of drives [default: as in the cluster's initial enclosures].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256))]
     pub(crate) drives: Option<u32>,
-    /// The chain at whose end it is linked [default: the shortest].
+    /// Chain to append the enclosure to [default: the shortest].
     #[arg(long, value_name = "ID")]
     pub(crate) chain: Option<ChainId>,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
@@ -48,9 +47,8 @@ pub(crate) struct EnclosureAddArgs {
 /// Flags of `enclosure start`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct EnclosureStartArgs {
-    /// The enclosure.
+    /// Enclosure id.
     pub(crate) id: EnclosureId,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
@@ -58,9 +56,8 @@ pub(crate) struct EnclosureStartArgs {
 /// Flags of `enclosure out`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct EnclosureOutArgs {
-    /// The enclosure.
+    /// Enclosure id.
     pub(crate) id: EnclosureId,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
@@ -68,12 +65,11 @@ pub(crate) struct EnclosureOutArgs {
 /// Flags of `enclosure stop`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct EnclosureStopArgs {
-    /// The enclosure.
+    /// Enclosure id.
     pub(crate) id: EnclosureId,
-    /// Kills it at once (SIGKILL) instead of asking it to end (SIGTERM).
+    /// Sends SIGKILL instead of SIGTERM.
     #[arg(long)]
     pub(crate) kill: bool,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
@@ -81,10 +77,9 @@ pub(crate) struct EnclosureStopArgs {
 /// Flags of `enclosure drain`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct DrainEnclosureArgs {
-    /// The enclosures.
+    /// Enclosures to drain.
     #[arg(value_name = "ID", required = true)]
     pub(crate) ids: Vec<EnclosureId>,
-    /// How.
     #[command(flatten)]
     pub(crate) how: DrainArgs,
 }
@@ -92,9 +87,8 @@ pub(crate) struct DrainEnclosureArgs {
 /// Flags of `enclosure remove`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RemoveEnclosureArgs {
-    /// The enclosure.
+    /// Enclosure id.
     pub(crate) id: EnclosureId,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
@@ -102,9 +96,9 @@ pub(crate) struct RemoveEnclosureArgs {
 /// Flags of `enclosure maintenance`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct MaintenanceArgs {
-    /// The enclosure.
+    /// Enclosure id.
     pub(crate) id: EnclosureId,
-    /// For how long, such as `30m`, `2h` or `90s`; at most a week.
+    /// Duration, such as `90s`, `30m` or `1h30m`; at most a week.
     #[arg(
         long = "for",
         value_name = "TIME",
@@ -112,15 +106,14 @@ pub(crate) struct MaintenanceArgs {
         required_unless_present = "end"
     )]
     pub(crate) seconds: Option<u64>,
-    /// Ends it.
+    /// Ends the maintenance.
     #[arg(long, conflicts_with = "seconds")]
     pub(crate) end: bool,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
 
-/// `enfilade enclosure ...`.
+/// Runs `enfilade enclosure`.
 pub(crate) async fn run(command: &EnclosureCommand) -> Result<()> {
     match command {
         EnclosureCommand::List(args) => {
@@ -172,7 +165,6 @@ fn print_acted(args: &AdminArgs, acted: &model::Acted, what: &str) -> Result<()>
     })
 }
 
-/// `enfilade enclosure out`.
 async fn out(args: &EnclosureOutArgs) -> Result<()> {
     let path = format!("enclosures/{}/out", args.id);
     let response: MoveResponse = client(&args.admin)?
@@ -188,7 +180,6 @@ async fn out(args: &EnclosureOutArgs) -> Result<()> {
     })
 }
 
-/// `enfilade enclosure drain`.
 async fn drain_enclosures(args: &DrainEnclosureArgs) -> Result<()> {
     let request = MoveRequest {
         enclosures: args.ids.iter().map(|id| id.get()).collect(),
@@ -197,7 +188,6 @@ async fn drain_enclosures(args: &DrainEnclosureArgs) -> Result<()> {
     drain(request, &named("enclosure", &args.ids), &args.how).await
 }
 
-/// `enfilade enclosure maintenance`.
 async fn maintenance(args: &MaintenanceArgs) -> Result<()> {
     let request = MoveRequest {
         undo: args.end,
@@ -216,7 +206,6 @@ async fn maintenance(args: &MaintenanceArgs) -> Result<()> {
     })
 }
 
-/// `enfilade enclosure remove`.
 async fn remove_enclosure(args: &RemoveEnclosureArgs) -> Result<()> {
     let path = format!("enclosures/{}/remove", args.id);
     remove(&args.admin, &path, &format!("enclosure {}", args.id)).await

@@ -9,16 +9,15 @@ use super::commands::{client, print};
 use super::{AdminArgs, plan};
 use crate::admin::model::{MoveRequest, MoveResponse};
 
-/// Flags of every drain.
+/// Flags of `drive drain` and `enclosure drain`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct DrainArgs {
-    /// Takes it back: what was moved stays where it is now.
+    /// Cancels the drain. Shards that have already moved stay where they are.
     #[arg(long)]
     pub(crate) undo: bool,
-    /// Also when the rest has no room for all of it, or is spread less well afterwards.
+    /// Drains even if the remaining drives lack space or offer fewer failure domains.
     #[arg(long)]
     pub(crate) force: bool,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
@@ -36,7 +35,7 @@ pub(super) async fn drain(request: MoveRequest, what: &str, how: &DrainArgs) -> 
     })
 }
 
-/// Several of one kind, for people.
+/// Formats a list such as "enclosure 2, enclosure 5".
 pub(super) fn named(kind: &str, ids: &[impl Display]) -> String {
     let ids = ids.iter().map(|id| format!("{kind} {id}"));
     ids.collect::<Vec<_>>().join(", ")

@@ -28,26 +28,24 @@ use crate::settings::backup::Interval;
 use crate::up::description::Description;
 use crate::up::layout::Layout;
 
-/// Backs the metadata up, and restores it.
+/// Subcommands of `meta`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MetaCommand {
-    /// Writes a backup of the metadata of a cluster that runs, and reads it back.
+    /// Backs up the metadata of a running cluster and verifies the backup.
     Backup(BackupArgs),
-    /// Lists the scheduled backups on the drives, newest first. The cluster need not run.
+    /// Lists the scheduled backups on the drives, newest first. Works offline.
     List(ListArgs),
-    /// Reads a backup, and compares all of it with its checksums.
+    /// Verifies all checksums of a backup.
     Verify(VerifyArgs),
-    /// Makes the metadata of a cluster that does not run of a backup; then shows what is missing,
-    /// and ends the recovery.
+    /// Restores a stopped cluster's metadata from a backup; the subcommands complete the recovery.
     Restore(RestoreArgs),
 }
 
 /// Flags of `meta backup`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct BackupArgs {
-    /// A new or empty folder.
+    /// New or empty directory for the backup.
     pub(crate) folder: PathBuf,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
@@ -55,10 +53,10 @@ pub(crate) struct BackupArgs {
 /// Flags of `up` that schedule backups.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct BackupFlags {
-    /// Time between metadata backups to the drives, such as 30m, or `off` [default: 1h].
+    /// Interval between metadata backups to the drives, such as 30m, or `off` [default: 1h].
     #[arg(long, value_name = "TIME")]
     pub(crate) backup_interval: Option<Interval>,
-    /// How many metadata backups each enclosure keeps [default: 3].
+    /// Number of metadata backups that each enclosure keeps [default: 3].
     #[arg(long, value_name = "N")]
     pub(crate) backup_keep: Option<NonZeroU32>,
 }
@@ -66,10 +64,10 @@ pub(crate) struct BackupFlags {
 /// Flags of `meta list`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ListArgs {
-    /// The folder of an embedded cluster.
+    /// Data directory of an embedded cluster.
     #[arg(long, value_name = "DIR", default_value = DATA_DEFAULT)]
     pub(crate) data: PathBuf,
-    /// The configuration of a node (`enfilade node`), whose drives are searched instead.
+    /// Searches the drives of the node with this configuration (`enfilade node`) instead.
     #[arg(long, value_name = "FILE", conflicts_with = "data")]
     pub(crate) config: Option<PathBuf>,
     /// Prints JSON.
@@ -80,7 +78,7 @@ pub(crate) struct ListArgs {
 /// Flags of `meta verify`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct VerifyArgs {
-    /// The folder of the backup.
+    /// Directory of the backup.
     pub(crate) folder: PathBuf,
     /// Prints JSON.
     #[arg(long)]
@@ -91,19 +89,18 @@ pub(crate) struct VerifyArgs {
 #[derive(Debug, Clone, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub(crate) struct RestoreArgs {
-    /// What follows a restore.
     #[command(subcommand)]
     pub(crate) step: Option<RestoreStep>,
-    /// The folder of the backup.
+    /// Directory of the backup.
     #[arg(required = true)]
     pub(crate) folder: Option<PathBuf>,
-    /// The folder of the embedded cluster that is restored.
+    /// Data directory of the embedded cluster to restore.
     #[arg(long, value_name = "DIR", default_value = DATA_DEFAULT)]
     pub(crate) data: PathBuf,
-    /// Configuration of a node with metadata (`enfilade node`), whose cluster is restored instead.
+    /// Restores the cluster of the metadata node with this configuration (`enfilade node`) instead.
     #[arg(long, value_name = "FILE", conflicts_with = "data")]
     pub(crate) config: Option<PathBuf>,
-    /// The cluster whose metadata is given up: without it, none is.
+    /// Id of the cluster whose existing metadata may be replaced; required if any exists.
     #[arg(long, value_name = "CLUSTER")]
     pub(crate) replace: Option<ClusterId>,
     /// Prints JSON.
@@ -111,25 +108,24 @@ pub(crate) struct RestoreArgs {
     pub(crate) json: bool,
 }
 
-/// What follows a restore.
+/// The recovery steps after a restore.
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum RestoreStep {
-    /// Shows how far the recovery is, what is newer than the backup, and what is gone.
+    /// Shows recovery progress, data newer than the backup, or lost data.
     Status(RestoreStatusArgs),
-    /// Ends the recovery: the cluster takes writes again, and may erase what is dead.
+    /// Ends recovery: the cluster accepts writes and resumes garbage collection.
     Finish(RestoreFinishArgs),
 }
 
 /// Flags of `meta restore status`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RestoreStatusArgs {
-    /// Lists what drives hold and no record names: it is newer than the backup.
+    /// Lists blobs on drives that no record references, because they are newer than the backup.
     #[arg(long)]
     pub(crate) newer: bool,
-    /// Lists what records name and cannot be read: its fragments are gone.
+    /// Lists referenced blobs that are unreadable because their fragments are gone.
     #[arg(long, conflicts_with = "newer")]
     pub(crate) gone: bool,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
@@ -137,15 +133,14 @@ pub(crate) struct RestoreStatusArgs {
 /// Flags of `meta restore finish`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RestoreFinishArgs {
-    /// Does without drives that are not there.
+    /// Finishes without waiting for absent drives.
     #[arg(long)]
     pub(crate) force: bool,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
 
-/// `enfilade meta ...`.
+/// Runs `enfilade meta`.
 pub(crate) async fn run(command: &MetaCommand) -> Result<()> {
     match command {
         MetaCommand::Backup(args) => write(args).await,
@@ -159,7 +154,7 @@ pub(crate) async fn run(command: &MetaCommand) -> Result<()> {
     }
 }
 
-/// Rows that come through the admin API.
+/// Reads the rows of a backup through the admin API.
 struct RemoteSource(AdminClient);
 
 #[async_trait]
@@ -171,12 +166,12 @@ impl Source for RemoteSource {
     }
 }
 
-/// What a backup holds, as JSON.
+/// The summary of a backup, as printed by `--json`.
 #[derive(Debug, Serialize)]
 struct BackupSummary {
     cluster: String,
     incarnation: u32,
-    /// When it was begun, in seconds of Unix time.
+    /// The start time of the backup, in seconds of Unix time.
     time: u64,
     partitions: usize,
     rows: u64,
@@ -189,7 +184,7 @@ impl BackupSummary {
             cluster: manifest.cluster.to_string(),
             incarnation: manifest.incarnation.get(),
             time: manifest.begun_ms / 1000,
-            // The last one is that of the root group.
+            // The last file belongs to the root group.
             partitions: manifest.files.len().saturating_sub(1),
             rows: manifest.files.iter().map(|file| file.rows).sum(),
             bytes: manifest.files.iter().map(|file| file.bytes).sum(),
@@ -303,7 +298,7 @@ fn text(recovery: &Recovery) -> String {
     }
 }
 
-/// A line for each blob, as it comes.
+/// Prints one line per blob, as JSON or as text.
 fn lines<T: Serialize>(
     json: bool,
     blobs: &[T],

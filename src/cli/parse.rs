@@ -16,7 +16,7 @@ pub(crate) fn seconds(text: &str) -> Result<u64, String> {
     }
 }
 
-/// Percent, in millionths.
+/// Parses a percentage into parts per million.
 pub(super) fn millionths(text: &str) -> Result<u32, String> {
     let percent: f64 = text
         .trim_end_matches(['%', ' '])
@@ -25,7 +25,7 @@ pub(super) fn millionths(text: &str) -> Result<u32, String> {
     if !(0.0..=1000.0).contains(&percent) {
         return Err(format!("'{text}' is not between 0 and 1000 percent"));
     }
-    // Bounded above: fits.
+    // The range check guarantees that the value fits.
     Ok((percent * 10_000.0).round() as u32)
 }
 

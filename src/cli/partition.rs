@@ -9,28 +9,27 @@ use super::{AdminArgs, render};
 use crate::admin::model;
 use crate::admin::status::group_name;
 
-/// Shows metadata groups and where their replicas are; splits partitions, moves replicas.
+/// Subcommands of `partition`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum PartitionCommand {
-    /// Lists the groups: range, leader, replicas, what is in them.
+    /// Lists metadata groups with their key range, leader, replicas and size.
     List(AdminArgs),
-    /// Splits a partition in two, while it is used.
+    /// Splits a partition in two while it stays online.
     Split(PartitionSplitArgs),
     /// Moves a replica of a group to another enclosure.
     Move(PartitionMoveArgs),
-    /// Sets how many replicas groups have at most.
+    /// Sets the maximum number of replicas per group.
     Replicas(PartitionReplicasArgs),
 }
 
 /// Flags of `partition split`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct PartitionSplitArgs {
-    /// The partition.
+    /// Partition id.
     pub(crate) partition: u32,
-    /// The new partition begins there; without it, both get about as much.
+    /// First key of the new partition [default: the middle].
     #[arg(long, value_name = "BUCKET/KEY")]
     pub(crate) at: Option<String>,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
@@ -38,15 +37,14 @@ pub(crate) struct PartitionSplitArgs {
 /// Flags of `partition move`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct PartitionMoveArgs {
-    /// The group; 0 is the root group.
+    /// Group id; 0 is the root group.
     pub(crate) group: u32,
-    /// The enclosure that has a replica.
+    /// Source enclosure.
     #[arg(long, value_name = "ENCLOSURE")]
     pub(crate) from: EnclosureId,
-    /// The enclosure that is to have it.
+    /// Target enclosure.
     #[arg(long, value_name = "ENCLOSURE")]
     pub(crate) to: EnclosureId,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
@@ -54,14 +52,13 @@ pub(crate) struct PartitionMoveArgs {
 /// Flags of `partition replicas`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct PartitionReplicasArgs {
-    /// How many (1, 3, 5 or 7); 0: as many as the erasure code asks for, 2m+1.
+    /// 1, 3, 5 or 7; 0 follows the erasure code (2m+1).
     pub(crate) most: u32,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
 
-/// `enfilade partition ...`.
+/// Runs `enfilade partition`.
 pub(crate) async fn run(command: &PartitionCommand) -> Result<()> {
     match command {
         PartitionCommand::List(args) => {

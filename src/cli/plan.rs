@@ -13,32 +13,31 @@ use super::rebalance::time;
 use crate::admin::model::{MoveRequest, MoveResponse, Plan};
 use crate::admin::status::durability;
 
-/// What a change of the cluster would move.
+/// Subcommands of `plan`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum PlanCommand {
-    /// Adding an enclosure.
+    /// Simulates adding an enclosure.
     Add(PlanAddArgs),
-    /// Emptying drives or enclosures, all at once.
+    /// Simulates draining drives or enclosures together.
     Drain(PlanDrainArgs),
-    /// Losing a drive or an enclosure for good.
+    /// Simulates the permanent loss of a drive or an enclosure.
     Fail(PlanSubjectArgs),
-    /// Removing a drive or an enclosure: what is still in the way, and what emptying it would move.
+    /// Shows what blocks the removal of a drive or an enclosure, and what draining it would move.
     Remove(PlanSubjectArgs),
 }
 
 /// Flags of `plan add`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct PlanAddArgs {
-    /// How many drives it has.
+    /// Number of drives in the new enclosure.
     #[arg(long, value_name = "N", default_value_t = 24)]
     pub(crate) drives: u32,
-    /// What each of them holds [default: as much as the largest there is].
+    /// Capacity of each drive [default: that of the largest existing drive].
     #[arg(long, value_name = "SIZE")]
     pub(crate) capacity: Option<ByteSize>,
-    /// The chain at whose end it is linked [default: the shortest].
+    /// Chain to append the enclosure to [default: the shortest].
     #[arg(long, value_name = "ID")]
     pub(crate) chain: Option<ChainId>,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
@@ -46,16 +45,15 @@ pub(crate) struct PlanAddArgs {
 /// Flags of `plan drain`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct PlanDrainArgs {
-    /// Enclosures.
+    /// Enclosures to drain.
     #[arg(value_name = "ID", required_unless_present_any = ["named", "drives"])]
     pub(crate) enclosures: Vec<EnclosureId>,
-    /// The same.
+    /// Enclosure to drain; may be repeated.
     #[arg(long = "enclosure", value_name = "ID")]
     pub(crate) named: Vec<EnclosureId>,
-    /// A drive; may be given several times.
+    /// Drive to drain; may be repeated.
     #[arg(long = "drive", value_name = "UUID")]
     pub(crate) drives: Vec<DriveId>,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
@@ -63,18 +61,17 @@ pub(crate) struct PlanDrainArgs {
 /// Flags of `plan fail` and `plan remove`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct PlanSubjectArgs {
-    /// A drive.
+    /// Drive UUID.
     #[arg(long, value_name = "UUID", required_unless_present = "enclosure")]
     pub(crate) drive: Option<DriveId>,
-    /// An enclosure.
+    /// Enclosure id.
     #[arg(long, value_name = "ID", conflicts_with = "drive")]
     pub(crate) enclosure: Option<EnclosureId>,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
 
-/// `enfilade plan ...`.
+/// Runs `enfilade plan`.
 pub(crate) async fn run(command: &PlanCommand) -> Result<()> {
     let (path, args, request) = match command {
         PlanCommand::Add(args) => {
@@ -113,7 +110,7 @@ pub(crate) async fn run(command: &PlanCommand) -> Result<()> {
     print(args, &plan, || format_plan(&plan))
 }
 
-/// A plan, for people.
+/// Formats a plan as text.
 pub(crate) fn format_plan(plan: &Plan) -> String {
     let mut text = String::new();
     let mut line = |name: &str, value: String| {

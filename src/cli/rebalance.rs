@@ -11,37 +11,36 @@ use super::AdminArgs;
 use super::commands::{client, print, say};
 use crate::admin::model::{MoveRequest, MoveResponse, Moves};
 
-/// How often a watched status is shown.
+/// The refresh interval of `--watch`.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Characters of the progress bar.
+/// The width of the progress bar, in characters.
 const BAR: usize = 40;
 
-/// Shows moves and repairs; pauses, resumes and cancels moves.
+/// Subcommands of `rebalance`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum RebalanceCommand {
-    /// Shows what is moved and rebuilt, and how far it is.
+    /// Shows the progress of moves and rebuilds.
     Status(RebalanceStatusArgs),
-    /// Stops all moves until they are resumed. Repair goes on.
+    /// Pauses all moves. Repair continues.
     Pause(AdminArgs),
-    /// Lets moves go on.
+    /// Resumes paused moves.
     Resume(AdminArgs),
-    /// Gives up the moves that are under way, and pauses. Nothing is lost by it.
+    /// Cancels in-flight moves and pauses further ones. No data is lost.
     Cancel(AdminArgs),
 }
 
 /// Flags of `rebalance status`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RebalanceStatusArgs {
-    /// Shows it anew every second until the data has moved.
+    /// Refreshes every second until all data has moved.
     #[arg(long)]
     pub(crate) watch: bool,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
 
-/// `enfilade rebalance ...`.
+/// Runs `enfilade rebalance`.
 pub(crate) async fn run(command: &RebalanceCommand) -> Result<()> {
     match command {
         RebalanceCommand::Status(args) if args.watch => watch(&args.admin).await,
@@ -79,7 +78,7 @@ async fn act(
     print(args, &response, || text(&response))
 }
 
-/// Shows the status anew until the data has moved; in JSON a line a turn.
+/// Prints a line of progress, as text or JSON, every period until all data has moved.
 async fn watch(args: &AdminArgs) -> Result<()> {
     let client = client(args)?;
     let mut last: Option<u64> = None;
@@ -106,7 +105,7 @@ fn copying(moves: &Moves) -> usize {
     all.filter(|one| one.stage == "make").count()
 }
 
-/// The last line of a watch; none while data remains that can move.
+/// The final line of `--watch`, or `None` while data remains that can move.
 fn outcome(moves: &Moves) -> Option<String> {
     let stuck = moves.unplaced > 0 || moves.unreadable > 0;
     let draining = moves.drains.iter().any(|drain| drain.shards > 0);

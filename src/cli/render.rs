@@ -1,4 +1,4 @@
-//! The admin API's answers as text for people.
+//! Formats admin API responses as text.
 
 use std::fmt::Write as _;
 
@@ -85,7 +85,7 @@ fn space_cells(space: Option<Space>) -> [String; 4] {
     )
 }
 
-/// What there is of drives and volumes, and what is missing.
+/// Appends the lines on drives, space, volumes and missing data.
 fn data(text: &mut String, status: &Status) {
     let drives = &status.drives;
     let conditions = counted(drives.by_state.iter());
@@ -146,7 +146,7 @@ fn data(text: &mut String, status: &Status) {
     }
 }
 
-/// How far scrub is on the drive that is furthest behind.
+/// Formats the scrub progress of the drive that is furthest behind.
 fn scrub_line(scrub: &Scrub) -> String {
     let complete = match scrub.complete {
         Some(age) => format!("all data verified within the last {}", duration(age)),
@@ -157,7 +157,7 @@ fn scrub_line(scrub: &Scrub) -> String {
     format!("{complete}; the slowest drive is {percent} % up to date (period {period})")
 }
 
-/// Who leads the metadata groups.
+/// Appends one line per metadata group, with its leader.
 fn leaders(text: &mut String, status: &Status) {
     for group in &status.groups {
         let leader = group
@@ -262,7 +262,7 @@ pub(crate) fn drives(drives: &[Drive]) -> String {
     table(&rows)
 }
 
-/// When everything on a drive had been scrubbed last, and how much is not due.
+/// Formats the age of a drive's last full scrub, and the share that is up to date.
 fn scrubbed(scrub: &Scrub) -> String {
     match scrub.complete {
         Some(age) => format!("{} ago, {} %", duration(age), scrub.percent),
@@ -270,7 +270,7 @@ fn scrubbed(scrub: &Scrub) -> String {
     }
 }
 
-/// Why a drive is not as it should be.
+/// The cause of a drive's state, and any alarms about duplicate UUIDs.
 fn why(drive: &Drive) -> String {
     let twins = drive.twins.iter();
     let twins = twins.map(|twin| format!("ALARM: another drive has the same UUID: {twin}"));
@@ -375,7 +375,7 @@ fn counted<'a>(counts: impl Iterator<Item = (&'a String, &'a usize)>) -> String 
     }
 }
 
-/// Known faults, a line each.
+/// The text of `enfilade volume ledger`.
 pub(crate) fn ledger(faults: &[Fault]) -> String {
     let head = ["VOLUME", "MEMBER", "BLOB", "STRIPES"].map(str::to_owned);
     let mut rows = vec![head.to_vec()];
@@ -391,7 +391,7 @@ pub(crate) fn ledger(faults: &[Fault]) -> String {
     table(&rows)
 }
 
-/// What a bucket holds.
+/// The text of `enfilade bucket du`.
 pub(crate) fn usage(usage: &BucketUsage) -> String {
     let row = |what: &str, count: i64, bytes: Option<i64>| {
         let bytes = bytes.map_or(String::new(), |bytes| format!("{bytes} bytes"));

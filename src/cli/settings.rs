@@ -9,39 +9,38 @@ use super::commands::{client, print, show};
 use super::parse::millionths;
 use crate::admin::model::Tuning;
 
-/// Shows or changes the figures that operators may set.
+/// Subcommands of `settings`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum SettingsCommand {
-    /// Shows them.
+    /// Shows the current settings.
     Show(AdminArgs),
-    /// Changes those that are named; all processes follow within seconds.
+    /// Changes the given settings. All processes apply them within seconds.
     Set(SettingsSetArgs),
 }
 
 /// Flags of `settings set`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SettingsSetArgs {
-    /// How many drives of a hundred are expected to fail in a year.
+    /// Expected annual failure rate of drives, in percent.
     #[arg(long, value_name = "PERCENT", value_parser = millionths)]
     pub(crate) drive_failures: Option<u32>,
-    /// How many enclosures of a hundred are expected to be lost for good in a year.
+    /// Expected annual rate of permanent enclosure loss, in percent.
     #[arg(long, value_name = "PERCENT", value_parser = millionths)]
     pub(crate) enclosure_losses: Option<u32>,
-    /// What each drive is assumed to add to repair in a second, while nothing was measured.
+    /// Assumed repair rate per drive until one is measured, in bytes per second.
     #[arg(long, value_name = "SIZE", value_parser = ByteSize::parse_rate)]
     pub(crate) repair_rate: Option<ByteSize>,
-    /// What moves onto a drive take in a second at least, however busy it is.
+    /// Minimum move rate per target drive, even when it is busy, in bytes per second.
     #[arg(long, value_name = "SIZE", value_parser = ByteSize::parse_rate)]
     pub(crate) pace_floor: Option<ByteSize>,
-    /// What moves onto a drive take in a second at most, however idle it is.
+    /// Maximum move rate per target drive, even when it is idle, in bytes per second.
     #[arg(long, value_name = "SIZE", value_parser = ByteSize::parse_rate)]
     pub(crate) pace_ceiling: Option<ByteSize>,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
 
-/// `enfilade settings ...`.
+/// Runs `enfilade settings`.
 pub(crate) async fn run(command: &SettingsCommand) -> Result<()> {
     match command {
         SettingsCommand::Show(args) => show(args, "settings", format_settings).await,

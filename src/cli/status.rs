@@ -9,7 +9,7 @@ use super::commands::{client, print};
 use super::{AdminArgs, render};
 use crate::admin::model;
 
-/// A process that runs answers sooner, also when it is cut off from the others.
+/// A running process responds within this time, even if it is partitioned from the others.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Flags of `status`.
@@ -18,12 +18,11 @@ pub(crate) struct StatusArgs {
     /// Exits with status 1 unless the cluster is healthy.
     #[arg(long)]
     pub(crate) check: bool,
-    /// Where to ask.
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
 
-/// `enfilade status`.
+/// Runs `enfilade status`.
 pub(crate) async fn run(args: &StatusArgs) -> Result<()> {
     let (client, url) = (client(&args.admin)?, &args.admin.admin);
     let asked = tokio::time::timeout(STATUS_TIMEOUT, client.get("status")).await;

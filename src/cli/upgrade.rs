@@ -8,16 +8,16 @@ use super::commands::{client, print, show};
 use crate::admin::model::Upgrade;
 use crate::admin::model::recovery::Finish;
 
-/// Shows which releases the processes run, and ends an upgrade.
+/// Subcommands of `upgrade`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum UpgradeCommand {
-    /// Shows the level of the cluster, and the newest that each process can do.
+    /// Shows the cluster's feature level and the newest level that each process supports.
     Status(AdminArgs),
-    /// Raises the cluster to the newest level, once all processes can do it. There is no way back.
+    /// Raises the cluster to the newest level once all processes support it. Cannot be undone.
     Finish(AdminArgs),
 }
 
-/// `enfilade upgrade ...`.
+/// Runs `enfilade upgrade`.
 pub(crate) async fn run(command: &UpgradeCommand) -> Result<()> {
     match command {
         UpgradeCommand::Status(args) => show(args, "upgrade", format_upgrade).await,

@@ -7,17 +7,17 @@ use super::commands::show;
 use super::{AdminArgs, render};
 use crate::admin::model;
 
-/// Shows volumes.
+/// Subcommands of `volume`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum VolumeCommand {
     /// Lists all volumes.
     List(AdminArgs),
-    /// Lists the fragments that are known to be missing or corrupt, but for shards that are missing
-    /// as a whole: `volume list` has those.
+    /// Lists fragments known to be missing or corrupt. For entirely missing shards, see `volume
+    /// list`.
     Ledger(AdminArgs),
 }
 
-/// `enfilade volume ...`.
+/// Runs `enfilade volume`.
 pub(crate) async fn run(command: &VolumeCommand) -> Result<()> {
     match command {
         VolumeCommand::List(args) => {

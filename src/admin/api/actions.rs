@@ -43,7 +43,7 @@ pub(super) async fn remove_subject(cluster: &Cluster, subject: Subject) -> Resul
     Ok(())
 }
 
-/// Why something cannot be removed now, in words.
+/// The reasons why a drive or an enclosure cannot be removed yet.
 pub(super) fn removal_blockers(facts: &Facts, subject: Subject) -> Vec<String> {
     let topology = &facts.view.topology;
     let ours = |drive: DriveId| match subject {

@@ -57,7 +57,7 @@ fn check_credentials(
     ))
 }
 
-/// The user and the password of an HTTP Basic header.
+/// Decodes the user and password of an HTTP Basic header.
 fn basic_credentials(header: Option<&HeaderValue>) -> Option<(String, String)> {
     let (scheme, encoded) = header?.to_str().ok()?.split_once(' ')?;
     let bytes = base64::engine::general_purpose::STANDARD.decode(encoded.trim());

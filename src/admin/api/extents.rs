@@ -1,8 +1,8 @@
-//! Where the blobs of a bucket are: every committed extent, as the records name it.
+//! Lists the committed extents of a bucket, as its records reference them.
 //!
-//! What operators ask for that want to know what a volume is good for, and those who compare what
-//! drives hold with what they should (PROTOCOLS 13, 22). Pages are linearizable each, not together:
-//! what is written or deleted meanwhile may be there or not.
+//! Operators use the list to see which objects a volume holds, and checkers compare it with the
+//! contents of drives (PROTOCOLS 13, 22). Each page is linearizable, but the list is not a
+//! snapshot: concurrent writes and deletes may or may not appear.
 
 use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::query::{
@@ -15,19 +15,19 @@ use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
 use crate::admin::model::extents::{BlobPlace, Cursor, ExtentPlace, ExtentsRequest, Page};
 
-/// Records that are asked for at once.
+/// Concurrent record reads.
 const CONCURRENCY: usize = 16;
-/// Keys of one page: a page is small enough to come in time.
+/// Keys per page; few enough to finish within the timeout.
 const KEYS: u32 = 500;
-/// Blobs of one record that are asked for at once.
+/// Blob rows per metadata request.
 const BLOBS: usize = 1000;
-/// Parts that are asked for at once.
+/// Upload parts per metadata request.
 const PARTS: u32 = 1000;
 
-/// One page of what a bucket holds in volumes.
+/// Returns one page of the bucket's blobs that are stored in volumes.
 ///
 /// # Errors
-/// When the metadata service does not answer.
+/// When the metadata service is unavailable.
 pub(crate) async fn page(
     metadata: &dyn MetadataClient,
     bucket: BucketId,
@@ -131,7 +131,7 @@ async fn uploads(
     })
 }
 
-/// None: it is inline.
+/// The location of a blob, or `None` if it is stored inline.
 fn place(key: &str, blob: &Blob) -> Option<BlobPlace> {
     let Place::Striped {
         profile,

@@ -1,5 +1,5 @@
-//! What drives hold, compared with what records name: after a restore both may be ahead of the
-//! other (PROTOCOLS 9).
+//! Compares the contents of drives with the metadata. After a restore, each may contain blobs that
+//! the other lacks (PROTOCOLS 9).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,26 +20,24 @@ use futures::stream::{self, StreamExt as _};
 use crate::admin::model::extents::BlobPlace;
 use crate::admin::model::recovery::{GoneBlob, NewerBlob, NewerCursor, NewerPage};
 
-/// Blobs of one page of an inventory.
+/// Blobs per inventory page.
 const BLOBS: u32 = 500;
-/// Shards of one volume: its members, and copies that moves have left.
+/// The maximum number of shards per volume: its members, and copies left behind by moves.
 const SHARDS: u32 = 1000;
-/// Records, and blobs, that are looked at at once.
+/// Concurrent record and blob lookups.
 const CONCURRENCY: usize = 32;
-/// Dead blobs of a volume that are asked for: more are not waiting anywhere.
+/// The limit for reading a volume's dead blobs; above the length of any garbage queue.
 const DEAD_MAX: usize = 1 << 20;
 
-/// Asks drives what they hold.
+/// Queries drives for their blobs and compares them with the metadata.
 pub(crate) struct Inventory {
-    /// Which drives there are.
+    /// The root state, for the topology, buckets and partitions.
     pub(crate) view: RootView,
-    /// What records name.
     pub(crate) metadata: Arc<dyn MetadataClient>,
-    /// The nodes that serve them.
+    /// The storage nodes that serve the drives.
     pub(crate) nodes: Arc<dyn Nodes>,
 }
 
-/// A shard on a drive.
 #[derive(Debug, Clone, Copy)]
 struct ShardLocation {
     drive: DriveId,
@@ -49,7 +47,7 @@ struct ShardLocation {
 }
 
 impl Inventory {
-    /// The next blobs of a shard; none when its drive does not answer.
+    /// Reads the next blobs of a shard. Returns `None` if its drive does not respond.
     async fn page(
         &self,
         at: ShardLocation,
@@ -71,10 +69,10 @@ impl Inventory {
         node.inventory(request).await.ok()
     }
 
-    /// Blobs that drives hold and no record names, by volume and blob.
+    /// Lists blobs on drives that no record references, ordered by volume and blob.
     ///
     /// # Errors
-    /// When the metadata service does not answer.
+    /// When the metadata service is unavailable.
     pub(crate) async fn newer(&self, from: Option<NewerCursor>) -> MetadataResult<NewerPage> {
         let (first, after) = match from {
             None => (0, None),
@@ -114,7 +112,7 @@ impl Inventory {
         })
     }
 
-    /// Those of the blobs in a volume that no record names, and that are not known to have died.
+    /// Selects the blobs of a volume that are neither referenced nor queued for garbage collection.
     async fn unnamed(
         &self,
         volume: VolumeId,
@@ -165,10 +163,10 @@ impl Inventory {
         known.map_or_else(|| id.to_string(), |bucket| bucket.name.clone())
     }
 
-    /// Those of some blobs, as their records name them, of which stripes are gone.
+    /// Selects the referenced blobs that have lost stripes.
     ///
     /// # Errors
-    /// When the metadata service does not answer.
+    /// When the metadata service is unavailable.
     pub(crate) async fn gone(
         &self,
         bucket: &str,
@@ -190,7 +188,7 @@ impl Inventory {
         Ok(looked.filter_map(std::future::ready).collect().await)
     }
 
-    /// None: all stripes of a blob are there.
+    /// Counts the lost stripes of a blob. Returns `None` if there are none.
     async fn look(
         &self,
         bucket: &str,
@@ -235,8 +233,8 @@ impl Inventory {
         })
     }
 
-    /// What each member that stores fragments of a blob has of it; none for those that are vacant
-    /// or do not answer.
+    /// Reads the blob's inventory entry from each member that stores its fragments. The entry is
+    /// `None` for a member that is vacant or does not respond.
     async fn members(&self, volume: &Volume, shape: Shape) -> Vec<Option<InventoryBlob>> {
         let before = shape.blob.get().checked_sub(1).map(BlobId::new);
         let asks = shape.stored().map(|member| async move {
@@ -266,15 +264,15 @@ impl Inventory {
     }
 }
 
-/// What drives hold of a blob in a volume.
+/// The owner and stored size of a blob, summed over the shards of a volume.
 #[derive(Debug, Default)]
 struct StoredBlob {
     owner: Option<Owner>,
     stored: u64,
 }
 
-/// What some shards hold together, as far as all of them have told: up to the blob that is
-/// answered, or to the end.
+/// Merges the pages of several shards up to the last blob that all of them cover. Also returns that
+/// blob, or `None` if every page is the last of its shard.
 fn merged(
     pages: impl Iterator<Item = InventoryPage>,
 ) -> (BTreeMap<BlobId, StoredBlob>, Option<BlobId>) {
@@ -294,7 +292,7 @@ fn merged(
     (all, end)
 }
 
-/// Counts the good fragments of a member among the stripes of an extent.
+/// Adds a member's intact fragments to the per-stripe counts of the extent that starts at `first`.
 fn count(held: &InventoryBlob, first: u32, there: &mut [usize]) {
     let good = held.fragments().map(|(stripe, _)| stripe);
     for stripe in good.filter(|stripe| !held.bad.contains(stripe)) {

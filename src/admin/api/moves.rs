@@ -63,7 +63,7 @@ async fn drain(cluster: Cluster, Json(request): Json<MoveRequest>) -> Reply<Move
     drain_subjects(&cluster, subjects(&request)?, &request).await
 }
 
-/// How far moves are.
+/// Summarizes the progress of moves and drains.
 fn moves(facts: &Facts) -> model::Moves {
     let (moves, topology) = (&facts.view.moves, &facts.view.topology);
     let show = |intent: &enfilade_cluster::api::moves::Intent| model::Move {

@@ -67,7 +67,7 @@ async fn plan_remove(cluster: Cluster, Json(request): Json<MoveRequest>) -> Repl
     ))
 }
 
-/// A change of the cluster.
+/// A hypothetical change to the cluster.
 #[derive(Debug, Clone)]
 pub(super) enum Change {
     Add {
@@ -75,15 +75,15 @@ pub(super) enum Change {
         capacity: Option<u64>,
         chain: Option<ChainId>,
     },
-    /// All of them at once: nothing goes to what is emptied as well.
+    /// Drains the subjects together, so that no shard moves from one of them to another.
     Drain(Vec<Subject>),
     Fail(Subject),
 }
 
-/// The drive or enclosure that a request names.
+/// The single drive or enclosure that a request specifies.
 ///
 /// # Errors
-/// When it names none, or both.
+/// 400 unless it specifies exactly one.
 pub(super) fn subject(request: &MoveRequest) -> Result<Subject, AdminError> {
     match subjects(request)?[..] {
         [subject] => Ok(subject),
@@ -93,10 +93,10 @@ pub(super) fn subject(request: &MoveRequest) -> Result<Subject, AdminError> {
     }
 }
 
-/// The drives and enclosures that a request names.
+/// The drives and enclosures that a request specifies.
 ///
 /// # Errors
-/// When it names none.
+/// 400 if it specifies none, or a drive id is malformed.
 pub(super) fn subjects(request: &MoveRequest) -> Result<Vec<Subject>, AdminError> {
     let enclosures = request.enclosure.iter().chain(&request.enclosures);
     let enclosures = enclosures.map(|id| Ok(Subject::Enclosure(EnclosureId::new(*id))));
@@ -114,7 +114,7 @@ pub(super) fn subjects(request: &MoveRequest) -> Result<Vec<Subject>, AdminError
     }
 }
 
-/// A plan, and what it comes to for people.
+/// A plan and its summary for the response.
 pub(super) struct DryRun {
     pub(super) plan: plan::Plan,
     pub(super) shown: model::Plan,
@@ -131,10 +131,10 @@ impl DryRun {
     }
 }
 
-/// What a change would move, and how safe data is before and after. Changes nothing.
+/// Plans a change without applying it, and estimates durability before and after.
 ///
 /// # Errors
-/// When there is nothing to be changed.
+/// 404 if the drive or enclosure does not exist; 500 if the planner panics.
 pub(super) async fn dry_run(facts: &Facts, change: &Change) -> Result<DryRun, AdminError> {
     let mut topology = facts.view.topology.clone();
     let mut leaving = facts.view.moves.leaving(&topology);
@@ -175,7 +175,7 @@ pub(super) async fn dry_run(facts: &Facts, change: &Change) -> Result<DryRun, Ad
             )
         };
         let now = safe(&view.topology, &volumes);
-        // As the root leader plans: what is under way counts as done.
+        // Like the root leader, treat in-flight moves as complete.
         let mut settled = volumes;
         settled.retain(|volume| volume.state != VolumeState::Retired);
         settled.iter_mut().for_each(|one| outlook.settle(one));
@@ -203,8 +203,8 @@ pub(super) async fn dry_run(facts: &Facts, change: &Change) -> Result<DryRun, Ad
         .map_err(|error| AdminError::internal(format!("the planner failed: {error}")))
 }
 
-/// Absent drives that are not given up, as far as the root state tells: they are not part of the
-/// change.
+/// Absent drives that are neither marked failed nor draining. The plan leaves their shards in
+/// place, because they are not part of the change.
 fn waiting(view: &RootView, leaving: &BTreeSet<DriveId>) -> BTreeMap<DriveId, Wait> {
     let topology = &view.topology;
     let kept = |drive: &&Drive| {
@@ -240,7 +240,7 @@ fn drives_of(topology: &Topology, subject: Subject) -> Result<Vec<DriveId>, Admi
     Ok(found)
 }
 
-/// Adds an enclosure that is not there.
+/// Adds a hypothetical enclosure to the topology.
 fn add(topology: &mut Topology, drives: u32, capacity: Option<u64>, chain: Option<ChainId>) {
     let length = |id: ChainId| {
         topology
@@ -273,7 +273,7 @@ fn add(topology: &mut Topology, drives: u32, capacity: Option<u64>, chain: Optio
     let largest = topology.drives.values().map(|drive| drive.capacity).max();
     let capacity = capacity.or(largest).unwrap_or(0);
     for slot in 0..drives {
-        // Ids of drives are random; these are of no drive that there is.
+        // Real drive ids are random, so these synthetic ones do not collide with them.
         let number = (u128::from(id.get()) << 32) | u128::from(slot);
         let drive = DriveId::new(u128::MAX - number);
         topology.drives.insert(

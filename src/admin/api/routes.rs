@@ -22,23 +22,24 @@ use crate::credentials::{RootCredentials, Token};
 /// The prefix of all routes that require authentication.
 pub(super) const PREFIX: &str = "/admin/v1";
 
-/// Everything that the admin API of a process can reach.
+/// The state of the admin API. The server starts first, and the process fills in each `OnceLock` as
+/// the service becomes available.
 pub(crate) struct Admin {
-    /// Who may ask.
+    /// The credentials that clients must present.
     pub(crate) credentials: RootCredentials,
     /// The cluster's token.
     pub(crate) token: Token,
     /// The metrics of this process.
     pub(crate) registry: Registry,
-    /// The metadata service, as soon as it can be asked.
+    /// The metadata client.
     pub(crate) metadata: OnceLock<Arc<dyn MetadataClient>>,
-    /// The nodes that serve drives, as soon as they can be asked.
+    /// The clients of the storage nodes.
     pub(crate) nodes: OnceLock<Arc<dyn Nodes>>,
-    /// What can be done to enclosures, as soon as it can.
+    /// Control over enclosure processes.
     pub(crate) enclosures: OnceLock<Arc<dyn Enclosures>>,
-    /// Makes this process begin a cluster, when it waits for that.
+    /// Set if this process can bootstrap a cluster.
     pub(crate) birth: OnceLock<Arc<dyn Birth>>,
-    /// Set when the process does its work.
+    /// Set when startup is complete.
     pub(crate) ready: OnceLock<()>,
     /// The drives that this process serves.
     pub(crate) local: Arc<LocalDrives>,
@@ -46,15 +47,15 @@ pub(crate) struct Admin {
     pub(crate) monitor: Monitor,
 }
 
-/// A process that can begin a cluster (PROTOCOLS 10).
+/// A process that can bootstrap a cluster (PROTOCOLS 10).
 #[async_trait::async_trait]
 pub(crate) trait Birth: Send + Sync + 'static {
-    /// Begins the cluster; the same again when it was begun so already.
+    /// Bootstraps the cluster. Repeating the same request succeeds.
     async fn begin(&self, birth: model::Birth) -> anyhow::Result<()>;
 }
 
 impl Admin {
-    /// An API that so far reaches nothing but metrics. Must be called within a tokio runtime.
+    /// Creates the state with no services attached. Must be called within a tokio runtime.
     pub(crate) fn new(credentials: RootCredentials, token: Token, registry: Registry) -> Arc<Self> {
         Arc::new_cyclic(|admin| Self {
             local: Arc::default(),

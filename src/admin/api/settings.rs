@@ -25,7 +25,7 @@ async fn set(cluster: Cluster, Json(request): Json<model::Tuning>) -> Reply<mode
 }
 
 impl model::Tuning {
-    /// What is asked for, and the rest as it is.
+    /// Overlays the requested settings on the current ones.
     fn over(&self, now: Tuning) -> Tuning {
         Tuning {
             drive_failures: self.drive_failures_ppm.unwrap_or(now.drive_failures),

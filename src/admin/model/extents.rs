@@ -7,18 +7,18 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ExtentsRequest {
-    /// Where the page begins: what the page before said.
+    /// The `next` cursor of the previous page.
     #[serde(default)]
     pub(crate) after: Option<Cursor>,
 }
 
-/// A place in a bucket: all versions, then the parts of open uploads.
+/// A position in a bucket's listing: all versions first, then the parts of incomplete uploads.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Cursor {
-    /// After this version of this key; none: at the beginning.
+    /// After this key and version; `None` starts at the beginning.
     Versions(Option<(String, Option<Stamp>)>),
-    /// After this upload of this key.
+    /// After this key and upload.
     Uploads(Option<(String, Option<UploadId>)>),
 }
 
@@ -28,43 +28,41 @@ impl Default for Cursor {
     }
 }
 
-/// Some of the blobs that a bucket has in volumes.
+/// A page of the bucket's blobs that are stored in volumes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Page {
-    /// The blobs; there may be none although there are more.
+    /// May be empty even if more pages follow.
     pub(crate) blobs: Vec<BlobPlace>,
-    /// Where the next page begins; none at the end.
+    /// The cursor of the next page; `None` on the last page.
     pub(crate) next: Option<Cursor>,
 }
 
-/// A blob that is in volumes.
+/// The location of a blob that is stored in volumes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BlobPlace {
-    /// The key whose object, version or upload it belongs to.
+    /// The key of the object, version or upload that owns the blob.
     pub(crate) key: String,
-    /// Its id: 32 hexadecimal digits.
+    /// The blob id: 32 hexadecimal digits.
     pub(crate) blob: String,
-    /// Its length.
+    /// The length of the blob.
     pub(crate) bytes: u64,
-    /// Data fragments of a stripe.
+    /// Data fragments per stripe.
     pub(crate) k: usize,
-    /// Parity fragments of a stripe.
+    /// Parity fragments per stripe.
     pub(crate) m: usize,
-    /// Bytes of a fragment of a full stripe.
+    /// The fragment size of a full stripe, in bytes.
     pub(crate) unit: u32,
-    /// Whether it is in the shortened code: one data fragment a stripe is stored.
+    /// Whether the blob uses the shortened code, which stores one data fragment per stripe.
     pub(crate) shortened: bool,
-    /// Its stripes, in order.
+    /// The extents, in stripe order.
     pub(crate) extents: Vec<ExtentPlace>,
 }
 
 /// Consecutive stripes of a blob in one volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ExtentPlace {
-    /// The volume.
     pub(crate) volume: u64,
-    /// The first stripe.
     pub(crate) first_stripe: u32,
-    /// How many.
+    /// The number of stripes.
     pub(crate) stripes: u32,
 }

@@ -30,13 +30,12 @@ impl std::iter::Sum for Space {
 /// A port of an enclosure that does not accept connections.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct UnreachablePort {
-    /// The enclosure.
     pub(crate) enclosure: u32,
     /// `data` or `metadata`.
     pub(crate) port: String,
-    /// Its address, `host:port`.
+    /// The address, `host:port`.
     pub(crate) address: String,
-    /// The enclosure that tried to connect; none: the process that answers.
+    /// The enclosure that tried to connect; `None` for the responding process.
     pub(crate) from: Option<u32>,
     /// Why the connection failed.
     pub(crate) error: String,
@@ -50,14 +49,13 @@ pub(crate) struct LocalQuery {
     pub(crate) probe: Vec<u32>,
 }
 
-/// The answer to `POST /admin/v1/local`.
+/// The response to `POST /admin/v1/local`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct LocalReport {
     /// Identifies the running kernel; empty when unknown.
     pub(crate) machine: String,
     /// The enclosures whose drives the process serves.
     pub(crate) enclosures: Vec<u32>,
-    /// Their drives.
     pub(crate) drives: Vec<LocalDrive>,
     /// The probed ports that did not accept a connection.
     pub(crate) unreachable: Vec<UnreachablePort>,
@@ -66,15 +64,13 @@ pub(crate) struct LocalReport {
 /// A drive that a process serves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LocalDrive {
-    /// Its UUID.
     pub(crate) id: DriveId,
-    /// The enclosure that serves it.
     pub(crate) enclosure: u32,
-    /// Its file system; none when unknown.
+    /// `None` if unknown.
     pub(crate) file_system: Option<FileSystem>,
     /// See [`Space::reclaimable`].
     pub(crate) reclaimable: u64,
-    /// The size of the metadata backups on it.
+    /// The size of the metadata backups on the drive.
     #[serde(default)]
     pub(crate) backups: u64,
 }

@@ -5,47 +5,45 @@ use serde::{Deserialize, Serialize};
 /// `GET /admin/v1/moves`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Moves {
-    /// Whether only repair goes on.
+    /// Whether moves are paused. Repair continues regardless.
     pub(crate) paused: bool,
-    /// Bytes of the last plan.
+    /// The total size of the current plan.
     pub(crate) plan_bytes: u64,
-    /// The least that any scheme must move to get as far.
+    /// The lower bound on the bytes that any plan must move for the same result.
     pub(crate) bound_bytes: u64,
-    /// Bytes of the last plan that were moved and rebuilt.
+    /// The bytes of the plan that have been moved or rebuilt.
     pub(crate) moved_bytes: u64,
-    /// Bytes of it that are left.
+    /// The bytes of the plan that remain.
     pub(crate) backlog_bytes: u64,
-    /// Bytes a second that were moved and rebuilt lately, while any were; 0: not known.
+    /// The recent rate of moves and rebuilds while active, in bytes per second; 0 if unknown.
     pub(crate) rate: u64,
-    /// Bytes a second that were rebuilt lately, while any were; 0: not known.
+    /// The recent rate of rebuilds while active, in bytes per second; 0 if unknown.
     pub(crate) repair_rate: u64,
-    /// Members that have to go somewhere, and for which no drive has room.
+    /// Shards that must move but fit on no drive.
     pub(crate) unplaced: u64,
-    /// Volumes of which too little can be read to rebuild what is lost.
+    /// Volumes with too few readable shards to rebuild.
     pub(crate) unreadable: u64,
-    /// Bytes rebuilt since the cluster's birth.
+    /// Bytes rebuilt since the cluster was created.
     pub(crate) rebuilt_bytes_total: u64,
     /// Bytes moved for other reasons.
     pub(crate) moved_bytes_total: u64,
-    /// What is under way.
+    /// The moves in flight.
     pub(crate) under_way: Vec<Move>,
-    /// What is being emptied, and how many shards it still holds.
+    /// The drives and enclosures that are draining.
     pub(crate) drains: Vec<Drain>,
     /// The conditions that the remaining moves wait for.
     #[serde(default)]
     pub(crate) waiting_for: Vec<String>,
 }
 
-/// A shard on its way.
+/// A shard move in flight.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Move {
-    /// The volume.
     pub(crate) volume: u64,
-    /// The member.
     pub(crate) member: u8,
-    /// The drive that has or had it.
+    /// The source drive, or the drive that held the lost shard.
     pub(crate) from: Option<String>,
-    /// The drive that gets it.
+    /// The target drive.
     pub(crate) to: String,
     /// `repair`, `drain`, `spread`, `rebalance`.
     pub(crate) reason: String,
@@ -53,25 +51,25 @@ pub(crate) struct Move {
     pub(crate) stage: String,
 }
 
-/// Something that is being emptied.
+/// A drive or an enclosure that is draining.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Drain {
-    /// The drive, if it is one.
+    /// Set when a drive is draining.
     pub(crate) drive: Option<String>,
-    /// Else the enclosure.
+    /// Set when an enclosure is draining.
     pub(crate) enclosure: Option<u32>,
-    /// Shards that it still holds; 0: it can be removed.
+    /// The remaining shards; removal requires 0.
     pub(crate) shards: usize,
 }
 
-/// The body of what asks for a plan or changes moves.
+/// The request body of the routes that plan or control moves.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct MoveRequest {
-    /// `plan/add`: how many drives.
+    /// `plan/add`: the number of drives.
     #[serde(default)]
     pub(crate) drives: Option<u32>,
-    /// `plan/add`: bytes of each.
+    /// `plan/add`: the capacity of each drive, in bytes.
     #[serde(default)]
     pub(crate) capacity: Option<u64>,
     /// `plan/add`: the chain.
@@ -83,125 +81,122 @@ pub(crate) struct MoveRequest {
     /// `plan/drain`, `plan/fail`: an enclosure.
     #[serde(default)]
     pub(crate) enclosure: Option<u32>,
-    /// `plan/drain`, `moves/drain`: enclosures, all at once.
+    /// `plan/drain`, `moves/drain`: enclosures to drain together.
     #[serde(default)]
     pub(crate) enclosures: Vec<u32>,
-    /// The same: drives.
+    /// `plan/drain`, `moves/drain`: drives to drain together.
     #[serde(default)]
     pub(crate) drive_ids: Vec<String>,
-    /// `drain`, `maintenance`: takes it back.
+    /// `drain`, `maintenance`: cancels the operation.
     #[serde(default)]
     pub(crate) undo: bool,
-    /// `drain`, `fail`: also when it would break a promise.
+    /// `drain`, `fail`: overrides the safety checks for capacity and redundancy.
     #[serde(default)]
     pub(crate) force: bool,
-    /// `maintenance`: for how long.
+    /// `maintenance`: the duration.
     #[serde(default)]
     pub(crate) for_seconds: Option<u64>,
 }
 
-/// What a plan comes to.
+/// The summary of a plan.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(crate) struct Plan {
-    /// Moves and rebuilds.
+    /// The number of moves and rebuilds.
     pub(crate) moves: usize,
-    /// Bytes of them.
+    /// The total size of the moves and rebuilds.
     pub(crate) bytes: u64,
-    /// Of those, bytes that are rebuilt.
+    /// The part of `bytes` that is rebuilt.
     pub(crate) rebuilt_bytes: u64,
-    /// The least that any scheme must move to get as far.
+    /// The lower bound on the bytes that any plan must move for the same result.
     pub(crate) bound_bytes: u64,
-    /// Bytes a second that were moved and rebuilt lately; 0: not known.
+    /// The recent rate of moves and rebuilds, in bytes per second; 0 if unknown.
     pub(crate) rate: u64,
-    /// Seconds that it takes at that rate; none: not known.
+    /// The estimated duration at that rate; `None` if unknown.
     pub(crate) seconds: Option<u64>,
-    /// Open volumes that are sealed for it.
+    /// The number of open volumes that must be sealed.
     pub(crate) seals: usize,
-    /// Before.
     pub(crate) before: PlanSide,
-    /// After.
     pub(crate) after: PlanSide,
-    /// Members that have to go somewhere, and for which no drive has room.
+    /// Shards that must move but fit on no drive.
     pub(crate) unplaced: usize,
-    /// Volumes of which too little can be read to rebuild what is lost.
+    /// Volumes with too few readable shards to rebuild.
     pub(crate) unreadable: usize,
     /// Bytes that do not fit below the fill limit.
     pub(crate) overflow_bytes: u64,
-    /// Why a drain or a removal would be refused; empty: it would not.
+    /// The reasons why the drain or removal would be refused; empty if it is allowed.
     pub(crate) refusals: Vec<String>,
 }
 
-/// How the cluster is on one side of a plan.
+/// The state of the cluster before or after a plan.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(crate) struct PlanSide {
     /// Volumes with two members or more on one drive.
     pub(crate) drive_violations: usize,
-    /// In one enclosure.
+    /// Volumes with two members or more in one enclosure.
     pub(crate) enclosure_violations: usize,
-    /// With too many in one chain.
+    /// Volumes with too many members in one chain.
     pub(crate) chain_violations: usize,
     /// Volumes that the loss of one enclosure makes unreadable.
     pub(crate) one_enclosure_loses: usize,
-    /// Fill of the fullest drive, in millionths.
+    /// The utilization of the fullest drive, in parts per million.
     pub(crate) fullest: u64,
-    /// Of the emptiest.
+    /// The utilization of the emptiest drive, in parts per million.
     pub(crate) emptiest: u64,
-    /// How likely data is to last.
     pub(crate) durability: Durability,
 }
 
-/// How likely data is to last a year, and what that follows from.
+/// The annual durability estimate and its inputs.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(crate) struct Durability {
-    /// The number of nines of the share of data that is there after a year: 11 is 99.999999999 %.
+    /// The expected share of data that survives a year, in nines: 11 is 99.999999999 %.
     pub(crate) nines: f64,
-    /// The same of the volume that is worst off.
+    /// The nines of the least durable volume.
     pub(crate) worst_volume_nines: f64,
-    /// Failures of a drive a year.
+    /// The annual failure rate of a drive.
     pub(crate) drive_failures: f64,
-    /// Losses of an enclosure, for good, a year.
+    /// The annual rate of permanent loss of an enclosure.
     pub(crate) enclosure_losses: f64,
-    /// Bytes a second that the cluster rebuilds.
+    /// The rebuild rate of the cluster, in bytes per second.
     pub(crate) repair_rate: u64,
-    /// Whether that was measured; else it is assumed.
+    /// Whether `repair_rate` was measured rather than assumed.
     pub(crate) repair_measured: bool,
     /// Mean hours from a loss to the end of its rebuild.
     pub(crate) repair_hours: f64,
     /// The nines of the metadata; `nines` is never higher.
     #[serde(default)]
     pub(crate) metadata_nines: Option<f64>,
-    /// The factors that keep `nines` below the figure for separate hardware.
+    /// The factors that keep `nines` below the estimate for separate hardware.
     #[serde(default)]
     pub(crate) limited_by: Vec<String>,
 }
 
-/// `GET` and `POST /admin/v1/settings`; what is left out stays as it is.
+/// `GET` and `POST /admin/v1/settings`. Omitted fields are left unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Tuning {
-    /// Failures of a drive a year, in millionths.
+    /// The annual failure rate of a drive, in parts per million.
     #[serde(default)]
     pub(crate) drive_failures_ppm: Option<u32>,
-    /// Losses of an enclosure, for good, a year, in millionths.
+    /// The annual rate of permanent loss of an enclosure, in parts per million.
     #[serde(default)]
     pub(crate) enclosure_losses_ppm: Option<u32>,
-    /// Bytes a second that each drive is assumed to add to repair, while nothing was measured.
+    /// The assumed repair rate per drive until one is measured, in bytes per second.
     #[serde(default)]
     pub(crate) repair_rate: Option<u64>,
-    /// Bytes a second that moves onto a drive take at least.
+    /// The minimum move rate per target drive, in bytes per second.
     #[serde(default)]
     pub(crate) pace_floor: Option<u64>,
-    /// Bytes a second that moves onto a drive take at most.
+    /// The maximum move rate per target drive, in bytes per second.
     #[serde(default)]
     pub(crate) pace_ceiling: Option<u64>,
 }
 
-/// The answer to what changes moves.
+/// The response of the routes that plan or control moves.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(crate) struct MoveResponse {
-    /// What it comes to, when that was asked or had to be known.
+    /// The plan, if the route computes one.
     pub(crate) plan: Option<Plan>,
-    /// The intents that were given up.
+    /// The number of cancelled moves.
     pub(crate) cancelled: usize,
 }
 

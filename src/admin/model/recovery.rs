@@ -1,20 +1,20 @@
-//! What the admin API says after a restore (PROTOCOLS 9).
+//! Recovery after a metadata restore, in the admin API (PROTOCOLS 9).
 
 use serde::{Deserialize, Serialize};
 
 /// `GET /admin/v1/restore`; also in the status.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Recovery {
-    /// `none`; `recovering`: the cluster is only read, and nothing is erased; `kept`: it takes
-    /// writes, and what no record names is kept.
+    /// `none`; `recovering`: the cluster is read-only and erases nothing; `kept`: it accepts writes
+    /// and retains unreferenced data.
     pub(crate) state: String,
-    /// When the backup was begun, in seconds of Unix time.
+    /// The start time of the backup, in seconds of Unix time.
     pub(crate) backup_time: u64,
-    /// Drives that there are.
+    /// The number of drives, excluding replaced ones.
     pub(crate) drives: usize,
-    /// Those that have told all shards that they hold.
+    /// The number of drives that have reported all their shards.
     pub(crate) drives_told: usize,
-    /// For how many more seconds what no record names is kept; none unless `kept`.
+    /// The remaining retention time of unreferenced data; `None` unless the state is `kept`.
     pub(crate) kept_seconds: Option<u64>,
 }
 
@@ -22,7 +22,7 @@ pub(crate) struct Recovery {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct FinishRequest {
-    /// Does without drives that are not there.
+    /// Finishes without waiting for absent drives.
     #[serde(default)]
     pub(crate) force: bool,
 }
@@ -31,73 +31,69 @@ pub(crate) struct FinishRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewerRequest {
-    /// Where the page begins: what the page before said.
+    /// The `next` cursor of the previous page.
     #[serde(default)]
     pub(crate) after: Option<NewerCursor>,
 }
 
-/// A place among the blobs on drives.
+/// A position in the listing of blobs on drives.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewerCursor {
-    /// The volume.
     pub(crate) volume: u64,
-    /// The last blob that was looked at in it; none: the volume begins.
+    /// The last blob examined in the volume; `None` starts at its beginning.
     pub(crate) blob: Option<String>,
 }
 
-/// Some of the blobs on drives that no record names.
+/// A page of blobs on drives that no record references.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct NewerPage {
-    /// The blobs; there may be none although there are more.
+    /// May be empty even if more pages follow.
     pub(crate) blobs: Vec<NewerBlob>,
-    /// Shards that were not looked at: their drives do not answer.
+    /// The number of shards skipped because their drives did not respond.
     pub(crate) silent: usize,
-    /// Where the next page begins; none at the end.
+    /// The cursor of the next page; `None` on the last page.
     pub(crate) next: Option<NewerCursor>,
 }
 
-/// A blob that no record names: it was written after the backup, or never acknowledged.
+/// An unreferenced blob: it was written after the backup, or never acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NewerBlob {
-    /// The bucket that it was written for: its name, or its id when the backup does not have it.
+    /// The bucket's name, or its id if the backup does not contain the bucket.
     pub(crate) bucket: String,
-    /// The key that it was written for.
     pub(crate) key: String,
-    /// Whether it is a part of an upload.
+    /// Whether the blob is a part of a multipart upload.
     pub(crate) part: bool,
-    /// Its id: 32 hexadecimal digits.
+    /// The blob id: 32 hexadecimal digits.
     pub(crate) blob: String,
-    /// The volume.
     pub(crate) volume: u64,
-    /// Bytes that it takes on drives, parity included.
+    /// The size on drives, including parity.
     pub(crate) stored: u64,
 }
 
-/// Some of the blobs of a bucket of which fragments are gone.
+/// A page of a bucket's blobs that have lost stripes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct GonePage {
-    /// The blobs; there may be none although there are more.
+    /// May be empty even if more pages follow.
     pub(crate) blobs: Vec<GoneBlob>,
-    /// Where the next page begins; none at the end.
+    /// The cursor of the next page; `None` on the last page.
     pub(crate) next: Option<super::extents::Cursor>,
 }
 
-/// A blob that is named by a record and cannot be read whole.
+/// A referenced blob that cannot be read in full.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GoneBlob {
-    /// The bucket.
     pub(crate) bucket: String,
-    /// The key whose object, version or upload it belongs to.
+    /// The key of the object, version or upload that owns the blob.
     pub(crate) key: String,
-    /// Its id: 32 hexadecimal digits.
+    /// The blob id: 32 hexadecimal digits.
     pub(crate) blob: String,
-    /// Its length.
+    /// The length of the blob.
     pub(crate) bytes: u64,
-    /// Its stripes.
+    /// The number of stripes.
     pub(crate) stripes: usize,
-    /// Those of which too few fragments are there.
+    /// The number of stripes with too few fragments to decode.
     pub(crate) gone: usize,
-    /// Members that may have some, and do not answer or are vacant.
+    /// The number of members that are vacant or did not respond, and may hold fragments.
     pub(crate) silent: usize,
 }

@@ -5,26 +5,25 @@ use serde::{Deserialize, Serialize};
 /// The device of a metadata service (PROTOCOLS 8).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MetaDevice {
-    /// The enclosure of its process.
     pub(crate) enclosure: u32,
-    /// The folder that metadata is kept in.
+    /// The metadata directory.
     pub(crate) folder: String,
-    /// Bytes that metadata may take there.
+    /// The bytes that metadata may use.
     pub(crate) capacity: u64,
-    /// Bytes that it takes.
+    /// The bytes in use.
     pub(crate) used: u64,
-    /// Bytes that are to be set aside for when there is no room left.
+    /// The target size of the reserve for when the device is full.
     pub(crate) reserve: u64,
-    /// Bytes of those that are.
+    /// The bytes of the reserve that are allocated.
     pub(crate) reserved: u64,
     /// `ample`; `tight`: small objects go to the drives; `full`: writes are refused.
     pub(crate) room: String,
-    /// Why the replicas of the process do not run; empty when they do.
+    /// The reason why the process's replicas have stopped; empty while they run.
     pub(crate) failure: String,
 }
 
 impl MetaDevice {
-    /// How much is in use, in percent.
+    /// The utilization in percent.
     pub(crate) fn percent(&self) -> u64 {
         let percent = u128::from(self.used) * 100 / u128::from(self.capacity.max(1));
         u64::try_from(percent).unwrap_or(u64::MAX).min(100)
@@ -36,23 +35,22 @@ impl MetaDevice {
 pub(crate) struct Upgrade {
     /// The cluster's level.
     pub(crate) level: u32,
-    /// The newest that any of its processes can do.
+    /// The newest level that any process supports.
     pub(crate) newest: u32,
-    /// What keeps the cluster from that; empty: nothing.
+    /// The reasons why the cluster cannot be raised to `newest`; empty if it can.
     pub(crate) behind: Vec<String>,
-    /// What each process can do, by its roles.
+    /// The level that each role supports.
     pub(crate) roles: Vec<RoleLevel>,
 }
 
-/// The level that the process of a role can do.
+/// The newest level that the process of a role supports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RoleLevel {
     /// `meta`, `node` or `gateway`.
     pub(crate) role: String,
-    /// The enclosure, or what the gateway calls itself since it was started.
+    /// The enclosure id, or the id that a gateway chose at startup.
     pub(crate) id: String,
-    /// The newest level that it can do.
     pub(crate) newest: u32,
-    /// How long ago it said so.
+    /// The age of the role's last report.
     pub(crate) age_seconds: u64,
 }

@@ -46,10 +46,10 @@ pub(crate) fn state_of(facts: &Facts, topology: &Topology, drive: &Drive) -> Str
     }
 }
 
-/// A node that has said nothing for so long may not find a second drive any more.
+/// Reports older than this no longer count as evidence of a duplicate drive.
 const STALE: Duration = Duration::from_secs(60);
 
-/// What nodes say of drives.
+/// The heartbeat reports, indexed by drive.
 pub(crate) struct DriveReports<'a>(BTreeMap<DriveId, Vec<&'a DriveReport>>);
 
 impl<'a> DriveReports<'a> {
@@ -65,14 +65,15 @@ impl<'a> DriveReports<'a> {
         self.0.get(&drive).map_or(&[], Vec::as_slice)
     }
 
-    /// What the node says that has the drive.
+    /// The report from the node that the drive is attached to.
     pub(crate) fn owner(&self, drive: &Drive) -> Option<&'a DriveReport> {
         let mut all = self.all(drive.id).iter();
         all.find(|report| report.enclosure == drive.enclosure)
             .copied()
     }
 
-    /// Why a drive is as it is. What its node says of another state is old, or about to come.
+    /// The cause of a drive's state. A report for a different state is ignored: it is stale or not
+    /// committed yet.
     pub(crate) fn reason(&self, drive: &Drive) -> &'a str {
         let of_state = |report: &&DriveReport| {
             report.beat.state == drive.state || drive.state == DriveState::Returned
@@ -81,7 +82,7 @@ impl<'a> DriveReports<'a> {
         report.map_or("", |report| report.beat.reason.as_str())
     }
 
-    /// Where else there is a drive with this UUID.
+    /// The locations of other drives with the same UUID.
     pub(crate) fn twins(&self, drive: DriveId) -> Vec<String> {
         let all = self.all(drive).iter();
         let twins = all.filter(|report| report.age < STALE && !report.beat.twin.is_empty());
@@ -90,7 +91,7 @@ impl<'a> DriveReports<'a> {
         twins.map(text).collect()
     }
 
-    /// How far the scrub of a drive is.
+    /// The scrub progress of a drive.
     pub(crate) fn scrub(&self, drive: &Drive) -> Option<model::Scrub> {
         let scrub = self.owner(drive)?.beat.scrub?;
         Some(model::Scrub {
@@ -101,7 +102,7 @@ impl<'a> DriveReports<'a> {
         })
     }
 
-    /// What samples have shown.
+    /// The sampling results, summed over all drives.
     pub(crate) fn samples(&self, view: &RootView) -> model::Samples {
         let drives = view.topology.drives.values();
         let scrubs = drives.filter_map(|drive| self.owner(drive)?.beat.scrub);
@@ -112,7 +113,7 @@ impl<'a> DriveReports<'a> {
         })
     }
 
-    /// The drive whose scrub is furthest behind.
+    /// The scrub progress of the drive that is furthest behind.
     pub(crate) fn last_scrubbed(&self, view: &RootView) -> Option<model::Scrub> {
         let drives = view.topology.drives.values();
         let scrubs = drives.filter_map(|drive| self.scrub(drive));

@@ -1,4 +1,4 @@
-//! How likely data is to last, from what operators set and what was measured.
+//! Estimates durability from the configured failure rates and the measured repair rate.
 
 use std::collections::BTreeSet;
 
@@ -11,11 +11,11 @@ use enfilade_placement::{EnclosureId, Topology};
 use super::tally::Tally;
 use crate::admin::model;
 
-/// Hours from the silence of an enclosure, or the failure of a drive, to the begin of its rebuild:
-/// the default wait for `out`.
+/// The delay from an enclosure or drive failure to the start of its rebuild, in hours: the default
+/// timeout for `out`.
 const WAIT_HOURS: f64 = 1.0 / 6.0;
 
-/// The durability of volumes on a topology, on which they were added up, with the rates of a view.
+/// Estimates durability with the rates in `view`. `tally` must have been computed on `topology`.
 pub(crate) fn durability(
     view: &RootView,
     topology: &Topology,
@@ -62,7 +62,7 @@ pub(crate) fn durability(
     }
 }
 
-/// Says how drives share devices and enclosures share machines, if they do.
+/// Describes the drives that share devices and the enclosures that share machines.
 fn shared_hardware(topology: &Topology, hardware: &Hardware) -> Vec<String> {
     let drives = topology
         .drives
@@ -74,7 +74,7 @@ fn shared_hardware(topology: &Topology, hardware: &Hardware) -> Vec<String> {
     devices.into_iter().chain(machines).collect()
 }
 
-/// Says why the replicas of a group survive fewer losses than the erasure code, if they do.
+/// Explains why a group tolerates fewer failures than the erasure code, if it does.
 fn weak_metadata(view: &RootView, hardware: &Hardware, replicas: &[EnclosureId]) -> Option<String> {
     let m = view.profile.map_or(0, enfilade_placement::Profile::m);
     match replicas.len() {
@@ -96,12 +96,12 @@ fn sharing(places: impl Iterator<Item = Option<usize>>, what: &str, place: &str)
     (distinct < count).then(|| format!("{count} {what} share {distinct} {place}{plural}"))
 }
 
-/// The enclosure whose loss could not be made good in what is left (PROTOCOLS 15).
+/// The enclosure whose data would not fit on the others if it were lost (PROTOCOLS 15).
 pub(crate) fn shortfall(topology: &Topology, tally: &Tally) -> Option<Shortfall> {
     largest_loss(topology, |drive| tally.bytes_on(drive))
 }
 
-/// For people: nines, and what they follow from.
+/// Formats the estimate and its inputs.
 pub(crate) fn describe(durability: &model::Durability) -> String {
     let rate = enfilade_placement::units::ByteSize::bytes(durability.repair_rate);
     let how = match durability.repair_measured {
@@ -117,7 +117,7 @@ pub(crate) fn describe(durability: &model::Durability) -> String {
     )
 }
 
-/// A share in percent, without zeros that say nothing.
+/// Converts a fraction to percent, rounded to four decimals.
 fn percent(share: f64) -> f64 {
     (share * 1e6).round() / 1e4
 }

@@ -1,4 +1,4 @@
-//! Gathering what the status follows from.
+//! Collects the inputs of the status.
 
 use std::time::Duration;
 
@@ -13,30 +13,29 @@ use crate::admin::status::inspect::Inspector;
 use crate::admin::status::unreported::UnreportedDrives;
 use crate::admin::status::{self, Facts};
 
-/// Volumes that are asked for at once, and ledger rows that the status looks at.
+/// The page size for volumes, and the number of ledger rows that the status reads.
 const PAGE: usize = 1000;
 
-/// How often volumes are looked through when drives come meanwhile.
+/// The maximum number of volume scans. A scan is repeated if a drive was added during it.
 const SCAN_ATTEMPTS: usize = 3;
 
 /// Samples of the heartbeats, and the pause between them: together two heartbeat intervals.
 const SAMPLES: usize = 10;
 const SAMPLE_PAUSE: Duration = Duration::from_millis(230);
 
-/// What is to be known of volumes.
+/// The level of detail for volumes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Volumes {
-    /// What they come to: a page of them is in memory at a time.
+    /// Totals only; one page of volumes is in memory at a time.
     Sums,
-    /// Each.
+    /// Totals and every volume.
     All,
 }
 
-/// Asks the metadata service for everything, volumes page by page, and inspects the processes when
-/// there is an `inspector`.
+/// Queries the metadata service, and also the processes if `inspector` is set.
 ///
 /// # Errors
-/// When the metadata service does not answer.
+/// When the metadata service is unavailable.
 pub(crate) async fn gather(
     metadata: &dyn MetadataClient,
     processes: &[model::Process],
@@ -60,7 +59,7 @@ pub(crate) async fn gather(
         count_volumes(metadata, processes, wanted, &mut facts).await?;
         anyhow::Ok(facts)
     };
-    // A replica that does not answer delays the groups by a timeout; the rest does not wait for it.
+    // An unresponsive replica delays `groups` by a timeout, so the rest runs concurrently.
     let (groups, facts) = tokio::join!(metadata.groups(), root);
     Ok(Facts {
         groups: groups?,
@@ -116,7 +115,7 @@ async fn count_volumes(
         if facts.tally.is_known(&facts.view.topology) {
             break;
         }
-        // A drive has come amid the pages.
+        // A drive was added during the scan.
         facts.view = metadata.watch(0, Duration::ZERO).await?;
     }
     Ok(())

@@ -1,5 +1,5 @@
-//! Asks the processes of the cluster for what heartbeats do not carry: their machines and devices,
-//! the space that they will free, and whether they can connect to each other.
+//! Queries the processes for data that heartbeats do not carry: their machines and devices, their
+//! reclaimable space, and whether they can connect to each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -25,7 +25,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_millis(2500);
 /// The reports of the processes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Inspection {
-    /// The machine of each enclosure. Kept from earlier inspections when a process is silent.
+    /// The machine of each enclosure. Kept from earlier inspections when a process does not
+    /// respond.
     pub(crate) machines: BTreeMap<EnclosureId, String>,
     /// Each drive, kept in the same way.
     pub(crate) drives: BTreeMap<DriveId, LocalDrive>,
@@ -86,7 +87,7 @@ pub(crate) struct Inspector {
 }
 
 impl Inspector {
-    /// An inspector that knows nothing yet.
+    /// Creates an inspector that authenticates with `token`.
     pub(crate) fn new(token: &Token) -> Self {
         Self {
             credentials: RootCredentials {
@@ -142,8 +143,8 @@ impl Inspector {
         last.clone()
     }
 
-    /// The report of an enclosure's process; none when it does not answer or is of a release
-    /// without this route.
+    /// Requests the report of an enclosure's process. Returns `None` if it does not respond or its
+    /// release lacks this route.
     async fn ask(&self, of: &Enclosure, query: LocalQuery) -> Option<(EnclosureId, LocalReport)> {
         let url = format!("http://{}", of.admin_address);
         let client = AdminClient::new(&url, &self.credentials).ok()?;

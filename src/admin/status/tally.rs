@@ -1,5 +1,5 @@
-//! What all volumes come to, added up one by one: they are read page by page, since a million of
-//! them would be some 300 MB.
+//! Running totals over volumes. Volumes are read in pages, because a million of them take about 300
+//! MB.
 
 use std::collections::BTreeMap;
 
@@ -7,27 +7,27 @@ use enfilade_placement::durability::{Hardware, Layouts};
 use enfilade_placement::health::{Health, health, survival};
 use enfilade_placement::{DriveId, Topology, Volume, VolumeState};
 
-/// Sums over volumes, as a topology has their members.
+/// Totals over volumes, evaluated against one topology.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Tally {
-    /// What is left of them.
+    /// Counts by remaining redundancy.
     pub(crate) health: Health,
-    /// How many there are in each state.
+    /// Counts by state.
     pub(crate) by_state: BTreeMap<VolumeState, usize>,
-    /// Volumes that are spread less than their profile wants.
+    /// Volumes that span fewer failure domains than their profile requires.
     pub(crate) violations: usize,
-    /// How many more members the worst volume may lose; none without volumes.
+    /// The number of members that the worst volume can still lose; `None` without volumes.
     pub(crate) least_spare: Option<usize>,
     /// Bytes of shards that are missing.
     pub(crate) missing_bytes: u64,
-    /// Shards on each drive, and their bytes.
+    /// The number and size of the shards on each drive.
     pub(crate) shards: BTreeMap<DriveId, (usize, u64)>,
-    /// For their durability.
+    /// The input of the durability estimate.
     pub(crate) layouts: Layouts,
 }
 
 impl Tally {
-    /// Adds up volumes. Retired ones hold nothing, and only count as such.
+    /// Sums up volumes. Retired volumes hold no data and appear only in `by_state`.
     pub(crate) fn of<'a>(
         topology: &Topology,
         hardware: &Hardware,
@@ -74,7 +74,7 @@ impl Tally {
             .sum()
     }
 
-    /// How many shards there are on drives of which something holds.
+    /// The number of shards on the drives that `here` selects.
     pub(crate) fn shards_on(&self, here: impl Fn(DriveId) -> bool) -> usize {
         let shards = self.shards.iter().filter(|(drive, _)| here(**drive));
         shards.map(|(_, (count, _))| count).sum()
@@ -85,7 +85,8 @@ impl Tally {
         self.shards.get(&drive).map_or(0, |(_, bytes)| *bytes)
     }
 
-    /// Whether all drives that volumes name are known: one may have come amid the pages.
+    /// Whether `topology` contains every drive that the volumes reference. A drive may have been
+    /// added during the scan.
     pub(crate) fn is_known(&self, topology: &Topology) -> bool {
         let mut drives = self.shards.keys();
         drives.all(|drive| topology.drives.contains_key(drive))

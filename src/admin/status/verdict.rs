@@ -1,4 +1,4 @@
-//! What an operator has to know: why the cluster is not healthy, and what else there is to say.
+//! The reasons and warnings of the status, as shown to operators.
 
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{Drive, DriveState, Enclosure, EnclosureState};
@@ -9,7 +9,7 @@ use crate::admin::status::durability;
 use crate::admin::status::{Facts, duration, group_name, word};
 use crate::admin::status::{ports, space};
 
-/// Why the cluster is not healthy.
+/// The faults that make the cluster unhealthy.
 pub(super) fn reasons(
     status: &model::Status,
     facts: &Facts,
@@ -64,7 +64,7 @@ pub(super) fn reasons(
 /// The state of an enclosure that is not up, with the cause that its node gave or the next step.
 fn enclosure_reason(enclosure: &Enclosure, facts: &Facts) -> String {
     let (id, state) = (enclosure.id, word(enclosure.state));
-    // A node that its peers cannot reach says so as the reason of its healthy drives.
+    // A node that its peers cannot reach reports this in the reason field of its healthy drives.
     let cause = facts.reports.iter().find(|report| {
         let beat = &report.beat;
         report.enclosure == id && beat.state == DriveState::Healthy && !beat.reason.is_empty()
@@ -118,7 +118,7 @@ fn data_reasons(status: &model::Status) -> Vec<String> {
     reasons
 }
 
-/// What is wrong with a metadata device (PROTOCOLS 8).
+/// The faults of a metadata device (PROTOCOLS 8).
 fn device_reasons(device: &model::MetaDevice) -> Vec<String> {
     let (id, folder) = (device.enclosure, &device.folder);
     let mut reasons = Vec::new();
@@ -138,7 +138,7 @@ fn device_reasons(device: &model::MetaDevice) -> Vec<String> {
     reasons
 }
 
-/// What is wrong with a drive.
+/// The faults of a drive.
 fn drive_reasons(drive: &Drive, reports: &DriveReports<'_>) -> Vec<String> {
     let (id, slot) = (drive.id, drive.slot);
     let place = format!("slot {slot} of enclosure {}", drive.enclosure);
@@ -157,7 +157,7 @@ fn drive_reasons(drive: &Drive, reports: &DriveReports<'_>) -> Vec<String> {
     reasons
 }
 
-/// What is wrong with a process.
+/// The reason for a supervised process that is not running.
 pub(super) fn process_reason(process: &model::Process) -> Option<String> {
     let running = process.state == "running";
     (!running).then(|| {
@@ -168,7 +168,7 @@ pub(super) fn process_reason(process: &model::Process) -> Option<String> {
     })
 }
 
-/// A drive that was not scrubbed for so many periods is warned of.
+/// The number of scrub periods after which an unscrubbed drive causes a warning.
 const SCRUB_LATE: u64 = 2;
 
 /// Metadata devices that are nearly full (PROTOCOLS 8).
@@ -185,7 +185,7 @@ fn tight_devices(status: &model::Status) -> impl Iterator<Item = String> {
     })
 }
 
-/// Why the cluster survives less than its erasure code suggests.
+/// Warnings for a cluster that tolerates fewer failures than its erasure code suggests.
 fn durability_warnings(status: &model::Status) -> Vec<String> {
     let mut warnings = Vec::new();
     let model::Tolerance { m, f } = status.tolerance;
@@ -217,7 +217,7 @@ fn durability_warnings(status: &model::Status) -> Vec<String> {
     warnings
 }
 
-/// What an operator should know although it is healthy.
+/// Conditions that need attention but do not make the cluster unhealthy.
 pub(super) fn warnings(
     status: &model::Status,
     facts: &Facts,
