@@ -8,7 +8,6 @@ use clap::{Args, Subcommand};
 use super::AdminArgs;
 use super::commands::show;
 use crate::admin::model;
-use crate::credentials::Token;
 
 /// Subcommands of `cluster`.
 #[derive(Debug, Subcommand)]

@@ -6,7 +6,6 @@ use clap::Subcommand;
 use super::AdminArgs;
 use super::commands::{client, print, show};
 use crate::admin::model::Upgrade;
-use crate::admin::model::recovery::Finish;
 
 /// Subcommands of `upgrade`.
 #[derive(Debug, Subcommand)]

@@ -72,6 +72,9 @@ fn summarize(view: &RootView, reports: &[RoleReport]) -> Upgrade {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use super::*;
 
     use crate::cli::upgrade::format_upgrade;
     use enfilade_placement::{EnclosureId, GatewayId};

@@ -44,7 +44,7 @@ fn durability(facts: &Facts) -> model::Durability {
     let topology = &facts.view.topology;
     let hardware = facts.inspection.hardware();
     let tally = Tally::of(topology, &hardware, &facts.volumes);
-    safety::durability(&facts.view, topology, &hardware, &tally)
+    durability::durability(&facts.view, topology, &hardware, &tally)
 }
 
 async fn drain(facts: &Facts, enclosure: u32) -> DryRun {
