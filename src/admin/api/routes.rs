@@ -43,8 +43,8 @@ pub(crate) struct Admin {
     pub(crate) ready: OnceLock<()>,
     /// The drives that this process serves.
     pub(crate) local: Arc<LocalDrives>,
-    pub(crate) inspector: Inspector,
-    pub(crate) monitor: Monitor,
+    pub(in crate::admin) inspector: Inspector,
+    pub(in crate::admin) monitor: Monitor,
 }
 
 /// A process that can bootstrap a cluster (PROTOCOLS 10).
