@@ -78,21 +78,11 @@ impl MetadataService {
     }
 
     /// Looks after the device until the service stops.
-    pub(super) async fn keep_device(self, device: Device, database: Arc<Database>) {
-        let mut keeper = Keeper {
-            device,
-            database,
-            closed: false,
-            corrupt: false,
-            pause: PAUSE,
-            mend_at: Duration::ZERO,
-            mended: Duration::ZERO,
-            relief: None,
-            relieve_at: Duration::ZERO,
-        };
+    pub(super) async fn keep_device(self, monitor: Arc<tokio::sync::Mutex<DeviceMonitor>>) {
+        let mut monitor = monitor.lock().await;
         loop {
-            keeper.mend(&self).await;
-            keeper.look(&self).await;
+            monitor.mend(&self).await;
+            monitor.look(&self).await;
             if !self.pause(LOOK).await {
                 return;
             }
@@ -100,7 +90,8 @@ impl MetadataService {
     }
 }
 
-struct Keeper {
+/// State of the device worker. It outlives a panic, or a closed store would never be reopened.
+pub(super) struct DeviceMonitor {
     device: Device,
     database: Arc<Database>,
     /// The replicas were stopped, and could not be brought back yet.
@@ -115,7 +106,21 @@ struct Keeper {
     relieve_at: Duration,
 }
 
-impl Keeper {
+impl DeviceMonitor {
+    pub(super) fn new(device: Device, database: Arc<Database>) -> Self {
+        Self {
+            device,
+            database,
+            closed: false,
+            corrupt: false,
+            pause: PAUSE,
+            mend_at: Duration::ZERO,
+            mended: Duration::ZERO,
+            relief: None,
+            relieve_at: Duration::ZERO,
+        }
+    }
+
     /// Brings the replicas back when the storage has failed.
     async fn mend(&mut self, service: &MetadataService) {
         let (now, failure) = (service.0.env.clock.now(), service.0.groups.failure());

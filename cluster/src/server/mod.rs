@@ -43,6 +43,7 @@ use crate::raft::groups::{Group, Groups};
 use crate::raft::types::Reply;
 use crate::settings::Settings;
 use crate::wire::Peers;
+use crate::workers::Supervisor;
 
 use self::admission::Room;
 use self::replicas::rebalance::Weights;
@@ -86,6 +87,9 @@ pub(crate) struct Inner {
     rocks: Option<Arc<Database>>,
     device: device::Known,
     stop: CancellationToken,
+    /// Long-lived background loops.
+    workers: Supervisor,
+    /// One-off tasks. They are not restarted: the control loop finds unfinished work again.
     tasks: TaskTracker,
 }
 
@@ -130,7 +134,7 @@ impl MetadataService {
 
     /// Stops the loops and the replicas, whatever they lead.
     pub(crate) async fn halt(&self) {
-        self.0.stop.cancel();
+        self.0.workers.shutdown().await;
         self.0.tasks.close();
         self.0.tasks.wait().await;
         self.0.groups.shutdown().await;

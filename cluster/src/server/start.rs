@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation};
+use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::admission::Room;
-use super::device::Known;
+use super::device::{DeviceMonitor, Known};
 use super::exports::Exports;
 use super::replicas::rebalance::Weights;
 use super::replicas::rebuild;
@@ -30,6 +31,7 @@ use crate::raft::integrity::is_corruption;
 use crate::raft::store::{LogStore, StateStore};
 use crate::settings::{Settings, SettingsError};
 use crate::wire::Peers;
+use crate::workers::Supervisor;
 
 /// Who a process is among the replicas.
 #[derive(Debug, Clone)]
@@ -186,6 +188,8 @@ impl MetadataService {
         let rocks = storage.rocks.as_ref();
         let proposals = Room::new("bytes of commands", settings.raft.proposals);
         let room = Room::new("calls", settings.calls_max);
+        let stop = CancellationToken::new();
+        let workers = Supervisor::new(Arc::clone(&env.clock), stop.clone());
         let service = Self(Arc::new(Inner {
             replica: replica.id,
             address: replica.address,
@@ -206,7 +210,8 @@ impl MetadataService {
             recovered: AtomicBool::new(false),
             rocks: rocks.map(|(database, _)| Arc::clone(database)),
             device: Known::default(),
-            stop: CancellationToken::new(),
+            stop,
+            workers,
             tasks: TaskTracker::new(),
         }));
         if let Err(error) = service.check_stored(dir) {
@@ -214,16 +219,34 @@ impl MetadataService {
             return Err(error);
         }
         service.announce();
-        service.0.tasks.spawn(control::run(service.clone()));
-        service.0.tasks.spawn(service.clone().keep_time());
-        service.0.tasks.spawn(service.clone().follow());
-        service.0.tasks.spawn(service.clone().watch_reachability());
-        service.0.tasks.spawn(service.clone().tell_roles());
-        if let Some((database, device)) = storage.rocks {
-            let keep = service.clone().keep_device(device, database);
-            service.0.tasks.spawn(keep);
-        }
+        service.spawn_workers(storage.rocks);
         Ok(service)
+    }
+
+    /// Starts the background loops. State that must survive a panic is held outside its worker.
+    fn spawn_workers(&self, rocks: Option<(Arc<Database>, Device)>) {
+        let state = Arc::default();
+        self.supervise("meta_control", move |service| {
+            control::run(service, Arc::clone(&state))
+        });
+        self.supervise("meta_raft_timers", Self::keep_time);
+        self.supervise("meta_root_watch", Self::follow);
+        self.supervise("meta_reachability", Self::watch_reachability);
+        self.supervise("meta_heartbeat", Self::tell_roles);
+        if let Some((database, device)) = rocks {
+            let monitor = Arc::new(Mutex::new(DeviceMonitor::new(device, database)));
+            self.supervise("meta_device", move |service| {
+                service.keep_device(Arc::clone(&monitor))
+            });
+        }
+    }
+
+    fn supervise<W>(&self, name: &'static str, run: impl Fn(Self) -> W + Send + 'static)
+    where
+        W: Future<Output = ()> + Send + 'static,
+    {
+        let service = self.clone();
+        self.0.workers.spawn(name, move || run(service.clone()));
     }
 
     /// Checks the stored root state against this process, and reads the addresses in it.

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use enfilade_placement::liveness::{Change, Observed, judge};
 use enfilade_placement::{BucketId, EnclosureId, EnclosureState, PartitionId, RequestId};
 
+use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 
 use self::garbage::GarbageKeeper;
@@ -62,7 +63,7 @@ impl Lead {
 }
 
 #[derive(Default)]
-struct Keeper {
+pub(super) struct ControlLoop {
     leads: BTreeMap<PartitionId, Lead>,
     volumes: VolumeKeeper,
     moves: MoveKeeper,
@@ -88,8 +89,9 @@ struct Keeper {
 }
 
 /// Runs until the service stops.
-pub(super) async fn run(service: MetadataService) {
-    let mut keeper = Keeper::default();
+pub(super) async fn run(service: MetadataService, state: Arc<Mutex<ControlLoop>>) {
+    let mut control = state.lock().await;
+    control.reset();
     let period = service.0.settings.keeper.period;
     while service.pause(period).await {
         service.gauge();
@@ -114,39 +116,50 @@ pub(super) async fn run(service: MetadataService) {
                 service.0.settings.keeper.garbage_grace,
                 service.0.env.clock.now(),
             );
-            keeper.short_of_space = service
+            control.short_of_space = service
                 .0
                 .reads
                 .note_space(space::is_short(view), grace, now);
         }
         let held = |id: &PartitionId| service.0.groups.get(*id).is_some();
-        keeper.leads.retain(|id, _| held(id));
+        control.leads.retain(|id, _| held(id));
         for group in service.0.groups.all() {
-            if !keeper.lead(&service, &group) {
+            if !control.lead(&service, &group) {
                 continue;
             }
-            keeper.tell_time(&service, &group).await;
+            control.tell_time(&service, &group).await;
             if view
                 .as_ref()
                 .is_some_and(|view| service.has_work(&group, view))
             {
-                keeper.keep_members(&service, &group);
+                control.keep_members(&service, &group);
             }
         }
         if let Some(view) = &view {
-            keeper.clear_leftovers(&service, view);
-            keeper.even_leaders(&service, view).await;
-            let led = keeper.leads.keys().copied().collect();
-            keeper.growth.keep(&service, view, &led);
-            keeper.garbage.keep(&service, led);
+            control.clear_leftovers(&service, view);
+            control.even_leaders(&service, view).await;
+            let led = control.leads.keys().copied().collect();
+            control.growth.keep(&service, view, &led);
+            control.garbage.keep(&service, led);
         }
-        if keeper.leads.contains_key(&PartitionId::ROOT) && view.is_some() {
-            keeper.keep_root(&service).await;
+        if control.leads.contains_key(&PartitionId::ROOT) && view.is_some() {
+            control.keep_root(&service).await;
         }
     }
 }
 
-impl Keeper {
+impl ControlLoop {
+    /// Discards what a panicked run may have left half updated, so that the loop resumes like a
+    /// new leader. Tasks still in flight stay tracked: two concurrent membership changes of one
+    /// group could be applied out of order.
+    fn reset(&mut self) {
+        *self = Self {
+            changes: std::mem::take(&mut self.changes),
+            clearing: self.clearing.take(),
+            ..Self::default()
+        };
+    }
+
     /// Notes whether this replica leads a group, and since when.
     fn lead(&mut self, service: &MetadataService, group: &Group) -> bool {
         if !group.leads() {
@@ -559,6 +572,21 @@ fn is_behind(group: &Group) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_restart_discards_leader_state_but_tracks_running_tasks() {
+        let task = || tokio::spawn(std::future::pending());
+        let mut control = ControlLoop {
+            braked: BTreeSet::from([EnclosureId::new(1)]),
+            changes: BTreeMap::from([(PartitionId::ROOT, task())]),
+            clearing: Some(task()),
+            ..ControlLoop::default()
+        };
+        control.reset();
+        assert!(control.braked.is_empty());
+        assert!(control.changes.contains_key(&PartitionId::ROOT));
+        assert!(control.clearing.is_some());
+    }
 
     #[test]
     fn a_group_that_is_behind_is_told_the_time_at_once_and_an_idle_one_rarely() {
