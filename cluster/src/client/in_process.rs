@@ -12,20 +12,41 @@ use crate::api::Result;
 use crate::api::error::MetadataError;
 use crate::api::root::RootView;
 use crate::call::{Answer, Call};
-use crate::server::MetadataService;
+use crate::env::Env;
+use crate::wire::Peers;
+
+/// A metadata service that runs in the client's process.
+#[async_trait]
+pub trait LocalService: Send + Sync + 'static {
+    /// The enclosure that this process serves.
+    fn replica(&self) -> EnclosureId;
+
+    /// Addresses of the other processes, and channels to them.
+    fn peers(&self) -> &Peers;
+
+    /// The service's clock and random source.
+    fn env(&self) -> &Env;
+
+    /// Handles one request, without retrying or forwarding it.
+    ///
+    /// # Errors
+    /// [`MetadataError::NotLeader`] if another replica leads the request's group, or the reason
+    /// the request failed.
+    async fn call(&self, call: &Call) -> Result<Answer>;
+}
 
 /// A client that calls the service object of its own process.
 pub type InProcess = Client<Local>;
 
 /// Calls the service object of this process.
 pub struct Local {
-    service: MetadataService,
+    service: Box<dyn LocalService>,
 }
 
 /// A client of a service in this process.
-pub fn client(service: &MetadataService) -> InProcess {
+pub fn client(service: &(impl LocalService + Clone)) -> InProcess {
     let local = Local {
-        service: service.clone(),
+        service: Box::new(service.clone()),
     };
     Client::new(local, service.env().clone(), ClientSettings::default())
 }

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use enfilade_placement::{ClusterId, EnclosureId, Epoch, Incarnation, PartitionId, RequestId};
 use tokio_util::sync::CancellationToken;
@@ -36,6 +37,7 @@ use crate::api::restore::FIRST_LIFE;
 use crate::api::roles::{MetaBeat, Role};
 use crate::api::root::{RootCommand, RootEnvelope, RootOutcome};
 use crate::call::{Answer, Call};
+use crate::client::in_process::LocalService;
 use crate::env::{self, Env};
 use crate::metrics::metrics;
 use crate::raft::database::Database;
@@ -384,6 +386,25 @@ impl MetadataService {
             () = self.0.stop.cancelled() => false,
             () = self.0.env.clock.sleep(time) => true,
         }
+    }
+}
+
+#[async_trait]
+impl LocalService for MetadataService {
+    fn replica(&self) -> EnclosureId {
+        self.0.replica
+    }
+
+    fn peers(&self) -> &Peers {
+        &self.0.peers
+    }
+
+    fn env(&self) -> &Env {
+        &self.0.env
+    }
+
+    async fn call(&self, call: &Call) -> Result<Answer> {
+        self.call_of(call, self.levels().newest()).await
     }
 }
 
