@@ -9,10 +9,11 @@ mod connection;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
+use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -63,18 +64,14 @@ struct Entries {
 }
 
 impl Table {
-    fn entries(&self) -> MutexGuard<'_, Entries> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn remove(&self, id: u64) {
-        self.entries().open.remove(&id);
+        self.entries.lock().open.remove(&id);
         self.closed.notify_one();
     }
 
     /// Closes the unauthenticated connections that have had no request for `timeout`.
     fn close_anonymous(&self, now: Duration, timeout: Duration) {
-        for activity in self.entries().open.values() {
+        for activity in self.entries.lock().open.values() {
             if activity.is_anonymous_for(now, timeout) {
                 activity.evict();
             }
@@ -117,7 +114,7 @@ impl Acceptor {
             never = self.enforce_timeout() => match never {},
         };
         let activity = Activity::new(Arc::clone(&self.clock));
-        let mut entries = self.table.entries();
+        let mut entries = self.table.entries.lock();
         let id = entries.next_id;
         entries.next_id += 1;
         entries.open.insert(id, activity.clone());
@@ -171,7 +168,7 @@ impl Acceptor {
     async fn make_room(&self) {
         loop {
             let limit = descriptors::port_limit(self.port).min(self.max);
-            if self.table.entries().open.len() < limit {
+            if self.table.entries.lock().open.len() < limit {
                 return;
             }
             self.evict_one(limit);
@@ -183,7 +180,7 @@ impl Acceptor {
     }
 
     fn evict_one(&self, limit: usize) {
-        let (entries, now) = (self.table.entries(), self.clock.now());
+        let (entries, now) = (self.table.entries.lock(), self.clock.now());
         let idle = entries.open.values().filter_map(|activity| {
             let (kind, since) = activity.idle()?;
             Some((kind, now.saturating_sub(since), activity))
@@ -195,7 +192,10 @@ impl Acceptor {
 
     async fn enforce_timeout(&self) -> std::convert::Infallible {
         loop {
-            let (due, now) = (self.table.entries().next_timeout_check, self.clock.now());
+            let (due, now) = (
+                self.table.entries.lock().next_timeout_check,
+                self.clock.now(),
+            );
             if due > now {
                 self.clock.sleep(due - now).await;
                 continue;
@@ -204,7 +204,7 @@ impl Acceptor {
             let interval = self
                 .anonymous_timeout
                 .clamp(EVICTION_INTERVAL, TIMEOUT_INTERVAL);
-            self.table.entries().next_timeout_check = now + interval;
+            self.table.entries.lock().next_timeout_check = now + interval;
         }
     }
 }

@@ -4,16 +4,14 @@
 //! always get at least three eighths of the limit; the caches of open logs shrink to make up for
 //! that. The ledger is global because the limit is.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
+use rustix::process::{Resource, getrlimit};
 
 /// Descriptors for the process itself: listeners, log files, the runtime, io_uring rings.
 const PROCESS: usize = 96;
 
 /// The weight of outgoing connections in every process.
 const OUTGOING_WEIGHT: usize = 2;
-
-/// The limit that is assumed if the system does not report one.
-const ASSUMED_LIMIT: usize = 1024;
 
 static LEDGER: Mutex<Ledger> = Mutex::new(Ledger::EMPTY);
 
@@ -75,10 +73,6 @@ impl Ledger {
     }
 }
 
-fn ledger() -> MutexGuard<'static, Ledger> {
-    LEDGER.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Descriptors that other users leave free until this value is dropped.
 #[derive(Debug)]
 pub struct Reservation(Ledger);
@@ -104,7 +98,7 @@ impl Reservation {
     }
 
     fn enter(entry: Ledger) -> Self {
-        let mut ledger = ledger();
+        let mut ledger = LEDGER.lock();
         ledger.fixed += entry.fixed;
         ledger.cached += entry.cached;
         ledger.weight += entry.weight;
@@ -114,7 +108,7 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        let mut ledger = ledger();
+        let mut ledger = LEDGER.lock();
         ledger.fixed -= self.0.fixed;
         ledger.cached -= self.0.cached;
         ledger.weight -= self.0.weight;
@@ -124,14 +118,14 @@ impl Drop for Reservation {
 /// How many connections a port may have open now.
 pub(crate) fn port_limit(port: Port) -> usize {
     let limit = open_files_limit();
-    ledger().port_limit(port, limit)
+    LEDGER.lock().port_limit(port, limit)
 }
 
 /// How many connections the process may open to one other node. The outgoing share is sized for
 /// eight busy nodes.
 pub fn peer_limit() -> usize {
     let limit = open_files_limit();
-    let ledger = ledger();
+    let ledger = LEDGER.lock();
     let share = ledger.port_limit(Port::Shard, limit);
     (share / 8).clamp(16, 1024)
 }
@@ -139,20 +133,12 @@ pub fn peer_limit() -> usize {
 /// How many files a cache may keep open now, if it is configured for `wanted`.
 pub fn cache_limit(wanted: usize) -> usize {
     let limit = open_files_limit();
-    ledger().cache_limit(wanted, limit)
+    LEDGER.lock().cache_limit(wanted, limit)
 }
 
-#[expect(unsafe_code, reason = "the standard library has no getrlimit")]
 fn open_files_limit() -> usize {
-    let mut limits = libc::rlimit {
-        rlim_cur: 0,
-        rlim_max: 0,
-    };
-    // SAFETY: the pointer refers to a live, writable rlimit, and the call does not keep it.
-    if unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limits) } != 0 {
-        return ASSUMED_LIMIT;
-    }
-    usize::try_from(limits.rlim_cur).unwrap_or(usize::MAX)
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    usize::try_from(limit).unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]

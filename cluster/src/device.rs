@@ -1,14 +1,13 @@
 //! The device of the metadata folder: how full it is, and a reserve for when it is full
 //! (PROTOCOLS 8).
 
-use std::ffi::CString;
 use std::fs::{self, File};
-use std::io;
-use std::mem::MaybeUninit;
-use std::os::fd::AsRawFd;
-use std::os::unix::ffi::OsStrExt;
+use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+
+use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use rustix::io::Errno;
 
 use crate::settings::StorageSettings;
 
@@ -145,29 +144,15 @@ fn bytes_in(folder: &Path) -> io::Result<u64> {
 
 /// Bytes that the file system of a folder has for users.
 pub(crate) fn free(folder: &Path) -> io::Result<u64> {
-    let path = CString::new(folder.as_os_str().as_bytes())?;
-    let mut stat = MaybeUninit::<libc::statvfs>::uninit();
-    // SAFETY: the path ends with a zero byte, and the pointer is to room for one statvfs.
-    #[expect(unsafe_code, reason = "the standard library has no statvfs")]
-    let result = unsafe { libc::statvfs(path.as_ptr(), stat.as_mut_ptr()) };
-    if result != 0 {
-        return Err(io::Error::last_os_error());
-    }
-    // SAFETY: the call filled it in, since it returned 0.
-    #[expect(unsafe_code, reason = "the call filled it in")]
-    let stat = unsafe { stat.assume_init() };
+    let stat = statvfs(folder)?;
     Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
 }
 
-/// Takes blocks for so many bytes, without writing them.
-fn allocate(file: &File, bytes: u64) -> io::Result<()> {
-    let bytes = libc::off_t::try_from(bytes).map_err(io::Error::other)?;
-    // SAFETY: no memory is passed; the descriptor is open as long as `file` is.
-    #[expect(unsafe_code, reason = "the standard library has no fallocate")]
-    let result = unsafe { libc::posix_fallocate(file.as_raw_fd(), 0, bytes) };
-    match result {
-        0 => Ok(()),
-        error => Err(io::Error::from_raw_os_error(error)),
+/// Allocates blocks for an empty file. Writes zeros if the file system lacks `fallocate`.
+fn allocate(mut file: &File, bytes: u64) -> io::Result<()> {
+    match fallocate(file, FallocateFlags::empty(), 0, bytes) {
+        Err(Errno::OPNOTSUPP) => io::copy(&mut io::repeat(0).take(bytes), &mut file).map(drop),
+        result => Ok(result?),
     }
 }
 

@@ -7,12 +7,13 @@ mod link;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Once, OnceLock, PoisonError};
+use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation, PartitionId, Topology};
 use http::HeaderValue;
+use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
@@ -318,7 +319,9 @@ impl Peers {
             });
             let moved = moved || self.renumbered.load(Ordering::Relaxed);
             for enclosure in enclosures.values().filter(|_| moved) {
-                lock(&self.addresses).rule_out(enclosure.id, &enclosure.meta_address);
+                self.addresses
+                    .lock()
+                    .rule_out(enclosure.id, &enclosure.meta_address);
             }
         });
         for enclosure in enclosures.values() {
@@ -332,22 +335,22 @@ impl Peers {
 
     /// Sets the address of a peer. No other is tried until its stored address changes.
     pub fn learn(&self, peer: EnclosureId, address: &str) {
-        lock(&self.addresses).pin(peer, address);
+        self.addresses.lock().pin(peer, address);
     }
 
     /// Records a stored address. After a failure the peer's other addresses are tried.
     pub(crate) fn learn_stored(&self, peer: EnclosureId, address: &str) {
-        lock(&self.addresses).add(peer, Source::Stored, address);
+        self.addresses.lock().add(peer, Source::Stored, address);
     }
 
     /// The peers whose addresses are known.
     pub fn known(&self) -> Vec<EnclosureId> {
-        lock(&self.addresses).peers()
+        self.addresses.lock().peers()
     }
 
     /// The address of a peer, if it is known.
     pub fn address(&self, peer: EnclosureId) -> Option<String> {
-        lock(&self.addresses).current(peer).map(str::to_owned)
+        self.addresses.lock().current(peer).map(str::to_owned)
     }
 
     /// A client for a peer.
@@ -355,7 +358,7 @@ impl Peers {
         let address = self
             .address(peer)
             .ok_or_else(|| format!("no address of {peer} is known"))?;
-        let mut channels = lock(&self.channels);
+        let mut channels = self.channels.lock();
         let channel = match channels.get(&(peer, lane)) {
             Some((at, channel)) if *at == address => channel.clone(),
             _ => {
@@ -374,10 +377,6 @@ impl Peers {
         let client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
         Ok(client.max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -1,11 +1,12 @@
 //! Reaching the leader of a group: which replica to ask, when to ask again, when to give up.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use enfilade_placement::{EnclosureId, PartitionId, RequestId};
+use parking_lot::Mutex;
 
 use crate::api::Result;
 use crate::api::command::GroupTime;
@@ -120,7 +121,7 @@ impl<T: Transport> Client<T> {
             let limit = self.settings.attempt.saturating_add(call.wait());
             let error = match self.transport.call(replica, call, limit).await {
                 Ok(answer) => {
-                    self.state().leaders.insert(group, replica);
+                    self.state.lock().leaders.insert(group, replica);
                     return Ok(answer);
                 }
                 Err(error) => error,
@@ -135,7 +136,7 @@ impl<T: Transport> Client<T> {
                 continue;
             }
             if hinted {
-                self.state().leaders.remove(&group);
+                self.state.lock().leaders.remove(&group);
             }
             self.pause(effort, error).await?;
         }
@@ -171,7 +172,7 @@ impl<T: Transport> Client<T> {
 
     /// The replica to ask, and whether it is believed to lead.
     fn next_replica(&self, group: PartitionId, effort: &mut Effort) -> Option<(EnclosureId, bool)> {
-        if let Some(leader) = self.state().leaders.get(&group) {
+        if let Some(leader) = self.state.lock().leaders.get(&group) {
             return Some((*leader, true));
         }
         let mut replicas = self.transport.replicas();
@@ -207,17 +208,17 @@ impl<T: Transport> Client<T> {
             return false;
         }
         effort.hints += 1;
-        self.state().leaders.insert(group, leader);
+        self.state.lock().leaders.insert(group, leader);
         true
     }
 
     pub(super) fn known_view(&self) -> Option<Arc<RootView>> {
-        self.state().view.clone()
+        self.state.lock().view.clone()
     }
 
     /// Keeps a view, unless a newer one is known.
     pub(super) fn learn(&self, view: &Arc<RootView>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state
             .view
             .as_ref()
@@ -231,21 +232,17 @@ impl<T: Transport> Client<T> {
 
     /// The group's time when it was last asked, and when (by the own clock) that was.
     pub(super) fn known_time(&self, group: PartitionId) -> Option<(GroupTime, Duration)> {
-        self.state().times.get(&group).copied()
+        self.state.lock().times.get(&group).copied()
     }
 
     pub(super) fn keep_time(&self, group: PartitionId, time: GroupTime, asked: Duration) {
-        self.state().times.insert(group, (time, asked));
+        self.state.lock().times.insert(group, (time, asked));
     }
 
     /// Has the group's times asked for again.
     #[cfg(any(test, feature = "test-util"))]
     pub(crate) fn forget_times(&self) {
-        self.state().times.clear();
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().times.clear();
     }
 }
 

@@ -3,11 +3,12 @@
 use std::io::{self, IoSlice};
 use std::os::fd::AsRawFd;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tonic::transport::server::Connected;
@@ -81,13 +82,9 @@ impl Activity {
         }))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Why the connection is idle, and since when. `None` if it is busy or about to close.
     pub(super) fn idle(&self) -> Option<(Idle, Duration)> {
-        let state = self.state();
+        let state = self.0.state.lock();
         match (state.authenticated, state.write_blocked, state.calls) {
             _ if state.evicted => None,
             (false, _, 0) => Some((Idle::Anonymous, self.0.accepted)),
@@ -98,14 +95,14 @@ impl Activity {
     }
 
     pub(super) fn is_anonymous_for(&self, now: Duration, time: Duration) -> bool {
-        let state = self.state();
+        let state = self.0.state.lock();
         !state.authenticated && state.calls == 0 && now.saturating_sub(state.last_active) >= time
     }
 
     /// Makes the connection fail the next time that it waits for its client. Any progress before
     /// then cancels the eviction, so a request that has already arrived is not lost.
     pub(super) fn evict(&self) {
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         state.evicted = true;
         let wakers = std::mem::take(&mut state.wakers);
         drop(state);
@@ -119,7 +116,7 @@ impl Activity {
         cx: &Context<'_>,
         outcome: Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         if direction == Direction::Write {
             state.write_blocked = outcome.is_pending();
             if outcome.is_ready() && state.authenticated {
@@ -152,7 +149,7 @@ impl Call {
     /// an unauthenticated client afterwards.
     pub fn protect(&self) {
         if !self.0.protected.swap(true, Ordering::Relaxed) {
-            let mut state = self.0.activity.state();
+            let mut state = self.0.activity.0.state.lock();
             state.calls += 1;
             state.evicted = false;
         }
@@ -161,13 +158,13 @@ impl Call {
     /// Protects this request, and records that the client has valid credentials.
     pub fn authenticated(&self) {
         self.protect();
-        self.0.activity.state().authenticated = true;
+        self.0.activity.0.state.lock().authenticated = true;
     }
 }
 
 impl Drop for CallState {
     fn drop(&mut self) {
-        let mut state = self.activity.state();
+        let mut state = self.activity.0.state.lock();
         state.calls -= usize::from(*self.protected.get_mut());
         state.last_active = self.activity.0.clock.now();
     }
@@ -201,7 +198,10 @@ impl Connection {
     }
 }
 
-#[expect(unsafe_code, reason = "tokio cannot set TCP_NOTSENT_LOWAT")]
+#[expect(
+    unsafe_code,
+    reason = "neither tokio nor rustix sets TCP_NOTSENT_LOWAT"
+)]
 fn limit_unsent(stream: &TcpStream) -> io::Result<()> {
     let value = UNSENT_MAX;
     let len = libc::socklen_t::try_from(size_of_val(&value)).map_err(io::Error::other)?;

@@ -9,9 +9,9 @@
 //! and no time has to be measured.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use enfilade_placement::PartitionId;
+use parking_lot::Mutex;
 
 use crate::api::Result;
 use crate::api::error::MetadataError;
@@ -45,16 +45,12 @@ impl Room {
         Self { what, max, taken }
     }
 
-    fn taken(&self) -> MutexGuard<'_, Taken> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Takes room for something that goes to a group.
     ///
     /// # Errors
     /// When the group has its share already: nothing was done.
     pub(super) fn take(&self, group: PartitionId, amount: usize) -> Result<Stay<'_>> {
-        let mut taken = self.taken();
+        let mut taken = self.taken.lock();
         let left = self.max.saturating_sub(taken.all);
         let own = taken.groups.get(&group).copied().unwrap_or_default();
         if own > 0 && own.saturating_add(amount) > left {
@@ -74,7 +70,7 @@ impl Room {
 
 impl Drop for Stay<'_> {
     fn drop(&mut self) {
-        let mut taken = self.room.taken();
+        let mut taken = self.room.taken.lock();
         taken.all = taken.all.saturating_sub(self.amount);
         if let Some(own) = taken.groups.get_mut(&self.group) {
             *own = own.saturating_sub(self.amount);
@@ -108,7 +104,7 @@ mod tests {
         assert!(room.take(PartitionId::new(1), 1).is_err());
         drop((stuck, second));
         assert_eq!(fill(&room, 1, 1).len(), 50, "room comes back");
-        assert!(room.taken().groups.is_empty());
+        assert!(room.taken.lock().groups.is_empty());
     }
 
     /// PROTOCOLS 16.
@@ -123,6 +119,6 @@ mod tests {
             assert!(room.take(PartitionId::new(group), 1).is_err());
         }
         drop((many, large));
-        assert!(room.taken().groups.is_empty() && room.taken().all == 0);
+        assert!(room.taken.lock().groups.is_empty() && room.taken.lock().all == 0);
     }
 }

@@ -2,9 +2,10 @@
 //! back that its failure has stopped (PROTOCOLS 8).
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use super::MetadataService;
@@ -39,16 +40,16 @@ pub(super) struct Known(Mutex<DeviceStatus>);
 impl Known {
     /// The device as it was last looked at.
     pub(super) fn get(&self) -> DeviceStatus {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.lock();
         known.clone()
     }
 
     fn room(&self) -> Room {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).room
+        self.0.lock().room
     }
 
     fn change(&self, change: impl FnOnce(&mut DeviceStatus)) {
-        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.0.lock());
     }
 }
 

@@ -5,10 +5,11 @@
 //! it, and may ask for the last part again.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_placement::{PartitionId, RequestId};
+use parking_lot::Mutex;
 
 use super::MetadataService;
 use crate::api::Result;
@@ -43,19 +44,15 @@ struct Work {
 }
 
 impl Exports {
-    fn open(&self) -> MutexGuard<'_, BTreeMap<RequestId, Open>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn find(&self, id: RequestId, now: Duration) -> Option<Arc<tokio::sync::Mutex<Work>>> {
-        let mut open = self.open();
+        let mut open = self.0.lock();
         let one = open.get_mut(&id)?;
         one.asked = now;
         Some(Arc::clone(&one.work))
     }
 
     fn begin(&self, id: RequestId, now: Duration, work: Work) -> Result<()> {
-        let mut open = self.open();
+        let mut open = self.0.lock();
         let under_way = open.values().filter(|one| !one.ended);
         if under_way.count() >= EXPORTS_MAX {
             let text = format!("{EXPORTS_MAX} backups are being made already");
@@ -75,7 +72,7 @@ impl Exports {
     }
 
     fn end(&self, id: RequestId) {
-        if let Some(one) = self.open().get_mut(&id) {
+        if let Some(one) = self.0.lock().get_mut(&id) {
             one.ended = true;
         }
     }
@@ -83,12 +80,12 @@ impl Exports {
     /// Lets go of all: who reads them begins anew. They hold the storage, which cannot be opened
     /// again meanwhile.
     pub(super) fn break_off(&self) {
-        self.open().clear();
+        self.0.lock().clear();
     }
 
     /// Lets go of those that nobody asks for any more.
     pub(super) fn sweep(&self, now: Duration) {
-        let mut open = self.open();
+        let mut open = self.0.lock();
         open.retain(|_, one| now.saturating_sub(one.asked) < IDLE_MAX);
     }
 }

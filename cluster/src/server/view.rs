@@ -3,10 +3,11 @@
 //! A process with a replica of the root group has it in its rows. One without follows it, as
 //! gateways do; and so does one whose replica no longer hears anything: it may have left the group.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_placement::PartitionId;
+use parking_lot::Mutex;
 
 use super::{MetadataService, read};
 use crate::api::command::GroupTime;
@@ -34,10 +35,6 @@ pub(super) struct Views {
     heard: Mutex<Option<Arc<RootView>>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl MetadataService {
     /// The root group's time as this replica has applied it.
     pub(super) fn root_time(&self) -> Result<GroupTime> {
@@ -50,7 +47,7 @@ impl MetadataService {
     pub(crate) fn local_view(&self) -> Result<Arc<RootView>> {
         self.group(PartitionId::ROOT)?.with_rows(|rows| {
             let revision = root::read::revision(rows).map_err(read::failed)?;
-            let mut told = lock(&self.0.views.own);
+            let mut told = self.0.views.own.lock();
             if let Some(last) = told.newest().filter(|view| view.revision == revision) {
                 return Ok(Arc::clone(last));
             }
@@ -65,7 +62,7 @@ impl MetadataService {
     /// nothing was heard yet.
     pub(crate) fn known_view(&self) -> Option<Arc<RootView>> {
         let own = self.local_view().ok().filter(|view| view.revision > 0);
-        let heard = lock(&self.0.views.heard).clone();
+        let heard = self.0.views.heard.lock().clone();
         match (own, heard) {
             (Some(own), Some(heard)) if heard.revision > own.revision => Some(heard),
             (own, heard) => own.or(heard),
@@ -74,7 +71,7 @@ impl MetadataService {
 
     /// Notes what was heard of the root state.
     pub(super) fn hear(&self, view: RootView) {
-        *lock(&self.0.views.heard) = Some(Arc::new(view));
+        *self.0.views.heard.lock() = Some(Arc::new(view));
     }
 
     /// Follows the root state while the own rows do not show it, until the service stops.
@@ -137,7 +134,7 @@ impl MetadataService {
             let left = end.saturating_sub(self.0.env.clock.now());
             if view.revision > query.since || left.is_zero() {
                 let time = self.root_time()?;
-                return Ok(lock(&self.0.views.own).news(&view, query.have, time));
+                return Ok(self.0.views.own.lock().news(&view, query.have, time));
             }
             tokio::select! {
                 changed = applied.changed() => if changed.is_err() {

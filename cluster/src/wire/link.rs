@@ -2,20 +2,21 @@
 //!
 //! The headers are hints: a process that does not know them ignores them, and none is required.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use enfilade_placement::EnclosureId;
 use futures::future::BoxFuture;
 use http::{HeaderValue, Request, Response};
+use parking_lot::Mutex;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::transport::{Channel, Error};
 use tower::Service;
 
+use super::Peers;
 use super::addresses::{Addresses, Source};
-use super::{Peers, lock};
 
 /// Request: the enclosure that it is meant for.
 const TO: &str = "enfilade-to";
@@ -59,11 +60,11 @@ impl Service<Request<Body>> for Link {
             let response = response.await;
             let headers = response.as_ref().ok().map(Response::headers);
             if headers.is_none_or(|headers| headers.contains_key(MISDIRECTED)) {
-                lock(&addresses).failed(peer, &address);
+                addresses.lock().failed(peer, &address);
             }
             let relayed = headers.and_then(|headers| headers.get(PEERS)?.to_str().ok());
             for (peer, address) in parse(relayed.unwrap_or_default()) {
-                lock(&addresses).add(peer, Source::Relayed, address);
+                addresses.lock().add(peer, Source::Relayed, address);
             }
             response
         })
@@ -90,7 +91,7 @@ impl Peers {
     pub(crate) fn receive(&self, own: EnclosureId, headers: &MetadataMap) -> Result<(), Status> {
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         for (peer, address) in parse(text(FROM).unwrap_or_default()) {
-            lock(&self.addresses).add(peer, Source::Announced, address);
+            self.addresses.lock().add(peer, Source::Announced, address);
         }
         let Some(to) = text(TO).filter(|to| to.parse() != Ok(own.get())) else {
             return Ok(());
@@ -104,7 +105,7 @@ impl Peers {
 
     /// Adds the addresses of a leader and of other replicas to a response.
     pub(crate) fn relay(&self, leader: Option<EnclosureId>, headers: &mut MetadataMap) {
-        let addresses = lock(&self.addresses);
+        let addresses = self.addresses.lock();
         let leader = leader.and_then(|leader| Some((leader, addresses.current(leader)?)));
         let known = leader.into_iter().chain(addresses.announced());
         let entries = known.take(PEERS_MAX).map(|(peer, at)| entry(peer, at));

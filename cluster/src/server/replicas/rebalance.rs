@@ -3,10 +3,10 @@
 //! that evens out most. Where it goes, `placement/src/replicas/even.rs` decides.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use enfilade_placement::{EnclosureId, EnclosureState, PartitionId};
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use super::{even, is_calm};
@@ -28,26 +28,22 @@ const RATE: u64 = 500;
 pub(crate) struct Weights(Mutex<BTreeMap<PartitionId, u64>>);
 
 impl Weights {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PartitionId, u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Notes how many bytes the rows of a partition take, and how many commands a second come.
     pub(crate) fn note(&self, partition: PartitionId, bytes: u64, rate: u64) {
         let part = |of: u64, unit: u64| u128::from(of) * u128::from(IDLE) / u128::from(unit);
         let weight = u128::from(IDLE) + part(bytes, BYTES) + part(rate, RATE);
         let weight = u64::try_from(weight).unwrap_or(u64::MAX);
-        self.lock().insert(partition, weight);
+        self.0.lock().insert(partition, weight);
     }
 
     /// What is known of a partition; 0 when nothing is.
     pub(crate) fn of(&self, partition: PartitionId) -> u64 {
-        self.lock().get(&partition).copied().unwrap_or(0)
+        self.0.lock().get(&partition).copied().unwrap_or(0)
     }
 
     /// Forgets partitions that others lead now.
     pub(crate) fn forget(&self, led: &BTreeSet<PartitionId>) {
-        self.lock().retain(|id, _| led.contains(id));
+        self.0.lock().retain(|id, _| led.contains(id));
     }
 }
 

@@ -1,10 +1,10 @@
 //! Heartbeats, in the memory of the root leader (PROTOCOLS 23).
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use enfilade_placement::{EnclosureId, VolumeState};
+use parking_lot::Mutex;
 
 use crate::api::heartbeat::{DriveReport, Heartbeat};
 use crate::call::Answer;
@@ -17,21 +17,18 @@ pub(crate) struct Beats(Mutex<BTreeMap<EnclosureId, (Duration, Heartbeat)>>);
 impl Beats {
     /// Notes a heartbeat.
     pub(crate) fn hear(&self, beat: Heartbeat, now: Duration) {
-        let mut beats = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut beats = self.0.lock();
         beats.insert(beat.enclosure, (now, beat));
     }
 
     /// All of them.
     pub(crate) fn all(&self) -> BTreeMap<EnclosureId, (Duration, Heartbeat)> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0.lock().clone()
     }
 
     /// What was said last of each drive, by each node that said something.
     pub(crate) fn drives(&self, now: Duration) -> Vec<DriveReport> {
-        let beats = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let beats = self.0.lock();
         let of_beat = |(heard, beat): &(Duration, Heartbeat)| {
             let (enclosure, age) = (beat.enclosure, now.saturating_sub(*heard));
             let report = |beat| DriveReport {
@@ -47,7 +44,7 @@ impl Beats {
     /// An answer with volumes, of which those that are not sealed are as long as nodes say.
     pub(crate) fn measured(&self, mut answer: Answer) -> Answer {
         if let Answer::Volumes(volumes) = &mut answer {
-            let beats = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let beats = self.0.lock();
             let grows = |state| !matches!(state, VolumeState::Sealed | VolumeState::Retired);
             for volume in volumes.iter_mut().filter(|one| grows(one.state)) {
                 volume.bytes = planner::bytes(volume, &beats);
@@ -58,10 +55,7 @@ impl Beats {
 
     /// Forgets all: what came to a former leader says nothing.
     pub(crate) fn clear(&self) {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clear();
+        self.0.lock().clear();
     }
 }
 

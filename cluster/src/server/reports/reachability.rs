@@ -6,11 +6,11 @@
 //! most followers cannot reach transfers its groups. One badly connected follower changes nothing.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use enfilade_placement::EnclosureId;
 use futures::future::join_all;
+use parking_lot::Mutex;
 
 use crate::raft::groups::Group;
 use crate::raft::heartbeats;
@@ -34,13 +34,9 @@ struct Probe {
 }
 
 impl Probes {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<EnclosureId, Probe>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records a heartbeat of a leader; whether that leader is unreachable from here.
     pub(crate) fn hear(&self, leader: EnclosureId) -> bool {
-        let mut probes = self.lock();
+        let mut probes = self.0.lock();
         let probe = probes.entry(leader).or_default();
         probe.heard = true;
         probe.failures >= FAILURES
@@ -48,7 +44,7 @@ impl Probes {
 
     /// The leaders to probe now; silent ones are forgotten.
     fn due(&self) -> Vec<EnclosureId> {
-        let mut probes = self.lock();
+        let mut probes = self.0.lock();
         probes.retain(|_, probe| std::mem::take(&mut probe.heard));
         probes.keys().copied().collect()
     }
@@ -74,7 +70,7 @@ impl MetadataService {
         let empty = Vec::new();
         let probe = heartbeats::ask(&self.0.peers, leader, &empty);
         let reached = matches!(tokio::time::timeout(timeout, probe).await, Ok(Ok(_)));
-        if let Some(probe) = self.0.probes.lock().get_mut(&leader) {
+        if let Some(probe) = self.0.probes.0.lock().get_mut(&leader) {
             probe.failures = match reached {
                 true => 0,
                 false => probe.failures.saturating_add(1),

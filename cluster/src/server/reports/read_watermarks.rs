@@ -3,10 +3,10 @@
 //! has reported yet.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use enfilade_placement::GatewayId;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::api::heartbeat::GatewayBeat;
 use crate::server::MetadataService;
@@ -60,7 +60,7 @@ struct Heard {
 impl Reads {
     /// What was heard in this term: a leader that comes back knows nothing of what was between.
     fn heard(&self, term: u64, now: Duration) -> MutexGuard<'_, Heard> {
-        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut heard = self.heard.lock();
         if heard.lead.is_none_or(|(of, _)| of != term) {
             *heard = Heard {
                 lead: Some((term, now)),
@@ -98,17 +98,13 @@ impl Reads {
         })
     }
 
-    fn shortage(&self) -> MutexGuard<'_, Option<Shortage>> {
-        self.shortage.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records whether space is short now, and returns whether a shortage is in effect. Partitions
     /// must then tick even when idle, so that their time measures the short grace period.
     ///
     /// A shortage stays in effect for the normal `grace` after it was last seen: the first space
     /// that is freed ends it, and the remaining garbage must not wait because of that.
     pub(crate) fn note_space(&self, short: bool, grace: Duration, now: Duration) -> bool {
-        let mut shortage = self.shortage();
+        let mut shortage = self.shortage.lock();
         if short {
             let began = shortage.map_or(now, |shortage| shortage.began);
             let last_seen = now;
@@ -121,7 +117,7 @@ impl Reads {
     /// How long a dead blob waits at least. The short period applies only once the shortage is that
     /// old, because a blob that died in an idle partition before it seems up to a minute older.
     fn grace(&self, normal: Duration, now: Duration) -> Duration {
-        match *self.shortage() {
+        match *self.shortage.lock() {
             Some(one) if now.saturating_sub(one.began) >= SHORT_GRACE => normal.min(SHORT_GRACE),
             _ => normal,
         }

@@ -2,10 +2,10 @@
 //! can do (PROTOCOLS 10), and how full the metadata devices are (PROTOCOLS 8).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use enfilade_placement::EnclosureId;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::api::Result;
 use crate::api::device::{DeviceStatus, Room};
@@ -41,7 +41,7 @@ struct Word {
 impl Roles {
     /// What was heard in this term: a leader that comes back knows nothing of what was between.
     fn heard(&self, (term, now): (u64, Duration)) -> MutexGuard<'_, Heard> {
-        let mut heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut heard = self.0.lock();
         if heard.lead.is_none_or(|(of, _)| of != term) {
             *heard = Heard {
                 lead: Some((term, now)),

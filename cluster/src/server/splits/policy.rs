@@ -2,10 +2,10 @@
 //! writes than one leader should, while others could take a part.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use enfilade_placement::{PartitionId, RequestId};
+use parking_lot::Mutex;
 
 use crate::api::MetadataClient as _;
 use crate::api::Result;
@@ -31,10 +31,6 @@ const SAMPLES_MIN: usize = 32;
 pub(crate) struct Samples(Mutex<BTreeMap<PartitionId, VecDeque<RowPrefix>>>);
 
 impl Samples {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PartitionId, VecDeque<RowPrefix>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Remembers the key of some writes: request ids are random.
     pub(crate) fn note(&self, partition: PartitionId, envelope: &PartitionEnvelope) {
         if !envelope.request.get().is_multiple_of(SAMPLED) {
@@ -44,7 +40,7 @@ impl Samples {
             return;
         };
         let row = ObjectKey::new(*bucket, key.as_str()).row_prefix();
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         let samples = all.entry(partition).or_default();
         if samples.len() >= SAMPLES_MAX {
             samples.pop_front();
@@ -55,7 +51,7 @@ impl Samples {
     /// The key in the middle of the writes to a partition; none when too few are remembered, or a
     /// split there would not divide them.
     fn middle(&self, partition: &Partition) -> Option<RowPrefix> {
-        let mut keys: Vec<RowPrefix> = self.lock().get(&partition.id)?.iter().cloned().collect();
+        let mut keys: Vec<RowPrefix> = self.0.lock().get(&partition.id)?.iter().cloned().collect();
         let inside = |key: &RowPrefix| {
             *key > partition.start && partition.end.as_ref().is_none_or(|end| key < end)
         };
@@ -70,7 +66,7 @@ impl Samples {
     }
 
     fn forget(&self, led: &BTreeSet<PartitionId>) {
-        self.lock().retain(|id, _| led.contains(id));
+        self.0.lock().retain(|id, _| led.contains(id));
     }
 }
 
