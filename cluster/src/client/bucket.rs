@@ -6,7 +6,7 @@
 
 use enfilade_placement::{Epoch, PartitionId, RequestId};
 
-use super::retry::{Client, Effort, Transport, unexpected};
+use super::retry::{Client, RetryState, Transport, unexpected};
 use crate::api::Result;
 use crate::api::command::{
     KeyReply, Outcome, PartitionCommand, PartitionEnvelope, Refusal, Versioning,
@@ -28,7 +28,7 @@ enum Fence {
 }
 
 /// What the partitions said of a bucket that is to be deleted.
-enum Finding {
+enum EmptinessCheck {
     /// All fenced, all empty.
     Empty,
     /// All fenced, and one holds something.
@@ -63,9 +63,13 @@ impl<T: Transport> Client<T> {
         self.drive_deletion(bucket, &mut self.effort()).await
     }
 
-    async fn drive_deletion(&self, bucket: &Bucket, effort: &mut Effort) -> Result<RootOutcome> {
+    async fn drive_deletion(
+        &self,
+        bucket: &Bucket,
+        effort: &mut RetryState,
+    ) -> Result<RootOutcome> {
         let finding = self.find(bucket, effort).await?;
-        let empty = matches!(finding, Finding::Empty);
+        let empty = matches!(finding, EmptinessCheck::Empty);
         if empty {
             self.fence(bucket, Fence::Emptied, effort).await?;
         } else {
@@ -114,7 +118,11 @@ impl<T: Transport> Client<T> {
         self.drive_versioning(bucket, &mut self.effort()).await
     }
 
-    async fn drive_versioning(&self, bucket: &Bucket, effort: &mut Effort) -> Result<RootOutcome> {
+    async fn drive_versioning(
+        &self,
+        bucket: &Bucket,
+        effort: &mut RetryState,
+    ) -> Result<RootOutcome> {
         let Some(versioning) = bucket.pending else {
             return Ok(Ok(RootReply::Bucket(bucket.clone())));
         };
@@ -139,9 +147,9 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    async fn find(&self, bucket: &Bucket, effort: &mut Effort) -> Result<Finding> {
+    async fn find(&self, bucket: &Bucket, effort: &mut RetryState) -> Result<EmptinessCheck> {
         if !self.fence(bucket, Fence::Closed, effort).await? {
-            return Ok(Finding::Unfencing);
+            return Ok(EmptinessCheck::Unfencing);
         }
         'routes: loop {
             for (partition, epoch) in covering(&*self.refresh(effort).await?, bucket) {
@@ -152,7 +160,7 @@ impl<T: Transport> Client<T> {
                 };
                 match self.perform(&call, effort).await {
                     Ok(Answer::IsEmpty(true)) => {}
-                    Ok(Answer::IsEmpty(false)) => return Ok(Finding::Holds),
+                    Ok(Answer::IsEmpty(false)) => return Ok(EmptinessCheck::Holds),
                     Ok(_) => return Err(unexpected(&call)),
                     Err(MetadataError::StaleRoute(why)) => {
                         self.reroute(effort, why).await?;
@@ -161,12 +169,12 @@ impl<T: Transport> Client<T> {
                     Err(error) => return Err(error),
                 }
             }
-            return Ok(Finding::Empty);
+            return Ok(EmptinessCheck::Empty);
         }
     }
 
     /// Brings the bucket's revision to all its partitions; whether none had a newer one.
-    async fn fence(&self, bucket: &Bucket, fence: Fence, effort: &mut Effort) -> Result<bool> {
+    async fn fence(&self, bucket: &Bucket, fence: Fence, effort: &mut RetryState) -> Result<bool> {
         let command = PartitionCommand::Bucket {
             bucket: bucket.id,
             revision: bucket.revision,
@@ -184,7 +192,7 @@ impl<T: Transport> Client<T> {
         &self,
         bucket: &Bucket,
         command: &PartitionCommand,
-        effort: &mut Effort,
+        effort: &mut RetryState,
     ) -> Result<bool> {
         let mut partitions = covering(&*self.refresh(effort).await?, bucket);
         'routes: loop {
@@ -214,7 +222,7 @@ impl<T: Transport> Client<T> {
         &self,
         partition: PartitionId,
         command: PartitionCommand,
-        effort: &mut Effort,
+        effort: &mut RetryState,
     ) -> Result<Outcome> {
         let view = self.view(effort).await?;
         let epoch = view.partitions.get(&partition).map(|p| p.epoch);

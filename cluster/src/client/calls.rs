@@ -11,7 +11,7 @@ use enfilade_placement::{
 
 use super::bucket::acked;
 use super::pages::covering;
-use super::retry::{Client, Effort, Transport, unexpected};
+use super::retry::{Client, RetryState, Transport, unexpected};
 use crate::api::command::{Outcome, PartitionCommand, PartitionEnvelope, Refusal, WriteRequest};
 use crate::api::error::MetadataError;
 use crate::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
@@ -76,7 +76,7 @@ impl<T: Transport> Client<T> {
         &self,
         request: RequestId,
         command: RootCommand,
-        effort: &mut Effort,
+        effort: &mut RetryState,
     ) -> Result<RootOutcome> {
         let deadline = self.deadline(PartitionId::ROOT, effort).await?;
         let call = Call::Root(RootEnvelope {

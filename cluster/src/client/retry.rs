@@ -75,7 +75,7 @@ struct State {
 }
 
 /// The attempts of one call of the API.
-pub(super) struct Effort {
+pub(super) struct RetryState {
     end: Duration,
     pause: Duration,
     turn: usize,
@@ -95,8 +95,8 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    pub(super) fn effort(&self) -> Effort {
-        Effort {
+    pub(super) fn effort(&self) -> RetryState {
+        RetryState {
             end: self.env.clock.now().saturating_add(self.settings.total),
             pause: self.settings.pause,
             turn: 0,
@@ -112,7 +112,7 @@ impl<T: Transport> Client<T> {
 
     /// Asks the leader of the call's group until there is an answer, an error that another attempt
     /// cannot mend, or no time left. Stale routes are the caller's to mend.
-    pub(super) async fn perform(&self, call: &Call, effort: &mut Effort) -> Result<Answer> {
+    pub(super) async fn perform(&self, call: &Call, effort: &mut RetryState) -> Result<Answer> {
         let group = call.group().unwrap_or(PartitionId::ROOT);
         loop {
             let Some((replica, hinted)) = self.next_replica(group, effort) else {
@@ -147,7 +147,7 @@ impl<T: Transport> Client<T> {
     /// # Errors
     /// When no time is left: that the outcome is unknown if any attempt may have written, else
     /// that the service is unavailable.
-    pub(super) async fn pause(&self, effort: &mut Effort, error: MetadataError) -> Result<()> {
+    pub(super) async fn pause(&self, effort: &mut RetryState, error: MetadataError) -> Result<()> {
         let now = self.env.clock.now();
         if now >= effort.end {
             let last = match error {
@@ -171,7 +171,11 @@ impl<T: Transport> Client<T> {
     }
 
     /// The replica to ask, and whether it is believed to lead.
-    fn next_replica(&self, group: PartitionId, effort: &mut Effort) -> Option<(EnclosureId, bool)> {
+    fn next_replica(
+        &self,
+        group: PartitionId,
+        effort: &mut RetryState,
+    ) -> Option<(EnclosureId, bool)> {
         if let Some(leader) = self.state.lock().leaders.get(&group) {
             return Some((*leader, true));
         }
@@ -193,7 +197,7 @@ impl<T: Transport> Client<T> {
         group: PartitionId,
         asked: EnclosureId,
         error: &MetadataError,
-        effort: &mut Effort,
+        effort: &mut RetryState,
     ) -> bool {
         let MetadataError::NotLeader {
             leader: Some(leader),

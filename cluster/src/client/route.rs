@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use enfilade_placement::{Epoch, PartitionId};
 
-use super::retry::{Client, Effort, Transport, unexpected};
+use super::retry::{Client, RetryState, Transport, unexpected};
 use crate::api::Result;
 use crate::api::command::GroupTime;
 use crate::api::error::MetadataError;
@@ -21,7 +21,7 @@ const TIME_KEPT: Duration = Duration::from_secs(180);
 
 impl<T: Transport> Client<T> {
     /// The root state, as known or asked for now.
-    pub(super) async fn view(&self, effort: &mut Effort) -> Result<Arc<RootView>> {
+    pub(super) async fn view(&self, effort: &mut RetryState) -> Result<Arc<RootView>> {
         match self.known_view() {
             Some(view) => Ok(view),
             None => self.refresh(effort).await,
@@ -29,7 +29,7 @@ impl<T: Transport> Client<T> {
     }
 
     /// The root state as it is now.
-    pub(super) async fn refresh(&self, effort: &mut Effort) -> Result<Arc<RootView>> {
+    pub(super) async fn refresh(&self, effort: &mut RetryState) -> Result<Arc<RootView>> {
         self.follow((0, Duration::ZERO), effort).await
     }
 
@@ -38,7 +38,7 @@ impl<T: Transport> Client<T> {
     pub(super) async fn follow(
         &self,
         (since, wait): (u64, Duration),
-        effort: &mut Effort,
+        effort: &mut RetryState,
     ) -> Result<Arc<RootView>> {
         let had = self.known_view();
         let have = had.as_ref().map_or(0, |view| view.revision);
@@ -56,7 +56,7 @@ impl<T: Transport> Client<T> {
     pub(super) async fn route(
         &self,
         row: &RowPrefix,
-        effort: &mut Effort,
+        effort: &mut RetryState,
     ) -> Result<(PartitionId, Epoch)> {
         loop {
             let view = self.view(effort).await?;
@@ -70,7 +70,7 @@ impl<T: Transport> Client<T> {
     }
 
     /// After a stale route: waits a little and reads the routes again.
-    pub(super) async fn reroute(&self, effort: &mut Effort, why: String) -> Result<()> {
+    pub(super) async fn reroute(&self, effort: &mut RetryState, why: String) -> Result<()> {
         self.pause(effort, MetadataError::StaleRoute(why)).await?;
         self.refresh(effort).await?;
         Ok(())
@@ -80,7 +80,7 @@ impl<T: Transport> Client<T> {
     pub(super) async fn deadline(
         &self,
         group: PartitionId,
-        effort: &mut Effort,
+        effort: &mut RetryState,
     ) -> Result<GroupTime> {
         let now = self.env.clock.now();
         let known = self.known_time(group);

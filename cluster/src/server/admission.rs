@@ -17,28 +17,28 @@ use crate::api::Result;
 use crate::api::error::MetadataError;
 
 /// What is under way.
-pub(super) struct Room {
+pub(super) struct AdmissionLimit {
     /// What is counted, in words.
     what: &'static str,
     max: usize,
-    taken: Mutex<Taken>,
+    taken: Mutex<InFlight>,
 }
 
 #[derive(Default)]
-struct Taken {
+struct InFlight {
     all: usize,
     /// That of each group that has any.
     groups: BTreeMap<PartitionId, usize>,
 }
 
 /// Room that is taken, until this is dropped.
-pub(super) struct Stay<'a> {
-    room: &'a Room,
+pub(super) struct Permit<'a> {
+    room: &'a AdmissionLimit,
     group: PartitionId,
     amount: usize,
 }
 
-impl Room {
+impl AdmissionLimit {
     /// Room for so much of something.
     pub(super) fn new(what: &'static str, max: usize) -> Self {
         let taken = Mutex::default();
@@ -49,7 +49,7 @@ impl Room {
     ///
     /// # Errors
     /// When the group has its share already: nothing was done.
-    pub(super) fn take(&self, group: PartitionId, amount: usize) -> Result<Stay<'_>> {
+    pub(super) fn take(&self, group: PartitionId, amount: usize) -> Result<Permit<'_>> {
         let mut taken = self.taken.lock();
         let left = self.max.saturating_sub(taken.all);
         let own = taken.groups.get(&group).copied().unwrap_or_default();
@@ -60,7 +60,7 @@ impl Room {
         }
         taken.groups.insert(group, own.saturating_add(amount));
         taken.all = taken.all.saturating_add(amount);
-        Ok(Stay {
+        Ok(Permit {
             room: self,
             group,
             amount,
@@ -68,7 +68,7 @@ impl Room {
     }
 }
 
-impl Drop for Stay<'_> {
+impl Drop for Permit<'_> {
     fn drop(&mut self) {
         let mut taken = self.room.taken.lock();
         taken.all = taken.all.saturating_sub(self.amount);
@@ -86,14 +86,14 @@ mod tests {
     use super::*;
 
     /// Takes all that a group gets.
-    fn fill(room: &Room, group: u32, amount: usize) -> Vec<Stay<'_>> {
+    fn fill(room: &AdmissionLimit, group: u32, amount: usize) -> Vec<Permit<'_>> {
         let take = || room.take(PartitionId::new(group), amount).ok();
         std::iter::from_fn(take).collect()
     }
 
     #[test]
     fn a_group_that_keeps_all_calls_leaves_room_for_every_other() {
-        let room = Room::new("calls", 100);
+        let room = AdmissionLimit::new("calls", 100);
         let stuck = fill(&room, 1, 1);
         assert_eq!(stuck.len(), 50);
         let second = fill(&room, 2, 1);
@@ -110,7 +110,7 @@ mod tests {
     /// PROTOCOLS 16.
     #[test]
     fn commands_take_no_more_than_their_share_and_one_group_leaves_half_of_it() {
-        let room = Room::new("bytes of commands", 1000);
+        let room = AdmissionLimit::new("bytes of commands", 1000);
         let many = fill(&room, 1, 100);
         assert_eq!(many.len(), 5);
         // Whatever others have, and however large it is.

@@ -35,9 +35,9 @@ const RELIEF_PAUSE: Duration = Duration::from_secs(5);
 
 /// What is known of the device; of none when the storage is in memory.
 #[derive(Default)]
-pub(super) struct Known(Mutex<DeviceStatus>);
+pub(super) struct DeviceStatusCache(Mutex<DeviceStatus>);
 
-impl Known {
+impl DeviceStatusCache {
     /// The device as it was last looked at.
     pub(super) fn get(&self) -> DeviceStatus {
         let known = self.0.lock();

@@ -27,16 +27,16 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// Exports under way.
 #[derive(Default)]
-pub(super) struct Exports(Mutex<BTreeMap<RequestId, Open>>);
+pub(super) struct Exports(Mutex<BTreeMap<RequestId, ExportSession>>);
 
-struct Open {
+struct ExportSession {
     asked: Duration,
     /// Whether all of it was given: it has nothing in memory, and answers who asks again.
     ended: bool,
-    work: Arc<tokio::sync::Mutex<Work>>,
+    work: Arc<tokio::sync::Mutex<ExportCursor>>,
 }
 
-struct Work {
+struct ExportCursor {
     group: PartitionId,
     export: Export,
     /// The part that was given last, and its number.
@@ -44,14 +44,14 @@ struct Work {
 }
 
 impl Exports {
-    fn find(&self, id: RequestId, now: Duration) -> Option<Arc<tokio::sync::Mutex<Work>>> {
+    fn find(&self, id: RequestId, now: Duration) -> Option<Arc<tokio::sync::Mutex<ExportCursor>>> {
         let mut open = self.0.lock();
         let one = open.get_mut(&id)?;
         one.asked = now;
         Some(Arc::clone(&one.work))
     }
 
-    fn begin(&self, id: RequestId, now: Duration, work: Work) -> Result<()> {
+    fn begin(&self, id: RequestId, now: Duration, work: ExportCursor) -> Result<()> {
         let mut open = self.0.lock();
         let under_way = open.values().filter(|one| !one.ended);
         if under_way.count() >= EXPORTS_MAX {
@@ -62,7 +62,7 @@ impl Exports {
         let ended = false;
         open.insert(
             id,
-            Open {
+            ExportSession {
                 asked: now,
                 ended,
                 work,
@@ -118,7 +118,7 @@ impl MetadataService {
         &self,
         id: PartitionId,
         query: &ExportQuery,
-    ) -> Result<(ExportPart, Work)> {
+    ) -> Result<(ExportPart, ExportCursor)> {
         let failed = |error: std::io::Error| MetadataError::Unavailable(error.to_string());
         let group = self.group(id)?;
         // All that was acked before is in it.
@@ -139,7 +139,7 @@ impl MetadataService {
             start,
             end,
         });
-        let work = Work {
+        let work = ExportCursor {
             group: id,
             export,
             last: (0, head.clone()),
@@ -148,7 +148,7 @@ impl MetadataService {
     }
 }
 
-impl Work {
+impl ExportCursor {
     async fn part(&mut self, number: u64) -> Result<ExportPart> {
         let (last, part) = &self.last;
         if number == *last {

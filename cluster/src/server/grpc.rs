@@ -74,7 +74,7 @@ impl MetadataService {
         C::ConnectInfo: Clone + Send + Sync + 'static,
         E: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        let server = GrpcServer::new(Door {
+        let server = GrpcServer::new(GrpcHandler {
             service: self.clone(),
         })
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -162,11 +162,11 @@ impl MetadataService {
 }
 
 /// The gRPC service.
-struct Door {
+struct GrpcHandler {
     service: MetadataService,
 }
 
-impl Door {
+impl GrpcHandler {
     /// Checks a message and tells its group.
     fn admit(&self, request: &Request<Envelope>) -> Result<PartitionId, Status> {
         self.service.peers().identity().check(request.get_ref())?;
@@ -187,7 +187,7 @@ fn stopped(error: impl std::error::Error) -> Status {
 }
 
 #[tonic::async_trait]
-impl GrpcService for Door {
+impl GrpcService for GrpcHandler {
     async fn call(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         let group = self.admit(&request)?;
         let call: Call = open(request.get_ref())?;
@@ -302,7 +302,7 @@ impl GrpcService for Door {
     }
 }
 
-impl Door {
+impl GrpcHandler {
     /// Receives the parts of a snapshot into a file.
     async fn stage(
         &self,

@@ -47,12 +47,12 @@ use crate::settings::Settings;
 use crate::wire::Peers;
 use crate::workers::Supervisor;
 
-use self::admission::Room;
+use self::admission::AdmissionLimit;
 use self::replicas::rebalance::Weights;
-use self::reports::heartbeats::Beats;
+use self::reports::heartbeats::HeartbeatTable;
 use self::reports::reachability::Probes;
-use self::reports::read_watermarks::Reads;
-use self::reports::roles::Roles;
+use self::reports::read_watermarks::ReadWatermarks;
+use self::reports::roles::RoleTracker;
 use self::splits::policy::Samples;
 use exports::Exports;
 use read::ReadSettings;
@@ -72,13 +72,13 @@ pub(crate) struct Inner {
     env: Env,
     peers: Arc<Peers>,
     groups: Arc<Groups>,
-    beats: Beats,
+    beats: HeartbeatTable,
     probes: Probes,
-    reads: Reads,
-    roles: Roles,
+    reads: ReadWatermarks,
+    roles: RoleTracker,
     /// For the bytes of commands.
-    proposals: Room,
-    room: Room,
+    proposals: AdmissionLimit,
+    room: AdmissionLimit,
     views: Views,
     samples: Samples,
     weights: Weights,
@@ -87,7 +87,7 @@ pub(crate) struct Inner {
     recovered: AtomicBool,
     /// RocksDB, for its metrics; none when the storage is in memory.
     rocks: Option<Arc<Database>>,
-    device: device::Known,
+    device: device::DeviceStatusCache,
     stop: CancellationToken,
     /// Long-lived background loops.
     workers: Supervisor,

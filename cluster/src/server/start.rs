@@ -10,15 +10,15 @@ use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::admission::Room;
-use super::device::{DeviceMonitor, Known};
+use super::admission::AdmissionLimit;
+use super::device::{DeviceMonitor, DeviceStatusCache};
 use super::exports::Exports;
 use super::replicas::rebalance::Weights;
 use super::replicas::rebuild;
-use super::reports::heartbeats::Beats;
+use super::reports::heartbeats::HeartbeatTable;
 use super::reports::reachability::Probes;
-use super::reports::read_watermarks::Reads;
-use super::reports::roles::Roles;
+use super::reports::read_watermarks::ReadWatermarks;
+use super::reports::roles::RoleTracker;
 use super::splits::policy::Samples;
 use super::view::Views;
 use super::{Inner, MetadataService, control};
@@ -186,8 +186,8 @@ impl MetadataService {
         };
         let groups = Groups::open(parts).await.map_err(failed)?;
         let rocks = storage.rocks.as_ref();
-        let proposals = Room::new("bytes of commands", settings.raft.proposals);
-        let room = Room::new("calls", settings.calls_max);
+        let proposals = AdmissionLimit::new("bytes of commands", settings.raft.proposals);
+        let room = AdmissionLimit::new("calls", settings.calls_max);
         let stop = CancellationToken::new();
         let workers = Supervisor::new(Arc::clone(&env.clock), stop.clone());
         let service = Self(Arc::new(Inner {
@@ -197,10 +197,10 @@ impl MetadataService {
             env,
             peers,
             groups,
-            beats: Beats::default(),
+            beats: HeartbeatTable::default(),
             probes: Probes::default(),
-            reads: Reads::default(),
-            roles: Roles::default(),
+            reads: ReadWatermarks::default(),
+            roles: RoleTracker::default(),
             proposals,
             room,
             views: Views::default(),
@@ -209,7 +209,7 @@ impl MetadataService {
             exports: Exports::default(),
             recovered: AtomicBool::new(false),
             rocks: rocks.map(|(database, _)| Arc::clone(database)),
-            device: Known::default(),
+            device: DeviceStatusCache::default(),
             stop,
             workers,
             tasks: TaskTracker::new(),

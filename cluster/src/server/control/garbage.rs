@@ -23,12 +23,12 @@ const MEMBERS: std::ops::Range<u8> = 0..128;
 
 /// Looks after the garbage of the partitions that are led here.
 #[derive(Default)]
-pub(crate) struct GarbageKeeper {
+pub(crate) struct GarbagePurger {
     at: Duration,
     running: Option<JoinHandle<Option<()>>>,
 }
 
-impl GarbageKeeper {
+impl GarbagePurger {
     /// Looks through it, from time to time, apart.
     pub(crate) fn keep(&mut self, service: &MetadataService, led: BTreeSet<PartitionId>) {
         let (now, pause) = (service.0.env.clock.now(), service.0.settings.keeper.retired);

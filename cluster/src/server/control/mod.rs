@@ -17,14 +17,14 @@ use enfilade_placement::{BucketId, EnclosureId, EnclosureState, PartitionId, Req
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 
-use self::garbage::GarbageKeeper;
-use self::mover::{MoveKeeper, PAGE, Pages, Scene};
-use self::volumes::VolumeKeeper;
+use self::garbage::GarbagePurger;
+use self::mover::{MoveContext, MoveScheduler, PAGE, Pages};
+use self::volumes::VolumeController;
 use super::MetadataService;
 use super::read;
-use super::replicas::rebalance::EvenKeeper;
-use super::reports::heartbeats::Met;
-use super::splits::policy::GrowthKeeper;
+use super::replicas::rebalance::ReplicaBalancer;
+use super::reports::heartbeats::SilenceTracker;
+use super::splits::policy::SplitPolicy;
 use crate::api::command::{GroupTime, PartitionCommand, PartitionEnvelope};
 use crate::api::encoding::encode;
 use crate::api::error::MetadataError;
@@ -42,7 +42,7 @@ const TICK_MAX: Duration = Duration::from_secs(60);
 const PROPOSE_MAX: Duration = Duration::from_secs(3);
 
 /// What the loop remembers of a group while this replica leads it.
-struct Lead {
+struct Leadership {
     term: u64,
     since: Duration,
     /// Up to when the group's time was told.
@@ -53,7 +53,7 @@ struct Lead {
     behind: bool,
 }
 
-impl Lead {
+impl Leadership {
     /// Whether the group is to be told the time, which a busy one is once a `period`.
     fn is_due(&self, now: Duration, applied: u64, period: Duration) -> bool {
         let elapsed = now.saturating_sub(self.told);
@@ -64,11 +64,11 @@ impl Lead {
 
 #[derive(Default)]
 pub(super) struct ControlLoop {
-    leads: BTreeMap<PartitionId, Lead>,
-    volumes: VolumeKeeper,
-    moves: MoveKeeper,
+    leads: BTreeMap<PartitionId, Leadership>,
+    volumes: VolumeController,
+    moves: MoveScheduler,
     volumes_at: Duration,
-    met: Met,
+    met: SilenceTracker,
     /// Enclosures that the brake holds.
     braked: BTreeSet<EnclosureId>,
     /// Since when a bucket is seen in deletion or another change, at which revision.
@@ -83,9 +83,9 @@ pub(super) struct ControlLoop {
     gave_away: Duration,
     /// Whether garbage has the short grace period, so that idle groups need their time too.
     short_of_space: bool,
-    growth: GrowthKeeper,
-    garbage: GarbageKeeper,
-    evenness: EvenKeeper,
+    growth: SplitPolicy,
+    garbage: GarbagePurger,
+    evenness: ReplicaBalancer,
 }
 
 /// Runs until the service stops.
@@ -177,7 +177,7 @@ impl ControlLoop {
             let applied = *group.applied().borrow();
             self.leads.insert(
                 group.id,
-                Lead {
+                Leadership {
                     term,
                     since: now,
                     told: now,
@@ -187,11 +187,11 @@ impl ControlLoop {
             );
             if group.id == PartitionId::ROOT {
                 service.0.beats.clear();
-                self.volumes = VolumeKeeper::default();
-                self.moves = MoveKeeper::default();
+                self.volumes = VolumeController::default();
+                self.moves = MoveScheduler::default();
                 self.deletions.clear();
                 self.replicas_leave = None;
-                self.evenness = EvenKeeper::default();
+                self.evenness = ReplicaBalancer::default();
             }
         }
         true
@@ -359,7 +359,7 @@ impl ControlLoop {
             let found = ledger.with_rows(|rows| root::read::damaged(rows).map_err(read::failed));
             found.map_err(|error| error.to_string())
         };
-        let scene = Scene {
+        let scene = MoveContext {
             settings: &service.0.settings.keeper,
             view: &view,
             beats: &beats,
@@ -591,7 +591,7 @@ mod tests {
     #[test]
     fn a_group_that_is_behind_is_told_the_time_at_once_and_an_idle_one_rarely() {
         let period = Duration::from_secs(5);
-        let mut lead = Lead {
+        let mut lead = Leadership {
             term: 1,
             since: Duration::ZERO,
             told: Duration::ZERO,

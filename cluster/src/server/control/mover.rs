@@ -20,11 +20,11 @@ use enfilade_placement::{
 };
 use tokio::task::JoinHandle;
 
-use self::basis::{Absent, Basis};
-use self::survey::{Damaged, Ground, Survey};
+use self::basis::{AbsentDrives, PlanBasis};
+use self::survey::{DamageLookup, Survey, SurveyInput};
 pub(crate) use self::survey::{PAGE, Pages};
 
-use super::planner::HeardBeats;
+use super::planner::LatestHeartbeats;
 use crate::api::moves::{Intent, MoveOrder, PlanNote, Reason, Stage};
 use crate::api::root::{RootCommand, RootView};
 use crate::env;
@@ -36,12 +36,12 @@ const PAUSES_UNDER_WAY: u32 = 6;
 
 /// What the root leader remembers of moves; forgotten when another one leads.
 #[derive(Default)]
-pub(crate) struct MoveKeeper {
-    absent: Absent,
+pub(crate) struct MoveScheduler {
+    absent: AbsentDrives,
     /// A plan that is being made, and what for.
-    planning: Option<(Basis, JoinHandle<Result<Survey, String>>)>,
+    planning: Option<(PlanBasis, JoinHandle<Result<Survey, String>>)>,
     /// What the last plan was made for.
-    basis: Option<Basis>,
+    basis: Option<PlanBasis>,
     /// Its moves that were not begun yet.
     queue: VecDeque<Move>,
     /// Whether anything was missing from a volume, in whatever state.
@@ -57,11 +57,11 @@ pub(crate) struct MoveKeeper {
 }
 
 /// What a turn of the keeper sees.
-pub(crate) struct Scene<'a> {
+pub(crate) struct MoveContext<'a> {
     pub(crate) settings: &'a KeeperSettings,
     pub(crate) view: &'a Arc<RootView>,
-    pub(crate) beats: &'a HeardBeats,
-    pub(super) damaged: Damaged,
+    pub(crate) beats: &'a LatestHeartbeats,
+    pub(super) damaged: DamageLookup,
     /// Enclosures that would be out, were it no avalanche.
     pub(super) braked: &'a BTreeSet<EnclosureId>,
     /// Enclosures that replicas have yet to leave: only what is lost is made elsewhere before
@@ -73,7 +73,7 @@ pub(crate) struct Scene<'a> {
     pub(super) seed: u64,
 }
 
-impl Scene<'_> {
+impl MoveContext<'_> {
     /// Whether a move cannot begin yet. One of a volume that was open when it was planned is moved
     /// when that is sealed (PROTOCOLS 12); what is lost waits for nothing else but room.
     fn holds(&self, step: &Move) -> bool {
@@ -99,11 +99,11 @@ impl Scene<'_> {
     }
 }
 
-impl MoveKeeper {
+impl MoveScheduler {
     /// The next commands. `volume` finds one volume; `pages` all of them, for a plan that is due.
     pub(crate) async fn keep<E>(
         &mut self,
-        scene: &Scene<'_>,
+        scene: &MoveContext<'_>,
         volume: impl Fn(VolumeId) -> Result<Option<Volume>, E>,
         pages: &Pages,
     ) -> Result<Vec<RootCommand>, E> {
@@ -138,7 +138,7 @@ impl MoveKeeper {
         if self.is_due(scene, &basis) {
             self.planned = Some((scene.now, scene.view.revision));
             let goes_on = |one: &Intent| !ended.contains(&one.id);
-            let ground = Ground::new(scene, basis.clone(), goes_on);
+            let ground = SurveyInput::new(scene, basis.clone(), goes_on);
             let pages = Arc::clone(pages);
             let plan = env::spawn_blocking(move || ground.survey(&pages));
             self.planning = Some((basis.clone(), plan));
@@ -168,7 +168,7 @@ impl MoveKeeper {
     /// A plan is due when what the last was made for is another, or it is done and something has
     /// changed since. What is lost does not wait for the rest of a plan, nor for one that is held
     /// up: volumes may have been sealed since, and repairs refused or given up.
-    fn is_due(&self, scene: &Scene<'_>, basis: &Basis) -> bool {
+    fn is_due(&self, scene: &MoveContext<'_>, basis: &PlanBasis) -> bool {
         if self.planning.is_some() {
             return false;
         }
@@ -203,7 +203,7 @@ impl MoveKeeper {
 
     /// Ends a plan of which nothing is left. Its shards may have become smaller until they were
     /// moved, or moves been refused: then bytes seem to be left for ever.
-    fn finish(&self, scene: &Scene<'_>) -> Option<RootCommand> {
+    fn finish(&self, scene: &MoveContext<'_>) -> Option<RootCommand> {
         let moves = &scene.view.moves;
         let makes = moves.intents.iter().any(|one| one.stage == Stage::Make);
         let left = makes || !self.queue.is_empty() || self.planning.is_some();
@@ -217,20 +217,25 @@ impl MoveKeeper {
     }
 
     /// Whether all that a plan does may as well be done later.
-    fn can_wait(&self, scene: &Scene<'_>, plan: &Plan) -> bool {
+    fn can_wait(&self, scene: &MoveContext<'_>, plan: &Plan) -> bool {
         let only_evens = plan.moves.iter().all(evens);
         only_evens && !plan.moves.is_empty() && !self.may_even(scene)
     }
 
     /// Whether drives were not made evenly full just now.
-    fn may_even(&self, scene: &Scene<'_>) -> bool {
+    fn may_even(&self, scene: &MoveContext<'_>) -> bool {
         let pause = scene.settings.evenings;
         let recent = |at: Duration| scene.now.saturating_sub(at) < pause;
         !self.evened.is_some_and(recent)
     }
 
     /// Takes a plan up; the commands that go before its moves.
-    fn take_up(&mut self, scene: &Scene<'_>, basis: Basis, mut plan: Plan) -> Vec<RootCommand> {
+    fn take_up(
+        &mut self,
+        scene: &MoveContext<'_>,
+        basis: PlanBasis,
+        mut plan: Plan,
+    ) -> Vec<RootCommand> {
         self.put_off = self.can_wait(scene, &plan);
         if self.put_off {
             plan.moves.clear();
@@ -279,8 +284,8 @@ impl MoveKeeper {
     /// drive that is lost. What cannot be made as it was planned is left to the next plan.
     fn begin_moves<E>(
         &mut self,
-        scene: &Scene<'_>,
-        basis: &Basis,
+        scene: &MoveContext<'_>,
+        basis: &PlanBasis,
         volume: impl Fn(VolumeId) -> Result<Option<Volume>, E>,
     ) -> Result<Option<RootCommand>, E> {
         let (settings, moves) = (scene.settings, &scene.view.moves);
@@ -361,7 +366,7 @@ fn ends(from: Option<DriveId>, to: DriveId) -> Vec<DriveId> {
 
 /// Whether a move can be made as things are: its target takes shards, and its source is there, or
 /// lost.
-fn can_be_made(basis: &Basis, step: &Move) -> bool {
+fn can_be_made(basis: &PlanBasis, step: &Move) -> bool {
     let own = |drive: &DriveId| {
         let state = basis.topology().drives.get(drive).map(|drive| drive.state);
         basis.is_there(*drive) && state != Some(DriveState::Returned)
@@ -376,7 +381,7 @@ fn can_be_made(basis: &Basis, step: &Move) -> bool {
 /// Intents that are of no use any more: their target is lost or cannot be reached, or what they
 /// rebuild came back. As long as they go on, no plan has anything else for their shards: a target
 /// that is away, maybe for the time of a maintenance, must not keep a volume thin.
-fn useless(view: &RootView, basis: &Basis) -> BTreeSet<IntentId> {
+fn useless(view: &RootView, basis: &PlanBasis) -> BTreeSet<IntentId> {
     let lost = |drive: &DriveId| {
         let there = basis.topology().drives.get(drive);
         let away = basis

@@ -14,10 +14,10 @@ use crate::api::heartbeat::Heartbeat;
 use crate::api::root::{RootCommand, RootView};
 
 /// Heartbeats, and when they came.
-pub(crate) type HeardBeats = BTreeMap<EnclosureId, (Duration, Heartbeat)>;
+pub(crate) type LatestHeartbeats = BTreeMap<EnclosureId, (Duration, Heartbeat)>;
 
 /// How full and busy the drives are.
-pub(crate) fn fill(view: &RootView, beats: &HeardBeats) -> Fill {
+pub(crate) fn fill(view: &RootView, beats: &LatestHeartbeats) -> Fill {
     let mut fill = Fill::default();
     for (_, beat) in beats.values() {
         fill.used
@@ -32,7 +32,7 @@ pub(crate) fn fill(view: &RootView, beats: &HeardBeats) -> Fill {
 /// Drives whose state is another than their node says. A returned drive stays so until it is
 /// reconciled, and one that was given up stays that, whatever its node thinks of it
 /// (PROTOCOLS 26).
-pub(super) fn drive_changes(view: &RootView, beats: &HeardBeats) -> Vec<RootCommand> {
+pub(super) fn drive_changes(view: &RootView, beats: &LatestHeartbeats) -> Vec<RootCommand> {
     let mut changes = Vec::new();
     for (_, beat) in beats.values() {
         for heard in &beat.drives {
@@ -54,9 +54,9 @@ pub(super) fn drive_changes(view: &RootView, beats: &HeardBeats) -> Vec<RootComm
 }
 
 /// What planning volumes needs beside the root state.
-pub(crate) struct Situation<'a> {
+pub(crate) struct VolumeContext<'a> {
     /// Heartbeats.
-    pub(crate) beats: &'a HeardBeats,
+    pub(crate) beats: &'a LatestHeartbeats,
     /// Enclosures that were not heard for a while, whatever their state still is.
     pub(crate) silent: &'a BTreeSet<EnclosureId>,
     /// How long volumes have been seen suspended.
@@ -74,11 +74,11 @@ pub(crate) struct Situation<'a> {
 }
 
 /// Commands that bring the volumes to where they should be (PROTOCOLS 12 and 14).
-pub(crate) fn plan(view: &RootView, situation: &Situation<'_>) -> Vec<RootCommand> {
+pub(crate) fn plan(view: &RootView, situation: &VolumeContext<'_>) -> Vec<RootCommand> {
     let doubted = doubted(view, situation);
     let topology = fit(view, &doubted);
     let fill = fill(view, situation.beats);
-    let ground = Ground {
+    let ground = PlacementInput {
         others: others_suffice(view, (&topology, &doubted), &fill, situation.seed),
         doubted,
         topology,
@@ -106,7 +106,7 @@ pub(crate) fn plan(view: &RootView, situation: &Situation<'_>) -> Vec<RootComman
 }
 
 /// What is the same for all volumes of one turn.
-struct Ground<'a> {
+struct PlacementInput<'a> {
     /// Whether a whole volume can be opened on drives that are well: then one with a late member is
     /// not needed.
     others: bool,
@@ -119,7 +119,7 @@ struct Ground<'a> {
 /// Enclosures that writers better do without, though they are not down yet: those that say that
 /// they stop, and those that are silent and of which a writer has complained, too. Without the
 /// latter, silence is no reason: nobody needed them, or their heartbeats alone are late.
-fn doubted(view: &RootView, situation: &Situation<'_>) -> BTreeSet<EnclosureId> {
+fn doubted(view: &RootView, situation: &VolumeContext<'_>) -> BTreeSet<EnclosureId> {
     let beats = situation.beats.values().map(|(_, beat)| beat);
     let leaving = beats.filter(|beat| beat.leaves).map(|beat| beat.enclosure);
     let suspended = |volume: &&Volume| volume.state == VolumeState::Suspended;
@@ -168,8 +168,8 @@ fn others_suffice(
 /// The next step of one volume.
 fn change(
     view: &RootView,
-    situation: &Situation<'_>,
-    ground: &Ground<'_>,
+    situation: &VolumeContext<'_>,
+    ground: &PlacementInput<'_>,
     volume: &Volume,
 ) -> Option<RootCommand> {
     let (id, epoch) = (volume.id, volume.epoch);
@@ -213,7 +213,7 @@ fn change(
 }
 
 /// Bytes of the fullest shard, as last heard.
-pub(crate) fn bytes(volume: &Volume, beats: &HeardBeats) -> u64 {
+pub(crate) fn bytes(volume: &Volume, beats: &LatestHeartbeats) -> u64 {
     let shards = beats.values().flat_map(|(_, beat)| &beat.shards);
     let heard = shards
         .filter(|shard| shard.volume == volume.id)
@@ -241,7 +241,7 @@ fn is_lost(view: &RootView, volume: &Volume) -> bool {
 }
 
 /// Whether all members are there again, and accept the volume's epoch as far as they said.
-fn is_back(view: &RootView, situation: &Situation<'_>, volume: &Volume) -> bool {
+fn is_back(view: &RootView, situation: &VolumeContext<'_>, volume: &Volume) -> bool {
     volume.present().all(|(_, drive)| {
         let Some(enclosure) = view.topology.enclosure_of(drive) else {
             return false;
@@ -268,8 +268,8 @@ const IDLE_TRIES: u64 = 4;
 /// back in the same turn.
 fn openings(
     view: &RootView,
-    situation: &Situation<'_>,
-    ground: Ground<'_>,
+    situation: &VolumeContext<'_>,
+    ground: PlacementInput<'_>,
     (leaving, resumed): (&[VolumeId], &[VolumeId]),
 ) -> Vec<RootCommand> {
     let Some(profile) = view.profile else {
@@ -284,7 +284,7 @@ fn openings(
         .open_volumes
         .saturating_sub(u32::try_from(open).unwrap_or(u32::MAX))
         .min(situation.new_max);
-    let Ground {
+    let PlacementInput {
         topology, mut fill, ..
     } = ground;
     let mut old: Vec<&Volume> = situation.underfilled.iter().collect();

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use enfilade_placement::{EnclosureId, EnclosureState, Epoch, Volume, VolumeId, VolumeState};
 
-use super::planner::{HeardBeats, Situation, plan};
+use super::planner::{LatestHeartbeats, VolumeContext, plan};
 use crate::api::root::{RootCommand, RootView};
 use crate::metrics::metrics;
-use crate::server::reports::attachments::Attached;
+use crate::server::reports::attachments::AttachmentTimes;
 use crate::settings::KeeperSettings;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -22,7 +22,7 @@ const SILENT: Duration = Duration::from_millis(2500);
 
 /// What the root leader remembers of volumes; forgotten when another one leads.
 #[derive(Default)]
-pub(crate) struct VolumeKeeper {
+pub(crate) struct VolumeController {
     since: Option<Duration>,
     settled: bool,
     /// Since when volumes are seen suspended; none: since before this leader was one.
@@ -30,16 +30,16 @@ pub(crate) struct VolumeKeeper {
     opened: VecDeque<Duration>,
     /// Sealed volumes that were to be opened again: once, whatever came of it.
     reopened: BTreeSet<(VolumeId, Epoch)>,
-    attached: Attached,
+    attached: AttachmentTimes,
 }
 
-impl VolumeKeeper {
+impl VolumeController {
     /// Commands that bring the volumes to where they should be.
     pub(crate) fn keep(
         &mut self,
         settings: &KeeperSettings,
         view: &RootView,
-        beats: &HeardBeats,
+        beats: &LatestHeartbeats,
         (now, seed): (Duration, u64),
         underfilled: &[Volume],
     ) -> Vec<RootCommand> {
@@ -79,7 +79,7 @@ impl VolumeKeeper {
         });
         let commands = plan(
             view,
-            &Situation {
+            &VolumeContext {
                 beats,
                 silent: &silent(view, beats, since, now),
                 suspended: &suspended.collect(),
@@ -130,7 +130,7 @@ impl VolumeKeeper {
 /// Enclosures that were not heard for a while, since this leader listens.
 fn silent(
     view: &RootView,
-    beats: &HeardBeats,
+    beats: &LatestHeartbeats,
     since: Duration,
     now: Duration,
 ) -> BTreeSet<EnclosureId> {

@@ -49,7 +49,7 @@ impl Weights {
 
 /// What the root leader remembers.
 #[derive(Default)]
-pub(crate) struct EvenKeeper {
+pub(crate) struct ReplicaBalancer {
     /// The enclosures as they are, and since when: those that come and go are waited for.
     seen: BTreeMap<EnclosureId, EnclosureState>,
     since: Duration,
@@ -59,7 +59,7 @@ pub(crate) struct EvenKeeper {
     look: Option<JoinHandle<Option<bool>>>,
 }
 
-impl EvenKeeper {
+impl ReplicaBalancer {
     /// Looks whether a replica is to move, when all has been calm for some time.
     pub(crate) async fn keep(&mut self, service: &MetadataService, view: &RootView, now: Duration) {
         if let Some(look) = self.look.take_if(|look| look.is_finished()) {

@@ -11,9 +11,9 @@ const LOOKED_THROUGH: Duration = Duration::from_secs(300);
 
 /// When each attachment was seen first.
 #[derive(Default)]
-pub(crate) struct Attached(BTreeMap<(DriveId, Generation), Duration>);
+pub(crate) struct AttachmentTimes(BTreeMap<(DriveId, Generation), Duration>);
 
-impl Attached {
+impl AttachmentTimes {
     /// Notes the drives as they are.
     pub(crate) fn see(&mut self, topology: &Topology, now: Duration) {
         let before = std::mem::take(&mut self.0);
@@ -60,11 +60,12 @@ mod tests {
             bytes: 0,
             violation: false,
         };
-        let (mut attached, mut topology) = (Attached::default(), Topology::default());
+        let (mut attached, mut topology) = (AttachmentTimes::default(), Topology::default());
         topology.drives.insert(id, drive(1));
         attached.see(&topology, second);
-        let known =
-            |attached: &Attached, topology: &_, now| attached.is_known(topology, &volume, now);
+        let known = |attached: &AttachmentTimes, topology: &_, now| {
+            attached.is_known(topology, &volume, now)
+        };
         assert!(!known(&attached, &topology, LOOKED_THROUGH));
         assert!(known(&attached, &topology, second + LOOKED_THROUGH));
         // It was attached again.

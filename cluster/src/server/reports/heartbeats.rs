@@ -12,9 +12,12 @@ use crate::server::control::planner;
 
 /// The last heartbeat of every enclosure, and when it came.
 #[derive(Default)]
-pub(crate) struct Beats(Mutex<BTreeMap<EnclosureId, (Duration, Heartbeat)>>);
+pub(crate) struct HeartbeatTable(Mutex<BTreeMap<EnclosureId, (Duration, Heartbeat)>>);
 
-impl Beats {
+/// The former name of [`HeartbeatTable`].
+pub(crate) type Beats = HeartbeatTable;
+
+impl HeartbeatTable {
     /// Notes a heartbeat.
     pub(crate) fn hear(&self, beat: Heartbeat, now: Duration) {
         let mut beats = self.0.lock();
@@ -62,9 +65,9 @@ impl Beats {
 /// When a leader met each enclosure first. One that has just been entered had no time to say
 /// anything: it is not silent for as long as the leader leads.
 #[derive(Default)]
-pub(crate) struct Met(BTreeMap<EnclosureId, Duration>);
+pub(crate) struct SilenceTracker(BTreeMap<EnclosureId, Duration>);
 
-impl Met {
+impl SilenceTracker {
     /// For how long each enclosure has been silent: since its last heartbeat, the election, or the
     /// moment when it was met, whichever came last.
     pub(crate) fn silence(
@@ -92,7 +95,7 @@ mod tests {
 
     #[test]
     fn an_enclosure_that_has_just_been_entered_is_not_silent() {
-        let (mut met, seconds) = (Met::default(), Duration::from_secs);
+        let (mut met, seconds) = (SilenceTracker::default(), Duration::from_secs);
         let [old, new] = [1, 2].map(EnclosureId::new);
         let beats = BTreeMap::new();
         let at_first = met.silence([old].into_iter(), &beats, seconds(0), seconds(1));

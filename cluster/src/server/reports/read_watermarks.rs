@@ -37,8 +37,8 @@ const OVERDUE_MAX: Duration = Duration::from_secs(60);
 
 /// The latest reports of gateways, and whether space is short.
 #[derive(Default)]
-pub(crate) struct Reads {
-    heard: Mutex<Heard>,
+pub(crate) struct ReadWatermarks {
+    heard: Mutex<GatewayReads>,
     shortage: Mutex<Option<Shortage>>,
 }
 
@@ -50,19 +50,19 @@ struct Shortage {
 }
 
 #[derive(Default)]
-struct Heard {
+struct GatewayReads {
     /// The term in which this was heard, and when it began.
     lead: Option<(u64, Duration)>,
     /// How old the oldest read of each gateway was, if it had one, and when that was heard.
     gateways: BTreeMap<GatewayId, (Option<Duration>, Duration)>,
 }
 
-impl Reads {
+impl ReadWatermarks {
     /// What was heard in this term: a leader that comes back knows nothing of what was between.
-    fn heard(&self, term: u64, now: Duration) -> MutexGuard<'_, Heard> {
+    fn heard(&self, term: u64, now: Duration) -> MutexGuard<'_, GatewayReads> {
         let mut heard = self.heard.lock();
         if heard.lead.is_none_or(|(of, _)| of != term) {
-            *heard = Heard {
+            *heard = GatewayReads {
                 lead: Some((term, now)),
                 gateways: BTreeMap::new(),
             };
@@ -153,7 +153,7 @@ mod tests {
     /// PROTOCOLS 20.
     #[test]
     fn garbage_waits_for_the_oldest_read_of_all_gateways_and_a_day_at_most() {
-        let (reads, start) = (Reads::default(), seconds(1_000_000));
+        let (reads, start) = (ReadWatermarks::default(), seconds(1_000_000));
         assert_eq!(reads.spare(1, start), WAIT_MAX);
         let now = start + SETTLE;
         assert_eq!(reads.spare(1, now), Duration::ZERO);
@@ -171,7 +171,7 @@ mod tests {
     /// PROTOCOLS 20.
     #[test]
     fn a_gateway_that_fell_silent_is_waited_for_and_not_for_ever() {
-        let (reads, now) = (Reads::default(), seconds(1_000_000));
+        let (reads, now) = (ReadWatermarks::default(), seconds(1_000_000));
         reads.hear(&beat(1, Some(seconds(50))), 1, now);
         let later = now + SILENCE_MAX - seconds(1);
         assert_eq!(reads.spare(1, later), seconds(649) + MARGIN);
@@ -181,7 +181,7 @@ mod tests {
     /// PROTOCOLS 20.
     #[test]
     fn an_overdue_gateway_may_have_begun_a_read_after_its_last_report() {
-        let (reads, start) = (Reads::default(), seconds(1_000_000));
+        let (reads, start) = (ReadWatermarks::default(), seconds(1_000_000));
         assert_eq!(reads.spare(1, start), WAIT_MAX);
         let now = start + SETTLE;
         reads.hear(&beat(1, None), 1, now);
@@ -193,7 +193,7 @@ mod tests {
     /// PROTOCOLS 20.
     #[test]
     fn the_grace_period_is_short_during_a_shortage_and_until_its_garbage_is_due() {
-        let (reads, normal) = (Reads::default(), seconds(600));
+        let (reads, normal) = (ReadWatermarks::default(), seconds(600));
         let at = |now, short| {
             let in_effect = reads.note_space(short, normal, seconds(now));
             (in_effect, reads.grace(normal, seconds(now)).as_secs())
@@ -209,7 +209,7 @@ mod tests {
     /// PROTOCOLS 20.
     #[test]
     fn a_new_leader_lets_nothing_be_dropped_before_it_has_heard_of_all_reads() {
-        let (reads, now) = (Reads::default(), seconds(1_000_000));
+        let (reads, now) = (ReadWatermarks::default(), seconds(1_000_000));
         reads.hear(&beat(1, Some(seconds(50))), 1, now);
         let later = now + SETTLE;
         assert_eq!(reads.spare(1, later), seconds(110) + MARGIN);

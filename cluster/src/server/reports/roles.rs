@@ -23,27 +23,27 @@ const FORGET: Duration = Duration::from_secs(600);
 
 /// What roles said last.
 #[derive(Default)]
-pub(crate) struct Roles(Mutex<Heard>);
+pub(crate) struct RoleTracker(Mutex<TermReports>);
 
 #[derive(Default)]
-struct Heard {
+struct TermReports {
     /// The term in which this was heard, and when it began.
     lead: Option<(u64, Duration)>,
-    roles: BTreeMap<Role, Word>,
+    roles: BTreeMap<Role, LastReport>,
 }
 
-struct Word {
+struct LastReport {
     at: Duration,
     newest: Level,
     device: Option<DeviceStatus>,
 }
 
-impl Roles {
+impl RoleTracker {
     /// What was heard in this term: a leader that comes back knows nothing of what was between.
-    fn heard(&self, (term, now): (u64, Duration)) -> MutexGuard<'_, Heard> {
+    fn heard(&self, (term, now): (u64, Duration)) -> MutexGuard<'_, TermReports> {
         let mut heard = self.0.lock();
         if heard.lead.is_none_or(|(of, _)| of != term) {
-            *heard = Heard {
+            *heard = TermReports {
                 lead: Some((term, now)),
                 roles: BTreeMap::new(),
             };
@@ -60,7 +60,7 @@ impl Roles {
         (term, now): (u64, Duration),
     ) {
         let mut heard = self.heard((term, now));
-        let word = Word {
+        let word = LastReport {
             at: now,
             newest,
             device,
@@ -75,7 +75,7 @@ impl Roles {
     /// All that was heard, and for how long this leader has been listening.
     fn reports(&self, (term, now): (u64, Duration)) -> (Vec<RoleReport>, Duration) {
         let heard = self.heard((term, now));
-        let report = |(role, word): (&Role, &Word)| RoleReport {
+        let report = |(role, word): (&Role, &LastReport)| RoleReport {
             role: *role,
             age: now.saturating_sub(word.at),
             newest: word.newest,
@@ -189,7 +189,7 @@ mod tests {
     /// PROTOCOLS 8.
     #[test]
     fn one_device_that_is_nearly_full_is_enough_and_all_must_have_room_again() {
-        let (roles, silence) = (Roles::default(), seconds(15));
+        let (roles, silence) = (RoleTracker::default(), seconds(15));
         let [one, two, other] = [1, 2, 3].map(EnclosureId::new);
         let holders = BTreeSet::from([one, two]);
         let tight = |now| tight(&holders, &roles.reports((1, now)), silence);
@@ -211,7 +211,7 @@ mod tests {
 
     #[test]
     fn gateways_that_are_gone_are_forgotten_and_another_term_begins_anew() {
-        let roles = Roles::default();
+        let roles = RoleTracker::default();
         for id in 0..100 {
             let role = Role::Gateway(GatewayId::new(id));
             let now = FORGET / 10 * u32::try_from(id).unwrap();

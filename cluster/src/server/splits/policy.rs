@@ -72,14 +72,14 @@ impl Samples {
 
 /// Why a partition is split.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Why {
+enum SplitReason {
     Size,
     Load,
 }
 
 /// What is known of a partition that is led here.
 #[derive(Debug, Clone, Copy, Default)]
-struct Seen {
+struct LoadSample {
     /// When it was looked at, and what it had applied then.
     at: Duration,
     applied: u64,
@@ -97,7 +97,7 @@ fn judge(
     bytes: u64,
     rate: u64,
     busy: &mut u32,
-) -> Option<Why> {
+) -> Option<SplitReason> {
     let is_busy = settings.split_load > 0 && rate >= settings.split_load;
     *busy = if is_busy { *busy + 1 } else { 0 };
     // One at a time: what is left is looked at again.
@@ -105,24 +105,24 @@ fn judge(
         return None;
     }
     if settings.split_size > 0 && bytes >= settings.split_size {
-        return Some(Why::Size);
+        return Some(SplitReason::Size);
     }
     // More partitions than processes that lead them spread nothing.
     let hosts: BTreeSet<_> = view
         .groups()
         .flat_map(|group| view.replicas_of(group))
         .collect();
-    (*busy >= BUSY_LOOKS && view.partitions.len() < hosts.len()).then_some(Why::Load)
+    (*busy >= BUSY_LOOKS && view.partitions.len() < hosts.len()).then_some(SplitReason::Load)
 }
 
 /// Looks after the partitions that are led here.
 #[derive(Default)]
-pub(crate) struct GrowthKeeper {
+pub(crate) struct SplitPolicy {
     at: Duration,
-    seen: BTreeMap<PartitionId, Seen>,
+    seen: BTreeMap<PartitionId, LoadSample>,
 }
 
-impl GrowthKeeper {
+impl SplitPolicy {
     /// Looks whether one is to be split, from time to time, and has root order it.
     pub(crate) fn keep(
         &mut self,
@@ -143,7 +143,7 @@ impl GrowthKeeper {
                 continue;
             };
             let applied = *group.applied().borrow();
-            let seen = self.seen.entry(*id).or_insert(Seen {
+            let seen = self.seen.entry(*id).or_insert(LoadSample {
                 at: now,
                 applied,
                 busy: 0,
@@ -186,10 +186,10 @@ fn size(service: &MetadataService, group: &Group) -> std::io::Result<u64> {
 }
 
 impl MetadataService {
-    async fn order_split(&self, partition: &Partition, why: Why) -> Result<()> {
+    async fn order_split(&self, partition: &Partition, why: SplitReason) -> Result<()> {
         let busiest = match why {
-            Why::Load => self.0.samples.middle(partition),
-            Why::Size => None,
+            SplitReason::Load => self.0.samples.middle(partition),
+            SplitReason::Size => None,
         };
         let at = match busiest {
             Some(at) => Some(at),
@@ -246,9 +246,12 @@ mod tests {
             last
         };
         let (rush, calm) = (settings.split_load, settings.split_load - 1);
-        assert_eq!(ask(&view(9), settings.split_size, &[0]), Some(Why::Size));
+        assert_eq!(
+            ask(&view(9), settings.split_size, &[0]),
+            Some(SplitReason::Size)
+        );
         assert_eq!(ask(&view(2), settings.split_size - 1, &[0]), None);
-        assert_eq!(ask(&view(2), 0, &[rush; 4]), Some(Why::Load));
+        assert_eq!(ask(&view(2), 0, &[rush; 4]), Some(SplitReason::Load));
         assert_eq!(ask(&view(2), 0, &[rush, rush, calm, rush]), None);
         assert_eq!(ask(&view(3), 0, &[rush; 9]), None, "each process leads one");
         let mut other = view(2);

@@ -9,13 +9,13 @@ use enfilade_placement::{
     ChainId, Drive, DriveId, DriveState, EnclosureId, EnclosureState, Topology,
 };
 
-use super::Scene;
+use super::MoveContext;
 use crate::api::root::RootView;
 use crate::metrics::metrics;
 
 /// What a plan depends on beside the volumes.
 #[derive(Debug, Clone)]
-pub(super) struct Basis {
+pub(super) struct PlanBasis {
     /// With the topology.
     pub(super) view: Arc<RootView>,
     /// Drives that are to be emptied.
@@ -25,7 +25,7 @@ pub(super) struct Basis {
     /// How the enclosures are linked: that of each, and whether it is closed to a ring.
     links: Vec<(EnclosureId, ChainId, bool)>,
     /// What becomes of each drive.
-    fates: Vec<(DriveId, EnclosureId, u64, Fate)>,
+    fates: Vec<(DriveId, EnclosureId, u64, DriveDisposition)>,
     /// Drives that take shards now, in order.
     takes: Vec<DriveId>,
     /// Drives that can be read now, in order.
@@ -34,7 +34,7 @@ pub(super) struct Basis {
 
 /// What becomes of a drive in a plan, for longer than a flap lasts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum DriveDisposition {
     /// It is given up: what it held is rebuilt.
     Lost,
     /// It is emptied.
@@ -43,7 +43,7 @@ enum Fate {
     Stays,
 }
 
-impl Basis {
+impl PlanBasis {
     fn new(
         view: &Arc<RootView>,
         leaving: BTreeSet<DriveId>,
@@ -107,20 +107,22 @@ fn fate(
     drive: &Drive,
     leaving: &BTreeSet<DriveId>,
     waiting: &BTreeMap<DriveId, Wait>,
-) -> Fate {
+) -> DriveDisposition {
     let enclosure = topology.enclosures.get(&drive.enclosure);
     let out = enclosure.is_none_or(|one| one.state == EnclosureState::Out);
     let works = drive.state.is_served() || waiting.contains_key(&drive.id);
     match () {
-        () if out || !works => Fate::Lost,
-        () if leaving.contains(&drive.id) || drive.state == DriveState::Returned => Fate::Leaves,
-        () => Fate::Stays,
+        () if out || !works => DriveDisposition::Lost,
+        () if leaving.contains(&drive.id) || drive.state == DriveState::Returned => {
+            DriveDisposition::Leaves
+        }
+        () => DriveDisposition::Stays,
     }
 }
 
 /// Drives that cannot be reached or do not work.
 #[derive(Debug, Default)]
-pub(super) struct Absent {
+pub(super) struct AbsentDrives {
     /// Since when.
     since: BTreeMap<DriveId, Duration>,
     /// Those that held nothing when this leader looked first: they were rebuilt long ago.
@@ -130,10 +132,10 @@ pub(super) struct Absent {
 /// Drives that fail within this count as one avalanche (PROTOCOLS 23).
 const WINDOW: Duration = Duration::from_secs(3600);
 
-impl Absent {
+impl AbsentDrives {
     /// What a plan depends on now. A drive that does not work is waited for, unless an operator has
     /// given it up, or the wait is over and it is no avalanche (PROTOCOLS 23).
-    pub(super) fn basis(&mut self, scene: &Scene<'_>) -> Basis {
+    pub(super) fn basis(&mut self, scene: &MoveContext<'_>) -> PlanBasis {
         let (view, topology) = (scene.view, &scene.view.topology);
         let works = |id: &DriveId| {
             let drive = topology.drives.get(id);
@@ -162,7 +164,7 @@ impl Absent {
         metrics()
             .waiting_drives
             .set(i64::try_from(count).unwrap_or(i64::MAX));
-        Basis::new(view, leaving, waiting)
+        PlanBasis::new(view, leaving, waiting)
     }
 
     /// Notes which drives hold anything, as the first survey of this leader shows it.
@@ -175,7 +177,11 @@ impl Absent {
 
     /// Drives that do not work and are not given up: the wait is not over, or it would be an
     /// avalanche. What failed long before takes nothing of what may be given up now.
-    fn waiting(&self, scene: &Scene<'_>, leaving: &BTreeSet<DriveId>) -> BTreeMap<DriveId, Wait> {
+    fn waiting(
+        &self,
+        scene: &MoveContext<'_>,
+        leaving: &BTreeSet<DriveId>,
+    ) -> BTreeMap<DriveId, Wait> {
         let topology = &scene.view.topology;
         let waited =
             |since: &Duration| scene.now.saturating_sub(*since) >= scene.settings.drive_out;

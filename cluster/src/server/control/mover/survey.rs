@@ -11,8 +11,8 @@ use enfilade_placement::liveness::largest_loss;
 use enfilade_placement::plan::{self, Input, Plan};
 use enfilade_placement::{DriveId, Volume, VolumeId, VolumeState};
 
-use super::Scene;
-use super::basis::Basis;
+use super::MoveContext;
+use super::basis::PlanBasis;
 use crate::api::outlook::Outlook;
 use crate::metrics::metrics;
 
@@ -26,13 +26,14 @@ const UNDERFILLED_MAX: usize = 64;
 pub(crate) type Pages = Arc<dyn Fn(Option<VolumeId>) -> Result<Vec<Volume>, String> + Send + Sync>;
 
 /// Finds the members that the ledger lists as a whole.
-pub(crate) type Damaged = Arc<dyn Fn() -> Result<BTreeSet<(VolumeId, u8)>, String> + Send + Sync>;
+pub(crate) type DamageLookup =
+    Arc<dyn Fn() -> Result<BTreeSet<(VolumeId, u8)>, String> + Send + Sync>;
 
 /// What a survey starts from.
-pub(super) struct Ground {
-    pub(super) basis: Basis,
+pub(super) struct SurveyInput {
+    pub(super) basis: PlanBasis,
     outlook: Outlook,
-    damaged: Damaged,
+    damaged: DamageLookup,
     /// Bytes of the shards of volumes that are not sealed, as last heard.
     heard: BTreeMap<VolumeId, u64>,
     seed: u64,
@@ -55,11 +56,11 @@ pub(super) struct Survey {
     pub(super) holds: BTreeSet<DriveId>,
 }
 
-impl Ground {
+impl SurveyInput {
     /// What is on its way counts as there, unless it is ended.
     pub(super) fn new(
-        scene: &Scene<'_>,
-        basis: Basis,
+        scene: &MoveContext<'_>,
+        basis: PlanBasis,
         goes_on: impl Fn(&crate::api::moves::Intent) -> bool,
     ) -> Self {
         let view = scene.view;
@@ -154,7 +155,7 @@ impl Survey {
 
 /// All volumes, as they will be when what is under way is done.
 struct Volumes<'a> {
-    ground: &'a Ground,
+    ground: &'a SurveyInput,
     pages: &'a Pages,
     after: Option<VolumeId>,
     page: std::vec::IntoIter<Volume>,
@@ -162,7 +163,7 @@ struct Volumes<'a> {
 }
 
 impl<'a> Volumes<'a> {
-    fn new(ground: &'a Ground, pages: &'a Pages) -> Self {
+    fn new(ground: &'a SurveyInput, pages: &'a Pages) -> Self {
         Self {
             ground,
             pages,

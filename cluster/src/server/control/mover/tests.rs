@@ -17,12 +17,12 @@ const DRIVES: u32 = 4;
 
 struct Leader {
     root: MemoryMetadata,
-    keeper: MoveKeeper,
+    keeper: MoveScheduler,
     settings: KeeperSettings,
     now: Duration,
     requests: u128,
     flipped: u64,
-    beats: HeardBeats,
+    beats: LatestHeartbeats,
     /// Bytes of a shard when it has been moved.
     moved: u64,
     /// Intents are begun but not carried out.
@@ -51,7 +51,7 @@ impl Leader {
         };
         let mut leader = Self {
             root: MemoryMetadata::born(birth, Env::seeded(3)),
-            keeper: MoveKeeper::default(),
+            keeper: MoveScheduler::default(),
             settings: KeeperSettings {
                 evenings: Duration::ZERO,
                 ..KeeperSettings::default()
@@ -59,7 +59,7 @@ impl Leader {
             now: Duration::from_secs(100),
             requests: 0,
             flipped: 0,
-            beats: HeardBeats::default(),
+            beats: LatestHeartbeats::default(),
             moved: SHARD,
             stuck: false,
             braked: BTreeSet::new(),
@@ -150,7 +150,7 @@ impl Leader {
     async fn turn(&mut self) {
         self.now += Duration::from_secs(6);
         let (view, all) = (Arc::new(self.view().await), self.volumes().await);
-        let scene = Scene {
+        let scene = MoveContext {
             settings: &self.settings,
             view: &view,
             beats: &self.beats,
@@ -389,7 +389,7 @@ async fn drives_that_were_rebuilt_long_ago_do_not_keep_others_from_it() {
     // More than one enclosure's worth, one after another; in the end another one leads.
     for drive in [200, 201, 202, 203, 100, 300] {
         if drive == 300 {
-            leader.keeper = MoveKeeper::default();
+            leader.keeper = MoveScheduler::default();
             leader.turn().await;
             leader.turn().await;
         }

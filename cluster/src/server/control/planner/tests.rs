@@ -6,7 +6,7 @@ use enfilade_placement::{
     Generation, Incarnation, Profile, Volume, VolumeId, VolumeState,
 };
 
-use super::{HeardBeats, Situation, drive_changes, plan};
+use super::{LatestHeartbeats, VolumeContext, drive_changes, plan};
 use crate::api::heartbeat::{DriveBeat, Heartbeat, ShardBeat};
 use crate::api::root::{RootCommand, RootView};
 
@@ -67,7 +67,7 @@ fn with_volume(view: &mut RootView, id: u64, state: VolumeState) -> VolumeId {
     id
 }
 
-fn beats(shard: Option<ShardBeat>) -> HeardBeats {
+fn beats(shard: Option<ShardBeat>) -> LatestHeartbeats {
     let beat = |number: u32| {
         let id = DriveId::new(u128::from(number));
         let drive = DriveBeat::new(id, DriveState::Healthy, 1 << 40, 0);
@@ -84,10 +84,10 @@ fn beats(shard: Option<ShardBeat>) -> HeardBeats {
     (1..=6).map(beat).collect()
 }
 
-fn check(view: &RootView, beats: &HeardBeats, waited: u64, expect: &[RootCommand]) {
+fn check(view: &RootView, beats: &LatestHeartbeats, waited: u64, expect: &[RootCommand]) {
     let ids = view.volumes.keys();
     let suspended: BTreeMap<_, _> = ids.map(|id| (*id, Duration::from_secs(waited))).collect();
-    let situation = Situation {
+    let situation = VolumeContext {
         beats,
         suspended: &suspended,
         silent: &BTreeSet::new(),
@@ -106,7 +106,7 @@ fn as_many_volumes_are_opened_as_should_be_open_within_the_limit() {
     with_volume(&mut view, 1, VolumeState::Sealing);
     for (new_max, opened) in [(9, 2), (1, 1), (0, 0)] {
         let (beats, suspended) = (beats(None), BTreeMap::new());
-        let situation = Situation {
+        let situation = VolumeContext {
             beats: &beats,
             suspended: &suspended,
             silent: &BTreeSet::new(),
@@ -136,7 +136,7 @@ fn an_enclosure_that_takes_part_in_no_open_volume_gets_one() {
     view.open_volumes = 1;
     with_volume(&mut view, 1, VolumeState::Open);
     let (beats, suspended) = (beats(None), BTreeMap::new());
-    let situation = Situation {
+    let situation = VolumeContext {
         beats: &beats,
         suspended: &suspended,
         silent: &BTreeSet::new(),
@@ -343,7 +343,7 @@ fn what_is_to_be_emptied_gets_no_new_volumes() {
     let leaves = crate::api::moves::Subject::Drive(DriveId::new(3));
     view.moves.drains.insert(leaves);
     let (beats, suspended) = (beats(None), BTreeMap::new());
-    let situation = Situation {
+    let situation = VolumeContext {
         beats: &beats,
         suspended: &suspended,
         silent: &BTreeSet::new(),
@@ -379,12 +379,12 @@ fn with_a_spare() -> RootView {
 
 fn plan_with(
     view: &RootView,
-    beats: &HeardBeats,
+    beats: &LatestHeartbeats,
     silent: &[u32],
     underfilled: &[Volume],
 ) -> Vec<RootCommand> {
     let ids = view.volumes.keys();
-    let situation = Situation {
+    let situation = VolumeContext {
         beats,
         silent: &silent.iter().copied().map(EnclosureId::new).collect(),
         suspended: &ids.map(|id| (*id, Duration::from_secs(60))).collect(),

@@ -94,7 +94,7 @@ impl Leader {
         self.stuck = true;
         for _ in 0..turns {
             if random.index(5) == 0 {
-                self.keeper = MoveKeeper::default();
+                self.keeper = MoveScheduler::default();
             }
             self.turn().await;
             let mut intents = self.feasible().await;

@@ -101,8 +101,12 @@ fn a_million_volumes_are_planned_for_in_half_a_gibibyte() {
     }
     let view = Arc::new(view(true));
     let settings = KeeperSettings::default();
-    let (beats, braked, replicas_leave) = (HeardBeats::default(), BTreeSet::new(), BTreeSet::new());
-    let scene = Scene {
+    let (beats, braked, replicas_leave) = (
+        LatestHeartbeats::default(),
+        BTreeSet::new(),
+        BTreeSet::new(),
+    );
+    let scene = MoveContext {
         settings: &settings,
         view: &view,
         beats: &beats,
@@ -112,7 +116,7 @@ fn a_million_volumes_are_planned_for_in_half_a_gibibyte() {
         now: Duration::from_secs(100),
         seed: 7,
     };
-    let mut absent = Absent::default();
+    let mut absent = AbsentDrives::default();
     let basis = absent.basis(&scene);
     let clock = Env::real().clock;
     let began = clock.now();
@@ -123,7 +127,7 @@ fn a_million_volumes_are_planned_for_in_half_a_gibibyte() {
     assert_eq!(same, 1000);
     let waits: Vec<&Wait> = basis.waiting.values().collect();
     assert_eq!(waits, Vec::<&Wait>::new());
-    let ground = Ground::new(&scene, basis, |_| true);
+    let ground = SurveyInput::new(&scene, basis, |_| true);
     let began = clock.now();
     let survey = ground.survey(&lazily()).unwrap();
     let took = clock.now().saturating_sub(began);
