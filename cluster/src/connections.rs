@@ -157,7 +157,7 @@ impl Acceptor {
             match self.listener.accept().await {
                 Ok((stream, _)) => return stream,
                 Err(error) => {
-                    tracing::warn!(port = ?self.port, %error, "cannot accept a connection");
+                    tracing::warn!(port = ?self.port, %error, "failed to accept a connection");
                     self.evict_one(0);
                     self.clock.sleep(ACCEPT_PAUSE).await;
                 }

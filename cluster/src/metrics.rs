@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use prometheus::{
     Gauge, Histogram, HistogramOpts, HistogramVec, IntCounterVec, IntGauge, IntGaugeVec, Opts,
-    Registry, core::Collector,
+    Registry, Result, core::Collector,
 };
 
 /// All metrics of this crate.
@@ -93,7 +93,7 @@ pub struct Metrics {
 /// The metrics of this process.
 pub fn metrics() -> &'static Metrics {
     static METRICS: OnceLock<Metrics> = OnceLock::new();
-    METRICS.get_or_init(|| Metrics::new().expect("names and labels are valid and differ"))
+    METRICS.get_or_init(|| Metrics::new().expect("metric names are valid and unique"))
 }
 
 /// The registry to gather from.
@@ -110,70 +110,186 @@ fn counts() -> Vec<f64> {
     prometheus::exponential_buckets(1.0, 2.0, 12).unwrap_or_default()
 }
 
-/// Makes metrics and registers them.
-struct Maker(Registry);
+/// The name and help text of a metric.
+type Descriptor = (&'static str, &'static str);
 
-impl Maker {
-    fn register<M: Collector + Clone + 'static>(&self, metric: M) -> prometheus::Result<M> {
+const CALL_SECONDS: Descriptor = (
+    "enfilade_cluster_call_seconds",
+    "Latency of metadata requests",
+);
+const CALL_ERRORS: Descriptor = (
+    "enfilade_cluster_call_errors_total",
+    "Failed metadata requests",
+);
+const LOG_SYNC_SECONDS: Descriptor = (
+    "enfilade_cluster_log_sync_seconds",
+    "Time to write and sync one Raft log batch",
+);
+const LOG_BATCH_WRITES: Descriptor = (
+    "enfilade_cluster_log_batch_writes",
+    "Raft log writes per sync",
+);
+const FORGET_SECONDS: Descriptor = (
+    "enfilade_cluster_forget_seconds",
+    "Time to compact the tombstones of a key range",
+);
+const BUCKET_OBJECTS: Descriptor = (
+    "enfilade_cluster_bucket_objects",
+    "Objects per bucket, in partitions led by this process",
+);
+const BUCKET_BYTES: Descriptor = (
+    "enfilade_cluster_bucket_bytes",
+    "Bytes of objects, noncurrent versions and parts, in partitions led by this process",
+);
+const APPLY_ENTRIES: Descriptor = (
+    "enfilade_cluster_apply_entries",
+    "Raft entries applied per commit",
+);
+const GROUP_LEADER: Descriptor = (
+    "enfilade_cluster_group_leader",
+    "1 if this replica leads the group",
+);
+const GROUP_STOPPED: Descriptor = (
+    "enfilade_cluster_group_stopped",
+    "1 if the replica stopped on an error",
+);
+const GROUP_VOTERS: Descriptor = (
+    "enfilade_cluster_group_voters",
+    "Voters of a group led by this process",
+);
+const REPLICA_CHANGES: Descriptor = (
+    "enfilade_cluster_replica_changes",
+    "Replica changes in flight",
+);
+const SPLIT_SECONDS: Descriptor = (
+    "enfilade_cluster_split_seconds",
+    "Time a key range is unavailable during a split",
+);
+const GROUP_TERM: Descriptor = ("enfilade_cluster_group_term", "Current Raft term");
+const GROUP_APPLIED: Descriptor = (
+    "enfilade_cluster_group_applied_index",
+    "Index of the last applied Raft entry",
+);
+const GROUP_LOG: Descriptor = (
+    "enfilade_cluster_group_log_index",
+    "Index of the last Raft log entry",
+);
+const MEMTABLE_BYTES: Descriptor = (
+    "enfilade_cluster_memtable_bytes",
+    "Size of the RocksDB memtables",
+);
+const BLOCK_CACHE_BYTES: Descriptor = (
+    "enfilade_cluster_block_cache_bytes",
+    "Usage of the RocksDB block cache",
+);
+const TABLE_BYTES: Descriptor = (
+    "enfilade_cluster_table_bytes",
+    "Size of the RocksDB table files",
+);
+const DEVICE_CAPACITY: Descriptor = (
+    "enfilade_cluster_device_capacity_bytes",
+    "Capacity of the metadata device available to metadata",
+);
+const DEVICE_USED: Descriptor = (
+    "enfilade_cluster_device_used_bytes",
+    "Space used by metadata on its device",
+);
+const DEVICE_RESERVED: Descriptor = (
+    "enfilade_cluster_device_reserved_bytes",
+    "Space reserved for recovery from a full metadata device",
+);
+const DEVICE_ROOM: Descriptor = (
+    "enfilade_cluster_device_room",
+    "Free space level of the metadata device: 0 ample, 1 tight, 2 full",
+);
+const BRAKED_ENCLOSURES: Descriptor = (
+    "enfilade_cluster_braked_enclosures",
+    "Enclosures that the mass-failure brake keeps from being marked out",
+);
+const VOLUMES: Descriptor = ("enfilade_cluster_volumes", "Volumes by state");
+const WAITING_DRIVES: Descriptor = (
+    "enfilade_cluster_waiting_drives",
+    "Unavailable drives whose rebuild is deferred",
+);
+const MOVES_BEGUN: Descriptor = (
+    "enfilade_cluster_moves_begun",
+    "Shard moves and rebuilds in flight",
+);
+const MOVES_QUEUED: Descriptor = (
+    "enfilade_cluster_moves_queued",
+    "Shard moves and rebuilds planned but not started",
+);
+const BACKLOG: Descriptor = (
+    "enfilade_cluster_moves_backlog_bytes",
+    "Bytes left to move or rebuild",
+);
+const DURABILITY: Descriptor = (
+    "enfilade_cluster_durability_nines",
+    "Estimated annual durability, in nines",
+);
+const TABLE_VOLUMES: Descriptor = (
+    "enfilade_cluster_table_volumes",
+    "Volumes that are not retired",
+);
+const IDEAL_VOLUMES: Descriptor = (
+    "enfilade_cluster_ideal_volumes",
+    "Volumes needed if all were full",
+);
+const SHORTFALL: Descriptor = (
+    "enfilade_cluster_shortfall_bytes",
+    "Bytes that could not be rebuilt for lack of space after losing an enclosure",
+);
+const MAINTAINED: Descriptor = (
+    "enfilade_cluster_maintained_enclosures",
+    "Enclosures under maintenance",
+);
+const RECOVERY: Descriptor = (
+    "enfilade_cluster_recovery",
+    "Restore state: 0 none, 1 read-only, 2 retaining unreferenced data",
+);
+const WORKER_UP: Descriptor = (
+    "enfilade_cluster_worker_up",
+    "0 while a background worker waits for its restart after a panic, otherwise 1",
+);
+const WORKER_PANICS: Descriptor = (
+    "enfilade_cluster_worker_panics_total",
+    "Panics of background workers",
+);
+
+/// Creates metrics and registers them.
+struct Builder(Registry);
+
+impl Builder {
+    fn register<M: Collector + Clone + 'static>(&self, metric: M) -> Result<M> {
         self.0.register(Box::new(metric.clone()))?;
         Ok(metric)
     }
 
-    fn histogram(
-        &self,
-        name: &str,
-        help: &str,
-        buckets: Vec<f64>,
-    ) -> prometheus::Result<Histogram> {
-        self.register(Histogram::with_opts(
-            HistogramOpts::new(name, help).buckets(buckets),
-        )?)
+    fn histogram(&self, (name, help): Descriptor, buckets: Vec<f64>) -> Result<Histogram> {
+        let options = HistogramOpts::new(name, help).buckets(buckets);
+        self.register(Histogram::with_opts(options)?)
     }
 
-    fn gauge(&self, name: &str, help: &str) -> prometheus::Result<IntGauge> {
+    fn histograms(&self, (name, help): Descriptor, label: &str) -> Result<HistogramVec> {
+        let options = HistogramOpts::new(name, help).buckets(seconds());
+        self.register(HistogramVec::new(options, &[label])?)
+    }
+
+    fn counters(&self, (name, help): Descriptor, labels: &[&str]) -> Result<IntCounterVec> {
+        self.register(IntCounterVec::new(Opts::new(name, help), labels)?)
+    }
+
+    fn gauge(&self, (name, help): Descriptor) -> Result<IntGauge> {
         self.register(IntGauge::new(name, help)?)
     }
 
-    fn gauges(&self, name: &str, help: &str, label: &str) -> prometheus::Result<IntGaugeVec> {
+    fn float_gauge(&self, (name, help): Descriptor) -> Result<Gauge> {
+        self.register(Gauge::new(name, help)?)
+    }
+
+    fn gauges(&self, (name, help): Descriptor, label: &str) -> Result<IntGaugeVec> {
         self.register(IntGaugeVec::new(Opts::new(name, help), &[label])?)
     }
-}
-
-/// What is shown of the metadata device: capacity, what is used, what is set aside, and its room.
-fn of_device(maker: &Maker) -> prometheus::Result<[IntGauge; 4]> {
-    Ok([
-        maker.gauge(
-            "enfilade_cluster_device_capacity_bytes",
-            "what metadata may take of its device",
-        )?,
-        maker.gauge(
-            "enfilade_cluster_device_used_bytes",
-            "what metadata takes of its device",
-        )?,
-        maker.gauge(
-            "enfilade_cluster_device_reserved_bytes",
-            "what is set aside for when the metadata device is full",
-        )?,
-        maker.gauge(
-            "enfilade_cluster_device_room",
-            "room of the metadata device, 0: ample, 1: tight, 2: full",
-        )?,
-    ])
-}
-
-/// The liveness gauge and the panic counter of supervised workers.
-fn of_workers(maker: &Maker) -> prometheus::Result<(IntGaugeVec, IntCounterVec)> {
-    let up = maker.gauges(
-        "enfilade_cluster_worker_up",
-        "0 while a background worker waits for its restart after a panic, otherwise 1",
-        "worker",
-    )?;
-    let panics = Opts::new(
-        "enfilade_cluster_worker_panics_total",
-        "Panics of background workers",
-    );
-    let panics = maker.register(IntCounterVec::new(panics, &["worker"])?)?;
-    Ok((up, panics))
 }
 
 impl Metrics {
@@ -223,72 +339,48 @@ impl Metrics {
         }
     }
 
-    fn new() -> prometheus::Result<Self> {
-        let maker = Maker(Registry::new());
-        let call_seconds = HistogramOpts::new("enfilade_cluster_call_seconds", "time of a call");
-        let call_seconds = HistogramVec::new(call_seconds.buckets(seconds()), &["call"])?;
-        let call_errors = Opts::new("enfilade_cluster_call_errors_total", "calls not answered");
-        let call_errors = IntCounterVec::new(call_errors, &["call", "error"])?;
-        let group = |name: &str, help: &str| maker.gauges(name, help, "group");
-        let counted = |name: &str, help: &str| maker.histogram(name, help, counts());
-        let timed = |name: &str, help: &str| maker.histogram(name, help, seconds());
-        let held = "enclosures held from going out by the brake";
-        let [device_capacity, device_used, device_reserved, device_room] = of_device(&maker)?;
-        let (worker_up, worker_panics) = of_workers(&maker)?;
+    fn new() -> Result<Self> {
+        let builder = Builder(Registry::new());
         Ok(Self {
-            call_seconds: maker.register(call_seconds)?,
-            call_errors: maker.register(call_errors)?,
-            log_sync_seconds: timed("enfilade_cluster_log_sync_seconds", "one batch of the log")?,
-            forget_seconds: timed("enfilade_cluster_forget_seconds", "tombstone compaction")?,
-            bucket_objects: maker.gauges(
-                "enfilade_cluster_bucket_objects",
-                "keys with an object, in partitions led here",
-                "bucket",
-            )?,
-            bucket_bytes: maker.gauges(
-                "enfilade_cluster_bucket_bytes",
-                "bytes of objects, older versions and parts, in partitions led here",
-                "bucket",
-            )?,
-            log_batch_writes: counted("enfilade_cluster_log_batch_writes", "writes a sync")?,
-            apply_entries: counted("enfilade_cluster_apply_entries", "entries a commit of rows")?,
-            group_stopped: group("enfilade_cluster_group_stopped", "1: the replica failed")?,
-            group_leader: group("enfilade_cluster_group_leader", "1: the replica leads")?,
-            group_voters: group(
-                "enfilade_cluster_group_voters",
-                "voters of a group led here",
-            )?,
-            split_seconds: timed("enfilade_cluster_split_seconds", "keys without a partition")?,
-            replica_changes: maker.gauge("enfilade_cluster_replica_changes", "under way")?,
-            group_term: group("enfilade_cluster_group_term", "raft term")?,
-            group_applied: group("enfilade_cluster_group_applied_index", "last applied entry")?,
-            group_log: group("enfilade_cluster_group_log_index", "last entry of the log")?,
-            memtable_bytes: maker.gauge("enfilade_cluster_memtable_bytes", "write buffers")?,
-            block_cache_bytes: maker.gauge("enfilade_cluster_block_cache_bytes", "block cache")?,
-            table_bytes: maker.gauge("enfilade_cluster_table_bytes", "table files")?,
-            device_capacity,
-            device_used,
-            device_reserved,
-            device_room,
-            braked_enclosures: maker.gauge("enfilade_cluster_braked_enclosures", held)?,
-            volumes: maker.gauges("enfilade_cluster_volumes", "volumes by state", "state")?,
-            waiting_drives: maker.gauge("enfilade_cluster_waiting_drives", "waited for")?,
-            moves_begun: maker.gauge("enfilade_cluster_moves_begun", "moves under way")?,
-            moves_queued: maker.gauge("enfilade_cluster_moves_queued", "moves not begun")?,
-            backlog: maker.gauge("enfilade_cluster_moves_backlog_bytes", "bytes to move")?,
-            durability: maker.register(Gauge::new(
-                "enfilade_cluster_durability_nines",
-                "nines of data that is there after a year",
-            )?)?,
-            table_volumes: maker.gauge("enfilade_cluster_table_volumes", "volumes in the table")?,
-            ideal_volumes: maker.gauge("enfilade_cluster_ideal_volumes", "if all were full")?,
-            shortfall: maker.gauge("enfilade_cluster_shortfall_bytes", "not to be rebuilt")?,
-            maintained: maker.gauge("enfilade_cluster_maintained_enclosures", "not given up")?,
-            recovery: maker.gauge("enfilade_cluster_recovery", "1: only read, 2: kept")?,
-            worker_up,
-            worker_panics,
+            call_seconds: builder.histograms(CALL_SECONDS, "call")?,
+            call_errors: builder.counters(CALL_ERRORS, &["call", "error"])?,
+            log_sync_seconds: builder.histogram(LOG_SYNC_SECONDS, seconds())?,
+            log_batch_writes: builder.histogram(LOG_BATCH_WRITES, counts())?,
+            forget_seconds: builder.histogram(FORGET_SECONDS, seconds())?,
+            bucket_objects: builder.gauges(BUCKET_OBJECTS, "bucket")?,
+            bucket_bytes: builder.gauges(BUCKET_BYTES, "bucket")?,
+            apply_entries: builder.histogram(APPLY_ENTRIES, counts())?,
+            group_leader: builder.gauges(GROUP_LEADER, "group")?,
+            group_stopped: builder.gauges(GROUP_STOPPED, "group")?,
+            group_voters: builder.gauges(GROUP_VOTERS, "group")?,
+            replica_changes: builder.gauge(REPLICA_CHANGES)?,
+            split_seconds: builder.histogram(SPLIT_SECONDS, seconds())?,
+            group_term: builder.gauges(GROUP_TERM, "group")?,
+            group_applied: builder.gauges(GROUP_APPLIED, "group")?,
+            group_log: builder.gauges(GROUP_LOG, "group")?,
+            memtable_bytes: builder.gauge(MEMTABLE_BYTES)?,
+            block_cache_bytes: builder.gauge(BLOCK_CACHE_BYTES)?,
+            table_bytes: builder.gauge(TABLE_BYTES)?,
+            device_capacity: builder.gauge(DEVICE_CAPACITY)?,
+            device_used: builder.gauge(DEVICE_USED)?,
+            device_reserved: builder.gauge(DEVICE_RESERVED)?,
+            device_room: builder.gauge(DEVICE_ROOM)?,
+            braked_enclosures: builder.gauge(BRAKED_ENCLOSURES)?,
+            volumes: builder.gauges(VOLUMES, "state")?,
+            waiting_drives: builder.gauge(WAITING_DRIVES)?,
+            moves_begun: builder.gauge(MOVES_BEGUN)?,
+            moves_queued: builder.gauge(MOVES_QUEUED)?,
+            backlog: builder.gauge(BACKLOG)?,
+            durability: builder.float_gauge(DURABILITY)?,
+            table_volumes: builder.gauge(TABLE_VOLUMES)?,
+            ideal_volumes: builder.gauge(IDEAL_VOLUMES)?,
+            shortfall: builder.gauge(SHORTFALL)?,
+            maintained: builder.gauge(MAINTAINED)?,
+            recovery: builder.gauge(RECOVERY)?,
+            worker_up: builder.gauges(WORKER_UP, "worker")?,
+            worker_panics: builder.counters(WORKER_PANICS, &["worker"])?,
             leads_root: AtomicBool::new(false),
-            registry: maker.0,
+            registry: builder.0,
         })
     }
 }

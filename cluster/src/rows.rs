@@ -93,7 +93,7 @@ impl Table {
 #[derive(Debug, thiserror::Error)]
 pub enum RowsError {
     /// The storage failed.
-    #[error("reading rows of table {table}")]
+    #[error("failed to read table {table}")]
     Storage {
         /// The table.
         table: &'static str,
@@ -101,7 +101,7 @@ pub enum RowsError {
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// A row is not what its table holds.
-    #[error("row {key} of table {table}")]
+    #[error("failed to decode row {key} of table {table}")]
     Undecodable {
         /// The table.
         table: &'static str,

@@ -268,7 +268,7 @@ impl Settings {
         if self.storage.write_buffers > self.storage.block_cache {
             return wrong(
                 "storage.write_buffers",
-                "count against block_cache: must not exceed it",
+                "must not exceed block_cache, which it counts against",
             );
         }
         if self.calls_max < 16 {

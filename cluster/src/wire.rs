@@ -151,12 +151,12 @@ impl Identity {
     pub(crate) fn check(&self, envelope: &Envelope) -> Result<(), Status> {
         if envelope.cluster != self.cluster.to_bytes()[..] {
             return Err(Status::permission_denied(
-                "the message is of another cluster",
+                "the message is from another cluster",
             ));
         }
         if envelope.incarnation != self.incarnation.get() {
             let (theirs, ours) = (envelope.incarnation, self.incarnation);
-            let text = format!("the message is of incarnation {theirs}, not {ours}");
+            let text = format!("the message is from incarnation {theirs}, not {ours}");
             let mut told = MetadataMap::new();
             told.insert(LIFE, MetadataValue::from(ours.get()));
             return Err(Status::with_metadata(Code::PermissionDenied, text, told));
@@ -357,7 +357,7 @@ impl Peers {
     pub(crate) fn client(&self, peer: EnclosureId, lane: Lane) -> Result<GrpcClient<Link>, String> {
         let address = self
             .address(peer)
-            .ok_or_else(|| format!("no address of {peer} is known"))?;
+            .ok_or_else(|| format!("no address is known for enclosure {peer}"))?;
         let mut channels = self.channels.lock();
         let channel = match channels.get(&(peer, lane)) {
             Some((at, channel)) if *at == address => channel.clone(),

@@ -49,7 +49,7 @@ impl<T: Transport> Client<T> {
         match self.propose_root(request, begin, &mut effort).await? {
             Ok(RootReply::Bucket(bucket)) => self.drive_deletion(&bucket, &mut effort).await,
             Ok(_) => Err(MetadataError::Undecodable(
-                "the reply names no bucket".to_owned(),
+                "the response to a bucket deletion contains no bucket".to_owned(),
             )),
             Err(refusal) => Ok(Err(refusal)),
         }
@@ -201,7 +201,7 @@ impl<T: Transport> Client<T> {
                     Ok(_) => {}
                     Err(Refusal::StaleRevision(_)) => return Ok(false),
                     Err(Refusal::StaleRoute(newer)) => {
-                        let why = format!("partition {partition} is at {newer}");
+                        let why = format!("the epoch of partition {partition} is now {newer}");
                         self.reroute(effort, why).await?;
                         partitions = covering(&*self.view(effort).await?, bucket);
                         continue 'routes;
@@ -226,8 +226,9 @@ impl<T: Transport> Client<T> {
     ) -> Result<Outcome> {
         let view = self.view(effort).await?;
         let epoch = view.partitions.get(&partition).map(|p| p.epoch);
-        let epoch = epoch
-            .ok_or_else(|| MetadataError::Invalid(format!("there is no partition {partition}")))?;
+        let epoch = epoch.ok_or_else(|| {
+            MetadataError::Invalid(format!("partition {partition} does not exist"))
+        })?;
         let deadline = self.deadline(partition, effort).await?;
         let request = self.request_id();
         let envelope = PartitionEnvelope {
@@ -261,7 +262,7 @@ pub(super) fn acked(outcome: Outcome) -> Result<()> {
     match outcome {
         Ok(KeyReply::Done) => Ok(()),
         Ok(_) => Err(MetadataError::Undecodable(
-            "an ack was answered otherwise".to_owned(),
+            "unexpected response to a garbage acknowledgement".to_owned(),
         )),
         Err(Refusal::StaleRoute(epoch)) => Err(MetadataError::Unavailable(format!(
             "the partition is at epoch {epoch}"

@@ -127,8 +127,11 @@ impl<T: Transport> MetadataClient for Client<T> {
             let Err(Refusal::StaleRoute(newer)) = outcome else {
                 return Ok(outcome);
             };
-            self.reroute(&mut effort, format!("partition {partition} is at {newer}"))
-                .await?;
+            self.reroute(
+                &mut effort,
+                format!("the epoch of partition {partition} is now {newer}"),
+            )
+            .await?;
             let Call::Propose { envelope: same, .. } = call else {
                 return Ok(outcome);
             };

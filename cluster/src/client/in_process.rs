@@ -68,7 +68,7 @@ impl Transport for Local {
         let clock = &self.service.env().clock;
         tokio::select! {
             answer = self.service.call(call) => answer,
-            () = clock.sleep(limit) => Err(lost(call, "no answer in time")),
+            () = clock.sleep(limit) => Err(lost(call, "request timed out")),
         }
     }
 

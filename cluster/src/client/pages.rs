@@ -93,7 +93,7 @@ impl<T: Transport> Client<T> {
                     return Ok(gathered);
                 }
             }
-            self.reroute(&mut effort, "no partition holds the bucket".to_owned())
+            self.reroute(&mut effort, "no partition covers the bucket".to_owned())
                 .await?;
         }
     }

@@ -76,7 +76,7 @@ pub(crate) async fn call_replica(
             }
             return Err(error(call, &status));
         }
-        Err(_) => return Err(lost(call, "no answer in time")),
+        Err(_) => return Err(lost(call, "request timed out")),
     };
     identity
         .check(&answer)

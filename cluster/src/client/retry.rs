@@ -116,7 +116,9 @@ impl<T: Transport> Client<T> {
         let group = call.group().unwrap_or(PartitionId::ROOT);
         loop {
             let Some((replica, hinted)) = self.next_replica(group, effort) else {
-                return Err(MetadataError::Unavailable("no replica is known".to_owned()));
+                return Err(MetadataError::Unavailable(
+                    "no metadata replica address is known".to_owned(),
+                ));
             };
             let limit = self.settings.attempt.saturating_add(call.wait());
             let error = match self.transport.call(replica, call, limit).await {
@@ -252,5 +254,8 @@ impl<T: Transport> Client<T> {
 
 /// The answer of another variant than the call's: a defect of the replica.
 pub(super) fn unexpected(call: &Call) -> MetadataError {
-    MetadataError::Undecodable(format!("the answer to {} is of another kind", call.name()))
+    MetadataError::Undecodable(format!(
+        "unexpected response type for a {} request",
+        call.name()
+    ))
 }

@@ -63,7 +63,7 @@ impl<T: Transport> Client<T> {
             if let Some(partition) = view.partition_of(row.as_bytes()) {
                 return Ok((partition.id, partition.epoch));
             }
-            let error = MetadataError::Unavailable("no partition holds the key".to_owned());
+            let error = MetadataError::Unavailable("no partition covers the key".to_owned());
             self.pause(effort, error).await?;
             self.refresh(effort).await?;
         }

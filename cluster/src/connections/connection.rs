@@ -126,7 +126,7 @@ impl Activity {
         if outcome.is_ready() {
             state.evicted = false;
         } else if state.evicted {
-            let error = io::Error::new(io::ErrorKind::TimedOut, "the connection was idle");
+            let error = io::Error::new(io::ErrorKind::TimedOut, "idle connection evicted");
             return Poll::Ready(Err(error));
         } else {
             state.wakers[direction as usize] = Some(cx.waker().clone());
@@ -183,7 +183,7 @@ impl Connection {
             .set_nodelay(true)
             .and_then(|()| limit_unsent(&stream))
         {
-            tracing::debug!(%error, "cannot set the options of a connection");
+            tracing::debug!(%error, "failed to set socket options");
         }
         Self {
             stream,

@@ -55,7 +55,7 @@ impl AdmissionLimit {
         let own = taken.groups.get(&group).copied().unwrap_or_default();
         if own > 0 && own.saturating_add(amount) > left {
             let what = self.what;
-            let text = format!("{own} {what} for group {group} are under way: no more for now");
+            let text = format!("group {group} has {own} {what} in flight; retry later");
             return Err(MetadataError::Unavailable(text));
         }
         taken.groups.insert(group, own.saturating_add(amount));

@@ -73,7 +73,7 @@ impl MetadataService {
             if complete(&root) && complete(&first) {
                 return Ok(());
             }
-            self.look_again(end, "not all replicas could be reached")
+            self.look_again(end, "bootstrap could not reach every replica")
                 .await?;
         }
     }
@@ -82,19 +82,19 @@ impl MetadataService {
         let invalid = |text: String| Err(MetadataError::Invalid(text));
         if !birth.replicas.contains(&self.0.replica) {
             return invalid(format!(
-                "enclosure {} is none of the replicas",
+                "enclosure {} is not one of the initial replicas",
                 self.0.replica
             ));
         }
         if birth.cluster != self.0.peers.identity().cluster {
-            return invalid("the credential is of another cluster".to_owned());
+            return invalid("the credential belongs to another cluster".to_owned());
         }
         let absent = |id: &&EnclosureId| **id != self.0.replica && !members.contains_key(*id);
         if let Some(absent) = birth.replicas.iter().find(absent) {
-            return invalid(format!("the address of replica {absent} is not given"));
+            return invalid(format!("the address of replica {absent} is missing"));
         }
         if birth.replicas.len() > 1 && self.0.address.is_empty() {
-            return invalid("the own address is empty, but there are other replicas".to_owned());
+            return invalid("a local address is required when there are other replicas".to_owned());
         }
         Ok(())
     }
@@ -111,7 +111,7 @@ impl MetadataService {
                     Ok(Answer::Groups(held)) => held,
                     Err(error) if error.retry() == Retry::Never => return Err(error),
                     _ => {
-                        self.look_again(end, "not all replicas could be reached")
+                        self.look_again(end, "bootstrap could not reach every replica")
                             .await?;
                         continue;
                     }
@@ -120,9 +120,9 @@ impl MetadataService {
                     break;
                 }
                 return Err(MetadataError::Invalid(format!(
-                    "enclosure {other} holds metadata of this cluster, and enclosure {} none: it \
-                     has lost its folder. Do not create the cluster again: the others bring it up \
-                     to date by themselves",
+                    "enclosure {other} holds metadata of this cluster, but enclosure {} has lost \
+                     its folder; do not create the cluster again: the other replicas restore it \
+                     automatically",
                     self.0.replica
                 )));
             }
@@ -146,7 +146,7 @@ impl MetadataService {
                 Ok(Err(RootRefusal::Born(born))) if born == cluster => return Ok(()),
                 Ok(Err(refusal)) => return Err(MetadataError::Invalid(refusal.to_string())),
                 Err(error) => {
-                    tracing::debug!(%error, "the birth of the cluster is proposed again");
+                    tracing::debug!(%error, "retrying the bootstrap proposal");
                     self.look_again(end, "the root group has no leader").await?;
                 }
             }

@@ -72,7 +72,7 @@ impl MetadataService {
         }
         let DeviceStatus { used, capacity, .. } = self.0.device.get();
         let text = format!(
-            "that of enclosure {} holds {used} of {capacity} bytes",
+            "enclosure {} uses {used} of {capacity} bytes",
             self.0.replica
         );
         Err(MetadataError::Full(text))
@@ -141,7 +141,7 @@ impl DeviceMonitor {
         }
         self.mend_at = now.saturating_add(self.pause);
         self.pause = self.pause.saturating_mul(2).min(PAUSE_MAX);
-        tracing::warn!(why, "metadata replicas have stopped: they are opened again");
+        tracing::warn!(why, "metadata replicas stopped; reopening the store");
         self.closed = true;
         let how = self.how_to_reopen(service, &why).await;
         let (device, database) = (self.device.clone(), Arc::clone(&self.database));
@@ -149,7 +149,7 @@ impl DeviceMonitor {
             // To open it takes room. The reserve is for this.
             let fill = device.measure()?;
             if fill.free < fill.reserve {
-                tracing::warn!("the metadata device is full: its reserve is given away");
+                tracing::warn!("metadata device is full; releasing its reserved space");
                 device.release()?;
             }
             database.reopen(how)
@@ -162,11 +162,11 @@ impl DeviceMonitor {
                 self.closed = false;
                 self.mended = service.0.env.clock.now();
                 service.0.device.change(|known| known.failure.clear());
-                tracing::info!("metadata replicas are back");
+                tracing::info!("metadata replicas restarted");
             }
             Err(error) => {
                 let why = super::read::report(&error);
-                tracing::error!(why, "metadata replicas cannot be opened again yet");
+                tracing::error!(why, "failed to reopen the metadata store; will retry");
                 service.0.device.change(|known| known.failure = why);
             }
         }
@@ -203,7 +203,7 @@ impl DeviceMonitor {
         let fill = match measured.map_err(io::Error::other).flatten() {
             Ok(fill) => fill,
             Err(error) => {
-                tracing::warn!(%error, "the metadata device does not say how full it is");
+                tracing::warn!(%error, "failed to measure metadata device usage");
                 return;
             }
         };
@@ -213,7 +213,7 @@ impl DeviceMonitor {
             tracing::warn!(
                 percent,
                 ?room,
-                "the room of the metadata device has changed"
+                "free space level of the metadata device changed"
             );
         }
         if room == Room::Ample && !self.closed {
@@ -252,7 +252,7 @@ impl DeviceMonitor {
         let device = self.device.clone();
         let made = spawn_blocking(move || device.set_aside(&fill)).await;
         if let Err(error) = made.map_err(io::Error::other).flatten() {
-            tracing::warn!(%error, "no reserve can be set aside on the metadata device");
+            tracing::warn!(%error, "failed to reserve space on the metadata device");
         }
     }
 
@@ -277,7 +277,7 @@ impl DeviceMonitor {
         self.relief = Some(spawn_blocking(move || {
             let relieved = database.hold().and_then(|held| held.rocks()?.relieve());
             if let Err(error) = relieved {
-                tracing::warn!(%error, "the metadata device gives no room back");
+                tracing::warn!(%error, "failed to reclaim space on the metadata device");
             }
             clock.now().saturating_sub(now)
         }));

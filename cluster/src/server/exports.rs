@@ -55,7 +55,7 @@ impl Exports {
         let mut open = self.0.lock();
         let under_way = open.values().filter(|one| !one.ended);
         if under_way.count() >= EXPORTS_MAX {
-            let text = format!("{EXPORTS_MAX} backups are being made already");
+            let text = format!("{EXPORTS_MAX} backups are already running; retry later");
             return Err(MetadataError::Unavailable(text));
         }
         let work = Arc::new(tokio::sync::Mutex::new(work));
@@ -106,7 +106,7 @@ impl MetadataService {
             return Ok(part);
         }
         if query.part > 0 {
-            let text = "the export is not known here any more: begin the group anew".to_owned();
+            let text = "unknown or expired export; restart the export of this group".to_owned();
             return Err(MetadataError::Invalid(text));
         }
         let (head, work) = self.begin_export(group, query).await?;
@@ -128,7 +128,7 @@ impl MetadataService {
         let export = export.ok_or_else(empty)?;
         let (start, end) = range_of(&export.ranges).unwrap_or_default();
         if query.at.as_ref().is_some_and(|at| *at != start) {
-            let text = format!("partition {id} does not begin there");
+            let text = format!("partition {id} does not start at the requested key");
             return Err(MetadataError::StaleRoute(text));
         }
         let identity = self.0.peers.identity();
@@ -165,7 +165,7 @@ impl ExportCursor {
 
     async fn next(&mut self) -> Result<ExportPart> {
         loop {
-            let stopped = || MetadataError::Invalid("the reader of the rows stopped".to_owned());
+            let stopped = || MetadataError::Invalid("the export reader stopped early".to_owned());
             let rows = self.export.rows.recv().await.ok_or_else(stopped)?;
             let rows = rows.map_err(|error| MetadataError::Invalid(error.to_string()))?;
             let Some((range, rows)) = rows else {

@@ -133,7 +133,7 @@ impl MetadataService {
         }
         if !self.is_placed_here(group) {
             return Err(Status::unavailable(format!(
-                "group {group} is not placed here"
+                "group {group} is not assigned to this enclosure"
             )));
         }
         let view = self.known_view();
@@ -150,12 +150,13 @@ impl MetadataService {
     pub(super) async fn voter(&self, group: PartitionId) -> Result<Arc<Group>, Status> {
         let held = self.groups().find(group).await;
         let held = held.map_err(|error| Status::unavailable(error.to_string()))?;
-        let held = held.ok_or_else(|| Status::unavailable(format!("group {group} is not here")))?;
+        let held =
+            held.ok_or_else(|| Status::unavailable(format!("no local replica of group {group}")))?;
         if held.may_vote() {
             Ok(held)
         } else {
             Err(Status::unavailable(format!(
-                "the replica of group {group} waits out a lease, or has to catch up"
+                "the replica of group {group} is waiting for a lease to expire or catching up"
             )))
         }
     }
@@ -282,7 +283,7 @@ impl GrpcService for GrpcHandler {
         let first = parts
             .message()
             .await?
-            .ok_or_else(|| Status::aborted("an empty snapshot"))?;
+            .ok_or_else(|| Status::aborted("snapshot stream is empty"))?;
         identity.check(&first)?;
         let group = PartitionId::new(first.group);
         let replica = self.service.replica_for(group).await?;
@@ -318,7 +319,7 @@ impl GrpcHandler {
         } = open(&first)?
         else {
             return Err(Status::invalid_argument(
-                "a snapshot does not begin with its position",
+                "snapshot stream does not start with its log position",
             ));
         };
         let (groups, range) = (self.service.groups(), range_of(&ranges));
@@ -344,6 +345,6 @@ impl GrpcHandler {
                 return Ok((vote, meta, SnapshotData::Staged(staged)));
             }
         }
-        Err(Status::aborted("the snapshot ends before its end"))
+        Err(Status::aborted("snapshot stream is truncated"))
     }
 }

@@ -181,7 +181,7 @@ impl MetadataService {
                     RootCommand::Tick { .. } | RootCommand::Init(_)
                 ) {
                     return Err(MetadataError::Invalid(
-                        "not a command of clients".to_owned(),
+                        "clients may not propose this command".to_owned(),
                     ));
                 }
                 if let Some(refusal) = self.refuse_level(&envelope.command)? {
@@ -226,12 +226,12 @@ impl MetadataService {
     ) -> Result<Answer> {
         if is_of_leaders(&envelope.command) {
             return Err(MetadataError::Invalid(
-                "not a command of clients".to_owned(),
+                "clients may not propose this command".to_owned(),
             ));
         }
         if partition == PartitionId::ROOT {
             return Err(MetadataError::Invalid(
-                "the root group is no partition".to_owned(),
+                "the root group does not accept partition commands".to_owned(),
             ));
         }
         self.allow("the command", envelope.command.since())?;
@@ -262,7 +262,7 @@ impl MetadataService {
                 Ok(())
             }
             None => {
-                let text = "it is not known yet whether the cluster takes writes".to_owned();
+                let text = "the cluster's recovery state is not known yet; retry later".to_owned();
                 Err(MetadataError::Unavailable(text))
             }
         }
@@ -314,7 +314,9 @@ impl MetadataService {
         };
         let ask = move |call: &Call| {
             let answer = group.with_rows(|rows| read::answer(rows, settings, call))?;
-            answer.ok_or_else(|| MetadataError::Invalid(format!("{} is no question", call.name())))
+            answer.ok_or_else(|| {
+                MetadataError::Invalid(format!("{} is not a read request", call.name()))
+            })
         };
         if !pages(call) {
             return ask(call);
@@ -359,7 +361,7 @@ impl MetadataService {
         if cluster == identity.cluster && incarnation == identity.incarnation {
             return Ok(());
         }
-        let text = format!("heartbeat of cluster {cluster}, incarnation {incarnation}");
+        let text = format!("heartbeat from foreign cluster {cluster}, incarnation {incarnation}");
         Err(MetadataError::Forbidden(text))
     }
 
@@ -441,7 +443,7 @@ const fn pages(call: &Call) -> bool {
 }
 
 fn unexpected(reply: &Reply) -> MetadataError {
-    MetadataError::Undecodable(format!("the state machine answered {reply:?}"))
+    MetadataError::Undecodable(format!("unexpected state machine response {reply:?}"))
 }
 
 /// The label of an error in metrics.

@@ -204,7 +204,7 @@ pub fn report(error: &dyn std::error::Error) -> String {
 }
 
 fn absent(group: PartitionId) -> MetadataError {
-    MetadataError::Unavailable(format!("partition {group} is not here yet"))
+    MetadataError::Unavailable(format!("partition {group} is not initialized here yet"))
 }
 
 fn limited(limit: u32) -> usize {
@@ -225,7 +225,7 @@ fn at_epoch(
     let info = partition::read::info(rows, group).map_err(failed)?;
     let info = info.ok_or_else(|| absent(group))?;
     if info.epoch != epoch {
-        let text = format!("partition {group} is at {}", info.epoch);
+        let text = format!("the epoch of partition {group} is now {}", info.epoch);
         return Err(MetadataError::StaleRoute(text));
     }
     Ok(info)
@@ -248,7 +248,7 @@ fn check_bucket(
         .as_ref()
         .is_some_and(|end| end.as_bytes() <= first.as_bytes());
     if begins_after || ends_before {
-        let text = format!("partition {group} holds nothing of bucket {bucket}");
+        let text = format!("partition {group} does not overlap bucket {bucket}");
         return Err(MetadataError::StaleRoute(text));
     }
     Ok(())
@@ -256,7 +256,9 @@ fn check_bucket(
 
 fn check_page(limit: u32) -> Result<(), MetadataError> {
     if limit > PAGE_MAX {
-        return Err(MetadataError::Invalid(format!("a page of {limit} entries")));
+        return Err(MetadataError::Invalid(format!(
+            "page size {limit} exceeds the maximum of {PAGE_MAX}"
+        )));
     }
     Ok(())
 }

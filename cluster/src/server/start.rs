@@ -46,10 +46,10 @@ pub struct Replica {
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The settings cannot work.
-    #[error("the settings of the metadata service cannot work")]
+    #[error("invalid metadata service settings")]
     Settings(#[source] SettingsError),
     /// Its folder holds the metadata of another cluster, or of another life of this one.
-    #[error("the metadata folder {dir} is of cluster {cluster}, incarnation {incarnation}")]
+    #[error("the metadata folder {dir} belongs to cluster {cluster}, incarnation {incarnation}")]
     Foreign {
         /// The folder.
         dir: String,

@@ -97,7 +97,7 @@ impl MetadataService {
                 // Not born yet.
                 Ok(_) => {}
                 Err(error) => {
-                    tracing::debug!(%error, "the root state is not heard");
+                    tracing::debug!(%error, "failed to fetch the root state; will retry");
                     pause = FOLLOW_WAIT;
                 }
             }

@@ -97,7 +97,7 @@ pub(super) async fn run(service: MetadataService, state: Arc<Mutex<ControlLoop>>
         service.gauge();
         service.0.exports.sweep(service.0.env.clock.now());
         if let Err(error) = service.0.groups.open_born().await {
-            tracing::error!(%error, "a new partition cannot be opened");
+            tracing::error!(%error, "failed to open a new partition; will retry");
         }
         if !service.0.groups.awaits_leader() {
             for group in service.0.groups.all() {
@@ -290,7 +290,7 @@ impl ControlLoop {
         let told = tokio::time::timeout(PROPOSE_MAX, group.propose(Bytes::from(command))).await;
         let committed = matches!(told, Ok(Ok(_)));
         if !committed {
-            tracing::debug!(group = %group.id, "a tick was not committed");
+            tracing::debug!(group = %group.id, "failed to commit a clock tick");
         }
         lead.behind = committed && is_behind(group);
         lead.applied = *group.applied().borrow();
@@ -386,7 +386,7 @@ impl ControlLoop {
                     service.keep(command).await;
                 }
             }
-            Err(error) => tracing::warn!(%error, "moves are not planned"),
+            Err(error) => tracing::warn!(%error, "failed to schedule shard moves; will retry"),
         }
     }
 
@@ -408,7 +408,7 @@ impl ControlLoop {
         if now.saturating_sub(since) < service.0.settings.keeper.replicas_first {
             return left;
         }
-        tracing::warn!("replicas cannot leave an enclosure; shards are moved all the same");
+        tracing::warn!("timed out evacuating metadata replicas; moving shards anyway");
         BTreeSet::new()
     }
 
@@ -492,10 +492,10 @@ impl ControlLoop {
                 };
                 match stop.run_until_cancelled(resume).await {
                     Some(Ok(outcome)) => {
-                        tracing::info!(bucket = bucket.name, ?outcome, "a change was ended");
+                        tracing::info!(bucket = bucket.name, ?outcome, "resumed a bucket change");
                     }
                     Some(Err(error)) => {
-                        tracing::warn!(bucket = bucket.name, %error, "a change is stuck");
+                        tracing::warn!(bucket = bucket.name, %error, "failed to resume a bucket change");
                     }
                     None => {}
                 }
@@ -515,9 +515,9 @@ fn log_change(view: &RootView, change: &Change) {
         let known = view.topology.enclosures.get(&enclosure);
         let data_port = known.map_or("", |known| &known.shard_address);
         tracing::warn!(%enclosure, ?from, ?to, data_port,
-            "an enclosure is out of service: check its process, its network and its data port");
+            "enclosure is out of service; check its process, its network and its data port");
     } else {
-        tracing::info!(%enclosure, ?from, ?to, "an enclosure changes its state");
+        tracing::info!(%enclosure, ?from, ?to, "enclosure state changed");
     }
 }
 
@@ -555,10 +555,12 @@ impl MetadataService {
         let outcome = tokio::time::timeout(PROPOSE_MAX, self.propose_root(&envelope)).await;
         let command = &envelope.command;
         match outcome {
-            Ok(Ok(Ok(_))) => tracing::debug!(?command, "committed"),
-            Ok(Ok(Err(refusal))) => tracing::warn!(?command, %refusal, "refused"),
+            Ok(Ok(Ok(_))) => tracing::debug!(?command, "control command committed"),
+            Ok(Ok(Err(refusal))) => tracing::warn!(?command, %refusal, "control command rejected"),
             Ok(Err(MetadataError::NotLeader { .. })) | Err(_) => {}
-            Ok(Err(error)) => tracing::warn!(?command, %error, "not committed"),
+            Ok(Err(error)) => {
+                tracing::warn!(?command, %error, "failed to commit a control command")
+            }
         }
     }
 }

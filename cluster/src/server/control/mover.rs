@@ -122,7 +122,7 @@ impl MoveScheduler {
             && let Some((made_for, plan)) = self.planning.take()
         {
             match plan.await {
-                Ok(Err(error)) => tracing::warn!(error, "the volumes cannot be read for a plan"),
+                Ok(Err(error)) => tracing::warn!(error, "failed to read volumes for a move plan"),
                 // What it was made for is another by now.
                 Ok(Ok(_)) if !made_for.is_as(&basis) => {}
                 Ok(Ok(survey)) => {
@@ -132,7 +132,9 @@ impl MoveScheduler {
                     self.absent.see(&survey.holds);
                     commands.extend(self.take_up(scene, made_for, survey.plan));
                 }
-                Err(error) => tracing::error!(%error, "the planner stopped: a defect"),
+                Err(error) => {
+                    tracing::error!(%error, "move planner panicked; report this as a bug")
+                }
             }
         }
         if self.is_due(scene, &basis) {
@@ -253,7 +255,7 @@ impl MoveScheduler {
                 bound = summary.bound_bytes,
                 rebuilt = summary.rebuilt_bytes,
                 unplaced = summary.unplaced,
-                "a plan is made"
+                "move plan created"
             );
         }
         let note = PlanNote {

@@ -295,7 +295,7 @@ fn openings(
         let choice = match choose(&topology, &fill, profile, seed) {
             Ok(choice) => choice,
             Err(error) => {
-                tracing::debug!(%error, "no volume can be opened");
+                tracing::debug!(%error, "failed to place a new volume");
                 break;
             }
         };

@@ -106,7 +106,7 @@ impl MetadataService {
         {
             return false;
         }
-        tracing::info!(group = %group.id, to, "another replica is to lead");
+        tracing::debug!(group = %group.id, to, "transferring leadership");
         group.transfer_to(to).await
     }
 

@@ -167,9 +167,9 @@ impl MetadataService {
         match tokio::time::timeout(STEP_MAX, self.take_step(group)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                tracing::debug!(group = %group.id, %error, "the membership is changed later");
+                tracing::debug!(group = %group.id, %error, "membership change failed; will retry");
             }
-            Err(_) => tracing::warn!(group = %group.id, "a change of members takes too long"),
+            Err(_) => tracing::warn!(group = %group.id, "membership change timed out; will retry"),
         }
     }
 
@@ -281,7 +281,7 @@ impl MetadataService {
             Step::Dismiss(old) => ChangeMembers::RemoveNodes(old),
             Step::Vote(voters) => ChangeMembers::ReplaceAllVoters(voters),
         };
-        tracing::info!(group = %group.id, ?change, "the members of a group change");
+        tracing::info!(group = %group.id, ?change, "changing group membership");
         let changed = group.raft.change_membership(change, false).await;
         changed
             .map(drop)
@@ -324,7 +324,7 @@ impl MetadataService {
         let request = RequestId::new(self.0.env.random.next_u128());
         let outcome = in_process::client(self).root(request, command).await?;
         let to = &change.to;
-        tracing::info!(group = %group.id, ?to, ok = outcome.is_ok(), "a group has new replicas");
+        tracing::info!(group = %group.id, ?to, ok = outcome.is_ok(), "replica change finished");
         Ok(())
     }
 
@@ -341,7 +341,7 @@ impl MetadataService {
             return;
         }
         if let Err(error) = self.0.groups.found(&self.0.address).await {
-            tracing::error!(%error, "partition 1 cannot be created");
+            tracing::error!(%error, "failed to create partition 1; will retry");
         }
     }
 }

@@ -181,7 +181,7 @@ impl MetadataService {
         let view = match client.watch(0, Duration::ZERO).await {
             Ok(view) => view,
             Err(error) => {
-                tracing::debug!(%error, "what was left here is cleared later");
+                tracing::debug!(%error, "failed to look up removed replicas; will retry");
                 return;
             }
         };
@@ -204,11 +204,11 @@ impl MetadataService {
                 Ok(true) => {}
                 Ok(false) => continue,
                 Err(error) => {
-                    tracing::error!(%group, %error, "a replica that left cannot be cleared");
+                    tracing::error!(%group, %error, "failed to delete a removed replica");
                     continue;
                 }
             }
-            tracing::info!(%group, "a replica that left its group is cleared");
+            tracing::info!(%group, "deleted the data of a removed replica");
             metrics().forget_group(&group.to_string());
             let command = RootCommand::ReplicaCleared {
                 group: *group,
@@ -217,7 +217,7 @@ impl MetadataService {
             };
             let request = RequestId::new(self.0.env.random.next_u128());
             if let Err(error) = client.root(request, command).await {
-                tracing::debug!(%group, %error, "it is told later");
+                tracing::debug!(%group, %error, "failed to report a replica deletion; will retry");
             }
         }
     }

@@ -103,7 +103,7 @@ impl MetadataService {
         let Some(command) = even(&view, weight) else {
             return false;
         };
-        tracing::info!(?command, "a replica is moved, for evenness");
+        tracing::info!(?command, "moving a metadata replica to balance load");
         self.keep(command).await;
         true
     }

@@ -123,7 +123,7 @@ impl MetadataService {
                 .await
             {
                 Some(Ok(())) => {}
-                Some(Err(error)) => tracing::debug!(%error, "nobody hears of this replica"),
+                Some(Err(error)) => tracing::debug!(%error, "failed to send a metadata heartbeat"),
                 None => return,
             }
         }
@@ -160,12 +160,16 @@ impl MetadataService {
         if listened <= silence {
             let left = silence.saturating_sub(listened).as_secs() + 1;
             why.push(format!(
-                "the metadata service has just got a new leader, which may not have heard of all \
-                 gateways yet: try again in {left} seconds"
+                "the metadata leader changed recently and may lack reports from some gateways; \
+                 try again in {left} seconds"
             ));
         }
-        let refusal =
-            || RootRefusal::Unfit(format!("not all can do level {to}: {}", why.join("; ")));
+        let refusal = || {
+            RootRefusal::Unfit(format!(
+                "not every process supports level {to}: {}",
+                why.join("; ")
+            ))
+        };
         Ok((!why.is_empty()).then(refusal))
     }
 }

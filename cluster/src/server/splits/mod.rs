@@ -74,7 +74,7 @@ impl MetadataService {
             (None, None) => return,
         };
         if let Err(error) = kept {
-            tracing::debug!(group = %group.id, %error, "a split goes on later");
+            tracing::debug!(group = %group.id, %error, "partition split interrupted; will retry");
         }
     }
 
@@ -94,7 +94,7 @@ impl MetadataService {
         // Whatever a leader before this one did is applied here then.
         group.linearize().await?;
         if stage(group, split)? == Stage::Ordered {
-            tracing::info!(group = %group.id, child = %split.child, "a partition is divided");
+            tracing::info!(group = %group.id, child = %split.child, "starting partition split");
             let (id, child, at) = (split.id, split.child, split.at.clone());
             let divide = PartitionCommand::Divide {
                 split: id,
@@ -124,7 +124,7 @@ impl MetadataService {
             self.stand(split).await?;
             let took = self.0.env.clock.now().saturating_sub(began);
             metrics().split_seconds.observe(took.as_secs_f64());
-            tracing::info!(group = %group.id, child = %split.child, ?took, "a partition is split");
+            tracing::info!(group = %group.id, child = %split.child, ?took, "partition split done");
             return Ok(());
         }
         match stage(group, split)? {
@@ -144,7 +144,7 @@ impl MetadataService {
         let end = self.0.env.clock.now().saturating_add(STAND_MAX);
         while child.metrics().current_leader.is_none() {
             if self.0.env.clock.now() >= end {
-                return Err(failed("the child has no leader yet".to_owned()));
+                return Err(failed("the child partition has no leader yet".to_owned()));
             }
             child.stand().await?;
             tokio::select! {
@@ -163,7 +163,7 @@ impl MetadataService {
         };
         let request = RequestId::new(self.0.env.random.next_u128());
         let outcome = in_process::client(self).root(request, command).await?;
-        tracing::debug!(child = %split.child, ok = outcome.is_ok(), "a split has ended");
+        tracing::debug!(child = %split.child, ok = outcome.is_ok(), "reported the end of a split");
         Ok(())
     }
 }

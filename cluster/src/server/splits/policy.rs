@@ -156,7 +156,7 @@ impl SplitPolicy {
             let bytes = match size(service, &group) {
                 Ok(bytes) => bytes,
                 Err(error) => {
-                    tracing::warn!(partition = %id, %error, "its size is not known");
+                    tracing::warn!(partition = %id, %error, "failed to estimate partition size");
                     continue;
                 }
             };
@@ -164,12 +164,12 @@ impl SplitPolicy {
                 service.0.weights.note(*id, bytes, rate);
             }
             if let Some(why) = judge(settings, view, bytes, rate, &mut seen.busy) {
-                tracing::info!(partition = %id, ?why, bytes, rate, "a partition is to be split");
+                tracing::info!(partition = %id, ?why, bytes, rate, "requesting automatic split");
                 let (service, partition) = (service.clone(), partition.clone());
                 let (tasks, stop) = (service.0.tasks.clone(), service.0.stop.clone());
                 let order = async move {
                     if let Err(error) = service.order_split(&partition, why).await {
-                        tracing::warn!(partition = %partition.id, %error, "it is not split");
+                        tracing::warn!(partition = %partition.id, %error, "failed to start automatic partition split");
                     }
                 };
                 tasks.spawn(async move { stop.run_until_cancelled(order).await });
@@ -195,7 +195,7 @@ impl MetadataService {
             Some(at) => Some(at),
             None => self.middle(partition.id).await?,
         };
-        let few = || MetadataError::Unavailable("it has no middle".to_owned());
+        let few = || MetadataError::Unavailable("the partition has no split point".to_owned());
         let command = RootCommand::BeginSplit {
             partition: partition.id,
             epoch: partition.epoch,
