@@ -49,7 +49,7 @@ use crate::workers::Supervisor;
 
 use self::admission::AdmissionLimit;
 use self::replicas::rebalance::Weights;
-use self::reports::heartbeats::HeartbeatTable;
+use self::reports::heartbeats::Beats;
 use self::reports::reachability::Probes;
 use self::reports::read_watermarks::ReadWatermarks;
 use self::reports::roles::RoleTracker;
@@ -72,7 +72,7 @@ pub(crate) struct Inner {
     env: Env,
     peers: Arc<Peers>,
     groups: Arc<Groups>,
-    beats: HeartbeatTable,
+    beats: Beats,
     probes: Probes,
     reads: ReadWatermarks,
     roles: RoleTracker,

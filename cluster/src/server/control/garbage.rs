@@ -42,7 +42,7 @@ impl GarbagePurger {
         let work = async move {
             for partition in led.into_iter().filter(|id| *id != PartitionId::ROOT) {
                 if let Err(error) = service.forget_retired(partition).await {
-                    tracing::debug!(%partition, %error, "failed to purge retired garbage; will retry");
+                    tracing::debug!(%partition, %error, "failed to purge retired garbage");
                 }
             }
         };

@@ -495,7 +495,8 @@ impl ControlLoop {
                         tracing::info!(bucket = bucket.name, ?outcome, "resumed a bucket change");
                     }
                     Some(Err(error)) => {
-                        tracing::warn!(bucket = bucket.name, %error, "failed to resume a bucket change");
+                        tracing::warn!(bucket = bucket.name, %error,
+                            "failed to resume a bucket change; will retry");
                     }
                     None => {}
                 }

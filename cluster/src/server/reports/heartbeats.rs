@@ -12,12 +12,9 @@ use crate::server::control::planner;
 
 /// The last heartbeat of every enclosure, and when it came.
 #[derive(Default)]
-pub(crate) struct HeartbeatTable(Mutex<BTreeMap<EnclosureId, (Duration, Heartbeat)>>);
+pub(crate) struct Beats(Mutex<BTreeMap<EnclosureId, (Duration, Heartbeat)>>);
 
-/// The former name of [`HeartbeatTable`].
-pub(crate) type Beats = HeartbeatTable;
-
-impl HeartbeatTable {
+impl Beats {
     /// Notes a heartbeat.
     pub(crate) fn hear(&self, beat: Heartbeat, now: Duration) {
         let mut beats = self.0.lock();

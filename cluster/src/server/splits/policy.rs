@@ -169,7 +169,8 @@ impl SplitPolicy {
                 let (tasks, stop) = (service.0.tasks.clone(), service.0.stop.clone());
                 let order = async move {
                     if let Err(error) = service.order_split(&partition, why).await {
-                        tracing::warn!(partition = %partition.id, %error, "failed to start automatic partition split");
+                        tracing::warn!(partition = %partition.id, %error,
+                            "failed to start automatic partition split");
                     }
                 };
                 tasks.spawn(async move { stop.run_until_cancelled(order).await });
