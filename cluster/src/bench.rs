@@ -1,4 +1,4 @@
-//! What benchmarks need and nothing else: large buckets, made without going through a log.
+//! Benchmark support: creates idle groups, and large buckets that bypass the Raft log.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -29,11 +29,11 @@ use crate::settings::Settings;
 /// Commands that are applied and committed together.
 const BATCH: usize = 512;
 
-/// Makes further groups with a replica at each of the services, which do nothing. Root knows
-/// nothing of them.
+/// Creates additional idle groups with a replica on each service. They are not registered with
+/// root.
 ///
 /// # Errors
-/// When storage fails, or a group cannot begin.
+/// When storage fails or a group cannot be initialized.
 pub async fn make_groups(
     services: &[MetadataService],
     members: &BTreeMap<EnclosureId, String>,
@@ -47,7 +47,7 @@ pub async fn make_groups(
     for id in (first..first + groups).map(PartitionId::new) {
         let mut held = Vec::new();
         for service in services {
-            // An empty range, which no key lies in.
+            // An empty key range.
             let nowhere = RowPrefix::of_bucket(BucketId::new(u64::MAX));
             create(&*service.groups().parts.rows, id, &nowhere, Some(&nowhere))?;
             held.push(service.groups().hold(id).await?);
@@ -62,14 +62,14 @@ pub async fn make_groups(
     Ok(())
 }
 
-/// How many of those groups have a leader that a majority has answered of late.
+/// Counts the additional groups whose leader has recent contact with a quorum.
 pub fn led_groups(services: &[MetadataService]) -> usize {
     let all = services.iter().flat_map(|service| service.groups().all());
     all.filter(|group| group.id > FIRST_PARTITION && group.is_followed())
         .count()
 }
 
-/// Writes the rows that a partition begins with.
+/// Writes a partition's initial rows.
 fn create(
     rows: &dyn StateStore,
     id: PartitionId,
@@ -94,31 +94,31 @@ fn create(
     rows.commit(id, writes, &encode(&Position::default()))
 }
 
-/// What one bucket is filled with. Its keys are numbers of ten digits; those that are deleted come
-/// first, and are deleted last.
+/// The contents to generate for one bucket. Keys are ten-digit numbers; the deleted keys sort first
+/// and are deleted after all puts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Filling {
     /// The bucket.
     pub bucket: BucketId,
-    /// Keys with an object.
+    /// Number of live keys.
     pub keys: u64,
-    /// Keys before them that were deleted.
+    /// Number of deleted keys, which sort before the live ones.
     pub deleted: u64,
-    /// Whether the deletes left markers.
+    /// Whether the deletes leave delete markers.
     pub markers: bool,
-    /// Further versions of the key in the middle; none unless versions are kept.
+    /// Number of extra versions of the middle key; a nonzero value enables versioning.
     pub versions: u64,
 }
 
-/// A key of a filled bucket.
+/// Formats the key with this number in a generated bucket.
 pub fn key(number: u64) -> String {
     format!("{number:010}")
 }
 
-/// A record of an object with one extent at 4+2, as a benchmark puts it.
+/// Builds the record of a benchmark object with one extent at 4+2.
 ///
 /// # Panics
-/// Never: 4+2 is a profile.
+/// Never: 4+2 is a valid profile.
 pub fn object(blob: u128) -> NewObject {
     NewObject {
         etag: format!("{blob:032x}"),
@@ -143,18 +143,18 @@ pub fn object(blob: u128) -> NewObject {
     }
 }
 
-/// Fills buckets in the folder of a metadata service that has not been started yet. The results of
-/// the commands are left out, as if they were more than an hour old.
+/// Fills buckets in the folder of a metadata service that has not started yet. Request results are
+/// omitted, as if they had expired after an hour.
 ///
 /// # Errors
-/// When the folder cannot be used.
+/// When the folder is unusable.
 pub fn fill(settings: &Settings, fillings: &[Filling]) -> io::Result<()> {
     let mut filler = Filler::open(&settings.dir.join("db"), settings)?;
     for filling in fillings {
         filler.fill(filling)?;
     }
     filler.flush()?;
-    // The rows stay; the group has yet to begin with them.
+    // Keep the rows but drop the applied position, so that the group starts fresh on them.
     filler.rows.forget(FIRST_PARTITION, &[])
 }
 

@@ -1,7 +1,8 @@
-//! Calls: the requests of [`crate::api::MetadataClient`] as they reach one replica of one group.
+//! The requests and responses exchanged with a single replica, which implement
+//! [`crate::api::MetadataClient`].
 //!
-//! Both clients speak these, so that they cannot differ; on the wire they travel in the encoding of
-//! [`crate::api::encoding`]. Variants are numbered in order: new ones go to the end.
+//! Both clients use them, so their behaviour cannot diverge. The wire format is
+//! [`crate::api::encoding`], which numbers variants by position: append new ones at the end.
 
 use std::time::Duration;
 
@@ -41,21 +42,21 @@ pub enum Call {
     },
     /// Proposes a command to the root group.
     Root(RootEnvelope),
-    /// Asks for a group's time, for deadlines.
+    /// Reads a group's time, for computing deadlines.
     Time {
         /// The group.
         group: PartitionId,
     },
-    /// The record of an object.
+    /// Reads an object's record.
     Object {
         /// The partition.
         partition: PartitionId,
         /// The key.
         at: ObjectKey,
-        /// The version; none: the current one.
+        /// The version, or `None` for the current one.
         version: Option<VersionId>,
     },
-    /// The blobs of a record from an offset on.
+    /// Reads a record's blobs, starting at an offset.
     Blobs {
         /// The partition.
         partition: PartitionId,
@@ -65,10 +66,10 @@ pub enum Call {
         stamp: Stamp,
         /// The offset in the object.
         offset: u64,
-        /// At most so many.
+        /// Maximum number of blobs.
         limit: u32,
     },
-    /// The bytes of an inline blob.
+    /// Reads the data of an inline blob.
     Inline {
         /// The partition.
         partition: PartitionId,
@@ -77,69 +78,69 @@ pub enum Call {
         /// The blob.
         blob: BlobId,
     },
-    /// A page of keys.
+    /// Lists a page of keys.
     List {
         /// The partition.
         partition: PartitionId,
-        /// The epoch of its range that the caller knows.
+        /// The range epoch that the caller expects.
         epoch: Epoch,
         /// The bucket.
         bucket: BucketId,
-        /// Which.
+        /// The listing parameters.
         query: ListQuery,
     },
-    /// A page of uploads.
+    /// Lists a page of multipart uploads.
     Uploads {
         /// The partition.
         partition: PartitionId,
-        /// The epoch of its range that the caller knows.
+        /// The range epoch that the caller expects.
         epoch: Epoch,
         /// The bucket.
         bucket: BucketId,
-        /// Which.
+        /// The listing parameters.
         query: UploadsQuery,
     },
-    /// A page of parts.
+    /// Lists a page of an upload's parts.
     Parts {
         /// The partition.
         partition: PartitionId,
         /// The key.
         at: ObjectKey,
-        /// Which.
+        /// The listing parameters.
         query: PartsQuery,
     },
-    /// Whether a partition holds nothing of a bucket.
+    /// Checks whether a bucket is empty within a partition.
     IsEmpty {
         /// The partition.
         partition: PartitionId,
-        /// The epoch of its range that the caller knows.
+        /// The range epoch that the caller expects.
         epoch: Epoch,
         /// The bucket.
         bucket: BucketId,
     },
-    /// Dead blobs.
+    /// Lists dead blobs that are due for collection.
     Garbage(GarbageQuery),
-    /// The root state, when it is newer than a revision, or a time has passed.
+    /// Long-polls the root state for a newer revision.
     Watch(WatchQuery),
-    /// Volumes by id.
+    /// Looks up volumes by id.
     Volumes(Vec<VolumeId>),
-    /// A page of all volumes.
+    /// Lists a page of the volume table.
     AllVolumes {
-        /// Only after this one.
+        /// Start after this volume.
         after: Option<VolumeId>,
-        /// At most so many.
+        /// Maximum number of volumes.
         limit: u32,
     },
-    /// Rows of the ledger.
+    /// Lists ledger rows.
     Ledger {
-        /// At most so many.
+        /// Maximum number of rows.
         limit: u32,
     },
-    /// A node lives.
+    /// A storage node's heartbeat.
     Heartbeat(Heartbeat),
-    /// The groups of this replica. Answered by every replica.
+    /// Reads the status of the receiver's replicas. Served by leaders and followers alike.
     Groups,
-    /// A blob as what references it holds it.
+    /// Looks up a blob in the record or part that references it.
     Blob {
         /// The partition.
         partition: PartitionId,
@@ -148,126 +149,126 @@ pub enum Call {
         /// The blob.
         blob: BlobId,
     },
-    /// Rows of the ledger of some drives.
+    /// Lists the ledger rows of specific drives.
     LedgerOf(LedgerQuery),
-    /// A page of versions.
+    /// Lists a page of object versions.
     Versions {
         /// The partition.
         partition: PartitionId,
-        /// The epoch of its range that the caller knows.
+        /// The range epoch that the caller expects.
         epoch: Epoch,
         /// The bucket.
         bucket: BucketId,
-        /// Which.
+        /// The listing parameters.
         query: VersionsQuery,
     },
-    /// A partition's share of what a bucket holds.
+    /// Reads a partition's share of a bucket's usage.
     Usage {
         /// The partition.
         partition: PartitionId,
-        /// The epoch of its range that the caller knows.
+        /// The range epoch that the caller expects.
         epoch: Epoch,
         /// The bucket.
         bucket: BucketId,
     },
-    /// What nodes said of their drives.
+    /// Reads the latest drive reports of the storage nodes.
     DriveReports,
-    /// A gateway reads.
+    /// A gateway's heartbeat, which reports its oldest running read.
     GatewayBeat(GatewayBeat),
-    /// Where a partition may be split in the middle.
+    /// Finds a partition's median split point.
     Middle {
         /// The partition.
         partition: PartitionId,
     },
-    /// A metadata service lives.
+    /// A metadata service's heartbeat.
     MetaBeat(MetaBeat),
-    /// What was heard of the roles that processes run.
+    /// Reads the latest report of every role.
     Roles,
-    /// A part of a group's rows.
+    /// Reads one part of a group's export.
     Export {
         /// The group.
         group: PartitionId,
-        /// Which part.
+        /// The export and the part number.
         query: ExportQuery,
     },
-    /// Shards that were found after a restore.
+    /// Lists the shards that were discovered after a restore.
     FoundShards(FoundQuery),
-    /// Blobs that died in a volume.
+    /// Lists the dead blobs of a volume.
     Dead {
         /// The partition.
         partition: PartitionId,
         /// The volume.
         volume: VolumeId,
-        /// At most so many.
+        /// Maximum number of blobs.
         limit: u32,
     },
 }
 
-/// The answer to a [`Call`], of the variant that belongs to it.
+/// The response to a [`Call`].
 #[expect(
     clippy::large_enum_variant,
     reason = "one at a time, on its way; views are seldom asked for"
 )]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// To [`Call::Propose`].
+    /// The response to [`Call::Propose`].
     Outcome(Outcome),
-    /// To [`Call::Root`].
+    /// The response to [`Call::Root`].
     Root(RootOutcome),
-    /// To [`Call::Time`].
+    /// The response to [`Call::Time`].
     Time(GroupTime),
-    /// To [`Call::Object`].
+    /// The response to [`Call::Object`].
     Object(Option<Found>),
-    /// To [`Call::Blobs`].
+    /// The response to [`Call::Blobs`].
     Blobs(Vec<BlobAt>),
-    /// To [`Call::Inline`].
+    /// The response to [`Call::Inline`].
     Inline(#[serde(with = "optional_bytes")] Option<Bytes>),
-    /// To [`Call::List`].
+    /// The response to [`Call::List`].
     List(ListPage),
-    /// To [`Call::Uploads`].
+    /// The response to [`Call::Uploads`].
     Uploads(UploadsPage),
-    /// To [`Call::Parts`].
+    /// The response to [`Call::Parts`].
     Parts(Option<PartsPage>),
-    /// To [`Call::IsEmpty`].
+    /// The response to [`Call::IsEmpty`].
     IsEmpty(bool),
-    /// To [`Call::Garbage`].
+    /// The response to [`Call::Garbage`].
     Garbage(Vec<GarbageEntry>),
-    /// To [`Call::Watch`].
+    /// The response to [`Call::Watch`].
     News(RootNews),
-    /// To [`Call::Volumes`] and [`Call::AllVolumes`].
+    /// The response to [`Call::Volumes`] and [`Call::AllVolumes`].
     Volumes(Vec<Volume>),
-    /// To [`Call::Ledger`] and [`Call::LedgerOf`].
+    /// The response to [`Call::Ledger`] and [`Call::LedgerOf`].
     Ledger(Vec<LedgerRow>),
-    /// To [`Call::Heartbeat`].
+    /// The response to [`Call::Heartbeat`].
     Heartbeat(HeartbeatReply),
-    /// To [`Call::Groups`].
+    /// The response to [`Call::Groups`].
     Groups(Vec<GroupStatus>),
-    /// To [`Call::Blob`].
+    /// The response to [`Call::Blob`].
     Blob(Option<Blob>),
-    /// To [`Call::Versions`].
+    /// The response to [`Call::Versions`].
     Versions(VersionsPage),
-    /// To [`Call::Usage`].
+    /// The response to [`Call::Usage`].
     Usage(Usage),
-    /// To [`Call::DriveReports`].
+    /// The response to [`Call::DriveReports`].
     DriveReports(Vec<DriveReport>),
-    /// To [`Call::GatewayBeat`].
+    /// The response to [`Call::GatewayBeat`].
     GatewayBeat(()),
-    /// To [`Call::Middle`].
+    /// The response to [`Call::Middle`].
     Middle(Option<RowPrefix>),
-    /// To [`Call::MetaBeat`].
+    /// The response to [`Call::MetaBeat`].
     MetaBeat(()),
-    /// To [`Call::Roles`].
+    /// The response to [`Call::Roles`].
     Roles(Vec<RoleReport>),
-    /// To [`Call::Export`].
+    /// The response to [`Call::Export`].
     Export(ExportPart),
-    /// To [`Call::FoundShards`].
+    /// The response to [`Call::FoundShards`].
     FoundShards(Vec<(DriveId, FoundShard)>),
-    /// To [`Call::Dead`].
+    /// The response to [`Call::Dead`].
     Dead(Vec<BlobId>),
 }
 
 impl Call {
-    /// The group whose leader answers this; none: every replica answers for itself.
+    /// The group whose leader serves this request; `None` if any replica serves it locally.
     pub const fn group(&self) -> Option<PartitionId> {
         match self {
             Self::Propose { partition, .. }
@@ -301,12 +302,12 @@ impl Call {
         }
     }
 
-    /// Whether this may change state, so that a lost answer leaves the outcome unknown.
+    /// Whether this request may change state, so that a lost response leaves the outcome unknown.
     pub const fn writes(&self) -> bool {
         matches!(self, Self::Propose { .. } | Self::Root(_))
     }
 
-    /// The level since which it may be sent (PROTOCOLS 10).
+    /// The minimum cluster level at which this request may be sent (PROTOCOLS 10).
     pub const fn since(&self) -> Level {
         match self {
             Self::Propose { envelope, .. } => envelope.command.since(),
@@ -315,7 +316,7 @@ impl Call {
         }
     }
 
-    /// How long the answer may be held back on purpose.
+    /// How long the server may long-poll before responding.
     pub const fn wait(&self) -> Duration {
         match self {
             Self::Watch(query) => query.wait,

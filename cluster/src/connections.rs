@@ -34,7 +34,7 @@ const EVICTION_INTERVAL: Duration = Duration::from_millis(20);
 /// How often unauthenticated connections are checked for their timeout.
 const TIMEOUT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The pause after `accept` fails, usually for lack of descriptors.
+/// Backoff after `accept` fails, usually for lack of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A listener with a connection limit.
@@ -101,8 +101,8 @@ impl Acceptor {
         }
     }
 
-    /// Waits for the next connection and for room for it. Timeouts are enforced only while this
-    /// future is polled. Dropping it may close one connection that was waiting for room.
+    /// Waits for the next connection and a free slot for it. Timeouts are enforced only while this
+    /// future is polled. Dropping it may close one connection that was waiting for a slot.
     pub async fn accept(&self) -> Connection {
         let admit = async {
             let stream = self.next_stream().await;
@@ -232,7 +232,7 @@ fn choose_victim<T>(mut idle: Vec<(Idle, Duration, T)>, limit: usize) -> Option<
         if kind == Idle::Anonymous && count > limit / 4 {
             return None;
         }
-        // Active keep-alive clients keep the median young for ever.
+        // Active keep-alive clients keep the median idle time below the grace period indefinitely.
         if kind != Idle::Anonymous && idle[first].1 >= grace {
             return Some(idle.swap_remove(first).2);
         }

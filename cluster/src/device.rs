@@ -1,5 +1,5 @@
-//! The device of the metadata folder: how full it is, and a reserve for when it is full
-//! (PROTOCOLS 8).
+//! Space accounting for the device that holds the metadata folder, and a reserve for recovering
+//! when it is full (PROTOCOLS 8).
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -14,10 +14,10 @@ use crate::settings::StorageSettings;
 /// The file that holds the reserve.
 const BALLAST: &str = "ballast";
 
-/// The reserve is at most this part of a small device.
+/// The reserve is capped at the available space divided by this.
 const RESERVE_PART: u64 = 16;
 
-/// The folder of the metadata, and what may be used of its device.
+/// The metadata folder and its space limits.
 #[derive(Debug, Clone)]
 pub(crate) struct Device {
     folder: PathBuf,
@@ -25,23 +25,23 @@ pub(crate) struct Device {
     reserve: u64,
 }
 
-/// How full a device is.
+/// A measurement of device usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Fill {
-    /// Bytes that metadata may take, with what it takes.
+    /// Bytes available to metadata, including those in use.
     pub(crate) capacity: u64,
-    /// Bytes that it takes.
+    /// Bytes in use by metadata.
     pub(crate) used: u64,
-    /// Bytes that are to be set aside.
+    /// Target size of the reserve, in bytes.
     pub(crate) reserve: u64,
-    /// Bytes that are.
+    /// Current size of the reserve, in bytes.
     pub(crate) reserved: u64,
-    /// Bytes that the file system has for whoever asks first.
+    /// Free bytes on the file system, shared with its other users.
     pub(crate) free: u64,
 }
 
 impl Fill {
-    /// How much is in use, in percent.
+    /// Usage as a percentage of capacity.
     pub(crate) fn percent(&self) -> u64 {
         let percent = u128::from(self.used) * 100 / u128::from(self.capacity.max(1));
         u64::try_from(percent).unwrap_or(u64::MAX).min(100)
@@ -49,7 +49,7 @@ impl Fill {
 }
 
 impl Device {
-    /// That of a folder, which exists.
+    /// Describes the device of an existing folder.
     pub(crate) fn new(folder: &Path, settings: &StorageSettings) -> Self {
         Self {
             folder: folder.to_owned(),
@@ -58,17 +58,16 @@ impl Device {
         }
     }
 
-    /// The folder.
+    /// The metadata folder.
     pub(crate) fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// Looks how full the device is. Blocks.
-    ///
-    /// What others have written to the file system is room that metadata never has.
+    /// Measures the usage, with blocking I/O. Space taken by other users of the file system reduces
+    /// the capacity.
     ///
     /// # Errors
-    /// When it does not answer.
+    /// When the folder or the file system cannot be queried.
     pub(crate) fn measure(&self) -> io::Result<Fill> {
         let ballast = self.folder.join(BALLAST);
         let reserved = fs::metadata(&ballast).map_or(0, |file| allocated(&file));
@@ -86,12 +85,12 @@ impl Device {
         })
     }
 
-    /// Sets the reserve aside, unless at least half of it is. Blocks.
+    /// Allocates the reserve, with blocking I/O, unless at least half of it exists.
     ///
     /// # Errors
-    /// When there is no room for it: nothing is set aside then.
+    /// When there is not enough space. No reserve remains then.
     pub(crate) fn set_aside(&self, fill: &Fill) -> io::Result<()> {
-        // That of a small device changes with what others write.
+        // On a small device the target varies with what other users write.
         if fill.reserve == 0 || fill.reserved >= fill.reserve / 2 {
             return Ok(());
         }
@@ -106,10 +105,10 @@ impl Device {
         made
     }
 
-    /// Gives the reserve away. Blocks.
+    /// Deletes the reserve, with blocking I/O.
     ///
     /// # Errors
-    /// When the device does not answer.
+    /// When the file cannot be removed.
     pub(crate) fn release(&self) -> io::Result<()> {
         match fs::remove_file(self.folder.join(BALLAST)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -118,12 +117,12 @@ impl Device {
     }
 }
 
-/// Bytes that a file takes on its device: RocksDB allocates more than it has written.
+/// A file's allocated bytes. RocksDB preallocates more than it has written.
 fn allocated(file: &fs::Metadata) -> u64 {
     file.blocks().saturating_mul(512)
 }
 
-/// Bytes that the files in a folder take. Files that go meanwhile do not count.
+/// Allocated bytes of all files under a folder. Files deleted during the scan are skipped.
 fn bytes_in(folder: &Path) -> io::Result<u64> {
     let mut sum = 0u64;
     for entry in fs::read_dir(folder)? {
@@ -142,7 +141,7 @@ fn bytes_in(folder: &Path) -> io::Result<u64> {
     Ok(sum)
 }
 
-/// Bytes that the file system of a folder has for users.
+/// Bytes available to unprivileged users on a folder's file system.
 pub(crate) fn free(folder: &Path) -> io::Result<u64> {
     let stat = statvfs(folder)?;
     Ok(stat.f_bavail.saturating_mul(stat.f_frsize))

@@ -1,7 +1,8 @@
 //! Time, randomness and threads: the only place that reads a clock or the system's random source.
 //!
-//! Everything else takes an [`Env`], so that a simulation can replay a run from its seed. It has
-//! one thread: what would run beside the tasks goes through [`spawn_blocking`] and `produce`.
+//! All other code takes an [`Env`], so that a simulation can replay a run from its seed. The
+//! simulation is single-threaded, so work for other threads must go through [`spawn_blocking`] or
+//! `produce`.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -18,14 +19,14 @@ use tokio::task::JoinHandle;
 /// A source of time.
 #[async_trait]
 pub trait Clock: Send + Sync + 'static {
-    /// Monotonic time since some fixed moment before the process's first call.
+    /// Monotonic time since a fixed point before the process's first call.
     fn now(&self) -> Duration;
 
-    /// Wall time, in milliseconds of Unix time. For `LastModified`, logs, and whatever is only to
-    /// be done by many at one time (PROTOCOLS 3).
+    /// Wall-clock time in Unix milliseconds. Use it only for `LastModified`, logs, and loosely
+    /// synchronized schedules across processes (PROTOCOLS 3).
     fn wall_ms(&self) -> u64;
 
-    /// Waits.
+    /// Sleeps for `time`.
     async fn sleep(&self, time: Duration);
 }
 
@@ -40,17 +41,17 @@ pub trait Random: Send + Sync + 'static {
     }
 }
 
-/// Time and randomness together, as every component gets them.
+/// The clock and random source that every component receives.
 #[derive(Clone)]
 pub struct Env {
-    /// Time.
+    /// The clock.
     pub clock: Arc<dyn Clock>,
-    /// Randomness.
+    /// The random source.
     pub random: Arc<dyn Random>,
 }
 
 impl Env {
-    /// The machine's own clock and a generator seeded by the operating system.
+    /// The system clock, and a generator seeded by the operating system.
     pub fn real() -> Self {
         Self {
             clock: Arc::new(MachineClock {
@@ -60,7 +61,7 @@ impl Env {
         }
     }
 
-    /// The machine's clock, and random bits that follow from a seed.
+    /// The system clock, and a deterministic generator with this seed.
     pub fn seeded(seed: u64) -> Self {
         let random = Arc::new(Generator(Mutex::new(StdRng::seed_from_u64(seed))));
         Self {
@@ -100,7 +101,7 @@ impl Random for Generator {
     }
 }
 
-/// Runs what may block on a thread for such work. In a simulation it is a task like any other.
+/// Runs blocking work on the blocking thread pool, or as an ordinary task in a simulation.
 pub fn spawn_blocking<F, T>(work: F) -> JoinHandle<T>
 where
     F: FnOnce() -> T + Send + 'static,
@@ -113,14 +114,14 @@ where
     tokio::task::spawn_blocking(work)
 }
 
-/// Where a producer puts its items; it is told to break off when nobody takes them any more.
+/// A producer's output callback. It returns `Break` once the receiver is dropped.
 pub(crate) type Give<'a, T> = dyn FnMut(T) -> ControlFlow<()> + 'a;
 
-/// Has a thread of its own produce items, at most `ahead` before they are taken. In a simulation
-/// all are there at once.
+/// Runs a producer on its own thread, buffering up to `ahead` items. In a simulation all items are
+/// produced at once.
 ///
 /// # Errors
-/// When there can be no more threads.
+/// When the thread cannot be spawned.
 pub(crate) fn produce<T, F>(name: &str, ahead: usize, work: F) -> io::Result<mpsc::Receiver<T>>
 where
     T: Send + 'static,

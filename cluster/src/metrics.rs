@@ -1,4 +1,4 @@
-//! Metrics of the metadata service.
+//! Process-wide metrics of the metadata service and of supervised workers.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,32 +10,32 @@ use prometheus::{
 
 /// All metrics of this crate.
 pub struct Metrics {
-    /// Seconds to answer a call, by its name.
+    /// Request latency in seconds, by request name.
     pub call_seconds: HistogramVec,
-    /// Calls that were answered with an error, by name and kind of error.
+    /// Failed requests, by request name and error kind.
     pub call_errors: IntCounterVec,
-    /// Seconds to write and sync one batch of the log.
+    /// Seconds to write and sync one Raft log batch.
     pub log_sync_seconds: Histogram,
-    /// Writes to the log that shared one sync.
+    /// Raft log writes per sync.
     pub log_batch_writes: Histogram,
-    /// Seconds to have removed rows of a range forgotten.
+    /// Seconds to compact the tombstones of a key range.
     pub forget_seconds: Histogram,
-    /// Keys with an object in a bucket, in the partitions that this replica leads.
+    /// Objects per bucket, in the partitions that this replica leads.
     pub bucket_objects: IntGaugeVec,
-    /// Bytes of objects, older versions and parts in a bucket, in the partitions that this replica
-    /// leads.
+    /// Bytes of objects, noncurrent versions and parts per bucket, in the partitions that this
+    /// replica leads.
     pub bucket_bytes: IntGaugeVec,
-    /// Entries applied at once, with one commit of rows.
+    /// Raft entries applied per commit of rows.
     pub apply_entries: Histogram,
     /// Whether this replica leads the group: 1 or 0.
     pub group_leader: IntGaugeVec,
-    /// Whether this replica has stopped because of an error: 1 or 0. A human must look.
+    /// Whether this replica has stopped on an error: 1 or 0. Needs operator attention.
     pub group_stopped: IntGaugeVec,
     /// The voters of a group, while this replica leads it.
     pub group_voters: IntGaugeVec,
-    /// Changes of replicas under way, while this replica leads the root group.
+    /// Replica changes in flight, while this replica leads the root group.
     pub replica_changes: IntGauge,
-    /// Seconds from when a partition gives a part of its range away until clients find it again.
+    /// Seconds for which a key range is unavailable during a split.
     pub split_seconds: Histogram,
     /// The term of a group, as this replica knows it.
     pub group_term: IntGaugeVec,
@@ -43,44 +43,45 @@ pub struct Metrics {
     pub group_applied: IntGaugeVec,
     /// The index of the last entry in a group's log.
     pub group_log: IntGaugeVec,
-    /// Bytes of memory in write buffers.
+    /// Size of the memtables in bytes.
     pub memtable_bytes: IntGauge,
     /// Bytes of memory in the block cache.
     pub block_cache_bytes: IntGauge,
     /// Bytes of table files.
     pub table_bytes: IntGauge,
-    /// Bytes that metadata may take of its device, and what it takes.
+    /// Bytes of the device that are available to metadata.
     pub device_capacity: IntGauge,
-    /// As above.
+    /// Bytes of the device that metadata uses.
     pub device_used: IntGauge,
-    /// Bytes that are set aside for when the metadata device is full.
+    /// Bytes reserved for recovery from a full metadata device.
     pub device_reserved: IntGauge,
-    /// How much room the metadata device has: 0 ample, 1 tight, 2 full (PROTOCOLS 8).
+    /// Free space level of the metadata device: 0 ample, 1 tight, 2 full (PROTOCOLS 8).
     pub device_room: IntGauge,
-    /// Enclosures that the brake holds from going out (PROTOCOLS 23), as the root leader sees it.
+    /// Enclosures that the mass-failure brake keeps from being marked out (PROTOCOLS 23). Set by
+    /// the root leader.
     pub braked_enclosures: IntGauge,
-    /// Volumes by state, as the root leader sees it.
+    /// Volumes by state. Set by the root leader.
     pub volumes: IntGaugeVec,
-    /// Drives that do not work and are waited for, as the root leader sees it.
+    /// Unavailable drives whose rebuild is deferred. Set by the root leader.
     pub waiting_drives: IntGauge,
-    /// Moves and rebuilds under way.
+    /// Moves and rebuilds in flight.
     pub moves_begun: IntGauge,
-    /// Moves and rebuilds that are planned and not begun.
+    /// Moves and rebuilds that are planned but not started.
     pub moves_queued: IntGauge,
     /// Bytes of the last plan that are still to be moved or rebuilt.
     pub backlog: IntGauge,
-    /// Nines of the share of data that is there after a year; set by the admin API.
+    /// Estimated annual durability, in nines. Set by the admin API.
     pub durability: Gauge,
-    /// Volumes that hold anything, and as how many they could be (PROTOCOLS 14).
+    /// Volumes that are not retired (PROTOCOLS 14).
     pub table_volumes: IntGauge,
-    /// As above.
+    /// Volumes needed if all were full.
     pub ideal_volumes: IntGauge,
-    /// Bytes of an enclosure that would find no room if it was lost (PROTOCOLS 15).
+    /// Bytes that could not be rebuilt for lack of space after losing an enclosure (PROTOCOLS 15).
     pub shortfall: IntGauge,
     /// Enclosures under maintenance.
     pub maintained: IntGauge,
-    /// What a restore left to be done, 0 nothing, 1 the cluster is only read until an operator
-    /// ends that, 2 what no record names is kept (PROTOCOLS 9).
+    /// Restore state: 0 none, 1 read-only until an operator ends the recovery, 2 retaining
+    /// unreferenced data (PROTOCOLS 9).
     pub recovery: IntGauge,
     /// 0 while an instance of a supervised worker waits for its restart, otherwise 1.
     pub worker_up: IntGaugeVec,
@@ -101,7 +102,7 @@ pub fn registry() -> &'static Registry {
     &metrics().registry
 }
 
-/// Bounds from 50 microseconds to 25 seconds.
+/// Histogram buckets from 50 microseconds to about 19 seconds.
 fn seconds() -> Vec<f64> {
     prometheus::exponential_buckets(0.000_05, 2.5, 15).unwrap_or_default()
 }
@@ -298,7 +299,7 @@ impl Metrics {
         self.leads_root.load(Ordering::Relaxed)
     }
 
-    /// Notes that this process leads the root group.
+    /// Records that this process leads the root group.
     pub(crate) fn lead_root(&self) {
         self.leads_root.store(true, Ordering::Relaxed);
     }
@@ -324,7 +325,7 @@ impl Metrics {
         }
     }
 
-    /// Shows nothing of a group any more: its replica has left.
+    /// Removes the series of a group whose local replica was deleted.
     pub(crate) fn forget_group(&self, group: &str) {
         for gauge in [
             &self.group_leader,
@@ -334,7 +335,7 @@ impl Metrics {
             &self.group_applied,
             &self.group_log,
         ] {
-            // It may never have been shown.
+            // The series may never have been created.
             let _ = gauge.remove_label_values(&[group]);
         }
     }

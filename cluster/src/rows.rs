@@ -1,18 +1,18 @@
-//! Rows: what state machines keep their state in, and the transaction that they act through.
+//! The key-value storage of the state machines, and the transaction through which they change it.
 //!
-//! A state machine is a pure function over an ordered map of rows. [`Rows`] is that map: in memory
-//! for tests and simulation, in RocksDB for real. [`Txn`] lays the writes of one or more commands
-//! over it; the shell commits them in one batch with the log position that they bring the state to
-//! (PROTOCOLS 7). Keys carry no group id except in [`Table::Side`] and [`Table::Root`], so that a
-//! split of a partition moves no rows (PROTOCOLS 5).
+//! A state machine is a pure function over an ordered map of rows. [`Rows`] is that map: RocksDB in
+//! production, memory in tests and simulation. [`Txn`] overlays the writes of one or more commands,
+//! which the Raft layer commits in one batch with the resulting log position (PROTOCOLS 7). Keys
+//! carry no group id except in [`Table::Side`] and [`Table::Root`], so a partition split moves no
+//! rows (PROTOCOLS 5).
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 
-/// The tables. Each is a column family of its own.
+/// The tables, each stored in its own column family.
 ///
-/// `row` below stands for the bytes that all rows of an object key begin with
-/// ([`crate::api::key`]); numbers are big endian.
+/// Below, `row` is the prefix shared by all rows of an object key ([`crate::api::key`]). Numbers
+/// are big-endian.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Table {
     /// `row` -> the record of the latest version, when it is an object (not a delete marker).
@@ -31,8 +31,8 @@ pub enum Table {
     Uploads,
     /// `row, upload (16), number (2)` -> the part.
     Parts,
-    /// `group (4), kind (1), ...` -> what a partition keeps beside its keys: range, time, counters,
-    /// results of requests, garbage, condemned blobs, bucket settings. Divided at a split.
+    /// `group (4), kind (1), ...` -> per-partition state: range, time, counters, request results,
+    /// garbage, condemned blobs and bucket settings. Divided at a split.
     Side,
     /// `kind (1), ...` -> the state of the root group.
     Root,
@@ -81,15 +81,14 @@ impl Table {
         }
     }
 
-    /// Whether listings go through it. What was removed from it shows in [`Rows::survey`] until the
-    /// storage has forgotten it: no value of such a table is empty.
+    /// Whether listings scan this table. Its tombstones appear in [`Rows::survey`] until they are
+    /// compacted, so no value in such a table may be empty.
     pub const fn is_listed(self) -> bool {
         matches!(self, Self::Latest | Self::Versions | Self::Uploads)
     }
 }
 
-/// Rows could not be read, or hold what cannot be decoded. The replica must stop: its state is not
-/// known any more.
+/// Rows could not be read or decoded. The replica must stop, because its state is unknown.
 #[derive(Debug, thiserror::Error)]
 pub enum RowsError {
     /// The storage failed.
@@ -97,28 +96,28 @@ pub enum RowsError {
     Storage {
         /// The table.
         table: &'static str,
-        /// What the storage says.
+        /// The storage error.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// A row is not what its table holds.
+    /// A row does not match its table's format.
     #[error("failed to decode row {key} of table {table}")]
     Undecodable {
         /// The table.
         table: &'static str,
         /// The key, in hexadecimal.
         key: String,
-        /// What the decoder says.
+        /// The decoding error.
         source: crate::api::encoding::EncodingError,
     },
 }
 
-/// What a visitor of a scan is given: key and value.
+/// A scan callback, which receives each key and value.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
-/// What a visitor of a survey is given: key, and value unless the row was removed.
+/// A survey callback, which receives each key and its value, or `None` for a tombstone.
 pub type Survey<'a> = dyn FnMut(&[u8], Option<&[u8]>) -> ControlFlow<()> + 'a;
 
-/// An ordered map of rows, as it is at one moment.
+/// A point-in-time view of an ordered map of rows.
 pub trait Rows {
     /// The value of a row.
     ///
@@ -126,8 +125,8 @@ pub trait Rows {
     /// When the storage fails.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError>;
 
-    /// Visits the rows from `from` (inclusive) to `to` (exclusive; none: the table's end) in
-    /// ascending order, until the visitor breaks.
+    /// Visits the rows from `from` (inclusive) to `to` (exclusive; `None` for the end of the table)
+    /// in ascending order, until the visitor breaks.
     ///
     /// # Errors
     /// When the storage fails.
@@ -139,8 +138,8 @@ pub trait Rows {
         visit: &mut Visit<'_>,
     ) -> Result<(), RowsError>;
 
-    /// As [`Rows::scan`], and shows where rows of a listed table were removed, as far as the
-    /// storage still passes over them: whoever must answer in bounded time counts them too.
+    /// Like [`Rows::scan`], but also reports the uncompacted tombstones of a listed table, so that
+    /// callers can count them to bound their work.
     ///
     /// # Errors
     /// When the storage fails.
@@ -164,19 +163,18 @@ pub trait Rows {
 /// Key and value of a row.
 pub type Row = (Vec<u8>, Vec<u8>);
 
-/// A write of one row: its new value, or none to remove it.
+/// A put or delete of one row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RowWrite {
     /// The table.
     pub table: Table,
     /// The key.
     pub key: Vec<u8>,
-    /// The value; none removes the row.
+    /// The new value, or `None` to delete the row.
     pub value: Option<Vec<u8>>,
 }
 
-/// Rows in memory: the twin for tests and simulation. It never forgets what was removed from a
-/// listed table.
+/// In-memory rows for tests and simulation. Tombstones in listed tables are never compacted.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryRows {
     tables: BTreeMap<Table, BTreeMap<Vec<u8>, Option<Vec<u8>>>>,
@@ -276,8 +274,8 @@ impl Rows for MemoryRows {
     }
 }
 
-/// Writes laid over rows: commands read their own writes, and nothing is changed below until the
-/// shell commits [`Txn::into_writes`].
+/// A write overlay on rows. Commands read their own writes, and the underlying rows are unchanged
+/// until the caller commits [`Txn::into_writes`].
 pub struct Txn<'a> {
     below: &'a dyn Rows,
     writes: BTreeMap<Table, BTreeMap<Vec<u8>, Option<Vec<u8>>>>,

@@ -1,4 +1,4 @@
-//! What an operator or a test may set.
+//! Settings of the metadata service, with their defaults and validation.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,122 +11,124 @@ use crate::partition::GARBAGE_GRACE_MS;
 /// Settings of the metadata service of one process.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// The folder of its database.
+    /// The metadata folder.
     pub dir: PathBuf,
-    /// RocksDB.
+    /// RocksDB settings.
     pub storage: StorageSettings,
-    /// Raft.
+    /// Raft settings.
     pub raft: RaftSettings,
-    /// Volumes and time.
+    /// Control loop settings.
     pub keeper: KeeperSettings,
-    /// After how much silence an enclosure is suspect, down and out.
+    /// Heartbeat timeouts after which an enclosure is suspect, down and out.
     pub liveness: liveness::Settings,
-    /// Calls that are answered at once, for all groups; one group gets half of them at most, so
-    /// that others go on when it is stuck.
+    /// Limit on concurrent requests across all groups. One group gets at most half, so that a stuck
+    /// group does not block the others.
     pub calls_max: usize,
 }
 
-/// RocksDB: one instance a process, with one cache and one budget of write buffers.
+/// RocksDB settings. Each process has one instance, with one block cache and one write buffer
+/// budget.
 #[derive(Debug, Clone)]
 pub struct StorageSettings {
-    /// Bytes of the block cache; index, filter and write buffers count against it.
+    /// Block cache size in bytes. Indexes, filters and write buffers count against it.
     pub block_cache: usize,
-    /// Bytes of all write buffers together.
+    /// Total size of all write buffers, in bytes.
     pub write_buffers: usize,
-    /// Bytes of one write buffer, before it is flushed.
+    /// Size at which one write buffer is flushed, in bytes.
     pub write_buffer: usize,
-    /// Open files.
+    /// Maximum number of open files.
     pub open_files_max: i32,
-    /// Bytes of write-ahead logs, before what only they hold is flushed.
+    /// Total write-ahead log size that forces a flush, in bytes.
     pub wal: u64,
-    /// Bytes of a table file.
+    /// Target size of a table file, in bytes.
     pub table: u64,
-    /// Whether the log is synced before an ack. Only tests may turn it off: P1 depends on it.
+    /// Whether the log is synced before a write is acknowledged. Only tests may disable it: P1
+    /// depends on it.
     pub sync: bool,
-    /// Bytes that metadata may take of its device; none: all that there are (PROTOCOLS 8).
+    /// Bytes of the device that metadata may use; `None` for all of it (PROTOCOLS 8).
     pub capacity: Option<u64>,
-    /// Bytes that are set aside for when the device is full, at most a sixteenth of it: to open the
-    /// database again takes room.
+    /// Bytes reserved so that the database can be reopened on a full device. Capped at a sixteenth
+    /// of the device.
     pub reserve: u64,
 }
 
-/// Raft.
+/// Raft settings.
 #[derive(Debug, Clone)]
 pub struct RaftSettings {
-    /// The shortest silence of a leader after which a replica stands for election.
+    /// Minimum election timeout.
     pub election_min: Duration,
-    /// The longest; also the lease of a leader.
+    /// Maximum election timeout; also the leader lease.
     pub election_max: Duration,
-    /// How often a leader shows itself.
+    /// Interval between leader heartbeats.
     pub heartbeat: Duration,
-    /// The longest wait for the answer to one message.
+    /// Timeout of one RPC.
     pub rpc: Duration,
-    /// A position is taken, up to which the log may be purged, after so many entries.
+    /// Entries between snapshots. A snapshot marks the position up to which the log may be purged.
     pub snapshot_entries: u64,
-    /// Entries that stay in the log behind that position, for replicas that lag a little.
+    /// Entries kept in the log before the snapshot position, for slightly lagging replicas.
     pub keep_entries: u64,
-    /// Bytes of log after which a position is taken early.
+    /// Log size that triggers an early snapshot, in bytes.
     pub snapshot_bytes: u64,
-    /// Bytes of recent entries that are kept in memory for each group.
+    /// Per-group cache of recent log entries, in bytes.
     pub cache_bytes: usize,
-    /// Bytes of commands of clients that are under way at once in the process (PROTOCOLS 16).
+    /// Per-process limit on the bytes of client proposals in flight (PROTOCOLS 16).
     pub proposals: usize,
 }
 
-/// Volumes and time.
+/// Control loop settings.
 #[derive(Debug, Clone)]
 pub struct KeeperSettings {
-    /// How often the leaders look after their groups.
+    /// Interval between control loop iterations.
     pub period: Duration,
-    /// A replica of the root group that has applied nothing for so long asks others for the root
-    /// state: more than a minute, in which its leader tells it the time.
+    /// Time without an applied entry after which a root replica fetches the root state from others.
+    /// Must exceed a minute, the longest interval between ticks.
     pub root_quiet: Duration,
-    /// After so much silence a process is taken to be gone, where all must agree to something; a
-    /// new root leader has heard of all by then (PROTOCOLS 8 and 10).
+    /// Time without a report after which a process is presumed gone, for decisions that involve all
+    /// processes. A new root leader has every report by then (PROTOCOLS 8 and 10).
     pub silence: Duration,
-    /// The longest that moves of shards wait for replicas to leave what is given up or to be
-    /// emptied (PROTOCOLS 1).
+    /// Maximum time that shard moves wait for metadata replicas to leave a lost or draining
+    /// enclosure (PROTOCOLS 1).
     pub replicas_first: Duration,
-    /// Replicas are evened out over enclosures that have been as they are for so long; and how
-    /// often it is looked whether they are even.
+    /// Time for which enclosure states must be stable before replicas are balanced; also the
+    /// interval between balance checks.
     pub even_replicas: Duration,
-    /// How often a process that leads more groups than its share gives one away; one that it has
-    /// led for less than three times as long stays.
+    /// Minimum interval between leadership transfers by a process that leads more than its share. A
+    /// group is kept for at least three intervals.
     pub leaders: Duration,
-    /// How often a leader proposes the time that has passed.
+    /// Interval between the ticks that advance a busy group's time.
     pub tick: Duration,
-    /// How often the volumes are looked after.
+    /// Interval between runs of the volume controller.
     pub volumes: Duration,
-    /// How long a suspended volume is left alone before it may be offered again.
+    /// Minimum suspension before a volume is resumed.
     pub suspended_min: Duration,
     /// How long a suspended volume waits for its members before it is sealed (PROTOCOLS 14).
     pub suspended_max: Duration,
-    /// New volumes a minute and profile, beyond the number that is to be open (PROTOCOLS 14).
+    /// New volumes per minute and profile, beyond the target number of open volumes (PROTOCOLS 14).
     pub new_volumes_a_minute: u32,
-    /// How long a bucket may be in deletion before the root leader takes it up (PROTOCOLS 6).
+    /// Time after which the root leader resumes an unfinished bucket deletion (PROTOCOLS 6).
     pub deletion_max: Duration,
-    /// How long a drive that is gone or failing is waited for before what it held is rebuilt
-    /// elsewhere (PROTOCOLS 23).
+    /// Time to wait for a missing or failing drive before rebuilding its shards elsewhere
+    /// (PROTOCOLS 23).
     pub drive_out: Duration,
-    /// The least time between two plans of moves, unless drives come or go.
+    /// Minimum interval between move plans, unless drives are added or lost.
     pub plans: Duration,
-    /// The least time between two plans that only make drives evenly full, unless drives come or
-    /// go: what is written meanwhile goes to the emptiest anyhow, and may make up for it.
+    /// Minimum interval between plans that only rebalance, unless drives are added or lost. New
+    /// writes go to the emptiest drives and may remove the imbalance meanwhile.
     pub evenings: Duration,
-    /// Moves that are under way at once, in all, and on one drive.
+    /// Cluster-wide limit on concurrent moves.
     pub moves_at_once: u32,
-    /// As above.
+    /// Per-drive limit on concurrent moves.
     pub moves_per_drive: u32,
-    /// How long a dead blob waits before members drop it (PROTOCOLS 20).
+    /// Grace period before volume members delete a dead blob (PROTOCOLS 20).
     pub garbage_grace: Duration,
-    /// How often it is looked whether dead blobs wait for volumes that are retired.
+    /// Interval between purges of the garbage entries of retired volumes.
     pub retired: Duration,
-    /// How often it is looked whether a partition should be split.
+    /// Interval between checks for automatic splits.
     pub splits: Duration,
-    /// A partition whose records take so many bytes is split by itself; 0: none is.
+    /// Partition size in bytes that triggers an automatic split; 0 disables it.
     pub split_size: u64,
-    /// A partition that takes so many commands a second for some time is split by itself, while
-    /// there are fewer partitions than processes to lead them; 0: none is.
+    /// Sustained commands per second that trigger an automatic split, while there are fewer
+    /// partitions than processes to lead them; 0 disables it.
     pub split_load: u64,
 }
 
@@ -138,7 +140,7 @@ impl Default for Settings {
             raft: RaftSettings::default(),
             keeper: KeeperSettings::default(),
             liveness: liveness::Settings::default(),
-            // With an inline object each (16 KiB) 64 MiB.
+            // 64 MiB if each request carries a 16 KiB inline object.
             calls_max: 4096,
         }
     }
@@ -171,7 +173,7 @@ impl Default for RaftSettings {
             keep_entries: 20_000,
             snapshot_bytes: 256 << 20,
             cache_bytes: 8 << 20,
-            // Some thousand that hold bytes of objects.
+            // About a thousand commands with inline data.
             proposals: 16 << 20,
         }
     }
@@ -200,16 +202,17 @@ impl Default for KeeperSettings {
             garbage_grace: Duration::from_millis(GARBAGE_GRACE_MS),
             retired: Duration::from_secs(300),
             splits: Duration::from_secs(30),
-            // Some 50 million objects: partitions are few and large.
+            // About 50 million objects: partitions are few and large.
             split_size: 16 << 30,
-            // A quarter of what a group with three replicas takes (docs/performance.md).
+            // A quarter of the throughput of a three-replica group (docs/performance.md).
             split_load: 5_000,
         }
     }
 }
 
 impl StorageSettings {
-    /// The same for a device of so many bytes: what waits to be merged takes a small part of it.
+    /// Scales the settings to a device of `capacity` bytes, so that uncompacted data takes only a
+    /// small part of it.
     #[must_use]
     pub(crate) fn fit(mut self, capacity: u64) -> Self {
         let bytes = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
@@ -223,18 +226,19 @@ impl StorageSettings {
 }
 
 impl RaftSettings {
-    /// The same for a device of so many bytes: the log takes a small part of it.
+    /// Scales the settings to a device of `capacity` bytes, so that the log takes only a small part
+    /// of it.
     #[must_use]
     pub(crate) fn fit(mut self, capacity: u64) -> Self {
         let log = (capacity / 32).max(1 << 20);
         self.snapshot_bytes = self.snapshot_bytes.min(log);
-        // Those with inline objects take the most.
+        // Assume the largest entries, those with inline objects.
         self.keep_entries = self.keep_entries.min(log / (16 << 10));
         self
     }
 }
 
-/// Settings that cannot work.
+/// An invalid setting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("setting {name}: {reason}")]
 pub struct SettingsError {
@@ -243,10 +247,10 @@ pub struct SettingsError {
 }
 
 impl Settings {
-    /// Checks that the settings can work together.
+    /// Checks that the settings are valid and consistent.
     ///
     /// # Errors
-    /// The first setting that cannot work.
+    /// The first invalid setting.
     pub fn validate(&self) -> Result<(), SettingsError> {
         let raft = &self.raft;
         let wrong = |name, reason| Err(SettingsError { name, reason });

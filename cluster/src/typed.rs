@@ -1,4 +1,4 @@
-//! Rows as values: encoding, decoding and scanning, with errors that name the row.
+//! Typed access to rows: encoding, decoding and scanning, with errors that name the row.
 
 use std::ops::ControlFlow;
 
@@ -17,7 +17,7 @@ pub(crate) fn decode<T: DeserializeOwned>(
     encoding::decode(value).map_err(|source| undecodable(table, key, source))
 }
 
-/// Reads a row, when it is there.
+/// Reads and decodes a row, if it exists.
 pub(crate) fn load<T: DeserializeOwned>(
     rows: &dyn Rows,
     table: Table,
@@ -34,7 +34,8 @@ pub(crate) fn store<T: Serialize>(txn: &mut Txn<'_>, table: Table, key: Vec<u8>,
     txn.put(table, key, encoding::encode(value));
 }
 
-/// A row that contradicts another: the replica must stop, since its state is not known any more.
+/// The error for a row that contradicts another. The replica must stop, because its state is
+/// unknown.
 pub(crate) fn broken(table: Table, key: &[u8], reason: &str) -> RowsError {
     let what = "state";
     let reason = reason.to_owned();
@@ -49,7 +50,7 @@ fn undecodable(table: Table, key: &[u8], source: EncodingError) -> RowsError {
     }
 }
 
-/// A range of rows: from the first key (inclusive) to the second (exclusive; none: no end).
+/// A row range: an inclusive start and an exclusive end, or `None` for no end.
 pub(crate) type Span = (Vec<u8>, Option<Vec<u8>>);
 
 /// All rows that begin with `prefix`.
@@ -58,7 +59,7 @@ pub(crate) fn starting_with(prefix: Vec<u8>) -> Span {
     (prefix, end)
 }
 
-/// What a visitor of a scan answers: whether to go on.
+/// The result of a scan callback: continue, stop or fail.
 pub(crate) type Flow = Result<ControlFlow<()>, RowsError>;
 
 /// Visits the rows of a span in order until the visitor breaks or fails.
@@ -81,10 +82,10 @@ pub(crate) fn scan(
     failed.map_or(Ok(()), Err)
 }
 
-/// What a visitor of a survey is given, as [`crate::rows::Survey`], and answers.
+/// A fallible variant of [`crate::rows::Survey`].
 pub(crate) type Surveyor<'a> = dyn FnMut(&[u8], Option<&[u8]>) -> Flow + 'a;
 
-/// Visits the rows of a span as [`Rows::survey`] does until the visitor breaks or fails.
+/// Visits a span's rows and tombstones, like [`Rows::survey`], until the visitor breaks or fails.
 pub(crate) fn survey(
     rows: &dyn Rows,
     table: Table,
@@ -145,7 +146,7 @@ pub(crate) fn is_empty(rows: &dyn Rows, table: Table, span: &Span) -> Result<boo
     Ok(keys(rows, table, span, 1)?.is_empty())
 }
 
-/// Goes on with a scan as long as the condition holds.
+/// Continues a scan while the condition holds.
 pub(crate) const fn go_on_while(condition: bool) -> ControlFlow<()> {
     if condition {
         ControlFlow::Continue(())
@@ -154,7 +155,7 @@ pub(crate) const fn go_on_while(condition: bool) -> ControlFlow<()> {
     }
 }
 
-/// Lays the writes of one transaction over another.
+/// Applies one transaction's writes to another.
 pub(crate) fn merge(txn: &mut Txn<'_>, writes: Vec<RowWrite>) {
     for RowWrite { table, key, value } in writes {
         match value {

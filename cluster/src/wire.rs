@@ -1,5 +1,5 @@
-//! What goes over the wire: envelopes, the credential in front of them, and channels to carry them.
-//! The only place that names generated types.
+//! The wire layer: message envelopes, authentication, and channels to peers. This is the only
+//! module that names generated types.
 
 mod addresses;
 mod link;
@@ -40,23 +40,23 @@ pub(crate) use pb::Envelope;
 pub(crate) use pb::metadata_client::MetadataClient as GrpcClient;
 pub(crate) use pb::metadata_server::{Metadata as GrpcService, MetadataServer as GrpcServer};
 
-/// The largest message: a batch of entries of [`APPEND_BYTES_MAX`] and one large command more, or
-/// a part of a snapshot.
+/// Maximum message size. It fits a batch of [`APPEND_BYTES_MAX`] plus one large command, or a
+/// snapshot part.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
-/// Bytes of entries in one message, about; one entry may be larger.
+/// Soft limit on the bytes of log entries per message; a single entry may exceed it.
 pub(crate) const APPEND_BYTES_MAX: usize = 4 << 20;
 
-/// Whoever has the credential and is refused because of its incarnation is told ours: it may have
-/// slept through a restore (PROTOCOLS 9).
+/// The header that reports our incarnation to an authenticated caller from another one, which may
+/// have missed a restore (PROTOCOLS 9).
 const LIFE: &str = "enfilade-incarnation";
 
-/// What the processes of a cluster know each other by.
+/// The identity and credential with which the processes of a cluster authenticate each other.
 #[derive(Clone)]
 pub struct Identity {
-    /// The cluster.
+    /// The cluster id.
     pub cluster: ClusterId,
-    /// Its life.
+    /// The cluster's incarnation, which each restore increases.
     pub incarnation: Incarnation,
     credential: MetadataValue<Ascii>,
     levels: Levels,
@@ -68,10 +68,10 @@ pub struct Identity {
 pub struct CredentialError;
 
 impl Identity {
-    /// The identity of a cluster, with its credential.
+    /// Creates an identity with the cluster's credential.
     ///
     /// # Errors
-    /// When the credential is empty or cannot be a header.
+    /// When the credential is empty or not a valid header value.
     pub fn new(
         cluster: ClusterId,
         incarnation: Incarnation,
@@ -91,7 +91,7 @@ impl Identity {
         })
     }
 
-    /// The same for a process that can do levels up to this, and knows nothing yet.
+    /// A copy for a fresh process that supports levels up to `newest`.
     #[cfg(test)]
     pub(crate) fn up_to(&self, newest: Level) -> Self {
         Self {
@@ -100,12 +100,12 @@ impl Identity {
         }
     }
 
-    /// What the process knows of levels (PROTOCOLS 10).
+    /// The cluster level known to this process, and the newest it supports (PROTOCOLS 10).
     pub(crate) const fn levels(&self) -> &Levels {
         &self.levels
     }
 
-    /// Puts a value into an envelope of this cluster.
+    /// Encodes a value into an envelope of this cluster.
     pub(crate) fn seal<T: Serialize>(&self, group: PartitionId, value: &T) -> Envelope {
         Envelope {
             cluster: Bytes::copy_from_slice(&self.cluster.to_bytes()),
@@ -117,7 +117,7 @@ impl Identity {
         }
     }
 
-    /// A request with the credential.
+    /// Builds a request that carries the credential.
     pub(crate) fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         request
@@ -126,7 +126,7 @@ impl Identity {
         request
     }
 
-    /// Checks the credential of a request, in time that does not depend on where it differs.
+    /// Checks the credential of a request, in constant time.
     pub(crate) fn admit(&self, metadata: &MetadataMap) -> Result<(), Status> {
         let given = metadata
             .get("authorization")
@@ -146,8 +146,9 @@ impl Identity {
         }
     }
 
-    /// Checks that an envelope is of this cluster and incarnation, and that neither its sender nor
-    /// this process is too old for the cluster's level, which it tells of (PROTOCOLS 10).
+    /// Checks that an envelope belongs to this cluster and incarnation, records the cluster level
+    /// that it carries, and checks that both the sender and this process support that level
+    /// (PROTOCOLS 10).
     pub(crate) fn check(&self, envelope: &Envelope) -> Result<(), Status> {
         if envelope.cluster != self.cluster.to_bytes()[..] {
             return Err(Status::permission_denied(
@@ -162,7 +163,7 @@ impl Identity {
             return Err(Status::with_metadata(Code::PermissionDenied, text, told));
         }
         self.levels.learn(Level::new(envelope.level));
-        // Whoever is asked in vain: others can answer.
+        // This status makes the caller try another replica.
         let outdated = |error: LevelError| Status::failed_precondition(error.to_string());
         self.levels.check().map_err(outdated)?;
         let (cluster, newest) = (self.levels.cluster(), Level::new(envelope.newest));
@@ -174,8 +175,8 @@ impl Identity {
         Ok(())
     }
 
-    /// The life that a process of this cluster is in that answered a call: ours, or the one that it
-    /// names when it refuses. None when nothing of this cluster answered.
+    /// The responder's incarnation: ours on success, or the one named in its rejection. `None` if
+    /// no process of this cluster responded.
     pub(crate) fn life_of<T>(&self, answer: &Result<T, Status>) -> Option<Incarnation> {
         match answer {
             Ok(_) => Some(self.incarnation),
@@ -183,7 +184,8 @@ impl Identity {
         }
     }
 
-    /// Whether a process refuses us because it slept through a restore: it knows nothing for us.
+    /// Whether a rejection comes from a process that missed a restore and therefore has stale
+    /// state.
     pub(crate) fn outlived(&self, status: &Status) -> bool {
         told_life(status).is_some_and(|life| life < self.incarnation)
     }
@@ -199,41 +201,40 @@ impl fmt::Debug for Identity {
     }
 }
 
-/// The cluster's level, when a process was refused because it is too old for it.
+/// The cluster level carried by the rejection of an outdated process.
 pub(crate) fn level_of(refusal: &Status) -> Option<Level> {
     let level = refusal.details().try_into().ok()?;
     Some(Level::new(u32::from_be_bytes(level)))
 }
 
-/// The life that a process names when it refuses another.
+/// The incarnation carried by a rejection.
 fn told_life(status: &Status) -> Option<Incarnation> {
     let life = status.metadata().get(LIFE)?.to_str().ok()?;
     life.parse().ok()
 }
 
-/// Takes the value out of an envelope.
+/// Decodes the body of an envelope.
 pub(crate) fn open<T: DeserializeOwned>(envelope: &Envelope) -> Result<T, Status> {
     decode(&envelope.body).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
-/// What a channel is for. Each has a connection of its own, so that bulk does not delay what keeps
-/// a leader in place.
+/// A traffic class. Each has its own connection, so that bulk transfers do not delay heartbeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lane {
-    /// Calls of clients.
+    /// Client requests.
     Calls,
     /// Log entries and votes.
     Entries,
-    /// Heartbeats of leaders.
+    /// Leader heartbeats.
     Heartbeats,
     /// Snapshots.
     Snapshots,
 }
 
-/// Makes a channel to an address, without connecting yet.
+/// Creates a lazily connecting channel to an address.
 pub type Dial = Arc<dyn Fn(&str) -> Result<Channel, tonic::transport::Error> + Send + Sync>;
 
-/// Channels over TCP.
+/// Returns a dialer for TCP channels.
 pub fn dial_tcp() -> Dial {
     Arc::new(|address| {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
@@ -256,7 +257,7 @@ pub struct Peers {
     addresses: Arc<Mutex<Addresses>>,
     /// The enclosure and address of this process, if it runs a metadata service.
     own: OnceLock<(EnclosureId, String)>,
-    /// The same as a header, once it is to be sent.
+    /// The header form of `own`, set once this process starts announcing it.
     announcement: OnceLock<HeaderValue>,
     first_topology: Once,
     renumbered: AtomicBool,
@@ -264,7 +265,7 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Peers at these addresses (`host:port`).
+    /// Creates the peer table from configured addresses (`host:port`).
     pub fn new(
         identity: Identity,
         addresses: BTreeMap<EnclosureId, String>,
@@ -291,8 +292,8 @@ impl Peers {
         let _ = self.own.set((id, address.to_owned()));
     }
 
-    /// Sends the own address with every request from now on. A process does so only once it holds
-    /// replicas: a second claimant of its enclosure number must not attract their messages.
+    /// Sends the local address with every request from now on. A process does so only once it holds
+    /// replicas: a second claimant of its enclosure id must not attract their messages.
     pub(crate) fn announce(&self) {
         let own = self.own.get().filter(|_| self.announcement.get().is_none());
         if let Some(Ok(header)) = own.map(|(id, at)| link::entry(*id, at).parse()) {
@@ -300,7 +301,7 @@ impl Peers {
         }
     }
 
-    /// Declares that the configuration is newer than the addresses that are stored now.
+    /// Declares that the configured addresses supersede those currently stored.
     pub fn prefer_configured(&self) {
         self.renumbered.store(true, Ordering::Relaxed);
     }

@@ -1,8 +1,8 @@
-//! Changes of a bucket that its partitions must hear of (PROTOCOLS 6): deleting it (fence it
-//! everywhere, check that it is empty everywhere, then remove it), and how it keeps versions.
+//! Bucket changes that every partition of the bucket must apply (PROTOCOLS 6): deletion (fence all
+//! partitions, check that all are empty, then remove the bucket) and versioning changes.
 //!
-//! Driven by whoever asked for it, and taken up by the root leader when that one stopped half-way:
-//! every step may be repeated, and two drivers come to the same end.
+//! The requesting client drives the change, and the root leader resumes it if that client stops
+//! midway. Every step is idempotent, so concurrent drivers reach the same result.
 
 use enfilade_placement::{Epoch, PartitionId, RequestId};
 
@@ -16,29 +16,29 @@ use crate::api::key::RowPrefix;
 use crate::api::root::{Bucket, RootCommand, RootOutcome, RootRefusal, RootReply, RootView};
 use crate::call::{Answer, Call};
 
-/// What a revision does to a bucket in its partitions.
+/// The fence state that a bucket revision sets in its partitions.
 #[derive(Clone, Copy)]
 enum Fence {
-    /// Writes are refused; open uploads stay, since the bucket may turn out to hold something.
+    /// Writes are rejected. Open uploads are kept, since the bucket may turn out not to be empty.
     Closed,
-    /// Writes stay refused, and open uploads are aborted: the bucket was found empty and goes.
+    /// Writes stay rejected and open uploads are aborted: the bucket is empty and will be removed.
     Emptied,
-    /// Writes are taken again.
+    /// Writes are accepted again.
     Lifted,
 }
 
-/// What the partitions said of a bucket that is to be deleted.
+/// The result of fencing a bucket's partitions and checking that they are empty.
 enum EmptinessCheck {
-    /// All fenced, all empty.
+    /// All partitions are fenced and empty.
     Empty,
-    /// All fenced, and one holds something.
+    /// All partitions are fenced, and at least one is not empty.
     Holds,
-    /// Another driver found it not empty and already lifts the fence.
+    /// Another driver found the bucket not empty and is already lifting the fence.
     Unfencing,
 }
 
 impl<T: Transport> Client<T> {
-    /// Deletes a bucket, from [`RootCommand::BeginDeleteBucket`] on.
+    /// Deletes a bucket, starting with [`RootCommand::BeginDeleteBucket`].
     pub(super) async fn delete_bucket(
         &self,
         request: RequestId,
@@ -55,10 +55,10 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// Takes up the deletion of a bucket that another began and did not end.
+    /// Resumes a bucket deletion that another client left unfinished.
     ///
     /// # Errors
-    /// As those of any call; the deletion can then be taken up again.
+    /// Any request error. The deletion can then be resumed again.
     pub async fn resume_deletion(&self, bucket: &Bucket) -> Result<RootOutcome> {
         self.drive_deletion(bucket, &mut self.effort()).await
     }
@@ -73,7 +73,8 @@ impl<T: Transport> Client<T> {
         if empty {
             self.fence(bucket, Fence::Emptied, effort).await?;
         } else {
-            // The fence goes before the root's mark does: a crash between is taken up again.
+            // Lift the fence before clearing the root's mark, so that a crash in between is
+            // resumed.
             let lifted = Bucket {
                 revision: bucket.revision + 1,
                 ..bucket.clone()
@@ -88,14 +89,14 @@ impl<T: Transport> Client<T> {
         match self.propose_root(self.request_id(), end, effort).await? {
             Ok(_) if empty => Ok(Ok(RootReply::Done)),
             Ok(_) => Ok(Err(RootRefusal::BucketNotEmpty)),
-            // Another driver came first, with the same finding: both looked behind the same fence.
+            // Another driver finished first, with the same result: both checked under one fence.
             Err(RootRefusal::NotFound(_)) if empty => Ok(Ok(RootReply::Done)),
             Err(RootRefusal::BucketBusy) if !empty => Ok(Err(RootRefusal::BucketNotEmpty)),
             Err(refusal) => Ok(Err(refusal)),
         }
     }
 
-    /// Changes how a bucket keeps versions, from [`RootCommand::SetVersioning`] on.
+    /// Changes a bucket's versioning state, starting with [`RootCommand::SetVersioning`].
     pub(super) async fn set_versioning(
         &self,
         request: RequestId,
@@ -110,10 +111,10 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// Takes up a change of how a bucket keeps versions that another began and did not end.
+    /// Resumes a versioning change that another client left unfinished.
     ///
     /// # Errors
-    /// As those of any call; it can then be taken up again.
+    /// Any request error. The change can then be resumed again.
     pub async fn resume_versioning(&self, bucket: &Bucket) -> Result<RootOutcome> {
         self.drive_versioning(bucket, &mut self.effort()).await
     }
@@ -134,14 +135,14 @@ impl<T: Transport> Client<T> {
             fenced: false,
             abort_uploads: false,
         };
-        // A newer revision was there: another driver has ended this one, and more.
+        // A newer revision means that another driver has already finished this change.
         let _newest = self.tell_all(bucket, &command, effort).await?;
         let end = RootCommand::EndSetVersioning {
             bucket: id,
             revision,
         };
         match self.propose_root(self.request_id(), end, effort).await? {
-            // Another driver came first.
+            // Another driver finished first.
             Err(RootRefusal::BucketBusy | RootRefusal::NotFound(_)) => Ok(Ok(RootReply::Done)),
             outcome => Ok(outcome),
         }
@@ -173,7 +174,8 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// Brings the bucket's revision to all its partitions; whether none had a newer one.
+    /// Applies the fence to all partitions of the bucket. Returns `false` if one has a newer
+    /// revision.
     async fn fence(&self, bucket: &Bucket, fence: Fence, effort: &mut RetryState) -> Result<bool> {
         let command = PartitionCommand::Bucket {
             bucket: bucket.id,
@@ -185,9 +187,9 @@ impl<T: Transport> Client<T> {
         self.tell_all(bucket, &command, effort).await
     }
 
-    /// Has all partitions of a bucket apply a command that brings it to a revision; whether none
-    /// had a newer one. Again, when they are others or have other ranges by then: one that was
-    /// split before it was told has a child that was not (PROTOCOLS 5).
+    /// Applies a bucket revision command to all partitions of the bucket. Returns `false` if one
+    /// has a newer revision. Repeats if the partitions or their ranges changed meanwhile: the child
+    /// of a partition that split before applying the command has missed it (PROTOCOLS 5).
     async fn tell_all(
         &self,
         bucket: &Bucket,
@@ -217,7 +219,7 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// Proposes a command that belongs to no key.
+    /// Proposes a command that is addressed to a partition rather than to a key.
     pub(super) async fn propose(
         &self,
         partition: PartitionId,
@@ -248,7 +250,7 @@ impl<T: Transport> Client<T> {
     }
 }
 
-/// The partitions that hold keys of a bucket, and the epochs of their ranges.
+/// The partitions that overlap a bucket, with their range epochs.
 fn covering(view: &RootView, bucket: &Bucket) -> Vec<(PartitionId, Epoch)> {
     let first = RowPrefix::of_bucket(bucket.id);
     super::pages::covering(view, first.as_bytes(), first.after().as_deref())
@@ -257,7 +259,7 @@ fn covering(view: &RootView, bucket: &Bucket) -> Vec<(PartitionId, Epoch)> {
         .collect()
 }
 
-/// Nothing but success is expected of a garbage ack.
+/// Converts the outcome of a garbage acknowledgement; anything but success is an error.
 pub(super) fn acked(outcome: Outcome) -> Result<()> {
     match outcome {
         Ok(KeyReply::Done) => Ok(()),

@@ -28,12 +28,12 @@ use crate::api::root::{LedgerQuery, LedgerRow, RootCommand, RootEnvelope, RootOu
 use crate::api::{MetadataClient, Result};
 use crate::call::{Answer, Call};
 
-/// The longest that one attempt of a watch waits at the leader. Together with an attempt's own time
-/// it bounds how long a paused leader is waited for, and so how old a gateway's view may get while
-/// another one leads (PROTOCOLS 6).
+/// Maximum long-poll time of one watch attempt. Together with the attempt timeout it bounds the
+/// wait for a paused leader, and thus the staleness of a gateway's view after a failover (PROTOCOLS
+/// 6).
 const WATCH_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Takes the answer of the expected variant.
+/// Extracts the expected response variant.
 macro_rules! expect {
     ($call:expr, $answer:expr, $variant:path) => {
         match $answer {
@@ -44,7 +44,7 @@ macro_rules! expect {
 }
 
 impl<T: Transport> Client<T> {
-    /// Asks about one key: finds the partition, and finds it again when the route was stale.
+    /// Sends a single-key request to the key's partition, rerouting if the route is stale.
     async fn ask<F>(&self, at: &ObjectKey, make: F) -> Result<(Call, Answer)>
     where
         F: Fn(PartitionId) -> Call + Send + Sync,
@@ -61,12 +61,12 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// Asks the root group.
+    /// Sends a request to the root group.
     async fn ask_root(&self, call: &Call) -> Result<Answer> {
         self.perform(call, &mut self.effort()).await
     }
 
-    /// Tells the root leader that a metadata service lives, and how its device is.
+    /// Sends a metadata service's heartbeat and device status to the root leader.
     pub(crate) async fn meta_beat(&self, beat: MetaBeat) -> Result<()> {
         let call = Call::MetaBeat(beat);
         expect!(&call, self.ask_root(&call).await?, Answer::MetaBeat)

@@ -1,5 +1,5 @@
-//! The client of a process that holds replicas itself: calls its own service without a copy, and
-//! the other replicas by gRPC when they lead.
+//! The client for a process that hosts replicas. It calls the local service without serialization,
+//! and other replicas over gRPC when they lead.
 
 use std::time::Duration;
 
@@ -35,15 +35,15 @@ pub trait LocalService: Send + Sync + 'static {
     async fn call(&self, call: &Call) -> Result<Answer>;
 }
 
-/// A client that calls the service object of its own process.
+/// A client that calls the metadata service in its own process.
 pub type InProcess = Client<Local>;
 
-/// Calls the service object of this process.
+/// The transport of [`InProcess`].
 pub struct Local {
     service: Box<dyn LocalService>,
 }
 
-/// A client of a service in this process.
+/// Creates a client for a service in this process.
 pub fn client(service: &(impl LocalService + Clone)) -> InProcess {
     let local = Local {
         service: Box::new(service.clone()),
@@ -77,7 +77,7 @@ impl Transport for Local {
     }
 }
 
-/// An error that leaves a write uncertain, and a read undone.
+/// The error for a lost response: an unknown outcome for a write, unavailability for a read.
 pub(super) fn lost(call: &Call, why: &str) -> MetadataError {
     if call.writes() {
         MetadataError::UnknownOutcome(why.to_owned())

@@ -1,4 +1,4 @@
-//! Clients of the metadata service: one logic over two ways of reaching a replica.
+//! Metadata service clients: shared routing and retry logic over an in-process or gRPC transport.
 
 mod bucket;
 mod calls;

@@ -1,4 +1,4 @@
-//! Pages of a bucket, gathered from the partitions that its keys lie in.
+//! Paginated bucket listings, merged across the partitions that cover the bucket.
 
 use enfilade_placement::{BucketId, Stamp, UploadId};
 
@@ -12,7 +12,7 @@ use crate::api::query::{
 use crate::api::root::{Partition, RootView};
 use crate::call::{Answer, Call};
 
-/// The partitions that hold rows from `from` on, before `to`, in order of their ranges.
+/// The partitions that overlap the row range `from..to`, in key order.
 pub(super) fn covering(view: &RootView, from: &[u8], to: Option<&[u8]>) -> Vec<Partition> {
     let overlaps = |partition: &&Partition| {
         let begins = to.is_none_or(|to| partition.start.as_bytes() < to);
@@ -27,38 +27,38 @@ pub(super) fn covering(view: &RootView, from: &[u8], to: Option<&[u8]>) -> Vec<P
     partitions
 }
 
-/// Where to begin: at the prefix, or after the key that the last page ended with.
+/// The first row to list: the prefix or the previous page's last key, whichever is greater.
 fn from(bucket: BucketId, prefix: &str, after: Option<&str>) -> RowPrefix {
     RowPrefix::of_keys_from(bucket, after.map_or(prefix, |after| after.max(prefix)))
 }
 
-/// A page of one kind of listing, and the question that it answers.
+/// A page of one kind of listing, and the query that produces it.
 pub(super) trait Paged: Default + Send {
-    /// The question.
+    /// The listing query.
     type Query: Clone + Send + Sync;
 
-    /// The prefix, and the key after which it begins.
+    /// The query's prefix and start-after key.
     fn place(query: &Self::Query) -> (&str, Option<&str>);
-    /// How many entries are still wanted.
+    /// The number of entries still wanted.
     fn limit(query: &mut Self::Query) -> &mut u32;
-    /// The call to one partition.
+    /// Builds the request for one partition.
     fn call(partition: &Partition, bucket: BucketId, query: Self::Query) -> Call;
-    /// The page in its answer.
+    /// Extracts the page from a response.
     fn of(answer: Answer) -> Option<Self>;
-    /// How many entries it has.
+    /// The number of entries in the page.
     fn count(&self) -> usize;
-    /// Whether the partition has more.
+    /// Whether the partition has more entries.
     fn has_next(&self) -> bool;
-    /// Moves the question behind the last entry, if there is one.
+    /// Advances the query past the page's last entry, if any.
     fn advance(&self, query: &mut Self::Query);
-    /// Adds the entries of the page behind this one, and takes over where it ends.
+    /// Appends the following page and adopts its continuation marker.
     fn append(&mut self, page: Self);
-    /// Has the next page begin where a question does.
+    /// Sets the continuation marker to the query's start position.
     fn end_before(&mut self, query: Self::Query);
 }
 
 impl<T: Transport> Client<T> {
-    /// One page of a bucket, over as many partitions as it takes.
+    /// Lists one page of a bucket, spanning as many partitions as needed.
     pub(super) async fn pages<P: Paged>(&self, bucket: BucketId, mut query: P::Query) -> Result<P> {
         let mut effort = self.effort();
         let mut gathered = P::default();
@@ -98,8 +98,8 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// What a bucket holds, summed over its partitions and all before them: counts stay with the
-    /// parent of a split, also when it gives all of the bucket away.
+    /// Sums a bucket's usage over its partitions and all preceding ones: after a split the counters
+    /// stay with the parent, even if the child takes the whole bucket.
     pub(super) async fn usages(&self, bucket: BucketId) -> Result<Usage> {
         let (mut effort, end) = (self.effort(), RowPrefix::of_bucket(bucket).after());
         'routes: loop {
@@ -180,7 +180,7 @@ impl Paged for ListPage {
     }
 }
 
-/// Pages of keys and something of each, ordered by both: uploads and versions.
+/// Implements [`Paged`] for listings ordered by key and a secondary id: uploads and versions.
 macro_rules! paged_by_key_and {
     ($id:ty, $page:ty, $query:ty, $variant:ident, $entries:ident, $entry:ident => $place:expr) => {
         impl Paged for $page {

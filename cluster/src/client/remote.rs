@@ -1,4 +1,4 @@
-//! The client of a process without replicas: all calls by gRPC.
+//! The client for a process without replicas: every request goes over gRPC.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -23,12 +23,12 @@ use crate::wire::{Lane, Peers, level_of, open};
 /// A client that reaches all replicas over gRPC.
 pub type Remote = Client<Grpc>;
 
-/// Calls replicas over gRPC.
+/// The transport of [`Remote`].
 pub struct Grpc {
     peers: Arc<Peers>,
 }
 
-/// A client of the replicas that `peers` knows; it learns of others from the root state.
+/// Creates a client for the replicas in `peers`. It discovers others from the root state.
 pub fn client(peers: Arc<Peers>, env: Env, settings: ClientSettings) -> Remote {
     Client::new(Grpc { peers }, env, settings)
 }
@@ -48,7 +48,7 @@ impl Transport for Grpc {
     }
 }
 
-/// Asks one replica, once.
+/// Sends one request to one replica, without retries.
 pub(crate) async fn call_replica(
     peers: &Peers,
     replica: EnclosureId,
@@ -63,7 +63,7 @@ pub(crate) async fn call_replica(
         .map_err(MetadataError::Unavailable)?;
     let group = call.group().unwrap_or(PartitionId::ROOT);
     let mut request = identity.request(identity.seal(group, call));
-    // The replica is told to give up, too.
+    // Propagate the timeout to the replica.
     request.set_timeout(limit);
     let answer = match tokio::time::timeout(limit, client.call(request)).await {
         Ok(Ok(answer)) => answer.into_inner(),
@@ -81,12 +81,12 @@ pub(crate) async fn call_replica(
     identity
         .check(&answer)
         .map_err(|status| MetadataError::Forbidden(status.message().to_owned()))?;
-    // It was acted on all the same.
+    // An undecodable response does not mean that the request had no effect.
     open::<Result<Answer>>(&answer).map_err(|status| lost(call, status.message()))?
 }
 
-/// Which metadata services of the cluster answer, and in which life of it each is: one that was not
-/// told of a restore is in an earlier one (PROTOCOLS 9).
+/// Returns the incarnation of each metadata service that responds. One that missed a restore
+/// reports an earlier incarnation (PROTOCOLS 9).
 pub async fn lives(peers: &Peers, limit: Duration) -> BTreeMap<EnclosureId, Incarnation> {
     let identity = peers.identity();
     let ask = async |peer: EnclosureId| {
@@ -99,26 +99,26 @@ pub async fn lives(peers: &Peers, limit: Duration) -> BTreeMap<EnclosureId, Inca
     asked.into_iter().flatten().collect()
 }
 
-/// Notes where replicas are, and the cluster's level.
+/// Records the replica addresses and the cluster level from a view.
 pub(super) fn learn(peers: &Peers, view: &RootView) {
     peers.identity().levels().learn(Level::new(view.level));
     peers.learn_topology(&view.topology);
 }
 
-/// What a failed call means.
+/// Maps a gRPC status to a metadata error.
 fn error(call: &Call, status: &Status) -> MetadataError {
     let text = status.message().to_owned();
     match status.code() {
         Code::Unauthenticated | Code::PermissionDenied => MetadataError::Forbidden(text),
         Code::InvalidArgument => MetadataError::Invalid(text),
-        // The replica is too old for the cluster, and has done nothing: others can answer.
+        // The replica is too old for the cluster and did nothing; another can serve the request.
         Code::FailedPrecondition => MetadataError::Unavailable(text),
         _ if never_sent(status) => MetadataError::Unavailable(text),
         _ => lost(call, &text),
     }
 }
 
-/// Whether there was no connection to send the call on.
+/// Whether the request failed while connecting, before it was sent.
 fn never_sent(status: &Status) -> bool {
     let mut source = status.source();
     while let Some(error) = source {

@@ -1,4 +1,4 @@
-//! Reaching the leader of a group: which replica to ask, when to ask again, when to give up.
+//! Leader discovery, retries with backoff, and request timeouts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,32 +15,32 @@ use crate::api::root::RootView;
 use crate::call::{Answer, Call};
 use crate::env::Env;
 
-/// A way of reaching replicas.
+/// A transport to the metadata replicas.
 #[async_trait]
 pub trait Transport: Send + Sync + 'static {
-    /// The replicas that may be asked, in a fixed order.
+    /// The candidate replicas, in a stable order.
     fn replicas(&self) -> Vec<EnclosureId>;
 
-    /// Asks one replica, once, and waits at most `limit` for its answer.
+    /// Sends one request to one replica, without retries, and waits up to `limit` for the response.
     ///
-    /// [`MetadataError::Unavailable`] when the call certainly was not acted on, and
-    /// [`MetadataError::UnknownOutcome`] when it writes and may have been.
+    /// Fails with [`MetadataError::Unavailable`] if the request certainly had no effect, and with
+    /// [`MetadataError::UnknownOutcome`] if it is a write that may have been applied.
     async fn call(&self, replica: EnclosureId, call: &Call, limit: Duration) -> Result<Answer>;
 
-    /// Tells of the root state, for the addresses of replicas.
+    /// Passes on a root view so that the transport can update its replica addresses.
     fn learn(&self, _view: &RootView) {}
 }
 
-/// How long a client tries.
+/// Client timeouts and backoff.
 #[derive(Debug, Clone)]
 pub struct ClientSettings {
-    /// The longest time spent on one call of the API, with all attempts.
+    /// Timeout of one API call, including all retries.
     pub total: Duration,
-    /// The longest time spent on one attempt, so that a paused leader is left quickly.
+    /// Timeout of one attempt. Keep it short to fail over quickly from a paused leader.
     pub attempt: Duration,
-    /// The first pause between attempts; doubled each time up to `pause_max`.
+    /// Initial backoff between attempts; it doubles up to `pause_max`.
     pub pause: Duration,
-    /// The longest pause between attempts.
+    /// Maximum backoff between attempts.
     pub pause_max: Duration,
 }
 
@@ -55,10 +55,10 @@ impl Default for ClientSettings {
     }
 }
 
-/// How many hints of a leader are followed without a pause: elections change the leader seldom.
+/// Leader redirects followed without backoff. Leaders change rarely, so a few are enough.
 const HINTS_MAX: u32 = 3;
 
-/// A client over any transport.
+/// A metadata client over any transport.
 pub struct Client<T> {
     pub(crate) transport: T,
     pub(super) env: Env,
@@ -66,7 +66,7 @@ pub struct Client<T> {
     state: Mutex<State>,
 }
 
-/// What a client remembers between calls; all of it only saves time.
+/// Caches shared between calls. None of them is needed for correctness.
 #[derive(Default)]
 struct State {
     leaders: BTreeMap<PartitionId, EnclosureId>,
@@ -74,18 +74,18 @@ struct State {
     view: Option<Arc<RootView>>,
 }
 
-/// The attempts of one call of the API.
+/// The deadline and backoff state of one API call.
 pub(super) struct RetryState {
     end: Duration,
     pause: Duration,
     turn: usize,
     hints: u32,
-    /// Set once an attempt may have written.
+    /// Set once an attempt may have been applied.
     uncertain: Option<MetadataError>,
 }
 
 impl<T: Transport> Client<T> {
-    /// A client that knows nothing yet.
+    /// Creates a client with empty caches.
     pub fn new(transport: T, env: Env, settings: ClientSettings) -> Self {
         Self {
             transport,
@@ -110,8 +110,8 @@ impl<T: Transport> Client<T> {
         RequestId::new(self.env.random.next_u128())
     }
 
-    /// Asks the leader of the call's group until there is an answer, an error that another attempt
-    /// cannot mend, or no time left. Stale routes are the caller's to mend.
+    /// Sends a request to its group's leader, retrying until it succeeds, fails permanently or
+    /// times out. The caller handles stale routes.
     pub(super) async fn perform(&self, call: &Call, effort: &mut RetryState) -> Result<Answer> {
         let group = call.group().unwrap_or(PartitionId::ROOT);
         loop {
@@ -144,11 +144,11 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// Waits before the next attempt.
+    /// Backs off, with jitter, before the next attempt.
     ///
     /// # Errors
-    /// When no time is left: that the outcome is unknown if any attempt may have written, else
-    /// that the service is unavailable.
+    /// Once the deadline has passed: an unknown outcome if any attempt may have been applied,
+    /// otherwise unavailability.
     pub(super) async fn pause(&self, effort: &mut RetryState, error: MetadataError) -> Result<()> {
         let now = self.env.clock.now();
         if now >= effort.end {
@@ -172,7 +172,7 @@ impl<T: Transport> Client<T> {
         Ok(())
     }
 
-    /// The replica to ask, and whether it is believed to lead.
+    /// The next replica to try, and whether it is the cached leader.
     fn next_replica(
         &self,
         group: PartitionId,
@@ -182,7 +182,7 @@ impl<T: Transport> Client<T> {
             return Some((*leader, true));
         }
         let mut replicas = self.transport.replicas();
-        // Those that hold the group, as far as is known, before others, which may know more.
+        // Try the group's known members first. The others may still know its leader.
         if let Some(view) = self.known_view() {
             let (placed, _) = view.placed(group);
             let before = view.replicas_of(group);
@@ -193,7 +193,7 @@ impl<T: Transport> Client<T> {
         Some((replica, false))
     }
 
-    /// Notes the leader that an error names; whether to ask it at once.
+    /// Caches the leader that a redirect names. Returns whether to retry without backoff.
     fn follow_hint(
         &self,
         group: PartitionId,
@@ -222,7 +222,7 @@ impl<T: Transport> Client<T> {
         self.state.lock().view.clone()
     }
 
-    /// Keeps a view, unless a newer one is known.
+    /// Caches a view unless a newer one is already cached.
     pub(super) fn learn(&self, view: &Arc<RootView>) {
         let mut state = self.state.lock();
         if state
@@ -236,7 +236,7 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// The group's time when it was last asked, and when (by the own clock) that was.
+    /// The cached group time, and the local time at which it was requested.
     pub(super) fn known_time(&self, group: PartitionId) -> Option<(GroupTime, Duration)> {
         self.state.lock().times.get(&group).copied()
     }
@@ -245,14 +245,14 @@ impl<T: Transport> Client<T> {
         self.state.lock().times.insert(group, (time, asked));
     }
 
-    /// Has the group's times asked for again.
+    /// Clears the cached group times.
     #[cfg(any(test, feature = "test-util"))]
     pub(crate) fn forget_times(&self) {
         self.state.lock().times.clear();
     }
 }
 
-/// The answer of another variant than the call's: a defect of the replica.
+/// The error for a response variant that does not match its request, which is a replica bug.
 pub(super) fn unexpected(call: &Call) -> MetadataError {
     MetadataError::Undecodable(format!(
         "unexpected response type for a {} request",

@@ -1,4 +1,4 @@
-//! Routes and deadlines: what a call to a partition needs to know first.
+//! Routing of keys to partitions, and deadlines for proposals.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +15,12 @@ use crate::api::watch::WatchQuery;
 use crate::call::{Answer, Call};
 use crate::partition::DEADLINE_MS;
 
-/// How long a known group time serves for deadlines. Less than the 10 minutes of a deadline by a
-/// wide margin; group time never runs faster than the monotonic clock (PROTOCOLS 3).
+/// Lifetime of a cached group time. Well below the 10-minute deadline; group time never runs faster
+/// than the monotonic clock (PROTOCOLS 3).
 const TIME_KEPT: Duration = Duration::from_secs(180);
 
 impl<T: Transport> Client<T> {
-    /// The root state, as known or asked for now.
+    /// Returns the cached root view, fetching one if there is none.
     pub(super) async fn view(&self, effort: &mut RetryState) -> Result<Arc<RootView>> {
         match self.known_view() {
             Some(view) => Ok(view),
@@ -28,13 +28,13 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// The root state as it is now.
+    /// Fetches the current root view.
     pub(super) async fn refresh(&self, effort: &mut RetryState) -> Result<Arc<RootView>> {
         self.follow((0, Duration::ZERO), effort).await
     }
 
-    /// The root state, when it is newer than a revision, or a time has passed. Only what has
-    /// changed comes over the wire.
+    /// Long-polls the root view until its revision exceeds `since` or `wait` elapses. Only the
+    /// delta is transferred.
     pub(super) async fn follow(
         &self,
         (since, wait): (u64, Duration),
@@ -52,7 +52,7 @@ impl<T: Transport> Client<T> {
         Ok(view)
     }
 
-    /// The partition that holds a row, and its epoch.
+    /// Returns the partition that covers a row, and its epoch.
     pub(super) async fn route(
         &self,
         row: &RowPrefix,
@@ -69,14 +69,14 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// After a stale route: waits a little and reads the routes again.
+    /// Backs off and refreshes the routes after a stale-route error.
     pub(super) async fn reroute(&self, effort: &mut RetryState, why: String) -> Result<()> {
         self.pause(effort, MetadataError::StaleRoute(why)).await?;
         self.refresh(effort).await?;
         Ok(())
     }
 
-    /// The deadline of a command that is proposed now for the first time (PROTOCOLS 2).
+    /// The deadline for a command that is first proposed now (PROTOCOLS 2).
     pub(super) async fn deadline(
         &self,
         group: PartitionId,

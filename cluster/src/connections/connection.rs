@@ -192,7 +192,7 @@ impl Connection {
         }
     }
 
-    /// The record in which the server enters the requests of this connection.
+    /// The record in which the server tracks the requests of this connection.
     pub fn activity(&self) -> Activity {
         self.activity.clone()
     }

@@ -1,12 +1,11 @@
-//! Room for what is under way: how many calls a process answers at once, and how many bytes of
-//! commands it proposes (Raft's share of the byte budget, PROTOCOLS 16), for all of its groups.
+//! Admission control across all groups of a process, for concurrent requests and for the bytes of
+//! proposals in flight (Raft's share of the memory budget, PROTOCOLS 16).
 //!
-//! A call waits for its group: for a commit, or for a majority that confirms who leads. A group
-//! without a majority keeps all that come for it until they are given up. So no group may have more
-//! under way than there is room left: one that is stuck takes half of all, two take a third each,
-//! and whoever comes for another one always finds some. Each may have one under way, however large.
-//! What is refused was not acted on, and clients try again after a pause: nobody waits for room,
-//! and no time has to be measured.
+//! A request waits on its group, for a commit or for a quorum to confirm the leader, so a group
+//! without a quorum holds its requests until they time out. No group may therefore hold more than
+//! the remaining capacity: one stuck group takes half of the limit, two take a third each, and
+//! other groups always find some. Each group may have one item in flight, however large. Rejected
+//! requests have no effect and clients retry with backoff, so there is no queue and no timer.
 
 use std::collections::BTreeMap;
 
@@ -16,9 +15,9 @@ use parking_lot::Mutex;
 use crate::api::Result;
 use crate::api::error::MetadataError;
 
-/// What is under way.
+/// A limit on work in flight, shared between groups.
 pub(super) struct AdmissionLimit {
-    /// What is counted, in words.
+    /// The unit, for error messages.
     what: &'static str,
     max: usize,
     taken: Mutex<InFlight>,
@@ -27,11 +26,11 @@ pub(super) struct AdmissionLimit {
 #[derive(Default)]
 struct InFlight {
     all: usize,
-    /// That of each group that has any.
+    /// The amount in flight per group; idle groups have no entry.
     groups: BTreeMap<PartitionId, usize>,
 }
 
-/// Room that is taken, until this is dropped.
+/// Admitted capacity, released on drop.
 pub(super) struct Permit<'a> {
     room: &'a AdmissionLimit,
     group: PartitionId,
@@ -39,16 +38,16 @@ pub(super) struct Permit<'a> {
 }
 
 impl AdmissionLimit {
-    /// Room for so much of something.
+    /// Creates a limit of `max` units.
     pub(super) fn new(what: &'static str, max: usize) -> Self {
         let taken = Mutex::default();
         Self { what, max, taken }
     }
 
-    /// Takes room for something that goes to a group.
+    /// Admits `amount` units for a group.
     ///
     /// # Errors
-    /// When the group has its share already: nothing was done.
+    /// When the group has used up its share. Nothing is admitted then.
     pub(super) fn take(&self, group: PartitionId, amount: usize) -> Result<Permit<'_>> {
         let mut taken = self.taken.lock();
         let left = self.max.saturating_sub(taken.all);

@@ -1,4 +1,4 @@
-//! The birth of a cluster: only when asked for (PROTOCOLS 10).
+//! Cluster bootstrap, which runs only on explicit request (PROTOCOLS 10).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,22 +14,20 @@ use crate::call::{Answer, Call};
 use crate::client::call_replica;
 use crate::root::DEADLINE_MS;
 
-/// The longest that a birth takes: all replicas must be reached.
+/// Timeout of the bootstrap, which must reach every replica.
 const BIRTH_MAX: Duration = Duration::from_secs(60);
-/// How often it is looked whether the replicas have joined.
+/// Interval between checks of whether the replicas have joined.
 const LOOK: Duration = Duration::from_millis(50);
 
 impl MetadataService {
-    /// Creates the cluster: this replica becomes the first of the root group and of partition 1,
-    /// and takes in the other replicas that `birth` names, at the addresses of `members` (all but
-    /// this one's must be there). Returns when every replica votes. Made again after a crash, it
-    /// goes on where it stopped.
+    /// Creates the cluster. This replica founds the root group and partition 1, then adds the other
+    /// replicas that `birth` names; `members` must hold the address of each of them. Returns once
+    /// every replica is a voter. Calling it again after a crash resumes the bootstrap.
     ///
     /// # Errors
-    /// [`MetadataError::Invalid`] when this folder holds another cluster, this replica is not one
-    /// of the first, or it holds nothing and others do; [`MetadataError::Unavailable`] when not all
-    /// replicas could be reached in time: the cluster may be born then, and goes on to take them
-    /// in.
+    /// [`MetadataError::Invalid`] if the folder holds another cluster, this replica is not an
+    /// initial one, or it is empty while others are not. [`MetadataError::Unavailable`] if some
+    /// replica was not reached in time; the cluster may then exist, and keeps trying to add it.
     pub async fn bootstrap(
         &self,
         birth: Birth,
@@ -63,7 +61,8 @@ impl MetadataService {
             .map_err(storage)?;
         loop {
             let complete = |group: &crate::raft::groups::Group| {
-                // Not only proposed: the loss of this replica would take an uncommitted one along.
+                // Require a committed membership: an uncommitted one could be lost with this
+                // replica.
                 let state = group.metrics();
                 let members = state.committed_membership_config.membership();
                 voters
@@ -99,9 +98,9 @@ impl MetadataService {
         Ok(())
     }
 
-    /// Waits until all others that are to begin the cluster have said that they hold nothing. A
-    /// replica that is empty may have lost what it held: were it to begin again, it would lead a
-    /// cluster without anything beside the one that goes on.
+    /// Waits until every other initial replica confirms that it is empty. This replica may be empty
+    /// because it lost its data, and bootstrapping again would create a second, empty cluster
+    /// beside the running one.
     async fn check_unborn(&self, birth: &Birth, end: Duration) -> Result<()> {
         let others = birth.replicas.iter().filter(|id| **id != self.0.replica);
         for other in others {
@@ -130,7 +129,7 @@ impl MetadataService {
         Ok(())
     }
 
-    /// Proposes the birth until it is committed.
+    /// Proposes the `Init` command until it is committed.
     async fn enter(&self, birth: Birth, end: Duration) -> Result<()> {
         let cluster = birth.cluster;
         let request = RequestId::new(self.0.env.random.next_u128());

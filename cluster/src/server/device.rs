@@ -1,5 +1,5 @@
-//! The metadata device of this process: looks how full it is, gives room back, and brings replicas
-//! back that its failure has stopped (PROTOCOLS 8).
+//! Monitors the local metadata device: measures usage, reclaims space and restarts replicas that a
+//! storage failure has stopped (PROTOCOLS 8).
 
 use std::io;
 use std::sync::Arc;
@@ -20,25 +20,24 @@ use crate::metrics::metrics;
 use crate::raft::database::{Database, Reopen};
 use crate::raft::integrity::is_corruption;
 
-/// How often the device is looked at.
+/// Interval between device checks.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// The pause before replicas are brought back once more, at first and at most: a device that fails
-/// again and again is left alone for longer.
+/// Initial and maximum backoff between attempts to restart the replicas.
 const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// To give room back takes at most one part in so many of the time.
+/// The pause after reclaiming space is at least this multiple of the time it took.
 const RELIEF_PART: u32 = 20;
-/// The least time from the end of one relief to the next.
+/// Minimum pause between space reclamations.
 const RELIEF_PAUSE: Duration = Duration::from_secs(5);
 
-/// What is known of the device; of none when the storage is in memory.
+/// The last measured device status; the default value for in-memory storage.
 #[derive(Default)]
 pub(super) struct DeviceStatusCache(Mutex<DeviceStatus>);
 
 impl DeviceStatusCache {
-    /// The device as it was last looked at.
+    /// Returns the last measured status.
     pub(super) fn get(&self) -> DeviceStatus {
         let known = self.0.lock();
         known.clone()
@@ -53,7 +52,7 @@ impl DeviceStatusCache {
     }
 }
 
-/// Whether a command adds to what is kept.
+/// Whether a command increases the stored data.
 const fn adds(command: &PartitionCommand) -> bool {
     matches!(
         command,
@@ -65,7 +64,7 @@ const fn adds(command: &PartitionCommand) -> bool {
 }
 
 impl MetadataService {
-    /// Refuses what adds to the device when that is full. What is to be given back goes on.
+    /// Rejects commands that add data while the device is full. Deletions are still accepted.
     pub(super) fn check_room(&self, command: &PartitionCommand) -> Result<()> {
         if self.0.device.room() < Room::Full || !adds(command) {
             return Ok(());
@@ -78,7 +77,7 @@ impl MetadataService {
         Err(MetadataError::Full(text))
     }
 
-    /// Looks after the device until the service stops.
+    /// Monitors the device until the service stops.
     pub(super) async fn keep_device(self, monitor: Arc<tokio::sync::Mutex<DeviceMonitor>>) {
         let mut monitor = monitor.lock().await;
         loop {
@@ -95,14 +94,14 @@ impl MetadataService {
 pub(super) struct DeviceMonitor {
     device: Device,
     database: Arc<Database>,
-    /// The replicas were stopped, and could not be brought back yet.
+    /// The replicas are stopped and have not been restarted yet.
     closed: bool,
     /// The last attempt to open the database found it corrupt.
     corrupt: bool,
     pause: Duration,
     mend_at: Duration,
     mended: Duration,
-    /// Room being given back; answers how long it took.
+    /// The running space reclamation, which returns its duration.
     relief: Option<JoinHandle<Duration>>,
     relieve_at: Duration,
 }
@@ -122,7 +121,7 @@ impl DeviceMonitor {
         }
     }
 
-    /// Brings the replicas back when the storage has failed.
+    /// Reopens the store and restarts the replicas after a storage failure.
     async fn mend(&mut self, service: &MetadataService) {
         let (now, failure) = (service.0.env.clock.now(), service.0.groups.failure());
         let failure = failure.or_else(|| self.damage(service));
@@ -146,7 +145,7 @@ impl DeviceMonitor {
         let how = self.how_to_reopen(service, &why).await;
         let (device, database) = (self.device.clone(), Arc::clone(&self.database));
         let reopen = move || {
-            // To open it takes room. The reserve is for this.
+            // Opening the database needs free space; the reserve exists for this.
             let fill = device.measure()?;
             if fill.free < fill.reserve {
                 tracing::warn!("metadata device is full; releasing its reserved space");
@@ -196,7 +195,7 @@ impl DeviceMonitor {
         }
     }
 
-    /// Looks how full the device is, and acts on it.
+    /// Measures the device, then restores the reserve or reclaims space.
     async fn look(&mut self, service: &MetadataService) {
         let device = self.device.clone();
         let measured = spawn_blocking(move || device.measure()).await;
@@ -223,7 +222,7 @@ impl DeviceMonitor {
         }
     }
 
-    /// Notes how full the device is, and tells the room that follows.
+    /// Publishes a measurement and returns the resulting fill level.
     fn tell(&self, service: &MetadataService, fill: Fill) -> Room {
         let folder = self.device.folder().display().to_string();
         let mut room = Room::default();
@@ -256,7 +255,7 @@ impl DeviceMonitor {
         }
     }
 
-    /// Has logs and tables without what was removed, now and then.
+    /// Periodically purges the Raft logs and compacts deleted data out of the tables.
     async fn relieve(&mut self, service: &MetadataService) {
         let now = service.0.env.clock.now();
         if let Some(relief) = self.relief.take_if(|relief| relief.is_finished()) {
@@ -267,7 +266,7 @@ impl DeviceMonitor {
         if self.relief.is_some() || self.closed || now < self.relieve_at {
             return;
         }
-        // As the keeper does: a replica that lacks a split must still get it by the log.
+        // As in the control loop: a replica that has missed a split must still get it from the log.
         if !service.0.groups.awaits_leader() {
             for group in service.0.groups.all() {
                 group.purge_log().await;

@@ -1,8 +1,8 @@
-//! Groups whose rows are being given out, for backups (PROTOCOLS 9).
+//! Exports of a group's rows, for backups (PROTOCOLS 9).
 //!
-//! An export reads from one snapshot of the storage, in a thread of its own, as fast as it is asked
-//! for more: it holds a few parts in memory, and nothing that the group waits for. Who asks names
-//! it, and may ask for the last part again.
+//! An export reads one storage snapshot on its own thread, at the pace of the client's requests. It
+//! buffers a few parts and holds nothing that blocks the group. The client chooses the export's id
+//! and may request the last part again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,19 +19,19 @@ use crate::raft::bootstrap::range_of;
 use crate::raft::snapshot::Export;
 use crate::rows::Table;
 
-/// Exports at a time, each with some MiB in memory.
+/// Maximum number of concurrent exports, each of which buffers a few MiB.
 const EXPORTS_MAX: usize = 4;
 
-/// One that nobody asks for any more holds a snapshot, and so room on the metadata device.
+/// Idle timeout. An abandoned export pins a snapshot, and with it space on the metadata device.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// Exports under way.
+/// The open exports.
 #[derive(Default)]
 pub(super) struct Exports(Mutex<BTreeMap<RequestId, ExportSession>>);
 
 struct ExportSession {
     asked: Duration,
-    /// Whether all of it was given: it has nothing in memory, and answers who asks again.
+    /// Whether all parts were sent. A finished export buffers nothing and only serves retries.
     ended: bool,
     work: Arc<tokio::sync::Mutex<ExportCursor>>,
 }
@@ -39,7 +39,7 @@ struct ExportSession {
 struct ExportCursor {
     group: PartitionId,
     export: Export,
-    /// The part that was given last, and its number.
+    /// The number and content of the last part sent.
     last: (u64, ExportPart),
 }
 
@@ -77,13 +77,13 @@ impl Exports {
         }
     }
 
-    /// Lets go of all: who reads them begins anew. They hold the storage, which cannot be opened
-    /// again meanwhile.
+    /// Aborts all exports; their clients must start over. An open export keeps the storage from
+    /// being reopened.
     pub(super) fn break_off(&self) {
         self.0.lock().clear();
     }
 
-    /// Lets go of those that nobody asks for any more.
+    /// Drops the exports whose idle timeout has expired.
     pub(super) fn sweep(&self, now: Duration) {
         let mut open = self.0.lock();
         open.retain(|_, one| now.saturating_sub(one.asked) < IDLE_MAX);
@@ -91,7 +91,7 @@ impl Exports {
 }
 
 impl MetadataService {
-    /// The next part of a group's rows.
+    /// Returns the requested part of a group's rows, starting the export at part 0.
     pub(super) async fn export(
         &self,
         group: PartitionId,
@@ -121,7 +121,7 @@ impl MetadataService {
     ) -> Result<(ExportPart, ExportCursor)> {
         let failed = |error: std::io::Error| MetadataError::Unavailable(error.to_string());
         let group = self.group(id)?;
-        // All that was acked before is in it.
+        // Include every write acknowledged before this point.
         group.linearize().await?;
         let export = group.export().await.map_err(failed)?;
         let empty = || MetadataError::Unavailable(format!("group {id} has no rows yet"));
@@ -174,7 +174,7 @@ impl ExportCursor {
             let range = usize::try_from(range).ok();
             let range = range.and_then(|range| self.export.ranges.get(range));
             let Some(range) = range else { continue };
-            // What was copied for a split that has yet to come is of no use to anybody else.
+            // Skip rows copied for a pending split; they are useless outside this group.
             let own = range.from.starts_with(&self.group.get().to_be_bytes());
             if range.table() == Some(Table::Side) && !own {
                 continue;

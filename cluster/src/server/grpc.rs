@@ -1,4 +1,4 @@
-//! The service over gRPC: checks who calls, and passes on.
+//! The gRPC adapter of the metadata service: authenticates and dispatches requests.
 
 use std::io;
 use std::sync::Arc;
@@ -31,16 +31,17 @@ use crate::raft::snapshot::{Part, SnapshotData, Staging};
 use crate::raft::types::{SnapshotMeta, TypeConfig, Vote};
 use crate::wire::{Envelope, GrpcServer, GrpcService, MESSAGE_BYTES_MAX, open};
 
-/// How often a connection that is silent is probed.
+/// Interval of keep-alive pings on an idle connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
-/// Connections at once: every other process opens up to four.
+/// Connection limit. Each peer process opens up to four.
 const CONNECTIONS_MAX: usize = 4096;
 
 /// A connection without an authenticated request is closed after this time.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a stop waits for calls in flight. A peer behind a dead link never closes its end.
+/// How long a shutdown waits for requests in flight. A peer behind a dead link never closes its
+/// end.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl MetadataService {
@@ -63,10 +64,10 @@ impl MetadataService {
         self.serve_on(connections).await
     }
 
-    /// Serves on connections of any kind until the service is shut down.
+    /// Serves a stream of connections of any type until the service is shut down.
     ///
     /// # Errors
-    /// When no more can be accepted.
+    /// When accepting connections fails.
     pub async fn serve_on<I, C, E>(&self, connections: I) -> io::Result<()>
     where
         I: Stream<Item = Result<C, E>> + Send + 'static,
@@ -82,8 +83,8 @@ impl MetadataService {
         let service = self.clone();
         let server = InterceptedService::new(server, move |head| service.authenticate(head));
         let stop = self.0.stop.clone();
-        // More than there is room for calls: who finds none is refused, and holds up nobody. Those
-        // beyond this wait, whatever group they are for.
+        // Above the admission limit, so that excess requests are rejected and block no others.
+        // Requests beyond this limit queue regardless of their group.
         let calls_max = self.0.settings.calls_max.saturating_mul(2);
         let serve = Server::builder()
             .max_concurrent_streams(u32::try_from(calls_max).ok())
@@ -116,16 +117,16 @@ impl MetadataService {
         Ok(head)
     }
 
-    /// The replica that a message of the leader with this vote is for.
+    /// Returns the target replica of a leader's message, after validating the leader's vote.
     async fn follower(&self, group: PartitionId, vote: Vote) -> Result<Arc<Group>, Status> {
         let replica = self.replica_for(group).await?;
         self.check_leader(&replica, vote).await?;
         Ok(replica)
     }
 
-    /// The replica that a message of a leader is for; made when root placed it here and it is not
-    /// here yet. Not while another partition here holds its range: that one has yet to apply the
-    /// split by which this one begins, with rows (PROTOCOLS 5).
+    /// Returns the target replica of a leader's message, creating it if root has assigned it here.
+    /// Fails while another local partition covers its range: that partition has yet to apply the
+    /// split that creates this one with its rows (PROTOCOLS 5).
     async fn replica_for(&self, group: PartitionId) -> Result<Arc<Group>, Status> {
         let failed = |error: io::Error| Status::unavailable(error.to_string());
         if let Some(held) = self.groups().find(group).await.map_err(failed)? {
@@ -144,9 +145,9 @@ impl MetadataService {
         self.groups().hold(group).await.map_err(failed)
     }
 
-    /// The replica that a candidate asks for its vote, or that is to stand. One that waits out the
-    /// lease that it may have granted before a restart answers nobody, and neither does one that
-    /// was made empty and has not caught up: it may have lost what it acked.
+    /// Returns the target replica of a vote request or leadership transfer. Fails while the replica
+    /// waits out a lease that it may have granted before a restart, or was created empty and is
+    /// still catching up, since it may have lost acknowledged entries.
     pub(super) async fn voter(&self, group: PartitionId) -> Result<Arc<Group>, Status> {
         let held = self.groups().find(group).await;
         let held = held.map_err(|error| Status::unavailable(error.to_string()))?;
@@ -162,13 +163,13 @@ impl MetadataService {
     }
 }
 
-/// The gRPC service.
+/// Implements the generated gRPC service.
 struct GrpcHandler {
     service: MetadataService,
 }
 
 impl GrpcHandler {
-    /// Checks a message and tells its group.
+    /// Validates a message's envelope and returns its group.
     fn admit(&self, request: &Request<Envelope>) -> Result<PartitionId, Status> {
         self.service.peers().identity().check(request.get_ref())?;
         Ok(PartitionId::new(request.get_ref().group))
@@ -304,7 +305,7 @@ impl GrpcService for GrpcHandler {
 }
 
 impl GrpcHandler {
-    /// Receives the parts of a snapshot into a file.
+    /// Receives a snapshot stream into a staging file.
     async fn stage(
         &self,
         group: PartitionId,

@@ -1,7 +1,8 @@
-//! The metadata service of one process: its groups, and the loops that their leaders run.
+//! The metadata service of one process: its Raft groups and the background loops of their leaders.
 //!
-//! [`MetadataService`] is what both clients speak to: the in-process one calls it, the gRPC adapter
-//! ([`grpc`]) is thin. It answers for this replica only: whoever does not lead says who does.
+//! The in-process client calls [`MetadataService`] directly; the remote client goes through the
+//! thin [`grpc`] adapter. The service never forwards a request: a follower responds with a redirect
+//! to the leader.
 
 mod admission;
 mod bootstrap;
@@ -60,13 +61,13 @@ use view::Views;
 
 pub use start::{Replica, StartError, Storage};
 
-/// The metadata service of one process. Clones are handles of the same.
+/// The metadata service of one process. Clones share the same service.
 #[derive(Clone)]
 pub struct MetadataService(Arc<Inner>);
 
 pub(crate) struct Inner {
     replica: EnclosureId,
-    /// Where the other replicas reach this one, `host:port`.
+    /// The advertised address of this replica, `host:port`.
     address: String,
     settings: Settings,
     env: Env,
@@ -76,16 +77,16 @@ pub(crate) struct Inner {
     probes: Probes,
     reads: ReadWatermarks,
     roles: RoleTracker,
-    /// For the bytes of commands.
+    /// Limits the bytes of proposals in flight.
     proposals: AdmissionLimit,
     room: AdmissionLimit,
     views: Views,
     samples: Samples,
     weights: Weights,
     exports: Exports,
-    /// Whether the cluster is known to take writes: once it does, it does for this life.
+    /// Whether the cluster is known to accept writes. Once set, it holds for the whole incarnation.
     recovered: AtomicBool,
-    /// RocksDB, for its metrics; none when the storage is in memory.
+    /// RocksDB, for its metrics; `None` for in-memory storage.
     rocks: Option<Arc<Database>>,
     device: device::DeviceStatusCache,
     stop: CancellationToken,
@@ -101,17 +102,17 @@ impl MetadataService {
         self.0.replica
     }
 
-    /// The other processes.
+    /// Addresses of the other processes, and channels to them.
     pub fn peers(&self) -> &Arc<Peers> {
         &self.0.peers
     }
 
-    /// Time and randomness.
+    /// The service's clock and random source.
     pub fn env(&self) -> &Env {
         &self.0.env
     }
 
-    /// The cluster's level, and the newest that this process can do.
+    /// The cluster's level, and the newest level that this process supports.
     pub(crate) fn levels(&self) -> &Levels {
         self.0.peers.identity().levels()
     }
@@ -120,8 +121,8 @@ impl MetadataService {
         &self.0.groups
     }
 
-    /// Has other replicas lead, then stops the loops and the replicas. What was acked is durable
-    /// already.
+    /// Transfers leadership away, then stops the workers and replicas. Acknowledged writes are
+    /// already durable.
     pub async fn shutdown(&self) {
         self.resign().await;
         self.halt().await;
@@ -134,7 +135,7 @@ impl MetadataService {
         }
     }
 
-    /// Stops the loops and the replicas, whatever they lead.
+    /// Stops the workers and replicas without transferring leadership.
     pub(crate) async fn halt(&self) {
         self.0.workers.shutdown().await;
         self.0.tasks.close();
@@ -142,15 +143,15 @@ impl MetadataService {
         self.0.groups.shutdown().await;
     }
 
-    /// Answers a call of this process, if this replica leads the group that it is for.
+    /// Handles a request from this process, if this replica leads the request's group.
     ///
     /// # Errors
-    /// Who leads instead, or why there is no answer.
+    /// [`MetadataError::NotLeader`] if another replica leads it, or the reason the request failed.
     pub async fn call(&self, call: &Call) -> Result<Answer> {
         self.call_of(call, self.levels().newest()).await
     }
 
-    /// The same of a process that can do levels up to this.
+    /// Like [`Self::call`], for a caller that supports levels up to `newest`.
     pub(crate) async fn call_of(&self, call: &Call, newest: Level) -> Result<Answer> {
         let timer = metrics()
             .call_seconds
@@ -202,7 +203,7 @@ impl MetadataService {
             Call::Groups => Ok(Answer::Groups(self.statuses())),
             Call::Middle { partition } => self.middle(*partition).await.map(Answer::Middle),
             Call::Export { group, query } => self.export(*group, query).await.map(Answer::Export),
-            // Nothing is dropped while the cluster recovers.
+            // Garbage collection is suspended during a recovery.
             Call::Garbage(_) => {
                 self.check_recovered()?;
                 self.question(call).await
@@ -211,7 +212,7 @@ impl MetadataService {
         }
     }
 
-    /// The replica of a group.
+    /// Returns the local replica of a group.
     pub(crate) fn group(&self, group: PartitionId) -> Result<Arc<Group>> {
         self.0
             .groups
@@ -249,7 +250,7 @@ impl MetadataService {
         }
     }
 
-    /// Refuses what clients write while the cluster recovers from a restore (PROTOCOLS 9).
+    /// Rejects client writes while the cluster recovers from a restore (PROTOCOLS 9).
     fn check_recovered(&self) -> Result<()> {
         let first = self.0.peers.identity().incarnation == FIRST_LIFE;
         if first || self.0.recovered.load(Ordering::Relaxed) {
@@ -268,7 +269,7 @@ impl MetadataService {
         }
     }
 
-    /// Proposes a command that only leaders do: it is applied whatever its deadline and epoch.
+    /// Proposes a leader-only command, which is applied regardless of deadline and epoch.
     async fn lead(&self, group: &Group, command: PartitionCommand) -> Result<KeyReply> {
         self.allow("the command", command.since())?;
         let envelope = PartitionEnvelope {
@@ -283,7 +284,7 @@ impl MetadataService {
         }
     }
 
-    /// Whether what came with a level may be proposed (PROTOCOLS 10).
+    /// Checks that the cluster level permits a feature introduced at `since` (PROTOCOLS 10).
     fn allow(&self, what: &'static str, since: Level) -> Result<()> {
         let invalid = |error: LevelError| MetadataError::Invalid(error.to_string());
         self.levels().allow(what, since).map_err(invalid)
@@ -295,7 +296,7 @@ impl MetadataService {
         match group.propose(Bytes::from(encode(envelope))).await? {
             Reply::Root(outcome) => {
                 if let (Ok(_), RootCommand::RaiseLevel { to }) = (&outcome, &envelope.command) {
-                    // Whoever hears of this may use at once what came with it.
+                    // The caller may use the new level as soon as it gets the response.
                     self.levels().learn(*to);
                 }
                 Ok(outcome)
@@ -304,7 +305,7 @@ impl MetadataService {
         }
     }
 
-    /// Answers from rows. Pages are read on threads that may block.
+    /// Serves a linearizable read. Scans run on the blocking thread pool.
     async fn question(&self, call: &Call) -> Result<Answer> {
         let group = self.group(call.group().unwrap_or(PartitionId::ROOT))?;
         group.linearize().await?;
@@ -370,10 +371,11 @@ impl MetadataService {
         Ok(self.0.beats.drives(self.0.env.clock.now()))
     }
 
-    /// Only the leader hears heartbeats; its term.
+    /// Returns the term if this replica leads the root group. Only that leader accepts heartbeats.
     fn check_root_leader(&self) -> Result<u64> {
         let group = self.group(PartitionId::ROOT)?;
-        // One that was deposed and cannot be told so would keep its own node's heartbeats.
+        // Require quorum contact: a deposed, isolated leader would absorb its own node's
+        // heartbeats.
         if group.is_followed() {
             return Ok(group.metrics().current_term);
         }
@@ -382,7 +384,7 @@ impl MetadataService {
         Err(MetadataError::NotLeader { leader })
     }
 
-    /// Waits until the loops are to stop, or a time has passed; whether to go on.
+    /// Sleeps for `time`. Returns `false` at once if the service is stopping.
     pub(crate) async fn pause(&self, time: Duration) -> bool {
         tokio::select! {
             () = self.0.stop.cancelled() => false,
@@ -410,7 +412,7 @@ impl LocalService for MetadataService {
     }
 }
 
-/// Whether only the leader of a partition proposes a command.
+/// Whether only a partition's leader may propose this command.
 const fn is_of_leaders(command: &PartitionCommand) -> bool {
     match command {
         PartitionCommand::Tick { .. }
@@ -424,7 +426,7 @@ const fn is_of_leaders(command: &PartitionCommand) -> bool {
     }
 }
 
-/// Whether answering may read many rows.
+/// Whether serving a request may scan many rows.
 const fn pages(call: &Call) -> bool {
     matches!(
         call,

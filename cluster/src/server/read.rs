@@ -1,4 +1,4 @@
-//! Answers to questions, from rows as they are at one moment: pure.
+//! Serves read requests from a snapshot of the rows, without side effects.
 
 use enfilade_placement::{BucketId, Epoch, PartitionId};
 
@@ -10,20 +10,20 @@ use crate::partition::read::PartitionInfo;
 use crate::rows::{Rows, RowsError};
 use crate::{partition, root};
 
-/// The most volumes or ledger rows of one answer.
+/// Maximum number of volumes or ledger rows per response.
 const ROOT_PAGE_MAX: usize = 10_000;
 
-/// What answering needs beside the rows.
+/// Settings that affect read results.
 #[derive(Debug, Clone, Copy)]
 pub struct ReadSettings {
-    /// Milliseconds of partition time before a dead blob is due.
+    /// Milliseconds of partition time before a dead blob may be collected.
     pub garbage_grace_ms: u64,
 }
 
-/// Answers a call that only reads rows. `None`: it is not such a call.
+/// Serves a read-only request. Returns `None` for any other request.
 ///
 /// # Errors
-/// Stale routes, and rows that cannot be read or decoded.
+/// When the route is stale, or rows cannot be read or decoded.
 pub fn answer(
     rows: &dyn Rows,
     settings: ReadSettings,
@@ -75,7 +75,7 @@ pub fn answer(
     Ok(Some(answer))
 }
 
-/// Questions about one key.
+/// Serves single-key reads.
 fn answer_key(rows: &dyn Rows, call: &Call) -> Result<Option<Answer>, MetadataError> {
     let answer = match call {
         Call::Object {
@@ -127,7 +127,7 @@ fn answer_key(rows: &dyn Rows, call: &Call) -> Result<Option<Answer>, MetadataEr
     Ok(Some(answer))
 }
 
-/// Questions about a bucket.
+/// Serves bucket-wide reads.
 fn answer_bucket(rows: &dyn Rows, call: &Call) -> Result<Option<Answer>, MetadataError> {
     let answer = match call {
         Call::List {
@@ -156,7 +156,7 @@ fn answer_bucket(rows: &dyn Rows, call: &Call) -> Result<Option<Answer>, Metadat
             epoch,
             bucket,
         } => {
-            // It may have counted keys that it has given away since.
+            // Skip the range check: the counters may include keys that have since been split off.
             at_epoch(rows, *partition, *epoch)?;
             Answer::Usage(partition::read::usage(rows, *partition, *bucket).map_err(failed)?)
         }
@@ -184,7 +184,7 @@ fn answer_bucket(rows: &dyn Rows, call: &Call) -> Result<Option<Answer>, Metadat
     Ok(Some(answer))
 }
 
-/// The error of a replica whose rows are not what they should be.
+/// Converts a storage or decoding failure into a metadata error.
 pub fn failed(error: RowsError) -> MetadataError {
     match &error {
         RowsError::Storage { .. } => MetadataError::Unavailable(report(&error)),
@@ -192,7 +192,7 @@ pub fn failed(error: RowsError) -> MetadataError {
     }
 }
 
-/// An error with its causes, in one line.
+/// Formats an error and its causes on one line.
 pub fn report(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
@@ -216,7 +216,7 @@ fn check(rows: &dyn Rows, group: PartitionId, at: &ObjectKey) -> Result<(), Meta
     checked.map_err(|stale| MetadataError::StaleRoute(stale.to_string()))
 }
 
-/// The partition, when it is what the caller knows.
+/// Returns the partition's info if it is at the epoch that the caller expects.
 fn at_epoch(
     rows: &dyn Rows,
     group: PartitionId,
@@ -231,8 +231,8 @@ fn at_epoch(
     Ok(info)
 }
 
-/// Whether the partition's range touches the bucket at all, and is what the caller knows: else a
-/// part of the bucket would be passed over without a word (PROTOCOLS 5).
+/// Checks that the partition is at the expected epoch and overlaps the bucket. Otherwise part of
+/// the bucket could be skipped silently (PROTOCOLS 5).
 fn check_bucket(
     rows: &dyn Rows,
     (group, epoch): (PartitionId, Epoch),

@@ -1,4 +1,4 @@
-//! Starting: what a service is made of, and why it may not start.
+//! Startup of the metadata service: opening its storage, starting its workers, and startup errors.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -33,41 +33,41 @@ use crate::settings::{Settings, SettingsError};
 use crate::wire::Peers;
 use crate::workers::Supervisor;
 
-/// Who a process is among the replicas.
+/// The identity of a process among the metadata replicas.
 #[derive(Debug, Clone)]
 pub struct Replica {
-    /// Its enclosure.
+    /// The enclosure id.
     pub id: EnclosureId,
-    /// Where the other replicas reach it, `host:port`; empty when there are none.
+    /// The advertised address, `host:port`; empty if there are no other replicas.
     pub address: String,
 }
 
 /// The metadata service cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The settings cannot work.
+    /// The settings are invalid.
     #[error("invalid metadata service settings")]
     Settings(#[source] SettingsError),
-    /// Its folder holds the metadata of another cluster, or of another life of this one.
+    /// The folder belongs to another cluster, or to another incarnation of this one.
     #[error("the metadata folder {dir} belongs to cluster {cluster}, incarnation {incarnation}")]
     Foreign {
-        /// The folder.
+        /// The metadata folder.
         dir: String,
-        /// The cluster that it is of.
+        /// The cluster that the folder belongs to.
         cluster: ClusterId,
-        /// The incarnation that it is of.
+        /// The incarnation that the folder belongs to.
         incarnation: Incarnation,
     },
-    /// The program is too old for the cluster: install the release that the others run.
+    /// This binary is too old for the cluster: install the release that the other processes run.
     #[error(transparent)]
     Outdated(LevelError),
-    /// Its folder cannot be used: another process has it, the device fails, files are corrupt or
-    /// newer than this program.
+    /// The folder is unusable: another process has locked it, the device is failing, or its files
+    /// are corrupt or newer than this binary.
     #[error("the metadata folder {dir} cannot be used")]
     Storage {
-        /// The folder.
+        /// The metadata folder.
         dir: String,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
 }
@@ -79,18 +79,18 @@ impl StartError {
     }
 }
 
-/// Where a service keeps what must survive it.
+/// The durable storage of a metadata service.
 pub struct Storage {
-    /// Logs.
+    /// The Raft logs.
     pub logs: Arc<dyn LogStore>,
-    /// Rows.
+    /// The state machine rows.
     pub rows: Arc<dyn StateStore>,
     /// RocksDB, and the device that it is on.
     rocks: Option<(Arc<Database>, Device)>,
 }
 
 impl Storage {
-    /// Storage other than RocksDB: for tests and simulation.
+    /// Wraps storage other than RocksDB, for tests and simulation.
     pub fn new(logs: Arc<dyn LogStore>, rows: Arc<dyn StateStore>) -> Self {
         Self {
             logs,
@@ -99,7 +99,7 @@ impl Storage {
         }
     }
 
-    /// Opens the database in the folder of the settings; returns these fitted to the device.
+    /// Opens the database in the configured folder. Also returns the settings scaled to the device.
     async fn open(mut settings: Settings) -> io::Result<(Self, Settings)> {
         let open = move || Self::open_blocking(&mut settings).map(|storage| (storage, settings));
         let opened = env::spawn_blocking(open).await;
@@ -113,7 +113,7 @@ impl Storage {
         settings.storage = settings.storage.clone().fit(fill.capacity);
         settings.raft = settings.raft.clone().fit(fill.capacity);
         if fill.free < fill.reserve {
-            // To open it takes room. The reserve is for this.
+            // Opening the database needs free space; the reserve exists for this.
             device.release()?;
         }
         let database = Database::open(settings.dir.join("db"), settings.storage.clone())?;
@@ -127,12 +127,12 @@ impl Storage {
 }
 
 impl MetadataService {
-    /// Opens the folder, resumes the groups that it holds replicas of, and runs the loops. Creates
-    /// no cluster: see [`MetadataService::bootstrap`] (PROTOCOLS 10). A corrupt store is moved
-    /// aside and rebuilt, if a quorum of other replicas runs.
+    /// Opens the folder, resumes its replicas and starts the background workers. It does not create
+    /// a cluster: see [`MetadataService::bootstrap`] (PROTOCOLS 10). A corrupt store is quarantined
+    /// and rebuilt if a quorum of other replicas is running.
     ///
     /// # Errors
-    /// When the settings cannot work or the folder cannot be used.
+    /// When the settings are invalid or the folder is unusable.
     pub async fn start(
         settings: Settings,
         replica: Replica,
@@ -156,10 +156,10 @@ impl MetadataService {
         Self::start_on(storage, settings, replica, peers, env).await
     }
 
-    /// As [`MetadataService::start`], on storage that is open already.
+    /// Like [`MetadataService::start`], on storage that is already open.
     ///
     /// # Errors
-    /// When the settings cannot work or the storage fails.
+    /// When the settings are invalid or the storage fails.
     pub async fn start_on(
         storage: Storage,
         settings: Settings,
@@ -249,7 +249,7 @@ impl MetadataService {
         self.0.workers.spawn(name, move || run(service.clone()));
     }
 
-    /// Checks the stored root state against this process, and reads the addresses in it.
+    /// Validates the stored root state against this process, and loads the peer addresses from it.
     fn check_stored(&self, dir: String) -> std::result::Result<(), StartError> {
         let Ok(view) = self.local_view() else {
             return Ok(());
@@ -274,8 +274,8 @@ impl MetadataService {
         }
     }
 
-    /// Is the timer of the groups until the service stops. Apart from the keeper, which waits for
-    /// commits.
+    /// Drives the groups' timers until the service stops. It is separate from the control loop,
+    /// which blocks on commits.
     async fn keep_time(self) {
         while self.pause(self.0.settings.raft.heartbeat).await {
             self.0.groups.keep_time();
@@ -284,8 +284,8 @@ impl MetadataService {
     }
 }
 
-/// Makes the folder for snapshots. Its name, and that of the database beside it, are durable when
-/// this returns.
+/// Creates the snapshot staging folder and syncs its parent, which also makes the database's
+/// directory entry durable.
 fn staging_in(dir: &Path) -> io::Result<PathBuf> {
     let staging = dir.join("snapshots");
     std::fs::create_dir_all(&staging)?;

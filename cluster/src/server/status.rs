@@ -1,4 +1,4 @@
-//! The state of the groups of this replica, for operators and metrics.
+//! The status of the local replicas, for operators and metrics.
 
 use std::collections::BTreeMap;
 
@@ -61,7 +61,7 @@ impl MetadataService {
         }
     }
 
-    /// What all buckets hold in a partition, if this replica leads it.
+    /// Total usage of all buckets in a partition; zero unless this replica leads it.
     fn usage_of(&self, group: &Group) -> Usage {
         let mut sum = Usage::default();
         if group.id == PartitionId::ROOT || !group.leads() {
@@ -75,7 +75,7 @@ impl MetadataService {
         sum
     }
 
-    /// What the buckets hold in the partitions that this replica leads.
+    /// Updates the per-bucket usage gauges from the partitions that this replica leads.
     fn gauge_buckets(&self) {
         let Ok(view) = self.local_view() else { return };
         let names: BTreeMap<_, _> = view.buckets.values().map(|b| (b.id, &b.name)).collect();
@@ -93,7 +93,7 @@ impl MetadataService {
                 }
             }
         }
-        // Buckets that are gone, and partitions that another leads now.
+        // Drop the series of deleted buckets and of partitions now led elsewhere.
         metrics().bucket_objects.reset();
         metrics().bucket_bytes.reset();
         for (name, usage) in sums {
@@ -105,7 +105,7 @@ impl MetadataService {
         }
     }
 
-    /// Brings the gauges up to date.
+    /// Updates the gauges.
     pub(super) fn gauge(&self) {
         let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
         for group in self.0.groups.all() {

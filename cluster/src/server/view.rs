@@ -1,7 +1,8 @@
-//! The root state as this process knows it, and waiting for it to change.
+//! This process's view of the root state, and watches on it.
 //!
-//! A process with a replica of the root group has it in its rows. One without follows it, as
-//! gateways do; and so does one whose replica no longer hears anything: it may have left the group.
+//! A process with a root replica reads the state from its own rows. A process without one watches
+//! the root leader, as gateways do. So does a process whose replica no longer receives entries,
+//! since it may have been removed from the group.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,18 +21,18 @@ use crate::client::in_process;
 use crate::root;
 use crate::root::watch::Told;
 
-/// The longest that an answer is held back.
+/// Maximum long-poll time of a watch.
 const WATCH_MAX: Duration = Duration::from_secs(60);
 
-/// The longest that one question of a follower waits.
+/// Long-poll time of this process's own watch requests.
 const FOLLOW_WAIT: Duration = Duration::from_secs(2);
 
-/// Views of the root state.
+/// Cached views of the root state.
 #[derive(Default)]
 pub(super) struct Views {
-    /// The last one that was made of the own rows, and what changed before.
+    /// The latest view built from local rows, with the history of recent changes.
     own: Mutex<Told>,
-    /// The last one that was heard of others.
+    /// The latest view received from other replicas.
     heard: Mutex<Option<Arc<RootView>>>,
 }
 
@@ -42,8 +43,8 @@ impl MetadataService {
         group.with_rows(|rows| root::read::time(rows).map_err(read::failed))
     }
 
-    /// The root state as this replica has applied it: possibly old, unless it was linearized. Its
-    /// time is that of its last change.
+    /// The root state as this replica has applied it, which may be stale unless the caller has
+    /// linearized. The view's time is that of its last change.
     pub(crate) fn local_view(&self) -> Result<Arc<RootView>> {
         self.group(PartitionId::ROOT)?.with_rows(|rows| {
             let revision = root::read::revision(rows).map_err(read::failed)?;
@@ -58,8 +59,8 @@ impl MetadataService {
         })
     }
 
-    /// The newest root state that this process knows of; none before the cluster's birth, or when
-    /// nothing was heard yet.
+    /// The newest root view known to this process; `None` before bootstrap or until one is
+    /// received.
     pub(crate) fn known_view(&self) -> Option<Arc<RootView>> {
         let own = self.local_view().ok().filter(|view| view.revision > 0);
         let heard = self.0.views.heard.lock().clone();
@@ -69,12 +70,12 @@ impl MetadataService {
         }
     }
 
-    /// Notes what was heard of the root state.
+    /// Caches a root view received from another replica.
     pub(super) fn hear(&self, view: RootView) {
         *self.0.views.heard.lock() = Some(Arc::new(view));
     }
 
-    /// Follows the root state while the own rows do not show it, until the service stops.
+    /// Watches the root state whenever the local rows do not track it, until the service stops.
     pub(super) async fn follow(self) {
         let client = in_process::client(&self);
         let mut quiet = (0, self.0.env.clock.now());
@@ -94,7 +95,7 @@ impl MetadataService {
                 Ok(view) if view.cluster == self.0.peers.identity().cluster => {
                     self.hear(view);
                 }
-                // Not born yet.
+                // The cluster is not bootstrapped yet.
                 Ok(_) => {}
                 Err(error) => {
                     tracing::debug!(%error, "failed to fetch the root state; will retry");
@@ -104,9 +105,9 @@ impl MetadataService {
         }
     }
 
-    /// Whether the own replica of the root group leads, or has applied something of late: its
-    /// leader tells it the time at least once a minute. One that is no voter may have been
-    /// dismissed, and then nobody tells it anything.
+    /// Whether the local root replica leads or has applied an entry recently; its leader ticks at
+    /// least once a minute. A non-voter does not count, since it may have been removed and would
+    /// then receive nothing.
     fn sees_root(&self, quiet: &mut (u64, Duration)) -> bool {
         let Ok(root) = self.group(PartitionId::ROOT) else {
             return false;
@@ -121,7 +122,8 @@ impl MetadataService {
         now.saturating_sub(quiet.1) < self.0.settings.keeper.root_quiet
     }
 
-    /// The root state, once it is newer than asked for or the time has passed; linearizable.
+    /// Long-polls the root state until it is newer than requested or the wait elapses. The result
+    /// is linearizable.
     pub(super) async fn watch(&self, query: &WatchQuery) -> Result<RootNews> {
         let group = self.group(PartitionId::ROOT)?;
         let wait = query.wait.min(WATCH_MAX);

@@ -17,7 +17,7 @@ pub(crate) enum Source {
     Stored,
     /// A request of the peer itself.
     Announced,
-    /// The answer of another peer.
+    /// The response of another peer.
     Relayed,
 }
 

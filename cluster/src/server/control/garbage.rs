@@ -1,5 +1,5 @@
-//! Dead blobs of volumes that are no more: nobody asks for them, so that the leader of their
-//! partition lets them go (PROTOCOLS 19 and 20).
+//! Purges the garbage entries of retired volumes. No storage node collects them any more, so the
+//! partition leader acknowledges them itself (PROTOCOLS 19 and 20).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,14 +14,14 @@ use crate::client::in_process;
 use crate::partition;
 use crate::server::{MetadataService, read};
 
-/// Volumes that are asked for at once, and dead blobs that one command lets go.
+/// Volumes per lookup, and garbage entries per acknowledgement command.
 const PAGE: usize = 256;
 const ACKS: usize = 1000;
 
-/// A member number for each that a volume can have.
+/// Every member index that a volume can have.
 const MEMBERS: std::ops::Range<u8> = 0..128;
 
-/// Looks after the garbage of the partitions that are led here.
+/// Purges retired garbage from the partitions that this process leads.
 #[derive(Default)]
 pub(crate) struct GarbagePurger {
     at: Duration,
@@ -29,7 +29,7 @@ pub(crate) struct GarbagePurger {
 }
 
 impl GarbagePurger {
-    /// Looks through it, from time to time, apart.
+    /// Starts a background pass if one is due and none is running.
     pub(crate) fn keep(&mut self, service: &MetadataService, led: BTreeSet<PartitionId>) {
         let (now, pause) = (service.0.env.clock.now(), service.0.settings.keeper.retired);
         let running = self.running.as_ref();
@@ -52,10 +52,10 @@ impl GarbagePurger {
 }
 
 impl MetadataService {
-    /// Lets dead blobs of retired volumes go.
+    /// Acknowledges a partition's garbage entries for retired volumes.
     async fn forget_retired(&self, partition: PartitionId) -> Result<()> {
         let (group, root) = (self.group(partition)?, in_process::client(self));
-        // What is not due yet, or has just come to be, is its members' to drop.
+        // Leave garbage that is not due, or only recently due, to the volume's members.
         let age = self.0.settings.keeper.garbage_grace * 2;
         let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         let mut after: Option<VolumeId> = None;

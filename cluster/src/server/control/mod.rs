@@ -1,5 +1,5 @@
-//! What the leaders of the groups do by themselves, in one loop a process: tell the time, look
-//! after members, enclosures, drives, volumes and interrupted deletions.
+//! The control loop: the periodic duties of group leaders, in one loop per process. It advances
+//! group time and manages membership, enclosures, drives, volumes and interrupted bucket changes.
 
 pub(super) mod garbage;
 pub(super) mod mover;
@@ -36,25 +36,25 @@ use crate::partition;
 use crate::raft::groups::Group;
 use crate::root::{self, DEADLINE_MS};
 
-/// An idle group is told the time at least so often.
+/// Maximum interval between the ticks of an idle group.
 const TICK_MAX: Duration = Duration::from_secs(60);
-/// The longest that one command of the loop waits for its commit.
+/// Commit timeout for one command of the loop.
 const PROPOSE_MAX: Duration = Duration::from_secs(3);
 
-/// What the loop remembers of a group while this replica leads it.
+/// Per-group state, kept while this replica leads the group.
 struct Leadership {
     term: u64,
     since: Duration,
-    /// Up to when the group's time was told.
+    /// The local time up to which elapsed time has been proposed.
     told: Duration,
-    /// The last entry when it was told.
+    /// The applied index after the last tick.
     applied: u64,
-    /// Whether more was due by then than one tick takes.
+    /// Whether the last tick left expired rows unprocessed.
     behind: bool,
 }
 
 impl Leadership {
-    /// Whether the group is to be told the time, which a busy one is once a `period`.
+    /// Whether a tick is due. A busy group ticks once per `period`.
     fn is_due(&self, now: Duration, applied: u64, period: Duration) -> bool {
         let elapsed = now.saturating_sub(self.told);
         let idle = applied <= self.applied;
@@ -69,26 +69,27 @@ pub(super) struct ControlLoop {
     moves: MoveScheduler,
     volumes_at: Duration,
     met: SilenceTracker,
-    /// Enclosures that the brake holds.
+    /// Enclosures that the mass-failure brake keeps from being marked out.
     braked: BTreeSet<EnclosureId>,
-    /// Since when a bucket is seen in deletion or another change, at which revision.
+    /// For each bucket with a pending deletion or versioning change: its revision and when it was
+    /// first seen.
     deletions: BTreeMap<BucketId, (u64, Duration)>,
-    /// Changes of members that are under way.
+    /// Membership changes in flight.
     changes: BTreeMap<PartitionId, JoinHandle<Option<()>>>,
-    /// What is being cleared here.
+    /// The running deletion of removed local replicas.
     clearing: Option<JoinHandle<Option<()>>>,
-    /// Since when moves wait for replicas.
+    /// When shard moves began waiting for replicas to leave.
     replicas_leave: Option<Duration>,
-    /// When a group was given away last.
+    /// Time of the last leadership transfer.
     gave_away: Duration,
-    /// Whether garbage has the short grace period, so that idle groups need their time too.
+    /// Whether the short garbage grace period applies, so that idle groups must tick too.
     short_of_space: bool,
     growth: SplitPolicy,
     garbage: GarbagePurger,
     evenness: ReplicaBalancer,
 }
 
-/// Runs until the service stops.
+/// Runs the control loop until the service stops.
 pub(super) async fn run(service: MetadataService, state: Arc<Mutex<ControlLoop>>) {
     let mut control = state.lock().await;
     control.reset();
@@ -160,7 +161,7 @@ impl ControlLoop {
         };
     }
 
-    /// Notes whether this replica leads a group, and since when.
+    /// Tracks the start and end of this replica's leadership. Returns whether it leads the group.
     fn lead(&mut self, service: &MetadataService, group: &Group) -> bool {
         if !group.leads() {
             if self.leads.remove(&group.id).is_some() && group.id == PartitionId::ROOT {
@@ -197,7 +198,8 @@ impl ControlLoop {
         true
     }
 
-    /// Looks after a group's members, apart: a change waits for replicas that may be slow.
+    /// Advances a group's membership change and split in a separate task, because they may wait for
+    /// slow replicas.
     fn keep_members(&mut self, service: &MetadataService, group: &Arc<Group>) {
         if self
             .changes
@@ -216,7 +218,7 @@ impl ControlLoop {
         self.changes.insert(id, change);
     }
 
-    /// Gives a group away when this process leads more than its share.
+    /// Transfers the leadership of one group if this process leads more than its share.
     async fn even_leaders(&mut self, service: &MetadataService, view: &RootView) {
         let (now, pause) = (service.0.env.clock.now(), service.0.settings.keeper.leaders);
         if now.saturating_sub(self.gave_away) < pause {
@@ -236,7 +238,7 @@ impl ControlLoop {
         }
     }
 
-    /// Clears what replicas left here, apart: rows are removed, and root is told.
+    /// Deletes the rows of removed local replicas and reports that to root, in a separate task.
     fn clear_leftovers(&mut self, service: &MetadataService, view: &RootView) {
         let own = service.0.replica;
         let mut leftovers = view.replicas.leftovers.keys();
@@ -253,7 +255,7 @@ impl ControlLoop {
         self.clearing = Some(clearing);
     }
 
-    /// Proposes the monotonic time that has passed (PROTOCOLS 3).
+    /// Proposes the monotonic time elapsed since the last tick (PROTOCOLS 3).
     async fn tell_time(&mut self, service: &MetadataService, group: &Group) {
         let Some(lead) = self.leads.get_mut(&group.id) else {
             return;
@@ -285,7 +287,8 @@ impl ControlLoop {
                 command,
             })
         };
-        // Told once, whatever comes of it: the group's time may stand still, but never runs ahead.
+        // Never propose an interval twice, even if it fails: group time may lag but must not run
+        // ahead.
         lead.told = now;
         let told = tokio::time::timeout(PROPOSE_MAX, group.propose(Bytes::from(command))).await;
         let committed = matches!(told, Ok(Ok(_)));
@@ -296,9 +299,9 @@ impl ControlLoop {
         lead.applied = *group.applied().borrow();
     }
 
-    /// What the root leader does.
+    /// Performs the duties of the root leader.
     async fn keep_root(&mut self, service: &MetadataService) {
-        // A new leader first applies what the one before it committed.
+        // A new leader must first apply what its predecessor committed.
         let Ok(group) = service.group(PartitionId::ROOT) else {
             return;
         };
@@ -311,7 +314,7 @@ impl ControlLoop {
             service.keep(command).await;
         }
         let now = service.0.env.clock.now();
-        // Until an operator ends a recovery only replicas are looked after (PROTOCOLS 9).
+        // Until an operator ends a recovery, only replicas are managed (PROTOCOLS 9).
         let recovers = view.is_recovering();
         if now.saturating_sub(self.volumes_at) >= service.0.settings.keeper.volumes {
             self.volumes_at = now;
@@ -344,7 +347,7 @@ impl ControlLoop {
         }
     }
 
-    /// Begins, cancels and plans moves, once this leader has heard what there is.
+    /// Plans, starts and cancels shard moves, once this leader has the initial heartbeats.
     async fn keep_moves(&mut self, service: &MetadataService, now: Duration) {
         if !self.volumes.is_settled() {
             return;
@@ -390,9 +393,8 @@ impl ControlLoop {
         }
     }
 
-    /// Enclosures that replicas have yet to leave: their shards are moved away after that
-    /// (PROTOCOLS 1), unless it takes too long. What is lost is rebuilt at once, whatever replicas
-    /// do.
+    /// Returns the enclosures that metadata replicas have yet to leave. Their shard moves wait for
+    /// that (PROTOCOLS 1), up to a timeout. Rebuilds of lost shards never wait.
     fn replicas_leave(
         &mut self,
         service: &MetadataService,
@@ -412,7 +414,7 @@ impl ControlLoop {
         BTreeSet::new()
     }
 
-    /// Changes of enclosures and drives that follow from heartbeats and their absence.
+    /// Derives enclosure and drive state changes from received and missing heartbeats.
     fn judge(&mut self, service: &MetadataService, view: &RootView) -> Vec<RootCommand> {
         let Some(lead) = self.leads.get(&PartitionId::ROOT) else {
             return Vec::new();
@@ -421,7 +423,7 @@ impl ControlLoop {
         let beats = service.0.beats.all();
         let enclosures = view.topology.enclosures.keys().copied();
         let silence = self.met.silence(enclosures, &beats, lead.since, now);
-        // By the group's time, which every leader knows; while nobody leads it stands still.
+        // Use group time, which all leaders share and which stops while there is no leader.
         let time = service.root_time().unwrap_or(view.time);
         let ago = |at: &GroupTime| Duration::from_millis(time.0.saturating_sub(at.0));
         let outs = view.outs.iter().map(|(id, at)| (*id, ago(at)));
@@ -429,7 +431,7 @@ impl ControlLoop {
             silence,
             heard: beats.keys().copied().collect(),
             outs: outs.collect(),
-            // Nothing is given up before it is known what there is.
+            // During a recovery, mark nothing out before the inventory is known.
             held: match view.is_recovering() {
                 true => view.topology.enclosures.keys().copied().collect(),
                 false => view.maintenance.keys().copied().collect(),
@@ -461,7 +463,7 @@ impl ControlLoop {
         commands
     }
 
-    /// Takes up changes of buckets that somebody began and did not end (PROTOCOLS 6).
+    /// Resumes bucket changes that their clients left unfinished (PROTOCOLS 6).
     fn resume_changes(&mut self, service: &MetadataService, view: &RootView, now: Duration) {
         let changing = |bucket: &&Bucket| bucket.deleting || bucket.pending.is_some();
         let changing = view.buckets.values().filter(changing);
@@ -479,7 +481,7 @@ impl ControlLoop {
             if now.saturating_sub(*since) < service.0.settings.keeper.deletion_max {
                 continue;
             }
-            // Not again before the same time has passed.
+            // Wait a full timeout before the next attempt.
             *since = now;
             let (client, bucket) = (in_process::client(service), bucket.clone());
             let stop = service.0.stop.clone();
@@ -522,14 +524,14 @@ fn log_change(view: &RootView, change: &Change) {
     }
 }
 
-/// Whether the time is over for which what no record names is kept (PROTOCOLS 9).
+/// Whether the retention period for unreferenced data after a restore has ended (PROTOCOLS 9).
 fn forgets_recovery(service: &MetadataService, view: &RootView) -> bool {
     let until = view.recovery.and_then(|one| one.kept_until);
     let time = service.root_time().ok();
     until.is_some_and(|until| time.is_some_and(|time| time >= until))
 }
 
-/// Ends maintenance whose time is over.
+/// Returns the commands that end expired maintenance windows.
 fn ended_maintenance(service: &MetadataService, view: &RootView) -> Vec<RootCommand> {
     let Ok(time) = service.root_time() else {
         return Vec::new();
@@ -543,7 +545,7 @@ fn ended_maintenance(service: &MetadataService, view: &RootView) -> Vec<RootComm
 }
 
 impl MetadataService {
-    /// Proposes a command of the loop. What fails is found again at the next turn.
+    /// Proposes a control loop command. After a failure the next iteration derives it again.
     pub(super) async fn keep(&self, command: RootCommand) {
         let Ok(time) = self.root_time() else { return };
         let request = RequestId::new(self.0.env.random.next_u128());
@@ -566,7 +568,7 @@ impl MetadataService {
     }
 }
 
-/// Whether a partition has rows whose time is over.
+/// Whether a partition has expired rows left to process.
 fn is_behind(group: &Group) -> bool {
     let info = group.with_rows(|rows| partition::read::info(rows, group.id).map_err(read::failed));
     matches!(info, Ok(Some(info)) if info.behind)

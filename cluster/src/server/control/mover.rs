@@ -1,11 +1,10 @@
-//! Keeps shards where they should be: what the root leader remembers of moves between two plans.
+//! The root leader's scheduler for shard moves and rebuilds.
 //!
-//! A plan ([`enfilade_placement::plan`]) is made of the whole table of volumes, apart from the
-//! leader's loop, and is then begun piece by piece: so many moves at once a drive, and in all. When
-//! what it was made for changes (a drive is given up, added or to be emptied), the rest of it is
-//! thrown away. When drives are only away, or back, it goes on with what can be moved, and the next
-//! plan does not wait for its end. Nothing of this is durable: intents are, and another leader
-//! plans again.
+//! A plan ([`enfilade_placement::plan`]) is computed from the whole volume table, outside the
+//! control loop, and started incrementally within per-drive and global concurrency limits. If its
+//! basis changes (a drive is marked lost, added or drained), the rest of the plan is discarded. If
+//! drives only go offline or return, the feasible moves continue and the next plan does not wait
+//! for them. Only the intents are durable; a new leader plans again.
 
 mod basis;
 mod survey;
@@ -31,51 +30,51 @@ use crate::env;
 use crate::metrics::metrics;
 use crate::settings::KeeperSettings;
 
-/// While moves are under way, so many times the usual time is between two plans.
+/// Multiplier of the planning interval while moves are in flight.
 const PAUSES_UNDER_WAY: u32 = 6;
 
-/// What the root leader remembers of moves; forgotten when another one leads.
+/// The root leader's in-memory move state, reset on a leadership change.
 #[derive(Default)]
 pub(crate) struct MoveScheduler {
     absent: AbsentDrives,
-    /// A plan that is being made, and what for.
+    /// The plan being computed, with its basis.
     planning: Option<(PlanBasis, JoinHandle<Result<Survey, String>>)>,
-    /// What the last plan was made for.
+    /// The basis of the last plan.
     basis: Option<PlanBasis>,
-    /// Its moves that were not begun yet.
+    /// Planned moves that have not started.
     queue: VecDeque<Move>,
-    /// Whether anything was missing from a volume, in whatever state.
+    /// Whether any volume, in any state, had a missing member.
     incomplete: bool,
-    /// When a plan was taken up last that made drives evenly full; none: for other drives, if ever.
+    /// When a rebalancing plan was last adopted for the current drives, if ever.
     evened: Option<Duration>,
-    /// Whether the last plan would have done more of that, and was put off.
+    /// Whether the last plan only rebalanced and was deferred.
     put_off: bool,
     /// Sealed volumes that are less than half full.
     underfilled: Vec<Volume>,
-    /// When it was asked for, and at which revision of the root state.
+    /// The time and root revision at which the last plan was requested.
     planned: Option<(Duration, u64)>,
 }
 
-/// What a turn of the keeper sees.
+/// The inputs of one scheduler iteration.
 pub(crate) struct MoveContext<'a> {
     pub(crate) settings: &'a KeeperSettings,
     pub(crate) view: &'a Arc<RootView>,
     pub(crate) beats: &'a LatestHeartbeats,
     pub(super) damaged: DamageLookup,
-    /// Enclosures that would be out, were it no avalanche.
+    /// Enclosures that only the mass-failure brake keeps from being marked out.
     pub(super) braked: &'a BTreeSet<EnclosureId>,
-    /// Enclosures that replicas have yet to leave: only what is lost is made elsewhere before
-    /// (PROTOCOLS 1).
+    /// Enclosures that metadata replicas have yet to leave. Until then only their lost shards are
+    /// rebuilt (PROTOCOLS 1).
     pub(super) replicas_leave: &'a BTreeSet<EnclosureId>,
-    /// By the leader's clock.
+    /// The leader's monotonic time.
     pub(crate) now: Duration,
-    /// Decides between equals.
+    /// Seed for breaking ties.
     pub(super) seed: u64,
 }
 
 impl MoveContext<'_> {
-    /// Whether a move cannot begin yet. One of a volume that was open when it was planned is moved
-    /// when that is sealed (PROTOCOLS 12); what is lost waits for nothing else but room.
+    /// Whether a move must wait. A volume that was open at planning time moves once it is sealed
+    /// (PROTOCOLS 12); apart from that, a rebuild waits only for free space.
     fn holds(&self, step: &Move) -> bool {
         let unsealed = self.view.volumes.contains_key(&step.volume);
         let of = |drive: DriveId| {
@@ -86,8 +85,8 @@ impl MoveContext<'_> {
         unsealed || (waits && !step.is_rebuild()) || step.bytes > self.room(step.to)
     }
 
-    /// Bytes that may be moved onto a drive, as last heard (PROTOCOLS 15). A plan counts on room
-    /// that its other moves, and compaction, have yet to make.
+    /// Bytes that may be moved onto a drive, according to its last heartbeat (PROTOCOLS 15). A plan
+    /// may count on space that its other moves and compaction have yet to free.
     fn room(&self, id: DriveId) -> u64 {
         let Some(drive) = self.view.topology.drives.get(&id) else {
             return 0;
@@ -100,7 +99,8 @@ impl MoveContext<'_> {
 }
 
 impl MoveScheduler {
-    /// The next commands. `volume` finds one volume; `pages` all of them, for a plan that is due.
+    /// Returns the next commands. `volume` looks up one volume; `pages` scans them all when a plan
+    /// is due.
     pub(crate) async fn keep<E>(
         &mut self,
         scene: &MoveContext<'_>,
@@ -123,7 +123,7 @@ impl MoveScheduler {
         {
             match plan.await {
                 Ok(Err(error)) => tracing::warn!(error, "failed to read volumes for a move plan"),
-                // What it was made for is another by now.
+                // The basis changed during planning.
                 Ok(Ok(_)) if !made_for.is_as(&basis) => {}
                 Ok(Ok(survey)) => {
                     survey.show();
@@ -146,7 +146,7 @@ impl MoveScheduler {
             self.planning = Some((basis.clone(), plan));
         }
         if !ended.is_empty() {
-            // What they were planned for is not done.
+            // The cancelled moves leave the rebalancing unfinished.
             self.evened = None;
             commands.push(RootCommand::CancelMoves(ended.into_iter().collect()));
         }
@@ -158,8 +158,8 @@ impl MoveScheduler {
         Ok(commands)
     }
 
-    /// Sealed volumes that may be opened again instead of new ones (PROTOCOLS 14); none while there
-    /// is a plan: its moves may be of these, or fill the drives that they are on.
+    /// Sealed volumes that may be reopened instead of opening new ones (PROTOCOLS 14). Empty while
+    /// moves are queued, because those may move these volumes or fill their drives.
     pub(super) fn underfilled(&self) -> &[Volume] {
         match self.queue.is_empty() {
             true => &self.underfilled,
@@ -167,9 +167,9 @@ impl MoveScheduler {
         }
     }
 
-    /// A plan is due when what the last was made for is another, or it is done and something has
-    /// changed since. What is lost does not wait for the rest of a plan, nor for one that is held
-    /// up: volumes may have been sealed since, and repairs refused or given up.
+    /// A plan is due when the basis has changed, or when the last plan is done and the root state
+    /// has changed since. Lost shards do not wait for an unfinished or blocked plan: volumes may
+    /// have been sealed since, and repairs rejected or cancelled.
     fn is_due(&self, scene: &MoveContext<'_>, basis: &PlanBasis) -> bool {
         if self.planning.is_some() {
             return false;
@@ -182,7 +182,7 @@ impl MoveScheduler {
         };
         let pause = scene.settings.plans;
         let since = scene.now.saturating_sub(at);
-        // What is away may leave volumes without any redundant shard.
+        // Offline drives may leave volumes without redundancy.
         if !made_for.is_just_as(basis) {
             return since >= pause;
         }
@@ -195,7 +195,7 @@ impl MoveScheduler {
         if !self.queue.is_empty() && !only_held && !self.incomplete {
             return false;
         }
-        // Some that cannot be carried out do not hold up all others.
+        // Moves that cannot complete must not block all others.
         let pauses = match done && (self.queue.is_empty() || self.incomplete) {
             true => 1,
             false => PAUSES_UNDER_WAY,
@@ -203,8 +203,8 @@ impl MoveScheduler {
         since >= pause * pauses
     }
 
-    /// Ends a plan of which nothing is left. Its shards may have become smaller until they were
-    /// moved, or moves been refused: then bytes seem to be left for ever.
+    /// Clears the backlog of a finished plan. Shards may have shrunk before they moved, or moves
+    /// may have been rejected, which would leave a nonzero backlog indefinitely.
     fn finish(&self, scene: &MoveContext<'_>) -> Option<RootCommand> {
         let moves = &scene.view.moves;
         let makes = moves.intents.iter().any(|one| one.stage == Stage::Make);
@@ -218,20 +218,20 @@ impl MoveScheduler {
         }))
     }
 
-    /// Whether all that a plan does may as well be done later.
+    /// Whether the plan only rebalances and can be deferred.
     fn can_wait(&self, scene: &MoveContext<'_>, plan: &Plan) -> bool {
         let only_evens = plan.moves.iter().all(evens);
         only_evens && !plan.moves.is_empty() && !self.may_even(scene)
     }
 
-    /// Whether drives were not made evenly full just now.
+    /// Whether the minimum interval since the last rebalancing has passed.
     fn may_even(&self, scene: &MoveContext<'_>) -> bool {
         let pause = scene.settings.evenings;
         let recent = |at: Duration| scene.now.saturating_sub(at) < pause;
         !self.evened.is_some_and(recent)
     }
 
-    /// Takes a plan up; the commands that go before its moves.
+    /// Adopts a plan and returns the commands that precede its moves.
     fn take_up(
         &mut self,
         scene: &MoveContext<'_>,
@@ -282,8 +282,8 @@ impl MoveScheduler {
         commands
     }
 
-    /// Begins as many moves as there is room for. Repairs do not wait for other moves, nor for a
-    /// drive that is lost. What cannot be made as it was planned is left to the next plan.
+    /// Starts as many moves as slots and free space allow. Repairs wait neither for other moves nor
+    /// for a lost drive. Moves that are no longer feasible are left to the next plan.
     fn begin_moves<E>(
         &mut self,
         scene: &MoveContext<'_>,
@@ -340,7 +340,7 @@ fn evens(step: &Move) -> bool {
     step.reason == plan::Reason::Rebalance
 }
 
-/// Moves under way, in all and by drive.
+/// Counts of moves in flight, in total and per drive.
 #[derive(Default)]
 struct Slots {
     all: u32,
@@ -366,8 +366,8 @@ fn ends(from: Option<DriveId>, to: DriveId) -> Vec<DriveId> {
     from.into_iter().chain([to]).collect()
 }
 
-/// Whether a move can be made as things are: its target takes shards, and its source is there, or
-/// lost.
+/// Whether a move is still feasible: its target accepts shards, and its source is present or, for a
+/// rebuild, still lost.
 fn can_be_made(basis: &PlanBasis, step: &Move) -> bool {
     let own = |drive: &DriveId| {
         let state = basis.topology().drives.get(drive).map(|drive| drive.state);
@@ -380,9 +380,9 @@ fn can_be_made(basis: &PlanBasis, step: &Move) -> bool {
     source && basis.takes(step.to)
 }
 
-/// Intents that are of no use any more: their target is lost or cannot be reached, or what they
-/// rebuild came back. As long as they go on, no plan has anything else for their shards: a target
-/// that is away, maybe for the time of a maintenance, must not keep a volume thin.
+/// Returns obsolete intents: their target is lost or unreachable, or the shard being rebuilt is
+/// back. An intent keeps plans from handling its shard, and an offline target, perhaps under
+/// maintenance, must not keep a volume degraded.
 fn useless(view: &RootView, basis: &PlanBasis) -> BTreeSet<IntentId> {
     let lost = |drive: &DriveId| {
         let there = basis.topology().drives.get(drive);

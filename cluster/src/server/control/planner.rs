@@ -1,4 +1,4 @@
-//! What follows from heartbeats and the root state for drives and volumes: pure.
+//! Pure functions that derive drive and volume state changes from heartbeats and the root state.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,10 +13,10 @@ use enfilade_placement::{
 use crate::api::heartbeat::Heartbeat;
 use crate::api::root::{RootCommand, RootView};
 
-/// Heartbeats, and when they came.
+/// The latest heartbeat of each enclosure, with its arrival time.
 pub(crate) type LatestHeartbeats = BTreeMap<EnclosureId, (Duration, Heartbeat)>;
 
-/// How full and busy the drives are.
+/// Computes the space usage and load of each drive.
 pub(crate) fn fill(view: &RootView, beats: &LatestHeartbeats) -> Fill {
     let mut fill = Fill::default();
     for (_, beat) in beats.values() {
@@ -29,8 +29,8 @@ pub(crate) fn fill(view: &RootView, beats: &LatestHeartbeats) -> Fill {
     fill
 }
 
-/// Drives whose state is another than their node says. A returned drive stays so until it is
-/// reconciled, and one that was given up stays that, whatever its node thinks of it
+/// Returns commands for drives whose recorded state differs from the reported one. A returned drive
+/// keeps its state until it is reconciled, and a replaced drive keeps it regardless of reports
 /// (PROTOCOLS 26).
 pub(super) fn drive_changes(view: &RootView, beats: &LatestHeartbeats) -> Vec<RootCommand> {
     let mut changes = Vec::new();
@@ -53,27 +53,26 @@ pub(super) fn drive_changes(view: &RootView, beats: &LatestHeartbeats) -> Vec<Ro
     changes
 }
 
-/// What planning volumes needs beside the root state.
+/// The inputs of volume planning other than the root state.
 pub(crate) struct VolumeContext<'a> {
-    /// Heartbeats.
     pub(crate) beats: &'a LatestHeartbeats,
-    /// Enclosures that were not heard for a while, whatever their state still is.
+    /// Enclosures without a recent heartbeat, regardless of their recorded state.
     pub(crate) silent: &'a BTreeSet<EnclosureId>,
-    /// How long volumes have been seen suspended.
+    /// How long each volume has been observed as suspended.
     pub(super) suspended: &'a BTreeMap<VolumeId, Duration>,
     /// Sealed volumes that are less than half full.
     pub(super) underfilled: &'a [Volume],
-    /// A suspended volume is not offered again before this.
+    /// Minimum suspension before a volume is resumed.
     pub(super) suspended_min: Duration,
-    /// A suspended volume is sealed after this.
+    /// Suspension time after which a volume is sealed.
     pub(super) suspended_max: Duration,
-    /// How many volumes may be opened now.
+    /// Maximum number of volumes to open now.
     pub(super) new_max: u32,
-    /// For the choice of members.
+    /// Seed for member selection.
     pub(super) seed: u64,
 }
 
-/// Commands that bring the volumes to where they should be (PROTOCOLS 12 and 14).
+/// Returns the commands that open, suspend, resume and seal volumes (PROTOCOLS 12 and 14).
 pub(crate) fn plan(view: &RootView, situation: &VolumeContext<'_>) -> Vec<RootCommand> {
     let doubted = doubted(view, situation);
     let topology = fit(view, &doubted);
@@ -105,20 +104,20 @@ pub(crate) fn plan(view: &RootView, situation: &VolumeContext<'_>) -> Vec<RootCo
     commands
 }
 
-/// What is the same for all volumes of one turn.
+/// Placement data shared by all volumes in one iteration.
 struct PlacementInput<'a> {
-    /// Whether a whole volume can be opened on drives that are well: then one with a late member is
-    /// not needed.
+    /// Whether a complete volume can be opened on healthy drives, so that volumes with a slow
+    /// member are not needed.
     others: bool,
     doubted: BTreeSet<EnclosureId>,
-    /// What there is for new volumes.
+    /// The topology available to new volumes.
     topology: Cow<'a, Topology>,
     fill: Fill,
 }
 
-/// Enclosures that writers better do without, though they are not down yet: those that say that
-/// they stop, and those that are silent and of which a writer has complained, too. Without the
-/// latter, silence is no reason: nobody needed them, or their heartbeats alone are late.
+/// Returns the enclosures that writers should avoid although they are not down yet: those that
+/// announced a shutdown, and silent ones that are also members of a suspended volume. Silence alone
+/// is not enough: no writer may have needed them, or only their heartbeats may be late.
 fn doubted(view: &RootView, situation: &VolumeContext<'_>) -> BTreeSet<EnclosureId> {
     let beats = situation.beats.values().map(|(_, beat)| beat);
     let leaving = beats.filter(|beat| beat.leaves).map(|beat| beat.enclosure);
@@ -132,8 +131,7 @@ fn doubted(view: &RootView, situation: &VolumeContext<'_>) -> BTreeSet<Enclosure
         .collect()
 }
 
-/// What there is for new volumes: a drive that is to be emptied, or in doubt, takes no more than a
-/// full one.
+/// Returns the topology for new volumes, in which draining and doubted drives count as full.
 fn fit<'a>(view: &'a RootView, doubted: &BTreeSet<EnclosureId>) -> Cow<'a, Topology> {
     let mut topology = Cow::Borrowed(&view.topology);
     let mut unfit = view.moves.leaving(&view.topology);
@@ -148,7 +146,8 @@ fn fit<'a>(view: &'a RootView, doubted: &BTreeSet<EnclosureId>) -> Cow<'a, Topol
     topology
 }
 
-/// When all drives are late, what is open stays so.
+/// Whether a complete volume can be placed without slow or doubted drives. If not, open volumes
+/// stay open.
 fn others_suffice(
     view: &RootView,
     (topology, doubted): (&Topology, &BTreeSet<EnclosureId>),
@@ -165,7 +164,7 @@ fn others_suffice(
     matches!(choice, Some(Ok(choice)) if choice.members.iter().all(Option::is_some))
 }
 
-/// The next step of one volume.
+/// Returns the next state change of one volume.
 fn change(
     view: &RootView,
     situation: &VolumeContext<'_>,
@@ -192,7 +191,7 @@ fn change(
             if absent || late {
                 return Some(RootCommand::SuspendVolume { volume: id, epoch });
             }
-            // It could take nothing more: every member has to (PROTOCOLS 11 and 15).
+            // Appends need every member, so one full drive ends them (PROTOCOLS 11 and 15).
             if any(DriveState::Full) {
                 return Some(seal);
             }
@@ -212,7 +211,7 @@ fn change(
     }
 }
 
-/// Bytes of the fullest shard, as last heard.
+/// The size of a volume's largest shard, as last reported.
 pub(crate) fn bytes(volume: &Volume, beats: &LatestHeartbeats) -> u64 {
     let shards = beats.values().flat_map(|(_, beat)| &beat.shards);
     let heard = shards
@@ -222,7 +221,7 @@ pub(crate) fn bytes(volume: &Volume, beats: &LatestHeartbeats) -> u64 {
     heard.unwrap_or(0).max(volume.bytes)
 }
 
-/// Whether a member will not be back: its drive failed, or its enclosure was given up.
+/// Whether a member is permanently lost: its drive failed or its enclosure is marked out.
 fn is_lost(view: &RootView, volume: &Volume) -> bool {
     volume.present().any(|(_, drive)| {
         let state = view.topology.drives.get(&drive).map(|drive| drive.state);
@@ -232,7 +231,7 @@ fn is_lost(view: &RootView, volume: &Volume) -> bool {
             .map(|enclosure| enclosure.state);
         let may_be_back = match state {
             Some(DriveState::Healthy | DriveState::Slow | DriveState::Full) => true,
-            // Somebody may plug it in again.
+            // The drive may be plugged in again.
             Some(DriveState::Gone | DriveState::Foreign) => true,
             Some(DriveState::Failing | DriveState::Returned | DriveState::Replaced) | None => false,
         };
@@ -240,7 +239,7 @@ fn is_lost(view: &RootView, volume: &Volume) -> bool {
     })
 }
 
-/// Whether all members are there again, and accept the volume's epoch as far as they said.
+/// Whether all members are available again and none reports an epoch newer than the volume's.
 fn is_back(view: &RootView, situation: &VolumeContext<'_>, volume: &Volume) -> bool {
     volume.present().all(|(_, drive)| {
         let Some(enclosure) = view.topology.enclosure_of(drive) else {
@@ -259,13 +258,13 @@ fn is_back(view: &RootView, situation: &VolumeContext<'_>, volume: &Volume) -> b
     })
 }
 
-/// How many choices are looked at in one turn for one that takes in an idle enclosure. Most do: an
-/// idle enclosure's drives carry no load.
+/// Placement attempts per iteration to include an idle enclosure. Most attempts succeed, because
+/// its drives carry no load.
 const IDLE_TRIES: u64 = 4;
 
-/// Volumes to open, so that as many are open as should be, and that every enclosure takes part: one
-/// that was added gets new volumes at once, not only when an open one is full. Some leave or come
-/// back in the same turn.
+/// Returns the commands that restore the target number of open volumes and give every enclosure a
+/// share: an added enclosure gets volumes immediately, not only once an open volume fills up.
+/// `leaving` and `resumed` list the volumes that change state in the same iteration.
 fn openings(
     view: &RootView,
     situation: &VolumeContext<'_>,
@@ -299,8 +298,8 @@ fn openings(
                 break;
             }
         };
-        // One that is underfilled is preferred, when it is spread as well: the table stays small.
-        // No more than one a turn: root may refuse it, and writers need something.
+        // Prefer reopening an equally well spread underfilled volume, to keep the table small.
+        // Reopen at most one per iteration: root may reject it, and writers need open volumes.
         let as_well = |volume: &&Volume| !volume.violation || choice.violation.is_some();
         let (members, command) = match old
             .iter()
@@ -344,8 +343,8 @@ fn openings(
     commands
 }
 
-/// Whether a sealed volume can take appends again: all its members are well and have room, and
-/// nothing of it moves. Root looks whether anything of it is missing.
+/// Whether a sealed volume can be reopened: all members are healthy, have free space and are not
+/// being moved. Root checks for missing data.
 fn reopens(view: &RootView, topology: &Topology, fill: &Fill, volume: &Volume) -> bool {
     let has_room = |drive: DriveId| {
         let capacity = topology.drives.get(&drive).map_or(0, |one| one.capacity);
@@ -367,9 +366,8 @@ fn opening(profile: Profile, choice: Choice) -> RootCommand {
     }
 }
 
-/// Enclosures that could take part in a volume, and take part in none that is open or may be again.
-/// Each volume that is opened for one leaves one less, so that there are never more than that many
-/// beyond those that should be open.
+/// Returns the enclosures that could host a volume but are in no open or suspended one. Each volume
+/// opened for them removes at least one, which bounds the excess over the target number.
 fn idle_enclosures(view: &RootView, topology: &Topology) -> BTreeSet<EnclosureId> {
     let takes = |drive: &&Drive| topology.takes_volumes(drive.id);
     let drives = topology.drives.values().filter(takes);

@@ -1,4 +1,4 @@
-//! Keeps the volumes: what the root leader remembers between two plans.
+//! The root leader's volume controller: the state kept between runs of the volume planner.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -13,28 +13,27 @@ use crate::settings::KeeperSettings;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// A new leader waits so long for heartbeats before it trusts that the drives it has not heard of
-/// are empty.
+/// How long a new leader waits for heartbeats before it assumes that unreported drives are empty.
 const SETTLE: Duration = Duration::from_secs(3);
 
-/// An enclosure that was not heard for so long is silent: two heartbeats were lost.
+/// Time without a heartbeat after which an enclosure is silent: two missed heartbeats.
 const SILENT: Duration = Duration::from_millis(2500);
 
-/// What the root leader remembers of volumes; forgotten when another one leads.
+/// The root leader's in-memory volume state, reset on a leadership change.
 #[derive(Default)]
 pub(crate) struct VolumeController {
     since: Option<Duration>,
     settled: bool,
-    /// Since when volumes are seen suspended; none: since before this leader was one.
+    /// When each volume was first seen suspended; `None` if that predates this leadership.
     suspended: BTreeMap<VolumeId, Option<Duration>>,
     opened: VecDeque<Duration>,
-    /// Sealed volumes that were to be opened again: once, whatever came of it.
+    /// Sealed volumes whose reopening was attempted. Each gets one attempt per epoch.
     reopened: BTreeSet<(VolumeId, Epoch)>,
     attached: AttachmentTimes,
 }
 
 impl VolumeController {
-    /// Commands that bring the volumes to where they should be.
+    /// Returns the commands that open, suspend, resume and seal volumes.
     pub(crate) fn keep(
         &mut self,
         settings: &KeeperSettings,
@@ -64,8 +63,8 @@ impl VolumeController {
             .filter(|e| e.state == EnclosureState::Up);
         let settled = now.saturating_sub(since) >= SETTLE || up.all(|e| beats.contains_key(&e.id));
         self.settled = settled;
-        // What was suspended before waits for its members alone: nobody has complained of them
-        // since, and after a restart of all there is nothing else to write to.
+        // Volumes suspended before this leadership wait only for their members: no writer has
+        // reported a failure since, and after a full restart there is nothing else to write to.
         let waited = |at: &Option<Duration>| match at {
             Some(at) => now.saturating_sub(*at),
             None => now.saturating_sub(since) + settings.suspended_min,
@@ -108,7 +107,7 @@ impl VolumeController {
         commands
     }
 
-    /// Whether all drives were heard of, or had the time to be.
+    /// Whether all enclosures have reported, or have had time to.
     pub(super) const fn is_settled(&self) -> bool {
         self.settled
     }
@@ -127,7 +126,7 @@ impl VolumeController {
     }
 }
 
-/// Enclosures that were not heard for a while, since this leader listens.
+/// Returns the enclosures without a recent heartbeat, counting from `since` at the earliest.
 fn silent(
     view: &RootView,
     beats: &LatestHeartbeats,

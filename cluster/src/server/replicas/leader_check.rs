@@ -19,12 +19,12 @@ use crate::raft::types::Vote;
 use crate::server::MetadataService;
 
 impl MetadataService {
-    /// Lets a replica handle a message of the leader with this vote.
+    /// Checks that a replica may accept messages from the leader with this vote.
     pub(crate) async fn check_leader(&self, group: &Arc<Group>, vote: Vote) -> Result<(), Status> {
         if group.accepts(vote) {
             return Ok(());
         }
-        // One check at a time. It outlives the message, whose sender may wait less long.
+        // Run one check at a time, in its own task: the sender's timeout may be shorter.
         let checking = Arc::clone(&group.leader_check).lock_owned().await;
         if !group.accepts(vote) {
             let (service, group) = (self.clone(), Arc::clone(group));
@@ -53,7 +53,7 @@ impl MetadataService {
         };
         let (peers, limit) = (&self.0.peers, self.0.settings.raft.rpc);
         let read = call_replica(peers, leader, &Call::Time { group }, limit).await;
-        // Asked after the read: terms only grow, so the read was served under this vote.
+        // Fetch the status after the read: terms only grow, so the read was served under this vote.
         let term = vote.leader_id.term;
         let follows = |status: &GroupStatus| status.term == term && status.leader == Some(leader);
         let status = self.status_at(leader, group).await;
@@ -72,7 +72,7 @@ impl MetadataService {
         answers.iter().all(|one| one.as_ref().is_some_and(agrees))
     }
 
-    /// The status of a peer's replica; none when the peer holds none or does not answer.
+    /// The status of a peer's replica; `None` if the peer has none or does not respond.
     async fn status_at(&self, peer: EnclosureId, group: PartitionId) -> Option<GroupStatus> {
         let limit = self.0.settings.raft.rpc;
         match call_replica(&self.0.peers, peer, &Call::Groups, limit).await {

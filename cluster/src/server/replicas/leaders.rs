@@ -1,10 +1,10 @@
-//! Which replica leads which group: no process is to lead more than its share.
+//! Leader balancing: no process should lead more than its share of the groups.
 //!
-//! Elections make whoever is first a leader, so after some failures one process may lead all
-//! groups. Every process works out the same wish from the root state ([`wished`]), and gives a
-//! group away when it leads more than its share, or when its enclosure is to be left alone. One
-//! that leads no more than its share changes nothing, however the wish changes: so a failure moves
-//! few leaders.
+//! Elections favour the fastest candidate, so after a few failures one process may lead every
+//! group. Each process derives the same preferred leaders from the root state ([`wished`]) and
+//! transfers a group when it leads more than its share, or when its enclosure is not eligible to
+//! lead. A process within its share ignores changes of the preference, so a failure moves few
+//! leaders.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,15 +17,14 @@ use crate::api::root::RootView;
 use crate::raft::groups::Group;
 use crate::server::MetadataService;
 
-/// A replica that lacks more entries than this is not made a leader: nothing is written meanwhile.
+/// Maximum lag, in entries, of a transfer target. Writes stall while the target catches up.
 const LEADS_BEHIND: u64 = 200;
 
-/// The longest that a process which stops waits for others to lead its groups, and how often it
-/// looks.
+/// Timeout and polling interval for leadership transfers during shutdown.
 const RESIGN_MAX: Duration = Duration::from_secs(1);
 const RESIGN_LOOK: Duration = Duration::from_millis(10);
 
-/// Whether replicas in an enclosure are to lead.
+/// Whether replicas in an enclosure are eligible to lead.
 fn may_lead(view: &RootView, id: EnclosureId) -> bool {
     let enclosure = view.topology.enclosures.get(&id);
     let up = enclosure.is_some_and(|one| one.state == EnclosureState::Up);
@@ -33,11 +32,11 @@ fn may_lead(view: &RootView, id: EnclosureId) -> bool {
     up && !drained && !view.maintenance.contains_key(&id)
 }
 
-/// Who is to lead each group: of its replicas the one that leads fewest before it. None for a group
-/// that none may lead.
+/// Returns each group's preferred leader: the eligible replica with the fewest groups assigned so
+/// far. Groups without an eligible replica are omitted.
 fn wished(view: &RootView) -> BTreeMap<PartitionId, EnclosureId> {
     let (mut wished, mut led) = (BTreeMap::new(), BTreeMap::<EnclosureId, usize>::new());
-    // What has the fewest to choose from chooses first.
+    // Assign the most constrained groups first.
     let fit = |group| {
         let replicas = view.replicas_of(group).iter().copied();
         let fit = replicas.filter(|id| may_lead(view, *id));
@@ -55,8 +54,8 @@ fn wished(view: &RootView) -> BTreeMap<PartitionId, EnclosureId> {
     wished
 }
 
-/// The groups of which a process gives the first away that it can, and to whom; `led` are those
-/// that it leads.
+/// Returns candidate transfers as (group, target); the caller performs the first that is possible.
+/// `led` holds the groups that this process leads.
 pub(crate) fn next(
     view: &RootView,
     own: EnclosureId,
@@ -72,7 +71,7 @@ pub(crate) fn next(
     if led.len() <= share {
         return Vec::new();
     }
-    // A change of replicas may be about to take the leader along, and a split is its work.
+    // Skip busy groups: a replica change may move the leader anyway, and the leader drives splits.
     let calm = |group: &&PartitionId| {
         let changes = view.replicas.changes.contains_key(*group);
         !changes && !view.splits.contains_key(*group)
@@ -85,10 +84,10 @@ pub(crate) fn next(
 }
 
 impl MetadataService {
-    /// Has another replica lead a group, if that has all but the last entries, and would vote: the
-    /// group has no leader for as long as the rest of the log takes to get there, and an election.
-    /// One that would not stand is not asked: a leader that gives its group away does nothing more
-    /// for it. Whether that was begun.
+    /// Transfers leadership to a replica that is nearly caught up and able to vote, and returns
+    /// whether the transfer started. The group is leaderless until the target has the rest of the
+    /// log and wins the election. The target must be able to campaign, because the old leader stops
+    /// serving the group.
     pub(crate) async fn give_away(&self, group: &Group, to: EnclosureId) -> bool {
         let state = group.metrics();
         let (to, last) = (u64::from(to.get()), state.last_log_index.unwrap_or(0));
@@ -110,8 +109,8 @@ impl MetadataService {
         group.transfer_to(to).await
     }
 
-    /// Gives all groups away that this replica leads, as far as others can take them at once: else
-    /// nobody would lead them until an election.
+    /// Transfers every group that another replica can take over immediately, so that a shutdown
+    /// does not leave it leaderless until an election timeout.
     pub(crate) async fn resign(&self) {
         let own = u64::from(self.0.replica.get());
         let mut given = Vec::new();

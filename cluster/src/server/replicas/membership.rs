@@ -1,14 +1,14 @@
-//! The replicas of a group: its leader brings the voters to those that root asks for (PROTOCOLS 1).
+//! Membership changes: each group's leader converges its voters to the set that root assigns
+//! (PROTOCOLS 1).
 //!
-//! A replica joins as a learner, and votes once it has caught up, by the log or by a streamed
-//! snapshot; so a new one never weakens a majority. What leaves, leaves in the same joint change; a
-//! leader that is about to leave has another one lead first.
-//! Every step is found from the membership and the root state as they are: any leader goes on where
-//! another stopped.
+//! A replica joins as a learner and is promoted once it has caught up from the log or a streamed
+//! snapshot, so it never weakens the quorum. Departing replicas are removed in the same joint
+//! change; a departing leader transfers leadership first. Each step is derived from the current
+//! membership and root state, so any leader can resume a change.
 //!
-//! A leader may know an old root state, in which a replica belongs that has left since and has
-//! cleared what it acked. So the log of the group holds the last change that a leader acted on, and
-//! no leader acts on an earlier one; the root group knows its own changes.
+//! A leader's root view may be stale and list a replica that has since left and deleted its
+//! acknowledged entries. The group's log therefore records the last change that a leader acted on,
+//! and no leader acts on an earlier one. The root group always knows its own changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,36 +27,36 @@ use crate::partition;
 use crate::raft::groups::{FIRST_PARTITION, Group};
 use crate::server::{MetadataService, read};
 
-/// A learner that lacks fewer entries than this has caught up: some are always under way.
+/// A learner that lags by fewer entries has caught up; some entries are always in flight.
 const CAUGHT_UP: u64 = 2000;
 
-/// The longest that one step takes, whatever becomes of this leader meanwhile.
+/// Timeout of one step, which also covers a loss of leadership.
 const STEP_MAX: Duration = Duration::from_secs(10);
 
-/// What to do next for the membership of one group.
+/// The next step of a group's membership change.
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
-    /// Replicas are waited for.
+    /// Wait for learners to catch up.
     None,
-    /// The members are those that are wanted.
+    /// The membership matches the target.
     Done,
-    /// A leader stopped in the midst of a change: it is ended.
+    /// Complete a joint change that a previous leader left unfinished.
     Settle,
-    /// These are to learn.
+    /// Add these learners.
     Learn(BTreeSet<u64>),
-    /// These are to learn no more.
+    /// Remove these learners.
     Dismiss(BTreeSet<u64>),
-    /// These, and no others, are to vote.
+    /// Replace the voters with this set.
     Vote(BTreeSet<u64>),
 }
 
 /// The members of a group, as its leader sees them.
 #[derive(Debug, Default)]
 struct Members {
-    /// Whether a change is half done.
+    /// Whether the group is in a joint configuration.
     joint: bool,
     voters: BTreeSet<u64>,
-    /// How many entries each learner lacks.
+    /// Each learner's lag, in entries.
     learners: BTreeMap<u64, u64>,
 }
 
@@ -90,8 +90,8 @@ fn step(wanted: &BTreeSet<u64>, members: &Members) -> Step {
     if ready == missing {
         return Step::Vote(wanted.clone());
     }
-    // A group that only grows takes in those that are ready, but no even number of voters: that
-    // tolerates no more than one fewer.
+    // A group that only grows promotes the ready learners early, but never to an even number of
+    // voters, which tolerates no more failures than one voter fewer.
     let larger: BTreeSet<u64> = voters.union(&ready).copied().collect();
     if voters.is_subset(wanted) && !ready.is_empty() && !larger.len().is_multiple_of(2) {
         return Step::Vote(larger);
@@ -99,8 +99,8 @@ fn step(wanted: &BTreeSet<u64>, members: &Members) -> Step {
     Step::None
 }
 
-/// The members of a group. A learner that does not answer lacks everything, however short the log
-/// is: it must not become a voter.
+/// Returns a group's members. An unresponsive learner gets the maximum lag, however short the log,
+/// so that it is not promoted.
 fn members_of(group: &Group, silence_max: Duration) -> Members {
     let state = group.metrics();
     let heard = state.heartbeat.clone().unwrap_or_default();
@@ -128,8 +128,8 @@ fn raft_ids(replicas: &[EnclosureId]) -> BTreeSet<u64> {
 }
 
 impl MetadataService {
-    /// Whether root placed a replica of a group here, as far as is known here. The root group may
-    /// come to a process that knows nothing yet: who places it is authenticated.
+    /// Whether the known root state assigns a replica of the group to this process. A process
+    /// without any root state accepts the root group, since the sender is authenticated.
     pub(crate) fn is_placed_here(&self, group: PartitionId) -> bool {
         let own = self.0.replica;
         let Some(view) = self.known_view() else {
@@ -140,9 +140,9 @@ impl MetadataService {
         !left && (placed.contains(&own) || view.replicas_of(group).contains(&own))
     }
 
-    /// Whether there is anything to do for the members or the split of a group that this replica
-    /// leads, as far as is known here. Groups are many and idle: a majority of each is asked only
-    /// before something is done.
+    /// Whether the known root state shows a pending membership change or split for a group that
+    /// this replica leads. This local check avoids a quorum round trip for each of the many idle
+    /// groups.
     pub(crate) fn has_work(&self, group: &Group, view: &RootView) -> bool {
         let id = group.id;
         let unborn = id == PartitionId::ROOT && self.0.groups.get(FIRST_PARTITION).is_none();
@@ -157,13 +157,13 @@ impl MetadataService {
         !placed.is_empty() && !matches!(next, Step::None | Step::Done)
     }
 
-    /// Takes the next step for a group that this replica leads.
+    /// Performs the next membership step for a group that this replica leads.
     pub(crate) async fn keep_members(&self, group: &Arc<Group>) {
         if group.id == PartitionId::ROOT && self.0.groups.get(FIRST_PARTITION).is_none() {
-            // A crash may have interrupted the birth: no other replica knows the root group yet.
+            // A crash may have interrupted the bootstrap before any other replica joined.
             self.finish_birth(group).await;
         }
-        // A step that is given up is found again: it may have been done in part.
+        // A step that times out may be partly done; the next iteration derives what remains.
         match tokio::time::timeout(STEP_MAX, self.take_step(group)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
@@ -174,7 +174,7 @@ impl MetadataService {
     }
 
     async fn take_step(&self, group: &Arc<Group>) -> Result<()> {
-        // Whatever a leader before this one acted on is applied here then.
+        // Apply everything that previous leaders acted on.
         group.linearize().await?;
         let view = match group.id {
             PartitionId::ROOT => Some(self.local_view()?),
@@ -195,7 +195,7 @@ impl MetadataService {
         if next == Step::None || (next == Step::Done && !begun) {
             return Ok(());
         }
-        // Also before a change that has nothing to do is ended: none acts on an earlier one then.
+        // Fence earlier changes even if this one needs no action.
         if !self.may_act(group, change).await? {
             return Ok(());
         }
@@ -207,7 +207,7 @@ impl MetadataService {
         }
     }
 
-    /// Whether no leader has acted on a later change; from then on none acts on an earlier one.
+    /// Returns whether no leader has acted on a later change, and fences all earlier changes.
     async fn may_act(&self, group: &Group, change: IntentId) -> Result<bool> {
         if group.id == PartitionId::ROOT {
             return Ok(true);
@@ -222,9 +222,9 @@ impl MetadataService {
         Ok(last <= change)
     }
 
-    /// Whether a group of these voters could elect a leader: all new ones would vote, and most of
-    /// all. A replica that was made empty does not before it has found out that it has caught up,
-    /// and one that is gone never will.
+    /// Whether these voters could elect a leader: every new voter and a majority overall must be
+    /// able to vote. A replica created empty cannot until it has confirmed that it caught up, and a
+    /// lost one never will.
     async fn could_elect(&self, group: &Group, voters: &BTreeSet<u64>, members: &Members) -> bool {
         let own = u64::from(self.0.replica.get());
         let limit = self.0.settings.raft.rpc;
@@ -238,9 +238,9 @@ impl MetadataService {
         all_new && votes * 2 > voters.len()
     }
 
-    /// Has a voter lead that stays, when this replica is about to leave the group: that takes some
-    /// milliseconds, and an election seconds in which nothing is written. The next leader goes on
-    /// with the change. Whether that was begun.
+    /// Transfers leadership to a remaining voter if this replica is about to be removed, and
+    /// returns whether the transfer started. A transfer takes milliseconds, whereas an election
+    /// stalls writes for seconds. The next leader resumes the change.
     async fn hand_over(&self, group: &Group, voters: &BTreeSet<u64>, members: &Members) -> bool {
         if voters.contains(&u64::from(self.0.replica.get())) {
             return false;
@@ -256,13 +256,13 @@ impl MetadataService {
         false
     }
 
-    /// Whether the members of a group, as they are, could elect a leader.
+    /// Whether the group's current members could elect a leader.
     pub(crate) async fn could_split(&self, group: &Group) -> bool {
         let members = members_of(group, self.0.settings.raft.election_max);
         !members.joint && self.could_elect(group, &members.voters, &members).await
     }
 
-    /// Whether a replica answers that it would vote in a group.
+    /// Whether a replica reports that it can vote in a group.
     pub(super) async fn would_vote(&self, group: PartitionId, id: u64, limit: Duration) -> bool {
         let Ok(enclosure) = u32::try_from(id).map(EnclosureId::new) else {
             return false;
@@ -303,7 +303,7 @@ impl MetadataService {
         Ok(())
     }
 
-    /// Tells root that the change is done, once no later leader can find it undone.
+    /// Reports the change as complete to root, once the new membership is committed.
     async fn report(&self, group: &Group, view: &RootView, wanted: &BTreeSet<u64>) -> Result<()> {
         let Some(change) = view.replicas.changes.get(&group.id) else {
             return Ok(());
@@ -332,7 +332,7 @@ impl MetadataService {
         let own = u64::from(self.0.replica.get());
         let state = root.metrics();
         let alone = state.membership_config.membership().voter_ids().eq([own]);
-        // Only at the birth: after a change another replica may hold the partition.
+        // Only during bootstrap: after a replica change the partition may live elsewhere.
         let unchanged = self.local_view().is_ok_and(|view| {
             let first = view.partitions.get(&FIRST_PARTITION);
             first.is_some_and(|first| first.change == IntentId::new(0))

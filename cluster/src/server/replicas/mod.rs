@@ -1,5 +1,5 @@
-//! Which replicas the groups are to have: what the root leader begins, and what each process clears
-//! that has left (PROTOCOLS 1).
+//! Replica placement for the metadata groups: the changes that the root leader starts, and the
+//! deletion of replicas removed from this process (PROTOCOLS 1).
 
 pub(super) mod leader_check;
 pub(super) mod leaders;
@@ -22,7 +22,7 @@ use crate::api::root::{RootCommand, RootView};
 use crate::client::in_process;
 use crate::metrics::metrics;
 
-/// Changes that bring all groups to the replicas that they should have.
+/// Returns the replica changes that bring every group to its desired placement.
 pub(super) fn plan(view: &RootView) -> Vec<RootCommand> {
     let mut loads = loads(view);
     let next = |group| {
@@ -58,7 +58,7 @@ pub(super) fn plan(view: &RootView) -> Vec<RootCommand> {
     view.groups().filter_map(next).collect()
 }
 
-/// How many replicas enclosures hold, or are to hold once changes have ended.
+/// Counts the replicas per enclosure, assuming that changes in flight complete.
 fn loads(view: &RootView) -> BTreeMap<EnclosureId, usize> {
     let mut loads = BTreeMap::new();
     for id in view.groups().flat_map(|group| view.placed(group).0) {
@@ -67,9 +67,9 @@ fn loads(view: &RootView) -> BTreeMap<EnclosureId, usize> {
     loads
 }
 
-/// The change that evens replicas out most over the enclosures; `weight` says what one of a group
-/// costs its enclosure. None while anything else is to be done to a group, and none while moves are
-/// paused: one at a time, and nothing that can wait.
+/// Returns the change that best balances replica load across enclosures; `weight` gives the cost of
+/// one replica of a group. Balancing has the lowest priority: it returns `None` while any other
+/// change or split is pending, or moves are paused.
 pub(super) fn even(view: &RootView, weight: impl Fn(PartitionId) -> u64) -> Option<RootCommand> {
     if !is_calm(view) {
         return None;
@@ -93,21 +93,21 @@ pub(super) fn even(view: &RootView, weight: impl Fn(PartitionId) -> u64) -> Opti
     })
 }
 
-/// Whether all groups have the replicas that they should have, and moves may go on.
+/// Whether every group has its desired placement, no split is running and moves are not paused.
 pub(super) fn is_calm(view: &RootView) -> bool {
     let still = view.replicas.changes.is_empty() && view.splits.is_empty();
     still && !view.moves.paused && plan(view).is_empty()
 }
 
-/// Where an operator placed replicas of a group.
+/// The enclosures to which an operator pinned replicas of a group.
 fn placed(view: &RootView, group: PartitionId) -> BTreeSet<EnclosureId> {
     let placed = view.replicas.placed.iter();
     let of_group = placed.filter(|(of, _)| *of == group);
     of_group.map(|(_, enclosure)| *enclosure).collect()
 }
 
-/// Enclosures that are to be emptied and that replicas have yet to leave: no shard moves before.
-/// Not those that replicas cannot leave, as there is no other place for them.
+/// Returns the draining enclosures that replicas have yet to leave; shard moves wait for them.
+/// Excludes enclosures whose replicas have nowhere else to go.
 pub(super) fn left(view: &RootView) -> BTreeSet<EnclosureId> {
     let leaving = leaving(view);
     let planned = plan(view);
@@ -124,7 +124,7 @@ pub(super) fn left(view: &RootView) -> BTreeSet<EnclosureId> {
     begun.chain(planned).flat_map(goes).collect()
 }
 
-/// Enclosures that are to be emptied.
+/// The enclosures being drained.
 fn leaving(view: &RootView) -> BTreeSet<EnclosureId> {
     let drains = view.moves.drains.iter();
     let enclosures = drains.filter_map(|subject| match subject {
@@ -146,8 +146,7 @@ fn wish(view: &RootView, group: PartitionId) -> Wish {
     }
 }
 
-/// Whether a change can come to its end: nothing of it is to be emptied or is given up, and what is
-/// to get a replica is up.
+/// Whether a change can complete: no target is draining or marked out, and every new one is up.
 fn is_sound(view: &RootView, change: &ReplicaChange) -> bool {
     let leaving = leaving(view);
     change.to.iter().all(|id| {
@@ -161,9 +160,9 @@ fn is_sound(view: &RootView, change: &ReplicaChange) -> bool {
 }
 
 impl MetadataService {
-    /// Whether the replica of a group that left is here already, or will never be. A partition that
-    /// was split while this process was away still holds the child's keys here: when it hears of
-    /// the split the child is born, and is cleared then. Else nobody would know of it.
+    /// Whether a removed replica either exists here already or never will. A partition that split
+    /// while this process was down still holds the child's keys here. The child appears when the
+    /// split is applied and must be deleted after that, or it would remain untracked.
     fn is_born(&self, view: &RootView, group: PartitionId) -> bool {
         let groups = self.groups();
         let Some(partition) = view.partitions.get(&group) else {
@@ -174,8 +173,8 @@ impl MetadataService {
         matches!(here, Ok(Some(_))) || groups.check_free(group, &range).is_ok()
     }
 
-    /// Clears what replicas left here that are not of their groups any more, and says so. Only what
-    /// root says now: the view of this process may be of a time before a replica came back.
+    /// Deletes the local replicas that were removed from their groups and reports that to root.
+    /// Uses a fresh root view, because the local one may predate a replica's return.
     pub(super) async fn clear_leftovers(&self) {
         let (own, client) = (self.0.replica, in_process::client(self));
         let view = match client.watch(0, Duration::ZERO).await {
@@ -192,8 +191,8 @@ impl MetadataService {
             if !self.is_born(&view, *group) {
                 continue;
             }
-            // None comes back before this process has said that it is cleared. That may have been
-            // said before, and have been on its way for long: then a newer view knows.
+            // A replica cannot return before this process reports its deletion. An earlier report
+            // may have arrived late, so check again against the newest view.
             let still_left = || {
                 let known = self.known_view();
                 let newest = known.filter(|known| known.revision > view.revision);

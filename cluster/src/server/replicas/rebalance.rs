@@ -1,6 +1,6 @@
-//! Replicas are evened out over the enclosures, one at a time, when nothing else is to be done
-//! (PROTOCOLS 1): the root leader asks the leaders what their partitions cost, and begins the move
-//! that evens out most. Where it goes, `placement/src/replicas/even.rs` decides.
+//! Balances replicas across enclosures, one at a time and only when no other change is pending
+//! (PROTOCOLS 1). The root leader collects partition weights from their leaders and starts the most
+//! effective move, which `placement/src/replicas/even.rs` selects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,20 +15,20 @@ use crate::api::root::RootView;
 use crate::client::in_process;
 use crate::server::MetadataService;
 
-/// What a replica costs that does nothing. An estimate, as are the next two: what matters is that
-/// large and busy partitions count for several others.
+/// Weight of an idle replica. This and the next two constants are estimates; they only need to make
+/// a large or busy partition count as several idle ones.
 const IDLE: u64 = 1000;
-/// So many bytes of rows cost as much.
+/// Bytes of rows that weigh as much as an idle replica.
 const BYTES: u64 = 1 << 30;
-/// So many commands a second do.
+/// Commands per second that weigh as much as an idle replica.
 const RATE: u64 = 500;
 
-/// What replicas of the partitions cost that are led here.
+/// Replica weights of the partitions that this process leads.
 #[derive(Default)]
 pub(crate) struct Weights(Mutex<BTreeMap<PartitionId, u64>>);
 
 impl Weights {
-    /// Notes how many bytes the rows of a partition take, and how many commands a second come.
+    /// Records a partition's weight from its size in bytes and its commands per second.
     pub(crate) fn note(&self, partition: PartitionId, bytes: u64, rate: u64) {
         let part = |of: u64, unit: u64| u128::from(of) * u128::from(IDLE) / u128::from(unit);
         let weight = u128::from(IDLE) + part(bytes, BYTES) + part(rate, RATE);
@@ -36,31 +36,31 @@ impl Weights {
         self.0.lock().insert(partition, weight);
     }
 
-    /// What is known of a partition; 0 when nothing is.
+    /// Returns a partition's weight, or 0 if it is unknown.
     pub(crate) fn of(&self, partition: PartitionId) -> u64 {
         self.0.lock().get(&partition).copied().unwrap_or(0)
     }
 
-    /// Forgets partitions that others lead now.
+    /// Drops the partitions that this process no longer leads.
     pub(crate) fn forget(&self, led: &BTreeSet<PartitionId>) {
         self.0.lock().retain(|id, _| led.contains(id));
     }
 }
 
-/// What the root leader remembers.
+/// The root leader's replica balancing state.
 #[derive(Default)]
 pub(crate) struct ReplicaBalancer {
-    /// The enclosures as they are, and since when: those that come and go are waited for.
+    /// The enclosure states and when they last changed. Balancing waits until they are stable.
     seen: BTreeMap<EnclosureId, EnclosureState>,
     since: Duration,
-    /// When nothing was found to do.
+    /// When the last check found nothing to move.
     idle: Option<Duration>,
-    /// A look that is under way; answers whether a replica is moved.
+    /// The running check, which returns whether it started a move.
     look: Option<JoinHandle<Option<bool>>>,
 }
 
 impl ReplicaBalancer {
-    /// Looks whether a replica is to move, when all has been calm for some time.
+    /// Starts a balancing check once the cluster has been stable for the configured time.
     pub(crate) async fn keep(&mut self, service: &MetadataService, view: &RootView, now: Duration) {
         if let Some(look) = self.look.take_if(|look| look.is_finished()) {
             let moves = matches!(look.await, Ok(Some(true)));
@@ -85,8 +85,8 @@ impl ReplicaBalancer {
 }
 
 impl MetadataService {
-    /// Begins the move that evens replicas out most; whether there is one. None while a partition
-    /// has no leader that knows what it costs.
+    /// Starts the most effective balancing move and returns whether there was one. Does nothing
+    /// while any partition's weight is unknown.
     async fn even_replicas(&self) -> bool {
         let Ok(statuses) = in_process::client(self).groups().await else {
             return false;

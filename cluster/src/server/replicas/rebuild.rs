@@ -16,7 +16,7 @@ use crate::wire::Peers;
 
 /// How long a starting process waits for the other replicas to elect a leader.
 const QUORUM_WAIT: Duration = Duration::from_secs(60);
-/// The timeout of one question to a peer, and the pause between two.
+/// Timeout of one request to a peer, and the polling interval.
 const POLL: Duration = Duration::from_secs(1);
 
 /// A corrupt store that no other replica can replace.
@@ -30,7 +30,7 @@ const POLL: Duration = Duration::from_secs(1);
 struct NoQuorum(#[source] io::Error);
 
 /// Whether other replicas can refill an empty store: they serve a linearizable read of the root
-/// state, and by it no group has its only replica here.
+/// state, and it shows no group whose only replica is here.
 pub(crate) async fn peers_have_quorum(peers: &Peers, own: EnclosureId) -> bool {
     let read = Call::Watch(WatchQuery {
         since: 0,
@@ -46,10 +46,10 @@ pub(crate) async fn peers_have_quorum(peers: &Peers, own: EnclosureId) -> bool {
     view.is_some_and(|view| view.groups().all(|group| view.replicas_of(group) != [own]))
 }
 
-/// Moves a corrupt store out of the way as soon as other replicas can refill an empty one.
+/// Quarantines a corrupt store as soon as other replicas can refill an empty one.
 ///
 /// # Errors
-/// The corruption with the recovery steps, when no such replicas run.
+/// The corruption error with recovery instructions, if no such replicas are running.
 pub(crate) async fn make_way(
     db: &Path,
     corruption: io::Error,

@@ -1,20 +1,20 @@
-//! For how long a leader has known each drive as it is attached now.
+//! Tracks how long the leader has observed each drive's current attachment.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use enfilade_placement::{DriveId, Generation, Topology, Volume};
 
-/// A node that attaches a drive compares its shard logs with what others have: until then nobody
-/// knows that one is gone, and an append would make a new log in its place.
+/// Time for a node to compare a newly attached drive's shard logs with its peers'. Until then a
+/// missing log goes undetected, and an append would create a new log in its place.
 const LOOKED_THROUGH: Duration = Duration::from_secs(300);
 
-/// When each attachment was seen first.
+/// When each attachment was first observed.
 #[derive(Default)]
 pub(crate) struct AttachmentTimes(BTreeMap<(DriveId, Generation), Duration>);
 
 impl AttachmentTimes {
-    /// Notes the drives as they are.
+    /// Records the current attachments.
     pub(crate) fn see(&mut self, topology: &Topology, now: Duration) {
         let before = std::mem::take(&mut self.0);
         let drives = topology.drives.values();
@@ -23,7 +23,7 @@ impl AttachmentTimes {
         self.0 = drives.map(since).collect();
     }
 
-    /// Whether all drives of a volume had the time to be looked through.
+    /// Whether every drive of a volume has been attached long enough to be checked.
     pub(crate) fn is_known(&self, topology: &Topology, volume: &Volume, now: Duration) -> bool {
         volume.present().all(|(_, id)| {
             let drive = topology.drives.get(&id);

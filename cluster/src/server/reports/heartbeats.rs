@@ -1,4 +1,4 @@
-//! Heartbeats, in the memory of the root leader (PROTOCOLS 23).
+//! Storage node heartbeats, kept in the root leader's memory (PROTOCOLS 23).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,23 +10,23 @@ use crate::api::heartbeat::{DriveReport, Heartbeat};
 use crate::call::Answer;
 use crate::server::control::planner;
 
-/// The last heartbeat of every enclosure, and when it came.
+/// The latest heartbeat of each enclosure, with its arrival time.
 #[derive(Default)]
 pub(crate) struct Beats(Mutex<BTreeMap<EnclosureId, (Duration, Heartbeat)>>);
 
 impl Beats {
-    /// Notes a heartbeat.
+    /// Records a heartbeat.
     pub(crate) fn hear(&self, beat: Heartbeat, now: Duration) {
         let mut beats = self.0.lock();
         beats.insert(beat.enclosure, (now, beat));
     }
 
-    /// All of them.
+    /// Returns a copy of the table.
     pub(crate) fn all(&self) -> BTreeMap<EnclosureId, (Duration, Heartbeat)> {
         self.0.lock().clone()
     }
 
-    /// What was said last of each drive, by each node that said something.
+    /// Returns each node's latest report on each of its drives.
     pub(crate) fn drives(&self, now: Duration) -> Vec<DriveReport> {
         let beats = self.0.lock();
         let of_beat = |(heard, beat): &(Duration, Heartbeat)| {
@@ -41,7 +41,7 @@ impl Beats {
         beats.values().flat_map(of_beat).collect()
     }
 
-    /// An answer with volumes, of which those that are not sealed are as long as nodes say.
+    /// Updates the unsealed volumes in a response with the sizes that nodes have reported.
     pub(crate) fn measured(&self, mut answer: Answer) -> Answer {
         if let Answer::Volumes(volumes) = &mut answer {
             let beats = self.0.lock();
@@ -53,20 +53,20 @@ impl Beats {
         answer
     }
 
-    /// Forgets all: what came to a former leader says nothing.
+    /// Discards all heartbeats. Those received in an earlier term are stale.
     pub(crate) fn clear(&self) {
         self.0.lock().clear();
     }
 }
 
-/// When a leader met each enclosure first. One that has just been entered had no time to say
-/// anything: it is not silent for as long as the leader leads.
+/// When the leader first observed each enclosure. A newly registered enclosure has had no time to
+/// report, so its silence must not count from the election.
 #[derive(Default)]
 pub(crate) struct SilenceTracker(BTreeMap<EnclosureId, Duration>);
 
 impl SilenceTracker {
-    /// For how long each enclosure has been silent: since its last heartbeat, the election, or the
-    /// moment when it was met, whichever came last.
+    /// Returns how long each enclosure has been silent: since its last heartbeat, the election or
+    /// its first observation, whichever is latest.
     pub(crate) fn silence(
         &mut self,
         enclosures: impl Iterator<Item = EnclosureId>,

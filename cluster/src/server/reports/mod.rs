@@ -1,4 +1,5 @@
-//! Reports.
+//! Soft state derived from the heartbeats and probes of other processes. None of it is replicated;
+//! a new leader rebuilds it from fresh reports.
 
 pub(super) mod attachments;
 pub(crate) mod heartbeats;

@@ -2,7 +2,7 @@
 //!
 //! Raft needs only connections from the leader to its followers, so a leader with a blocked port
 //! keeps leading although no client reaches it. Each follower therefore probes the port of the
-//! leaders that it hears, and reports failures in its answers to their heartbeats. A leader that
+//! leaders that send it heartbeats, and reports failures in its heartbeat responses. A leader that
 //! most followers cannot reach transfers its groups. One badly connected follower changes nothing.
 
 use std::collections::BTreeMap;
@@ -16,13 +16,13 @@ use crate::raft::groups::Group;
 use crate::raft::heartbeats;
 use crate::server::MetadataService;
 
-/// Failed probes in a row after which a leader is reported as unreachable.
+/// Consecutive failed probes after which a leader is reported as unreachable.
 const FAILURES: u32 = 3;
 
 /// The period and the timeout of probes, in heartbeats: 0.9 s by default.
 const PERIOD_HEARTBEATS: u32 = 3;
 
-/// The leaders that this process hears.
+/// Probe state for each leader that sends heartbeats to this process.
 #[derive(Default)]
 pub(crate) struct Probes(Mutex<BTreeMap<EnclosureId, Probe>>);
 
@@ -34,7 +34,7 @@ struct Probe {
 }
 
 impl Probes {
-    /// Records a heartbeat of a leader; whether that leader is unreachable from here.
+    /// Records a leader's heartbeat. Returns whether that leader is unreachable from here.
     pub(crate) fn hear(&self, leader: EnclosureId) -> bool {
         let mut probes = self.0.lock();
         let probe = probes.entry(leader).or_default();
@@ -42,7 +42,7 @@ impl Probes {
         probe.failures >= FAILURES
     }
 
-    /// The leaders to probe now; silent ones are forgotten.
+    /// Returns the leaders to probe now, and drops those that have gone silent.
     fn due(&self) -> Vec<EnclosureId> {
         let mut probes = self.0.lock();
         probes.retain(|_, probe| std::mem::take(&mut probe.heard));
@@ -51,7 +51,7 @@ impl Probes {
 }
 
 impl MetadataService {
-    /// Probes leaders, and gives up groups while this process is unreachable, until it stops.
+    /// Probes leaders and transfers groups away while this process is unreachable, until it stops.
     pub(crate) async fn watch_reachability(self) {
         let period = self.0.settings.raft.heartbeat * PERIOD_HEARTBEATS;
         loop {
@@ -101,7 +101,7 @@ impl MetadataService {
     }
 }
 
-/// Whether most of the followers that answer cannot connect, and they are a quorum by themselves.
+/// Whether the responding followers form a quorum and most of them cannot connect.
 fn should_yield(voters: usize, reports: &[(EnclosureId, bool)]) -> bool {
     let complaints = reports.iter().filter(|(_, unreachable)| *unreachable);
     complaints.count() * 2 > reports.len() && reports.len() * 2 > voters

@@ -1,6 +1,6 @@
-//! The oldest reads that gateways run, in the memory of the root leader: what died after they began
-//! is kept for them (PROTOCOLS 20). Also the grace period, which covers the reads that no gateway
-//! has reported yet.
+//! The oldest running read of each gateway, kept in the root leader's memory. Blobs deleted after
+//! that read began are retained for it (PROTOCOLS 20). The grace period, also defined here, covers
+//! reads that no gateway has reported yet.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,28 +11,28 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::api::heartbeat::GatewayBeat;
 use crate::server::MetadataService;
 
-/// A gateway that reads reports every few seconds. One that was silent for so long is gone, or
-/// cannot be helped: garbage does not wait for it for ever.
+/// A gateway with running reads reports every few seconds. After this much silence it is presumed
+/// dead and no longer delays garbage collection.
 const SILENCE_MAX: Duration = Duration::from_secs(600);
 
-/// The longest that garbage waits for any read.
+/// Maximum time that a read can delay garbage collection.
 const WAIT_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// After so long a new leader has heard of all reads that run. Until then nothing is dropped.
+/// Time for a new leader to receive reports of all running reads. Nothing is collected until then.
 const SETTLE: Duration = Duration::from_secs(60);
 
-/// What a dead blob may seem to be older than it is: its partition is told the time once a minute
-/// when it is idle. And a read begins a while after its record was looked up.
+/// Allowance for overestimating a dead blob's age: an idle partition ticks only once a minute, and
+/// a read starts some time after its record lookup.
 const MARGIN: Duration = Duration::from_secs(120);
 
-/// The grace period while space is short. It covers a tick of the partition (5 s), the time until a
-/// gateway is [`OVERDUE`], and the heartbeat that tells the nodes.
+/// The grace period while space is short. It covers a partition tick (5 s), the time until a
+/// gateway is [`OVERDUE`], and the heartbeat that informs the nodes.
 const SHORT_GRACE: Duration = Duration::from_secs(30);
 
-/// A gateway that has not reported for so long may have begun a read after its last report.
+/// A gateway that has been silent this long may have started a read since its last report.
 const OVERDUE: Duration = Duration::from_secs(15);
 
-/// How long garbage waits for such a read: most often the gateway has only stopped.
+/// How long garbage collection waits for such a read. Usually the gateway has simply stopped.
 const OVERDUE_MAX: Duration = Duration::from_secs(60);
 
 /// The latest reports of gateways, and whether space is short.
@@ -51,14 +51,14 @@ struct Shortage {
 
 #[derive(Default)]
 struct GatewayReads {
-    /// The term in which this was heard, and when it began.
+    /// The term of these reports, and when it was first observed.
     lead: Option<(u64, Duration)>,
-    /// How old the oldest read of each gateway was, if it had one, and when that was heard.
+    /// The age of each gateway's oldest read, if any, and when it was reported.
     gateways: BTreeMap<GatewayId, (Option<Duration>, Duration)>,
 }
 
 impl ReadWatermarks {
-    /// What was heard in this term: a leader that comes back knows nothing of what was between.
+    /// Locks the reports of this term. Reports from an earlier term are stale and are discarded.
     fn heard(&self, term: u64, now: Duration) -> MutexGuard<'_, GatewayReads> {
         let mut heard = self.heard.lock();
         if heard.lead.is_none_or(|(of, _)| of != term) {
@@ -70,13 +70,13 @@ impl ReadWatermarks {
         heard
     }
 
-    /// Notes what a gateway says.
+    /// Records a gateway's report.
     pub(crate) fn hear(&self, beat: &GatewayBeat, term: u64, now: Duration) {
         let mut heard = self.heard(term, now);
         heard.gateways.insert(beat.gateway, (beat.oldest_read, now));
     }
 
-    /// Dead blobs that are younger may still be read.
+    /// Returns the age below which dead blobs may still be read and must be retained.
     pub(crate) fn spare(&self, term: u64, now: Duration) -> Duration {
         let mut heard = self.heard(term, now);
         let since = heard.lead.map_or(now, |(_, since)| since);
@@ -114,8 +114,9 @@ impl ReadWatermarks {
         shortage.is_some()
     }
 
-    /// How long a dead blob waits at least. The short period applies only once the shortage is that
-    /// old, because a blob that died in an idle partition before it seems up to a minute older.
+    /// The minimum retention of a dead blob. The short period applies only once the shortage is
+    /// that old, because a blob deleted earlier in an idle partition can appear up to a minute
+    /// older.
     fn grace(&self, normal: Duration, now: Duration) -> Duration {
         match *self.shortage.lock() {
             Some(one) if now.saturating_sub(one.began) >= SHORT_GRACE => normal.min(SHORT_GRACE),
@@ -125,7 +126,7 @@ impl ReadWatermarks {
 }
 
 impl MetadataService {
-    /// How long a dead blob waits at least before nodes may drop it (PROTOCOLS 20).
+    /// The minimum retention of a dead blob before nodes may delete it (PROTOCOLS 20).
     pub(crate) fn garbage_grace(&self) -> Duration {
         let normal = self.0.settings.keeper.garbage_grace;
         self.0.reads.grace(normal, self.0.env.clock.now())

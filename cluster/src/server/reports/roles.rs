@@ -1,5 +1,5 @@
-//! What the roles of all processes said last, in the memory of the root leader: which levels they
-//! can do (PROTOCOLS 10), and how full the metadata devices are (PROTOCOLS 8).
+//! The latest report of every role, kept in the root leader's memory: the levels that processes
+//! support (PROTOCOLS 10) and the usage of the metadata devices (PROTOCOLS 8).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,19 +15,19 @@ use crate::api::root::{RootCommand, RootRefusal, RootView};
 use crate::client::in_process;
 use crate::server::MetadataService;
 
-/// A metadata service tells of itself so many times before its silence means anything.
+/// Heartbeats that a metadata service sends per silence timeout.
 const BEATS: u32 = 5;
 
-/// A gateway that has been silent for so long is forgotten: each start of one has another id.
+/// A gateway's entry expires after this much silence, because each gateway start uses a new id.
 const FORGET: Duration = Duration::from_secs(600);
 
-/// What roles said last.
+/// The latest report of each role.
 #[derive(Default)]
 pub(crate) struct RoleTracker(Mutex<TermReports>);
 
 #[derive(Default)]
 struct TermReports {
-    /// The term in which this was heard, and when it began.
+    /// The term of these reports, and when it was first observed.
     lead: Option<(u64, Duration)>,
     roles: BTreeMap<Role, LastReport>,
 }
@@ -39,7 +39,7 @@ struct LastReport {
 }
 
 impl RoleTracker {
-    /// What was heard in this term: a leader that comes back knows nothing of what was between.
+    /// Locks the reports of this term. Reports from an earlier term are stale and are discarded.
     fn heard(&self, (term, now): (u64, Duration)) -> MutexGuard<'_, TermReports> {
         let mut heard = self.0.lock();
         if heard.lead.is_none_or(|(of, _)| of != term) {
@@ -51,7 +51,7 @@ impl RoleTracker {
         heard
     }
 
-    /// Notes a sign of life, in a term, at a time.
+    /// Records a role's heartbeat.
     pub(crate) fn hear(
         &self,
         role: Role,
@@ -72,7 +72,7 @@ impl RoleTracker {
         }
     }
 
-    /// All that was heard, and for how long this leader has been listening.
+    /// Returns all reports, and how long this leader has been collecting them.
     fn reports(&self, (term, now): (u64, Duration)) -> (Vec<RoleReport>, Duration) {
         let heard = self.heard((term, now));
         let report = |(role, word): (&Role, &LastReport)| RoleReport {
@@ -87,8 +87,8 @@ impl RoleTracker {
     }
 }
 
-/// Whether a device that holds replicas is nearly full; none: too little was heard yet to say that
-/// there is none.
+/// Whether any device that holds replicas is nearly full. `None` if it is too early to rule that
+/// out.
 fn tight(
     holders: &BTreeSet<EnclosureId>,
     (reports, listened): &(Vec<RoleReport>, Duration),
@@ -104,7 +104,7 @@ fn tight(
 }
 
 impl MetadataService {
-    /// Tells the root leader of this process until the service stops.
+    /// Sends this process's heartbeats to the root leader until the service stops.
     pub(crate) async fn tell_roles(self) {
         let client = in_process::client(&self);
         let identity = self.0.peers.identity();
@@ -134,21 +134,21 @@ impl MetadataService {
         Ok(self.0.roles.reports((term, now)))
     }
 
-    /// What was heard of roles, if this replica leads the root group.
+    /// Returns the role reports, if this replica leads the root group.
     pub(crate) fn role_reports(&self) -> Result<Vec<RoleReport>> {
         self.reports().map(|(reports, _)| reports)
     }
 
-    /// Has bytes of objects kept elsewhere when a metadata device is nearly full, and with their
-    /// records again when none is (PROTOCOLS 8). None: all is as it should be.
+    /// Returns the command that stops inlining object data when a metadata device is nearly full,
+    /// or resumes it when none is (PROTOCOLS 8). `None` if no change is needed.
     pub(crate) fn note_room(&self, view: &RootView) -> Option<RootCommand> {
         let (heard, silence) = (self.reports().ok()?, self.0.settings.keeper.silence);
         let tight = tight(&holders(view), &heard, silence)?;
         (tight != view.tight).then_some(RootCommand::NoteRoom { tight })
     }
 
-    /// Why a command would raise the cluster's level too early; none: it would not. Nothing is
-    /// proposed then (PROTOCOLS 10).
+    /// Returns a refusal if the command would raise the cluster level before every process supports
+    /// it. A refused command is not proposed (PROTOCOLS 10).
     pub(crate) fn refuse_level(&self, command: &RootCommand) -> Result<Option<RootRefusal>> {
         let RootCommand::RaiseLevel { to } = command else {
             return Ok(None);

@@ -1,8 +1,8 @@
-//! Splits of partitions: the leaders carry out what root ordered (PROTOCOLS 5, docs/splits.md).
+//! Executes the partition splits that root has ordered (PROTOCOLS 5, docs/splits.md).
 //!
-//! The leader of the partition takes all steps up to the child's election, and root is told once
-//! the child has a leader. Where a split has come to is found in the rows of the partition: any
-//! leader goes on where another stopped, and a step that is taken twice does nothing.
+//! The parent's leader performs every step up to the child's election, and root is notified once
+//! the child has a leader. Progress is stored in the parent's rows and each step is idempotent, so
+//! any leader can resume a split.
 
 pub(super) mod policy;
 
@@ -26,22 +26,22 @@ use crate::partition;
 use crate::raft::groups::Group;
 use crate::raft::split_point::middle;
 
-/// How often the child's replica here stands until the child has a leader.
+/// Interval at which the child's local replica campaigns until the child has a leader.
 const STAND: Duration = Duration::from_millis(50);
 
-/// The longest that a child's leader is waited for at once: the next turn of the loop goes on.
+/// Timeout of the wait for the child's leader. The next control loop iteration resumes it.
 const STAND_MAX: Duration = Duration::from_secs(10);
 
-/// How far a partition has come with a split.
+/// The progress of a split in the parent partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// It does not know of it.
+    /// The partition has not started the split.
     Ordered,
-    /// What the child gets is being copied.
+    /// The child's rows are being copied.
     Copying,
-    /// All is copied.
+    /// The copy is complete.
     Copied,
-    /// The range is given away.
+    /// The child owns the range.
     Given,
 }
 
@@ -60,8 +60,8 @@ fn stage(group: &Group, split: &Split) -> Result<Stage> {
 }
 
 impl MetadataService {
-    /// Goes on with the split of a partition that this replica leads, or tells root that the child
-    /// that it leads is there.
+    /// Advances the split of a partition that this replica leads or, if it leads the child, reports
+    /// the split as complete.
     pub(super) async fn keep_split(&self, group: &Arc<Group>) {
         let Some(view) = self.known_view() else {
             return;
@@ -78,7 +78,7 @@ impl MetadataService {
         }
     }
 
-    /// Where a partition that is led here may be split in the middle.
+    /// Finds the median split point of a partition that this replica leads.
     pub(super) async fn middle(&self, partition: PartitionId) -> Result<Option<RowPrefix>> {
         self.group(partition)?.linearize().await?;
         let rows = Arc::clone(&self.0.groups.parts.rows);
@@ -91,7 +91,7 @@ impl MetadataService {
     }
 
     async fn split(&self, group: &Group, split: &Split) -> Result<()> {
-        // Whatever a leader before this one did is applied here then.
+        // Apply everything that previous leaders did.
         group.linearize().await?;
         if stage(group, split)? == Stage::Ordered {
             tracing::info!(group = %group.id, child = %split.child, "starting partition split");
@@ -108,7 +108,7 @@ impl MetadataService {
             self.lead(group, copy).await?;
         }
         if stage(group, split)? == Stage::Copied {
-            // The child's replicas vote as the parent's do: most must, or nobody would ever lead.
+            // The child inherits the parent's voters, and needs a quorum of them to elect a leader.
             if !self.could_split(group).await {
                 return Ok(());
             }
@@ -119,7 +119,7 @@ impl MetadataService {
             if given != (KeyReply::Split { child: split.child }) {
                 return Ok(());
             }
-            // Others apply it when they hear that it is committed.
+            // Followers apply the split only once they learn that it is committed.
             group.tell_committed().await?;
             self.stand(split).await?;
             let took = self.0.env.clock.now().saturating_sub(began);
@@ -133,8 +133,8 @@ impl MetadataService {
         }
     }
 
-    /// Has the child's replica here stand until the child has a leader, then tells root. Without a
-    /// replica here others elect one, by their time.
+    /// Makes the child's local replica campaign until the child has a leader, then notifies root.
+    /// Without a local replica, the others hold an election after their timeout.
     async fn stand(&self, split: &Split) -> Result<()> {
         let failed = |error: String| MetadataError::Unavailable(error);
         let child = self.0.groups.find(split.child).await;
@@ -155,7 +155,7 @@ impl MetadataService {
         self.end_split(split).await
     }
 
-    /// Tells root that the child is there.
+    /// Reports the split as complete to root.
     async fn end_split(&self, split: &Split) -> Result<()> {
         let command = RootCommand::EndSplit {
             partition: split.partition,

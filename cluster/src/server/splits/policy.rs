@@ -1,5 +1,5 @@
-//! Partitions that are split by themselves: those that have grown large, and those that take more
-//! writes than one leader should, while others could take a part.
+//! The automatic split policy. A partition is split when it has grown large, or when its write rate
+//! is too high for one leader and other processes could share the load.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -19,19 +19,19 @@ use crate::raft::split_point;
 use crate::server::MetadataService;
 use crate::settings::KeeperSettings;
 
-/// One of so many writes is remembered: a power of two.
+/// One in this many writes is sampled. Must be a power of two.
 const SAMPLED: u128 = 64;
-/// So many keys of a partition are remembered, the last ones.
+/// Number of most recent samples kept per partition.
 const SAMPLES_MAX: usize = 256;
-/// With fewer it is not known where the writes go.
+/// Minimum number of samples needed to choose a split point.
 const SAMPLES_MIN: usize = 32;
 
-/// Where writes went of late, by partition.
+/// Recently written keys, sampled per partition.
 #[derive(Default)]
 pub(crate) struct Samples(Mutex<BTreeMap<PartitionId, VecDeque<RowPrefix>>>);
 
 impl Samples {
-    /// Remembers the key of some writes: request ids are random.
+    /// Samples a write's key. Request ids are random, so they select the sample.
     pub(crate) fn note(&self, partition: PartitionId, envelope: &PartitionEnvelope) {
         if !envelope.request.get().is_multiple_of(SAMPLED) {
             return;
@@ -48,8 +48,8 @@ impl Samples {
         samples.push_back(row);
     }
 
-    /// The key in the middle of the writes to a partition; none when too few are remembered, or a
-    /// split there would not divide them.
+    /// Returns the median sampled key; `None` if there are too few samples or a split there would
+    /// not divide the load.
     fn middle(&self, partition: &Partition) -> Option<RowPrefix> {
         let mut keys: Vec<RowPrefix> = self.0.lock().get(&partition.id)?.iter().cloned().collect();
         let inside = |key: &RowPrefix| {
@@ -77,20 +77,20 @@ enum SplitReason {
     Load,
 }
 
-/// What is known of a partition that is led here.
+/// The last load measurement of a partition that this process leads.
 #[derive(Debug, Clone, Copy, Default)]
 struct LoadSample {
-    /// When it was looked at, and what it had applied then.
+    /// The time of the measurement, and the applied index at that time.
     at: Duration,
     applied: u64,
-    /// How often in a row it was busy.
+    /// Consecutive checks in which the partition was busy.
     busy: u32,
 }
 
-/// So many looks in a row a partition has to be busy: a rush of a minute is none.
+/// Consecutive busy checks required for a split, so that a one-minute burst does not cause one.
 const BUSY_LOOKS: u32 = 4;
 
-/// Whether to split a partition of so many bytes that took so many entries a second.
+/// Decides whether to split a partition, given its size and its entries per second.
 fn judge(
     settings: &KeeperSettings,
     view: &RootView,
@@ -100,14 +100,14 @@ fn judge(
 ) -> Option<SplitReason> {
     let is_busy = settings.split_load > 0 && rate >= settings.split_load;
     *busy = if is_busy { *busy + 1 } else { 0 };
-    // One at a time: what is left is looked at again.
+    // Run one split at a time, then evaluate again.
     if !view.splits.is_empty() {
         return None;
     }
     if settings.split_size > 0 && bytes >= settings.split_size {
         return Some(SplitReason::Size);
     }
-    // More partitions than processes that lead them spread nothing.
+    // More partitions than processes to lead them would not spread the load.
     let hosts: BTreeSet<_> = view
         .groups()
         .flat_map(|group| view.replicas_of(group))
@@ -115,7 +115,7 @@ fn judge(
     (*busy >= BUSY_LOOKS && view.partitions.len() < hosts.len()).then_some(SplitReason::Load)
 }
 
-/// Looks after the partitions that are led here.
+/// Evaluates the partitions that this process leads for automatic splits.
 #[derive(Default)]
 pub(crate) struct SplitPolicy {
     at: Duration,
@@ -123,7 +123,7 @@ pub(crate) struct SplitPolicy {
 }
 
 impl SplitPolicy {
-    /// Looks whether one is to be split, from time to time, and has root order it.
+    /// Checks the partitions if a check is due, and asks root to order at most one split.
     pub(crate) fn keep(
         &mut self,
         service: &MetadataService,

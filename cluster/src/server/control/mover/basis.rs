@@ -1,4 +1,4 @@
-//! What a plan is made for, and which absent drives are given up for it.
+//! The basis of a move plan, and the decision to treat absent drives as lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,33 +13,33 @@ use super::MoveContext;
 use crate::api::root::RootView;
 use crate::metrics::metrics;
 
-/// What a plan depends on beside the volumes.
+/// The inputs of a plan other than the volumes.
 #[derive(Debug, Clone)]
 pub(super) struct PlanBasis {
-    /// With the topology.
+    /// The root view, for its topology.
     pub(super) view: Arc<RootView>,
-    /// Drives that are to be emptied.
+    /// Drives being drained.
     pub(super) leaving: BTreeSet<DriveId>,
-    /// Absent drives that are not given up.
+    /// Absent drives that are not treated as lost.
     pub(super) waiting: BTreeMap<DriveId, Wait>,
-    /// How the enclosures are linked: that of each, and whether it is closed to a ring.
+    /// Each enclosure's chain, and whether that chain is a ring.
     links: Vec<(EnclosureId, ChainId, bool)>,
-    /// What becomes of each drive.
+    /// Each drive's enclosure, capacity and disposition.
     fates: Vec<(DriveId, EnclosureId, u64, DriveDisposition)>,
-    /// Drives that take shards now, in order.
+    /// Drives that accept shards now, sorted.
     takes: Vec<DriveId>,
-    /// Drives that can be read now, in order.
+    /// Drives that are readable now, sorted.
     there: Vec<DriveId>,
 }
 
-/// What becomes of a drive in a plan, for longer than a flap lasts.
+/// How a plan treats a drive. Brief outages do not change it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum DriveDisposition {
-    /// It is given up: what it held is rebuilt.
+    /// Its shards are rebuilt elsewhere.
     Lost,
-    /// It is emptied.
+    /// It is drained.
     Leaves,
-    /// It stays, and may be away for a while.
+    /// It keeps its shards, even if temporarily offline.
     Stays,
 }
 
@@ -76,14 +76,14 @@ impl PlanBasis {
         &self.view.topology
     }
 
-    /// Whether a plan that was made for the other is one for this, too. Drives that are away for a
-    /// while and come back change nothing of it: with one that flaps no plan would ever be carried
-    /// out (PROTOCOLS 23). Moves that cannot be made meanwhile are left out of it.
+    /// Whether a plan for `other` is valid for this basis too. Temporary outages are ignored, or a
+    /// flapping drive would keep any plan from completing (PROTOCOLS 23). Moves that are infeasible
+    /// meanwhile are dropped from the plan.
     pub(super) fn is_as(&self, other: &Self) -> bool {
         self.links == other.links && self.fates == other.fates
     }
 
-    /// Whether there is also nothing that came, went, or is waited for otherwise.
+    /// Like [`Self::is_as`], but also requires the same drive availability and wait states.
     pub(super) fn is_just_as(&self, other: &Self) -> bool {
         self.is_as(other)
             && self.takes == other.takes
@@ -91,12 +91,12 @@ impl PlanBasis {
             && self.waiting == other.waiting
     }
 
-    /// Whether a shard can be put on a drive now.
+    /// Whether a drive accepts shards now.
     pub(super) fn takes(&self, drive: DriveId) -> bool {
         self.takes.binary_search(&drive).is_ok()
     }
 
-    /// Whether a drive can be read now.
+    /// Whether a drive is readable now.
     pub(super) fn is_there(&self, drive: DriveId) -> bool {
         self.there.binary_search(&drive).is_ok()
     }
@@ -120,21 +120,21 @@ fn fate(
     }
 }
 
-/// Drives that cannot be reached or do not work.
+/// Tracks unreachable and failed drives.
 #[derive(Debug, Default)]
 pub(super) struct AbsentDrives {
-    /// Since when.
+    /// When each drive was first seen absent.
     since: BTreeMap<DriveId, Duration>,
-    /// Those that held nothing when this leader looked first: they were rebuilt long ago.
+    /// Absent drives that held no shards at this leader's first survey; they were rebuilt earlier.
     bare: Option<BTreeSet<DriveId>>,
 }
 
-/// Drives that fail within this count as one avalanche (PROTOCOLS 23).
+/// Drives that fail within this window count as one mass failure (PROTOCOLS 23).
 const WINDOW: Duration = Duration::from_secs(3600);
 
 impl AbsentDrives {
-    /// What a plan depends on now. A drive that does not work is waited for, unless an operator has
-    /// given it up, or the wait is over and it is no avalanche (PROTOCOLS 23).
+    /// Computes the current basis. A failed drive is waited for unless an operator has written it
+    /// off, or its timeout has expired outside a mass failure (PROTOCOLS 23).
     pub(super) fn basis(&mut self, scene: &MoveContext<'_>) -> PlanBasis {
         let (view, topology) = (scene.view, &scene.view.topology);
         let works = |id: &DriveId| {
@@ -153,7 +153,7 @@ impl AbsentDrives {
         let mut waiting = self.waiting(scene, &leaving);
         for drive in topology.drives.values() {
             let held = view.maintenance.contains_key(&drive.enclosure);
-            // As long as it is waited for, nothing of it is rebuilt.
+            // Nothing is rebuilt from a drive while it is waited for.
             if held && drive.state != DriveState::Replaced && !topology.is_present(drive.id) {
                 waiting.insert(drive.id, Wait::Held);
             } else if scene.braked.contains(&drive.enclosure) {
@@ -167,7 +167,7 @@ impl AbsentDrives {
         PlanBasis::new(view, leaving, waiting)
     }
 
-    /// Notes which drives hold anything, as the first survey of this leader shows it.
+    /// Records which absent drives hold no shards, from this leader's first survey.
     pub(super) fn see(&mut self, holds: &BTreeSet<DriveId>) {
         if self.bare.is_none() {
             let bare = self.since.keys().filter(|id| !holds.contains(id));
@@ -175,8 +175,8 @@ impl AbsentDrives {
         }
     }
 
-    /// Drives that do not work and are not given up: the wait is not over, or it would be an
-    /// avalanche. What failed long before takes nothing of what may be given up now.
+    /// Returns the failed drives not yet treated as lost, because their timeout has not expired or
+    /// the mass-failure limit is reached. Old failures do not count against that limit.
     fn waiting(
         &self,
         scene: &MoveContext<'_>,
@@ -189,7 +189,7 @@ impl AbsentDrives {
         let bare = |id: &DriveId| self.bare.as_ref().is_some_and(|bare| bare.contains(id));
         let mut absent: Vec<(Duration, DriveId)> = Vec::new();
         absent.extend(self.since.iter().map(|(id, since)| (*since, *id)));
-        // Who failed first keeps its place, whoever comes after it.
+        // Process in order of failure, so that later failures cannot displace earlier ones.
         absent.sort_unstable();
         let (mut waiting, mut given_up) = (BTreeMap::new(), Vec::<(Duration, u64)>::new());
         for (since, id) in absent {
@@ -214,7 +214,8 @@ impl AbsentDrives {
     }
 }
 
-/// Bytes of drives that may be given up without an operator: one enclosure's, or 5 % of all.
+/// Capacity that may be treated as lost without an operator: the largest enclosure's or 5% of the
+/// total, whichever is greater.
 fn avalanche_limit(topology: &Topology) -> u64 {
     let mut by_enclosure = BTreeMap::new();
     for drive in topology.drives.values() {

@@ -1,8 +1,8 @@
-//! A plan and what else is to be known of all volumes, made apart from the leader's loop.
+//! A scan of all volumes that produces a move plan and statistics, outside the control loop.
 //!
-//! The table of volumes is read page by page, as often as it is looked through, and never held as a
-//! whole: a million volumes are some 300 MB, and the planner keeps them in a fifth of that. What is
-//! flipped while it reads makes no harm: moves are begun by compare-and-set.
+//! Each pass reads the volume table page by page and never holds all of it: a million volumes take
+//! about 300 MB, and the planner's own representation a fifth of that. Member changes during the
+//! scan are harmless, because moves start with a compare-and-set.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,48 +16,47 @@ use super::basis::PlanBasis;
 use crate::api::outlook::Outlook;
 use crate::metrics::metrics;
 
-/// Volumes that are read at once.
+/// Volumes per page.
 pub(crate) const PAGE: usize = 10_000;
 
-/// Underfilled volumes that are remembered: some minutes' worth of new ones.
+/// Maximum number of underfilled volumes to track: a few minutes' worth of new volumes.
 const UNDERFILLED_MAX: usize = 64;
 
-/// A page of the table of volumes, of those after a volume; an empty one is its end.
+/// Reads the page of the volume table after the given volume. An empty page ends the table.
 pub(crate) type Pages = Arc<dyn Fn(Option<VolumeId>) -> Result<Vec<Volume>, String> + Send + Sync>;
 
-/// Finds the members that the ledger lists as a whole.
+/// Looks up the members that the ledger lists as entirely damaged.
 pub(crate) type DamageLookup =
     Arc<dyn Fn() -> Result<BTreeSet<(VolumeId, u8)>, String> + Send + Sync>;
 
-/// What a survey starts from.
+/// The inputs of a survey.
 pub(super) struct SurveyInput {
     pub(super) basis: PlanBasis,
     outlook: Outlook,
     damaged: DamageLookup,
-    /// Bytes of the shards of volumes that are not sealed, as last heard.
+    /// Last reported shard sizes of unsealed volumes.
     heard: BTreeMap<VolumeId, u64>,
     seed: u64,
 }
 
-/// What came of it.
+/// The result of a survey.
 pub(super) struct Survey {
     pub(super) plan: Plan,
-    /// Volumes that hold anything, and as how many they could be.
+    /// The number of volumes that are not retired, and the number needed if all were full.
     volumes: u64,
     ideal_volumes: u64,
-    /// Bytes of an enclosure that would find no room if it was lost.
+    /// Bytes that could not be rebuilt for lack of space after losing an enclosure.
     shortfall: u64,
-    /// Whether a volume, in whatever state, has a member that is vacant or not there.
+    /// Whether any volume that is not retired has a vacant or absent member.
     pub(super) incomplete: bool,
-    /// Sealed volumes that are less than half full, the emptiest first; at most
-    /// [`UNDERFILLED_MAX`].
+    /// Sealed volumes that are less than half full, emptiest first; at most [`UNDERFILLED_MAX`].
     pub(super) underfilled: Vec<Volume>,
-    /// Drives that have members, or are getting some.
+    /// Drives that hold members or are the target of a move.
     pub(super) holds: BTreeSet<DriveId>,
 }
 
 impl SurveyInput {
-    /// What is on its way counts as there, unless it is ended.
+    /// Captures the inputs. Moves in flight count as complete if `goes_on` accepts them.
     pub(super) fn new(
         scene: &MoveContext<'_>,
         basis: PlanBasis,
@@ -77,7 +76,7 @@ impl SurveyInput {
         }
     }
 
-    /// Makes a plan, and counts.
+    /// Computes the plan and the statistics.
     ///
     /// # Errors
     /// When a page cannot be read.
@@ -133,8 +132,8 @@ impl SurveyInput {
         })
     }
 
-    /// Whether a sealed volume is less than half full: with all others fuller, the table has less
-    /// than twice the volumes that it needs (PROTOCOLS 14).
+    /// Whether a sealed volume is less than half full. If all others are fuller, the table has
+    /// fewer than twice the volumes it needs (PROTOCOLS 14).
     fn is_underfilled(&self, volume: &Volume) -> bool {
         let view = &self.basis.view;
         volume.state == VolumeState::Sealed
@@ -144,7 +143,7 @@ impl SurveyInput {
 }
 
 impl Survey {
-    /// Shows it in the metrics.
+    /// Publishes the statistics as metrics.
     pub(super) fn show(&self) {
         let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
         metrics().table_volumes.set(signed(self.volumes));
@@ -153,7 +152,7 @@ impl Survey {
     }
 }
 
-/// All volumes, as they will be when what is under way is done.
+/// Iterates over all volumes as they will be once the moves in flight complete.
 struct Volumes<'a> {
     ground: &'a SurveyInput,
     pages: &'a Pages,
@@ -173,7 +172,7 @@ impl<'a> Volumes<'a> {
         }
     }
 
-    /// Whether all were read.
+    /// Returns the read error that ended the iteration, if any.
     fn end(self) -> Result<(), String> {
         self.failed.map_or(Ok(()), Err)
     }
