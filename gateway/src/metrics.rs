@@ -26,51 +26,51 @@ impl PathMetrics {
         Self {
             written_bytes: counter(
                 "enfilade_gateway_written_bytes_total",
-                "bytes of bodies that became blobs",
+                "Object bytes written as blobs.",
             ),
             read_bytes: counter(
                 "enfilade_gateway_read_bytes_total",
-                "bytes of objects given to readers",
+                "Object bytes returned to readers.",
             ),
             appended_bytes: counter(
                 "enfilade_gateway_appended_bytes_total",
-                "bytes of fragments, parity included, that members acked",
+                "Fragment bytes, including parity, acknowledged by volume members.",
             ),
             thin_bytes: counter(
                 "enfilade_gateway_thin_bytes_total",
-                "bytes of fragments that were not stored because the member is vacant",
+                "Fragment bytes not stored because the volume member is vacant.",
             ),
             extents_ended: counter(
                 "enfilade_gateway_extents_ended_total",
-                "runs that failed in one volume and went to another",
+                "Runs retried on another volume after a failed append.",
             ),
             degraded_stripes: counter(
                 "enfilade_gateway_degraded_stripes_total",
-                "stripes that were decoded because a data fragment was absent or late",
+                "Stripes decoded because a data fragment was unavailable or slow.",
             ),
             hedges: counter(
                 "enfilade_gateway_hedges_total",
-                "times that parity was asked for because a member was late",
+                "Hedged reads: parity requests caused by a slow volume member.",
             ),
             faults: counter(
                 "enfilade_gateway_fragment_faults_total",
-                "reads of fragments that failed",
+                "Failed fragment reads.",
             ),
             mismatches: counter(
                 "enfilade_gateway_blob_mismatches_total",
-                "whole reads that did not match the CRC-64 of their record",
+                "Full blob reads that did not match the CRC-64 in their record.",
             ),
             write_budget: gauge(
                 "enfilade_gateway_write_budget_bytes",
-                "bytes leased by bodies under way",
+                "Memory budget held by in-flight uploads, in bytes.",
             ),
             read_budget: gauge(
                 "enfilade_gateway_read_budget_bytes",
-                "bytes leased by reads under way",
+                "Memory budget held by in-flight reads, in bytes.",
             ),
             member_read: histogram(
                 "enfilade_gateway_member_read_seconds",
-                "time that a member takes to answer a read",
+                "Latency of fragment reads from a volume member.",
             ),
         }
     }
@@ -113,11 +113,11 @@ impl Default for PathMetrics {
 }
 
 fn counter(name: &str, help: &str) -> IntCounter {
-    IntCounter::new(name, help).expect("a constant name is a valid one")
+    IntCounter::new(name, help).expect("the metric name is a valid constant")
 }
 
 fn gauge(name: &str, help: &str) -> IntGauge {
-    IntGauge::new(name, help).expect("a constant name is a valid one")
+    IntGauge::new(name, help).expect("the metric name is a valid constant")
 }
 
 fn histogram(name: &str, help: &str) -> Histogram {
@@ -125,5 +125,5 @@ fn histogram(name: &str, help: &str) -> Histogram {
         0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.3, 1.0, 3.0, 10.0,
     ];
     let options = HistogramOpts::new(name, help).buckets(buckets);
-    Histogram::with_opts(options).expect("a constant name is a valid one")
+    Histogram::with_opts(options).expect("the metric name is a valid constant")
 }

@@ -6,16 +6,18 @@
 //! Requests then wait for the next confirmation, so that an election only delays them.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::error::MetadataError;
 use enfilade_cluster::api::root::RootView;
 use enfilade_cluster::env::Env;
+use enfilade_cluster::workers::Supervisor;
 use enfilade_placement::{Epoch, Volume, VolumeId, VolumeState};
+use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::sync::CancellationToken;
 
 use crate::settings::ViewSettings;
 
@@ -30,7 +32,7 @@ pub struct StaleView(pub Duration);
 /// The root state as last heard, and the volumes that it leaves out.
 pub struct View {
     shared: Arc<Shared>,
-    _task: AbortOnDropHandle<()>,
+    _workers: Supervisor,
 }
 
 struct Shared {
@@ -40,7 +42,7 @@ struct Shared {
     root: watch::Sender<Arc<RootView>>,
     /// When the question was sent whose answer was the last.
     confirmed: watch::Sender<Option<Duration>>,
-    volumes: Mutex<Remembered>,
+    volumes: Mutex<VolumeCache>,
 }
 
 impl View {
@@ -49,17 +51,19 @@ impl View {
     /// Must be called within a tokio runtime.
     pub fn start(settings: ViewSettings, env: Env, metadata: Arc<dyn MetadataClient>) -> Arc<Self> {
         let shared = Arc::new(Shared {
-            volumes: Mutex::new(Remembered::new(settings.volumes_max)),
+            volumes: Mutex::new(VolumeCache::new(settings.volumes_max)),
             settings,
             env,
             metadata,
             root: watch::Sender::new(Arc::default()),
             confirmed: watch::Sender::new(None),
         });
-        let task = tokio::spawn(follow(Arc::clone(&shared)));
+        let workers = Supervisor::new(Arc::clone(&shared.env.clock), CancellationToken::new());
+        let followed = Arc::clone(&shared);
+        workers.spawn("gateway_view", move || follow(Arc::clone(&followed)));
         Arc::new(Self {
             shared,
-            _task: AbortOnDropHandle::new(task),
+            _workers: workers,
         })
     }
 
@@ -144,7 +148,7 @@ impl View {
 
     fn known(&self, id: VolumeId) -> Option<Arc<Volume>> {
         let open = self.shared.root.borrow().volumes.get(&id).cloned();
-        let remembered = lock(&self.shared.volumes).get(id);
+        let remembered = self.shared.volumes.lock().get(id);
         match (open, remembered) {
             (Some(open), Some(other)) if other.epoch > open.epoch => Some(other),
             (Some(open), _) => Some(Arc::new(open)),
@@ -159,7 +163,7 @@ impl View {
             return Ok(None);
         };
         let volume = Arc::new(volume);
-        lock(&self.shared.volumes).insert(Arc::clone(&volume));
+        self.shared.volumes.lock().insert(Arc::clone(&volume));
         Ok(Some(volume))
     }
 }
@@ -200,7 +204,7 @@ async fn follow(shared: Arc<Shared>) {
             false => shared.settings.poll,
         };
         if let Err(error) = answer {
-            tracing::warn!(%error, "the metadata service does not confirm the cluster's state");
+            tracing::warn!(%error, "failed to refresh the cluster view; retrying");
             shared.env.clock.sleep(shared.settings.retry).await;
         }
     }
@@ -208,13 +212,13 @@ async fn follow(shared: Arc<Shared>) {
 
 /// Volumes that were asked for, at most so many: two generations, of which the older is forgotten
 /// when the younger is full.
-struct Remembered {
+struct VolumeCache {
     half: usize,
     young: HashMap<VolumeId, Arc<Volume>>,
     old: HashMap<VolumeId, Arc<Volume>>,
 }
 
-impl Remembered {
+impl VolumeCache {
     fn new(max: usize) -> Self {
         Self {
             half: (max / 2).max(1),
@@ -248,10 +252,6 @@ impl Remembered {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -274,7 +274,7 @@ mod tests {
 
     #[test]
     fn remembered_volumes_are_bounded_and_those_in_use_stay() {
-        let mut remembered = Remembered::new(8);
+        let mut remembered = VolumeCache::new(8);
         for id in 0..100 {
             remembered.insert(volume(id, 1));
             assert!(remembered.get(VolumeId::new(0)).is_some(), "{id}");
@@ -285,7 +285,7 @@ mod tests {
 
     #[test]
     fn an_older_epoch_does_not_replace_a_newer() {
-        let mut remembered = Remembered::new(8);
+        let mut remembered = VolumeCache::new(8);
         remembered.insert(volume(1, 3));
         remembered.insert(volume(1, 2));
         assert_eq!(

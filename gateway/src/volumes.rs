@@ -8,13 +8,14 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_cluster::api::root::{RootCommand, RootView};
 use enfilade_cluster::api::{MetadataClient, space};
 use enfilade_cluster::env::Env;
 use enfilade_placement::{DriveId, Generation, Profile, RequestId, Volume, VolumeId, VolumeState};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use crate::view::View;
@@ -38,9 +39,9 @@ pub struct Volumes {
     env: Env,
     metadata: Arc<dyn MetadataClient>,
     view: Arc<View>,
-    volumes: Shunned<VolumeId>,
+    volumes: ExclusionList<VolumeId>,
     /// As they were attached: one that was attached anew since is another matter.
-    drives: Shunned<(DriveId, Generation)>,
+    drives: ExclusionList<(DriveId, Generation)>,
     load: Mutex<HashMap<DriveId, u64>>,
     /// The least time between two reports.
     report_interval: Duration,
@@ -73,8 +74,8 @@ impl Volumes {
         shun_time: Duration,
     ) -> Self {
         Self {
-            volumes: Shunned::new(shun_time),
-            drives: Shunned::new(shun_time),
+            volumes: ExclusionList::new(shun_time),
+            drives: ExclusionList::new(shun_time),
             load: Mutex::default(),
             // Shorter than the pause before the next attempt, whose failure must be reported.
             report_interval: shun_time / 2,
@@ -140,7 +141,7 @@ impl Volumes {
     /// Counts bytes under way to the members of a volume.
     pub fn begin(self: &Arc<Self>, volume: &Volume, bytes_per_member: u64) -> Load {
         let drives: Vec<DriveId> = volume.present().map(|(_, drive)| drive).collect();
-        let mut load = lock(&self.load);
+        let mut load = self.load.lock();
         for drive in &drives {
             *load.entry(*drive).or_default() += bytes_per_member;
         }
@@ -171,7 +172,7 @@ impl Volumes {
     /// Asks the root group to suspend a volume. Best effort: a later failure asks again. One report
     /// is enough for a dead node, because the root leader then suspends its other volumes.
     fn report(&self, volume: &Volume, drive: Option<DriveId>, now: Duration) {
-        let mut reports = lock(&self.reports);
+        let mut reports = self.reports.lock();
         while reports.in_flight.try_join_next().is_some() {}
         if now < reports.next || !reports.in_flight.is_empty() {
             return;
@@ -190,8 +191,12 @@ impl Volumes {
             let command = RootCommand::SuspendVolume { volume, epoch };
             match metadata.root(request, command).await {
                 Ok(Ok(_)) => tracing::info!(%volume, %epoch, "suspended a volume"),
-                Ok(Err(refusal)) => tracing::debug!(%volume, %refusal, "a volume is not suspended"),
-                Err(error) => tracing::warn!(%volume, %error, "a failed volume is not reported"),
+                Ok(Err(refusal)) => {
+                    tracing::debug!(%volume, %refusal, "volume suspension rejected")
+                }
+                Err(error) => {
+                    tracing::warn!(%volume, %error, "failed to request volume suspension")
+                }
             }
         });
     }
@@ -205,7 +210,7 @@ impl Volumes {
             candidates.get(usize::try_from(index).ok()?).copied()
         };
         let (one, other) = (draw()?, draw()?);
-        let load = lock(&self.load);
+        let load = self.load.lock();
         Some(if most_loaded(&load, other) < most_loaded(&load, one) {
             other
         } else {
@@ -235,7 +240,7 @@ impl Volumes {
 
 impl Drop for Load {
     fn drop(&mut self) {
-        let mut load = lock(&self.volumes.load);
+        let mut load = self.volumes.load.lock();
         for drive in &self.drives {
             let left = load
                 .get(drive)
@@ -267,12 +272,12 @@ fn most_loaded(load: &HashMap<DriveId, u64>, volume: &Volume) -> u64 {
 }
 
 /// Things that failed, until when they are passed over.
-pub(crate) struct Shunned<T> {
+pub(crate) struct ExclusionList<T> {
     time: Duration,
     until: Mutex<BTreeMap<T, Duration>>,
 }
 
-impl<T: Copy + Eq + Hash + Ord> Shunned<T> {
+impl<T: Copy + Eq + Hash + Ord> ExclusionList<T> {
     pub(crate) fn new(time: Duration) -> Self {
         Self {
             time,
@@ -282,26 +287,23 @@ impl<T: Copy + Eq + Hash + Ord> Shunned<T> {
 
     /// Whether it was passed over already.
     pub(crate) fn add(&self, what: T, now: Duration) -> bool {
-        let mut until = lock(&self.until);
+        let mut until = self.until.lock();
         until.retain(|_, end| *end > now);
         until.insert(what, now + self.time).is_some()
     }
 
     pub(crate) fn contains(&self, what: &T, now: Duration) -> bool {
-        lock(&self.until).get(what).is_some_and(|end| *end > now)
+        self.until.lock().get(what).is_some_and(|end| *end > now)
     }
 
     fn next_end(&self, now: Duration) -> Option<Duration> {
-        lock(&self.until)
+        self.until
+            .lock()
             .values()
             .copied()
             .filter(|end| *end > now)
             .min()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -344,7 +346,7 @@ mod tests {
             (270..330).contains(&loaded) && (160..240).contains(&even),
             "{loaded} {even}"
         );
-        assert!(lock(&volumes.load).is_empty());
+        assert!(volumes.load.lock().is_empty());
     }
 
     #[tokio::test]

@@ -6,17 +6,20 @@
 
 mod chunked;
 mod payload;
+mod policy;
 mod v2;
 mod v4;
 
 use http::header::AUTHORIZATION;
 use s3s::auth::SecretKey;
 use s3s::{S3Error, S3ErrorCode, S3Result};
+use subtle::ConstantTimeEq;
 
 use crate::request::Head;
 use crate::s3::errors;
 
 pub(crate) use payload::{Payload, Trailers};
+pub(crate) use policy::{Action, Principal, Resource, authorize, signature_required};
 pub(crate) use v2::is_presigned as is_presigned_v2;
 
 /// The only user of a cluster.
@@ -39,7 +42,7 @@ impl RootUser {
     /// # Errors
     /// 403 when the signature is missing, wrong or expired; 400 when it is malformed, uses version
     /// 2 in a header, or comes with a session token.
-    pub(crate) fn authenticate(&self, head: &Head, now: i64) -> S3Result<Payload> {
+    pub(crate) fn authenticate(&self, head: &Head, now: i64) -> S3Result<(Principal, Payload)> {
         const TOKEN: &str = "x-amz-security-token";
         let mut query = head.query.iter();
         if query.any(|(name, value)| name.eq_ignore_ascii_case(TOKEN) && !value.is_empty())
@@ -51,20 +54,21 @@ impl RootUser {
             let text = "The provided token is malformed or otherwise invalid";
             return Err(errors::error(S3ErrorCode::InvalidToken, text));
         }
-        if v4::is_presigned(head) {
-            return v4::verify_query(self, head, now);
-        }
-        if v2::is_presigned(head) {
-            return v2::verify(self, head, now);
-        }
-        match head.header(AUTHORIZATION.as_str()) {
-            None | Some("") => Err(denied("A signature is required")),
-            Some(authorization) => v4::verify_header(self, head, authorization, now),
-        }
+        let payload = if v4::is_presigned(head) {
+            v4::verify_query(self, head, now)?
+        } else if v2::is_presigned(head) {
+            v2::verify(self, head, now)?
+        } else {
+            match head.header(AUTHORIZATION.as_str()) {
+                None | Some("") => return Ok((Principal::Anonymous, Payload::Unsigned)),
+                Some(authorization) => v4::verify_header(self, head, authorization, now)?,
+            }
+        };
+        Ok((Principal::Root, payload))
     }
 
     fn secret_key(&self, access_key: &str) -> S3Result<&str> {
-        if access_key != self.access_key {
+        if bool::from(access_key.as_bytes().ct_ne(self.access_key.as_bytes())) {
             let text = "The AWS access key Id you provided does not exist in our records";
             return Err(errors::error(S3ErrorCode::InvalidAccessKeyId, text));
         }

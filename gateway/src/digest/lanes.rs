@@ -11,10 +11,11 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Condvar, Mutex};
 use tokio::sync::Notify;
 
 use super::kernel::{BLOCK, Kernel, Lane};
@@ -33,7 +34,10 @@ const LINGER: Duration = Duration::from_millis(2);
 const TURN_BLOCKS: usize = 512;
 
 /// Keeps something alive as long as a piece is.
-pub type Held = Option<Arc<dyn Send + Sync>>;
+pub type PieceGuard = Option<Arc<dyn Send + Sync>>;
+
+/// The former name of [`PieceGuard`].
+pub type Held = PieceGuard;
 
 /// The lanes: threads that hash, and the bodies they hash.
 pub struct Lanes {
@@ -49,8 +53,11 @@ pub struct Md5Stream {
 
 /// The service ended, or failed on this body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the digest of the body was lost")]
-pub struct Lost;
+#[error("failed to compute the body's MD5 digest")]
+pub struct DigestError;
+
+/// The former name of [`DigestError`].
+pub use DigestError as Lost;
 
 /// How many bytes were hashed, and by how much work.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -103,7 +110,7 @@ struct Piece {
     /// How much of it is hashed.
     at: usize,
     #[expect(dead_code, reason = "dropped with the piece")]
-    held: Held,
+    held: PieceGuard,
 }
 
 /// A body in the hands of a thread.
@@ -126,7 +133,7 @@ impl Lanes {
                 Kernel::Single => cores,
                 Kernel::Avx2 | Kernel::Avx512 => cores.div_ceil(8),
             };
-            tracing::info!(kernel = kernel.name(), threads, "MD5 lanes");
+            tracing::debug!(kernel = kernel.name(), threads, "starting MD5 threads");
             Self::new(kernel, threads)
         })
     }
@@ -150,18 +157,18 @@ impl Lanes {
             let of_thread = Arc::clone(&shared);
             match thread.spawn(move || of_thread.serve()) {
                 Ok(_) => started += 1,
-                Err(error) => tracing::error!(%error, "a thread for MD5 cannot be started"),
+                Err(error) => tracing::error!(%error, "failed to start an MD5 thread"),
             }
         }
         // Without a thread every body is told so, rather than left waiting.
-        shared.lock().closed = started == 0;
+        shared.state.lock().closed = started == 0;
         Self { shared }
     }
 
     /// A body of which `md5` has taken in the beginning, if any.
     pub fn open(&self, md5: Md5) -> Md5Stream {
         let changed = Arc::new(Notify::new());
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         let id = state.next;
         state.next += 1;
         let body = Body {
@@ -183,7 +190,7 @@ impl Lanes {
 
     /// What was done so far.
     pub fn counts(&self) -> LaneCounts {
-        self.shared.lock().counts
+        self.shared.state.lock().counts
     }
 }
 
@@ -198,15 +205,15 @@ impl Md5Stream {
     ///
     /// # Errors
     /// When the digest cannot be had any more.
-    pub async fn push(&mut self, bytes: Bytes, held: Held) -> Result<(), Lost> {
+    pub async fn push(&mut self, bytes: Bytes, held: PieceGuard) -> Result<(), DigestError> {
         if bytes.is_empty() {
             return Ok(());
         }
         self.wait_for(false, |body| body.pieces.len() < PIECES_MAX)
             .await?;
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         let begins = state.ready.is_empty();
-        let body = state.bodies.get_mut(&self.id).ok_or(Lost)?;
+        let body = state.bodies.get_mut(&self.id).ok_or(DigestError)?;
         let idle = body.md5.is_some() && body.pieces.is_empty();
         body.pieces.push_back(Piece { bytes, at: 0, held });
         if idle {
@@ -226,7 +233,7 @@ impl Md5Stream {
     ///
     /// # Errors
     /// When the digest cannot be had any more.
-    pub async fn settle(&mut self) -> Result<(), Lost> {
+    pub async fn settle(&mut self) -> Result<(), DigestError> {
         self.wait_for(true, |body| body.pieces.is_empty() && body.md5.is_some())
             .await
     }
@@ -235,26 +242,31 @@ impl Md5Stream {
     ///
     /// # Errors
     /// When the digest cannot be had any more.
-    pub async fn finish(mut self) -> Result<[u8; 16], Lost> {
+    pub async fn finish(mut self) -> Result<[u8; 16], DigestError> {
         self.settle().await?;
         let md5 = self
             .shared
+            .state
             .lock()
             .bodies
             .get_mut(&self.id)
             .map(|body| body.md5.take());
-        Ok(md5.flatten().ok_or(Lost)?.finish())
+        Ok(md5.flatten().ok_or(DigestError)?.finish())
     }
 
     /// Waits until the body is as wanted.
-    async fn wait_for(&mut self, urgent: bool, wanted: impl Fn(&Body) -> bool) -> Result<(), Lost> {
+    async fn wait_for(
+        &mut self,
+        urgent: bool,
+        wanted: impl Fn(&Body) -> bool,
+    ) -> Result<(), DigestError> {
         loop {
             {
-                let mut state = self.shared.lock();
+                let mut state = self.shared.state.lock();
                 let closed = state.closed;
-                let body = state.bodies.get_mut(&self.id).ok_or(Lost)?;
+                let body = state.bodies.get_mut(&self.id).ok_or(DigestError)?;
                 if body.lost || closed {
-                    return Err(Lost);
+                    return Err(DigestError);
                 }
                 let done = wanted(body);
                 body.awaited = urgent && !done;
@@ -273,7 +285,7 @@ impl Md5Stream {
 
 impl Drop for Md5Stream {
     fn drop(&mut self) {
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         let body = state.bodies.remove(&self.id);
         if body.as_ref().is_some_and(|body| body.urgent) {
             state.urgent -= 1;
@@ -313,13 +325,8 @@ impl State {
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        // Nothing panics while it is held; if so all the same, counts may be wrong, digests not.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn close(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.closed = true;
         for body in state.bodies.values() {
             body.changed.notify_one();
@@ -341,7 +348,7 @@ impl Shared {
 
     /// Waits for bodies that are due, and takes the next pieces of some; false when closed.
     fn take(&self, jobs: &mut Vec<Job>) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let mut lingered = false;
         while !state.is_due(self.kernel) {
             // Of several threads, one at a time makes do with an incomplete row.
@@ -351,13 +358,11 @@ impl Shared {
             if state.closed {
                 return false;
             }
-            (state, lingered) = if state.ready.is_empty() || state.taken > 0 {
-                let woken = self.work.wait(state);
-                (woken.unwrap_or_else(PoisonError::into_inner), false)
+            lingered = if state.ready.is_empty() || state.taken > 0 {
+                self.work.wait(&mut state);
+                false
             } else {
-                let woken = self.work.wait_timeout(state, LINGER);
-                let (state, timeout) = woken.unwrap_or_else(PoisonError::into_inner);
-                (state, timeout.timed_out())
+                self.work.wait_for(&mut state, LINGER).timed_out()
             };
         }
         while jobs.len() < self.kernel.lanes()
@@ -442,7 +447,7 @@ impl Shared {
 
     /// Puts bodies back, those with more pieces at the end of the queue.
     fn give_back(&self, jobs: &mut Vec<Job>, done: &mut Vec<Piece>, row_blocks: u64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.taken -= jobs.len();
         state.counts.row_blocks += row_blocks;
         for job in jobs.drain(..) {

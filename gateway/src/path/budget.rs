@@ -1,11 +1,12 @@
 //! The byte budget: what all bodies or all reads together may hold in memory (PROTOCOLS 16).
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_cluster::env::Clock;
+use parking_lot::Mutex;
 use prometheus::IntGauge;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -147,7 +148,7 @@ impl Lease {
 
     /// Gives back all but `bytes`.
     pub(super) fn shrink_to(&self, bytes: u64) {
-        let held = self.lock().num_permits();
+        let held = self.permit.lock().num_permits();
         let keep = usize::try_from(bytes).unwrap_or(usize::MAX);
         self.release(held.saturating_sub(keep));
     }
@@ -159,7 +160,7 @@ impl Lease {
 
     /// Splits off `bytes`, as far as they are held, into a lease of their own.
     pub(super) fn split(&self, bytes: u64) -> Option<Self> {
-        let mut permit = self.lock();
+        let mut permit = self.permit.lock();
         let bytes = usize::try_from(bytes)
             .unwrap_or(usize::MAX)
             .min(permit.num_permits());
@@ -167,15 +168,11 @@ impl Lease {
         self.gauge.sub(count(bytes));
         Some(Self::new(part, self.gauge.clone()))
     }
-
-    fn lock(&self) -> MutexGuard<'_, OwnedSemaphorePermit> {
-        self.permit.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        let held = self.lock().num_permits();
+        let held = self.permit.lock().num_permits();
         self.gauge.sub(count(held));
     }
 }

@@ -1,10 +1,10 @@
 //! The codecs of the profiles in use: made once, shared by all requests.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 
 use enfilade_placement::Profile;
 use enfilade_storage_node::erasure::{Codec, ErasureError};
+use parking_lot::Mutex;
 
 /// Codecs by `(k, m)`. A cluster has a handful of profiles, so that nothing is ever dropped.
 #[derive(Default)]
@@ -16,7 +16,7 @@ impl Codecs {
     /// # Errors
     /// Never for a valid [`Profile`], whose limits are below the codec's.
     pub(super) fn get(&self, profile: Profile) -> Result<Codec, ErasureError> {
-        let mut codecs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut codecs = self.0.lock();
         let key = (profile.k(), profile.m());
         if let Some(codec) = codecs.get(&key) {
             return Ok(codec.clone());

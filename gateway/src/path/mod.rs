@@ -25,20 +25,21 @@ use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::record::Blob;
 use enfilade_cluster::env::{Clock, Env};
+use enfilade_cluster::workers::Supervisor;
 use enfilade_placement::{DriveId, Generation, Volume, VolumeId};
 use enfilade_storage_node::api::error::ShardError;
 use enfilade_storage_node::api::{Nodes, ShardAddress, ShardClient};
 use tokio::sync::Semaphore;
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::sync::CancellationToken;
 
 use self::read::latency::Latency;
 use self::read::missing::Reporter;
-use self::read::watermark::Reads;
+use self::read::watermark::ActiveReads;
 use self::write::marks::Marks;
 use crate::metrics::PathMetrics;
 use crate::settings::PathSettings;
 use crate::view::View;
-use crate::volumes::{Shunned, Volumes};
+use crate::volumes::{ExclusionList, Volumes};
 use budget::Budget;
 use codecs::Codecs;
 use compute::Compute;
@@ -71,12 +72,13 @@ struct Inner {
     digesting: Compute,
     marks: Marks,
     missing: Reporter,
-    reads: Arc<Reads>,
-    _tells_reads: AbortOnDropHandle<()>,
+    reads: Arc<ActiveReads>,
+    /// Runs the read watermark and fault reporters until the data path is dropped.
+    _workers: Supervisor,
     /// Drives that failed to read; kept apart from those that failed to write.
-    sick: Shunned<DriveId>,
+    sick: ExclusionList<DriveId>,
     /// Volumes that were asked for anew not long ago.
-    looked: Shunned<VolumeId>,
+    looked: ExclusionList<VolumeId>,
     latency: Latency,
     /// Of appends.
     appends: Latency,
@@ -103,18 +105,19 @@ impl DataPath {
         let metrics = PathMetrics::new();
         let reads = Arc::default();
         let shared = (env.clone(), Arc::clone(&metadata), Arc::clone(&view));
-        let tells_reads = read::watermark::report(&reads, shared, settings.reads_told);
+        let workers = Supervisor::new(Arc::clone(&env.clock), CancellationToken::new());
+        read::watermark::report(&workers, &reads, shared, settings.reads_told);
         let inner = Inner {
             volumes: Arc::new(volumes),
             codecs: Codecs::default(),
             coding: Compute::new(),
             digesting: Compute::new(),
             marks: Marks::default(),
-            missing: Reporter::start(env.clone(), Arc::clone(&metadata)),
+            missing: Reporter::start(&workers, env.clone(), Arc::clone(&metadata)),
             reads,
-            _tells_reads: tells_reads,
-            sick: Shunned::new(settings.shun_time),
-            looked: Shunned::new(settings.shun_time),
+            _workers: workers,
+            sick: ExclusionList::new(settings.shun_time),
+            looked: ExclusionList::new(settings.shun_time),
             latency: Latency::default(),
             appends: Latency::default(),
             write_budget: Budget::new(settings.write_budget, metrics.write_budget.clone()),

@@ -15,10 +15,10 @@ pub type Body = BoxStream<'static, Result<Bytes, BodyError>>;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
     /// The client vanished, or sent fewer bytes than it announced.
-    #[error("the body broke off: {0}")]
+    #[error("incomplete request body: {0}")]
     Incomplete(String),
     /// A signature or checksum inside the body is wrong.
-    #[error("the body is not what was signed: {0}")]
+    #[error("request body failed verification: {0}")]
     Mismatch(String),
 }
 
@@ -61,13 +61,13 @@ pub enum WriteError {
     #[error("the body is longer than {0} bytes")]
     TooLong(u64),
     /// Too few healthy members, or none that answers (S3: 503).
-    #[error("no volume takes the bytes: {0}")]
+    #[error("no volume is available for writing: {0}")]
     NoVolume(String),
     /// The byte budget is exhausted (S3: 503 SlowDown).
-    #[error("too many bytes are under way")]
+    #[error("gateway memory budget exhausted; retry later")]
     Busy,
     /// The metadata service does not answer.
-    #[error("metadata")]
+    #[error("metadata request failed")]
     Metadata(#[source] MetadataError),
 }
 
@@ -104,7 +104,9 @@ pub type ReadStream = BoxStream<'static, Result<Bytes, ReadError>>;
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// More fragments of a stripe are absent than the profile can spare.
-    #[error("stripe {stripe} of blob {blob}: {present} of {needed} fragments")]
+    #[error(
+        "cannot read stripe {stripe} of blob {blob}: {present} of {needed} fragments available"
+    )]
     Lost {
         /// The blob.
         blob: enfilade_placement::BlobId,
@@ -116,15 +118,15 @@ pub enum ReadError {
         needed: usize,
     },
     /// The blob is gone: deleted and collected while it was read.
-    #[error("blob {0} is gone")]
+    #[error("blob {0} was deleted during the read")]
     Gone(enfilade_placement::BlobId),
     /// The whole blob does not match its CRC-64/NVME.
     #[error("blob {0} does not match its checksum")]
     Mismatch(enfilade_placement::BlobId),
     /// The byte budget is exhausted (S3: 503 SlowDown).
-    #[error("too many bytes are under way")]
+    #[error("gateway memory budget exhausted; retry later")]
     Busy,
     /// The metadata service does not answer.
-    #[error("metadata")]
+    #[error("metadata request failed")]
     Metadata(#[source] MetadataError),
 }

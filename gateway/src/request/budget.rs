@@ -5,8 +5,9 @@
 //! client.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use s3s::S3Result;
 
 use crate::s3::errors;
@@ -43,7 +44,7 @@ impl Budget {
 
     /// Starts an empty body.
     pub(crate) fn reserve(&self) -> Reservation {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         let id = state.next_id;
         state.next_id += 1;
         state.unfinished.insert(id, Vec::new());
@@ -52,10 +53,6 @@ impl Budget {
             id,
             finished: 0,
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -74,7 +71,7 @@ impl Reservation {
     /// # Errors
     /// `SlowDown` when this body was dropped to make room.
     pub(crate) fn append(&mut self, bytes: &[u8]) -> S3Result<()> {
-        let mut state = self.budget.lock();
+        let mut state = self.budget.0.lock();
         let body = state.unfinished.get_mut(&self.id).ok_or_else(exhausted)?;
         let before = body.capacity();
         body.extend_from_slice(bytes);
@@ -96,7 +93,7 @@ impl Reservation {
     /// # Errors
     /// `SlowDown` when this body was dropped to make room.
     pub(crate) fn finish(&mut self) -> S3Result<Vec<u8>> {
-        let body = self.budget.lock().unfinished.remove(&self.id);
+        let body = self.budget.0.lock().unfinished.remove(&self.id);
         let body = body.ok_or_else(exhausted)?;
         self.finished = body.capacity();
         Ok(body)
@@ -105,7 +102,7 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        let mut state = self.budget.lock();
+        let mut state = self.budget.0.lock();
         state.discard(self.id);
         state.used -= self.finished;
     }
@@ -141,6 +138,6 @@ mod tests {
         assert!(budget.reserve().append(&[0; 400]).is_err());
         drop(finished);
         budget.reserve().append(&[0; 1000]).unwrap();
-        assert_eq!(budget.lock().used, 0);
+        assert_eq!(budget.0.lock().used, 0);
     }
 }

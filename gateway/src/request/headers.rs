@@ -5,7 +5,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use s3s::{S3ErrorCode, S3Result};
 
 use crate::auth::is_presigned_v2;
-use crate::request::{Head, Operation};
+use crate::request::{Flag, Head, Operation};
 use crate::s3::{checksum, errors};
 
 /// The most bytes of header names and values, as in S3. `Authorization` is not counted.
@@ -148,7 +148,11 @@ pub(super) fn hoist(head: &mut Head) -> S3Result<()> {
 /// The response headers that the `response-*` parameters of a read ask for.
 pub(super) fn overrides(head: &Head, operation: &Operation) -> S3Result<HeaderMap> {
     let mut overrides = HeaderMap::new();
-    for (name, value) in head.query.iter().filter(|_| operation.reads_object()) {
+    for (name, value) in head
+        .query
+        .iter()
+        .filter(|_| operation.has(Flag::ReadsObject))
+    {
         let header = name.strip_prefix("response-").filter(|_| !value.is_empty());
         if let Some(header) = OVERRIDABLE.into_iter().find(|one| Some(*one) == header) {
             let value = HeaderValue::try_from(value).map_err(|_| invalid_parameter(name))?;
@@ -193,7 +197,7 @@ fn joined(headers: &HeaderMap, name: &HeaderName) -> HeaderValue {
 fn is_kept(name: &str, value: &[u8], operation: &Operation) -> S3Result<bool> {
     let refused = || Err(errors::not_implemented(format!("the header {name}")));
     if !name.starts_with("x-amz-") {
-        if operation.is_read {
+        if operation.is_read() {
             return Ok(!value.is_empty());
         }
         if name == CONTENT_RANGE && !value.is_empty() {
@@ -202,15 +206,11 @@ fn is_kept(name: &str, value: &[u8], operation: &Operation) -> S3Result<bool> {
             return Err(errors::invalid_request(text));
         }
         // Clients repeat this condition of an upload on its parts; the completion evaluates it.
-        let tolerant = matches!(
-            operation.name,
-            "CreateBucket" | "UploadPart" | "UploadPartCopy"
-        );
-        if tolerant && name == "if-none-match" && value == b"*" {
+        if operation.has(Flag::IgnoresIfAbsent) && name == "if-none-match" && value == b"*" {
             return Ok(false);
         }
         let is_condition = PRECONDITIONS.contains(&name) && !value.is_empty();
-        return match is_condition && !operation.is_conditional_write() {
+        return match is_condition && !operation.has(Flag::Conditional) {
             true => refused(),
             false => Ok(true),
         };
@@ -221,13 +221,12 @@ fn is_kept(name: &str, value: &[u8], operation: &Operation) -> S3Result<bool> {
     if (value.is_empty() && !SIGNIFICANT.contains(&name)) || is_ignored(name, value) {
         return Ok(false);
     }
-    if name == "x-amz-checksum-algorithm" && !operation.is_read {
+    if name == "x-amz-checksum-algorithm" && !operation.is_read() {
         checksum::of_name(&String::from_utf8_lossy(value))?;
     }
-    let is_copy = matches!(operation.name, "CopyObject" | "UploadPartCopy");
     let misplaced = match name {
-        "x-amz-copy-source-range" => !operation.is_read && operation.name != "UploadPartCopy",
-        _ => is_copy && checksum::ALGORITHMS.iter().any(|row| row.1 == name),
+        "x-amz-copy-source-range" => !operation.is_read() && !operation.has(Flag::CopiesRange),
+        _ => operation.is_copy() && checksum::ALGORITHMS.iter().any(|row| row.1 == name),
     };
     if misplaced {
         return refused();
@@ -235,11 +234,11 @@ fn is_kept(name: &str, value: &[u8], operation: &Operation) -> S3Result<bool> {
     if is_parsed(name) || UNPARSED.contains(&name) {
         return Ok(true);
     }
-    if operation.reads_object() && name.starts_with("x-amz-server-side-encryption") {
+    if operation.has(Flag::ReadsObject) && name.starts_with("x-amz-server-side-encryption") {
         let text = format!("The header {name} does not apply: the object is not encrypted");
         return Err(errors::invalid_request(text));
     }
-    match operation.is_read {
+    match operation.is_read() {
         true => Ok(false),
         false => refused(),
     }

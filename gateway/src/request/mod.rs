@@ -5,6 +5,7 @@
 //! and headers that it parses correctly. The operations read the rest from [`Extras`].
 
 pub(crate) mod budget;
+mod context;
 pub(crate) mod date;
 mod headers;
 mod host;
@@ -16,13 +17,14 @@ use http::header::{CONTENT_TYPE, HOST};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Uri};
 use s3s::path::{ParseS3PathError, S3Path};
-use s3s::{S3ErrorCode, S3Request, S3Result};
+use s3s::{S3ErrorCode, S3Result};
 
 use crate::auth::{Payload, Trailers};
 use crate::s3::errors;
 
+pub(crate) use context::RequestContext;
 pub(crate) use host::Hosts;
-pub(crate) use operation::Operation;
+pub(crate) use operation::{BodyKind, Flag, Operation, Selector};
 
 /// The kind of resource that the path of a request names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,13 +43,15 @@ pub(crate) struct Head {
     pub(crate) path: String,
     /// The bucket that the host names, in a virtual-hosted request.
     host_bucket: Option<String>,
+    /// The bucket and key that the host and the path name.
+    s3_path: S3Path,
     pub(crate) target: Target,
     /// The decoded query parameters.
     pub(crate) query: Vec<(String, String)>,
     pub(crate) headers: HeaderMap,
 }
 
-/// The parts of a request that bypass s3s; carried in the request's extensions.
+/// The parts of a request that bypass s3s.
 #[derive(Clone, Default)]
 pub(crate) struct Extras {
     /// All headers that were not ignored, one value each.
@@ -58,14 +62,6 @@ pub(crate) struct Extras {
     pub(crate) trailers: Option<Trailers>,
     /// The SHA-256 that the body has if it ends without an error.
     pub(crate) sha256: Option<[u8; 32]>,
-}
-
-impl Extras {
-    /// Takes the extras out of a request.
-    pub(crate) fn take<T>(request: &mut S3Request<T>) -> Self {
-        let extras = request.extensions.remove();
-        extras.expect("every request passes through `Head::normalize`")
-    }
 }
 
 impl Head {
@@ -89,10 +85,8 @@ impl Head {
         let host = headers.get(HOST).and_then(|host| host.to_str().ok());
         let host_bucket = host.and_then(|host| hosts.bucket(host));
         let path = uri::decode_path(uri.path()).ok_or_else(invalid_uri)?;
-        let target = match s3s::path::parse_virtual_hosted_style(host_bucket.as_deref(), &path) {
-            Ok(S3Path::Root) => Target::Service,
-            Ok(S3Path::Bucket { .. }) => Target::Bucket,
-            Ok(S3Path::Object { .. }) => Target::Object,
+        let s3_path = match s3s::path::parse_virtual_hosted_style(host_bucket.as_deref(), &path) {
+            Ok(s3_path) => s3_path,
             Err(ParseS3PathError::InvalidPath) => return Err(invalid_uri()),
             Err(ParseS3PathError::KeyTooLong) => return Err(errors::key_too_long()),
             Err(ParseS3PathError::InvalidBucketName) => {
@@ -100,11 +94,17 @@ impl Head {
                 return Err(errors::error(S3ErrorCode::InvalidBucketName, text));
             }
         };
+        let target = match s3_path {
+            S3Path::Root => Target::Service,
+            S3Path::Bucket { .. } => Target::Bucket,
+            S3Path::Object { .. } => Target::Object,
+        };
         let head = Self {
             method,
             raw_path: uri.path().to_owned(),
             path,
             host_bucket,
+            s3_path,
             target,
             query: uri::decode_query(uri.query().unwrap_or_default()),
             headers,

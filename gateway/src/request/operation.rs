@@ -4,9 +4,13 @@
 //! refused, because `DELETE /bucket?something-new` would otherwise delete the bucket.
 
 use s3s::S3Result;
+use s3s::path::S3Path;
 
+use crate::auth::{Action, Resource};
 use crate::request::{Head, Target};
-use crate::s3::errors;
+use crate::s3::{OPERATIONS, errors};
+
+const COPY_SOURCE: &str = "x-amz-copy-source";
 
 /// Subresources of buckets that some operation does not implement.
 const OF_BUCKETS: [&str; 28] = [
@@ -79,131 +83,122 @@ const DEFAULTED: [&str; 6] = [
     "part-number-marker",
 ];
 
-const BUCKETS: &[&str] = &[
-    "bucket-region",
-    "continuation-token",
-    "max-buckets",
-    "prefix",
-];
-const OBJECTS: &[&str] = &[
-    "continuation-token",
-    "delimiter",
-    "encoding-type",
-    "fetch-owner",
-    "list-type",
-    "marker",
-    "max-keys",
-    "prefix",
-    "start-after",
-];
-const UPLOADS: &[&str] = &[
-    "delimiter",
-    "encoding-type",
-    "key-marker",
-    "max-uploads",
-    "prefix",
-    "upload-id-marker",
-    "uploads",
-];
-const VERSIONS: &[&str] = &[
-    "delimiter",
-    "encoding-type",
-    "key-marker",
-    "max-keys",
-    "prefix",
-    "version-id-marker",
-    "versions",
-];
-const PARTS: &[&str] = &["max-parts", "part-number-marker", "uploadId"];
-const PART: &[&str] = &["partNumber", "uploadId"];
-const READ: &[&str] = &["partNumber", "versionId"];
-const ATTRIBUTES: &[&str] = &["attributes", "versionId"];
+/// A condition on a request that distinguishes operations with the same method and target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Selector {
+    /// The query has this parameter.
+    Query(&'static str),
+    /// The query has this parameter with this value.
+    QueryValue(&'static str, &'static str),
+    /// The request has `x-amz-copy-source`, as a header or as a query parameter.
+    CopySource,
+}
 
-/// An implemented operation.
+impl Selector {
+    fn matches(self, head: &Head) -> bool {
+        match self {
+            Self::Query(name) => head.parameter(name).is_some(),
+            Self::QueryValue(name, value) => head.parameter(name) == Some(value),
+            Self::CopySource => {
+                head.headers.contains_key(COPY_SOURCE)
+                    || head.header_or_parameter(COPY_SOURCE).is_some()
+            }
+        }
+    }
+}
+
+/// How the service passes the request body to s3s.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum BodyKind {
+    /// The body is ignored. s3s receives an empty one, so it cannot buffer outside the XML budget.
+    Empty,
+    /// An XML document, buffered under the XML budget.
+    Xml,
+    /// Object data, streamed to the handler.
+    Stream,
+}
+
+/// A property of an operation that changes how its requests are validated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Flag {
+    /// Reads an object's content or attributes, and accepts `response-*` parameters.
+    ReadsObject,
+    /// A write that evaluates preconditions. Other writes reject them.
+    Conditional,
+    /// Ignores `If-None-Match: *` instead of rejecting it.
+    IgnoresIfAbsent,
+    /// Accepts `x-amz-copy-source-range`.
+    CopiesRange,
+    /// Rejects unknown query parameters even when they have a value.
+    StrictQuery,
+    /// The checksum headers describe the object, not the request body.
+    ObjectChecksum,
+    /// The body names the objects to act on, and the handler authorizes each.
+    KeysInBody,
+}
+
+/// An implemented operation: one row of [`OPERATIONS`].
+#[derive(Debug)]
 pub(crate) struct Operation {
-    /// The name in the S3 API.
+    /// The name in the S3 API, and the `operation` label of request metrics.
     pub(crate) name: &'static str,
-    /// Whether the operation changes nothing.
-    pub(crate) is_read: bool,
-    /// The query parameters that s3s parses.
-    parameters: &'static [&'static str],
+    pub(crate) method: &'static str,
+    pub(crate) target: Target,
+    /// The conditions that a request must all meet.
+    pub(crate) selectors: &'static [Selector],
+    /// The query parameters that s3s parses, in addition to those in `selectors`.
+    pub(crate) parameters: &'static [&'static str],
+    pub(crate) body: BodyKind,
+    pub(crate) action: Action,
+    pub(crate) flags: &'static [Flag],
 }
 
 impl Operation {
-    /// Selects the operation. s3s selects the same one, because it sees only this one's parameters.
+    /// Selects the first row that matches a request. s3s selects the same operation, because it
+    /// sees only this row's parameters.
     ///
     /// # Errors
     /// `NotImplemented` when the method has no operation on the target.
-    pub(crate) fn of(head: &Head) -> S3Result<Self> {
-        use Target::{Bucket, Object, Service};
-        let has = |name| head.parameter(name).is_some();
-        let copy = head.headers.contains_key("x-amz-copy-source")
-            || head.header_or_parameter("x-amz-copy-source").is_some();
-        let part = has("partNumber") && has("uploadId");
-        let second = head.parameter("list-type") == Some("2");
+    pub(crate) fn of(head: &Head) -> S3Result<&'static Self> {
         let method = head.method.as_str();
-        let (name, parameters): (_, &[&str]) = match (method, head.target) {
-            ("GET", Service) => ("ListBuckets", BUCKETS),
-            ("GET", Bucket) if has("location") => ("GetBucketLocation", &["location"]),
-            ("GET", Bucket) if has("versioning") => ("GetBucketVersioning", &["versioning"]),
-            ("GET", Bucket) if has("uploads") => ("ListMultipartUploads", UPLOADS),
-            ("GET", Bucket) if has("versions") => ("ListObjectVersions", VERSIONS),
-            ("GET", Bucket) if second => ("ListObjectsV2", OBJECTS),
-            ("GET", Bucket) => ("ListObjects", OBJECTS),
-            ("HEAD", Bucket) => ("HeadBucket", &[]),
-            ("PUT", Bucket) if has("versioning") => ("PutBucketVersioning", &["versioning"]),
-            ("PUT", Bucket) => ("CreateBucket", &[]),
-            ("POST", Bucket) if has("delete") => ("DeleteObjects", &["delete"]),
-            ("DELETE", Bucket) => ("DeleteBucket", &[]),
-            ("GET", Object) if has("attributes") => ("GetObjectAttributes", ATTRIBUTES),
-            ("GET", Object) if has("tagging") => ("GetObjectTagging", &["tagging", "versionId"]),
-            ("GET", Object) if has("uploadId") => ("ListParts", PARTS),
-            ("GET", Object) => ("GetObject", READ),
-            ("HEAD", Object) => ("HeadObject", READ),
-            ("PUT", Object) if part && copy => ("UploadPartCopy", PART),
-            ("PUT", Object) if part => ("UploadPart", PART),
-            ("PUT", Object) if copy => ("CopyObject", &[]),
-            ("PUT", Object) => ("PutObject", &[]),
-            ("POST", Object) if has("uploads") => ("CreateMultipartUpload", &["uploads"]),
-            ("POST", Object) if has("uploadId") => ("CompleteMultipartUpload", &["uploadId"]),
-            ("DELETE", Object) if has("uploadId") => ("AbortMultipartUpload", &["uploadId"]),
-            ("DELETE", Object) => ("DeleteObject", &["versionId"]),
-            _ => return Err(errors::not_implemented(format!("this {method} request"))),
+        let matches = |row: &&Self| {
+            (row.method, row.target) == (method, head.target)
+                && row.selectors.iter().all(|selector| selector.matches(head))
         };
-        let is_read = matches!(method, "GET" | "HEAD");
-        Ok(Self {
-            name,
-            is_read,
-            parameters,
-        })
+        let unknown = || errors::not_implemented(format!("this {method} request"));
+        OPERATIONS.iter().find(matches).ok_or_else(unknown)
     }
 
-    /// Whether the request body is an XML document.
-    pub(crate) fn has_xml_body(&self) -> bool {
-        matches!(
-            self.name,
-            "CompleteMultipartUpload" | "CreateBucket" | "DeleteObjects" | "PutBucketVersioning"
-        )
+    /// Whether the operation changes nothing.
+    pub(crate) fn is_read(&self) -> bool {
+        matches!(self.method, "GET" | "HEAD")
     }
 
-    /// Whether the operation reads the content or the attributes of an object.
-    pub(super) fn reads_object(&self) -> bool {
-        matches!(
-            self.name,
-            "GetObject" | "GetObjectAttributes" | "HeadObject"
-        )
+    /// Whether the operation copies from another object.
+    pub(crate) fn is_copy(&self) -> bool {
+        self.selectors.contains(&Selector::CopySource)
     }
 
-    /// Whether the operation is a write that evaluates preconditions.
-    pub(super) fn is_conditional_write(&self) -> bool {
-        matches!(
-            self.name,
-            "CompleteMultipartUpload"
-                | "CopyObject"
-                | "CreateMultipartUpload"
-                | "DeleteObject"
-                | "PutObject"
-        )
+    pub(crate) fn has(&self, flag: Flag) -> bool {
+        self.flags.contains(&flag)
+    }
+
+    /// The resource on which a request for this operation is authorized.
+    pub(crate) fn resource<'h>(&self, head: &'h Head) -> Resource<'h> {
+        match &head.s3_path {
+            S3Path::Root => Resource::Service,
+            S3Path::Bucket { bucket } if self.has(Flag::KeysInBody) => Resource::ObjectsIn(bucket),
+            S3Path::Bucket { bucket } => Resource::Bucket(bucket),
+            S3Path::Object { bucket, key } => Resource::Object { bucket, key },
+        }
+    }
+
+    fn accepts(&self, parameter: &str) -> bool {
+        let selects = |selector: &Selector| match selector {
+            Selector::Query(name) | Selector::QueryValue(name, _) => *name == parameter,
+            Selector::CopySource => false,
+        };
+        self.parameters.contains(&parameter) || self.selectors.iter().any(selects)
     }
 
     /// The parameters to pass to s3s; the others are ignored.
@@ -219,13 +214,13 @@ impl Operation {
         let mut kept = Vec::new();
         for pair in &head.query {
             let (name, value) = (pair.0.as_str(), pair.1.as_str());
-            if self.parameters.contains(&name) {
+            if self.accepts(name) {
                 if !value.is_empty() || !DEFAULTED.contains(&name) {
                     kept.push(pair);
                 }
                 continue;
             }
-            let refused = match self.is_read {
+            let refused = match self.is_read() {
                 true => subresources.contains(&name),
                 false => self.changes_write(name, value),
             };
@@ -245,7 +240,7 @@ impl Operation {
         let signing = ["AWSAccessKeyId", "Expires", "Signature"].contains(&name);
         let mut known = OF_BUCKETS.iter().chain(&OF_OBJECTS).chain(&SELECTORS);
         let suspect = value.is_empty()
-            || self.name == "DeleteBucket"
+            || self.has(Flag::StrictQuery)
             || known.any(|known| known.eq_ignore_ascii_case(name));
         suspect && !reserved && !signing
     }

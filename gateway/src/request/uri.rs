@@ -1,64 +1,47 @@
 //! Percent-encoding of paths and queries.
 
-/// Decodes a path; none when the result is not UTF-8.
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+
+/// The bytes to escape in a query: all but the unreserved characters of RFC 3986.
+const QUERY: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'~');
+
+/// The bytes to escape in a path.
+pub(crate) const PATH: &AsciiSet = &QUERY.remove(b'/');
+
+/// Decodes a path; `None` when the result is not UTF-8. An invalid escape is kept as it is.
 pub(super) fn decode_path(path: &str) -> Option<String> {
-    String::from_utf8(decode(path)).ok()
+    Some(percent_decode_str(path).decode_utf8().ok()?.into_owned())
 }
 
 /// Splits a query into decoded names and values.
 pub(super) fn decode_query(query: &str) -> Vec<(String, String)> {
-    let text = |part: &str| String::from_utf8_lossy(&decode(&part.replace('+', " "))).into_owned();
-    let pairs = query.split('&').filter(|pair| !pair.is_empty());
-    pairs
-        .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
-        .map(|(name, value)| (text(name), text(value)))
+    form_urlencoded::parse(query.as_bytes())
+        .into_owned()
         .collect()
-}
-
-/// A `%` that begins no escape stands for itself.
-fn decode(text: &str) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let [first, after @ ..] = rest {
-        let mut byte = [*first];
-        rest = after;
-        if let (b'%', [high, low, after @ ..]) = (first, after)
-            && hex::decode_to_slice([*high, *low], &mut byte).is_ok()
-        {
-            rest = after;
-        }
-        bytes.push(byte[0]);
-    }
-    bytes
 }
 
 /// The canonical form of a decoded path.
 pub(crate) fn encode_path(path: &str) -> String {
-    encode(path, b"-_.~/")
+    encode(path, PATH)
 }
 
 /// The canonical form of a query: encoded, then sorted.
 pub(crate) fn encode_query<'a>(pairs: impl Iterator<Item = &'a (String, String)>) -> String {
     let mut pairs: Vec<[String; 2]> = pairs
-        .map(|(name, value)| [encode(name, b"-_.~"), encode(value, b"-_.~")])
+        .map(|(name, value)| [encode(name, QUERY), encode(value, QUERY)])
         .collect();
     pairs.sort_unstable();
     let pairs: Vec<String> = pairs.iter().map(|pair| pair.join("=")).collect();
     pairs.join("&")
 }
 
-/// Escapes every byte except letters, digits and those in `kept`.
-pub(crate) fn encode(text: &str, kept: &[u8]) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || kept.contains(&byte) {
-            out.push(char::from(byte));
-        } else {
-            out.push('%');
-            out.push_str(&hex::encode_upper([byte]));
-        }
-    }
-    out
+/// Percent-encodes the bytes in `escaped` and all non-ASCII bytes.
+pub(crate) fn encode(text: &str, escaped: &'static AsciiSet) -> String {
+    utf8_percent_encode(text, escaped).to_string()
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use quick_xml::{Reader, Writer};
 use s3s::{S3Error, S3ErrorCode, S3Result};
 
 use crate::request::budget::Reservation;
-use crate::request::{Extras, Operation};
+use crate::request::{Extras, Flag, Operation};
 use crate::s3::checksum::Claims;
 use crate::s3::{announced_len, errors};
 
@@ -42,10 +42,9 @@ pub(crate) async fn receive(
     if announced.is_some_and(|len| len > LEN_MAX) {
         return Err(too_large());
     }
-    let claims = match operation.name {
-        // Its checksum headers describe the object, not the body.
-        "CompleteMultipartUpload" => Claims::of_md5(&extras.headers)?,
-        _ => Claims::of(&extras.headers)?,
+    let claims = match operation.has(Flag::ObjectChecksum) {
+        true => Claims::of_md5(&extras.headers)?,
+        false => Claims::of(&extras.headers)?,
     };
     let read = async {
         let mut len = 0;
@@ -58,7 +57,9 @@ pub(crate) async fn receive(
         }
         match announced.is_none_or(|announced| announced == len) {
             true => reservation.finish(),
-            false => Err(errors::incomplete("the XML body has another length")),
+            false => Err(errors::incomplete(
+                "the XML body's length differs from the declared length",
+            )),
         }
     };
     let document = tokio::select! {

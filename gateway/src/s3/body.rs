@@ -10,7 +10,7 @@ use s3s::dto::StreamingBlob;
 use s3s::{S3Error, S3ErrorCode, S3Result, StdError};
 
 use crate::path::types::{Body, BodyError, ReadStream};
-use crate::s3::errors::{self, Fault, incomplete, timed_out};
+use crate::s3::errors::{self, BodyErrorSlot, incomplete, timed_out};
 
 /// How long a body may take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,24 +39,24 @@ pub(crate) fn announced_len(headers: &HeaderMap) -> S3Result<u64> {
 
 /// A body from a client, with the promise that its last piece is given only after the body has
 /// ended well: length right, signatures right, trailers read.
-pub(crate) struct Incoming {
+pub(crate) struct CheckedBody {
     blob: StreamingBlob,
     left: u64,
     ended: bool,
     env: Env,
     times: BodyTimes,
     began: Duration,
-    fault: Fault,
+    fault: BodyErrorSlot,
 }
 
-impl Incoming {
+impl CheckedBody {
     /// Wraps a body of an announced length. What goes wrong is kept in `fault`.
     pub(crate) fn new(
         blob: Option<StreamingBlob>,
         len: u64,
         times: BodyTimes,
         env: &Env,
-        fault: &Fault,
+        fault: &BodyErrorSlot,
     ) -> Self {
         let blob = blob.unwrap_or_else(|| StreamingBlob::from(s3s::Body::empty()));
         let began = env.clock.now();
@@ -103,7 +103,11 @@ impl Incoming {
                 self.ended = true;
                 return None;
             }
-            Ok(None) => return Some(Err(self.broken(incomplete("fewer bytes than announced")))),
+            Ok(None) => {
+                return Some(Err(
+                    self.broken(incomplete("the body is shorter than declared"))
+                ));
+            }
             Err(error) => return Some(Err(self.broken(error))),
         };
         let Some(left) = self.left.checked_sub(piece.len() as u64) else {
@@ -150,16 +154,19 @@ impl Incoming {
     }
 }
 
-const LONGER: &str = "more bytes than announced";
+const LONGER: &str = "the body is longer than declared";
 
 /// Recovers the S3 error with which the service ended a body.
 fn classify(error: StdError) -> S3Error {
     let error = error.downcast();
-    error.map_or_else(|_| incomplete("the body broke off"), |error| *error)
+    error.map_or_else(
+        |_| incomplete("the request body was interrupted"),
+        |error| *error,
+    )
 }
 
 /// The bytes of a read as the body of a write: a copy.
-pub(crate) fn relay(bytes: ReadStream, fault: &Fault) -> Body {
+pub(crate) fn relay(bytes: ReadStream, fault: &BodyErrorSlot) -> Body {
     let fault = fault.clone();
     let pieces = bytes.map(move |piece| {
         piece.map_err(|error| {
@@ -190,9 +197,9 @@ mod tests {
             Ok(text) => Ok(Bytes::from_static(text.as_bytes())),
             Err(code) => Err(S3Error::new(code)),
         });
-        let fault = Fault::default();
+        let fault = BodyErrorSlot::default();
         let blob = StreamingBlob::wrap(stream::iter(pieces));
-        let body = Incoming::new(Some(blob), len, TIMES, &Env::real(), &fault);
+        let body = CheckedBody::new(Some(blob), len, TIMES, &Env::real(), &fault);
         let explain = |error| fault.explain(WriteError::Body(error));
         let mut body = body.open().await.map_err(explain)?;
         let mut all = Vec::new();
@@ -248,8 +255,8 @@ mod tests {
         };
         let pieces = stream::repeat_with(|| Ok::<_, std::io::Error>(Bytes::from_static(b"x")));
         let blob = StreamingBlob::wrap(pieces);
-        let fault = Fault::default();
-        let body = Incoming::new(Some(blob), 1 << 40, times, &Env::real(), &fault);
+        let fault = BodyErrorSlot::default();
+        let body = CheckedBody::new(Some(blob), 1 << 40, times, &Env::real(), &fault);
         let mut body = body.open().await.unwrap();
         let error = loop {
             if let Err(error) = body.next().await.unwrap() {

@@ -63,20 +63,20 @@ pub(crate) fn scope_type(scope: ChecksumScope) -> dto::ChecksumType {
 }
 
 /// Sets the one field of an answer that holds a checksum.
-macro_rules! tell_checksum {
-    ($answer:expr, $algorithm:expr, $value:expr) => {{
+macro_rules! set_checksum {
+    ($output:expr, $algorithm:expr, $value:expr) => {{
         use enfilade_cluster::api::record::ChecksumAlgorithm as Algorithm;
         let value = Some($value);
         match $algorithm {
-            Algorithm::Crc32 => $answer.checksum_crc32 = value,
-            Algorithm::Crc32c => $answer.checksum_crc32c = value,
-            Algorithm::Crc64Nvme => $answer.checksum_crc64nvme = value,
-            Algorithm::Sha1 => $answer.checksum_sha1 = value,
-            Algorithm::Sha256 => $answer.checksum_sha256 = value,
+            Algorithm::Crc32 => $output.checksum_crc32 = value,
+            Algorithm::Crc32c => $output.checksum_crc32c = value,
+            Algorithm::Crc64Nvme => $output.checksum_crc64nvme = value,
+            Algorithm::Sha1 => $output.checksum_sha1 = value,
+            Algorithm::Sha256 => $output.checksum_sha256 = value,
         }
     }};
 }
-pub(crate) use tell_checksum;
+pub(crate) use set_checksum;
 
 /// The checksums of a request's fields, of which at most one is given.
 macro_rules! named_checksums {
@@ -205,7 +205,7 @@ impl Claims {
         let received = trailers.and_then(|trailers| trailers.get());
         for (name, _) in received.into_iter().flatten() {
             if self.trailer.is_none() || of_header(name.as_str()) != self.trailer {
-                let text = format!("The trailer {name} is not announced in x-amz-trailer");
+                let text = format!("The trailer {name} is not declared in x-amz-trailer");
                 return Err(errors::invalid_request(text));
             }
         }
@@ -278,7 +278,7 @@ fn trailing(algorithm: ChecksumAlgorithm, trailers: Option<&Trailers>) -> S3Resu
         .map_or("", |row| row.1);
     let value = trailers.and_then(|trailers| trailers.get()?.get(header));
     let Some(value) = value else {
-        let text = format!("The announced trailer {header} is missing");
+        let text = format!("The declared trailer {header} is missing");
         return Err(errors::error(S3ErrorCode::IncompleteBody, text));
     };
     checksum_value(algorithm, value.as_bytes())
@@ -297,7 +297,10 @@ pub(crate) fn etag_of(written: &Written, kind: EtagKind) -> S3Result<String> {
     match (kind, written.md5) {
         (EtagKind::Fast, _) => Ok(fast_etag(written.blob.crc64, written.blob.len)),
         (EtagKind::Md5, Some(md5)) => Ok(hex::encode(md5)),
-        (EtagKind::Md5, None) => Err(errors::internal("a digest was not computed", "MD5")),
+        (EtagKind::Md5, None) => Err(errors::internal(
+            "a required digest was not computed",
+            "MD5",
+        )),
     }
 }
 
@@ -307,7 +310,7 @@ fn found(written: &Written, algorithm: ChecksumAlgorithm) -> S3Result<Vec<u8>> {
     }
     let digest = written.digest.as_ref();
     let digest = digest.filter(|(computed, _)| *computed == algorithm);
-    let missing = || errors::internal("a digest was not computed", name(algorithm));
+    let missing = || errors::internal("a required digest was not computed", name(algorithm));
     digest.map(|(_, value)| value.clone()).ok_or_else(missing)
 }
 

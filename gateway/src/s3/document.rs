@@ -22,7 +22,7 @@ impl Document {
         let mut xml = Serializer::new(&mut bytes);
         xml.decl()
             .and_then(|()| xml.element_with_ns(root, NAMESPACE, content))
-            .map_err(|error| errors::internal("a response could not be serialized", error))?;
+            .map_err(|error| errors::internal("failed to serialize the response", error))?;
         Ok(Self(bytes.into()))
     }
 

@@ -4,12 +4,13 @@
 //! means that nothing is known to have changed and the same request may be made again. An unknown
 //! outcome is 503, never success and never 412 (PROTOCOLS 2).
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use enfilade_cluster::api::command::Refusal;
 use enfilade_cluster::api::error::MetadataError;
 use enfilade_cluster::api::root::RootRefusal;
 use http::{HeaderMap, HeaderValue, header};
+use parking_lot::Mutex;
 use s3s::{S3Error, S3ErrorCode};
 
 use crate::path::types::{BodyError, ReadError, STORAGE_FULL, WriteError};
@@ -65,12 +66,12 @@ pub(crate) fn metadata(cause: MetadataError) -> S3Error {
         | MetadataError::NotLeader { .. }
         | MetadataError::StaleRoute(_)
         | MetadataError::Full(_) => {
-            tracing::debug!(%cause, "metadata service");
-            unavailable("the metadata service does not answer, try again")
+            tracing::debug!(%cause, "metadata request failed");
+            unavailable("The metadata service is unavailable. Retry the request")
         }
         MetadataError::Recovering => recovering(),
         MetadataError::Forbidden(_) | MetadataError::Invalid(_) | MetadataError::Undecodable(_) => {
-            internal("the metadata service refused the gateway", cause)
+            internal("the metadata service rejected the gateway's request", cause)
         }
     }
 }
@@ -78,14 +79,14 @@ pub(crate) fn metadata(cause: MetadataError) -> S3Error {
 /// 503: the cluster was restored from a backup of its metadata (PROTOCOLS 9).
 pub(crate) fn recovering() -> S3Error {
     unavailable(
-        "the cluster recovers from a restore of its metadata: objects can be read, and not written \
-         or deleted, until an operator has ended that",
+        "The cluster is recovering from a metadata restore. Objects can be read, but not written \
+         or deleted, until an operator ends the recovery",
     )
 }
 
 pub(crate) fn stale_view(cause: StaleView) -> S3Error {
-    tracing::debug!(%cause, "no fresh view");
-    unavailable("the gateway has lost the metadata service, try again")
+    tracing::debug!(%cause, "request rejected: the cluster view is stale");
+    unavailable("The gateway cannot reach the metadata service. Retry the request")
 }
 
 /// Refusals that mean the same whatever was asked; a stale revision and a fenced bucket are handled
@@ -105,7 +106,9 @@ pub(crate) fn refusal(cause: Refusal) -> S3Error {
         | Refusal::BucketFenced
         | Refusal::StaleRevision(_)
         | Refusal::StaleRoute(_) => unavailable(text),
-        Refusal::BlobReferenced => internal("a blob was named twice", text),
+        Refusal::BlobReferenced => {
+            internal("the blob is already referenced by another record", text)
+        }
     }
 }
 
@@ -113,7 +116,7 @@ pub(crate) fn root_refusal(cause: RootRefusal) -> S3Error {
     match cause {
         RootRefusal::BucketExists(_) => error(
             S3ErrorCode::BucketAlreadyOwnedByYou,
-            "The bucket exists already, and you own it",
+            "The bucket already exists, and you own it",
         ),
         RootRefusal::BucketNotEmpty => error(
             S3ErrorCode::BucketNotEmpty,
@@ -124,7 +127,7 @@ pub(crate) fn root_refusal(cause: RootRefusal) -> S3Error {
         }
         RootRefusal::Recovering => recovering(),
         RootRefusal::NotFound(_) => no_such_bucket(),
-        other => internal("the root group refused the gateway", other),
+        other => internal("the root group rejected the gateway's command", other),
     }
 }
 
@@ -143,23 +146,27 @@ pub(crate) fn write(cause: WriteError) -> S3Error {
             full
         }
         WriteError::NoVolume(text) => {
-            tracing::debug!(text, "no volume");
-            unavailable("too few healthy drives take the bytes at the moment, try again")
+            tracing::debug!(text, "write failed: no volume is available");
+            unavailable("Too few healthy drives are accepting writes. Retry the request")
         }
-        WriteError::Busy => slow_down("too many bytes are under way, try again"),
+        WriteError::Busy => {
+            slow_down("The gateway's memory budget is exhausted. Retry the request")
+        }
         WriteError::Metadata(cause) => metadata(cause),
     }
 }
 
 pub(crate) fn read(cause: ReadError) -> S3Error {
     match cause {
-        ReadError::Busy => slow_down("too many bytes are under way, try again"),
+        ReadError::Busy => slow_down("The gateway's memory budget is exhausted. Retry the request"),
         ReadError::Metadata(cause) => metadata(cause),
-        ReadError::Gone(_) => unavailable("the object was replaced while it was read, try again"),
+        ReadError::Gone(_) => {
+            unavailable("The object was replaced during the read. Retry the request")
+        }
         ReadError::Lost { .. } => {
             // Members may come back: nothing is known to be lost for ever.
-            tracing::warn!(%cause, "an object is not readable at the moment");
-            unavailable("too few of the object's fragments can be read at the moment")
+            tracing::warn!(%cause, "failed to read an object: too few fragments are available");
+            unavailable("Too few of the object's fragments are available. Retry the request")
         }
         ReadError::Mismatch(_) => internal("an object does not match its checksum", cause),
     }
@@ -196,7 +203,7 @@ pub(crate) fn precondition_failed() -> S3Error {
 }
 
 pub(crate) fn incomplete(cause: &str) -> S3Error {
-    let text = format!("You did not provide the number of bytes announced: {cause}");
+    let text = format!("You did not provide the declared number of bytes: {cause}");
     error(S3ErrorCode::IncompleteBody, text)
 }
 
@@ -215,18 +222,18 @@ pub(crate) fn invalid_request(message: impl Into<String>) -> S3Error {
 
 /// Keeps the S3 error that ended a body, while the data path knows only that it broke off.
 #[derive(Clone, Default)]
-pub(crate) struct Fault(Arc<Mutex<Option<S3Error>>>);
+pub(crate) struct BodyErrorSlot(Arc<Mutex<Option<S3Error>>>);
 
-impl Fault {
+impl BodyErrorSlot {
     /// Keeps the first.
     pub(crate) fn set(&self, error: S3Error) {
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.0.lock();
         kept.get_or_insert(error);
     }
 
     /// What a failed write comes to: what was kept, else what the data path says.
     pub(crate) fn explain(&self, cause: WriteError) -> S3Error {
-        let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let kept = self.0.lock().take();
         match cause {
             WriteError::Body(_) => kept.unwrap_or_else(|| write(cause)),
             other => write(other),
@@ -251,7 +258,7 @@ mod tests {
     #[test]
     fn a_kept_fault_explains_a_broken_body_but_no_other_failure() {
         let broken = || WriteError::Body(BodyError::Mismatch(String::new()));
-        let fault = Fault::default();
+        let fault = BodyErrorSlot::default();
         fault.set(error(S3ErrorCode::SignatureDoesNotMatch, "chunk"));
         fault.set(error(S3ErrorCode::InternalError, "later"));
         assert_eq!(
@@ -259,7 +266,7 @@ mod tests {
             &S3ErrorCode::SlowDown
         );
 
-        let fault = Fault::default();
+        let fault = BodyErrorSlot::default();
         fault.set(error(S3ErrorCode::SignatureDoesNotMatch, "chunk"));
         assert_eq!(
             fault.explain(broken()).code(),

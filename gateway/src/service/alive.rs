@@ -14,10 +14,10 @@ use bytes::Bytes;
 use enfilade_cluster::env::Clock;
 use futures::{TryStreamExt, stream};
 use http::header::CONTENT_TYPE;
-use http::{HeaderValue, Method, Response, StatusCode};
+use http::{HeaderValue, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
-use s3s::{HttpError, HttpRequest, HttpResponse, StdError};
+use s3s::{HttpError, HttpResponse, StdError};
 
 /// How long nothing is sent, at first and between signs.
 pub(crate) const QUIET: Duration = Duration::from_secs(10);
@@ -25,12 +25,7 @@ pub(crate) const QUIET: Duration = Duration::from_secs(10);
 /// With what an answer in XML begins: a second one in its midst would not be XML.
 const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>";
 
-type Work = Pin<Box<dyn Future<Output = Result<HttpResponse, HttpError>> + Send>>;
-
-/// Whether a request asks for a copy.
-pub(crate) fn is_copy(request: &HttpRequest) -> bool {
-    request.method() == Method::PUT && request.headers().contains_key("x-amz-copy-source")
-}
+type PendingResponse = Pin<Box<dyn Future<Output = Result<HttpResponse, HttpError>> + Send>>;
 
 /// The real status of a response that began early with 200; carried in its extensions.
 #[derive(Clone, Default)]
@@ -44,14 +39,14 @@ impl LateStatus {
 }
 
 enum Step {
-    Declare(Work),
-    Wait(Work),
+    Declare(PendingResponse),
+    Wait(PendingResponse),
     End,
 }
 
 /// The answer of some work, which begins early when that takes longer than `quiet`.
 pub(crate) async fn answer(
-    mut work: Work,
+    mut work: PendingResponse,
     clock: Arc<dyn Clock>,
     quiet: Duration,
 ) -> Result<HttpResponse, HttpError> {

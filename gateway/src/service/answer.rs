@@ -13,8 +13,8 @@ use http_body::{Body, Frame, SizeHint};
 use s3s::{HttpResponse, StdError};
 
 use crate::service::alive::LateStatus;
-use crate::service::arriving::Arrival;
-use crate::service::metrics::{Metrics, Outcome, Served};
+use crate::service::arriving::BodyProgress;
+use crate::service::metrics::{Metrics, Outcome, RequestSample};
 
 /// A request in flight.
 pub(crate) struct Exchange {
@@ -23,18 +23,18 @@ pub(crate) struct Exchange {
     pub(crate) began: Duration,
     /// The name of the operation, once it is known.
     pub(crate) operation: Option<&'static str>,
-    pub(crate) arrival: Arrival,
+    pub(crate) arrival: BodyProgress,
     /// Whether the response is sent without its body.
     pub(crate) is_head: bool,
 }
 
 impl Exchange {
     /// Wraps the body of the response.
-    pub(crate) fn answer(self, response: HttpResponse) -> Response<Answer> {
+    pub(crate) fn answer(self, response: HttpResponse) -> Response<ResponseBody> {
         let (mut parts, body) = response.into_parts();
         let declared = parts.headers.get(CONTENT_LENGTH);
         let declared = declared.and_then(|len| len.to_str().ok()?.parse().ok());
-        let answer = Answer {
+        let answer = ResponseBody {
             len: match self.is_head {
                 true => Some(0),
                 false => declared.or(body.size_hint().exact()),
@@ -51,7 +51,7 @@ impl Exchange {
 }
 
 /// The body of a response.
-pub(crate) struct Answer {
+pub(crate) struct ResponseBody {
     body: s3s::Body,
     exchange: Exchange,
     status: StatusCode,
@@ -63,7 +63,7 @@ pub(crate) struct Answer {
     failure: Option<Outcome>,
 }
 
-impl Answer {
+impl ResponseBody {
     fn outcome(&self) -> Outcome {
         if let Some(failure) = self.failure {
             return failure;
@@ -79,10 +79,10 @@ impl Answer {
     }
 }
 
-impl Drop for Answer {
+impl Drop for ResponseBody {
     fn drop(&mut self) {
         let exchange = &self.exchange;
-        exchange.metrics.served(&Served {
+        exchange.metrics.served(&RequestSample {
             operation: exchange.operation,
             outcome: self.outcome(),
             time: exchange.env.clock.now().saturating_sub(exchange.began),
@@ -92,7 +92,7 @@ impl Drop for Answer {
     }
 }
 
-impl Body for Answer {
+impl Body for ResponseBody {
     type Data = Bytes;
     type Error = StdError;
 
@@ -135,13 +135,13 @@ mod tests {
     use super::*;
     use crate::service::alive;
 
-    fn answer(response: HttpResponse) -> Answer {
+    fn answer(response: HttpResponse) -> ResponseBody {
         let exchange = Exchange {
             env: Env::real(),
             metrics: Metrics::new(&Registry::new()).unwrap(),
             began: Duration::ZERO,
             operation: None,
-            arrival: Arrival::default(),
+            arrival: BodyProgress::default(),
             is_head: false,
         };
         exchange.answer(response).into_body()

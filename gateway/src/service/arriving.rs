@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use futures::{FutureExt, Stream};
 use http_body::Body;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use s3s::S3Result;
 
 use crate::auth::Payload;
@@ -30,17 +31,17 @@ const DRAIN_IDLE: Duration = Duration::from_millis(500);
 
 /// What the service keeps of a request's body while s3s has the rest.
 #[derive(Clone, Default)]
-pub(crate) struct Arrival(Arc<Kept>);
+pub(crate) struct BodyProgress(Arc<ProgressState>);
 
 #[derive(Default)]
-struct Kept {
+struct ProgressState {
     /// How many bytes arrived, framing included.
     received: AtomicU64,
     /// The body, when s3s let go of it before its end.
     leftover: Mutex<Option<Incoming>>,
 }
 
-impl Arrival {
+impl BodyProgress {
     /// How many bytes arrived, framing included.
     pub(crate) fn received(&self) -> u64 {
         self.0.received.load(Ordering::Relaxed)
@@ -50,10 +51,7 @@ impl Arrival {
     /// closes may never see the response.
     pub(crate) async fn drain(&self, clock: &dyn Clock) {
         let leftover = &self.0.leftover;
-        let body = leftover
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let body = leftover.lock().take();
         let Some(mut body) = body.filter(|body| body.size_hint().lower() <= DRAIN_MAX) else {
             return;
         };
@@ -72,25 +70,25 @@ impl Arrival {
 
 /// The content of a request's body. The stream ends without an error only if the content is
 /// complete and authentic.
-pub(crate) struct Arriving {
+pub(crate) struct RequestBody {
     /// None after its end.
     body: Option<Incoming>,
-    arrival: Arrival,
+    arrival: BodyProgress,
     payload: Payload,
     /// What is to be passed on before more is read.
     ready: VecDeque<Bytes>,
-    idle: Idle,
+    idle: IdleTimer,
 }
 
 /// How long a client may send nothing while it is waited for.
-pub(crate) struct Idle {
+pub(crate) struct IdleTimer {
     env: Env,
     max: Duration,
     /// Runs while nothing comes.
     timer: Option<BoxFuture<'static, ()>>,
 }
 
-impl Idle {
+impl IdleTimer {
     pub(crate) fn new(env: Env, max: Duration) -> Self {
         Self {
             env,
@@ -110,8 +108,8 @@ impl Idle {
     }
 }
 
-impl Arriving {
-    pub(crate) fn new(body: Incoming, arrival: Arrival, idle: Idle) -> Self {
+impl RequestBody {
+    pub(crate) fn new(body: Incoming, arrival: BodyProgress, idle: IdleTimer) -> Self {
         Self {
             body: Some(body),
             arrival,
@@ -141,7 +139,9 @@ impl Arriving {
                 received.fetch_add(bytes.len() as u64, Ordering::Relaxed);
                 return Poll::Ready(self.payload.push(bytes, &mut self.ready));
             }
-            Poll::Ready(Some(Err(_))) => Err(errors::incomplete("the body broke off")),
+            Poll::Ready(Some(Err(_))) => {
+                Err(errors::incomplete("the request body was interrupted"))
+            }
             Poll::Ready(None) => std::mem::take(&mut self.payload).finish(),
             Poll::Pending => {
                 ready!(self.idle.poll_over(cx));
@@ -157,18 +157,18 @@ impl Arriving {
         self.ready.clear();
         if let Some(body) = self.body.take() {
             let leftover = &self.arrival.0.leftover;
-            *leftover.lock().unwrap_or_else(PoisonError::into_inner) = Some(body);
+            *leftover.lock() = Some(body);
         }
     }
 }
 
-impl Drop for Arriving {
+impl Drop for RequestBody {
     fn drop(&mut self) {
         self.abandon();
     }
 }
 
-impl Stream for Arriving {
+impl Stream for RequestBody {
     type Item = S3Result<Bytes>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {

@@ -14,13 +14,13 @@ use hyper::body::Incoming;
 use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::{HttpError, HttpRequest, HttpResponse, S3Result};
 
-use crate::auth::RootUser;
+use crate::auth::{Principal, RootUser, authorize, signature_required};
 use crate::request::budget::{Budget, Reservation};
-use crate::request::{Head, Hosts, Operation, xml};
-use crate::s3::{Document, Front};
+use crate::request::{BodyKind, Head, Hosts, Operation, RequestContext, xml};
+use crate::s3::{Backend, Document};
 use crate::service::alive;
-use crate::service::answer::{Answer, Exchange};
-use crate::service::arriving::{Arrival, Arriving, Idle};
+use crate::service::answer::{Exchange, ResponseBody};
+use crate::service::arriving::{BodyProgress, IdleTimer, RequestBody};
 use crate::service::metrics::Metrics;
 
 /// The service of one connection; cheap to clone.
@@ -40,14 +40,14 @@ struct Shared {
 }
 
 impl Layer {
-    pub(crate) fn new(front: &Front, metrics: Metrics) -> Self {
-        let settings = &front.settings;
+    pub(crate) fn new(backend: &Backend, metrics: Metrics) -> Self {
+        let settings = &backend.settings;
         Self(Arc::new(Shared {
-            s3: S3ServiceBuilder::new(front.clone()).build(),
+            s3: S3ServiceBuilder::new(backend.clone()).build(),
             user: RootUser::new(&settings.access_key, &settings.secret_key),
             hosts: Hosts::new(&settings.domains),
             xml_budget: Budget::new(xml::BUDGET),
-            env: front.env.clone(),
+            env: backend.env.clone(),
             metrics,
             idle: settings.body.idle,
         }))
@@ -57,7 +57,7 @@ impl Layer {
     pub(crate) async fn call(
         &self,
         request: Request<Incoming>,
-    ) -> Result<Response<Answer>, HttpError> {
+    ) -> Result<Response<ResponseBody>, HttpError> {
         let Shared {
             s3, env, metrics, ..
         } = &*self.0;
@@ -66,17 +66,18 @@ impl Layer {
             metrics: metrics.clone(),
             began: env.clock.now(),
             operation: None,
-            arrival: Arrival::default(),
+            arrival: BodyProgress::default(),
             is_head: request.method() == Method::HEAD,
         };
         let expects = request.headers().contains_key(EXPECT) && request.version() < Version::HTTP_2;
-        let mut response = match self.prepare(request, &mut exchange).await {
-            Ok((request, _)) if alive::is_copy(&request) => {
+        let id = format!("{:016X}", env.random.next_u64());
+        let mut response = match self.prepare(request, &id, &mut exchange).await {
+            Ok(prepared) if prepared.operation.is_copy() => {
                 let s3 = s3.clone();
-                let work = Box::pin(async move { s3.call(request).await });
+                let work = Box::pin(async move { prepared.run(&s3).await });
                 alive::answer(work, Arc::clone(&env.clock), alive::QUIET).await?
             }
-            Ok((request, _reservation)) => s3.call(request).await?,
+            Ok(prepared) => prepared.run(s3).await?,
             Err(error) => error
                 .to_http_response()
                 .map_err(|error| HttpError::new(error.into()))?,
@@ -89,7 +90,7 @@ impl Layer {
         } else if is_error(&response) {
             exchange.arrival.drain(&*env.clock).await;
         }
-        complete(&mut response, &format!("{:016X}", env.random.next_u64()));
+        complete(&mut response, &id);
         Ok(exchange.answer(response))
     }
 
@@ -98,44 +99,83 @@ impl Layer {
     async fn prepare(
         &self,
         request: Request<Incoming>,
+        id: &str,
         exchange: &mut Exchange,
-    ) -> S3Result<(HttpRequest, Option<Reservation>)> {
-        let Shared {
-            user,
-            hosts,
-            xml_budget,
-            env,
-            idle,
-            ..
-        } = &*self.0;
+    ) -> S3Result<PreparedRequest> {
+        let Shared { user, env, .. } = &*self.0;
         let (parts, body) = request.into_parts();
-        let body = Arriving::new(
+        let body = RequestBody::new(
             body,
             exchange.arrival.clone(),
-            Idle::new(env.clone(), *idle),
+            IdleTimer::new(env.clone(), self.0.idle),
         );
         let call = parts.extensions.get::<Call>().cloned();
-        let head = Head::parse(parts, hosts)?;
+        let head = Head::parse(parts, &self.0.hosts)?;
         let operation = Operation::of(&head);
         exchange.operation = operation.as_ref().ok().map(|operation| operation.name);
         let now = i64::try_from(env.clock.wall_ms() / 1000).unwrap_or_default();
-        let payload = user.authenticate(&head, now)?;
-        if let Some(call) = call {
+        let (principal, payload) = user.authenticate(&head, now)?;
+        let is_anonymous = principal == Principal::Anonymous;
+        if let Some(call) = call.filter(|_| !is_anonymous) {
             call.authenticated();
         }
-        let operation = operation?;
-        let (mut request, extras) = head.normalize(&operation, &payload)?;
+        // An anonymous caller does not learn which operations are implemented.
+        let operation = operation.map_err(|error| match is_anonymous {
+            true => signature_required(),
+            false => error,
+        })?;
+        let resource = operation.resource(&head);
+        let span = tracing::debug_span!(
+            "s3_request",
+            id,
+            operation = operation.name,
+            resource = ?resource.to_string(),
+            ?principal
+        );
+        let action = operation.action.name(head.parameter("versionId"));
+        span.in_scope(|| authorize(&principal, action, resource))?;
+        let (mut request, extras) = head.normalize(operation, &payload)?;
         let body = body.verified_by(payload);
-        let mut reservation = operation.has_xml_body().then(|| xml_budget.reserve());
-        let body = match &mut reservation {
-            Some(reservation) => {
-                let document = xml::receive(body, &operation, &extras, reservation, &*env.clock);
+        let mut reservation = None;
+        let body = match operation.body {
+            BodyKind::Empty => s3s::Body::empty(),
+            BodyKind::Xml => {
+                let reservation = reservation.insert(self.0.xml_budget.reserve());
+                let document = xml::receive(body, operation, &extras, reservation, &*env.clock);
                 s3s::Body::from(document.await?)
             }
-            None => s3s::Body::http_body_unsync(StreamBody::new(body.map_ok(Frame::data))),
+            BodyKind::Stream => {
+                s3s::Body::http_body_unsync(StreamBody::new(body.map_ok(Frame::data)))
+            }
         };
-        request.extensions_mut().insert(extras);
-        Ok((request.map(|()| body), reservation))
+        request.extensions_mut().insert(RequestContext {
+            principal,
+            operation,
+            span,
+            extras,
+        });
+        Ok(PreparedRequest {
+            operation,
+            request: request.map(|()| body),
+            reservation,
+        })
+    }
+}
+
+/// An authorized and normalized request.
+struct PreparedRequest {
+    operation: &'static Operation,
+    request: HttpRequest,
+    /// The XML body's share of the budget.
+    reservation: Option<Reservation>,
+}
+
+impl PreparedRequest {
+    /// Runs the operation, holding the reservation until it ends.
+    async fn run(self, s3: &S3Service) -> Result<HttpResponse, HttpError> {
+        let response = s3.call(self.request).await;
+        drop(self.reservation);
+        response
     }
 }
 

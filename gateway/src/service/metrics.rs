@@ -42,7 +42,7 @@ impl Outcome {
 }
 
 /// A request that was answered.
-pub(crate) struct Served {
+pub(crate) struct RequestSample {
     /// Its operation, when it was known.
     pub(crate) operation: Option<&'static str>,
     /// How it ended.
@@ -75,36 +75,34 @@ impl Metrics {
         let seconds = HistogramVec::new(
             HistogramOpts::new(
                 "enfilade_gateway_request_seconds",
-                "From a request's head to the end of its answer.",
+                "Time from receiving a request's headers to the end of its response.",
             )
             // 0.5 ms to 16 s.
             .buckets(exponential_buckets(0.0005, 2.0, 16)?),
             &["operation"],
         )?;
         registry.register(Box::new(seconds.clone()))?;
-        let connections = IntGauge::new(
-            "enfilade_gateway_connections",
-            "Open connections of clients.",
-        )?;
+        let connections =
+            IntGauge::new("enfilade_gateway_connections", "Open client connections.")?;
         registry.register(Box::new(connections.clone()))?;
         Ok(Self {
-            requests: by_operation("enfilade_gateway_requests_total", "Requests answered.")?,
+            requests: by_operation("enfilade_gateway_requests_total", "Completed requests.")?,
             errors,
             seconds,
             received: by_operation(
                 "enfilade_gateway_received_bytes_total",
-                "Bytes of bodies of requests.",
+                "Request body bytes received.",
             )?,
             sent: by_operation(
                 "enfilade_gateway_sent_bytes_total",
-                "Bytes of bodies of answers.",
+                "Response body bytes sent.",
             )?,
             connections,
         })
     }
 
     /// Counts a request that was answered.
-    pub(crate) fn served(&self, served: &Served) {
+    pub(crate) fn served(&self, served: &RequestSample) {
         let operation = &[served.operation.unwrap_or(UNKNOWN)];
         self.requests.with_label_values(operation).inc();
         self.seconds

@@ -6,6 +6,8 @@ mod arriving;
 mod layer;
 mod metrics;
 mod server;
+#[cfg(test)]
+mod tests;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -18,7 +20,7 @@ use enfilade_storage_node::api::Nodes;
 use tokio::net::TcpListener;
 
 use crate::path::DataPath;
-use crate::s3::{Front, S3Settings};
+use crate::s3::{Backend, S3Settings};
 use crate::settings::{PathSettings, ViewSettings};
 use crate::view::View;
 use layer::Layer;
@@ -51,7 +53,7 @@ impl GatewaySettings {
 #[derive(Debug, thiserror::Error)]
 pub enum GatewayError {
     /// Its metrics could not be entered: two gateways share a registry.
-    #[error("metrics of the gateway")]
+    #[error("failed to register the gateway's metrics")]
     Metrics(#[from] prometheus::Error),
     /// A secret or access key is too short to protect anything.
     #[error("the access key needs at least 3 characters and the secret key at least 8")]
@@ -62,7 +64,7 @@ pub enum GatewayError {
 #[derive(Clone)]
 pub struct Gateway {
     layer: Layer,
-    front: Front,
+    backend: Backend,
     metrics: Metrics,
 }
 
@@ -93,36 +95,39 @@ impl Gateway {
             Arc::clone(&view),
         );
         path.metrics().register(registry)?;
-        let front = Front {
+        let backend = Backend {
             settings: Arc::new(s3),
             env,
             metadata,
             view,
             path: Arc::new(path),
         };
-        let layer = Layer::new(&front, metrics.clone());
+        let layer = Layer::new(&backend, metrics.clone());
         Ok(Self {
             layer,
-            front,
+            backend,
             metrics,
         })
     }
 
     /// The view of the cluster that requests act on.
     pub fn view(&self) -> &Arc<View> {
-        &self.front.view
+        &self.backend.view
     }
 
     /// The data path.
     pub fn path(&self) -> &Arc<DataPath> {
-        &self.front.path
+        &self.backend.path
     }
 
     /// Serves until `shutdown` is done; then takes no more connections, gives requests under way
     /// their time, and closes.
     pub async fn serve(&self, listener: TcpListener, shutdown: impl Future<Output = ()>) {
-        let settings = &self.front.settings;
-        let (max, clock) = (settings.connections_max, Arc::clone(&self.front.env.clock));
+        let settings = &self.backend.settings;
+        let (max, clock) = (
+            settings.connections_max,
+            Arc::clone(&self.backend.env.clock),
+        );
         let acceptor = Acceptor::new(listener, Port::S3, max, settings.head_time, clock);
         let server = Server::new(self.layer.clone(), settings);
         let handler = |connection, watcher| {

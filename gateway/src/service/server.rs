@@ -78,7 +78,7 @@ impl Server {
         let service = service_fn(move |request| self.clone().respond(request, activity.clone()));
         let connection = http.serve_connection(TokioIo::new(connection), service);
         if let Err(error) = watcher.watch(connection.into_owned()).await {
-            tracing::debug!(error, "a connection broke off");
+            tracing::debug!(error, "S3 connection closed with an error");
         }
     }
 

@@ -17,7 +17,7 @@ fn reference(bytes: &[u8]) -> [u8; 16] {
     Reference::digest(bytes).into()
 }
 
-async fn hash(lanes: &Lanes, pieces: &[Bytes]) -> Result<[u8; 16], Lost> {
+async fn hash(lanes: &Lanes, pieces: &[Bytes]) -> Result<[u8; 16], DigestError> {
     let mut stream = lanes.open(Md5::default());
     for piece in pieces {
         stream.push(piece.clone(), None).await?;
@@ -76,7 +76,7 @@ proptest! {
                     prop_assert_eq!(digest, Ok(reference(&pieces.concat())), "{:?}", kernel);
                 }
             }
-            let state = lanes.shared.lock();
+            let state = lanes.shared.state.lock();
             prop_assert_eq!((state.bodies.len(), state.ready.len(), state.urgent), (0, 0, 0));
         }
     }
@@ -114,14 +114,14 @@ fn a_body_waits_when_too_many_of_its_pieces_do_and_holds_nothing_when_it_is_gone
     let (begin, hold) = std::sync::mpsc::sync_channel::<()>(0);
     let hold = Mutex::new(hold);
     let compress = move |lanes: &mut [Lane<'_>]| {
-        let _ = hold.lock().unwrap().recv();
+        let _ = hold.lock().recv();
         Kernel::Single.compress(lanes);
     };
     let lanes = Lanes::with(Kernel::Single, Box::new(compress), 1);
     let gone = Arc::new(AtomicUsize::new(0));
     runtime().block_on(async {
         let mut stream = lanes.open(Md5::default());
-        let held = || -> Held { Some(Arc::new(Counted(Arc::clone(&gone)))) };
+        let held = || -> PieceGuard { Some(Arc::new(Counted(Arc::clone(&gone)))) };
         for _ in 0..PIECES_MAX {
             stream.push(noise(100, 1), held()).await.unwrap();
         }
@@ -155,7 +155,7 @@ fn a_short_body_does_not_wait_for_the_end_of_long_ones() {
             hash(&lanes, std::slice::from_ref(&short)).await,
             Ok(reference(&short))
         );
-        assert!(!lanes.shared.lock().bodies[&long.id].pieces.is_empty());
+        assert!(!lanes.shared.state.lock().bodies[&long.id].pieces.is_empty());
     });
 }
 
@@ -177,7 +177,7 @@ fn a_panic_loses_one_body_and_no_other() {
         let digests = runtime().block_on(join_all(hashes));
         for (at, (pieces, digest)) in bodies.iter().zip(digests).enumerate() {
             let expected = if at == 4 {
-                Err(Lost)
+                Err(DigestError)
             } else {
                 Ok(reference(&pieces.concat()))
             };
@@ -193,6 +193,6 @@ fn bodies_are_told_when_the_lanes_close() {
         let mut stream = lanes.open(Md5::default());
         stream.push(noise(1000, 1), None).await.unwrap();
         drop(lanes);
-        assert_eq!(stream.push(noise(1000, 1), None).await, Err(Lost));
+        assert_eq!(stream.push(noise(1000, 1), None).await, Err(DigestError));
     });
 }

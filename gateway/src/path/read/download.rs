@@ -4,12 +4,13 @@
 //! fetched again when it resumes, and the chunks that it already has are mostly copies.
 
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_cluster::api::key::ObjectKey;
 use futures::{StreamExt, stream};
+use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::get::Reader;
@@ -59,18 +60,14 @@ struct Slot {
     watcher: Option<AbortOnDropHandle<()>>,
 }
 
-fn lock(slot: &Mutex<Slot>) -> MutexGuard<'_, Slot> {
-    slot.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Download {
     async fn next(&self) -> Result<Option<Bytes>, ReadError> {
-        let reader = lock(&self.slot).reader.take();
+        let reader = self.slot.lock().reader.take();
         let mut reader = reader.expect("the stream ends after an error or its last chunk");
         let Some(chunk) = reader.next().await? else {
             return Ok(None);
         };
-        let mut slot = lock(&self.slot);
+        let mut slot = self.slot.lock();
         if slot.watcher.is_none() && reader.holds_budget() {
             let watch = release_when_stalled(Arc::clone(&self.inner), Arc::downgrade(&self.slot));
             slot.watcher = Some(AbortOnDropHandle::new(tokio::spawn(watch)));
@@ -99,7 +96,7 @@ async fn release_when_stalled(inner: Arc<Inner>, slot: Weak<Mutex<Slot>>) {
             false => PATIENCE,
         };
         let Some(slot) = slot.upgrade() else { return };
-        let mut slot = lock(&slot);
+        let mut slot = slot.lock();
         let stalled = inner.env.clock.now().saturating_sub(slot.since) >= patience;
         if let Some(reader) = slot.reader.as_mut().filter(|_| stalled) {
             reader.release();

@@ -13,8 +13,8 @@ use enfilade_placement::BlobId;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::hedge::read_group;
-use super::pieces::{Piece, Pieces, What};
-use super::watermark::Running;
+use super::pieces::{Piece, PieceSource, Pieces};
+use super::watermark::ReadGuard;
 use crate::path::Inner;
 use crate::path::budget::Lease;
 use crate::path::types::{ReadContent, ReadError};
@@ -38,13 +38,13 @@ pub(crate) struct Reader {
     /// Pieces that are being fetched.
     window: VecDeque<Fetch>,
     /// The piece whose bytes are being returned.
-    current: Option<Fetched>,
+    current: Option<FetchedPiece>,
     /// The CRC of the bytes of the current blob that have been returned.
     crc: Digest,
     /// Stripes that are still to be fetched without read-ahead.
     cautious: u32,
     budget_wait: Duration,
-    _running: Running,
+    _running: ReadGuard,
 }
 
 struct Fetch {
@@ -53,7 +53,7 @@ struct Fetch {
     chunks: AbortOnDropHandle<Result<Vec<Bytes>, ReadError>>,
 }
 
-struct Fetched {
+struct FetchedPiece {
     piece: Piece,
     lease: Lease,
     /// The chunks that have not been returned yet.
@@ -106,7 +106,7 @@ impl Reader {
                 .settings
                 .budget_wait
                 .saturating_mul(BEGUN_WAIT_FACTOR);
-            self.current = Some(Fetched {
+            self.current = Some(FetchedPiece {
                 piece: fetch.piece,
                 lease: fetch.lease,
                 chunks: chunks.into(),
@@ -194,8 +194,8 @@ impl Reader {
     fn fetch(&mut self, piece: Piece, lease: Lease) {
         let (inner, at) = (Arc::clone(&self.inner), self.pieces.object().0.clone());
         let chunks = match piece.what.clone() {
-            What::Group(group) => tokio::spawn(read_group(inner, at, group)),
-            What::Inline { len, range } => {
+            PieceSource::Group(group) => tokio::spawn(read_group(inner, at, group)),
+            PieceSource::Inline { len, range } => {
                 let here = self.inline.clone();
                 tokio::spawn(read_inline(inner, (at, piece.blob), here, (len, range)))
             }
@@ -242,7 +242,7 @@ impl Reader {
         let (at, stamp) = self.pieces.object();
         match self.inner.metadata.object(at, Some(stamp.into())).await {
             Ok(Some(found)) if found.record.kind == VersionKind::Object => {
-                tracing::error!(%error, key = %at, "an object cannot be read");
+                tracing::error!(%error, key = %at, "failed to read an object");
                 error
             }
             Ok(_) => ReadError::Gone(*blob),
@@ -254,8 +254,8 @@ impl Reader {
 impl Piece {
     fn bytes_max(&self) -> u64 {
         match &self.what {
-            What::Group(group) => group.bytes_max(),
-            What::Inline { len, .. } => *len,
+            PieceSource::Group(group) => group.bytes_max(),
+            PieceSource::Inline { len, .. } => *len,
         }
     }
 }

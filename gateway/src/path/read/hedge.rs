@@ -19,7 +19,7 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 
-use super::missing::Missing;
+use super::missing::MissingFragments;
 use super::plan::Group;
 use super::stripe::StripeRead;
 use crate::path::shape::Shape;
@@ -27,12 +27,12 @@ use crate::path::types::ReadError;
 use crate::path::{Inner, within};
 
 /// The ranges that a member is asked for: place of the stripe in the group, and range.
-type Ask = Vec<(usize, Range<u32>)>;
+type RangeRequest = Vec<(usize, Range<u32>)>;
 
 /// What a member answered.
-struct Answer {
+struct MemberResponse {
     member: usize,
-    ask: Ask,
+    ask: RangeRequest,
     result: Result<Vec<FragmentRead>, ShardError>,
 }
 
@@ -42,7 +42,7 @@ struct GroupRead {
     shape: Shape,
     volume: Arc<Volume>,
     stripes: Vec<StripeRead>,
-    answers: FuturesUnordered<BoxFuture<'static, Answer>>,
+    answers: FuturesUnordered<BoxFuture<'static, MemberResponse>>,
     /// Member and stripe of fragments that are not where they should be.
     missing: Vec<(u8, u32)>,
 }
@@ -101,7 +101,7 @@ async fn read_from(
     };
     read.ask_for_data();
     let gathered = read.gather().await;
-    inner.missing.report(Missing {
+    inner.missing.report(MissingFragments {
         at: at.clone(),
         volume: volume.id,
         blob: shape.blob,
@@ -114,7 +114,7 @@ async fn read_from(
 impl GroupRead {
     /// Asks for the data fragments, of the members that are there.
     fn ask_for_data(&mut self) {
-        let mut asks: BTreeMap<usize, Ask> = BTreeMap::new();
+        let mut asks: BTreeMap<usize, RangeRequest> = BTreeMap::new();
         for (place, stripe) in self.stripes.iter_mut().enumerate() {
             for (member, range) in stripe.plan.wanted.clone() {
                 if self.inner.expects(&self.volume, member) {
@@ -165,7 +165,7 @@ impl GroupRead {
 
     /// Asks for other fragments of the stripes that would not be had otherwise. Whether it asked.
     fn escalate(&mut self) -> Result<bool, ReadError> {
-        let mut asks: BTreeMap<usize, Ask> = BTreeMap::new();
+        let mut asks: BTreeMap<usize, RangeRequest> = BTreeMap::new();
         for (place, stripe) in self.stripes.iter_mut().enumerate() {
             if stripe.is_done(self.shape) || !stripe.is_stuck() {
                 continue;
@@ -214,7 +214,7 @@ impl GroupRead {
         }
     }
 
-    fn send(&mut self, asks: BTreeMap<usize, Ask>) {
+    fn send(&mut self, asks: BTreeMap<usize, RangeRequest>) {
         for (member, ask) in asks {
             for (place, range) in &ask {
                 self.stripes[*place].ask(member, range.clone());
@@ -229,7 +229,7 @@ impl GroupRead {
             let blob = self.shape.blob;
             self.answers.push(Box::pin(async move {
                 let result = ask_member(&inner, volume, member, (blob, ranges)).await;
-                Answer {
+                MemberResponse {
                     member,
                     ask,
                     result,
@@ -240,16 +240,16 @@ impl GroupRead {
 
     fn take(
         &mut self,
-        Answer {
+        MemberResponse {
             member,
             ask,
             result,
-        }: Answer,
+        }: MemberResponse,
     ) {
         let mut fragments = match result {
             Ok(fragments) => fragments,
             Err(error) => {
-                tracing::debug!(volume = %self.volume.id, member, %error, "a read failed");
+                tracing::debug!(volume = %self.volume.id, member, %error, "fragment read failed");
                 self.inner.read_failed(&self.volume, member, &error);
                 Vec::new()
             }
@@ -313,7 +313,7 @@ async fn ask_member(
             ranges: ranges.clone(),
             cause: enfilade_storage_node::api::Cause::Get,
         };
-        let late = || ShardError::Unreachable("late".to_owned());
+        let late = || ShardError::Unreachable("request timed out".to_owned());
         let answer = within(clock, inner.settings.read_deadline, client.read(request)).await;
         let answer = answer.ok_or_else(late).and_then(|answer| answer);
         let moved = match &answer {
@@ -340,6 +340,6 @@ async fn ask_member(
 }
 
 fn refused(shape: Shape, error: &ErasureError) -> ReadError {
-    tracing::error!(%error, "the codec refuses a stripe");
+    tracing::error!(%error, "failed to decode a stripe");
     ReadError::Mismatch(shape.blob)
 }

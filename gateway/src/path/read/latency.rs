@@ -1,7 +1,8 @@
 //! How long members take to answer, and so when one is late.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::settings::PathSettings;
 
@@ -22,14 +23,14 @@ pub(crate) struct Latency(Mutex<Option<f64>>);
 impl Latency {
     /// Takes in the time of an answer.
     pub(crate) fn observe(&self, time: Duration) {
-        let mut average = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut average = self.0.lock();
         let new = time.as_secs_f64();
         *average = Some(average.map_or(new, |old| old + (new - old) * WEIGHT));
     }
 
     /// After which time an answer is late.
     pub(super) fn late_after(&self, settings: &PathSettings) -> Duration {
-        let average = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let average = *self.0.lock();
         let late = average.map_or(settings.hedge_start, |a| Duration::from_secs_f64(a * LATE));
         late.max(settings.hedge_min).min(settings.hedge_max)
     }
@@ -37,7 +38,7 @@ impl Latency {
     /// After which time an append is late (PROTOCOLS 14). One that was is taken in with the time
     /// that it was given: where all are slow, none is given up before long.
     pub(crate) fn append_late_after(&self, settings: &PathSettings) -> Duration {
-        let average = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let average = *self.0.lock();
         let late = average.map_or(settings.append_deadline_min, |a| {
             Duration::from_secs_f64(a * LATE_APPEND)
         });

@@ -19,10 +19,10 @@ use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::record::{Blob, Extent, Place};
 use enfilade_cluster::api::root::{LedgerRange, LedgerRow, RootCommand};
 use enfilade_cluster::env::Env;
+use enfilade_cluster::workers::Supervisor;
 use enfilade_placement::{BlobId, RequestId, VolumeId};
 use enfilade_storage_node::api::shape::Shape;
-use tokio::sync::mpsc;
-use tokio_util::task::AbortOnDropHandle;
+use tokio::sync::{Mutex, mpsc};
 
 /// Reports that wait; those beyond are left to the next reader.
 const WAITING_MAX: usize = 256;
@@ -33,7 +33,7 @@ const REMEMBERED_MAX: usize = 4096;
 
 /// Fragments of one blob that members did not have.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Missing {
+pub(crate) struct MissingFragments {
     pub(crate) at: ObjectKey,
     pub(crate) volume: VolumeId,
     pub(crate) blob: BlobId,
@@ -43,7 +43,7 @@ pub(crate) struct Missing {
 
 /// What a reader met.
 enum Report {
-    Missing(Missing),
+    Missing(MissingFragments),
     /// A blob that does not match its record.
     Mismatch(ObjectKey, BlobId),
 }
@@ -51,22 +51,22 @@ enum Report {
 /// Takes reports, and enters them by and by.
 pub(crate) struct Reporter {
     reports: mpsc::Sender<Report>,
-    _task: AbortOnDropHandle<()>,
 }
 
 impl Reporter {
     /// Must be called within a tokio runtime.
-    pub(crate) fn start(env: Env, metadata: Arc<dyn MetadataClient>) -> Self {
+    pub(crate) fn start(workers: &Supervisor, env: Env, metadata: Arc<dyn MetadataClient>) -> Self {
         let (reports, waiting) = mpsc::channel(WAITING_MAX);
-        let task = tokio::spawn(run(env, metadata, waiting));
-        Self {
-            reports,
-            _task: AbortOnDropHandle::new(task),
-        }
+        // Shared so that the queue survives a restart of the worker.
+        let waiting = Arc::new(Mutex::new(waiting));
+        workers.spawn("gateway_fault_reports", move || {
+            run(env.clone(), Arc::clone(&metadata), Arc::clone(&waiting))
+        });
+        Self { reports }
     }
 
     /// Hands in a report; never waits.
-    pub(crate) fn report(&self, missing: Missing) {
+    pub(crate) fn report(&self, missing: MissingFragments) {
         if !missing.fragments.is_empty() {
             self.send(Report::Missing(missing));
         }
@@ -79,12 +79,17 @@ impl Reporter {
 
     fn send(&self, report: Report) {
         if self.reports.try_send(report).is_err() {
-            tracing::debug!("too many fragments are missing to report all at once");
+            tracing::debug!("dropped a fragment fault report: the queue is full");
         }
     }
 }
 
-async fn run(env: Env, metadata: Arc<dyn MetadataClient>, mut waiting: mpsc::Receiver<Report>) {
+async fn run(
+    env: Env,
+    metadata: Arc<dyn MetadataClient>,
+    waiting: Arc<Mutex<mpsc::Receiver<Report>>>,
+) {
+    let mut waiting = waiting.lock().await;
     let mut reported: BTreeMap<(VolumeId, BlobId, u8, u32), Duration> = BTreeMap::new();
     let mut doubted: BTreeMap<BlobId, Duration> = BTreeMap::new();
     while let Some(report) = waiting.recv().await {
@@ -100,7 +105,7 @@ async fn run(env: Env, metadata: Arc<dyn MetadataClient>, mut waiting: mpsc::Rec
                 continue;
             }
         };
-        let Missing {
+        let MissingFragments {
             at,
             volume,
             blob,
@@ -124,14 +129,16 @@ async fn run(env: Env, metadata: Arc<dyn MetadataClient>, mut waiting: mpsc::Rec
         {
             Ok(Ok(_)) => {
                 let count = fragments.len();
-                tracing::warn!(%volume, %blob, fragments = count, "fragments are missing");
+                tracing::warn!(%volume, %blob, fragments = count, "reported missing fragments");
                 if reported.len() < REMEMBERED_MAX {
                     let keys = fragments.iter().map(|(m, s)| ((volume, blob, *m, *s), now));
                     reported.extend(keys);
                 }
             }
-            Ok(Err(error)) => tracing::warn!(%error, "the ledger refuses missing fragments"),
-            Err(error) => tracing::debug!(%error, "missing fragments are not reported"),
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "the ledger rejected a missing-fragment report")
+            }
+            Err(error) => tracing::debug!(%error, "failed to report missing fragments"),
         }
     }
 }
@@ -146,11 +153,11 @@ async fn doubt(env: &Env, metadata: &dyn MetadataClient, at: &ObjectKey, id: Blo
     match metadata.root(request, command).await {
         Ok(Ok(_)) => true,
         Ok(Err(error)) => {
-            tracing::warn!(%error, blob = %id, "the ledger refuses a blob that is not right");
+            tracing::warn!(%error, blob = %id, "the ledger rejected a corrupt-blob report");
             false
         }
         Err(error) => {
-            tracing::debug!(%error, blob = %id, "a blob that is not right is not reported");
+            tracing::debug!(%error, blob = %id, "failed to report a corrupt blob");
             false
         }
     }

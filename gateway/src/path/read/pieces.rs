@@ -20,14 +20,14 @@ const PAGE: usize = 256;
 #[derive(Debug, Clone)]
 pub(crate) struct Piece {
     pub(crate) blob: BlobId,
-    pub(crate) what: What,
+    pub(crate) what: PieceSource,
     /// Set when the whole blob is read: how this piece counts for its CRC-64.
-    pub(super) check: Option<Check>,
+    pub(super) check: Option<CrcCheck>,
 }
 
 /// What to fetch.
 #[derive(Debug, Clone)]
-pub(crate) enum What {
+pub(crate) enum PieceSource {
     /// Stripes.
     Group(Group),
     /// The bytes `range` of an inline blob of `len` bytes.
@@ -36,7 +36,7 @@ pub(crate) enum What {
 
 /// Where a piece stands in a blob that is read whole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Check {
+pub(crate) struct CrcCheck {
     pub(crate) first: bool,
     /// On the last piece: what the CRC-64/NVME must be.
     pub(crate) last: Option<u64>,
@@ -46,8 +46,8 @@ impl Piece {
     /// Drops the first `bytes`, which must be fewer than the piece has.
     pub(crate) fn skip(&mut self, bytes: u64) {
         match &mut self.what {
-            What::Group(group) => group.skip(bytes),
-            What::Inline { range, .. } => range.start += bytes,
+            PieceSource::Group(group) => group.skip(bytes),
+            PieceSource::Inline { range, .. } => range.start += bytes,
         }
         if let Some(check) = &mut self.check {
             check.first &= bytes == 0;
@@ -56,7 +56,7 @@ impl Piece {
 
     /// Keeps at most `max` bytes of each fragment, but one stripe at least, and returns the rest.
     fn split_off(&mut self, max: u64) -> Option<Self> {
-        let What::Group(group) = &mut self.what else {
+        let PieceSource::Group(group) = &mut self.what else {
             return None;
         };
         let keep = max / u64::from(group.shape.profile.unit());
@@ -70,8 +70,8 @@ impl Piece {
         };
         Some(Self {
             blob: self.blob,
-            what: What::Group(rest),
-            check: self.check.as_mut().map(|check| Check {
+            what: PieceSource::Group(rest),
+            check: self.check.as_mut().map(|check| CrcCheck {
                 first: false,
                 last: check.last.take(),
             }),
@@ -89,13 +89,13 @@ pub(crate) struct Pieces {
     blobs: VecDeque<BlobAt>,
     /// Whether more blobs are in rows.
     rows: bool,
-    current: Option<Current>,
+    current: Option<BlobCursor>,
     /// Pieces that were put back. They come first.
     returned: VecDeque<Piece>,
 }
 
 /// The blob under way.
-struct Current {
+struct BlobCursor {
     blob: Blob,
     striped: Option<Striped>,
     /// What is left of the blob's range.
@@ -175,7 +175,7 @@ impl Pieces {
             if part.start < part.end {
                 self.range.start = part.end;
                 let within = part.start - next.offset..part.end - next.offset;
-                self.current = Some(Current::new(next.blob, within));
+                self.current = Some(BlobCursor::new(next.blob, within));
             }
         }
     }
@@ -191,7 +191,7 @@ impl Pieces {
     }
 }
 
-impl Current {
+impl BlobCursor {
     fn new(blob: Blob, range: Range<u64>) -> Self {
         let striped = match &blob.place {
             Place::Inline => None,
@@ -230,12 +230,12 @@ impl Current {
                     present: m,
                     needed: k,
                 };
-                group.map_err(|no| lost(no.0))?.map(What::Group)
+                group.map_err(|no| lost(no.0))?.map(PieceSource::Group)
             }
             None if self.range.start < self.range.end => {
                 let range = self.range.clone();
                 self.range.start = range.end;
-                Some(What::Inline {
+                Some(PieceSource::Inline {
                     len: self.blob.len,
                     range,
                 })
@@ -244,7 +244,7 @@ impl Current {
         };
         let Some(what) = what else { return Ok(None) };
         let last = (self.range.start >= self.range.end).then_some(self.blob.crc64);
-        let check = self.whole.then_some(Check {
+        let check = self.whole.then_some(CrcCheck {
             first: self.first,
             last,
         });

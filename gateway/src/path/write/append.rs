@@ -20,7 +20,7 @@ const BUSY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Why a run is not acked.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("member {member} of the volume: {error}")]
+#[error("append to volume member {member} failed: {error}")]
 pub(crate) struct AppendFailure {
     /// The member that failed first.
     pub(crate) member: usize,
@@ -127,7 +127,7 @@ async fn append_member(
     loop {
         let left = until.saturating_sub(clock.now());
         let append = within(clock, left, client.append(request.clone()));
-        let late = || ShardError::Unreachable("late".to_owned());
+        let late = || ShardError::Unreachable("request timed out".to_owned());
         let error = match append.await.ok_or_else(late).and_then(|result| result) {
             Ok(_) => {
                 inner.appends.observe(clock.now().saturating_sub(began));

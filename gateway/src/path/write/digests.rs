@@ -26,7 +26,7 @@ type Piece = (Bytes, Option<Arc<Lease>>);
 
 /// Which digests of a body are wanted beside CRC-64/NVME.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Wanted {
+pub(crate) struct DigestSelection {
     /// The one that the client asked for.
     pub(crate) asked: Option<ChecksumAlgorithm>,
     /// Whether MD5 is.
@@ -47,7 +47,7 @@ enum Md5Chain {
     Lanes(Md5Stream),
 }
 
-impl Wanted {
+impl DigestSelection {
     /// Begins the CRCs of some bytes of the body, which anybody may compute: see
     /// [`DigestChain::add_crcs`].
     pub(super) fn crcs(self) -> CrcDigester {
@@ -56,7 +56,7 @@ impl Wanted {
 }
 
 impl DigestChain {
-    pub(crate) fn new(wanted: Wanted, compute: Compute) -> Self {
+    pub(crate) fn new(wanted: DigestSelection, compute: Compute) -> Self {
         let sha = wanted.asked.and_then(Sha::of);
         Self {
             asked: wanted.asked,

@@ -1,12 +1,12 @@
 //! Commit marks: which blobs the nodes need not ask about (PROTOCOLS 19).
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 
 use enfilade_cluster::api::record::{Blob, Place};
 use enfilade_cluster::api::root::RootView;
 use enfilade_placement::{BlobId, VolumeId};
 use enfilade_storage_node::api::CommitMarks;
+use parking_lot::Mutex;
 
 /// Marks that one append takes along: 16 KiB of header.
 const MARKS_PER_APPEND_MAX: usize = 1024;
@@ -25,7 +25,7 @@ impl Marks {
         let Place::Striped { extents, .. } = &blob.place else {
             return;
         };
-        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.0.lock();
         for extent in extents {
             if !view.volumes.contains_key(&extent.volume) {
                 continue;
@@ -42,7 +42,7 @@ impl Marks {
 
     /// Takes the marks of a volume, for an append to all its members.
     pub(crate) fn take(&self, volume: VolumeId) -> CommitMarks {
-        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.0.lock();
         queues.remove(&volume).unwrap_or_default()
     }
 }

@@ -15,9 +15,9 @@ use enfilade_storage_node::api::append::APPEND_BYTES_MAX;
 use enfilade_storage_node::erasure::{Codec, ErasureError};
 use tokio::task::JoinHandle;
 
-use super::digests::{DigestChain, Wanted};
+use super::digests::{DigestChain, DigestSelection};
 use super::run::{Run, Stripe, pad};
-use super::source::{Filled, Source};
+use super::source::{FillOutcome, Source};
 use super::window::{Window, ended_early};
 use crate::digest::crc::Crcs;
 use crate::path::Inner;
@@ -46,7 +46,7 @@ async fn write_blob(inner: Arc<Inner>, body: WriteBody) -> Result<Written, Write
     let profile = inner.view.root().profile.ok_or_else(no_profile)?;
     let codec = inner.codecs.get(profile).map_err(|error| refused(&error))?;
     let source = Source::new(body.body, body.len, body.len_max)?;
-    let wanted = Wanted {
+    let wanted = DigestSelection {
         asked: body.digest,
         md5: body.md5,
     };
@@ -75,10 +75,10 @@ async fn write_blob(inner: Arc<Inner>, body: WriteBody) -> Result<Written, Write
     let mut window = Window::new(inner, body.owner, profile);
     loop {
         match assembler.next(&mut window).await? {
-            Assembled::Run(run) => window.push(run).await?,
-            Assembled::Stalled => {}
-            Assembled::Inline(bytes) => return assembler.finish(window, bytes).await,
-            Assembled::End => return assembler.finish(window, Bytes::new()).await,
+            AssemblyStep::Run(run) => window.push(run).await?,
+            AssemblyStep::Stalled => {}
+            AssemblyStep::Inline(bytes) => return assembler.finish(window, bytes).await,
+            AssemblyStep::End => return assembler.finish(window, Bytes::new()).await,
         }
     }
 }
@@ -92,7 +92,7 @@ struct Assembler {
     /// Known from the first stripe on; none for an inline blob.
     layout: Option<Layout>,
     source: Source,
-    wanted: Wanted,
+    wanted: DigestSelection,
     digests: DigestChain,
     /// When the body must have ended.
     until: Duration,
@@ -105,7 +105,7 @@ struct Assembler {
     slow: bool,
 }
 
-enum Assembled {
+enum AssemblyStep {
     /// The body is this, and ended.
     Inline(Bytes),
     /// The next stripes.
@@ -117,7 +117,7 @@ enum Assembled {
 }
 
 /// A run that is being assembled.
-struct Open {
+struct OpenRun {
     lease: Arc<Lease>,
     /// Stripes that the lease is for.
     capacity: usize,
@@ -127,16 +127,16 @@ struct Open {
 
 impl Assembler {
     /// The next run, inline bytes, or the end.
-    async fn next(&mut self, window: &mut Window) -> Result<Assembled, WriteError> {
+    async fn next(&mut self, window: &mut Window) -> Result<AssemblyStep, WriteError> {
         if self.source.is_ended() && self.next_stripe > 0 && self.partial.is_empty() {
-            return Ok(Assembled::End);
+            return Ok(AssemblyStep::End);
         }
         if self.slow {
             self.await_stripe(window).await?;
         }
         let (lease, capacity) = self.lease(window).await?;
         let stripes = Vec::with_capacity(capacity);
-        let mut open = Open {
+        let mut open = OpenRun {
             lease: Arc::new(lease),
             capacity,
             volume: None,
@@ -153,7 +153,7 @@ impl Assembler {
                 .source
                 .fill(&mut self.partial, want, &*clock, until)
                 .await?;
-            if filled == Filled::Slow {
+            if filled == FillOutcome::Slow {
                 if clock.now() >= self.until {
                     return Err(took_too_long());
                 }
@@ -163,11 +163,11 @@ impl Assembler {
                 }
                 continue;
             }
-            if filled == Filled::Full {
+            if filled == FillOutcome::Full {
                 self.source.end_if_complete().await?;
             }
             if let Some(bytes) = self.whole_inline() {
-                return Ok(Assembled::Inline(bytes));
+                return Ok(AssemblyStep::Inline(bytes));
             }
             if !self.partial.is_empty() {
                 self.close_stripe(&mut open, window).await?;
@@ -177,7 +177,7 @@ impl Assembler {
     }
 
     /// Bytes that the stripe under way is filled to.
-    fn want(&self, open: &Open) -> usize {
+    fn want(&self, open: &OpenRun) -> usize {
         let len = self.profile.stripe_len();
         let want = self
             .source
@@ -285,7 +285,7 @@ impl Assembler {
 
     /// Ends a run that takes too long. Its complete stripes will be appended, and the incomplete
     /// one moves from the write budget to the slow budget.
-    async fn slow_down(&mut self, open: &Open) -> Result<(), WriteError> {
+    async fn slow_down(&mut self, open: &OpenRun) -> Result<(), WriteError> {
         self.slow = true;
         let partial = std::mem::take(&mut self.partial);
         let budget = (&self.inner.slow_budget, self.inner.settings.run_fill_time);
@@ -306,7 +306,7 @@ impl Assembler {
         let want = self.source.left().map_or(len, |left| left.min(len));
         let want = usize::try_from(want).expect("a stripe is at most 100 MiB");
         let budget = (&self.inner.slow_budget, self.inner.settings.budget_wait);
-        if self.source.buffer(want, budget, clock, self.until).await? == Filled::Slow {
+        if self.source.buffer(want, budget, clock, self.until).await? == FillOutcome::Slow {
             return Err(took_too_long());
         }
         self.source.end_if_complete().await?;
@@ -325,7 +325,7 @@ impl Assembler {
     /// Begins to encode the stripe that was filled.
     async fn close_stripe(
         &mut self,
-        open: &mut Open,
+        open: &mut OpenRun,
         window: &mut Window,
     ) -> Result<(), WriteError> {
         let small = self.source.is_ended() && self.is_small(self.partial.len() as u64);
@@ -366,11 +366,11 @@ impl Assembler {
     }
 
     /// Ends a run: all its stripes are encoded when this returns.
-    async fn close_run(&mut self, open: Open) -> Result<Assembled, WriteError> {
+    async fn close_run(&mut self, open: OpenRun) -> Result<AssemblyStep, WriteError> {
         let Some(volume) = open.volume else {
             return Ok(match self.source.is_ended() {
-                true => Assembled::End,
-                false => Assembled::Stalled,
+                true => AssemblyStep::End,
+                false => AssemblyStep::Stalled,
             });
         };
         let mut stripes = Vec::with_capacity(open.stripes.len());
@@ -381,7 +381,7 @@ impl Assembler {
             stripes.push(stripe);
         }
         let shape = self.shape(self.layout.unwrap_or(Layout::Full));
-        Ok(Assembled::Run(Run {
+        Ok(AssemblyStep::Run(Run {
             shape,
             volume,
             stripes,
@@ -427,11 +427,11 @@ impl Assembler {
 }
 
 fn took_too_long() -> WriteError {
-    BodyError::Incomplete("the body took too long".to_owned()).into()
+    BodyError::Incomplete("the upload exceeded its time limit".to_owned()).into()
 }
 
 /// The codec refused what this module gave it: a defect, but no reason to stop the process.
 fn refused(error: &ErasureError) -> WriteError {
-    tracing::error!(%error, "the codec refuses a stripe");
-    WriteError::NoVolume(format!("the codec refuses a stripe: {error}"))
+    tracing::error!(%error, "failed to encode a stripe");
+    WriteError::NoVolume(format!("failed to encode a stripe: {error}"))
 }

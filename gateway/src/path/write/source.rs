@@ -29,7 +29,7 @@ pub(crate) struct Source {
 
 /// Why [`Source::fill`] returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Filled {
+pub(crate) enum FillOutcome {
     /// The buffer holds what was wanted.
     Full,
     /// The body ended before.
@@ -88,7 +88,7 @@ impl Source {
         want: usize,
         clock: &dyn Clock,
         until: Duration,
-    ) -> Result<Filled, WriteError> {
+    ) -> Result<FillOutcome, WriteError> {
         while into.len() < want
             && let Some(mut block) = self.buffered.pop_front()
         {
@@ -129,9 +129,9 @@ impl Source {
         (budget, wait): (&Budget, Duration),
         clock: &dyn Clock,
         until: Duration,
-    ) -> Result<Filled, WriteError> {
-        let mut filled = Filled::Full;
-        while filled == Filled::Full && self.buffered_len() < want {
+    ) -> Result<FillOutcome, WriteError> {
+        let mut filled = FillOutcome::Full;
+        while filled == FillOutcome::Full && self.buffered_len() < want {
             let len = (want - self.buffered_len()).min(BLOCK_BYTES);
             let lease = budget.lease(clock, len as u64, wait).await;
             let lease = lease.ok_or(WriteError::Busy)?;
@@ -155,21 +155,21 @@ impl Source {
         want: usize,
         clock: &dyn Clock,
         until: Duration,
-    ) -> Result<Filled, WriteError> {
+    ) -> Result<FillOutcome, WriteError> {
         loop {
             let room = want.saturating_sub(into.len());
             let piece = self.rest.split_to(room.min(self.rest.len()));
             into.extend_from_slice(&piece);
             if into.len() >= want {
-                return Ok(Filled::Full);
+                return Ok(FillOutcome::Full);
             }
             if self.ended {
-                return Ok(Filled::Ended);
+                return Ok(FillOutcome::Ended);
             }
             let left = until.saturating_sub(clock.now());
             match within(clock, left, self.body.next()).await {
                 Some(piece) => self.accept(piece)?,
-                None => return Ok(Filled::Slow),
+                None => return Ok(FillOutcome::Slow),
             }
         }
     }
@@ -211,7 +211,7 @@ impl Source {
     }
 
     fn incomplete(&self, announced: u64) -> WriteError {
-        let text = format!("{} bytes came, {announced} were announced", self.received);
+        let text = format!("received {} bytes, expected {announced}", self.received);
         WriteError::Body(BodyError::Incomplete(text))
     }
 }

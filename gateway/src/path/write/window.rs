@@ -28,11 +28,11 @@ pub(crate) struct Window {
     profile: Profile,
     /// Where the next run goes.
     target: Option<Arc<Volume>>,
-    runs: VecDeque<InFlight>,
+    runs: VecDeque<PendingAppend>,
     extents: Vec<Extent>,
 }
 
-struct InFlight {
+struct PendingAppend {
     run: Arc<Run>,
     volume: Arc<Volume>,
     append: AbortOnDropHandle<Result<(), AppendFailure>>,
@@ -116,7 +116,7 @@ impl Window {
         let (inner, task_run, task_volume) = (&self.inner, Arc::clone(&run), Arc::clone(&volume));
         let append = append_run(Arc::clone(inner), task_run, task_volume, owner);
         let append = AbortOnDropHandle::new(tokio::spawn(append));
-        self.runs.push_back(InFlight {
+        self.runs.push_back(PendingAppend {
             run,
             volume,
             append,
@@ -142,7 +142,8 @@ impl Window {
                 }
                 Err(failure) => {
                     busy = failure.fault() == Fault::Overloaded;
-                    tracing::debug!(volume = %first.volume.id, %failure, "an extent ends");
+                    let volume = first.volume.id;
+                    tracing::debug!(%volume, %failure, "append failed; switching volumes");
                     self.inner.metrics.extents_ended.inc();
                     self.inner
                         .volumes
@@ -155,7 +156,7 @@ impl Window {
             return Err(WriteError::Busy);
         }
         Err(WriteError::NoVolume(format!(
-            "{attempts} volumes failed one after another"
+            "appends failed on {attempts} consecutive volumes"
         )))
     }
 

@@ -11,11 +11,12 @@ use s3s::dto::{
     ListBucketsInput, ListBucketsOutput, MFADelete, PutBucketVersioningInput,
     PutBucketVersioningOutput,
 };
-use s3s::{S3ErrorCode, S3Request, S3Response, S3Result};
+use s3s::{S3ErrorCode, S3Response, S3Result};
 
+use crate::request::RequestContext;
 use crate::s3::list::encoding;
 use crate::s3::object::conditions::timestamp;
-use crate::s3::{Front, errors};
+use crate::s3::{Backend, errors};
 
 /// The region in which S3 has no location constraint.
 const CLASSIC: &str = "us-east-1";
@@ -30,28 +31,28 @@ const DELETE_POLL: Duration = Duration::from_millis(25);
 const PAGE_MAX: i32 = 10_000;
 
 pub(crate) async fn create(
-    front: &Front,
-    req: S3Request<CreateBucketInput>,
+    backend: &Backend,
+    _context: &RequestContext,
+    input: CreateBucketInput,
 ) -> S3Result<S3Response<CreateBucketOutput>> {
-    let input = req.input;
     // Any location constraint is accepted: there is one location.
     let directory = input.create_bucket_configuration.as_ref();
-    if directory.is_some_and(|made| made.bucket.is_some() || made.location.is_some()) {
+    if directory.is_some_and(|config| config.bucket.is_some() || config.location.is_some()) {
         return Err(errors::not_implemented("a directory bucket"));
     }
     let command = RootCommand::CreateBucket {
         name: input.bucket.clone(),
-        owner: front.settings.access_key.clone(),
-        created_ms: front.env.clock.wall_ms(),
+        owner: backend.settings.access_key.clone(),
+        created_ms: backend.env.clock.wall_ms(),
     };
-    match propose(front, command).await {
+    match propose(backend, command).await {
         // In its classic region, S3 lets the owner create a bucket again.
         Err(error)
             if *error.code() == S3ErrorCode::BucketAlreadyOwnedByYou
-                && front.settings.region == CLASSIC =>
+                && backend.settings.region == CLASSIC =>
         {
-            let owner = Some(front.settings.access_key.as_str());
-            if front.bucket(&input.bucket, owner).await?.deleting {
+            let owner = Some(backend.settings.access_key.as_str());
+            if backend.bucket(&input.bucket, owner).await?.deleting {
                 return Err(errors::root_refusal(RootRefusal::BucketBusy));
             }
         }
@@ -62,47 +63,46 @@ pub(crate) async fn create(
 }
 
 /// Proposes a command to the root group, and hears of its effect.
-async fn propose(front: &Front, command: RootCommand) -> S3Result<()> {
-    let outcome = front.metadata.root(front.request(), command).await;
+async fn propose(backend: &Backend, command: RootCommand) -> S3Result<()> {
+    let outcome = backend.metadata.root(backend.request(), command).await;
     let outcome = outcome.map_err(errors::metadata)?;
-    front.root().await?;
+    backend.root().await?;
     outcome.map(|_| ()).map_err(errors::root_refusal)
 }
 
 pub(crate) async fn head(
-    front: &Front,
-    req: S3Request<HeadBucketInput>,
+    backend: &Backend,
+    _context: &RequestContext,
+    input: HeadBucketInput,
 ) -> S3Result<S3Response<HeadBucketOutput>> {
-    front
-        .bucket(
-            &req.input.bucket,
-            req.input.expected_bucket_owner.as_deref(),
-        )
+    backend
+        .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
     Ok(S3Response::new(HeadBucketOutput {
-        bucket_region: Some(front.settings.region.clone()),
+        bucket_region: Some(backend.settings.region.clone()),
         ..HeadBucketOutput::default()
     }))
 }
 
 pub(crate) async fn delete(
-    front: &Front,
-    req: S3Request<DeleteBucketInput>,
+    backend: &Backend,
+    _context: &RequestContext,
+    input: DeleteBucketInput,
 ) -> S3Result<S3Response<DeleteBucketOutput>> {
-    let expected = req.input.expected_bucket_owner.as_deref();
-    let bucket = front.bucket(&req.input.bucket, expected).await?;
+    let expected = input.expected_bucket_owner.as_deref();
+    let bucket = backend.bucket(&input.bucket, expected).await?;
     // The metadata service fences, looks and removes, and goes on with it after any crash
     // (PROTOCOLS 6); its end shows in the root state.
     propose(
-        front,
+        backend,
         RootCommand::BeginDeleteBucket {
             name: bucket.name.clone(),
         },
     )
     .await?;
-    let began = front.env.clock.now();
+    let began = backend.env.clock.now();
     loop {
-        let root = front.root().await?;
+        let root = backend.root().await?;
         match root
             .buckets
             .get(&bucket.name)
@@ -112,25 +112,23 @@ pub(crate) async fn delete(
             Some(now) if !now.deleting => {
                 return Err(errors::root_refusal(RootRefusal::BucketNotEmpty));
             }
-            Some(_) if front.env.clock.now() - began > DELETE_WAIT => {
+            Some(_) if backend.env.clock.now() - began > DELETE_WAIT => {
                 return Err(errors::root_refusal(RootRefusal::BucketBusy));
             }
-            Some(_) => front.env.clock.sleep(DELETE_POLL).await,
+            Some(_) => backend.env.clock.sleep(DELETE_POLL).await,
         }
     }
 }
 
 pub(crate) async fn location(
-    front: &Front,
-    req: S3Request<GetBucketLocationInput>,
+    backend: &Backend,
+    _context: &RequestContext,
+    input: GetBucketLocationInput,
 ) -> S3Result<S3Response<GetBucketLocationOutput>> {
-    front
-        .bucket(
-            &req.input.bucket,
-            req.input.expected_bucket_owner.as_deref(),
-        )
+    backend
+        .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
-    let region = &front.settings.region;
+    let region = &backend.settings.region;
     let location_constraint =
         (region != CLASSIC).then(|| BucketLocationConstraint::from(region.clone()));
     Ok(S3Response::new(GetBucketLocationOutput {
@@ -139,11 +137,12 @@ pub(crate) async fn location(
 }
 
 pub(crate) async fn versioning(
-    front: &Front,
-    req: S3Request<GetBucketVersioningInput>,
+    backend: &Backend,
+    _context: &RequestContext,
+    input: GetBucketVersioningInput,
 ) -> S3Result<S3Response<GetBucketVersioningOutput>> {
-    let expected = req.input.expected_bucket_owner.as_deref();
-    let bucket = front.bucket(&req.input.bucket, expected).await?;
+    let expected = input.expected_bucket_owner.as_deref();
+    let bucket = backend.bucket(&input.bucket, expected).await?;
     let status = match bucket.versioning {
         Versioning::Off => None,
         Versioning::Enabled => Some(BucketVersioningStatus::ENABLED),
@@ -156,10 +155,10 @@ pub(crate) async fn versioning(
 }
 
 pub(crate) async fn set_versioning(
-    front: &Front,
-    req: S3Request<PutBucketVersioningInput>,
+    backend: &Backend,
+    _context: &RequestContext,
+    input: PutBucketVersioningInput,
 ) -> S3Result<S3Response<PutBucketVersioningOutput>> {
-    let input = req.input;
     let wanted = input.versioning_configuration;
     if wanted
         .mfa_delete
@@ -176,17 +175,17 @@ pub(crate) async fn set_versioning(
         }
     };
     let expected = input.expected_bucket_owner.as_deref();
-    let name = front.bucket(&input.bucket, expected).await?.name;
+    let name = backend.bucket(&input.bucket, expected).await?.name;
     // Answered when every partition of the bucket has heard of it (PROTOCOLS 6).
-    propose(front, RootCommand::SetVersioning { name, versioning }).await?;
+    propose(backend, RootCommand::SetVersioning { name, versioning }).await?;
     Ok(S3Response::new(PutBucketVersioningOutput {}))
 }
 
 pub(crate) async fn list(
-    front: &Front,
-    req: S3Request<ListBucketsInput>,
+    backend: &Backend,
+    _context: &RequestContext,
+    input: ListBucketsInput,
 ) -> S3Result<S3Response<ListBucketsOutput>> {
-    let input = req.input;
     let max = input.max_buckets.unwrap_or(PAGE_MAX);
     if !(1..=PAGE_MAX).contains(&max) {
         return Err(errors::invalid_argument(
@@ -198,10 +197,10 @@ pub(crate) async fn list(
         .as_deref()
         .map(encoding::place)
         .transpose()?;
-    let root = front.root().await?;
+    let root = backend.root().await?;
     let elsewhere = input
         .bucket_region
-        .is_some_and(|region| region != front.settings.region);
+        .is_some_and(|region| region != backend.settings.region);
     let prefix = input.prefix.clone().unwrap_or_default();
     let mut buckets: Vec<dto::Bucket> = root
         .buckets
@@ -210,7 +209,7 @@ pub(crate) async fn list(
         .filter(|bucket| after.as_ref().is_none_or(|after| bucket.name > *after))
         .take(usize::try_from(max).unwrap_or(0) + 1)
         .map(|bucket| dto::Bucket {
-            bucket_region: Some(front.settings.region.clone()),
+            bucket_region: Some(backend.settings.region.clone()),
             creation_date: Some(timestamp(bucket.created_ms)),
             name: Some(bucket.name.clone()),
         })
@@ -223,7 +222,7 @@ pub(crate) async fn list(
     Ok(S3Response::new(ListBucketsOutput {
         continuation_token: last.filter(|_| more).map(encoding::token),
         buckets: Some(buckets),
-        owner: Some(front.owner()),
+        owner: Some(backend.owner()),
         prefix: input.prefix,
     }))
 }

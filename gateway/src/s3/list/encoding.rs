@@ -2,11 +2,15 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use percent_encoding::AsciiSet;
 use s3s::S3Result;
 use s3s::dto::EncodingType;
 
 use crate::request::uri;
 use crate::s3::errors;
+
+/// The bytes that `encoding-type=url` escapes.
+const ESCAPED: &AsciiSet = &uri::PATH.remove(b'*');
 
 /// What a token begins with, so that another form can be told from this one.
 const TOKEN_VERSION: char = '1';
@@ -42,12 +46,12 @@ impl Encoding {
     pub(crate) fn write(self, text: &str) -> String {
         match self {
             Self::Plain => text.to_owned(),
-            Self::Url => uri::encode(text, b"-_.~/*"),
+            Self::Url => uri::encode(text, ESCAPED),
         }
     }
 
     /// As the answer tells it.
-    pub(crate) fn told(self) -> Option<EncodingType> {
+    pub(crate) fn to_dto(self) -> Option<EncodingType> {
         (self == Self::Url).then(|| EncodingType::from_static(EncodingType::URL))
     }
 }

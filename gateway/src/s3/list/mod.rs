@@ -11,13 +11,14 @@ use s3s::dto::{
     ChecksumAlgorithm, CommonPrefix, ListObjectsInput, ListObjectsOutput, ListObjectsV2Input,
     ListObjectsV2Output, Object, ObjectStorageClass, Owner,
 };
-use s3s::{S3Request, S3Response, S3Result};
+use s3s::{S3Response, S3Result};
 
 use self::encoding::Encoding;
+use crate::request::RequestContext;
 use crate::s3::checksum;
 use crate::s3::object::attributes::signed;
 use crate::s3::object::conditions::{strong, timestamp};
-use crate::s3::{Front, errors};
+use crate::s3::{Backend, errors};
 
 /// A whole answer's worth of entries, and where the next one begins.
 struct Listing {
@@ -49,7 +50,7 @@ pub(crate) fn some(text: Option<String>) -> Option<String> {
 /// Gathers pages, which may be short or empty, until the answer is full, the end is reached, or
 /// time is up. Without `tokens` it does not end inside a prefix: a key could not say so.
 async fn gather(
-    front: &Front,
+    backend: &Backend,
     bucket: &Bucket,
     mut query: ListQuery,
     tokens: bool,
@@ -62,11 +63,11 @@ async fn gather(
     if query.limit == 0 {
         return Ok(listing);
     }
-    let clock = &front.env.clock;
+    let clock = &backend.env.clock;
     let began = clock.now();
     loop {
         let left = query.limit;
-        let page = front.metadata.list(bucket.id, query.clone()).await;
+        let page = backend.metadata.list(bucket.id, query.clone()).await;
         let page = page.map_err(errors::metadata)?;
         let got = u32::try_from(page.entries.len()).unwrap_or(u32::MAX);
         listing.entries.extend(page.entries);
@@ -79,7 +80,10 @@ async fn gather(
         }
         // A page that began inside a prefix may end with that prefix itself, which is less.
         if listing.next <= query.after && (listing.inside || !query.inside) {
-            return Err(errors::internal("a listing does not go on", "pages repeat"));
+            return Err(errors::internal(
+                "the listing made no progress",
+                "repeated page",
+            ));
         }
         query.after.clone_from(&listing.next);
         query.inside = listing.inside;
@@ -88,7 +92,7 @@ async fn gather(
 }
 
 /// The entries as S3 tells them, in its two lists.
-fn told(
+fn to_dto(
     entries: Vec<ListEntry>,
     encoding: Encoding,
     owner: Option<&Owner>,
@@ -96,7 +100,7 @@ fn told(
     let (mut objects, mut prefixes) = (Vec::new(), Vec::new());
     for entry in entries {
         match entry {
-            ListEntry::Object(listed) => objects.push(told_object(listed, encoding, owner)),
+            ListEntry::Object(listed) => objects.push(object_dto(listed, encoding, owner)),
             ListEntry::Prefix(prefix) => {
                 prefixes.push(CommonPrefix {
                     prefix: Some(encoding.write(&prefix)),
@@ -107,7 +111,7 @@ fn told(
     (objects, prefixes)
 }
 
-pub(crate) fn told_object(
+pub(crate) fn object_dto(
     listed: ListedObject,
     encoding: Encoding,
     owner: Option<&Owner>,
@@ -133,13 +137,13 @@ pub(crate) fn told_object(
 }
 
 pub(crate) async fn objects(
-    front: &Front,
-    req: S3Request<ListObjectsInput>,
+    backend: &Backend,
+    _context: &RequestContext,
+    input: ListObjectsInput,
 ) -> S3Result<S3Response<ListObjectsOutput>> {
-    let input = req.input;
     let encoding = Encoding::of(input.encoding_type.as_ref())?;
     let limit = limit(input.max_keys)?;
-    let bucket = front
+    let bucket = backend
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
     let (delimiter, prefix) = (some(input.delimiter), input.prefix.unwrap_or_default());
@@ -150,9 +154,9 @@ pub(crate) async fn objects(
         inside: false,
         limit,
     };
-    let Listing { entries, next, .. } = gather(front, &bucket, query, false).await?;
-    let owner = front.owner();
-    let (contents, prefixes) = told(entries, encoding, Some(&owner));
+    let Listing { entries, next, .. } = gather(backend, &bucket, query, false).await?;
+    let owner = backend.owner();
+    let (contents, prefixes) = to_dto(entries, encoding, Some(&owner));
     Ok(S3Response::new(ListObjectsOutput {
         name: Some(input.bucket),
         prefix: Some(encoding.write(&prefix)),
@@ -163,16 +167,16 @@ pub(crate) async fn objects(
         common_prefixes: Some(prefixes),
         delimiter: delimiter.map(|text| encoding.write(&text)),
         next_marker: next.map(|text| encoding.write(&text)),
-        encoding_type: encoding.told(),
+        encoding_type: encoding.to_dto(),
         request_charged: None,
     }))
 }
 
 pub(crate) async fn objects_v2(
-    front: &Front,
-    req: S3Request<ListObjectsV2Input>,
+    backend: &Backend,
+    _context: &RequestContext,
+    input: ListObjectsV2Input,
 ) -> S3Result<S3Response<ListObjectsV2Output>> {
-    let input = req.input;
     let encoding = Encoding::of(input.encoding_type.as_ref())?;
     let limit = limit(input.max_keys)?;
     let token = some(input.continuation_token.clone());
@@ -180,7 +184,7 @@ pub(crate) async fn objects_v2(
         Some(token) => encoding::place_inside(token)?,
         None => (some(input.start_after.clone()), false),
     };
-    let bucket = front
+    let bucket = backend
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
     let (delimiter, prefix) = (some(input.delimiter), input.prefix.unwrap_or_default());
@@ -195,10 +199,10 @@ pub(crate) async fn objects_v2(
         entries,
         next,
         inside,
-    } = gather(front, &bucket, query, true).await?;
+    } = gather(backend, &bucket, query, true).await?;
     let count = i32::try_from(entries.len()).unwrap_or(i32::MAX);
-    let owner = input.fetch_owner.unwrap_or(false).then(|| front.owner());
-    let (contents, prefixes) = told(entries, encoding, owner.as_ref());
+    let owner = input.fetch_owner.unwrap_or(false).then(|| backend.owner());
+    let (contents, prefixes) = to_dto(entries, encoding, owner.as_ref());
     Ok(S3Response::new(ListObjectsV2Output {
         name: Some(input.bucket),
         prefix: Some(encoding.write(&prefix)),
@@ -212,7 +216,7 @@ pub(crate) async fn objects_v2(
         contents: Some(contents),
         common_prefixes: Some(prefixes),
         delimiter: delimiter.map(|text| encoding.write(&text)),
-        encoding_type: encoding.told(),
+        encoding_type: encoding.to_dto(),
         start_after: input.start_after.map(|text| encoding.write(&text)),
         request_charged: None,
     }))

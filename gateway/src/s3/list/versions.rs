@@ -10,25 +10,26 @@ use s3s::dto::{
     ObjectVersion, ObjectVersionStorageClass, Owner,
 };
 use s3s::xml::SerializeContent;
-use s3s::{S3Request, S3Response, S3Result};
+use s3s::{S3Response, S3Result};
 
 use super::encoding::Encoding;
-use crate::s3::context::{NULL, version_text};
-use crate::s3::list::{FILL_TIME, limit, some, told_object};
+use crate::request::RequestContext;
+use crate::s3::backend::{NULL, version_text};
+use crate::s3::list::{FILL_TIME, limit, object_dto, some};
 use crate::s3::object::conditions::timestamp;
-use crate::s3::{Document, Front, errors};
+use crate::s3::{Backend, Document, errors};
 
 /// Where a listing begins: after a key, or after a version of it.
-type After = Option<(String, Option<Stamp>)>;
+type VersionMarker = Option<(String, Option<Stamp>)>;
 
 /// What the markers of a request say. That of a version is the `NextVersionIdMarker` of the page
 /// before, or the id of a version.
 async fn after(
-    front: &Front,
+    backend: &Backend,
     bucket: &Bucket,
     key: Option<String>,
     version: Option<String>,
-) -> S3Result<After> {
+) -> S3Result<VersionMarker> {
     let (key, version) = match (some(key), some(version)) {
         (None, None) => return Ok(None),
         (None, Some(_)) => {
@@ -40,7 +41,7 @@ async fn after(
     };
     if version == NULL {
         let at = ObjectKey::new(bucket.id, key.as_str());
-        let found = front.metadata.object(&at, Some(VersionId::Null)).await;
+        let found = backend.metadata.object(&at, Some(VersionId::Null)).await;
         let null = found
             .map_err(errors::metadata)?
             .map(|found| found.record.stamp);
@@ -55,7 +56,7 @@ async fn after(
 /// Gathers pages, which may be short or empty, until the answer is full, the end is reached, or
 /// time is up.
 async fn gather(
-    front: &Front,
+    backend: &Backend,
     bucket: &Bucket,
     mut query: VersionsQuery,
 ) -> S3Result<VersionsPage> {
@@ -63,10 +64,10 @@ async fn gather(
     if query.limit == 0 {
         return Ok(gathered);
     }
-    let clock = &front.env.clock;
+    let clock = &backend.env.clock;
     let began = clock.now();
     loop {
-        let page = front.metadata.versions(bucket.id, query.clone()).await;
+        let page = backend.metadata.versions(bucket.id, query.clone()).await;
         let page = page.map_err(errors::metadata)?;
         let got = page.versions.len() + page.prefixes.len();
         gathered.versions.extend(page.versions);
@@ -84,9 +85,9 @@ async fn gather(
     Ok(gathered)
 }
 
-fn told_version(listed: ListedVersion, encoding: Encoding, owner: &Owner) -> ObjectVersion {
+fn version_dto(listed: ListedVersion, encoding: Encoding, owner: &Owner) -> ObjectVersion {
     let version = version_text(listed.null_version, listed.object.stamp);
-    let object = told_object(listed.object, encoding, Some(owner));
+    let object = object_dto(listed.object, encoding, Some(owner));
     ObjectVersion {
         checksum_algorithm: object.checksum_algorithm,
         checksum_type: object.checksum_type,
@@ -104,7 +105,7 @@ fn told_version(listed: ListedVersion, encoding: Encoding, owner: &Owner) -> Obj
     }
 }
 
-fn told_marker(listed: ListedVersion, encoding: Encoding, owner: &Owner) -> DeleteMarkerEntry {
+fn marker_dto(listed: ListedVersion, encoding: Encoding, owner: &Owner) -> DeleteMarkerEntry {
     DeleteMarkerEntry {
         is_latest: Some(listed.current),
         key: Some(encoding.write(&listed.object.key)),
@@ -115,13 +116,13 @@ fn told_marker(listed: ListedVersion, encoding: Encoding, owner: &Owner) -> Dele
 }
 
 pub(crate) async fn list(
-    front: &Front,
-    req: S3Request<ListObjectVersionsInput>,
+    backend: &Backend,
+    _context: &RequestContext,
+    input: ListObjectVersionsInput,
 ) -> S3Result<S3Response<ListObjectVersionsOutput>> {
-    let input = req.input;
     let encoding = Encoding::of(input.encoding_type.as_ref())?;
     let limit = limit(input.max_keys)?;
-    let bucket = front
+    let bucket = backend
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
     let (delimiter, prefix) = (some(input.delimiter), input.prefix.unwrap_or_default());
@@ -129,11 +130,11 @@ pub(crate) async fn list(
     let query = VersionsQuery {
         prefix: prefix.clone(),
         delimiter: delimiter.clone(),
-        after: after(front, &bucket, key, version).await?,
+        after: after(backend, &bucket, key, version).await?,
         limit,
     };
-    let page = gather(front, &bucket, query).await?;
-    let owner = front.owner();
+    let page = gather(backend, &bucket, query).await?;
+    let owner = backend.owner();
     let prefixes = page.prefixes.iter().map(|prefix| CommonPrefix {
         prefix: Some(encoding.write(prefix)),
     });
@@ -142,7 +143,7 @@ pub(crate) async fn list(
         common_prefixes: Some(prefixes.collect()),
         delete_markers: None,
         delimiter: delimiter.map(|text| encoding.write(&text)),
-        encoding_type: encoding.told(),
+        encoding_type: encoding.to_dto(),
         is_truncated: Some(page.next.is_some()),
         key_marker: Some(encoding.write(&input.key_marker.unwrap_or_default())),
         max_keys: Some(input.max_keys.unwrap_or(1000)),
@@ -162,10 +163,10 @@ pub(crate) async fn list(
             .into_iter()
             .try_for_each(|listed| match listed.kind {
                 VersionKind::Object => {
-                    xml.content("Version", &told_version(listed, encoding, &owner))
+                    xml.content("Version", &version_dto(listed, encoding, &owner))
                 }
                 VersionKind::DeleteMarker => {
-                    xml.content("DeleteMarker", &told_marker(listed, encoding, &owner))
+                    xml.content("DeleteMarker", &marker_dto(listed, encoding, &owner))
                 }
             })
     })?;

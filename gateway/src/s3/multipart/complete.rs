@@ -7,20 +7,21 @@ use enfilade_cluster::api::record::{Checksum, ChecksumAlgorithm, ChecksumScope, 
 use enfilade_placement::UploadId;
 use md5::{Digest, Md5};
 use s3s::dto::{CompleteMultipartUploadInput, CompleteMultipartUploadOutput, CompletedPart};
-use s3s::{S3Error, S3ErrorCode, S3Request, S3Response, S3Result};
+use s3s::{S3Error, S3ErrorCode, S3Response, S3Result};
 
-use crate::request::Extras;
-use crate::s3::checksum::{self, named_checksums, scope_type, tell_checksum};
+use crate::request::RequestContext;
+use crate::s3::checksum::{self, named_checksums, scope_type, set_checksum};
 use crate::s3::multipart::{PARTS_MAX, UploadChecksum, upload_id};
 use crate::s3::object::conditions::{Preconditions, strong};
-use crate::s3::{Front, errors, object};
+use crate::s3::{Backend, errors, object};
 
 pub(crate) async fn upload(
-    front: &Front,
-    mut req: S3Request<CompleteMultipartUploadInput>,
+    backend: &Backend,
+    context: &RequestContext,
+    input: CompleteMultipartUploadInput,
 ) -> S3Result<S3Response<CompleteMultipartUploadOutput>> {
-    let (headers, input) = (Extras::take(&mut req).headers, req.input);
-    let bucket = front
+    let headers = &context.extras.headers;
+    let bucket = backend
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
     let upload = upload_id(&input.upload_id)?;
@@ -31,24 +32,24 @@ pub(crate) async fn upload(
     let named = chosen_parts(named.unwrap_or_default())?;
     let at = ObjectKey::new(bucket.id, &input.key);
     // Gone when the upload was completed already: then the state machine repeats its answer.
-    let made = match parts_of(front, &at, upload).await? {
-        Some((chosen, parts)) => Made::of(&named, &parts, chosen)?,
-        None => Made::default(),
+    let summary = match parts_of(backend, &at, upload).await? {
+        Some((chosen, parts)) => ObjectSummary::of(&named, &parts, chosen)?,
+        None => ObjectSummary::default(),
     };
-    made.check(&input)?;
+    summary.check(&input)?;
     let named_etag = etag_of_parts(named.iter().map(|part| part.chosen.etag.as_str()))?;
     let op = KeyOp::CompleteUpload {
         upload,
         etag: named_etag.clone(),
         parts: named.into_iter().map(|part| part.chosen).collect(),
-        checksum: made.checksum,
-        modified_ms: front.env.clock.wall_ms(),
-        conditions: Preconditions::of(&headers)
-            .on_write(front, &at, None)
+        checksum: summary.checksum,
+        modified_ms: backend.env.clock.wall_ms(),
+        conditions: Preconditions::of(headers)
+            .on_write(backend, &at, None)
             .await?,
     };
-    let reply = front
-        .commit(&bucket, &input.key, front.request(), op)
+    let reply = backend
+        .commit(&bucket, &input.key, backend.request(), op)
         .await?;
     let version_id = object::put_version(&bucket, &reply);
     let KeyReply::Completed {
@@ -59,7 +60,7 @@ pub(crate) async fn upload(
     } = reply
     else {
         return Err(errors::internal(
-            "a completion was answered as something else",
+            "unexpected metadata response to an upload completion",
             upload,
         ));
     };
@@ -67,12 +68,12 @@ pub(crate) async fn upload(
     if etag != named_etag {
         return Err(errors::no_such_upload());
     }
-    let made = Made {
+    let summary = ObjectSummary {
         len: Some(len),
         checksum,
     };
-    made.check(&input)?;
-    let mut answer = CompleteMultipartUploadOutput {
+    summary.check(&input)?;
+    let mut output = CompleteMultipartUploadOutput {
         bucket: Some(input.bucket.clone()),
         e_tag: Some(strong(etag)),
         location: Some(format!("/{}/{}", input.bucket, input.key)),
@@ -80,11 +81,11 @@ pub(crate) async fn upload(
         version_id,
         ..CompleteMultipartUploadOutput::default()
     };
-    if let Some(checksum) = made.checksum {
-        answer.checksum_type = Some(scope_type(checksum.scope));
-        tell_checksum!(answer, checksum.algorithm, checksum.value);
+    if let Some(checksum) = summary.checksum {
+        output.checksum_type = Some(scope_type(checksum.scope));
+        set_checksum!(output, checksum.algorithm, checksum.value);
     }
-    Ok(S3Response::new(answer))
+    Ok(S3Response::new(output))
 }
 
 /// A part as a completion names it.
@@ -101,13 +102,13 @@ struct NamedPart {
 /// `InvalidPart` for a number out of range.
 fn chosen_parts(named: &[CompletedPart]) -> S3Result<Vec<NamedPart>> {
     if named.is_empty() || named.len() > PARTS_MAX {
-        let text = format!("A completion names 1 to {PARTS_MAX} parts");
+        let text = format!("The request must list 1 to {PARTS_MAX} parts");
         return Err(errors::error(S3ErrorCode::MalformedXML, text));
     }
     let mut parts: Vec<NamedPart> = Vec::with_capacity(named.len());
     for part in named {
         let (Some(number), Some(etag)) = (part.part_number, &part.e_tag) else {
-            let text = "A part lacks its number or its ETag";
+            let text = "Each part must have a part number and an ETag";
             return Err(errors::error(S3ErrorCode::MalformedXML, text));
         };
         let number = u16::try_from(number)
@@ -160,7 +161,7 @@ fn etag_of_parts<'a>(etags: impl Iterator<Item = &'a str>) -> S3Result<String> {
 
 /// The choice of an upload and all its parts; none when there is no such upload.
 async fn parts_of(
-    front: &Front,
+    backend: &Backend,
     at: &ObjectKey,
     upload: UploadId,
 ) -> S3Result<Option<(Option<UploadChecksum>, Vec<PartRecord>)>> {
@@ -172,7 +173,7 @@ async fn parts_of(
             after,
             limit: 1000,
         };
-        let page = front
+        let page = backend
             .metadata
             .parts(at, query)
             .await
@@ -188,12 +189,12 @@ async fn parts_of(
 
 /// What follows from the parts.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Made {
+struct ObjectSummary {
     len: Option<u64>,
     checksum: Option<Checksum>,
 }
 
-impl Made {
+impl ObjectSummary {
     fn of(
         named: &[NamedPart],
         parts: &[PartRecord],
@@ -252,10 +253,10 @@ impl Made {
             let text = "The provided x-amz-mp-object-size does not match the sum of the parts";
             return Err(errors::invalid_request(text));
         }
-        let Some(made) = &self.checksum else {
+        let Some(summary) = &self.checksum else {
             return Ok(());
         };
-        let scope = scope_type(made.scope);
+        let scope = scope_type(summary.scope);
         if input
             .checksum_type
             .as_ref()
@@ -266,13 +267,13 @@ impl Made {
         }
         for (algorithm, value) in named_checksums!(input) {
             let Some(value) = value else { continue };
-            if algorithm != made.algorithm {
+            if algorithm != summary.algorithm {
                 let text = "The upload was created with another checksum algorithm";
                 return Err(errors::invalid_request(text));
             }
             // A composite may be named with or without its number of parts.
-            let bare = made.value.split('-').next();
-            if *value != made.value && Some(value.as_str()) != bare {
+            let bare = summary.value.split('-').next();
+            if *value != summary.value && Some(value.as_str()) != bare {
                 let name = checksum::name(algorithm);
                 let text = format!("The {name} you specified did not match what we received");
                 return Err(errors::error(S3ErrorCode::BadDigest, text));

@@ -15,17 +15,17 @@ use s3s::dto::{
     CreateMultipartUploadInput, CreateMultipartUploadOutput, Initiator, ListMultipartUploadsInput,
     ListMultipartUploadsOutput, MultipartUpload,
 };
-use s3s::{S3Request, S3Response, S3Result};
+use s3s::{S3Response, S3Result};
 
-use crate::request::Extras;
+use crate::request::RequestContext;
+use crate::s3::backend::checked_key;
 use crate::s3::checksum::{self, scope_type};
-use crate::s3::context::checked_key;
 use crate::s3::list::encoding::Encoding;
 use crate::s3::list::{limit, some};
 use crate::s3::object::attributes;
 use crate::s3::object::attributes::standard;
 use crate::s3::object::conditions::{Preconditions, timestamp};
-use crate::s3::{Front, errors};
+use crate::s3::{Backend, errors};
 
 /// The most parts of an upload, as in S3.
 pub(crate) const PARTS_MAX: usize = 10_000;
@@ -34,10 +34,11 @@ pub(crate) const PARTS_MAX: usize = 10_000;
 pub(crate) type UploadChecksum = (ChecksumAlgorithm, ChecksumScope);
 
 pub(crate) async fn create(
-    front: &Front,
-    mut req: S3Request<CreateMultipartUploadInput>,
+    backend: &Backend,
+    context: &RequestContext,
+    input: CreateMultipartUploadInput,
 ) -> S3Result<S3Response<CreateMultipartUploadOutput>> {
-    let (headers, input) = (Extras::take(&mut req).headers, req.input);
+    let headers = &context.extras.headers;
     checked_key(&input.key)?;
     let chosen = upload_checksum(
         input
@@ -46,21 +47,21 @@ pub(crate) async fn create(
             .map(dto::ChecksumAlgorithm::as_str),
         input.checksum_type.as_ref().map(ChecksumType::as_str),
     )?;
-    let bucket = front
+    let bucket = backend
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
     let at = ObjectKey::new(bucket.id, &input.key);
-    Preconditions::of(&headers).check_now(front, &at).await?;
-    let created_ms = front.env.clock.wall_ms();
-    let upload = new_upload_id(created_ms, front.env.random.next_u64());
+    Preconditions::of(headers).check_now(backend, &at).await?;
+    let created_ms = backend.env.clock.wall_ms();
+    let upload = new_upload_id(created_ms, backend.env.random.next_u64());
     let op = KeyOp::CreateUpload {
         upload,
         created_ms,
-        attributes: attributes::of_request(&headers, input.metadata)?,
+        attributes: attributes::of_request(headers, input.metadata)?,
         checksum: chosen,
     };
-    front
-        .commit(&bucket, &input.key, front.request(), op)
+    backend
+        .commit(&bucket, &input.key, backend.request(), op)
         .await?;
     let algorithm = chosen.map(|(algorithm, _)| checksum::name(algorithm));
     Ok(S3Response::new(CreateMultipartUploadOutput {
@@ -124,29 +125,29 @@ pub(crate) fn upload_id(text: &str) -> S3Result<UploadId> {
 }
 
 pub(crate) async fn abort(
-    front: &Front,
-    req: S3Request<AbortMultipartUploadInput>,
+    backend: &Backend,
+    _context: &RequestContext,
+    input: AbortMultipartUploadInput,
 ) -> S3Result<S3Response<AbortMultipartUploadOutput>> {
-    let input = req.input;
-    let bucket = front
+    let bucket = backend
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
     let upload = upload_id(&input.upload_id)?;
     let op = KeyOp::AbortUpload { upload };
-    front
-        .commit(&bucket, &input.key, front.request(), op)
+    backend
+        .commit(&bucket, &input.key, backend.request(), op)
         .await?;
     Ok(S3Response::new(AbortMultipartUploadOutput::default()))
 }
 
 pub(crate) async fn list(
-    front: &Front,
-    req: S3Request<ListMultipartUploadsInput>,
+    backend: &Backend,
+    _context: &RequestContext,
+    input: ListMultipartUploadsInput,
 ) -> S3Result<S3Response<ListMultipartUploadsOutput>> {
-    let input = req.input;
     let encoding = Encoding::of(input.encoding_type.as_ref())?;
     let limit = limit(input.max_uploads)?;
-    let bucket = front
+    let bucket = backend
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
     let key_marker = some(input.key_marker);
@@ -163,10 +164,10 @@ pub(crate) async fn list(
         after: key_marker.clone().map(|key| (key, upload)),
         limit,
     };
-    let page = gather(front, &bucket, query).await?;
+    let page = gather(backend, &bucket, query).await?;
     let (next_key, next_upload) = page.next.unzip();
     let truncated = next_key.is_some();
-    let owner = front.owner();
+    let owner = backend.owner();
     let uploads = page.uploads.into_iter().map(|upload| MultipartUpload {
         checksum_algorithm: upload
             .checksum
@@ -190,7 +191,7 @@ pub(crate) async fn list(
         bucket: Some(input.bucket),
         common_prefixes: Some(prefixes.collect()),
         delimiter: some(input.delimiter).map(|text| encoding.write(&text)),
-        encoding_type: encoding.told(),
+        encoding_type: encoding.to_dto(),
         is_truncated: Some(truncated),
         key_marker: Some(encoding.write(&key_marker.unwrap_or_default())),
         max_uploads: Some(input.max_uploads.unwrap_or(1000)),
@@ -205,7 +206,7 @@ pub(crate) async fn list(
 
 /// Gathers pages until the answer is full or the end is reached.
 async fn gather(
-    front: &Front,
+    backend: &Backend,
     bucket: &enfilade_cluster::api::root::Bucket,
     mut query: UploadsQuery,
 ) -> S3Result<UploadsPage> {
@@ -214,7 +215,7 @@ async fn gather(
         return Ok(all);
     }
     loop {
-        let page = front.metadata.uploads(bucket.id, query.clone()).await;
+        let page = backend.metadata.uploads(bucket.id, query.clone()).await;
         let page = page.map_err(errors::metadata)?;
         let got = u32::try_from(page.uploads.len() + page.prefixes.len()).unwrap_or(u32::MAX);
         all.uploads.extend(page.uploads);
@@ -225,7 +226,10 @@ async fn gather(
             return Ok(all);
         }
         if all.next == query.after {
-            return Err(errors::internal("a listing does not go on", "pages repeat"));
+            return Err(errors::internal(
+                "the listing made no progress",
+                "repeated page",
+            ));
         }
         query.after.clone_from(&all.next);
     }

@@ -10,19 +10,19 @@ use enfilade_storage_node::api::Owner;
 use s3s::dto::{
     self, Initiator, ListPartsInput, ListPartsOutput, Part, UploadPartInput, UploadPartOutput,
 };
-use s3s::{S3Request, S3Response, S3Result};
+use s3s::{S3Response, S3Result};
 
 use crate::path::types::Written;
-use crate::request::Extras;
-use crate::s3::checksum::{self, Claims, of_body, scope_type, tell_checksum};
-use crate::s3::context::Receive;
+use crate::request::{Extras, RequestContext};
+use crate::s3::backend::IncomingUpload;
+use crate::s3::checksum::{self, Claims, of_body, scope_type, set_checksum};
 use crate::s3::multipart::{PARTS_MAX, upload_id};
 use crate::s3::object::attributes::{signed, standard};
 use crate::s3::object::conditions::{strong, timestamp};
-use crate::s3::{Front, errors};
+use crate::s3::{Backend, errors};
 
 /// Where a part goes.
-pub(crate) struct PartAt<'a> {
+pub(crate) struct PartLocation<'a> {
     /// The bucket.
     pub(crate) bucket: &'a Bucket,
     /// The key.
@@ -33,7 +33,7 @@ pub(crate) struct PartAt<'a> {
     pub(crate) number: u16,
 }
 
-impl PartAt<'_> {
+impl PartLocation<'_> {
     /// Whom the part's blob is for.
     pub(crate) fn owner(&self) -> Owner {
         let at = ObjectKey::new(self.bucket.id, self.key);
@@ -60,12 +60,12 @@ pub(crate) fn part_number(number: i32) -> S3Result<u16> {
 /// # Errors
 /// `NoSuchUpload`, before any byte of the part is taken in.
 pub(crate) async fn algorithm_of(
-    front: &Front,
-    part: &PartAt<'_>,
+    backend: &Backend,
+    part: &PartLocation<'_>,
 ) -> S3Result<Option<ChecksumAlgorithm>> {
     let at = ObjectKey::new(part.bucket.id, part.key);
     let page = page_of(
-        front,
+        backend,
         &at,
         PartsQuery {
             upload: part.upload,
@@ -77,8 +77,8 @@ pub(crate) async fn algorithm_of(
     Ok(page.checksum.map(|(algorithm, _)| algorithm))
 }
 
-async fn page_of(front: &Front, at: &ObjectKey, query: PartsQuery) -> S3Result<PartsPage> {
-    let page = front
+async fn page_of(backend: &Backend, at: &ObjectKey, query: PartsQuery) -> S3Result<PartsPage> {
+    let page = backend
         .metadata
         .parts(at, query)
         .await
@@ -88,15 +88,15 @@ async fn page_of(front: &Front, at: &ObjectKey, query: PartsQuery) -> S3Result<P
 
 /// Proposes a part whose bytes are written.
 pub(crate) async fn commit(
-    front: &Front,
-    part: &PartAt<'_>,
+    backend: &Backend,
+    part: &PartLocation<'_>,
     written: Written,
     algorithm: Option<ChecksumAlgorithm>,
 ) -> S3Result<PartRecord> {
     let record = PartRecord {
         number: part.number,
         etag: checksum::etag_of(&written, part.bucket.etag)?,
-        modified_ms: front.env.clock.wall_ms(),
+        modified_ms: backend.env.clock.wall_ms(),
         checksum: algorithm
             .map(|_| of_body(&written, algorithm))
             .transpose()?,
@@ -107,35 +107,35 @@ pub(crate) async fn commit(
         part: record.clone(),
         inline: written.inline,
     };
-    front
+    backend
         .commit(part.bucket, part.key, record.blob.id.into(), op)
         .await?;
-    front.path.committed(&record.blob);
+    backend.path.committed(&record.blob);
     Ok(record)
 }
 
 pub(crate) async fn put(
-    front: &Front,
-    mut req: S3Request<UploadPartInput>,
+    backend: &Backend,
+    context: &RequestContext,
+    input: UploadPartInput,
 ) -> S3Result<S3Response<UploadPartOutput>> {
     let Extras {
         headers,
         trailers,
         sha256,
         ..
-    } = Extras::take(&mut req);
-    let input = req.input;
-    let bucket = front
+    } = &context.extras;
+    let bucket = backend
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
-    let part = PartAt {
+    let part = PartLocation {
         bucket: &bucket,
         key: &input.key,
         upload: upload_id(&input.upload_id)?,
         number: part_number(input.part_number)?,
     };
-    let claims = Claims::of(&headers)?;
-    let chosen = algorithm_of(front, &part).await?;
+    let claims = Claims::of(headers)?;
+    let chosen = algorithm_of(backend, &part).await?;
     if let (Some(chosen), Some(claimed)) = (chosen, claims.algorithm())
         && chosen != claimed
     {
@@ -147,35 +147,35 @@ pub(crate) async fn put(
         return Err(errors::invalid_request(text));
     }
     let algorithm = chosen.or(claims.algorithm());
-    let body = Receive {
+    let body = IncomingUpload {
         owner: part.owner(),
         body: input.body,
-        headers: &headers,
+        headers,
         claims: &claims,
         algorithm,
-        verified: sha256,
+        verified: *sha256,
         etag: bucket.etag,
     };
-    let written = front.receive(body).await?;
+    let written = backend.receive(body).await?;
     claims.verify(&written, trailers.as_ref())?;
-    let record = commit(front, &part, written, algorithm).await?;
-    let mut answer = UploadPartOutput {
+    let record = commit(backend, &part, written, algorithm).await?;
+    let mut output = UploadPartOutput {
         e_tag: Some(strong(&record.etag)),
         ..UploadPartOutput::default()
     };
     // Only what was stored with the part: clients repeat it when they complete the upload.
-    if let Some(told) = record.checksum {
-        tell_checksum!(answer, told.algorithm, told.value);
+    if let Some(dto) = record.checksum {
+        set_checksum!(output, dto.algorithm, dto.value);
     }
-    Ok(S3Response::new(answer))
+    Ok(S3Response::new(output))
 }
 
 pub(crate) async fn list(
-    front: &Front,
-    req: S3Request<ListPartsInput>,
+    backend: &Backend,
+    _context: &RequestContext,
+    input: ListPartsInput,
 ) -> S3Result<S3Response<ListPartsOutput>> {
-    let input = req.input;
-    let bucket = front
+    let bucket = backend
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
     let upload = upload_id(&input.upload_id)?;
@@ -188,7 +188,7 @@ pub(crate) async fn list(
     let after = u16::try_from(after).unwrap_or(u16::MAX);
     let at = ObjectKey::new(bucket.id, &input.key);
     let page = page_of(
-        front,
+        backend,
         &at,
         PartsQuery {
             upload,
@@ -197,7 +197,7 @@ pub(crate) async fn list(
         },
     )
     .await?;
-    let owner = front.owner();
+    let owner = backend.owner();
     let next = page.parts.last().map(|part| i32::from(part.number));
     let algorithm = page
         .checksum
@@ -216,7 +216,7 @@ pub(crate) async fn list(
         next_part_number_marker: Some(next.unwrap_or(marker)),
         owner: Some(owner),
         part_number_marker: Some(marker),
-        parts: Some(page.parts.into_iter().map(told).collect()),
+        parts: Some(page.parts.into_iter().map(to_dto).collect()),
         storage_class: Some(standard()),
         upload_id: Some(input.upload_id),
         ..ListPartsOutput::default()
@@ -227,8 +227,8 @@ fn not_negative(what: &str) -> s3s::S3Error {
     errors::invalid_argument(format!("{what} must not be negative"))
 }
 
-fn told(part: PartRecord) -> Part {
-    let mut told = Part {
+fn to_dto(part: PartRecord) -> Part {
+    let mut dto = Part {
         e_tag: Some(strong(part.etag)),
         last_modified: Some(timestamp(part.modified_ms)),
         part_number: Some(i32::from(part.number)),
@@ -236,7 +236,7 @@ fn told(part: PartRecord) -> Part {
         ..Part::default()
     };
     if let Some(checksum) = part.checksum {
-        tell_checksum!(told, checksum.algorithm, checksum.value);
+        set_checksum!(dto, checksum.algorithm, checksum.value);
     }
-    told
+    dto
 }

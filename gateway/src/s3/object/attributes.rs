@@ -9,7 +9,7 @@ use s3s::dto::{GetObjectOutput, HeadObjectOutput, Metadata, StorageClass};
 use s3s::{S3ErrorCode, S3Result};
 
 use super::conditions::{strong, timestamp};
-use crate::s3::checksum::{scope_type, tell_checksum};
+use crate::s3::checksum::{scope_type, set_checksum};
 use crate::s3::errors;
 
 /// Standard headers that are kept as they came.
@@ -49,7 +49,8 @@ pub(crate) fn of_request(headers: &HeaderMap, metadata: Option<Metadata>) -> S3R
         let Some(value) = headers.get(name) else {
             continue;
         };
-        let malformed = || errors::invalid_argument(format!("the header {name} is not text"));
+        let malformed =
+            || errors::invalid_argument(format!("The header {name} is not valid UTF-8"));
         let value = std::str::from_utf8(value.as_bytes()).map_err(|_| malformed())?;
         let value = match name {
             "content-encoding" => without_chunking(value),
@@ -106,7 +107,7 @@ pub(crate) fn headers(record: &ObjectRecord) -> HeaderMap {
 }
 
 /// An answer to a read of a whole object, without its body and its standard [`headers`].
-pub(crate) fn answer(record: &ObjectRecord) -> GetObjectOutput {
+pub(crate) fn output(record: &ObjectRecord) -> GetObjectOutput {
     let metadata = &record.attributes.metadata;
     GetObjectOutput {
         accept_ranges: Some("bytes".to_owned()),
@@ -119,28 +120,28 @@ pub(crate) fn answer(record: &ObjectRecord) -> GetObjectOutput {
 }
 
 /// Adds the checksum that a record keeps.
-pub(crate) fn tell(answer: &mut GetObjectOutput, checksum: &Checksum) {
-    tell_checksum!(answer, checksum.algorithm, checksum.value.clone());
-    answer.checksum_type = Some(scope_type(checksum.scope));
+pub(crate) fn add_checksum(output: &mut GetObjectOutput, checksum: &Checksum) {
+    set_checksum!(output, checksum.algorithm, checksum.value.clone());
+    output.checksum_type = Some(scope_type(checksum.scope));
 }
 
 /// The same answer to a HEAD.
-pub(crate) fn head(answer: GetObjectOutput) -> HeadObjectOutput {
+pub(crate) fn head(output: GetObjectOutput) -> HeadObjectOutput {
     HeadObjectOutput {
-        accept_ranges: answer.accept_ranges,
-        checksum_crc32: answer.checksum_crc32,
-        checksum_crc32c: answer.checksum_crc32c,
-        checksum_crc64nvme: answer.checksum_crc64nvme,
-        checksum_sha1: answer.checksum_sha1,
-        checksum_sha256: answer.checksum_sha256,
-        checksum_type: answer.checksum_type,
-        content_length: answer.content_length,
-        content_range: answer.content_range,
-        e_tag: answer.e_tag,
-        last_modified: answer.last_modified,
-        metadata: answer.metadata,
-        parts_count: answer.parts_count,
-        version_id: answer.version_id,
+        accept_ranges: output.accept_ranges,
+        checksum_crc32: output.checksum_crc32,
+        checksum_crc32c: output.checksum_crc32c,
+        checksum_crc64nvme: output.checksum_crc64nvme,
+        checksum_sha1: output.checksum_sha1,
+        checksum_sha256: output.checksum_sha256,
+        checksum_type: output.checksum_type,
+        content_length: output.content_length,
+        content_range: output.content_range,
+        e_tag: output.e_tag,
+        last_modified: output.last_modified,
+        metadata: output.metadata,
+        parts_count: output.parts_count,
+        version_id: output.version_id,
         ..HeadObjectOutput::default()
     }
 }

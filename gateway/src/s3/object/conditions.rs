@@ -11,7 +11,7 @@ use s3s::dto::{ETag, Timestamp};
 use time::OffsetDateTime;
 
 use crate::request::date;
-use crate::s3::{Front, errors};
+use crate::s3::{Backend, errors};
 
 /// The preconditions of a request. Times are seconds of Unix time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -89,12 +89,12 @@ impl Preconditions {
     ///
     /// # Errors
     /// `PreconditionFailed`; `NoSuchKey` for `If-Match` without an object.
-    pub(crate) async fn check_now(mut self, front: &Front, at: &ObjectKey) -> S3Result<()> {
+    pub(crate) async fn check_now(mut self, backend: &Backend, at: &ObjectKey) -> S3Result<()> {
         self.if_modified_since = None;
         if self == Self::default() {
             return Ok(());
         }
-        match object(front, at, None).await? {
+        match object(backend, at, None).await? {
             None if self.if_match.is_some() => Err(errors::no_such_key()),
             Some(record) if self.decide(&record.etag, record.modified_ms) != Verdict::Pass => {
                 Err(errors::precondition_failed())
@@ -110,7 +110,7 @@ impl Preconditions {
     /// `PreconditionFailed` when the object, or the named version, is newer.
     pub(crate) async fn on_write(
         self,
-        front: &Front,
+        backend: &Backend,
         at: &ObjectKey,
         version: Option<VersionId>,
     ) -> S3Result<Conditions> {
@@ -121,12 +121,12 @@ impl Preconditions {
         let (None, Some(since)) = (&conditions.if_match, self.if_unmodified_since) else {
             return Ok(conditions);
         };
-        match object(front, at, version).await? {
+        match object(backend, at, version).await? {
             Some(record) if seconds(record.modified_ms) > since => {
                 return Err(errors::precondition_failed());
             }
             // A concurrent write changes no named version, and satisfies a date in the future.
-            _ if version.is_some() || since > seconds(front.env.clock.wall_ms()) => {}
+            _ if version.is_some() || since > seconds(backend.env.clock.wall_ms()) => {}
             Some(record) => conditions.if_match = Some(ETags::These(vec![record.etag])),
             None => conditions.if_none_match = Some(ETags::Any),
         }
@@ -136,11 +136,11 @@ impl Preconditions {
 
 /// The current object or the named version; none for a delete marker.
 async fn object(
-    front: &Front,
+    backend: &Backend,
     at: &ObjectKey,
     version: Option<VersionId>,
 ) -> S3Result<Option<ObjectRecord>> {
-    let found = front.metadata.object(at, version).await;
+    let found = backend.metadata.object(at, version).await;
     let record = found.map_err(errors::metadata)?.map(|found| found.record);
     Ok(record.filter(|record| record.kind == VersionKind::Object))
 }

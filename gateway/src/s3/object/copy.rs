@@ -14,20 +14,21 @@ use s3s::dto::{
     CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopyPartResult, CopySource,
     MetadataDirective, UploadPartCopyInput, UploadPartCopyOutput,
 };
-use s3s::{S3ErrorCode, S3Request, S3Response, S3Result};
+use s3s::{S3ErrorCode, S3Response, S3Result};
 
 use super::attributes;
 use super::conditions::{Preconditions, Verdict, strong, timestamp};
 use super::range::of_copy_source;
+use crate::auth::{Action, Resource, authorize};
 use crate::path::types::{ReadContent, WriteBody, Written};
-use crate::request::Extras;
-use crate::s3::checksum::{self, of_body, scope_type, tell_checksum};
-use crate::s3::context::{BODY_LEN_MAX, checked_key, told_version};
-use crate::s3::errors::Fault;
+use crate::request::RequestContext;
+use crate::s3::backend::{BODY_LEN_MAX, checked_key, response_version_id};
+use crate::s3::checksum::{self, of_body, scope_type, set_checksum};
+use crate::s3::errors::BodyErrorSlot;
 use crate::s3::multipart::parts;
-use crate::s3::multipart::parts::{PartAt, part_number};
+use crate::s3::multipart::parts::{PartLocation, part_number};
 use crate::s3::multipart::upload_id;
-use crate::s3::{Front, body, errors, object};
+use crate::s3::{Backend, body, errors, object};
 
 const REDIRECT: &str = "x-amz-website-redirect-location";
 
@@ -48,10 +49,10 @@ struct Source {
 impl Source {
     /// Finds the source and decides its conditions.
     async fn find(
-        front: &Front,
+        backend: &Backend,
+        context: &RequestContext,
         source: &CopySource,
         expected_owner: Option<&str>,
-        conditions: &Preconditions,
     ) -> S3Result<Self> {
         let CopySource::Bucket {
             bucket,
@@ -63,13 +64,16 @@ impl Source {
                 "a copy source that is an access point",
             ));
         };
+        let action = Action::GET_OBJECT.name(version_id.as_deref());
+        authorize(&context.principal, action, Resource::Object { bucket, key })?;
         checked_key(key)?;
-        let bucket = front.bucket(bucket, expected_owner).await?;
+        let bucket = backend.bucket(bucket, expected_owner).await?;
         let at = ObjectKey::new(bucket.id, &**key);
-        let found = front.found(&at, version_id.as_deref()).await?;
+        let found = backend.found(&at, version_id.as_deref()).await?;
+        let conditions = Preconditions::of_copy_source(&context.extras.headers);
         match conditions.decide(&found.record.etag, found.record.modified_ms) {
             Verdict::Pass => {
-                let version = told_version(&bucket, &found.record);
+                let version = response_version_id(&bucket, &found.record);
                 let named = version_id.is_some();
                 Ok(Self {
                     at,
@@ -88,12 +92,12 @@ impl Source {
     /// Writes a range of it as a blob of its own.
     async fn rewrite(
         self,
-        front: &Front,
+        backend: &Backend,
         range: Range<u64>,
         owner: Owner,
         (algorithm, etag): (Option<ChecksumAlgorithm>, EtagKind),
     ) -> S3Result<Written> {
-        front.check_writable()?;
+        backend.check_writable()?;
         let len = range.end - range.start;
         if len > BODY_LEN_MAX {
             let text = "The specified copy source is larger than the maximum allowable size for a \
@@ -101,12 +105,12 @@ impl Source {
             return Err(errors::invalid_request(text));
         }
         let content = ReadContent::from(self.found);
-        let bytes = front
+        let bytes = backend
             .path
             .read(self.at, content, range)
             .await
             .map_err(errors::read)?;
-        let fault = Fault::default();
+        let fault = BodyErrorSlot::default();
         let body = WriteBody {
             owner,
             body: body::relay(bytes, &fault),
@@ -115,7 +119,7 @@ impl Source {
             digest: checksum::wanted(algorithm),
             md5: etag == EtagKind::Md5,
         };
-        front
+        backend
             .path
             .write(body)
             .await
@@ -124,12 +128,13 @@ impl Source {
 }
 
 pub(crate) async fn object(
-    front: &Front,
-    mut req: S3Request<CopyObjectInput>,
+    backend: &Backend,
+    context: &RequestContext,
+    input: CopyObjectInput,
 ) -> S3Result<S3Response<CopyObjectOutput>> {
-    let (headers, input) = (Extras::take(&mut req).headers, req.input);
+    let headers = &context.extras.headers;
     checked_key(&input.key)?;
-    let bucket = front
+    let bucket = backend
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
     let replace = replaces(input.metadata_directive.as_ref())?;
@@ -137,9 +142,8 @@ pub(crate) async fn object(
     let asked = asked
         .map(|name| checksum::of_name(name.as_str()))
         .transpose()?;
-    let conditions = Preconditions::of_copy_source(&headers);
     let owner = input.expected_source_bucket_owner.as_deref();
-    let source = Source::find(front, &input.copy_source, owner, &conditions).await?;
+    let source = Source::find(backend, context, &input.copy_source, owner).await?;
     let at = ObjectKey::new(bucket.id, &input.key);
     let redirect = headers.contains_key(REDIRECT);
     // To name a version is how an older one is brought back.
@@ -148,7 +152,7 @@ pub(crate) async fn object(
         return Err(errors::invalid_request(ONTO_ITSELF));
     }
     let record = &source.found.record;
-    let from_request = attributes::of_request(&headers, input.metadata)?;
+    let from_request = attributes::of_request(headers, input.metadata)?;
     let attributes = match replace {
         true => from_request,
         false => kept(record.attributes.clone(), &from_request),
@@ -162,10 +166,10 @@ pub(crate) async fn object(
         upload: None,
     };
     let copy_source_version_id = source.version.clone();
-    let written = source.rewrite(front, whole, owner, digests).await?;
+    let written = source.rewrite(backend, whole, owner, digests).await?;
     let checksum = of_body(&written, algorithm)?;
     let etag = checksum::etag_of(&written, bucket.etag)?;
-    let modified_ms = front.env.clock.wall_ms();
+    let modified_ms = backend.env.clock.wall_ms();
     let blob = written.blob;
     let object = NewObject {
         etag: etag.clone(),
@@ -175,20 +179,20 @@ pub(crate) async fn object(
         blob: blob.clone(),
         inline: written.inline,
     };
-    let preconditions = Preconditions::of(&headers);
-    let conditions = preconditions.on_write(front, &at, None).await?;
+    let preconditions = Preconditions::of(headers);
+    let conditions = preconditions.on_write(backend, &at, None).await?;
     let op = KeyOp::Put { object, conditions };
-    let reply = front
+    let reply = backend
         .commit(&bucket, &input.key, blob.id.into(), op)
         .await?;
-    front.path.committed(&blob);
+    backend.path.committed(&blob);
     let mut result = CopyObjectResult {
         checksum_type: Some(scope_type(ChecksumScope::FullObject)),
         e_tag: Some(strong(etag)),
         last_modified: Some(timestamp(modified_ms)),
         ..CopyObjectResult::default()
     };
-    tell_checksum!(result, checksum.algorithm, checksum.value);
+    set_checksum!(result, checksum.algorithm, checksum.value);
     Ok(S3Response::new(CopyObjectOutput {
         copy_object_result: Some(result),
         copy_source_version_id,
@@ -219,36 +223,35 @@ fn replaces(directive: Option<&MetadataDirective>) -> S3Result<bool> {
 }
 
 pub(crate) async fn part(
-    front: &Front,
-    mut req: S3Request<UploadPartCopyInput>,
+    backend: &Backend,
+    context: &RequestContext,
+    input: UploadPartCopyInput,
 ) -> S3Result<S3Response<UploadPartCopyOutput>> {
-    let (headers, input) = (Extras::take(&mut req).headers, req.input);
-    let bucket = front
+    let bucket = backend
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
-    let part = PartAt {
+    let part = PartLocation {
         bucket: &bucket,
         key: &input.key,
         upload: upload_id(&input.upload_id)?,
         number: part_number(input.part_number)?,
     };
-    let algorithm = parts::algorithm_of(front, &part).await?;
-    let conditions = Preconditions::of_copy_source(&headers);
+    let algorithm = parts::algorithm_of(backend, &part).await?;
     let owner = input.expected_source_bucket_owner.as_deref();
-    let source = Source::find(front, &input.copy_source, owner, &conditions).await?;
+    let source = Source::find(backend, context, &input.copy_source, owner).await?;
     let copy_source_version_id = source.version.clone();
     let range = of_copy_source(input.copy_source_range.as_deref(), source.found.record.len)?;
     let written = source
-        .rewrite(front, range, part.owner(), (algorithm, bucket.etag))
+        .rewrite(backend, range, part.owner(), (algorithm, bucket.etag))
         .await?;
-    let record = parts::commit(front, &part, written, algorithm).await?;
+    let record = parts::commit(backend, &part, written, algorithm).await?;
     let mut result = CopyPartResult {
         e_tag: Some(strong(&record.etag)),
         last_modified: Some(timestamp(record.modified_ms)),
         ..CopyPartResult::default()
     };
     if let Some(checksum) = record.checksum {
-        tell_checksum!(result, checksum.algorithm, checksum.value);
+        set_checksum!(result, checksum.algorithm, checksum.value);
     }
     Ok(S3Response::new(UploadPartCopyOutput {
         copy_part_result: Some(result),

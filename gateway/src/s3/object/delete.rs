@@ -10,12 +10,13 @@ use s3s::dto::{
     self, DeleteObjectInput, DeleteObjectOutput, DeleteObjectsInput, DeleteObjectsOutput,
     DeletedObject, ObjectIdentifier,
 };
-use s3s::{S3Error, S3ErrorCode, S3Request, S3Response, S3Result};
+use s3s::{S3Error, S3ErrorCode, S3Response, S3Result};
 
 use super::conditions::Preconditions;
-use crate::request::Extras;
-use crate::s3::context::{checked_key, version_of, version_text};
-use crate::s3::{Front, errors};
+use crate::auth::{Resource, authorize};
+use crate::request::RequestContext;
+use crate::s3::backend::{checked_key, version_of, version_text};
+use crate::s3::{Backend, errors};
 
 /// The most objects of one multi-delete, as in S3.
 const OBJECTS_MAX: usize = 1000;
@@ -25,24 +26,25 @@ const OBJECTS_MAX: usize = 1000;
 const TIME_MAX: Duration = Duration::from_secs(20);
 
 /// What a delete came to, as S3 tells it.
-struct Deleted {
+struct DeleteOutcome {
     marker: Option<String>,
 }
 
 pub(crate) async fn one(
-    front: &Front,
-    mut req: S3Request<DeleteObjectInput>,
+    backend: &Backend,
+    context: &RequestContext,
+    input: DeleteObjectInput,
 ) -> S3Result<S3Response<DeleteObjectOutput>> {
-    let (headers, input) = (Extras::take(&mut req).headers, req.input);
-    let bucket = front
+    let headers = &context.extras.headers;
+    let bucket = backend
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
     let (at, version) = (ObjectKey::new(bucket.id, &input.key), input.version_id);
     let named = version.as_deref().map(version_of).transpose()?;
-    let conditions = Preconditions::of(&headers)
-        .on_write(front, &at, named)
+    let conditions = Preconditions::of(headers)
+        .on_write(backend, &at, named)
         .await?;
-    let deleted = delete(front, &bucket, &input.key, version.as_deref(), conditions).await?;
+    let deleted = delete(backend, &bucket, &input.key, version.as_deref(), conditions).await?;
     Ok(S3Response::new(DeleteObjectOutput {
         delete_marker: deleted.marker.as_ref().map(|_| true),
         version_id: deleted.marker.or(version),
@@ -51,89 +53,98 @@ pub(crate) async fn one(
 }
 
 async fn delete(
-    front: &Front,
+    backend: &Backend,
     bucket: &Bucket,
     key: &str,
     version: Option<&str>,
     conditions: Conditions,
-) -> S3Result<Deleted> {
+) -> S3Result<DeleteOutcome> {
     checked_key(key)?;
     let named = version.map(version_of).transpose()?;
-    let modified_ms = front.env.clock.wall_ms();
+    let modified_ms = backend.env.clock.wall_ms();
     let op = KeyOp::Delete {
         version: named,
         conditions,
         modified_ms,
     };
-    match front.commit(bucket, key, front.request(), op).await? {
-        KeyReply::Deleted { marker, .. } => Ok(Deleted {
+    match backend.commit(bucket, key, backend.request(), op).await? {
+        KeyReply::Deleted { marker, .. } => Ok(DeleteOutcome {
             marker: marker.map(|stamp| match version {
                 Some(version) => version.to_owned(),
                 None => version_text(bucket.versioning == Versioning::Suspended, stamp),
             }),
         }),
         other => Err(errors::internal(
-            "a delete was answered as something else",
+            "unexpected metadata response to a delete",
             format!("{other:?}"),
         )),
     }
 }
 
 pub(crate) async fn many(
-    front: &Front,
-    req: S3Request<DeleteObjectsInput>,
+    backend: &Backend,
+    context: &RequestContext,
+    input: DeleteObjectsInput,
 ) -> S3Result<S3Response<DeleteObjectsOutput>> {
-    let input = req.input;
     let objects = input.delete.objects;
     if objects.is_empty() || objects.len() > OBJECTS_MAX {
-        let text = format!("A multi-delete names 1 to {OBJECTS_MAX} objects");
+        let text = format!("A DeleteObjects request must list 1 to {OBJECTS_MAX} objects");
         return Err(errors::error(S3ErrorCode::MalformedXML, text));
     }
-    let bucket = front
+    let bucket = backend
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
     let bucket = &bucket;
-    let clock = &front.env.clock;
+    let clock = &backend.env.clock;
     let began = clock.now();
     let outcomes: Vec<_> = stream::iter(objects)
         .map(|object| async move {
             let outcome = match clock.now().saturating_sub(began) < TIME_MAX {
-                true => delete_named(front, bucket, &object).await,
-                false => Err(errors::slow_down("not deleted: others took too long")),
+                true => delete_named(backend, context, bucket, &object).await,
+                false => Err(errors::slow_down(
+                    "The request timed out before this key was deleted. Retry it",
+                )),
             };
             (object, outcome)
         })
-        .buffered(front.settings.deletes_in_flight)
+        .buffered(backend.settings.deletes_in_flight)
         .collect()
         .await;
     let quiet = input.delete.quiet.unwrap_or(false);
-    let mut answer = DeleteObjectsOutput::default();
+    let mut output = DeleteObjectsOutput::default();
     for (object, outcome) in outcomes {
         match outcome {
             Ok(_) if quiet => {}
             Ok(deleted) => {
-                answer
+                output
                     .deleted
                     .get_or_insert_default()
-                    .push(told(object, deleted));
+                    .push(to_dto(object, deleted));
             }
-            Err(error) => answer
+            Err(error) => output
                 .errors
                 .get_or_insert_default()
-                .push(told_error(object, &error)),
+                .push(error_dto(object, &error)),
         }
     }
-    Ok(S3Response::new(answer))
+    Ok(S3Response::new(output))
 }
 
 async fn delete_named(
-    front: &Front,
+    backend: &Backend,
+    context: &RequestContext,
     bucket: &Bucket,
     object: &ObjectIdentifier,
-) -> S3Result<Deleted> {
+) -> S3Result<DeleteOutcome> {
+    let action = context.operation.action.name(object.version_id.as_deref());
+    let resource = Resource::Object {
+        bucket: &bucket.name,
+        key: &object.key,
+    };
+    authorize(&context.principal, action, resource)?;
     if object.last_modified_time.is_some() || object.size.is_some() {
         return Err(errors::not_implemented(
-            "a delete on condition of time or size",
+            "a delete conditional on modification time or size",
         ));
     }
     let conditions = Conditions {
@@ -144,7 +155,7 @@ async fn delete_named(
         if_none_match: None,
     };
     delete(
-        front,
+        backend,
         bucket,
         &object.key,
         object.version_id.as_deref(),
@@ -153,7 +164,7 @@ async fn delete_named(
     .await
 }
 
-fn told(object: ObjectIdentifier, deleted: Deleted) -> DeletedObject {
+fn to_dto(object: ObjectIdentifier, deleted: DeleteOutcome) -> DeletedObject {
     DeletedObject {
         delete_marker: deleted.marker.as_ref().map(|_| true),
         delete_marker_version_id: deleted.marker,
@@ -162,7 +173,7 @@ fn told(object: ObjectIdentifier, deleted: Deleted) -> DeletedObject {
     }
 }
 
-fn told_error(object: ObjectIdentifier, error: &S3Error) -> dto::Error {
+fn error_dto(object: ObjectIdentifier, error: &S3Error) -> dto::Error {
     dto::Error {
         code: Some(error.code().as_str().to_owned()),
         key: Some(object.key),

@@ -21,76 +21,76 @@ use s3s::dto::{
     PutObjectOutput, Tag, TimestampFormat,
 };
 use s3s::xml::SerializeContent;
-use s3s::{S3Error, S3ErrorCode, S3Request, S3Response, S3Result};
+use s3s::{S3Error, S3ErrorCode, S3Response, S3Result};
 
 use self::attributes::{signed, standard};
 use self::conditions::{Preconditions, Verdict, strong, timestamp};
 use self::range::{Selection, select};
 use crate::path::types::ReadContent;
-use crate::request::Extras;
-use crate::s3::checksum::{Claims, etag_of, of_body, scope_type, tell_checksum};
-use crate::s3::context::{NULL, Receive, checked_key, told_version};
+use crate::request::{Extras, RequestContext};
+use crate::s3::backend::{IncomingUpload, NULL, checked_key, response_version_id};
+use crate::s3::checksum::{Claims, etag_of, of_body, scope_type, set_checksum};
 use crate::s3::object::response_body::outgoing;
-use crate::s3::{Document, Front, errors};
+use crate::s3::{Backend, Document, errors};
 
 pub(crate) async fn put(
-    front: &Front,
-    mut req: S3Request<PutObjectInput>,
+    backend: &Backend,
+    context: &RequestContext,
+    input: PutObjectInput,
 ) -> S3Result<S3Response<PutObjectOutput>> {
     let Extras {
         headers,
         trailers,
         sha256,
         ..
-    } = Extras::take(&mut req);
-    let input = req.input;
+    } = &context.extras;
     checked_key(&input.key)?;
-    let bucket = front
+    let bucket = backend
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
-    let claims = Claims::of(&headers)?;
-    let attributes = attributes::of_request(&headers, input.metadata)?;
+    let claims = Claims::of(headers)?;
+    let attributes = attributes::of_request(headers, input.metadata)?;
     let at = ObjectKey::new(bucket.id, &input.key);
-    let body = Receive {
+    let body = IncomingUpload {
         owner: Owner {
             at: at.clone(),
             upload: None,
         },
         body: input.body,
-        headers: &headers,
+        headers,
         claims: &claims,
         algorithm: claims.algorithm(),
-        verified: sha256,
+        verified: *sha256,
         etag: bucket.etag,
     };
-    let written = front.receive(body).await?;
+    let written = backend.receive(body).await?;
     claims.verify(&written, trailers.as_ref())?;
     let checksum = of_body(&written, claims.algorithm())?;
     let etag = etag_of(&written, bucket.etag)?;
     let object = NewObject {
         etag: etag.clone(),
-        modified_ms: front.env.clock.wall_ms(),
+        modified_ms: backend.env.clock.wall_ms(),
         attributes,
         checksum: Some(checksum.clone()),
         blob: written.blob.clone(),
         inline: written.inline,
     };
-    let conditions = Preconditions::of(&headers)
-        .on_write(front, &at, None)
+    let conditions = Preconditions::of(headers)
+        .on_write(backend, &at, None)
         .await?;
     let op = KeyOp::Put { object, conditions };
-    let reply = front
+    let reply = backend
         .commit(&bucket, &input.key, written.blob.id.into(), op)
         .await?;
-    front.path.committed(&written.blob);
-    let mut answer = PutObjectOutput {
+    backend.path.committed(&written.blob);
+    let mut output = PutObjectOutput {
         checksum_type: Some(scope_type(checksum.scope)),
         e_tag: Some(strong(etag)),
         version_id: put_version(&bucket, &reply),
         ..PutObjectOutput::default()
     };
-    tell_checksum!(answer, checksum.algorithm, checksum.value);
-    Ok(S3Response::new(answer))
+    set_checksum!(output, checksum.algorithm, checksum.value);
+    Ok(S3Response::new(output))
 }
 
 /// The version id to tell after a put, when the bucket keeps versions or did.
@@ -118,27 +118,27 @@ pub(crate) fn put_version(bucket: &Bucket, reply: &KeyReply) -> Option<String> {
 /// Evaluates the headers of a GET or HEAD, and decides what of the object to send.
 fn decide(
     record: &ObjectRecord,
-    extras: Extras,
+    extras: &Extras,
     part: Option<i32>,
     checksum: Option<ChecksumMode>,
 ) -> S3Result<(Selection, S3Response<GetObjectOutput>)> {
     let mut headers = attributes::headers(record);
-    headers.extend(extras.overrides);
+    headers.extend(extras.overrides.clone());
     check_preconditions(record, &extras.headers, &headers)?;
     let range = extras.headers.get(header::RANGE);
     let range = range.and_then(|range| range::parse(range.to_str().ok()?));
     let range = range.filter(|_| conditions::if_range_holds(&extras.headers, record));
     let selection = select(record.len, &record.parts, range, part)?;
-    let mut answer = attributes::answer(record);
-    answer.content_length = Some(signed(selection.bytes.end - selection.bytes.start));
-    answer.content_range.clone_from(&selection.content_range);
-    answer.parts_count = selection.parts;
+    let mut output = attributes::output(record);
+    output.content_length = Some(signed(selection.bytes.end - selection.bytes.start));
+    output.content_range.clone_from(&selection.content_range);
+    output.parts_count = selection.parts;
     let whole = selection.bytes == (0..record.len);
     let wanted = checksum.is_some_and(|mode| mode.as_str().eq_ignore_ascii_case("ENABLED"));
     if let Some(checksum) = record.checksum.as_ref().filter(|_| wanted && whole) {
-        attributes::tell(&mut answer, checksum);
+        attributes::add_checksum(&mut output, checksum);
     }
-    Ok((selection, S3Response::with_headers(answer, headers)))
+    Ok((selection, S3Response::with_headers(output, headers)))
 }
 
 fn check_preconditions(
@@ -179,70 +179,71 @@ fn not_modified(record: &ObjectRecord, stored: &HeaderMap) -> S3Error {
 }
 
 pub(crate) async fn get(
-    front: &Front,
-    mut req: S3Request<GetObjectInput>,
+    backend: &Backend,
+    context: &RequestContext,
+    input: GetObjectInput,
 ) -> S3Result<S3Response<GetObjectOutput>> {
-    let extras = Extras::take(&mut req);
-    let input = req.input;
-    let bucket = front
+    let extras = &context.extras;
+    let bucket = backend
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
     let at = ObjectKey::new(bucket.id, input.key);
-    let found = front.found(&at, input.version_id.as_deref()).await?;
+    let found = backend.found(&at, input.version_id.as_deref()).await?;
     let (selection, mut response) = decide(
         &found.record,
         extras,
         input.part_number,
         input.checksum_mode,
     )?;
-    let answer = &mut response.output;
-    answer.version_id = told_version(&bucket, &found.record);
+    let output = &mut response.output;
+    output.version_id = response_version_id(&bucket, &found.record);
     let len = selection.bytes.end - selection.bytes.start;
-    let bytes = front
+    let bytes = backend
         .path
         .read(at, ReadContent::from(found), selection.bytes)
         .await;
     let bytes = bytes.map_err(errors::read)?;
-    let untaken = front.settings.body.untaken;
-    answer.body = Some(outgoing(bytes, len, &front.env, untaken));
+    let untaken = backend.settings.body.untaken;
+    output.body = Some(outgoing(bytes, len, &backend.env, untaken));
     Ok(response)
 }
 
 pub(crate) async fn head(
-    front: &Front,
-    mut req: S3Request<HeadObjectInput>,
+    backend: &Backend,
+    context: &RequestContext,
+    input: HeadObjectInput,
 ) -> S3Result<S3Response<HeadObjectOutput>> {
-    let extras = Extras::take(&mut req);
-    let input = req.input;
-    let bucket = front
+    let extras = &context.extras;
+    let bucket = backend
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
     let at = ObjectKey::new(bucket.id, input.key);
-    let found = front.found(&at, input.version_id.as_deref()).await?;
+    let found = backend.found(&at, input.version_id.as_deref()).await?;
     let (_, mut response) = decide(
         &found.record,
         extras,
         input.part_number,
         input.checksum_mode,
     )?;
-    response.output.version_id = told_version(&bucket, &found.record);
+    response.output.version_id = response_version_id(&bucket, &found.record);
     Ok(response.map_output(attributes::head))
 }
 
 pub(crate) async fn attributes(
-    front: &Front,
-    mut req: S3Request<GetObjectAttributesInput>,
+    backend: &Backend,
+    context: &RequestContext,
+    input: GetObjectAttributesInput,
 ) -> S3Result<S3Response<GetObjectAttributesOutput>> {
-    let (headers, input) = (Extras::take(&mut req).headers, req.input);
-    let bucket = front
+    let headers = &context.extras.headers;
+    let bucket = backend
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
     let at = ObjectKey::new(bucket.id, input.key);
-    let Found { record, .. } = front.found(&at, input.version_id.as_deref()).await?;
-    check_preconditions(&record, &headers, &HeaderMap::new())?;
-    let mut answer = GetObjectAttributesOutput {
+    let Found { record, .. } = backend.found(&at, input.version_id.as_deref()).await?;
+    check_preconditions(&record, headers, &HeaderMap::new())?;
+    let mut output = GetObjectAttributesOutput {
         last_modified: Some(timestamp(record.modified_ms)),
-        version_id: told_version(&bucket, &record),
+        version_id: response_version_id(&bucket, &record),
         ..GetObjectAttributesOutput::default()
     };
     let mut etag = None;
@@ -254,14 +255,14 @@ pub(crate) async fn attributes(
     for name in names.map(str::trim) {
         match name {
             ObjectAttributes::ETAG => etag = Some(&record.etag),
-            ObjectAttributes::OBJECT_SIZE => answer.object_size = Some(signed(record.len)),
-            ObjectAttributes::STORAGE_CLASS => answer.storage_class = Some(standard()),
+            ObjectAttributes::OBJECT_SIZE => output.object_size = Some(signed(record.len)),
+            ObjectAttributes::STORAGE_CLASS => output.storage_class = Some(standard()),
             ObjectAttributes::CHECKSUM => {
-                answer.checksum = record.checksum.as_ref().map(told_checksum);
+                output.checksum = record.checksum.as_ref().map(checksum_dto);
             }
             ObjectAttributes::OBJECT_PARTS => {
-                answer.object_parts =
-                    told_parts(&record.parts, input.part_number_marker, input.max_parts)?;
+                output.object_parts =
+                    parts_dto(&record.parts, input.part_number_marker, input.max_parts)?;
             }
             _ => return Err(errors::invalid_argument("Invalid attribute name specified")),
         }
@@ -269,21 +270,21 @@ pub(crate) async fn attributes(
     // s3s would quote the ETag, which S3 does not do here.
     let document = Document::new("GetObjectAttributesResponse", |xml| {
         etag.map_or(Ok(()), |etag| xml.content("ETag", etag))?;
-        answer.serialize_content(xml)
+        output.serialize_content(xml)
     })?;
-    Ok(document.replacing(answer))
+    Ok(document.replacing(output))
 }
 
-fn told_checksum(checksum: &Checksum) -> s3s::dto::Checksum {
-    let mut told = s3s::dto::Checksum {
+fn checksum_dto(checksum: &Checksum) -> s3s::dto::Checksum {
+    let mut dto = s3s::dto::Checksum {
         checksum_type: Some(scope_type(checksum.scope)),
         ..s3s::dto::Checksum::default()
     };
-    tell_checksum!(told, checksum.algorithm, checksum.value.clone());
-    told
+    set_checksum!(dto, checksum.algorithm, checksum.value.clone());
+    dto
 }
 
-fn told_parts(
+fn parts_dto(
     lens: &[u64],
     after: Option<i32>,
     max: Option<i32>,
@@ -324,16 +325,16 @@ fn told_parts(
 
 /// The tags of an object: none, as long as none can be put; clients ask before they copy.
 pub(crate) async fn tagging(
-    front: &Front,
-    req: S3Request<GetObjectTaggingInput>,
+    backend: &Backend,
+    _context: &RequestContext,
+    input: GetObjectTaggingInput,
 ) -> S3Result<S3Response<GetObjectTaggingOutput>> {
-    let input = req.input;
-    let bucket = front
+    let bucket = backend
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
     let at = ObjectKey::new(bucket.id, input.key);
-    let found = front.found(&at, input.version_id.as_deref()).await?;
-    let version_id = told_version(&bucket, &found.record);
+    let found = backend.found(&at, input.version_id.as_deref()).await?;
+    let version_id = response_version_id(&bucket, &found.record);
     let tags = found.record.attributes.tags.into_iter();
     let tag_set = tags
         .map(|(key, value)| Tag {

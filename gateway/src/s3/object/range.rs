@@ -193,8 +193,8 @@ mod tests {
         ] {
             let error = of(header, len).unwrap_err();
             assert_eq!(error.code(), &S3ErrorCode::InvalidRange, "{header}");
-            let told = &error.headers().unwrap()[http::header::CONTENT_RANGE];
-            assert_eq!(told, &format!("bytes */{len}"));
+            let header = &error.headers().unwrap()[http::header::CONTENT_RANGE];
+            assert_eq!(header, &format!("bytes */{len}"));
         }
     }
 

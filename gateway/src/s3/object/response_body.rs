@@ -5,13 +5,14 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_cluster::env::Env;
 use futures::{Stream, StreamExt};
+use parking_lot::Mutex;
 use s3s::StdError;
 use s3s::dto::StreamingBlob;
 use s3s::stream::{ByteStream, RemainingLength};
@@ -22,13 +23,13 @@ use crate::path::types::ReadStream;
 /// The bytes of a read as an answer: exactly `len` of them, or a broken connection; also when its
 /// client takes none for so long. Must be called within a tokio runtime.
 pub(crate) fn outgoing(bytes: ReadStream, len: u64, env: &Env, idle: Duration) -> StreamingBlob {
-    let read = Read {
+    let read = ReadState {
         bytes: Some(bytes),
         given: Some(env.clock.now()),
     };
     let read = Arc::new(Mutex::new(read));
     let watch = tokio::spawn(watch(Arc::clone(&read), env.clone(), idle));
-    StreamingBlob::new(Outgoing {
+    StreamingBlob::new(DownloadBody {
         read,
         env: env.clone(),
         left: len,
@@ -36,55 +37,51 @@ pub(crate) fn outgoing(bytes: ReadStream, len: u64, env: &Env, idle: Duration) -
     })
 }
 
-struct Read {
+struct ReadState {
     /// None: its client has not taken it.
     bytes: Option<ReadStream>,
     /// When the client was given something, and has not asked for more since.
     given: Option<Duration>,
 }
 
-fn lock(read: &Mutex<Read>) -> MutexGuard<'_, Read> {
-    read.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Lets go of a read that nobody takes. Ends with the answer at the latest.
-async fn watch(read: Arc<Mutex<Read>>, env: Env, idle: Duration) {
+async fn watch(read: Arc<Mutex<ReadState>>, env: Env, idle: Duration) {
     let mut pause = idle;
     loop {
         env.clock.sleep(pause).await;
         let untaken = |given| env.clock.now().saturating_sub(given);
-        let waits = lock(&read).given.map_or(Duration::ZERO, untaken);
+        let waits = read.lock().given.map_or(Duration::ZERO, untaken);
         pause = idle.saturating_sub(waits);
         if pause.is_zero() {
-            let bytes = lock(&read).bytes.take();
+            let bytes = read.lock().bytes.take();
             drop(bytes);
-            tracing::info!(?waits, "a client does not take what it asked for");
+            tracing::info!(?waits, "aborting a download: the client stopped reading");
             return;
         }
     }
 }
 
-struct Outgoing {
-    read: Arc<Mutex<Read>>,
+struct DownloadBody {
+    read: Arc<Mutex<ReadState>>,
     env: Env,
     left: u64,
     _watch: AbortOnDropHandle<()>,
 }
 
-impl Drop for Outgoing {
+impl Drop for DownloadBody {
     /// The task that watches may end a little later.
     fn drop(&mut self) {
-        let bytes = lock(&self.read).bytes.take();
+        let bytes = self.read.lock().bytes.take();
         drop(bytes);
     }
 }
 
-impl Stream for Outgoing {
+impl Stream for DownloadBody {
     type Item = Result<Bytes, StdError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let piece = {
-            let mut read = lock(&self.read);
+            let mut read = self.read.lock();
             read.given = None;
             let Some(bytes) = &mut read.bytes else {
                 let text = "the client stopped reading the response";
@@ -102,19 +99,21 @@ impl Stream for Outgoing {
                     self.left = left;
                     Some(Ok(piece))
                 }
-                None => Some(Err("a read gave more bytes than the object has".into())),
+                None => Some(Err("the read returned more bytes than requested".into())),
             },
             Some(Err(error)) => {
-                tracing::warn!(%error, "a read broke off");
+                tracing::warn!(%error, "download aborted: failed to read the object");
                 Some(Err(error.into()))
             }
-            None if self.left > 0 => Some(Err("a read ended early".into())),
+            None if self.left > 0 => {
+                Some(Err("the read returned fewer bytes than requested".into()))
+            }
             None => None,
         })
     }
 }
 
-impl ByteStream for Outgoing {
+impl ByteStream for DownloadBody {
     fn remaining_length(&self) -> RemainingLength {
         RemainingLength::new_exact(usize::try_from(self.left).unwrap_or(usize::MAX))
     }

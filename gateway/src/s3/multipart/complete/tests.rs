@@ -75,45 +75,45 @@ fn parts_are_named_in_order_with_number_and_etag() {
 #[test]
 fn the_checksum_of_an_object_follows_from_its_parts() {
     let parts = [record(1, b"hello, "), record(4, b"world")];
-    let made = Made::of(&named(&parts), &parts, None).unwrap();
+    let summary = ObjectSummary::of(&named(&parts), &parts, None).unwrap();
     let expected = crypto::Crc64Nvme::checksum(b"hello, world").to_vec();
-    let checksum = made.checksum.unwrap();
+    let checksum = summary.checksum.unwrap();
     assert_eq!(
         checksum::raw(ChecksumAlgorithm::Crc64Nvme, &checksum.value),
         Some(expected)
     );
-    assert_eq!(made.len, Some(12));
+    assert_eq!(summary.len, Some(12));
 }
 
 #[test]
 fn a_part_that_is_missing_or_another_is_invalid() {
     let parts = [record(1, b"hello, ")];
     let absent = [record(1, b"hello, "), record(2, b"world")];
-    let error = Made::of(&named(&absent), &parts, None).unwrap_err();
+    let error = ObjectSummary::of(&named(&absent), &parts, None).unwrap_err();
     assert_eq!(error.code(), &S3ErrorCode::InvalidPart);
     let other = [record(1, b"hullo, ")];
-    let error = Made::of(&named(&other), &parts, None).unwrap_err();
+    let error = ObjectSummary::of(&named(&other), &parts, None).unwrap_err();
     assert_eq!(error.code(), &S3ErrorCode::InvalidPart);
     // A composite needs the checksum of every part.
     let chosen = Some((ChecksumAlgorithm::Sha256, ChecksumScope::Composite));
-    let error = Made::of(&named(&parts), &parts, chosen).unwrap_err();
+    let error = ObjectSummary::of(&named(&parts), &parts, chosen).unwrap_err();
     assert_eq!(error.code(), &S3ErrorCode::InvalidPart);
 }
 
 #[test]
 fn what_a_client_says_of_the_object_is_compared() {
     let parts = [record(1, b"hello, "), record(2, b"world")];
-    let made = Made::of(&named(&parts), &parts, None).unwrap();
-    let value = made.checksum.clone().unwrap().value;
+    let summary = ObjectSummary::of(&named(&parts), &parts, None).unwrap();
+    let value = summary.checksum.clone().unwrap().value;
     let input = |size, checksum_crc64nvme| CompleteMultipartUploadInput {
         mpu_object_size: size,
         checksum_crc64nvme,
         ..complete_input()
     };
-    assert!(made.check(&input(Some(12), Some(value))).is_ok());
-    let error = made.check(&input(Some(13), None)).unwrap_err();
+    assert!(summary.check(&input(Some(12), Some(value))).is_ok());
+    let error = summary.check(&input(Some(13), None)).unwrap_err();
     assert_eq!(error.code(), &S3ErrorCode::InvalidRequest);
-    let error = made
+    let error = summary
         .check(&input(None, Some("AAAAAAAAAAA=".to_owned())))
         .unwrap_err();
     assert_eq!(error.code(), &S3ErrorCode::BadDigest);

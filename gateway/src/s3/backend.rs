@@ -18,9 +18,9 @@ use s3s::{S3ErrorCode, S3Result};
 use crate::path::DataPath;
 use crate::path::types::{WriteBody, Written};
 use crate::s3::S3Settings;
-use crate::s3::body::{Incoming, announced_len};
+use crate::s3::body::{CheckedBody, announced_len};
 use crate::s3::checksum::{self, Claims};
-use crate::s3::errors::{self, Fault};
+use crate::s3::errors::{self, BodyErrorSlot};
 use crate::view::View;
 
 /// The longest body of one put or part, as in S3.
@@ -31,7 +31,7 @@ const REVISIONS_MAX: usize = 5;
 
 /// Everything that the operations act on.
 #[derive(Clone)]
-pub(crate) struct Front {
+pub(crate) struct Backend {
     /// Settings.
     pub(crate) settings: Arc<S3Settings>,
     /// Time and randomness.
@@ -45,7 +45,7 @@ pub(crate) struct Front {
 }
 
 /// A body to be received, and what it is for.
-pub(crate) struct Receive<'a> {
+pub(crate) struct IncomingUpload<'a> {
     /// Whom it is for.
     pub(crate) owner: Owner,
     /// The body.
@@ -62,7 +62,7 @@ pub(crate) struct Receive<'a> {
     pub(crate) etag: EtagKind,
 }
 
-impl Front {
+impl Backend {
     /// The bucket of that name.
     ///
     /// # Errors
@@ -78,7 +78,7 @@ impl Front {
         match expected {
             Some(owner) if owner != bucket.owner => Err(errors::error(
                 S3ErrorCode::AccessDenied,
-                "The bucket has another owner",
+                "The bucket is not owned by the expected owner",
             )),
             _ => Ok(bucket),
         }
@@ -113,14 +113,14 @@ impl Front {
     ///
     /// # Errors
     /// As S3 has them for a body that is too long, too short, unsigned or late; 503.
-    pub(crate) async fn receive(&self, what: Receive<'_>) -> S3Result<Written> {
+    pub(crate) async fn receive(&self, what: IncomingUpload<'_>) -> S3Result<Written> {
         self.check_writable()?;
         let len = announced_len(what.headers)?;
         if len > BODY_LEN_MAX {
             return Err(errors::too_large());
         }
-        let fault = Fault::default();
-        let body = Incoming::new(what.body, len, self.settings.body, &self.env, &fault);
+        let fault = BodyErrorSlot::default();
+        let body = CheckedBody::new(what.body, len, self.settings.body, &self.env, &fault);
         let body = body
             .open()
             .await
@@ -187,17 +187,17 @@ impl Front {
             if now.id != bucket.id {
                 // The bucket was deleted and made again: the blob's owner is a key of the old one.
                 return Err(errors::unavailable(
-                    "the bucket was replaced meanwhile, try again",
+                    "The bucket was deleted and recreated during the request. Retry the request",
                 ));
             }
             if now.deleting {
-                return Err(errors::unavailable("the bucket is being deleted"));
+                return Err(errors::unavailable("The bucket is being deleted"));
             }
             revision = now.revision;
             request = self.request();
         }
         Err(errors::unavailable(
-            "the bucket's settings keep changing, try again",
+            "The bucket's settings changed repeatedly during the request. Retry the request",
         ))
     }
 
@@ -260,7 +260,7 @@ pub(crate) fn version_text(null: bool, stamp: Stamp) -> String {
 }
 
 /// The version id that a read tells: none in a bucket that never kept versions.
-pub(crate) fn told_version(bucket: &Bucket, record: &ObjectRecord) -> Option<String> {
+pub(crate) fn response_version_id(bucket: &Bucket, record: &ObjectRecord) -> Option<String> {
     let kept = bucket.versioning != Versioning::Off || !record.null_version;
     kept.then(|| version_text(record.null_version, record.stamp))
 }
