@@ -1,7 +1,7 @@
-//! Digests of bodies: MD5 for the ETag, CRC-64/NVME for the record, and what the client asked for.
+//! Body digests: MD5 for the ETag, CRC-64/NVME for the record, and the client's requested checksum.
 //!
-//! CRCs are computed where the bytes are in the cache anyway and put together ([`crc`]); MD5 of all
-//! bodies side by side ([`lanes`]); SHA has no lanes worth the name and runs by itself.
+//! CRCs are computed per piece while it is in cache, then combined ([`crc`]). The MD5s of all
+//! bodies share SIMD lanes ([`lanes`]). SHA gains little from lanes and is computed per body.
 
 pub mod bench;
 pub mod crc;
@@ -16,15 +16,15 @@ use sha2::{Digest as _, Sha256};
 /// Digests of a body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Digests {
-    /// MD5, when it was wanted.
+    /// MD5, if requested.
     pub md5: Option<[u8; 16]>,
     /// CRC-64/NVME.
     pub crc64: u64,
-    /// The one that was asked for, as raw bytes (CRCs big endian).
+    /// The client's requested digest, as raw bytes (CRCs big endian).
     pub asked: Option<(ChecksumAlgorithm, Vec<u8>)>,
 }
 
-/// A digest of the SHA family: takes in the bytes of a body, in order.
+/// An incremental SHA digest.
 pub enum Sha {
     /// SHA-1.
     Sha1(Box<Sha1>),
@@ -33,7 +33,7 @@ pub enum Sha {
 }
 
 impl Sha {
-    /// The digest of that name; none for CRCs.
+    /// Starts a digest for an algorithm; `None` for CRCs.
     pub fn of(algorithm: ChecksumAlgorithm) -> Option<Self> {
         match algorithm {
             ChecksumAlgorithm::Sha1 => Some(Self::Sha1(Box::default())),
@@ -44,7 +44,7 @@ impl Sha {
         }
     }
 
-    /// Takes in the next bytes.
+    /// Hashes the next bytes.
     pub fn update(&mut self, bytes: &[u8]) {
         match self {
             Self::Sha1(digest) => digest.update(bytes),
@@ -61,8 +61,8 @@ impl Sha {
     }
 }
 
-/// The ETag of bytes whose MD5 nobody computed: their CRC-64/NVME and their length, 32 digits like
-/// an MD5, and `-1` so that no client takes it for one.
+/// The ETag of data without an MD5: its CRC-64/NVME and length as 32 hex digits, with the suffix
+/// `-1` so that no client mistakes it for an MD5.
 pub fn fast_etag(crc64: u64, len: u64) -> String {
     format!("{crc64:016x}{len:016x}-1")
 }

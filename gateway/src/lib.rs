@@ -1,4 +1,4 @@
-//! The S3 front of Enfilade: authentication, S3 operations, and the object data path.
+//! Enfilade's S3 gateway: authentication, authorization, S3 operations and the object data path.
 
 mod auth;
 pub mod digest;

@@ -1,4 +1,4 @@
-//! Metrics of the gateway: declared here, counted where it happens.
+//! Declares the metrics of the data path.
 
 use prometheus::core::Collector;
 use prometheus::{Histogram, HistogramOpts, IntCounter, IntGauge, Registry};
@@ -21,7 +21,7 @@ pub struct PathMetrics {
 }
 
 impl PathMetrics {
-    /// Metrics that stand at zero.
+    /// Creates the metrics, unregistered and at zero.
     pub fn new() -> Self {
         Self {
             written_bytes: counter(
@@ -75,10 +75,10 @@ impl PathMetrics {
         }
     }
 
-    /// Shows them in a registry.
+    /// Registers the metrics.
     ///
     /// # Errors
-    /// When metrics of these names are in it already.
+    /// When the registry already has metrics with these names.
     pub fn register(&self, registry: &Registry) -> prometheus::Result<()> {
         let all: [Box<dyn Collector>; 12] = [
             Box::new(self.written_bytes.clone()),
@@ -98,7 +98,8 @@ impl PathMetrics {
             .try_for_each(|metric| registry.register(metric))
     }
 
-    /// Counts an acked run: `stripe_bytes` of one fragment each, over the members present.
+    /// Counts an acknowledged run of `member_bytes` per member, written to `present` of `stored`
+    /// members.
     pub(crate) fn appended(&self, member_bytes: u64, stored: usize, present: usize) {
         self.appended_bytes.inc_by(member_bytes * present as u64);
         self.thin_bytes

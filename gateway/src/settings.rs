@@ -1,56 +1,57 @@
-//! What an operator may set about the gateway. Every default stands here, with its reason.
+//! Settings of the data path and the cluster view, with their defaults.
 
 use std::time::Duration;
 
 use enfilade_placement::Profile;
 
-/// Settings of the data path and of the view of the cluster that it acts on.
+/// Settings of the data path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PathSettings {
-    /// Bodies up to so many bytes travel with their record (PROTOCOLS 17).
+    /// Bodies of up to this many bytes are stored in their record (PROTOCOLS 17).
     pub inline_limit: u64,
-    /// Bodies up to so many bytes may use the shortened code (PROTOCOLS 17); never above the unit.
+    /// Bodies of up to this many bytes may use the shortened code (PROTOCOLS 17); capped at the
+    /// unit.
     pub small_limit: u64,
-    /// Bytes that a body in the shortened code may take more, for each drive that is spared: about
-    /// what a drive writes in the CPU time that it costs to have one take part (`enfilade bench
-    /// small`, docs/performance.md).
+    /// The extra bytes that the shortened code may store for each drive that it avoids: about what
+    /// a drive writes in the CPU time that involving it costs (`enfilade bench small`,
+    /// docs/performance.md).
     pub small_spared: u64,
     /// Bytes of fragments in one append to one member: one log record and one sync's worth.
     pub run_bytes: u64,
-    /// Runs of one body that are appended at the same time.
+    /// The most concurrent appends of one body.
     pub runs_in_flight: usize,
-    /// The byte budget of all bodies that are written at the moment (PROTOCOLS 16).
+    /// The memory budget of all in-flight uploads, in bytes (PROTOCOLS 16).
     pub write_budget: u64,
-    /// The byte budget of all reads.
+    /// The memory budget of all in-flight reads, in bytes.
     pub read_budget: u64,
     /// How long a request waits for budget before it is refused.
     pub budget_wait: Duration,
-    /// A run of a slow body is appended unfinished after so long.
+    /// A slow body's partial run is appended after this long.
     pub run_fill_time: Duration,
-    /// A body that has not ended by then is broken off (PROTOCOLS 19).
+    /// A body that has not ended after this long is aborted (PROTOCOLS 19).
     pub body_time_max: Duration,
-    /// A member that has not acked an append by then is late (PROTOCOLS 14), whatever is usual.
+    /// The upper bound of the adaptive append timeout (PROTOCOLS 14).
     pub append_deadline: Duration,
-    /// The least that a member is given for an append, however quick they are usually.
+    /// The lower bound of the adaptive append timeout.
     pub append_deadline_min: Duration,
-    /// How long a body waits for a volume that takes it: until an enclosure that died is known to
-    /// be down (10 s), and volumes without it are open.
+    /// How long a write waits for a usable volume: long enough for a failed enclosure to be marked
+    /// down (10 s) and for volumes without it to open.
     pub volume_wait: Duration,
-    /// How long a volume or member that failed is passed over.
+    /// How long a failed volume or member is avoided.
     pub shun_time: Duration,
-    /// A member that has not answered a read by then counts as absent.
+    /// The timeout of a read from a member.
     pub read_deadline: Duration,
-    /// Bytes of fragments that one member is asked for at once.
+    /// The most fragment bytes requested from one member at once.
     pub read_bytes: u64,
     /// Groups of stripes of one read that are fetched ahead of the client.
     pub groups_ahead: usize,
-    /// How often the root leader is told of the oldest read (PROTOCOLS 20).
+    /// The interval between read watermark reports to the root leader (PROTOCOLS 20).
     pub reads_told: Duration,
-    /// When parity is asked for beside a late member, before latencies are known.
+    /// The delay before a slow read is hedged with parity, until latency has been measured.
     pub hedge_start: Duration,
-    /// The least time after which parity is asked for.
+    /// The lower bound of the hedging delay.
     pub hedge_min: Duration,
-    /// The most time after which parity is asked for.
+    /// The upper bound of the hedging delay.
     pub hedge_max: Duration,
 }
 
@@ -63,7 +64,7 @@ impl Default for PathSettings {
             small_spared: 16 << 10,
             run_bytes: MIB,
             runs_in_flight: 2,
-            // 256 MiB a process, of which reads have a quarter, and Raft and repair an eighth.
+            // 256 MiB per process, of which reads get a quarter, and Raft and repair an eighth.
             write_budget: 160 * MIB,
             read_budget: 64 * MIB,
             budget_wait: Duration::from_secs(10),
@@ -85,8 +86,8 @@ impl Default for PathSettings {
 }
 
 impl PathSettings {
-    /// Up to so many bytes a body is kept in one data fragment, if not inline (PROTOCOLS 17). The
-    /// shortened code takes `m (k-1) / k` bytes more for each byte, and `k - 1` drives fewer.
+    /// The largest non-inline body that is stored in one data fragment (PROTOCOLS 17). The
+    /// shortened code stores `m (k-1) / k` extra bytes per byte and uses `k - 1` fewer drives.
     pub(crate) fn small_limit_of(&self, profile: Profile) -> u64 {
         let pays = self.small_spared * profile.k() as u64 / profile.m().max(1) as u64;
         self.small_limit.min(pays).min(u64::from(profile.unit()))
@@ -96,13 +97,13 @@ impl PathSettings {
 /// Settings of the view of the root state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ViewSettings {
-    /// How long one question for changes waits at the metadata service.
+    /// The timeout of one long poll for changes.
     pub poll: Duration,
-    /// The pause after a question that failed.
+    /// The delay before retrying a failed poll.
     pub retry: Duration,
-    /// Requests are refused when the view was not confirmed for so long (PROTOCOLS 6).
+    /// Requests are refused when the view has not been confirmed for this long (PROTOCOLS 6).
     pub lease: Duration,
-    /// How many volumes that are not in the view are remembered: 64 Ki of them are about 16 MiB.
+    /// The capacity of the cache for volumes outside the view; 64 Ki entries take about 16 MiB.
     pub volumes_max: usize,
 }
 

@@ -1,9 +1,9 @@
-//! What the gateway knows of the root state, and how sure it is of it.
+//! The gateway's cached copy of the root state, valid under a lease.
 //!
-//! One task asks the metadata service for changes all the time. Each answer confirms the view from
-//! the moment at which the question was sent; a view that was not confirmed within the lease must
-//! not be acted on, since a bucket, policy or volume may have changed meanwhile (PROTOCOLS 6).
-//! Requests then wait for the next confirmation, so that an election only delays them.
+//! A worker long-polls the metadata service for changes. Each response confirms the view as of the
+//! time that its request was sent. A view not confirmed within the lease must not be used, because
+//! a bucket, policy or volume may have changed (PROTOCOLS 6). Requests then wait for the next
+//! confirmation, so an election only delays them.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ const WAIT_LEASES: u32 = 4;
 #[error("the metadata service has not confirmed the cluster's state for {0:?}")]
 pub struct StaleView(pub Duration);
 
-/// The root state as last heard, and the volumes that it leaves out.
+/// The last known root state, and a cache of the volumes that it omits.
 pub struct View {
     shared: Arc<Shared>,
     _workers: Supervisor,
@@ -40,13 +40,13 @@ struct Shared {
     env: Env,
     metadata: Arc<dyn MetadataClient>,
     root: watch::Sender<Arc<RootView>>,
-    /// When the question was sent whose answer was the last.
+    /// The send time of the latest request that confirmed the view.
     confirmed: watch::Sender<Option<Duration>>,
     volumes: Mutex<VolumeCache>,
 }
 
 impl View {
-    /// Begins to follow the root state. The task ends when the view is dropped.
+    /// Starts a supervised worker that follows the root state until the view is dropped.
     ///
     /// Must be called within a tokio runtime.
     pub fn start(settings: ViewSettings, env: Env, metadata: Arc<dyn MetadataClient>) -> Arc<Self> {
@@ -67,15 +67,15 @@ impl View {
         })
     }
 
-    /// The root state as last heard, however old; revision 0 when none was heard yet.
+    /// The last known root state, however stale; revision 0 before the first response.
     pub fn root(&self) -> Arc<RootView> {
         Arc::clone(&self.shared.root.borrow())
     }
 
-    /// The root state, when it was confirmed within the lease.
+    /// The root state, if it was confirmed within the lease.
     ///
     /// # Errors
-    /// When it was not: nothing may be decided by it (PROTOCOLS 6).
+    /// When the lease has expired; no decision may rely on the view then (PROTOCOLS 6).
     pub fn fresh(&self) -> Result<Arc<RootView>, StaleView> {
         let confirmed = *self.shared.confirmed.borrow();
         let now = self.shared.env.clock.now();
@@ -105,24 +105,24 @@ impl View {
         self.fresh()
     }
 
-    /// Changes of the root state, as they are heard.
+    /// Subscribes to changes of the root state.
     pub fn changes(&self) -> watch::Receiver<Arc<RootView>> {
         self.shared.root.subscribe()
     }
 
-    /// Reads the root state anew, now.
+    /// Fetches the current root state.
     ///
     /// # Errors
-    /// When the metadata service does not answer.
+    /// When the metadata request fails.
     pub async fn refresh(&self) -> Result<Arc<RootView>, MetadataError> {
         self.shared.ask(0, Duration::ZERO).await?;
         Ok(self.root())
     }
 
-    /// A volume in any state; `None` when there never was one of that id, or it is retired.
+    /// Looks up a volume; `None` if it never existed or is retired.
     ///
     /// # Errors
-    /// When it is not known here and the metadata service does not answer.
+    /// When it is not cached and the metadata request fails.
     pub async fn volume(&self, id: VolumeId) -> Result<Option<Arc<Volume>>, MetadataError> {
         if let Some(volume) = self.known(id) {
             return Ok(Some(volume));
@@ -130,11 +130,11 @@ impl View {
         self.fetch(id).await
     }
 
-    /// The same after a node has said that `epoch` is not the newest, or that a member is not where
-    /// it was: asks the metadata service unless something newer is known already.
+    /// Like [`View::volume`], after a node has reported that `epoch` is stale or that a member has
+    /// moved. Queries the metadata service unless a newer epoch is cached.
     ///
     /// # Errors
-    /// When the metadata service does not answer.
+    /// When the metadata request fails.
     pub async fn volume_after(
         &self,
         id: VolumeId,
@@ -169,7 +169,7 @@ impl View {
 }
 
 impl Shared {
-    /// Asks for a root state newer than `since`, and takes over what comes.
+    /// Requests a root state newer than `since`, and applies the response.
     async fn ask(&self, since: u64, wait: Duration) -> Result<(), MetadataError> {
         let asked = self.env.clock.now();
         let heard = Arc::new(self.metadata.watch(since, wait).await?);
@@ -197,7 +197,8 @@ async fn follow(shared: Arc<Shared>) {
     loop {
         let (since, asked) = (shared.root.borrow().revision, shared.env.clock.now());
         let answer = shared.ask(since, wait).await;
-        // A late answer confirms only the past, and requests may be waiting: do not poll next.
+        // A slow response confirms only an old state, and requests may be waiting, so the next
+        // request must not long-poll.
         let late = shared.env.clock.now().saturating_sub(asked) > shared.settings.lease / 2;
         wait = match late {
             true => Duration::ZERO,
@@ -210,8 +211,8 @@ async fn follow(shared: Arc<Shared>) {
     }
 }
 
-/// Volumes that were asked for, at most so many: two generations, of which the older is forgotten
-/// when the younger is full.
+/// A bounded, two-generation cache of volumes. The old generation is evicted when the young one is
+/// full.
 struct VolumeCache {
     half: usize,
     young: HashMap<VolumeId, Arc<Volume>>,

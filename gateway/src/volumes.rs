@@ -1,10 +1,10 @@
-//! Which open volume takes the next bytes, and what becomes of one that failed.
+//! Selects an open volume for each write, and handles volumes that fail.
 //!
-//! Two volumes are drawn at random and the one with the less loaded members wins (power of two
-//! choices): almost as even as the best of all, and gateways need not know of one another. A volume
-//! or member that failed is passed over for a while, and its volume reported, so that the root
-//! group takes it out of service for all (PROTOCOLS 14). Reports are rate-limited: the fault may be
-//! in this gateway's own network, and the other gateways need volumes.
+//! Of two random volumes, the one with less loaded members wins (power of two choices). This
+//! balances almost as well as choosing the best and needs no coordination between gateways. A
+//! failed volume or member is avoided for a while, and the volume is reported so that the root
+//! group suspends it for all gateways (PROTOCOLS 14). Reports are rate-limited: the fault may be in
+//! this gateway's own network, and the other gateways need volumes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
@@ -20,17 +20,17 @@ use tokio::task::JoinSet;
 
 use crate::view::View;
 
-/// How long the answer to whether the cluster is full is cached, and how long it is waited for.
+/// The cache lifetime and the timeout of the check for a full cluster.
 const FULL_CACHE: Duration = Duration::from_secs(1);
 
-/// What an append that failed says about the volume and the member.
+/// The classification of a failed append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// The volume takes no appends under that epoch; the member is well.
+    /// The volume accepts no appends at that epoch; the member is healthy.
     Closed,
-    /// The member is well but has too much to do.
+    /// The member is healthy but overloaded.
     Overloaded,
-    /// The member is late, gone or broken.
+    /// The member timed out, is unreachable or has failed.
     Member,
 }
 
@@ -40,13 +40,13 @@ pub struct Volumes {
     metadata: Arc<dyn MetadataClient>,
     view: Arc<View>,
     volumes: ExclusionList<VolumeId>,
-    /// As they were attached: one that was attached anew since is another matter.
+    /// Keyed by generation, so that a reattached drive is no longer avoided.
     drives: ExclusionList<(DriveId, Generation)>,
     load: Mutex<HashMap<DriveId, u64>>,
-    /// The least time between two reports.
+    /// The minimum interval between two reports.
     report_interval: Duration,
     reports: Mutex<Reports>,
-    /// Whether the cluster is full, and until when that answer is used.
+    /// Whether the cluster is full, and when that cached result expires.
     full: tokio::sync::Mutex<(bool, Duration)>,
 }
 
@@ -54,11 +54,11 @@ pub struct Volumes {
 #[derive(Default)]
 struct Reports {
     in_flight: JoinSet<()>,
-    /// When the next one may be sent.
+    /// The earliest time for the next report.
     next: Duration,
 }
 
-/// Bytes under way to the members of a volume; ends when dropped.
+/// Counts bytes as in flight to the members of a volume until dropped.
 pub struct Load {
     volumes: Arc<Volumes>,
     drives: Vec<DriveId>,
@@ -66,7 +66,7 @@ pub struct Load {
 }
 
 impl Volumes {
-    /// A chooser that passes over for `shun_time` what failed.
+    /// Creates a selector that avoids failed volumes and drives for `shun_time`.
     pub fn new(
         env: Env,
         metadata: Arc<dyn MetadataClient>,
@@ -87,8 +87,8 @@ impl Volumes {
         }
     }
 
-    /// An open volume of a profile whose members are all well as far as is known here; waits for
-    /// one. `None` when there is none within `wait`, and at once when the cluster is full.
+    /// Selects an open volume of a profile whose members all appear healthy, waiting up to `wait`.
+    /// Returns `None` on timeout, and immediately when the cluster is full.
     pub async fn choose(&self, profile: Profile, wait: Duration) -> Option<Arc<Volume>> {
         let mut changes = self.view.changes();
         let until = self.env.clock.now() + wait;
@@ -129,7 +129,7 @@ impl Volumes {
         cached.0
     }
 
-    /// Whether a volume may take more: it is still open under that epoch, and did not fail.
+    /// Whether a volume is still open at the same epoch and has not failed recently.
     pub fn still_usable(&self, volume: &Volume) -> bool {
         let root = self.view.root();
         let same = |now: &Volume| now.epoch == volume.epoch;
@@ -138,7 +138,7 @@ impl Volumes {
             .is_some_and(|now| same(now) && self.is_usable(&root, now))
     }
 
-    /// Counts bytes under way to the members of a volume.
+    /// Counts bytes as in flight to the members of a volume.
     pub fn begin(self: &Arc<Self>, volume: &Volume, bytes_per_member: u64) -> Load {
         let drives: Vec<DriveId> = volume.present().map(|(_, drive)| drive).collect();
         let mut load = self.load.lock();
@@ -152,8 +152,8 @@ impl Volumes {
         }
     }
 
-    /// Notes that an append failed: passes over what is at fault for a while, and reports the
-    /// volume to the root group when a member is.
+    /// Records a failed append. Avoids the faulty volume and drive for a while, and reports the
+    /// volume to the root group if a member failed.
     pub fn failed(&self, volume: &Volume, drive: Option<DriveId>, fault: Fault) {
         let now = self.env.clock.now();
         let known = self.volumes.add(volume.id, now);
@@ -228,7 +228,7 @@ impl Volumes {
             && volume.present().all(|(_, drive)| well(drive))
     }
 
-    /// When the first of what is passed over is looked at again.
+    /// The time at which the first exclusion expires.
     fn next_end(&self) -> Option<Duration> {
         let now = self.env.clock.now();
         [self.volumes.next_end(now), self.drives.next_end(now)]
@@ -254,7 +254,7 @@ impl Drop for Load {
     }
 }
 
-/// A drive, with how often it was attached: its node may just have been started again.
+/// A drive and its generation, which changes when its node restarts and reattaches it.
 fn attached(root: &RootView, drive: DriveId) -> (DriveId, Generation) {
     let known = root.topology.drives.get(&drive);
     (
@@ -271,7 +271,7 @@ fn most_loaded(load: &HashMap<DriveId, u64>, volume: &Volume) -> u64 {
         .unwrap_or(0)
 }
 
-/// Things that failed, until when they are passed over.
+/// A set whose entries expire after a fixed time.
 pub(crate) struct ExclusionList<T> {
     time: Duration,
     until: Mutex<BTreeMap<T, Duration>>,
@@ -285,7 +285,7 @@ impl<T: Copy + Eq + Hash + Ord> ExclusionList<T> {
         }
     }
 
-    /// Whether it was passed over already.
+    /// Adds or renews an entry. Returns whether it was already present.
     pub(crate) fn add(&self, what: T, now: Duration) -> bool {
         let mut until = self.until.lock();
         until.retain(|_, end| *end > now);

@@ -74,9 +74,9 @@ pub(crate) struct Chunks {
 enum State {
     /// In the line before a chunk.
     Line(Vec<u8>),
-    /// In a chunk, with so many bytes to come.
+    /// In a chunk, with this many bytes remaining.
     Data(u64),
-    /// In the line end after a chunk, with so many of its two bytes to come.
+    /// In the CRLF after a chunk, with this many bytes remaining.
     End(usize),
     /// After the last chunk: trailers.
     Tail(Vec<u8>),

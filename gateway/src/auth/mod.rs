@@ -1,4 +1,5 @@
-//! Authentication: verifies the signature of a request exactly as the client sent it.
+//! Authentication and authorization. Signatures are verified against the request exactly as the
+//! client sent it; [`authorize`] then decides what the resulting [`Principal`] may do.
 //!
 //! The gateway verifies signatures itself because s3s 0.14 does it in the same step as parsing, so
 //! a request could not be normalized in between, and because s3s rejects some valid signing
@@ -36,12 +37,12 @@ impl RootUser {
         }
     }
 
-    /// Verifies the signature of a request at `now` (seconds of Unix time) and returns the verifier
-    /// for its body.
+    /// Verifies the signature of a request at `now` (seconds of Unix time) and returns its
+    /// principal and the verifier for its body. An unsigned request is [`Principal::Anonymous`].
     ///
     /// # Errors
-    /// 403 when the signature is missing, wrong or expired; 400 when it is malformed, uses version
-    /// 2 in a header, or comes with a session token.
+    /// 403 when the signature is wrong or expired; 400 when it is malformed, uses version 2 in a
+    /// header, or comes with a session token.
     pub(crate) fn authenticate(&self, head: &Head, now: i64) -> S3Result<(Principal, Payload)> {
         const TOKEN: &str = "x-amz-security-token";
         let mut query = head.query.iter();

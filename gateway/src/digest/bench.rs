@@ -1,17 +1,16 @@
-//! What the benchmarks of digests share: `enfilade bench digest` and `benches/digest.rs`.
+//! Code shared by the digest benchmarks: `enfilade bench digest` and `benches/digest.rs`.
 
 use std::hint::black_box;
 
 use super::kernel::{BLOCK, Kernel, Lane, Words};
 
-/// Bodies that are hashed side by side.
+/// The numbers of concurrent bodies to measure.
 pub const BODIES: [usize; 6] = [1, 2, 4, 8, 16, 32];
 
-/// Bytes of each body that is hashed again and again: with 32 of them, what a second-level cache
-/// holds.
+/// The length of each repeatedly hashed body; 32 of them fit in an L2 cache.
 pub const BODY: usize = 32 << 10;
 
-/// Hashes the next blocks of every body: what is measured.
+/// The measured operation: hashes the next blocks of every body.
 pub fn hash(kernel: Kernel, states: &mut [Words], data: &[u8]) {
     let mut lanes: Vec<Lane<'_>> = states
         .iter_mut()
@@ -26,7 +25,7 @@ pub fn hash(kernel: Kernel, states: &mut [Words], data: &[u8]) {
     }
 }
 
-/// Bytes that look like noise.
+/// Deterministic pseudorandom bytes.
 pub fn noise(len: usize) -> Vec<u8> {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let next = |_| {

@@ -1,13 +1,13 @@
-//! CRCs: computed piece by piece wherever the bytes are in the cache, and put together.
+//! CRCs that are computed per piece, while its bytes are in cache, and then combined.
 //!
-//! The CRC of two pieces follows from theirs and the length of the second, so pieces may be summed
-//! in any order, on any core, and the parts of an upload need not be read again.
+//! The CRC of a concatenation follows from the CRCs of both pieces and the length of the second.
+//! Pieces can therefore be hashed in any order on any core, and the parts of an upload need not be
+//! read again.
 
 use crc_fast::{CrcAlgorithm, Digest};
 use enfilade_cluster::api::record::ChecksumAlgorithm;
 
-/// A CRC that can be put together of those of pieces. All of them begin and end with all ones and
-/// are reflected.
+/// A combinable CRC algorithm. All are reflected, with all-ones initial and final XOR values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Crc {
     /// CRC-32 (ISO-HDLC).
@@ -18,11 +18,11 @@ pub enum Crc {
     Crc64Nvme,
 }
 
-/// Powers of x that are kept: x^(2^i) for every bit of a length in bits.
+/// The number of precomputed powers: x^(2^i) for every bit of a length in bits.
 const POWERS: usize = 67;
 
 impl Crc {
-    /// The CRC of that name; none for the other digests.
+    /// The CRC for an algorithm; `None` if the algorithm is not a CRC.
     pub const fn of(algorithm: ChecksumAlgorithm) -> Option<Self> {
         match algorithm {
             ChecksumAlgorithm::Crc32 => Some(Self::Crc32),
@@ -32,7 +32,7 @@ impl Crc {
         }
     }
 
-    /// Begins one.
+    /// Starts an incremental computation.
     pub fn begin(self) -> Digest {
         Digest::new(match self {
             Self::Crc32 => CrcAlgorithm::Crc32IsoHdlc,
@@ -48,14 +48,14 @@ impl Crc {
         digest.finalize()
     }
 
-    /// The CRC of two pieces in a row; `len` is the length of the second, in bytes.
+    /// The CRC of two concatenated pieces; `len` is the length of the second, in bytes.
     pub fn combine(self, first: u64, second: u64, len: u64) -> u64 {
         let powers = match self {
             Self::Crc32 => &CRC32_POWERS,
             Self::Crc32c => &CRC32C_POWERS,
             Self::Crc64Nvme => &CRC64_POWERS,
         };
-        // The first, times x for every bit of the second.
+        // Multiply the first CRC by x once for every bit of the second piece.
         let mut product = first;
         let mut left = len;
         for power in &powers[3..] {
@@ -79,7 +79,7 @@ impl Crc {
         value.to_be_bytes()[skip..].to_vec()
     }
 
-    /// Which polynomial, reflected, and its highest power: the bit of x^0.
+    /// The reflected polynomial, and the bit that represents x^0.
     const fn polynomial(self) -> Polynomial {
         match self {
             Self::Crc32 => (0xedb8_8320, 1 << 31),
@@ -122,18 +122,18 @@ const fn multiply(a: u64, mut b: u64, (polynomial, one): Polynomial) -> u64 {
     product
 }
 
-/// The CRCs of some bytes of a body: CRC-64/NVME, and the one that was asked for.
+/// The CRCs of a piece of a body: CRC-64/NVME and the one that the client requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Crcs {
     /// CRC-64/NVME.
     pub crc64: u64,
-    /// The other.
+    /// The requested CRC, unless it is CRC-64/NVME.
     pub asked: Option<(Crc, u64)>,
-    /// Of how many bytes.
+    /// The number of bytes covered.
     pub len: u64,
 }
 
-/// The CRCs of a piece, under way.
+/// Computes the CRCs of a piece incrementally.
 pub struct CrcDigester {
     crc64: Digest,
     asked: Option<(Crc, Digest)>,
@@ -151,7 +151,7 @@ impl CrcDigester {
         }
     }
 
-    /// Takes in the next bytes.
+    /// Hashes the next bytes.
     pub fn update(&mut self, bytes: &[u8]) {
         self.crc64.update(bytes);
         if let Some((_, digest)) = &mut self.asked {
@@ -171,12 +171,12 @@ impl CrcDigester {
 }
 
 impl Crcs {
-    /// Those of no bytes.
+    /// The CRCs of an empty input.
     pub fn empty(asked: Option<Crc>) -> Self {
         CrcDigester::new(asked).finish()
     }
 
-    /// Those of these bytes and, after them, `next`, of which the same was asked.
+    /// The CRCs of these bytes followed by those of `next`, which must use the same algorithms.
     pub fn then(&self, next: &Self) -> Self {
         let asked = self.asked.zip(next.asked);
         Self {

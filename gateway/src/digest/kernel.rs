@@ -1,14 +1,14 @@
-//! MD5 of many streams at once: each 32-bit lane of a vector register holds one stream.
+//! Multi-buffer MD5: each 32-bit lane of a vector register holds one stream.
 //!
-//! MD5 is serial within a stream: every step waits for the one before. So a core hashes 16 streams
-//! in about the time of one. The crate md5-simd, whose x86 assembly hashes lone streams here, takes
-//! lanes only for whole messages of equal length; bodies come in pieces, which needs states that
-//! go in and come out.
+//! MD5 is serial within a stream, so a core hashes 16 streams in about the time of one. The
+//! md5-simd crate, whose x86 assembly hashes single streams here, uses lanes only for whole
+//! messages of equal length. Bodies arrive in pieces, which requires kernels that accept and return
+//! intermediate state.
 
-// The vector kernels are the one place of this crate that needs it.
+// The vector kernels are the only unsafe code in this crate.
 #![expect(unsafe_code, reason = "vector intrinsics have no safe form")]
 
-/// Bytes that MD5 takes at a time.
+/// The MD5 block size in bytes.
 pub const BLOCK: usize = 64;
 
 /// The state of MD5 between two blocks.
@@ -17,13 +17,13 @@ pub type Words = [u32; 4];
 /// The state before the first block.
 pub const START: Words = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476];
 
-/// The longest row of lanes of any kernel.
+/// The most lanes of any kernel.
 pub const LANES_MAX: usize = 32;
 
 /// The next blocks of one stream.
 #[derive(Debug)]
 pub struct Lane<'a> {
-    /// Its state.
+    /// The stream's state.
     pub words: &'a mut Words,
     /// The blocks.
     pub blocks: &'a [[u8; BLOCK]],
@@ -41,18 +41,18 @@ pub enum Kernel {
 }
 
 impl Kernel {
-    /// Those that this CPU runs, the fastest for many streams last.
+    /// The kernels that this CPU supports, with the fastest for many streams last.
     pub fn available() -> Vec<Self> {
         let all = [Self::Single, Self::Avx2, Self::Avx512];
         all.into_iter().filter(|kernel| kernel.runs()).collect()
     }
 
-    /// The fastest for many streams.
+    /// The fastest supported kernel for many streams.
     pub fn best() -> Self {
         Self::available().pop().unwrap_or(Self::Single)
     }
 
-    /// Its name, for people.
+    /// The kernel's display name.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Single => "single",
@@ -61,7 +61,7 @@ impl Kernel {
         }
     }
 
-    /// The most streams that it takes at once.
+    /// The most streams that the kernel hashes at once.
     pub const fn lanes(self) -> usize {
         match self {
             Self::Single => 1,
@@ -69,7 +69,7 @@ impl Kernel {
         }
     }
 
-    /// Streams that cost it no more than one: another row costs more, if less than twice as much.
+    /// The number of streams that cost the same as one. A second row costs less than twice as much.
     pub const fn row(self) -> usize {
         match self {
             Self::Single => 1,
@@ -95,15 +95,15 @@ impl Kernel {
     /// Compresses the blocks of every lane into its state.
     ///
     /// # Panics
-    /// When there are more lanes than [`Kernel::lanes`], or they have not all the same number of
-    /// blocks, or this CPU cannot run the kernel.
+    /// When there are more lanes than [`Kernel::lanes`], their block counts differ, or this CPU
+    /// does not support the kernel.
     pub fn compress(self, lanes: &mut [Lane<'_>]) {
         let Some(first) = lanes.first() else { return };
         let count = first.blocks.len();
         assert!(lanes.iter().all(|lane| lane.blocks.len() == count));
         assert!(lanes.len() <= self.lanes() && self.runs());
         match self {
-            // A lone stream is faster by itself.
+            // A single stream is faster without vectors.
             _ if lanes.len() == 1 => single(lanes),
             Self::Single => single(lanes),
             #[cfg(target_arch = "x86_64")]
@@ -181,7 +181,7 @@ macro_rules! all_steps {
     };
 }
 
-/// The words of lanes, a vector for each of the four; lanes that are not there repeat the last.
+/// The states of a row of lanes, one vector per word. Unused lanes repeat the last one.
 #[cfg(target_arch = "x86_64")]
 fn gathered<const LANES: usize>(lanes: &[Lane<'_>], row: usize) -> [[u32; LANES]; 4] {
     let lane = |at: usize| &lanes[(row * LANES + at).min(lanes.len() - 1)];
@@ -235,11 +235,11 @@ mod avx512 {
         };
     }
 
-    /// Compresses `count` blocks of each of at most `ROWS` x 16 lanes. Two rows fill the waiting
-    /// times of one another.
+    /// Compresses `count` blocks of each of at most `ROWS` x 16 lanes. Interleaving two rows hides
+    /// instruction latency.
     ///
     /// # Safety
-    /// The CPU has AVX-512F; there are 1 to `ROWS` x 16 lanes, each with `count` blocks at least.
+    /// The CPU has AVX-512F; there are 1 to `ROWS` x 16 lanes, each with at least `count` blocks.
     #[target_feature(enable = "avx512f")]
     pub(super) unsafe fn compress<const ROWS: usize>(lanes: &mut [Lane<'_>], count: usize) {
         let mut state = [[_mm512_setzero_si512(); 4]; ROWS];
@@ -363,11 +363,11 @@ mod avx2 {
         };
     }
 
-    /// Compresses `count` blocks of each of at most `ROWS` x 8 lanes. Two rows fill the waiting
-    /// times of one another.
+    /// Compresses `count` blocks of each of at most `ROWS` x 8 lanes. Interleaving two rows hides
+    /// instruction latency.
     ///
     /// # Safety
-    /// The CPU has AVX2; there are 1 to `ROWS` x 8 lanes, each with `count` blocks at least.
+    /// The CPU has AVX2; there are 1 to `ROWS` x 8 lanes, each with at least `count` blocks.
     #[target_feature(enable = "avx2")]
     pub(super) unsafe fn compress<const ROWS: usize>(lanes: &mut [Lane<'_>], count: usize) {
         let mut state = [[_mm256_setzero_si256(); 4]; ROWS];

@@ -1,13 +1,13 @@
-//! The MD5 lanes of this process: a few threads hash the pieces of all bodies side by side.
+//! The process-wide MD5 scheduler: a few threads hash pieces of all bodies in parallel lanes.
 //!
-//! Bodies post pieces, each body in order and a few at a time. A thread takes the next piece of as
-//! many bodies as it has lanes, runs them for a bounded time, and puts the bodies to the end of the
-//! queue; so none waits for more than its turn, and a body that is dropped is out at the next turn.
+//! Each body queues a few pieces at a time, in order. A thread takes the next piece of one body per
+//! lane, hashes for a bounded time, and moves those bodies to the end of the queue. Scheduling is
+//! therefore round-robin, and a dropped body leaves at the next turn.
 //!
-//! Lanes that are empty cost as much as full ones. So a thread begins when a row of lanes is full
-//! or every body that is open has a piece there; it does not wait when a body needs it (its pieces
-//! begin to pile up, or somebody waits for its end), and never longer than [`LINGER`]. A lone body
-//! is hashed at once, on a core of its own.
+//! Empty lanes cost as much as full ones, so a thread starts when a row is full or every open body
+//! has queued a piece. It starts immediately for an urgent body (one with a growing backlog, or
+//! whose result is awaited), and never waits longer than [`LINGER`]. A single body is hashed
+//! immediately, on its own core.
 
 use std::collections::{HashMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -21,37 +21,37 @@ use tokio::sync::Notify;
 use super::kernel::{BLOCK, Kernel, Lane};
 use super::md5::Md5;
 
-/// Pieces that a body may have posted before it waits.
+/// The most pieces that a body may queue before it blocks.
 const PIECES_MAX: usize = 4;
 
-/// Pieces from which on a body is not let wait for others: so it need not wait for the lanes.
+/// A body with this many queued pieces is urgent, so that it does not reach [`PIECES_MAX`].
 const PIECES_URGENT: usize = 2;
 
-/// The longest that pieces wait for company.
+/// The longest that a piece waits for a row to fill.
 const LINGER: Duration = Duration::from_millis(2);
 
 /// Blocks of one turn: about 60 us.
 const TURN_BLOCKS: usize = 512;
 
-/// Keeps something alive as long as a piece is.
+/// A value that is kept alive until its piece has been hashed.
 pub type PieceGuard = Option<Arc<dyn Send + Sync>>;
 
 /// The former name of [`PieceGuard`].
 pub type Held = PieceGuard;
 
-/// The lanes: threads that hash, and the bodies they hash.
+/// The hashing threads and their queue of bodies.
 pub struct Lanes {
     shared: Arc<Shared>,
 }
 
-/// A body that is hashed; dropped, it is forgotten.
+/// A body being hashed. Dropping it cancels the work.
 pub struct Md5Stream {
     shared: Arc<Shared>,
     id: u64,
     changed: Arc<Notify>,
 }
 
-/// The service ended, or failed on this body.
+/// The lanes were shut down, or hashing this body failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("failed to compute the body's MD5 digest")]
 pub struct DigestError;
@@ -59,16 +59,16 @@ pub struct DigestError;
 /// The former name of [`DigestError`].
 pub use DigestError as Lost;
 
-/// How many bytes were hashed, and by how much work.
+/// Counters for measuring lane utilization.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LaneCounts {
     /// Bytes that were hashed.
     pub bytes: u64,
-    /// Blocks that a whole row of lanes was run for, however many of them were taken.
+    /// Blocks processed per row of lanes, regardless of how many lanes were occupied.
     pub row_blocks: u64,
 }
 
-/// Compresses the lanes: [`Kernel::compress`], but in tests.
+/// The compression function: [`Kernel::compress`], except in tests.
 type Compress = Box<dyn Fn(&mut [Lane<'_>]) + Send + Sync>;
 
 struct Shared {
@@ -82,22 +82,22 @@ struct Shared {
 struct State {
     bodies: HashMap<u64, Body>,
     next: u64,
-    /// Bodies with pieces that no thread has, in the order of their turns.
+    /// Bodies with queued pieces that no thread is hashing, in scheduling order.
     ready: VecDeque<u64>,
-    /// Bodies that a thread has.
+    /// The number of bodies being hashed by a thread.
     taken: usize,
-    /// Bodies that should not wait for others.
+    /// The number of bodies that should not wait for a row to fill.
     urgent: usize,
     counts: LaneCounts,
     closed: bool,
 }
 
 struct Body {
-    /// None while a thread has it.
+    /// `None` while a thread is hashing the body.
     md5: Option<Md5>,
     pieces: VecDeque<Piece>,
     changed: Arc<Notify>,
-    /// Whether somebody waits for its end.
+    /// Whether a caller is waiting for the queue to drain.
     awaited: bool,
     /// Whether it is counted in [`State::urgent`].
     urgent: bool,
@@ -107,13 +107,13 @@ struct Body {
 #[derive(Clone)]
 struct Piece {
     bytes: Bytes,
-    /// How much of it is hashed.
+    /// The number of bytes already hashed.
     at: usize,
     #[expect(dead_code, reason = "dropped with the piece")]
     held: PieceGuard,
 }
 
-/// A body in the hands of a thread.
+/// A body that a thread is hashing.
 struct Job {
     id: u64,
     md5: Md5,
@@ -128,7 +128,7 @@ impl Lanes {
         LANES.get_or_init(|| {
             let kernel = Kernel::best();
             let cores = std::thread::available_parallelism().map_or(1, usize::from);
-            // A thread with vector lanes keeps up with what eight cores can take in.
+            // One thread with vector lanes keeps up with the ingest of eight cores.
             let threads = match kernel {
                 Kernel::Single => cores,
                 Kernel::Avx2 | Kernel::Avx512 => cores.div_ceil(8),
@@ -138,7 +138,7 @@ impl Lanes {
         })
     }
 
-    /// Lanes of their own, with so many threads, which end when this is dropped.
+    /// Creates separate lanes with `threads` threads, which exit when this is dropped.
     pub fn new(kernel: Kernel, threads: usize) -> Self {
         let compress = move |lanes: &mut [Lane<'_>]| kernel.compress(lanes);
         Self::with(kernel, Box::new(compress), threads)
@@ -160,12 +160,12 @@ impl Lanes {
                 Err(error) => tracing::error!(%error, "failed to start an MD5 thread"),
             }
         }
-        // Without a thread every body is told so, rather than left waiting.
+        // Without any thread, fail every body instead of blocking it forever.
         shared.state.lock().closed = started == 0;
         Self { shared }
     }
 
-    /// A body of which `md5` has taken in the beginning, if any.
+    /// Opens a stream that continues from the state `md5`.
     pub fn open(&self, md5: Md5) -> Md5Stream {
         let changed = Arc::new(Notify::new());
         let mut state = self.shared.state.lock();
@@ -188,7 +188,7 @@ impl Lanes {
         }
     }
 
-    /// What was done so far.
+    /// The counters so far.
     pub fn counts(&self) -> LaneCounts {
         self.shared.state.lock().counts
     }
@@ -201,10 +201,11 @@ impl Drop for Lanes {
 }
 
 impl Md5Stream {
-    /// Posts the next bytes; `held` lives until they are hashed. Waits while too many wait.
+    /// Queues the next bytes, keeping `held` alive until they are hashed. Waits while the queue is
+    /// full.
     ///
     /// # Errors
-    /// When the digest cannot be had any more.
+    /// When the lanes were shut down or hashing failed.
     pub async fn push(&mut self, bytes: Bytes, held: PieceGuard) -> Result<(), DigestError> {
         if bytes.is_empty() {
             return Ok(());
@@ -220,7 +221,7 @@ impl Md5Stream {
             state.ready.push_back(self.id);
         }
         state.weigh(self.id);
-        // The first of them is waited for with a limit.
+        // The first ready body wakes a thread, which starts the linger timeout.
         let wake = begins || state.is_due(self.shared.kernel);
         drop(state);
         if wake {
@@ -229,19 +230,19 @@ impl Md5Stream {
         Ok(())
     }
 
-    /// Waits until all bytes are hashed, and nothing of them is held any more.
+    /// Waits until all queued bytes are hashed and released.
     ///
     /// # Errors
-    /// When the digest cannot be had any more.
+    /// When the lanes were shut down or hashing failed.
     pub async fn settle(&mut self) -> Result<(), DigestError> {
         self.wait_for(true, |body| body.pieces.is_empty() && body.md5.is_some())
             .await
     }
 
-    /// MD5 of all bytes.
+    /// Returns the MD5 of all bytes.
     ///
     /// # Errors
-    /// When the digest cannot be had any more.
+    /// When the lanes were shut down or hashing failed.
     pub async fn finish(mut self) -> Result<[u8; 16], DigestError> {
         self.settle().await?;
         let md5 = self
@@ -254,7 +255,7 @@ impl Md5Stream {
         Ok(md5.flatten().ok_or(DigestError)?.finish())
     }
 
-    /// Waits until the body is as wanted.
+    /// Waits until the body satisfies `wanted`.
     async fn wait_for(
         &mut self,
         urgent: bool,
@@ -293,13 +294,13 @@ impl Drop for Md5Stream {
         let id = self.id;
         state.ready.retain(|ready| *ready != id);
         drop(state);
-        // Its pieces go here, outside the lock.
+        // Drop the pieces outside the lock.
         drop(body);
     }
 }
 
 impl State {
-    /// Counts a body as urgent, or not.
+    /// Updates whether a body counts as urgent.
     fn weigh(&mut self, id: u64) {
         let Some(body) = self.bodies.get_mut(&id) else {
             return;
@@ -318,7 +319,7 @@ impl State {
         if ready == 0 || kernel == Kernel::Single || ready >= kernel.row() {
             return ready > 0;
         }
-        // Another thread makes a row fuller sooner than a second, half empty row does.
+        // Waiting for a busy thread to fill its row beats starting a second, half-empty row.
         let others = self.bodies.len().saturating_sub(self.taken);
         self.taken == 0 && (self.urgent > 0 || ready >= others)
     }
@@ -341,7 +342,7 @@ impl Shared {
         while self.take(&mut jobs) {
             let row_blocks = self.run(&mut jobs);
             self.give_back(&mut jobs, &mut done, row_blocks);
-            // Leases that end wake others: outside the lock.
+            // Releasing leases wakes other tasks, so do it outside the lock.
             done.clear();
         }
     }
@@ -351,7 +352,7 @@ impl Shared {
         let mut state = self.state.lock();
         let mut lingered = false;
         while !state.is_due(self.kernel) {
-            // Of several threads, one at a time makes do with an incomplete row.
+            // Only one thread at a time runs an incomplete row.
             if lingered && !state.ready.is_empty() && state.taken == 0 {
                 break;
             }
@@ -407,7 +408,7 @@ impl Shared {
         let before: Vec<Md5> = going.iter().map(|job| job.md5.clone()).collect();
         let together = catch_unwind(AssertUnwindSafe(|| self.compress(&mut going, count)));
         if together.is_err() {
-            // One by one from where they were: only the one that fails is lost.
+            // Retry each body alone from its saved state, so that only the faulty one fails.
             for (job, before) in going.iter_mut().zip(before) {
                 job.md5 = before;
                 let alone = || self.compress(std::slice::from_mut(job), count);
@@ -419,7 +420,7 @@ impl Shared {
         for job in going {
             job.md5.advance(count);
             job.piece.at += count * BLOCK;
-            // What is less than a block.
+            // Buffer a remainder shorter than a block.
             let rest = job.md5.fill_tail(if job.left() < BLOCK {
                 &job.piece.bytes[job.piece.at..]
             } else {

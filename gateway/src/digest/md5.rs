@@ -1,12 +1,12 @@
-//! One MD5 stream, by blocks.
+//! Incremental MD5 of one stream.
 
 use super::kernel::{BLOCK, Kernel, Lane, START, Words};
 
-/// MD5 of the bytes so far: a state after whole blocks, and the bytes after them.
+/// An MD5 in progress: the state after the complete blocks, and the trailing bytes.
 #[derive(Debug, Clone)]
 pub struct Md5 {
     words: Words,
-    /// Bytes that were taken in.
+    /// The number of bytes consumed.
     len: u64,
     tail: [u8; BLOCK],
 }
@@ -22,7 +22,7 @@ impl Default for Md5 {
 }
 
 impl Md5 {
-    /// Takes in the next bytes, alone on this thread.
+    /// Hashes the next bytes on the current thread.
     pub fn update(&mut self, bytes: &[u8]) {
         let rest = self.fill_tail(bytes);
         let (blocks, rest) = rest.as_chunks::<BLOCK>();
@@ -31,8 +31,8 @@ impl Md5 {
         self.fill_tail(rest);
     }
 
-    /// Takes in what completes the block under way, or begins one when too little is left for a
-    /// whole block. Returns the rest: none, or at least a block, at the beginning of a block.
+    /// Completes the partial block, or starts one if less than a block remains. Returns the
+    /// remainder, which is empty or block-aligned and at least one block long.
     pub(super) fn fill_tail<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
         let held = self.held();
         if held == 0 && bytes.len() >= BLOCK {
@@ -50,7 +50,7 @@ impl Md5 {
         self.fill_tail(rest)
     }
 
-    /// The lane that takes in whole blocks; only at the beginning of a block. Then follows
+    /// A lane for hashing whole blocks. Valid only at a block boundary, and must be followed by
     /// [`Md5::advance`].
     pub(super) fn lane<'a>(&'a mut self, blocks: &'a [[u8; BLOCK]]) -> Lane<'a> {
         debug_assert!(blocks.is_empty() || self.held() == 0);
@@ -58,7 +58,7 @@ impl Md5 {
         Lane { words, blocks }
     }
 
-    /// Notes that a lane took in so many blocks.
+    /// Records that a lane hashed `blocks` blocks.
     pub(super) fn advance(&mut self, blocks: usize) {
         self.len += (blocks * BLOCK) as u64;
     }
@@ -81,7 +81,7 @@ impl Md5 {
         digest
     }
 
-    /// Bytes of the block under way.
+    /// The length of the partial block.
     fn held(&self) -> usize {
         (self.len % BLOCK as u64) as usize
     }

@@ -1,4 +1,4 @@
-//! The byte budget: what all bodies or all reads together may hold in memory (PROTOCOLS 16).
+//! Memory budgets, which bound the bytes held by all uploads or by all reads (PROTOCOLS 16).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,7 +15,7 @@ use super::within;
 /// How long a request may hold a lease while it waits for its client and others wait for budget.
 pub(super) const CONTENDED_PATIENCE: Duration = Duration::from_millis(50);
 
-/// A number of bytes that leases are taken from.
+/// A pool of bytes from which leases are taken.
 pub(super) struct Budget {
     free: Arc<Semaphore>,
     total: u32,
@@ -24,14 +24,14 @@ pub(super) struct Budget {
     gauge: IntGauge,
 }
 
-/// Bytes taken from a budget; given back when dropped.
+/// Bytes taken from a budget; released when dropped.
 pub(super) struct Lease {
     permit: Mutex<OwnedSemaphorePermit>,
     gauge: IntGauge,
 }
 
 impl Budget {
-    /// A budget of at most 4 GiB, and where to show how much of it is leased.
+    /// Creates a budget of at most 4 GiB. `gauge` tracks the leased bytes.
     pub(super) fn new(bytes: u64, gauge: IntGauge) -> Self {
         let total = u32::try_from(bytes).unwrap_or(u32::MAX);
         let free = Arc::new(Semaphore::new(total as usize));
@@ -56,7 +56,7 @@ impl Budget {
         self.peak.load(Ordering::Relaxed)
     }
 
-    /// All bytes.
+    /// The capacity in bytes.
     pub(super) fn total(&self) -> u64 {
         u64::from(self.total)
     }
@@ -66,13 +66,13 @@ impl Budget {
         self.waiters.load(Ordering::Relaxed) > 0
     }
 
-    /// A lease, when that leaves a quarter of the budget to others: for more than the least.
+    /// Leases `bytes` only if a quarter of the budget stays free. For requests above their minimum.
     pub(super) fn lease_ample(&self, bytes: u64) -> Option<Lease> {
         let ample = self.used().saturating_add(bytes) <= self.total() / 4 * 3;
         if ample { self.lease_now(bytes) } else { None }
     }
 
-    /// A lease, when there is room.
+    /// Leases `bytes` if they are available without waiting.
     pub(super) fn lease_now(&self, bytes: u64) -> Option<Lease> {
         let permit = Arc::clone(&self.free)
             .try_acquire_many_owned(self.clamp(bytes))
@@ -80,7 +80,8 @@ impl Budget {
         Some(self.leased(permit))
     }
 
-    /// A lease; waits its turn for room. The caller must hold no lease that depends on this one.
+    /// Leases `bytes`, queuing for up to `wait`. The caller must hold no lease that depends on this
+    /// one.
     pub(super) async fn lease(
         &self,
         clock: &dyn Clock,
@@ -93,7 +94,7 @@ impl Budget {
         Some(self.leased(permit))
     }
 
-    /// What is larger than the whole budget gets all of it.
+    /// Limits a request to the capacity of the budget.
     fn clamp(&self, bytes: u64) -> u32 {
         u32::try_from(bytes).unwrap_or(u32::MAX).min(self.total)
     }
@@ -146,19 +147,19 @@ impl Lease {
         }
     }
 
-    /// Gives back all but `bytes`.
+    /// Releases all but `bytes`.
     pub(super) fn shrink_to(&self, bytes: u64) {
         let held = self.permit.lock().num_permits();
         let keep = usize::try_from(bytes).unwrap_or(usize::MAX);
         self.release(held.saturating_sub(keep));
     }
 
-    /// Gives back `bytes`, as far as they are held.
+    /// Releases up to `bytes`.
     pub(super) fn release(&self, bytes: usize) {
         drop(self.split(bytes as u64));
     }
 
-    /// Splits off `bytes`, as far as they are held, into a lease of their own.
+    /// Moves up to `bytes` into a separate lease.
     pub(super) fn split(&self, bytes: u64) -> Option<Self> {
         let mut permit = self.permit.lock();
         let bytes = usize::try_from(bytes)

@@ -1,4 +1,4 @@
-//! The codecs of the profiles in use: made once, shared by all requests.
+//! A cache of erasure codecs, shared by all requests.
 
 use std::collections::HashMap;
 
@@ -6,7 +6,7 @@ use enfilade_placement::Profile;
 use enfilade_storage_node::erasure::{Codec, ErasureError};
 use parking_lot::Mutex;
 
-/// Codecs by `(k, m)`. A cluster has a handful of profiles, so that nothing is ever dropped.
+/// Codecs by `(k, m)`. A cluster has only a few profiles, so nothing is evicted.
 #[derive(Default)]
 pub(super) struct Codecs(Mutex<HashMap<(usize, usize), Codec>>);
 

@@ -1,19 +1,19 @@
-//! Work on bytes, away from the threads that serve requests: at most as much at once as there are
-//! cores, so that a thousand bodies do not become a thousand threads.
+//! Runs CPU-bound jobs off the async threads, at most one per core, so that a thousand bodies do
+//! not start a thousand threads.
 
 use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 
-/// Runs jobs of one kind on threads of the runtime that may block.
+/// Runs jobs of one kind on the runtime's blocking pool.
 #[derive(Clone)]
 pub(super) struct Compute {
     slots: Arc<Semaphore>,
 }
 
 impl Compute {
-    /// As many jobs at once as there are cores.
+    /// Allows one concurrent job per core.
     pub(super) fn new() -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
@@ -21,7 +21,7 @@ impl Compute {
         }
     }
 
-    /// Begins a job as soon as a core is free. A job runs to its end, even if nobody waits for it.
+    /// Starts a job once a slot is free. The job runs to completion even if its handle is dropped.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> T + Send + 'static,

@@ -1,11 +1,11 @@
-//! The data path: bodies to blobs in volumes, and back. Nothing of S3 below here.
+//! The data path: writes bodies as blobs in volumes and reads them back. Independent of S3.
 //!
-//! Writing: [`put`] cuts the body into stripes and runs, [`run`] encodes them, [`window`] keeps a
-//! few runs under way and moves on when a volume fails, [`append`] sends one run to all members.
+//! In `write`, `put` cuts the body into stripes and runs, `run` encodes them, `window` keeps a few
+//! runs in flight and switches volumes after a failure, and `append` sends one run to all members.
 //!
-//! Reading: [`pieces`] goes over an object's blobs, [`plan`] finds the stripes and fragments of a
-//! range, [`hedge`] fetches a group of stripes and decodes around what is absent or late, [`get`]
-//! reads ahead and verifies, [`download`] makes a stream of it.
+//! In `read`, `pieces` iterates over an object's blobs, `plan` maps a range to stripes and
+//! fragments, `hedge` fetches a group of stripes and decodes around missing or slow fragments,
+//! `get` reads ahead and verifies, and `download` exposes the result as a stream.
 
 mod budget;
 mod codecs;
@@ -52,12 +52,12 @@ pub const SLOW_UPLOAD_MEMORY: u64 = 256 << 20;
 /// in memory, which is [`PathSettings::read_bytes`] long.
 pub const SHARED_CHUNKS: usize = 64;
 
-/// Writes and reads the bytes of objects. One a process; shared by all its requests.
+/// Writes and reads object data. One per process, shared by all requests.
 pub struct DataPath {
     inner: Arc<Inner>,
 }
 
-/// What the tasks of a request share.
+/// State shared by the tasks of all requests.
 struct Inner {
     settings: PathSettings,
     env: Env,
@@ -68,31 +68,31 @@ struct Inner {
     codecs: Codecs,
     /// For encoding, decoding and checksums of fragments.
     coding: Compute,
-    /// For digests of bodies, which take far longer: they must not hold up the encoding.
+    /// For body digests, which are much slower and must not delay encoding.
     digesting: Compute,
     marks: Marks,
     missing: Reporter,
     reads: Arc<ActiveReads>,
     /// Runs the read watermark and fault reporters until the data path is dropped.
     _workers: Supervisor,
-    /// Drives that failed to read; kept apart from those that failed to write.
+    /// Drives with a recent read failure; tracked separately from write failures.
     sick: ExclusionList<DriveId>,
-    /// Volumes that were asked for anew not long ago.
+    /// Volumes that were refreshed recently.
     looked: ExclusionList<VolumeId>,
     latency: Latency,
-    /// Of appends.
+    /// The latency of appends.
     appends: Latency,
     write_budget: Budget,
     read_budget: Budget,
     /// For the incomplete stripes of slow uploads.
     slow_budget: Budget,
-    /// Chunks that clients may hold without a copy; see [`download`].
+    /// Chunks that clients may hold without a copy; see [`read::download`].
     shared_chunks: Arc<Semaphore>,
     metrics: PathMetrics,
 }
 
 impl DataPath {
-    /// Puts the parts together. Must be called within a tokio runtime.
+    /// Creates the data path and starts its workers. Must be called within a tokio runtime.
     pub fn new(
         settings: PathSettings,
         env: Env,
@@ -138,20 +138,19 @@ impl DataPath {
 
     /// Writes a body as one blob.
     ///
-    /// `Ok` means that the blob is durable (PROTOCOLS 11); it is named by nothing until the caller
-    /// commits a record with it, and is an orphan if it does not. Dropping the future leaves no
-    /// more than an orphan.
+    /// `Ok` means that the blob is durable (PROTOCOLS 11). It is an orphan until the caller commits
+    /// a record that references it. Dropping the future leaves at most an orphan.
     ///
     /// # Errors
-    /// See [`WriteError`]; in no case is a record affected.
+    /// See [`WriteError`]. A failure never affects a record.
     pub async fn write(&self, body: WriteBody) -> Result<Written, WriteError> {
         write::put::write(Arc::clone(&self.inner), body).await
     }
 
-    /// Opens the bytes `range` of an object; a range past the end is cut to it.
+    /// Opens the byte range `range` of an object, truncated to the object's length.
     ///
-    /// The first bytes are fetched and verified before this returns, so that an unreadable object
-    /// is an error here. Later errors end the stream; a stream that ends without an error gave all.
+    /// The first bytes are fetched and verified before this returns, so an unreadable object fails
+    /// here. Later errors end the stream; a stream that ends without an error is complete.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -164,8 +163,8 @@ impl DataPath {
         read::download::open(Arc::clone(&self.inner), at, content, range).await
     }
 
-    /// Notes that a record names the blob, so that the nodes which hold it are told with later
-    /// appends and need not ask (PROTOCOLS 19). Best effort.
+    /// Records that the blob is now referenced. Later appends pass this on to its nodes, which
+    /// saves them an orphan check (PROTOCOLS 19). Best effort.
     pub fn committed(&self, blob: &Blob) {
         self.inner.marks.add(blob, &self.inner.view.root());
     }
@@ -176,15 +175,15 @@ impl DataPath {
         shape::Shape::of(blob)
     }
 
-    /// The metrics, to be shown in a registry.
+    /// The data path's metrics, for registration.
     pub fn metrics(&self) -> &PathMetrics {
         &self.inner.metrics
     }
 }
 
 impl Inner {
-    /// Whether a member is expected to answer a read: it is not vacant, and neither the root state
-    /// nor this process's own experience says otherwise.
+    /// Whether a member is expected to serve a read: it is not vacant, the root state lists its
+    /// drive as present, and no recent read from it failed.
     fn expects(&self, volume: &Volume, member: usize) -> bool {
         let now = self.env.clock.now();
         let there = |drive: DriveId| {
@@ -198,8 +197,8 @@ impl Inner {
             .is_some_and(there)
     }
 
-    /// The volume, asked for anew when it has members that are not there: a shard may have been
-    /// rebuilt elsewhere since. Asks only now and then.
+    /// Refreshes a volume that has absent members, because a shard may have been rebuilt elsewhere.
+    /// Rate-limited per volume.
     async fn look_again(&self, volume: Arc<Volume>) -> Arc<Volume> {
         let (now, root) = (self.env.clock.now(), self.view.root());
         let gone =
@@ -217,7 +216,7 @@ impl Inner {
         }
     }
 
-    /// Notes that a member failed to answer a read.
+    /// Records a failed read from a member.
     fn read_failed(&self, volume: &Volume, member: usize, error: &ShardError) {
         let drive = volume.members.get(member).copied().flatten();
         let sick = matches!(
@@ -229,7 +228,7 @@ impl Inner {
         }
     }
 
-    /// The node of a member, and the address of the shard there as far as is known.
+    /// The client for a member's node, and the last known address of its shard.
     fn shard(
         &self,
         volume: &Volume,
@@ -254,7 +253,7 @@ impl Inner {
     }
 }
 
-/// What a future gives, or `None` when it takes longer than `time`.
+/// The output of `future`, or `None` if it times out after `time`.
 async fn within<T>(
     clock: &dyn Clock,
     time: Duration,

@@ -1,4 +1,4 @@
-//! What goes into the data path and what comes out.
+//! The inputs, outputs and errors of the data path.
 
 use bytes::Bytes;
 use enfilade_cluster::api::error::MetadataError;
@@ -8,13 +8,13 @@ use enfilade_placement::Stamp;
 use enfilade_storage_node::api::Owner;
 use futures::stream::BoxStream;
 
-/// A body, as it arrives: pieces of any size. An error ends it.
+/// A request body as a stream of pieces of any size. An error ends it.
 pub type Body = BoxStream<'static, Result<Bytes, BodyError>>;
 
-/// Why a body broke off.
+/// The reason that a request body failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
-    /// The client vanished, or sent fewer bytes than it announced.
+    /// The client disconnected, or sent fewer bytes than it declared.
     #[error("incomplete request body: {0}")]
     Incomplete(String),
     /// A signature or checksum inside the body is wrong.
@@ -24,49 +24,49 @@ pub enum BodyError {
 
 /// A body to be written as one blob.
 pub struct WriteBody {
-    /// Whom it is for.
+    /// The key or part that the blob will belong to.
     pub owner: Owner,
-    /// The body.
+    /// The bytes to write.
     pub body: Body,
-    /// Its length, when the client announced it; another length is [`BodyError::Incomplete`].
+    /// The declared length, if any. A different actual length is [`BodyError::Incomplete`].
     pub len: Option<u64>,
     /// The longest body that is accepted, in bytes.
     pub len_max: u64,
-    /// The digest to compute beside CRC-64/NVME.
+    /// The digest to compute in addition to CRC-64/NVME.
     pub digest: Option<ChecksumAlgorithm>,
     /// Whether to compute MD5.
     pub md5: bool,
 }
 
-/// A blob that is written: durable, but not yet named by a record.
+/// A blob that is durable but not yet referenced by a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Written {
     /// The blob. Its `place` is inline when the body was at most the inline limit.
     pub blob: Blob,
     /// The bytes, when inline; else empty.
     pub inline: Bytes,
-    /// MD5 of the body, when it was wanted.
+    /// The MD5 of the body, if requested.
     pub md5: Option<[u8; 16]>,
-    /// The digest that was asked for, as raw bytes (CRCs big endian).
+    /// The requested digest, as raw bytes (CRCs big endian).
     pub digest: Option<(ChecksumAlgorithm, Vec<u8>)>,
 }
 
-/// Why a body was not written. Whatever was appended is an orphan, and goes in time.
+/// The reason that a write failed. Data already appended is orphaned and later garbage collected.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
-    /// The body broke off or is wrong.
+    /// The body was interrupted or failed verification.
     #[error(transparent)]
     Body(#[from] BodyError),
-    /// The body is longer than accepted.
+    /// The body exceeds the length limit.
     #[error("the body is longer than {0} bytes")]
     TooLong(u64),
-    /// Too few healthy members, or none that answers (S3: 503).
+    /// No volume has enough healthy, responsive members (S3: 503).
     #[error("no volume is available for writing: {0}")]
     NoVolume(String),
-    /// The byte budget is exhausted (S3: 503 SlowDown).
+    /// The memory budget is exhausted (S3: 503 SlowDown).
     #[error("gateway memory budget exhausted; retry later")]
     Busy,
-    /// The metadata service does not answer.
+    /// A metadata request failed.
     #[error("metadata request failed")]
     Metadata(#[source] MetadataError),
 }
@@ -76,12 +76,12 @@ pub const STORAGE_FULL: &str = "The storage is full. Delete objects or add drive
     when the drives are less than 90 % full. Deleted data is freed within about a minute; see \
     `enfilade status`.";
 
-/// What a record says about an object's bytes.
+/// The location of an object's bytes, taken from its record.
 #[derive(Debug, Clone)]
 pub struct ReadContent {
     /// The version of the object.
     pub stamp: Stamp,
-    /// Its blobs, or that they are in rows: those are fetched page by page.
+    /// The object's blobs, or a marker that they are stored in rows and fetched page by page.
     pub content: Content,
     /// The bytes, when the content is exactly one inline blob and they came with the record.
     pub inline: Bytes,
@@ -100,10 +100,11 @@ impl From<Found> for ReadContent {
 /// Bytes of an object, in order.
 pub type ReadStream = BoxStream<'static, Result<Bytes, ReadError>>;
 
-/// Why bytes could not be read. A read that has begun ends as a broken stream, never short.
+/// The reason that a read failed. A read that has begun ends with an error, never by silent
+/// truncation.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// More fragments of a stripe are absent than the profile can spare.
+    /// A stripe is missing more fragments than its profile tolerates.
     #[error(
         "cannot read stripe {stripe} of blob {blob}: {present} of {needed} fragments available"
     )]
@@ -112,21 +113,21 @@ pub enum ReadError {
         blob: enfilade_placement::BlobId,
         /// The stripe.
         stripe: u32,
-        /// How many could be read.
+        /// The number of readable fragments.
         present: usize,
-        /// How many are needed.
+        /// The number of fragments needed to decode.
         needed: usize,
     },
-    /// The blob is gone: deleted and collected while it was read.
+    /// The blob was deleted and garbage collected during the read.
     #[error("blob {0} was deleted during the read")]
     Gone(enfilade_placement::BlobId),
     /// The whole blob does not match its CRC-64/NVME.
     #[error("blob {0} does not match its checksum")]
     Mismatch(enfilade_placement::BlobId),
-    /// The byte budget is exhausted (S3: 503 SlowDown).
+    /// The memory budget is exhausted (S3: 503 SlowDown).
     #[error("gateway memory budget exhausted; retry later")]
     Busy,
-    /// The metadata service does not answer.
+    /// A metadata request failed.
     #[error("metadata request failed")]
     Metadata(#[source] MetadataError),
 }

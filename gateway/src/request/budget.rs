@@ -69,7 +69,7 @@ impl Reservation {
     /// Appends bytes to the body.
     ///
     /// # Errors
-    /// `SlowDown` when this body was dropped to make room.
+    /// `SlowDown` when this body was evicted to free memory.
     pub(crate) fn append(&mut self, bytes: &[u8]) -> S3Result<()> {
         let mut state = self.budget.0.lock();
         let body = state.unfinished.get_mut(&self.id).ok_or_else(exhausted)?;
@@ -88,10 +88,10 @@ impl Reservation {
         Ok(())
     }
 
-    /// Takes the complete body, which stays charged and can no longer be dropped.
+    /// Takes the complete body, which stays charged and can no longer be evicted.
     ///
     /// # Errors
-    /// `SlowDown` when this body was dropped to make room.
+    /// `SlowDown` when this body was evicted to free memory.
     pub(crate) fn finish(&mut self) -> S3Result<Vec<u8>> {
         let body = self.budget.0.lock().unfinished.remove(&self.id);
         let body = body.ok_or_else(exhausted)?;

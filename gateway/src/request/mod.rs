@@ -1,8 +1,9 @@
-//! Normalizes requests between authentication and s3s.
+//! Routes requests to operations and normalizes them between authentication and s3s.
 //!
 //! Clients send more than s3s accepts, and s3s accepts some requests with another meaning than the
 //! client's. So s3s receives a rebuilt request: path-style, unsigned, and with only the parameters
-//! and headers that it parses correctly. The operations read the rest from [`Extras`].
+//! and headers that it parses correctly. Handlers read the rest from the [`Extras`] in their
+//! [`RequestContext`].
 
 pub(crate) mod budget;
 mod context;

@@ -44,7 +44,7 @@ const OF_BUCKETS: [&str; 28] = [
     "website",
 ];
 
-/// The same for objects.
+/// Subresources of objects that some operation does not implement.
 const OF_OBJECTS: [&str; 10] = [
     "acl",
     "annotation",
@@ -58,8 +58,8 @@ const OF_OBJECTS: [&str; 10] = [
     "torrent",
 ];
 
-/// Parameters of other operations. A write that ignored one would act on something else than the
-/// client means: `PUT /bucket/key?partNumber=1` would replace the object with a part.
+/// Parameters of other operations. A write that ignored one would not do what the client means:
+/// `PUT /bucket/key?partNumber=1` would replace the object with a part.
 const SELECTORS: [&str; 10] = [
     "append",
     "attributes",

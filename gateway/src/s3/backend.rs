@@ -1,4 +1,4 @@
-//! What all operations share: finding the bucket, taking in a body, proposing a command.
+//! Steps shared by all handlers: bucket lookup, receiving a body and proposing a command.
 
 use std::sync::Arc;
 
@@ -26,53 +26,47 @@ use crate::view::View;
 /// The longest body of one put or part, as in S3.
 pub(crate) const BODY_LEN_MAX: u64 = 5 << 30;
 
-/// How often a command is proposed anew because the bucket's settings changed meanwhile.
+/// The most attempts to propose a command while the bucket's settings keep changing.
 const REVISIONS_MAX: usize = 5;
 
-/// Everything that the operations act on.
+/// The settings and cluster clients that handlers use. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Backend {
-    /// Settings.
     pub(crate) settings: Arc<S3Settings>,
-    /// Time and randomness.
     pub(crate) env: Env,
-    /// The metadata service.
     pub(crate) metadata: Arc<dyn MetadataClient>,
-    /// The root state as it was heard.
+    /// The cached root state.
     pub(crate) view: Arc<View>,
-    /// Bodies to blobs and back.
     pub(crate) path: Arc<DataPath>,
 }
 
-/// A body to be received, and what it is for.
+/// A request body to be written as a blob.
 pub(crate) struct IncomingUpload<'a> {
-    /// Whom it is for.
+    /// The key or part that the blob will belong to.
     pub(crate) owner: Owner,
-    /// The body.
     pub(crate) body: Option<StreamingBlob>,
-    /// The headers of the request.
     pub(crate) headers: &'a HeaderMap,
-    /// What the client says its digests are.
+    /// The digests that the client declared.
     pub(crate) claims: &'a Claims,
     /// The checksum to compute.
     pub(crate) algorithm: Option<ChecksumAlgorithm>,
     /// SHA-256 of the body, when its signature is verified as the body is read.
     pub(crate) verified: Option<[u8; 32]>,
-    /// What the ETag will be.
+    /// The kind of ETag to compute.
     pub(crate) etag: EtagKind,
 }
 
 impl Backend {
-    /// The bucket of that name.
+    /// Looks up a bucket by name.
     ///
     /// # Errors
-    /// `NoSuchBucket`; `AccessDenied` when the client expects another owner; 503 when the state of
-    /// the cluster is not known for sure.
+    /// `NoSuchBucket`; `AccessDenied` when the client expects another owner; 503 when the cluster
+    /// view is stale.
     pub(crate) async fn bucket(&self, name: &str, expected: Option<&str>) -> S3Result<Bucket> {
         let root = self.view.wait_fresh().await.map_err(errors::stale_view)?;
         let bucket = match root.buckets.get(name) {
             Some(bucket) => bucket.clone(),
-            // It may be newer than what was heard.
+            // The bucket may be newer than the cached view.
             None => self.refreshed(name).await?,
         };
         match expected {
@@ -84,7 +78,7 @@ impl Backend {
         }
     }
 
-    /// The root state, read now.
+    /// Refreshes and returns the root state.
     pub(crate) async fn root(&self) -> S3Result<Arc<RootView>> {
         self.view.refresh().await.map_err(errors::metadata)
     }
@@ -97,11 +91,11 @@ impl Backend {
             .ok_or_else(errors::no_such_bucket)
     }
 
-    /// Refuses bodies while the cluster recovers from a restore (PROTOCOLS 9): no volume would take
-    /// them, and that is only known after a while.
+    /// Rejects writes while the cluster recovers from a restore (PROTOCOLS 9). No volume would
+    /// accept them, but the data path would only find that out after a timeout.
     ///
     /// # Errors
-    /// 503.
+    /// 503 during recovery.
     pub(crate) fn check_writable(&self) -> S3Result<()> {
         match self.view.root().is_recovering() {
             true => Err(errors::recovering()),
@@ -109,10 +103,11 @@ impl Backend {
         }
     }
 
-    /// Writes a body as one blob; it is named by nothing yet.
+    /// Writes a body as one blob, which no record references yet.
     ///
     /// # Errors
-    /// As S3 has them for a body that is too long, too short, unsigned or late; 503.
+    /// The S3 error for a body that is too long, too short, wrongly signed or too slow; 503 when
+    /// the cluster cannot store it.
     pub(crate) async fn receive(&self, what: IncomingUpload<'_>) -> S3Result<Written> {
         self.check_writable()?;
         let len = announced_len(what.headers)?;
@@ -149,9 +144,9 @@ impl Backend {
         Ok(written)
     }
 
-    /// Proposes a command for a key, under `request` (the blob's id when it names a blob: PROTOCOLS
-    /// 2). When the bucket's settings have changed, the refusal is final and the command is
-    /// proposed anew under an id of its own, as long as the bucket is the same.
+    /// Proposes a command for a key under `request`, which is the blob's ID if the command
+    /// references a blob (PROTOCOLS 2). A refusal for changed bucket settings is final for that ID,
+    /// so the command is retried under a new one unless the bucket was replaced.
     ///
     /// # Errors
     /// See [`errors::refusal`]; 503 when the outcome is unknown.
@@ -185,7 +180,8 @@ impl Backend {
             };
             let now = self.refreshed(&bucket.name).await?;
             if now.id != bucket.id {
-                // The bucket was deleted and made again: the blob's owner is a key of the old one.
+                // The bucket was deleted and recreated, and the blob's owner is a key of the old
+                // one.
                 return Err(errors::unavailable(
                     "The bucket was deleted and recreated during the request. Retry the request",
                 ));
@@ -201,11 +197,11 @@ impl Backend {
         ))
     }
 
-    /// The current object of a key, or the version named, with its record.
+    /// Looks up the current object of a key, or the given version.
     ///
     /// # Errors
-    /// `NoSuchKey`, also behind a delete marker; `NoSuchVersion` for a version that is not there;
-    /// `MethodNotAllowed` for one that is a delete marker.
+    /// `NoSuchKey`, also behind a delete marker; `NoSuchVersion` for a missing version;
+    /// `MethodNotAllowed` for a version that is a delete marker.
     pub(crate) async fn found(&self, at: &ObjectKey, version: Option<&str>) -> S3Result<Found> {
         let version = version.map(version_of).transpose()?;
         let found = self
@@ -221,12 +217,12 @@ impl Backend {
         }
     }
 
-    /// A new request id, for a command that names no blob.
+    /// A new request ID, for a command that references no blob.
     pub(crate) fn request(&self) -> RequestId {
         RequestId::new(self.env.random.next_u128())
     }
 
-    /// The owner as S3 tells it.
+    /// The `Owner` element of responses.
     pub(crate) fn owner(&self) -> dto::Owner {
         let id = Some(self.settings.access_key.clone());
         dto::Owner {
@@ -239,10 +235,10 @@ impl Backend {
 /// The S3 version id of what was written while versioning was not enabled.
 pub(crate) const NULL: &str = "null";
 
-/// The version that a client names.
+/// Parses an S3 version ID.
 ///
 /// # Errors
-/// `NoSuchVersion` when it cannot be one of ours.
+/// `NoSuchVersion` when it is malformed.
 pub(crate) fn version_of(text: &str) -> S3Result<VersionId> {
     if text == NULL {
         return Ok(VersionId::Null);
@@ -259,13 +255,13 @@ pub(crate) fn version_text(null: bool, stamp: Stamp) -> String {
     }
 }
 
-/// The version id that a read tells: none in a bucket that never kept versions.
+/// The version ID that a read returns; `None` if versioning was never enabled.
 pub(crate) fn response_version_id(bucket: &Bucket, record: &ObjectRecord) -> Option<String> {
     let kept = bucket.versioning != Versioning::Off || !record.null_version;
     kept.then(|| version_text(record.null_version, record.stamp))
 }
 
-/// A read met a delete marker: 404 when it asked for the key, 405 when it asked for the marker.
+/// The error for reading a delete marker: 404 by key, 405 by version ID.
 fn is_marker(record: &ObjectRecord, named: bool) -> s3s::S3Error {
     let mut error = match named {
         true => errors::error(
@@ -298,7 +294,7 @@ fn no_such_version() -> s3s::S3Error {
     )
 }
 
-/// A key of a bucket, checked.
+/// Validates an object key.
 ///
 /// # Errors
 /// `KeyTooLongError`; `UserKeyMustBeSpecified` when it is empty.

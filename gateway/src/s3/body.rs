@@ -1,4 +1,4 @@
-//! Bodies between s3s and the data path.
+//! Adapts request bodies and copy sources to the data path.
 
 use std::time::Duration;
 
@@ -12,21 +12,22 @@ use s3s::{S3Error, S3ErrorCode, S3Result, StdError};
 use crate::path::types::{Body, BodyError, ReadStream};
 use crate::s3::errors::{self, BodyErrorSlot, incomplete, timed_out};
 
-/// How long a body may take.
+/// Timeouts for request and response bodies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BodyTimes {
-    /// Without a byte.
+    /// The longest that a client may send nothing.
     pub idle: Duration,
-    /// From first to last (PROTOCOLS 19: well below the age at which orphans are condemned).
+    /// The limit for a whole request body (PROTOCOLS 19: well below the age at which orphans are
+    /// condemned).
     pub whole: Duration,
-    /// Without a byte that the client takes of an answer.
+    /// The longest that a client may leave a response unread.
     pub untaken: Duration,
 }
 
-/// The length of the body that a request announces, chunk framing not counted.
+/// The declared length of a request body, excluding chunk framing.
 ///
 /// # Errors
-/// `MissingContentLength` when it announces none.
+/// `MissingContentLength` when the request declares none.
 pub(crate) fn announced_len(headers: &HeaderMap) -> S3Result<u64> {
     let number = |name: &str| {
         let value = headers.get(name)?;
@@ -37,8 +38,8 @@ pub(crate) fn announced_len(headers: &HeaderMap) -> S3Result<u64> {
     len.ok_or_else(|| errors::error(S3ErrorCode::MissingContentLength, text))
 }
 
-/// A body from a client, with the promise that its last piece is given only after the body has
-/// ended well: length right, signatures right, trailers read.
+/// A request body that withholds its last piece until the length and signatures have been verified
+/// and the trailers read.
 pub(crate) struct CheckedBody {
     blob: StreamingBlob,
     left: u64,
@@ -50,7 +51,7 @@ pub(crate) struct CheckedBody {
 }
 
 impl CheckedBody {
-    /// Wraps a body of an announced length. What goes wrong is kept in `fault`.
+    /// Wraps a body of declared length `len`. A failure is stored in `fault`.
     pub(crate) fn new(
         blob: Option<StreamingBlob>,
         len: u64,
@@ -72,10 +73,10 @@ impl CheckedBody {
         }
     }
 
-    /// The body as the data path takes it.
+    /// Converts the body to a stream for the data path.
     ///
-    /// An empty body is read to its end first, since nobody may ask an empty body for its bytes,
-    /// and its signature and trailers count all the same.
+    /// An empty body is read to its end first: the data path may never poll it, but its signature
+    /// and trailers must still be verified.
     pub(crate) async fn open(mut self) -> Result<Body, BodyError> {
         if self.left == 0 {
             match self.next().await {
@@ -124,13 +125,13 @@ impl CheckedBody {
         Some(Ok(piece))
     }
 
-    /// The next bytes that are not empty; none at the end.
+    /// The next non-empty piece; `None` at the end.
     async fn piece(&mut self) -> S3Result<Option<Bytes>> {
         loop {
             if self.env.clock.now().saturating_sub(self.began) > self.times.whole {
                 return Err(timed_out());
             }
-            // One that stalls is given up by the service, which hands it over.
+            // The service enforces the idle timeout.
             let piece = self.blob.next().await;
             match piece {
                 Some(Ok(bytes)) if bytes.is_empty() => {}
@@ -165,7 +166,7 @@ fn classify(error: StdError) -> S3Error {
     )
 }
 
-/// The bytes of a read as the body of a write: a copy.
+/// Turns a read into the body of a write, for a copy.
 pub(crate) fn relay(bytes: ReadStream, fault: &BodyErrorSlot) -> Body {
     let fault = fault.clone();
     let pieces = bytes.map(move |piece| {

@@ -1,6 +1,6 @@
-//! Digests that clients name: `Content-MD5` and `x-amz-checksum-*`, in headers and in trailers.
+//! Client-supplied digests: `Content-MD5` and `x-amz-checksum-*`, in headers and in trailers.
 //!
-//! s3s parses them but compares nothing; that happens here, before a record is proposed.
+//! s3s parses them but does not verify them. They are verified here, before a record is proposed.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -35,10 +35,10 @@ pub(crate) fn name(algorithm: ChecksumAlgorithm) -> &'static str {
     row.map_or("", |row| row.2)
 }
 
-/// The algorithm of that name.
+/// Parses an S3 algorithm name.
 ///
 /// # Errors
-/// `InvalidRequest` when there is none.
+/// `InvalidRequest` for an unsupported algorithm.
 pub(crate) fn of_name(text: &str) -> S3Result<ChecksumAlgorithm> {
     let row = ALGORITHMS
         .iter()
@@ -54,7 +54,7 @@ fn of_header(text: &str) -> Option<ChecksumAlgorithm> {
     row.map(|row| row.0)
 }
 
-/// What S3 calls a scope.
+/// The S3 checksum type of a scope.
 pub(crate) fn scope_type(scope: ChecksumScope) -> dto::ChecksumType {
     dto::ChecksumType::from_static(match scope {
         ChecksumScope::FullObject => dto::ChecksumType::FULL_OBJECT,
@@ -62,7 +62,7 @@ pub(crate) fn scope_type(scope: ChecksumScope) -> dto::ChecksumType {
     })
 }
 
-/// Sets the one field of an answer that holds a checksum.
+/// Sets the output field that holds a checksum of the given algorithm.
 macro_rules! set_checksum {
     ($output:expr, $algorithm:expr, $value:expr) => {{
         use enfilade_cluster::api::record::ChecksumAlgorithm as Algorithm;
@@ -93,7 +93,7 @@ macro_rules! named_checksums {
 }
 pub(crate) use named_checksums;
 
-/// What a client says its body's digests are.
+/// The digests that a client declares for its body.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Claims {
     pub(super) md5: Option<[u8; 16]>,
@@ -102,10 +102,10 @@ pub(crate) struct Claims {
 }
 
 impl Claims {
-    /// Reads the headers of a request with a body.
+    /// Parses the digest headers of a request with a body.
     ///
     /// # Errors
-    /// When a value is malformed, when several are given, or when one is announced that is missing.
+    /// When a value is malformed, several are given, or a declared one is missing.
     pub(crate) fn of(headers: &HeaderMap) -> S3Result<Self> {
         let mut claims = Self::of_md5(headers)?;
         for (algorithm, header, _) in ALGORITHMS {
@@ -144,7 +144,7 @@ impl Claims {
         })
     }
 
-    /// `x-amz-sdk-checksum-algorithm` must agree with what is there.
+    /// Checks that `x-amz-sdk-checksum-algorithm` matches the checksum that was supplied.
     fn announced(&self, headers: &HeaderMap) -> S3Result<()> {
         let Some(value) = headers.get("x-amz-sdk-checksum-algorithm") else {
             return Ok(());
@@ -170,10 +170,10 @@ impl Claims {
             .or(self.trailer)
     }
 
-    /// Compares with what arrived. Trailers must have been read to their end.
+    /// Verifies the claims against the written body. Trailers must have been read to their end.
     ///
     /// # Errors
-    /// `BadDigest` when one differs, `IncompleteBody` when an announced trailer is missing.
+    /// `BadDigest` on a mismatch; `IncompleteBody` when a declared trailer is missing.
     pub(crate) fn verify(&self, written: &Written, trailers: Option<&Trailers>) -> S3Result<()> {
         self.compare(written.md5, |algorithm| found(written, algorithm), trailers)
     }
@@ -257,7 +257,7 @@ fn checksum_value(algorithm: ChecksumAlgorithm, value: &[u8]) -> S3Result<Vec<u8
         .ok_or_else(|| errors::invalid_request(text))
 }
 
-/// The raw bytes of a stored or named checksum value; none when it is malformed.
+/// Decodes a base64 checksum; `None` when it is malformed.
 pub(crate) fn raw(algorithm: ChecksumAlgorithm, value: &str) -> Option<Vec<u8>> {
     checksum_value(algorithm, value.as_bytes()).ok()
 }
@@ -284,7 +284,7 @@ fn trailing(algorithm: ChecksumAlgorithm, trailers: Option<&Trailers>) -> S3Resu
     checksum_value(algorithm, value.as_bytes())
 }
 
-/// The digests to ask the data path for, which always computes CRC-64/NVME.
+/// The extra digest to request from the data path, which always computes CRC-64/NVME.
 pub(crate) fn wanted(algorithm: Option<ChecksumAlgorithm>) -> Option<ChecksumAlgorithm> {
     algorithm.filter(|algorithm| *algorithm != ChecksumAlgorithm::Crc64Nvme)
 }
@@ -314,10 +314,10 @@ fn found(written: &Written, algorithm: ChecksumAlgorithm) -> S3Result<Vec<u8>> {
     digest.map(|(_, value)| value.clone()).ok_or_else(missing)
 }
 
-/// The checksum that a record keeps of one body: of the client's algorithm, else CRC-64/NVME.
+/// The checksum to store for a body: in the client's algorithm, or CRC-64/NVME by default.
 ///
 /// # Errors
-/// When the data path was not asked for it.
+/// When the data path was not asked to compute it.
 pub(crate) fn of_body(
     written: &Written,
     algorithm: Option<ChecksumAlgorithm>,
@@ -346,8 +346,8 @@ pub(crate) fn composite(algorithm: ChecksumAlgorithm, parts: &[Vec<u8>]) -> Chec
     }
 }
 
-/// The checksum of an object from those of its parts and their lengths; none when the algorithm
-/// cannot be combined.
+/// Combines the checksums and lengths of parts into a full-object checksum; `None` when the
+/// algorithm cannot be combined.
 pub(crate) fn combined(algorithm: ChecksumAlgorithm, parts: &[(Vec<u8>, u64)]) -> Option<Checksum> {
     let crc = Crc::of(algorithm)?;
     let number = |raw: &Vec<u8>| raw.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte));

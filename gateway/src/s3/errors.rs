@@ -1,8 +1,8 @@
-//! The one table from our errors to those of S3.
+//! Maps internal errors to S3 errors.
 //!
-//! What the client does next decides: 4xx is its own mistake and final, 503 with `Retry-After`
-//! means that nothing is known to have changed and the same request may be made again. An unknown
-//! outcome is 503, never success and never 412 (PROTOCOLS 2).
+//! The status tells the client what to do: 4xx is a final client error; 503 with `Retry-After`
+//! means that nothing is known to have changed and the request may be retried. An unknown outcome
+//! is 503, never success and never 412 (PROTOCOLS 2).
 
 use std::sync::Arc;
 
@@ -16,27 +16,27 @@ use s3s::{S3Error, S3ErrorCode};
 use crate::path::types::{BodyError, ReadError, STORAGE_FULL, WriteError};
 use crate::view::StaleView;
 
-/// Seconds after which a client that was told 503 may come again.
+/// The `Retry-After` value of a 503 response, in seconds.
 const RETRY_AFTER: &str = "1";
 
-/// An error with its code and a sentence for people.
+/// An error with a code and a human-readable message.
 pub(crate) fn error(code: S3ErrorCode, message: impl Into<String>) -> S3Error {
     S3Error::with_message(code, message.into())
 }
 
-/// 503: nothing is known to have changed; come again.
+/// 503: nothing is known to have changed; the client should retry.
 pub(crate) fn unavailable(message: impl Into<String>) -> S3Error {
     retry(S3ErrorCode::ServiceUnavailable, message)
 }
 
-/// 503 `SlowDown`: a bound was reached; come again.
+/// 503 `SlowDown`: a limit was reached; the client should retry.
 pub(crate) fn slow_down(message: impl Into<String>) -> S3Error {
     retry(S3ErrorCode::SlowDown, message)
 }
 
 fn retry(code: S3ErrorCode, message: impl Into<String>) -> S3Error {
     let mut error = error(code, message);
-    // These replace all headers of the answer, its type included.
+    // These replace all response headers, including the content type.
     let mut headers = HeaderMap::new();
     headers.insert(header::RETRY_AFTER, HeaderValue::from_static(RETRY_AFTER));
     headers.insert(
@@ -47,13 +47,13 @@ fn retry(code: S3ErrorCode, message: impl Into<String>) -> S3Error {
     error
 }
 
-/// 500: a defect of ours. Logged, since a human must look.
+/// 500: a bug or corruption. Logged as an error because it needs investigation.
 pub(crate) fn internal(message: &'static str, cause: impl std::fmt::Display) -> S3Error {
     tracing::error!(%cause, "{message}");
     error(S3ErrorCode::InternalError, message)
 }
 
-/// A function that is not offered, in the words of S3.
+/// 501 for an unsupported feature, in S3's wording.
 pub(crate) fn not_implemented(what: impl std::fmt::Display) -> S3Error {
     let text = format!("{what} implies functionality that is not implemented");
     error(S3ErrorCode::NotImplemented, text)
@@ -89,8 +89,8 @@ pub(crate) fn stale_view(cause: StaleView) -> S3Error {
     unavailable("The gateway cannot reach the metadata service. Retry the request")
 }
 
-/// Refusals that mean the same whatever was asked; a stale revision and a fenced bucket are handled
-/// where commands are proposed.
+/// Maps refusals that mean the same for every operation.
+/// [`Backend::commit`](super::Backend::commit) handles stale revisions and fenced buckets.
 pub(crate) fn refusal(cause: Refusal) -> S3Error {
     let text = cause.to_string();
     match cause {
@@ -164,7 +164,7 @@ pub(crate) fn read(cause: ReadError) -> S3Error {
             unavailable("The object was replaced during the read. Retry the request")
         }
         ReadError::Lost { .. } => {
-            // Members may come back: nothing is known to be lost for ever.
+            // Members may return, so the loss is not known to be permanent.
             tracing::warn!(%cause, "failed to read an object: too few fragments are available");
             unavailable("Too few of the object's fragments are available. Retry the request")
         }
@@ -220,18 +220,19 @@ pub(crate) fn invalid_request(message: impl Into<String>) -> S3Error {
     error(S3ErrorCode::InvalidRequest, message)
 }
 
-/// Keeps the S3 error that ended a body, while the data path knows only that it broke off.
+/// Preserves the S3 error that aborted a body; the data path sees only a generic body error.
 #[derive(Clone, Default)]
 pub(crate) struct BodyErrorSlot(Arc<Mutex<Option<S3Error>>>);
 
 impl BodyErrorSlot {
-    /// Keeps the first.
+    /// Stores the error unless one is already stored.
     pub(crate) fn set(&self, error: S3Error) {
         let mut kept = self.0.lock();
         kept.get_or_insert(error);
     }
 
-    /// What a failed write comes to: what was kept, else what the data path says.
+    /// The S3 error for a failed write: the stored one if the body failed, otherwise `cause`
+    /// mapped.
     pub(crate) fn explain(&self, cause: WriteError) -> S3Error {
         let kept = self.0.lock().take();
         match cause {

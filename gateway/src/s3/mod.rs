@@ -1,7 +1,6 @@
-//! The operations of S3: what a client asks, told to the data path and the metadata service.
+//! S3 handlers, which translate requests into calls to the data path and the metadata service.
 //!
-//! This file holds the one `impl S3`; each operation is in the file of its subject. What is not
-//! here answers `NotImplemented`, the default of s3s.
+//! [`operations`] lists every implemented operation. Any other returns `NotImplemented`.
 
 mod backend;
 mod body;

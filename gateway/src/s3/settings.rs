@@ -1,34 +1,34 @@
-//! What an operator may set about the S3 front. Every default stands here, with its reason.
+//! Settings of the S3 API, with their defaults.
 
 use std::time::Duration;
 
 use crate::s3::body::BodyTimes;
 
-/// Settings of the S3 front.
+/// Settings of the S3 API.
 #[derive(Clone)]
 pub struct S3Settings {
     /// The access key of the root user; also the owner of all buckets.
     pub access_key: String,
     /// The secret key of the root user.
     pub secret_key: String,
-    /// The region that clients are told; any is accepted in signatures.
+    /// The region reported to clients. Signatures may use any region.
     pub region: String,
     /// Domains under which buckets are hosts (`bucket.domain`); path-style always works.
     pub domains: Vec<String>,
-    /// How long bodies may take.
+    /// Timeouts for request and response bodies.
     pub body: BodyTimes,
-    /// How long the head of a request may take.
+    /// The timeout for receiving request headers.
     pub head_time: Duration,
-    /// Connections at the same time; more wait to be accepted. A low `RLIMIT_NOFILE` lowers it.
+    /// The most concurrent connections; more wait to be accepted. A low `RLIMIT_NOFILE` lowers it.
     pub connections_max: usize,
-    /// How long requests under way may go on at a shutdown.
+    /// How long in-flight requests may continue during shutdown.
     pub drain_time: Duration,
-    /// Commands of one multi-delete that are proposed at the same time.
+    /// The most concurrent deletes of one `DeleteObjects` request.
     pub deletes_in_flight: usize,
 }
 
 impl S3Settings {
-    /// The defaults, for a root user.
+    /// Default settings with these root credentials.
     pub fn new(access_key: impl Into<String>, secret_key: impl Into<String>) -> Self {
         Self {
             access_key: access_key.into(),
@@ -38,7 +38,7 @@ impl S3Settings {
             body: BodyTimes {
                 idle: Duration::from_secs(60),
                 whole: Duration::from_secs(12 * 3600),
-                // A slow line takes the last MiB that the system holds for it within this.
+                // Long enough for a slow link to drain the last MiB from the socket buffers.
                 untaken: Duration::from_secs(180),
             },
             head_time: Duration::from_secs(30),

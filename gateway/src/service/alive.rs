@@ -1,9 +1,9 @@
-//! Signs of life during long copies.
+//! Keep-alive output during long copies.
 //!
-//! All of the bytes are written anew before a copy is answered, and clients give up after a minute
-//! without a byte. So an answer that takes long begins early, as that of S3 does: 200, white space
-//! now and then, and at the end the result, or the error. Whoever goes away meanwhile ends the
-//! copy, because the answer cannot be sent on.
+//! A copy rewrites all bytes before it responds, and clients time out after a minute of silence.
+//! Like S3, the gateway therefore starts a slow response early: status 200, periodic white space,
+//! and finally the result or the error. A client that disconnects cancels the copy, because the
+//! response can no longer be sent.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -19,10 +19,10 @@ use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use s3s::{HttpError, HttpResponse, StdError};
 
-/// How long nothing is sent, at first and between signs.
+/// The delay before the early response, and the interval between keep-alive bytes.
 pub(crate) const QUIET: Duration = Duration::from_secs(10);
 
-/// With what an answer in XML begins: a second one in its midst would not be XML.
+/// The XML declaration. It must come first in the response, and only once.
 const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>";
 
 type PendingResponse = Pin<Box<dyn Future<Output = Result<HttpResponse, HttpError>> + Send>>;
@@ -32,7 +32,7 @@ type PendingResponse = Pin<Box<dyn Future<Output = Result<HttpResponse, HttpErro
 pub(crate) struct LateStatus(Arc<OnceLock<StatusCode>>);
 
 impl LateStatus {
-    /// None until the work is done.
+    /// `None` until the operation has finished.
     pub(crate) fn get(&self) -> Option<StatusCode> {
         self.0.get().copied()
     }
@@ -44,7 +44,7 @@ enum Step {
     End,
 }
 
-/// The answer of some work, which begins early when that takes longer than `quiet`.
+/// Returns the response of `work`, starting it early if `work` takes longer than `quiet`.
 pub(crate) async fn answer(
     mut work: PendingResponse,
     clock: Arc<dyn Clock>,
@@ -82,7 +82,7 @@ pub(crate) async fn answer(
     Ok(response)
 }
 
-/// What is left to be said when the work is done.
+/// Records the final status and returns the final body without its XML declaration.
 async fn rest(
     done: Result<HttpResponse, HttpError>,
     status: &LateStatus,

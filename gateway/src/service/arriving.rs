@@ -23,26 +23,26 @@ use crate::s3::errors;
 /// The most bytes of a refused body that are read and discarded.
 const DRAIN_MAX: u64 = 16 << 20;
 
-/// How long that may delay the response in total.
+/// The longest that draining may delay the response.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
 
 /// A client that sends nothing for this long is waiting for the response.
 const DRAIN_IDLE: Duration = Duration::from_millis(500);
 
-/// What the service keeps of a request's body while s3s has the rest.
+/// The service's handle on a request body that s3s is reading.
 #[derive(Clone, Default)]
 pub(crate) struct BodyProgress(Arc<ProgressState>);
 
 #[derive(Default)]
 struct ProgressState {
-    /// How many bytes arrived, framing included.
+    /// Bytes received, including chunk framing.
     received: AtomicU64,
-    /// The body, when s3s let go of it before its end.
+    /// The unread body, if it was dropped before its end.
     leftover: Mutex<Option<Incoming>>,
 }
 
 impl BodyProgress {
-    /// How many bytes arrived, framing included.
+    /// Bytes received, including chunk framing.
     pub(crate) fn received(&self) -> u64 {
         self.0.received.load(Ordering::Relaxed)
     }
@@ -71,20 +71,20 @@ impl BodyProgress {
 /// The content of a request's body. The stream ends without an error only if the content is
 /// complete and authentic.
 pub(crate) struct RequestBody {
-    /// None after its end.
+    /// `None` once the body has ended.
     body: Option<Incoming>,
     arrival: BodyProgress,
     payload: Payload,
-    /// What is to be passed on before more is read.
+    /// Decoded bytes to yield before reading more.
     ready: VecDeque<Bytes>,
     idle: IdleTimer,
 }
 
-/// How long a client may send nothing while it is waited for.
+/// Limits how long a client may send nothing while its body is being read.
 pub(crate) struct IdleTimer {
     env: Env,
     max: Duration,
-    /// Runs while nothing comes.
+    /// Runs while the body is pending.
     timer: Option<BoxFuture<'static, ()>>,
 }
 
@@ -97,7 +97,7 @@ impl IdleTimer {
         }
     }
 
-    /// Ready when it took too long.
+    /// Ready when the idle timeout has expired.
     fn poll_over(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let (env, max) = (&self.env, self.max);
         let timer = self.timer.get_or_insert_with(|| {
@@ -152,7 +152,7 @@ impl RequestBody {
         Poll::Ready(end)
     }
 
-    /// Leaves the unread part of the body to [`Arrival::drain`].
+    /// Leaves the unread part of the body to [`BodyProgress::drain`].
     fn abandon(&mut self) {
         self.ready.clear();
         if let Some(body) = self.body.take() {

@@ -1,4 +1,5 @@
-//! The layer in front of s3s: authenticates and normalizes requests, and completes responses.
+//! The layer in front of s3s: authenticates, authorizes and normalizes requests, and completes
+//! responses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,8 +95,8 @@ impl Layer {
         Ok(exchange.answer(response))
     }
 
-    /// Authenticates a request and builds the one for s3s. Only then is an XML body read; its
-    /// reservation must be held until the operation ends.
+    /// Authenticates and authorizes a request, and builds the one for s3s. An XML body is read only
+    /// after authorization.
     async fn prepare(
         &self,
         request: Request<Incoming>,

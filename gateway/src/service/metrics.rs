@@ -7,7 +7,7 @@ use prometheus::{
     HistogramOpts, HistogramVec, IntCounterVec, IntGauge, Opts, Registry, exponential_buckets,
 };
 
-/// What an operation is called whose request was refused before it was known.
+/// The `operation` label of a request that was rejected before routing.
 const UNKNOWN: &str = "Unknown";
 
 /// Metrics of requests, by S3 operation.
@@ -41,22 +41,21 @@ impl Outcome {
     }
 }
 
-/// A request that was answered.
+/// The measurements of a completed request.
 pub(crate) struct RequestSample {
-    /// Its operation, when it was known.
+    /// `None` if the request was rejected before routing.
     pub(crate) operation: Option<&'static str>,
-    /// How it ended.
     pub(crate) outcome: Outcome,
-    /// From its head to the end of its answer.
+    /// Time from receiving the headers to the end of the response.
     pub(crate) time: Duration,
-    /// Bytes of its body.
+    /// Request body bytes.
     pub(crate) received: u64,
-    /// Bytes of the answer's body.
+    /// Response body bytes.
     pub(crate) sent: u64,
 }
 
 impl Metrics {
-    /// Enters the metrics into a registry.
+    /// Creates and registers the metrics.
     pub(crate) fn new(registry: &Registry) -> Result<Self, prometheus::Error> {
         let by_operation = |name: &str, help: &str| {
             let counter = IntCounterVec::new(Opts::new(name, help), &["operation"])?;
@@ -101,7 +100,7 @@ impl Metrics {
         })
     }
 
-    /// Counts a request that was answered.
+    /// Records a completed request.
     pub(crate) fn served(&self, served: &RequestSample) {
         let operation = &[served.operation.unwrap_or(UNKNOWN)];
         self.requests.with_label_values(operation).inc();
@@ -120,14 +119,14 @@ impl Metrics {
         self.errors.with_label_values(&[operation[0], class]).inc();
     }
 
-    /// Counts a connection for as long as what is returned lives.
+    /// Counts a connection as open until the returned guard is dropped.
     pub(crate) fn connection(&self) -> OpenConnection {
         self.connections.inc();
         OpenConnection(self.connections.clone())
     }
 }
 
-/// A connection that is counted.
+/// Decrements the connection gauge when dropped.
 pub(crate) struct OpenConnection(IntGauge);
 
 impl Drop for OpenConnection {

@@ -27,19 +27,19 @@ use layer::Layer;
 use metrics::Metrics;
 use server::Server;
 
-/// Everything that an operator may set.
+/// All settings of a gateway.
 #[derive(Debug, Clone)]
 pub struct GatewaySettings {
-    /// The S3 front.
+    /// Settings of the S3 API.
     pub s3: S3Settings,
-    /// The data path.
+    /// Settings of the data path.
     pub path: PathSettings,
-    /// The view of the cluster.
+    /// Settings of the cluster view.
     pub view: ViewSettings,
 }
 
 impl GatewaySettings {
-    /// The defaults, for a root user.
+    /// Default settings with these root credentials.
     pub fn new(access_key: impl Into<String>, secret_key: impl Into<String>) -> Self {
         Self {
             s3: S3Settings::new(access_key, secret_key),
@@ -49,10 +49,10 @@ impl GatewaySettings {
     }
 }
 
-/// Why a gateway could not be put together.
+/// An error from [`Gateway::new`].
 #[derive(Debug, thiserror::Error)]
 pub enum GatewayError {
-    /// Its metrics could not be entered: two gateways share a registry.
+    /// Metric registration failed because two gateways share a registry.
     #[error("failed to register the gateway's metrics")]
     Metrics(#[from] prometheus::Error),
     /// A secret or access key is too short to protect anything.
@@ -60,7 +60,7 @@ pub enum GatewayError {
     Credentials,
 }
 
-/// The S3 front of a cluster. Holds no state of its own: any number may serve the same cluster.
+/// The S3 endpoint of a cluster. Stateless, so any number may serve the same cluster.
 #[derive(Clone)]
 pub struct Gateway {
     layer: Layer,
@@ -69,11 +69,10 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Puts a gateway together over a metadata service and nodes, and begins to follow the root
-    /// state. Must be called within a tokio runtime.
+    /// Creates a gateway and starts its background workers. Must be called within a tokio runtime.
     ///
     /// # Errors
-    /// When the credentials are no credentials, or the registry holds a gateway's metrics already.
+    /// When the credentials are too short, or the registry already holds a gateway's metrics.
     pub fn new(
         settings: GatewaySettings,
         env: Env,
@@ -120,8 +119,8 @@ impl Gateway {
         &self.backend.path
     }
 
-    /// Serves until `shutdown` is done; then takes no more connections, gives requests under way
-    /// their time, and closes.
+    /// Serves until `shutdown` completes, then stops accepting connections and gives in-flight
+    /// requests [`S3Settings::drain_time`] to finish.
     pub async fn serve(&self, listener: TcpListener, shutdown: impl Future<Output = ()>) {
         let settings = &self.backend.settings;
         let (max, clock) = (

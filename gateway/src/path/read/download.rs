@@ -50,7 +50,7 @@ struct Download {
     slot: Arc<Mutex<Slot>>,
 }
 
-/// Where the reader rests between two chunks.
+/// Holds the reader between two chunks.
 struct Slot {
     /// `None` while the consumer waits for a chunk.
     reader: Option<Box<Reader>>,

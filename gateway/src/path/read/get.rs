@@ -179,7 +179,7 @@ impl Reader {
         Ok(())
     }
 
-    /// The next piece: one stripe when the budget is short or the client has stalled recently.
+    /// The next piece: one stripe when the budget is low or the client has stalled recently.
     async fn next_piece(&mut self) -> Result<Option<Piece>, ReadError> {
         let budget = &self.inner.read_budget;
         let short = budget.used() > budget.total() / 2;
@@ -233,7 +233,7 @@ impl Reader {
         Err(ReadError::Mismatch(blob))
     }
 
-    /// Before a stripe is called lost its owner is asked: what is not referenced any more was
+    /// Checks the record before reporting a stripe as lost: a blob that is no longer referenced was
     /// deleted, not lost (PROTOCOLS 20).
     async fn explain(&self, error: ReadError) -> ReadError {
         let ReadError::Lost { blob, .. } = &error else {

@@ -1,8 +1,8 @@
-//! Reading a group of stripes: the data fragments when all is well, parity and decoding when not.
+//! Hedged reads of a group of stripes: data fragments normally, parity and decoding as a fallback.
 //!
-//! Members that are known to be gone are not asked. A fragment that is missing, corrupt or late is
-//! replaced by another of its stripe; what comes first is used. Every byte that comes from a member
-//! was verified there and after the wire (PROTOCOLS 18).
+//! Members known to be down are skipped. A missing, corrupt or slow fragment is replaced by another
+//! of its stripe, and the first to arrive is used. Every byte is verified on the node and again
+//! after transfer (PROTOCOLS 18).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -26,24 +26,24 @@ use crate::path::shape::Shape;
 use crate::path::types::ReadError;
 use crate::path::{Inner, within};
 
-/// The ranges that a member is asked for: place of the stripe in the group, and range.
+/// The ranges requested from one member, each with the index of its stripe in the group.
 type RangeRequest = Vec<(usize, Range<u32>)>;
 
-/// What a member answered.
+/// A member's response, with the request that it belongs to.
 struct MemberResponse {
     member: usize,
     ask: RangeRequest,
     result: Result<Vec<FragmentRead>, ShardError>,
 }
 
-/// A group under way.
+/// The state of one group during a read.
 struct GroupRead {
     inner: Arc<Inner>,
     shape: Shape,
     volume: Arc<Volume>,
     stripes: Vec<StripeRead>,
     answers: FuturesUnordered<BoxFuture<'static, MemberResponse>>,
-    /// Member and stripe of fragments that are not where they should be.
+    /// The member and stripe of each fragment reported as missing.
     missing: Vec<(u8, u32)>,
 }
 
@@ -58,7 +58,8 @@ pub(super) async fn read_group(
         .volume(group.volume)
         .await
         .map_err(ReadError::Metadata)?;
-    // None: retired, so that it held nothing that is referenced. The owner is asked all the same.
+    // `None` means a retired volume, which held no referenced data. The caller still checks the
+    // record.
     let lost = ReadError::Lost {
         blob: group.shape.blob,
         stripe: group.stripes.first().map_or(0, |stripe| stripe.number),
@@ -71,7 +72,7 @@ pub(super) async fn read_group(
     let Err(lost @ ReadError::Lost { .. }) = result else {
         return result;
     };
-    // What is known here may be old: shards may have been rebuilt elsewhere since.
+    // The cached volume may be stale: shards may have been rebuilt elsewhere.
     let refreshed = inner.view.refresh().await;
     match inner.view.volume_after(volume.id, volume.epoch).await {
         Ok(Some(newer)) if refreshed.is_ok() => volume = newer,
@@ -112,7 +113,7 @@ async fn read_from(
 }
 
 impl GroupRead {
-    /// Asks for the data fragments, of the members that are there.
+    /// Requests the data fragments from the available members.
     fn ask_for_data(&mut self) {
         let mut asks: BTreeMap<usize, RangeRequest> = BTreeMap::new();
         for (place, stripe) in self.stripes.iter_mut().enumerate() {
@@ -127,7 +128,7 @@ impl GroupRead {
         self.send(asks);
     }
 
-    /// Waits, and asks for more, until every stripe can be had.
+    /// Collects responses, and requests more fragments, until every stripe is readable.
     async fn gather(&mut self) -> Result<(), ReadError> {
         let mut late_at = self.late_at();
         loop {
@@ -141,7 +142,7 @@ impl GroupRead {
             let left = late_at.saturating_sub(clock.now());
             match within(&*clock, left, self.answers.next()).await {
                 Some(Some(answer)) => self.take(answer),
-                // Whatever was asked has been answered, and nothing more could be asked.
+                // Every request has completed and no candidate is left.
                 Some(None) => return Err(self.lost()),
                 None => {
                     let shape = self.shape;
@@ -149,7 +150,7 @@ impl GroupRead {
                         .stripes
                         .iter_mut()
                         .filter(|stripe| !stripe.is_done(shape));
-                    // All of them, not only the first.
+                    // Mark every stripe; `any` would stop at the first.
                     if open.fold(false, |any, stripe| stripe.all_late() | any) {
                         self.inner.metrics.hedges.inc();
                     }
@@ -163,7 +164,7 @@ impl GroupRead {
         self.inner.env.clock.now() + self.inner.latency.late_after(&self.inner.settings)
     }
 
-    /// Asks for other fragments of the stripes that would not be had otherwise. Whether it asked.
+    /// Requests additional fragments for stuck stripes. Returns whether it sent a request.
     fn escalate(&mut self) -> Result<bool, ReadError> {
         let mut asks: BTreeMap<usize, RangeRequest> = BTreeMap::new();
         for (place, stripe) in self.stripes.iter_mut().enumerate() {
@@ -176,7 +177,7 @@ impl GroupRead {
             }
             let lacking = stripe.lacking(self.shape);
             let mut candidates: Vec<usize> = stripe.candidates(self.shape).collect();
-            // Those that are known to be gone or sick come last: better than to give up.
+            // Members known to be down or failing are the last resort.
             candidates.sort_by_key(|member| !self.inner.expects(&self.volume, *member));
             let chosen = &candidates[..lacking.min(candidates.len())];
             for member in chosen {
@@ -200,7 +201,7 @@ impl GroupRead {
         Ok(any)
     }
 
-    /// The error for the first stripe that cannot be had.
+    /// The error for the first unreadable stripe.
     fn lost(&self) -> ReadError {
         let open = |stripe: &&StripeRead| !stripe.is_done(self.shape) && !stripe.is_waiting();
         let stripe = self.stripes.iter().find(open);
@@ -268,7 +269,7 @@ impl GroupRead {
         }
     }
 
-    /// Puts the bytes together; decodes on another thread.
+    /// Assembles the bytes, decoding on another thread if necessary.
     async fn finish(self) -> Result<Vec<Bytes>, ReadError> {
         let (shape, stripes) = (self.shape, self.stripes);
         let whole = stripes
@@ -295,7 +296,7 @@ impl GroupRead {
     }
 }
 
-/// Asks one member, and once more when the shard or the drive has moved (PROTOCOLS 21).
+/// Reads from one member, retrying once if the shard or the drive has moved (PROTOCOLS 21).
 async fn ask_member(
     inner: &Inner,
     mut volume: Arc<Volume>,

@@ -1,4 +1,4 @@
-//! How long members take to answer, and so when one is late.
+//! Tracks member latency, and derives hedging delays and append timeouts from it.
 
 use std::time::Duration;
 
@@ -6,14 +6,14 @@ use parking_lot::Mutex;
 
 use crate::settings::PathSettings;
 
-/// The weight of each new answer in the average.
+/// The weight of each new sample in the average.
 const WEIGHT: f64 = 0.05;
 
-/// How many times the average an answer may take before parity is asked for.
+/// A read is hedged with parity after this multiple of the average.
 const LATE: f64 = 3.0;
 
-/// How many times the average an append may take before it ends its extent: only a hiccup that is
-/// out of all proportion is worth that.
+/// An append times out after this multiple of the average. That ends its extent, which only an
+/// extreme stall justifies.
 const LATE_APPEND: f64 = 16.0;
 
 /// A moving average over all members.
@@ -21,22 +21,22 @@ const LATE_APPEND: f64 = 16.0;
 pub(crate) struct Latency(Mutex<Option<f64>>);
 
 impl Latency {
-    /// Takes in the time of an answer.
+    /// Adds a latency sample.
     pub(crate) fn observe(&self, time: Duration) {
         let mut average = self.0.lock();
         let new = time.as_secs_f64();
         *average = Some(average.map_or(new, |old| old + (new - old) * WEIGHT));
     }
 
-    /// After which time an answer is late.
+    /// The delay after which a read is hedged.
     pub(super) fn late_after(&self, settings: &PathSettings) -> Duration {
         let average = *self.0.lock();
         let late = average.map_or(settings.hedge_start, |a| Duration::from_secs_f64(a * LATE));
         late.max(settings.hedge_min).min(settings.hedge_max)
     }
 
-    /// After which time an append is late (PROTOCOLS 14). One that was is taken in with the time
-    /// that it was given: where all are slow, none is given up before long.
+    /// The timeout of an append (PROTOCOLS 14). A timed-out append is sampled at its timeout, so
+    /// when all members are slow the timeout soon grows to match.
     pub(crate) fn append_late_after(&self, settings: &PathSettings) -> Duration {
         let average = *self.0.lock();
         let late = average.map_or(settings.append_deadline_min, |a| {

@@ -1,14 +1,13 @@
-//! Telling the ledger of fragments that a member should hold and does not (PROTOCOLS 22).
+//! Records missing fragments and corrupt blobs in the ledger (PROTOCOLS 22).
 //!
-//! A node enters what it finds corrupt by itself; of a fragment that it has not got it knows
-//! nothing. Readers know: they ask only for fragments inside committed extents. Before anything is
-//! entered the owner is asked whether the blob is still referenced: it may have been deleted while
-//! it was read (PROTOCOLS 20).
+//! A node records the corruption that it detects, but cannot know that a fragment is missing.
+//! Readers can, because they request only fragments inside committed extents. Before reporting, the
+//! gateway checks that the blob is still referenced: it may have been deleted during the read
+//! (PROTOCOLS 20).
 //!
-//! Of a blob that does not match the CRC-64 of its record a reader knows only that something of it
-//! is wrong (PROTOCOLS 18). It enters one fragment of each stripe: before a node closes the entry
-//! of a fragment that is whole by its checksums, it compares the stripe, and finds out what is
-//! wrong.
+//! When a blob does not match the CRC-64 in its record, the reader cannot tell which fragment is
+//! corrupt (PROTOCOLS 18). It reports one fragment of each stripe. Before a node closes the entry
+//! of a fragment with valid checksums, it verifies the whole stripe, which locates the corruption.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,11 +23,11 @@ use enfilade_placement::{BlobId, RequestId, VolumeId};
 use enfilade_storage_node::api::shape::Shape;
 use tokio::sync::{Mutex, mpsc};
 
-/// Reports that wait; those beyond are left to the next reader.
+/// The capacity of the report queue. Excess reports are dropped; a later reader repeats them.
 const WAITING_MAX: usize = 256;
-/// The same fragment is not reported again before this.
+/// The minimum interval between reports of the same fragment.
 const AGAIN: Duration = Duration::from_secs(60);
-/// Fragments that are remembered as reported.
+/// The most fragments remembered for deduplication.
 const REMEMBERED_MAX: usize = 4096;
 
 /// Fragments of one blob that members did not have.
@@ -37,24 +36,24 @@ pub(crate) struct MissingFragments {
     pub(crate) at: ObjectKey,
     pub(crate) volume: VolumeId,
     pub(crate) blob: BlobId,
-    /// Member and stripe of each.
+    /// The member and stripe of each fragment.
     pub(crate) fragments: Vec<(u8, u32)>,
 }
 
-/// What a reader met.
+/// A fault that a reader detected.
 enum Report {
     Missing(MissingFragments),
     /// A blob that does not match its record.
     Mismatch(ObjectKey, BlobId),
 }
 
-/// Takes reports, and enters them by and by.
+/// Queues fault reports and records them in the background.
 pub(crate) struct Reporter {
     reports: mpsc::Sender<Report>,
 }
 
 impl Reporter {
-    /// Must be called within a tokio runtime.
+    /// Starts the reporting worker. Must be called within a tokio runtime.
     pub(crate) fn start(workers: &Supervisor, env: Env, metadata: Arc<dyn MetadataClient>) -> Self {
         let (reports, waiting) = mpsc::channel(WAITING_MAX);
         // Shared so that the queue survives a restart of the worker.
@@ -65,14 +64,14 @@ impl Reporter {
         Self { reports }
     }
 
-    /// Hands in a report; never waits.
+    /// Queues a report without waiting.
     pub(crate) fn report(&self, missing: MissingFragments) {
         if !missing.fragments.is_empty() {
             self.send(Report::Missing(missing));
         }
     }
 
-    /// Has a blob looked at that does not match its record; never waits.
+    /// Queues a report of a blob that does not match its record, without waiting.
     pub(super) fn mismatch(&self, at: ObjectKey, blob: BlobId) {
         self.send(Report::Mismatch(at, blob));
     }
@@ -143,7 +142,8 @@ async fn run(
     }
 }
 
-/// Enters one fragment of each stripe of a blob that is still referenced; whether that is done.
+/// Reports one fragment of each stripe of a blob that is still referenced. Returns whether the
+/// ledger accepted the report.
 async fn doubt(env: &Env, metadata: &dyn MetadataClient, at: &ObjectKey, id: BlobId) -> bool {
     let Ok(Some(blob)) = metadata.blob(at, id).await else {
         return false;

@@ -1,4 +1,4 @@
-//! Read.
+//! The read path: plans, fetches, decodes and verifies the stripes of a byte range.
 
 pub(super) mod download;
 pub(super) mod get;

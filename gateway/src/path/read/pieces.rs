@@ -1,4 +1,4 @@
-//! An object's bytes as pieces to fetch, one after another, over all its blobs.
+//! Splits a range of an object into consecutive pieces to fetch, across all its blobs.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -13,7 +13,7 @@ use enfilade_placement::{BlobId, Stamp};
 use super::plan::{Group, Striped};
 use crate::path::types::{ReadContent, ReadError};
 
-/// Blobs that are fetched in one page, when they are in rows.
+/// The page size for blob lists that are stored in rows.
 const PAGE: usize = 256;
 
 /// A piece of an object.
@@ -21,11 +21,11 @@ const PAGE: usize = 256;
 pub(crate) struct Piece {
     pub(crate) blob: BlobId,
     pub(crate) what: PieceSource,
-    /// Set when the whole blob is read: how this piece counts for its CRC-64.
+    /// The piece's role in the CRC-64 check; set when the whole blob is read.
     pub(super) check: Option<CrcCheck>,
 }
 
-/// What to fetch.
+/// The location of a piece's bytes.
 #[derive(Debug, Clone)]
 pub(crate) enum PieceSource {
     /// Stripes.
@@ -34,11 +34,11 @@ pub(crate) enum PieceSource {
     Inline { len: u64, range: Range<u64> },
 }
 
-/// Where a piece stands in a blob that is read whole.
+/// The position of a piece in a blob that is read in full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CrcCheck {
     pub(crate) first: bool,
-    /// On the last piece: what the CRC-64/NVME must be.
+    /// The expected CRC-64/NVME; set on the last piece.
     pub(crate) last: Option<u64>,
 }
 
@@ -79,12 +79,12 @@ impl Piece {
     }
 }
 
-/// Goes over the blobs of an object.
+/// Iterates over the pieces of an object.
 pub(crate) struct Pieces {
     metadata: Arc<dyn MetadataClient>,
     at: ObjectKey,
     stamp: Stamp,
-    /// What is left of the object's range.
+    /// The remaining range of the object.
     range: Range<u64>,
     blobs: VecDeque<BlobAt>,
     /// Whether more blobs are in rows.
@@ -94,11 +94,11 @@ pub(crate) struct Pieces {
     returned: VecDeque<Piece>,
 }
 
-/// The blob under way.
+/// The position in the blob being read.
 struct BlobCursor {
     blob: Blob,
     striped: Option<Striped>,
-    /// What is left of the blob's range.
+    /// The remaining range of the blob.
     range: Range<u64>,
     whole: bool,
     first: bool,
@@ -149,7 +149,7 @@ impl Pieces {
     /// The next piece: at most `max` bytes of each fragment.
     ///
     /// # Errors
-    /// When a page of blobs cannot be had, or the record names no place for a stripe.
+    /// When a page of blobs cannot be fetched, or the record has no extent for a stripe.
     pub(crate) async fn next(&mut self, max: u64) -> Result<Option<Piece>, ReadError> {
         if let Some(mut piece) = self.returned.pop_front() {
             if let Some(rest) = piece.split_off(max) {

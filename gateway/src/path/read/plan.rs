@@ -1,4 +1,4 @@
-//! Which stripes, and which bytes of each, a range of a blob takes: plain arithmetic.
+//! Maps a byte range of a blob to stripes and fragment ranges. Performs no I/O.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -25,18 +25,18 @@ pub(crate) struct Group {
     pub(crate) stripes: Vec<StripePlan>,
 }
 
-/// What is wanted of one stripe.
+/// The requested part of one stripe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StripePlan {
     /// Its number within the blob.
     pub(crate) number: u32,
     /// Bytes of each fragment.
     pub(crate) unit: u32,
-    /// The data fragments that hold what is wanted, and the range of each.
+    /// The data fragments that hold the requested bytes, and the range of each.
     pub(crate) wanted: Vec<(usize, Range<u32>)>,
 }
 
-/// The record does not say where a stripe is: a defect.
+/// The record has no extent for this stripe, which indicates a bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct NoExtent(pub(crate) u32);
 
@@ -58,8 +58,8 @@ impl Striped {
         }
     }
 
-    /// The first stripes of what is left of a range, at most `max` and in one extent; takes them
-    /// off the range. `None` when nothing is left.
+    /// Removes up to `max` stripes of one extent from the start of `range` and returns them. `None`
+    /// when the range is empty.
     ///
     /// # Errors
     /// When no extent holds the next stripe.
@@ -112,7 +112,7 @@ impl Striped {
 }
 
 impl Group {
-    /// Drops the first `bytes` of what is wanted.
+    /// Drops the first `bytes` of the requested range.
     pub(crate) fn skip(&mut self, mut bytes: u64) {
         for stripe in &mut self.stripes {
             for (_, range) in &mut stripe.wanted {
@@ -126,7 +126,7 @@ impl Group {
         self.stripes.retain(|stripe| !stripe.wanted.is_empty());
     }
 
-    /// Bytes that are wanted.
+    /// The number of requested bytes.
     #[cfg(test)]
     pub(super) fn wanted_bytes(&self) -> u64 {
         let all = self.stripes.iter().flat_map(|stripe| &stripe.wanted);
@@ -134,7 +134,7 @@ impl Group {
             .sum()
     }
 
-    /// Bytes that the group takes at most, when it has to be decoded.
+    /// The most memory that the group needs if it has to be decoded.
     pub(super) fn bytes_max(&self) -> u64 {
         let fragments = self.shape.profile.width() as u64;
         let columns = self.stripes.iter().map(StripePlan::columns);
@@ -145,8 +145,8 @@ impl Group {
 }
 
 impl StripePlan {
-    /// The range of every fragment that decoding takes: all that is wanted, rounded to what the
-    /// codec works on.
+    /// The range of each fragment needed for decoding: it covers all requested ranges, rounded to
+    /// the codec's alignment.
     pub(super) fn columns(&self) -> Range<u32> {
         let start = self
             .wanted

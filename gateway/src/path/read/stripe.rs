@@ -1,4 +1,4 @@
-//! What has come of one stripe that is read, and what it still takes.
+//! Tracks the received and outstanding fragments of one stripe.
 
 use std::ops::Range;
 
@@ -9,25 +9,25 @@ use enfilade_storage_node::erasure::{Codec, ErasureError};
 use super::plan::StripePlan;
 use crate::path::shape::Shape;
 
-/// A stripe under way.
+/// The state of one stripe during a read.
 pub(crate) struct StripeRead {
     pub(crate) plan: StripePlan,
-    /// Whether parity was asked for.
+    /// Whether parity was requested.
     pub(super) degraded: bool,
     members: Vec<Member>,
 }
 
-/// What has come from a member.
+/// The state of the read from one member.
 #[derive(Default)]
 struct Member {
     pieces: Vec<(u32, Bytes)>,
-    /// Asked for this range, and no answer yet.
+    /// The range of the outstanding request.
     asked: Option<Range<u32>>,
-    /// Did not answer in time; it still may.
+    /// The request is overdue but may still complete.
     late: bool,
-    /// Has not got the fragment, or not intact, or does not answer.
+    /// The fragment is missing or corrupt, or the request failed.
     absent: bool,
-    /// Is not expected to answer; asked when there is no other way.
+    /// The member is not expected to respond and is used only as a last resort.
     avoided: bool,
 }
 
@@ -43,12 +43,12 @@ impl StripeRead {
         }
     }
 
-    /// Notes that a member was asked.
+    /// Records a request to a member.
     pub(crate) fn ask(&mut self, member: usize, range: Range<u32>) {
         (self.members[member].asked, self.members[member].late) = (Some(range), false);
     }
 
-    /// Notes an answer, or that there is none to come.
+    /// Records a member's response, or its failure if `bytes` is `None`.
     pub(crate) fn answer(&mut self, member: usize, range: &Range<u32>, bytes: Option<Bytes>) {
         let member = &mut self.members[member];
         if member.asked.as_ref() == Some(range) {
@@ -60,12 +60,12 @@ impl StripeRead {
         }
     }
 
-    /// Notes that a member is only to be asked when there is no other way.
+    /// Marks a member for use only as a last resort.
     pub(super) fn avoid(&mut self, member: usize) {
         self.members[member].avoided = true;
     }
 
-    /// Notes that all members that were asked take too long. Whether there are any.
+    /// Marks all outstanding requests as overdue. Returns whether any was newly marked.
     pub(super) fn all_late(&mut self) -> bool {
         let mut any = false;
         for member in self
@@ -78,13 +78,13 @@ impl StripeRead {
         any
     }
 
-    /// The data fragments that have not come.
+    /// The data fragments that have not arrived.
     pub(crate) fn missing(&self) -> impl Iterator<Item = (usize, Range<u32>)> + '_ {
         let wanted = self.plan.wanted.iter().cloned();
         wanted.filter(|(member, range)| self.members[*member].covering(range).is_none())
     }
 
-    /// Whether a data fragment that is wanted will not come, or not in time.
+    /// Whether a required data fragment is unavailable or overdue.
     pub(super) fn is_stuck(&self) -> bool {
         self.missing().any(|(member, _)| {
             let member = &self.members[member];
@@ -92,19 +92,19 @@ impl StripeRead {
         })
     }
 
-    /// Whether the wanted bytes are there, or can be made of what is there.
+    /// Whether the requested bytes have arrived or can be decoded.
     pub(super) fn is_done(&self, shape: Shape) -> bool {
         self.missing().next().is_none() || self.sources(shape).count() >= shape.needed()
     }
 
-    /// Fragments that are there as far as decoding takes them.
+    /// The received fragments that cover the range needed for decoding.
     fn sources(&self, shape: Shape) -> impl Iterator<Item = (usize, Bytes)> + '_ {
         let columns = self.plan.columns();
         let piece = move |member: usize| Some((member, self.members[member].covering(&columns)?));
         shape.stored().filter_map(piece)
     }
 
-    /// How many more fragments must be asked for to decode the stripe.
+    /// The number of additional fragments to request in order to decode the stripe.
     pub(super) fn lacking(&self, shape: Shape) -> usize {
         let columns = self.plan.columns();
         let coming = |member: &Member| {
@@ -121,7 +121,7 @@ impl StripeRead {
         shape.needed().saturating_sub(coming)
     }
 
-    /// Members that may have a fragment and were not asked for what decoding takes.
+    /// Members that may have a fragment and have not been asked for the range needed for decoding.
     pub(super) fn candidates(&self, shape: Shape) -> impl Iterator<Item = usize> + '_ {
         let columns = self.plan.columns();
         shape.stored().filter(move |member| {
@@ -134,20 +134,20 @@ impl StripeRead {
         })
     }
 
-    /// Whether an answer is still to come.
+    /// Whether a request is outstanding.
     pub(super) fn is_waiting(&self) -> bool {
         self.members.iter().any(|member| member.asked.is_some())
     }
 
-    /// How many fragments are there, and how many are needed.
+    /// The numbers of received and required fragments.
     pub(super) fn tally(&self, shape: Shape) -> (usize, usize) {
         (self.sources(shape).count(), shape.needed())
     }
 
-    /// The wanted bytes, in order. Decodes what did not come.
+    /// The requested bytes, in order. Decodes fragments that did not arrive.
     ///
     /// # Errors
-    /// Never once [`StripeRead::is_done`] says so.
+    /// Never once [`StripeRead::is_done`] returns true.
     pub(crate) fn finish(&self, codec: &Codec, shape: Shape) -> Result<Vec<Bytes>, ErasureError> {
         let columns = self.plan.columns();
         let missing: Vec<usize> = self.missing().map(|(member, _)| member).collect();

@@ -1,5 +1,5 @@
-//! The reads that run here, and telling the root leader of the oldest: what dies while it runs is
-//! kept for it (PROTOCOLS 20).
+//! Tracks in-flight reads and reports the oldest to the root leader, so that garbage collection
+//! keeps data deleted since that read began (PROTOCOLS 20).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use parking_lot::Mutex;
 
 use crate::view::View;
 
-/// How many reads run, by when they began.
+/// The number of in-flight reads, by start time.
 #[derive(Default)]
 pub(crate) struct ActiveReads(Mutex<BTreeMap<Duration, usize>>);
 
-/// A read that runs until this is dropped.
+/// Counts a read as in flight until dropped.
 pub(crate) struct ReadGuard {
     reads: Arc<ActiveReads>,
     began: Duration,
@@ -34,7 +34,7 @@ impl ActiveReads {
         }
     }
 
-    /// When the oldest read began that runs.
+    /// The start time of the oldest in-flight read.
     fn oldest(&self) -> Option<Duration> {
         self.0.lock().keys().next().copied()
     }
@@ -52,8 +52,8 @@ impl Drop for ReadGuard {
     }
 }
 
-/// Tells that this gateway lives, and of the oldest read, now and then. Ends when the handle is
-/// dropped; must be called within a tokio runtime.
+/// Starts a worker that sends the gateway's heartbeat, with the age of the oldest read, every
+/// `interval`. Must be called within a tokio runtime.
 pub(crate) fn report(
     workers: &Supervisor,
     reads: &Arc<ActiveReads>,

@@ -1,4 +1,4 @@
-//! One run to all members of one volume: acked by all of them, or failed (PROTOCOLS 11).
+//! Appends one run to a volume. It succeeds only if every member acknowledges (PROTOCOLS 11).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,23 +15,23 @@ use super::run::Run;
 use crate::path::{Inner, within};
 use crate::volumes::Fault;
 
-/// The first pause before a busy member is asked again; it doubles each time.
+/// The initial backoff for a busy member; it doubles with each retry.
 const BUSY_PAUSE: Duration = Duration::from_millis(10);
 
-/// Why a run is not acked.
+/// The reason that an append failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("append to volume member {member} failed: {error}")]
 pub(crate) struct AppendFailure {
     /// The member that failed first.
     pub(crate) member: usize,
-    /// Its drive.
+    /// That member's drive.
     pub(crate) drive: Option<DriveId>,
-    /// What it said; `Unreachable` when it was late.
+    /// The member's error; `Unreachable` after a timeout.
     pub(crate) error: ShardError,
 }
 
 impl AppendFailure {
-    /// What it says about the volume and the member.
+    /// Classifies the failure for volume selection.
     pub(super) fn fault(&self) -> Fault {
         match self.error {
             ShardError::StaleEpoch { .. } | ShardError::NotOpen(_) => Fault::Closed,
@@ -41,8 +41,8 @@ impl AppendFailure {
     }
 }
 
-/// Appends a run to all members of a volume that are not vacant. `Ok` means that all have synced
-/// it, and that they are enough; the first failure ends it, with some members' appends undone.
+/// Appends a run to all non-vacant members of a volume. `Ok` means that all have synced it and that
+/// they meet the acknowledgement floor. The first failure cancels the remaining appends.
 pub(super) async fn append_run(
     inner: Arc<Inner>,
     run: Arc<Run>,
@@ -91,7 +91,7 @@ pub(super) async fn append_run(
     Ok(())
 }
 
-/// What goes into the header of a member's append.
+/// The inputs to the header of one member's append.
 struct Header<'a> {
     run: &'a Run,
     owner: Owner,
@@ -99,7 +99,7 @@ struct Header<'a> {
     headers: Vec<FragmentHeader>,
 }
 
-/// Appends to one member within the deadline; asks a busy one again.
+/// Appends to one member within the deadline, retrying while it is busy.
 async fn append_member(
     inner: &Inner,
     volume: &Volume,

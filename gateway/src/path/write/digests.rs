@@ -1,4 +1,4 @@
-//! Digests of a body beside its encoding: on other threads, in order, never far behind.
+//! Computes a body's digests on other threads, in order and with a bounded backlog.
 
 use std::sync::Arc;
 
@@ -15,21 +15,21 @@ use crate::path::budget::Lease;
 use crate::path::compute::Compute;
 use crate::path::types::WriteError;
 
-/// Stripes that may wait for SHA before the body does.
+/// The most stripes queued for SHA before the body is paused.
 const WAITING_MAX: usize = 4;
 
-/// Bytes up to which another thread is not worth its hand-over: about 30 us of MD5.
+/// Up to this many bytes (about 30 us of MD5), hashing in place is cheaper than a thread handoff.
 const HERE_MAX: usize = 16 << 10;
 
 /// Bytes to digest, and the lease that covers them meanwhile.
 type Piece = (Bytes, Option<Arc<Lease>>);
 
-/// Which digests of a body are wanted beside CRC-64/NVME.
+/// The digests to compute in addition to CRC-64/NVME.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct DigestSelection {
-    /// The one that the client asked for.
+    /// The algorithm that the client requested.
     pub(crate) asked: Option<ChecksumAlgorithm>,
-    /// Whether MD5 is.
+    /// Whether to compute MD5.
     pub(crate) md5: bool,
 }
 
@@ -41,14 +41,14 @@ pub(crate) struct DigestChain {
     sha: Option<ShaChain>,
 }
 
-/// MD5: on this thread at first, in the lanes as soon as much comes.
+/// MD5 state: on the current thread at first, and in the shared lanes after the first large piece.
 enum Md5Chain {
     Here(Box<Md5>),
     Lanes(Md5Stream),
 }
 
 impl DigestSelection {
-    /// Begins the CRCs of some bytes of the body, which anybody may compute: see
+    /// Starts the CRCs of one piece of the body, which any thread may compute; see
     /// [`DigestChain::add_crcs`].
     pub(super) fn crcs(self) -> CrcDigester {
         CrcDigester::new(self.asked.and_then(Crc::of))
@@ -66,8 +66,7 @@ impl DigestChain {
         }
     }
 
-    /// Takes the next bytes, but for their CRCs. Returns while they are digested, unless too many
-    /// wait.
+    /// Queues the next bytes for every digest except the CRCs. Waits only when the backlog is full.
     ///
     /// # Errors
     /// When the process is shutting down.
@@ -87,12 +86,12 @@ impl DigestChain {
         Ok(())
     }
 
-    /// Takes the CRCs of the next bytes.
+    /// Appends the CRCs of the next piece.
     pub(super) fn add_crcs(&mut self, next: &Crcs) {
         self.crcs = self.crcs.then(next);
     }
 
-    /// Waits until all bytes so far are digested, and holds none of them any more.
+    /// Waits until all queued bytes are hashed and released.
     ///
     /// # Errors
     /// When the process is shutting down.
@@ -150,7 +149,7 @@ impl Md5Chain {
     }
 }
 
-/// SHA of stripe after stripe, on the threads for digests.
+/// Computes a SHA digest stripe by stripe on the digest threads.
 struct ShaChain {
     compute: Compute,
     state: State,
@@ -160,7 +159,7 @@ struct ShaChain {
 enum State {
     Idle(Sha),
     Running(JoinHandle<Sha>),
-    /// Between two states; seen only after a task was stopped.
+    /// A placeholder during a transition; observed only after a task was cancelled.
     Lost,
 }
 

@@ -1,4 +1,5 @@
-//! Commit marks: which blobs the nodes need not ask about (PROTOCOLS 19).
+//! Commit marks tell nodes that a blob is referenced, which saves them an orphan check (PROTOCOLS
+//! 19).
 
 use std::collections::HashMap;
 
@@ -8,14 +9,14 @@ use enfilade_placement::{BlobId, VolumeId};
 use enfilade_storage_node::api::CommitMarks;
 use parking_lot::Mutex;
 
-/// Marks that one append takes along: 16 KiB of header.
+/// The most marks piggybacked on one append: 16 KiB of header.
 const MARKS_PER_APPEND_MAX: usize = 1024;
 
-/// Volumes that marks wait for; with all marks this is at most 16 MiB.
+/// The most volumes with queued marks, which bounds their memory to 16 MiB.
 const VOLUMES_MAX: usize = 1024;
 
-/// Marks that wait for an append to their volume. Those that find no room, or whose append fails,
-/// are lost: the nodes ask for these blobs when they are old enough.
+/// Marks queued for the next append to their volume. A mark is dropped if the queue is full or the
+/// append fails; the nodes then check that blob once it is old enough.
 #[derive(Default)]
 pub(crate) struct Marks(Mutex<HashMap<VolumeId, CommitMarks>>);
 

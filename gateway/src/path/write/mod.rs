@@ -1,4 +1,4 @@
-//! Write.
+//! The write path: cuts a body into stripes, encodes them and appends them to volumes.
 
 pub(super) mod append;
 pub(super) mod digests;

@@ -1,9 +1,9 @@
-//! Writing: a body becomes a blob, inline or in volumes, while it arrives.
+//! Streams a body into a blob, stored inline or in volumes.
 //!
-//! Memory is leased for a whole run before the body is read for it, or for one stripe when the
-//! budget is short. A slow body gives its lease back and is buffered stripe by stripe under a
-//! separate budget (PROTOCOLS 16). Encoding and digests run on other threads, in parallel with each
-//! other and with the reading of the next stripe.
+//! Memory is leased for a whole run before its bytes are read, or for one stripe when the budget is
+//! low. A slow body releases its lease and is buffered stripe by stripe under a separate budget
+//! (PROTOCOLS 16). Encoding and digests run on other threads, in parallel with each other and with
+//! the reading of the next stripe.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,7 +52,7 @@ async fn write_blob(inner: Arc<Inner>, body: WriteBody) -> Result<Written, Write
     };
     let digests = DigestChain::new(wanted, inner.digesting.clone());
     let until = inner.env.clock.now() + inner.settings.body_time_max;
-    // Metadata devices are nearly full: records go on, bytes do not (PROTOCOLS 8).
+    // When metadata devices are nearly full, they accept records but no inline data (PROTOCOLS 8).
     let inline_limit = match inner.view.root().tight {
         true => 0,
         false => inner.settings.inline_limit,
@@ -83,20 +83,20 @@ async fn write_blob(inner: Arc<Inner>, body: WriteBody) -> Result<Written, Write
     }
 }
 
-/// Makes runs of a body.
+/// Cuts a body into runs.
 struct Assembler {
     blob: BlobId,
     inner: Arc<Inner>,
     profile: Profile,
     codec: Codec,
-    /// Known from the first stripe on; none for an inline blob.
+    /// Set at the first stripe; `None` for an inline blob.
     layout: Option<Layout>,
     source: Source,
     wanted: DigestSelection,
     digests: DigestChain,
-    /// When the body must have ended.
+    /// The deadline for the whole body.
     until: Duration,
-    /// Up to so many bytes it travels with its record.
+    /// A body of up to this many bytes is stored in its record.
     inline_limit: u64,
     next_stripe: u32,
     /// The stripe that is being filled.
@@ -106,20 +106,20 @@ struct Assembler {
 }
 
 enum AssemblyStep {
-    /// The body is this, and ended.
+    /// The complete body, small enough to store inline.
     Inline(Bytes),
     /// The next stripes.
     Run(Run),
     /// The body became slow before it filled a stripe.
     Stalled,
-    /// The body ended before.
+    /// The body has no more bytes.
     End,
 }
 
 /// A run that is being assembled.
 struct OpenRun {
     lease: Arc<Lease>,
-    /// Stripes that the lease is for.
+    /// The number of stripes that the lease covers.
     capacity: usize,
     volume: Option<VolumeId>,
     stripes: Vec<JoinHandle<Result<(Stripe, Crcs), ErasureError>>>,
@@ -176,7 +176,7 @@ impl Assembler {
         self.close_run(open).await
     }
 
-    /// Bytes that the stripe under way is filled to.
+    /// The length to which the current stripe is filled.
     fn want(&self, open: &OpenRun) -> usize {
         let len = self.profile.stripe_len();
         let want = self
@@ -187,8 +187,8 @@ impl Assembler {
         usize::try_from(want).expect("a stripe is at most 100 MiB")
     }
 
-    /// Leases memory for the next run: as much as there is left of the body, at most a full run,
-    /// one stripe when the budget is short. Waits only while this body holds nothing.
+    /// Leases memory for the next run: the rest of the body up to a full run, or one stripe when
+    /// the budget is low. Waits only while this body holds no lease.
     async fn lease(&mut self, window: &mut Window) -> Result<(Lease, usize), WriteError> {
         let budget = &self.inner.write_budget;
         let stripe = self.stripe_bytes();
@@ -219,7 +219,7 @@ impl Assembler {
         Ok((lease, 1))
     }
 
-    /// Stripes that the next run should have.
+    /// The preferred number of stripes in the next run.
     fn stripes_wanted(&self) -> usize {
         let unit = u64::from(self.profile.unit());
         let settings = self.settings();
@@ -227,7 +227,7 @@ impl Assembler {
         let by_budget = settings.write_budget / 8 / self.stripe_bytes();
         let by_body = match self.source.left() {
             Some(left) => left.div_ceil(self.profile.stripe_len()),
-            // It may be a small body: look at its first stripe first.
+            // The body may be small, so read only its first stripe.
             None if self.next_stripe == 0 => 1,
             None => u64::MAX,
         };
@@ -240,8 +240,8 @@ impl Assembler {
         self.profile.width() as u64 * u64::from(self.profile.unit())
     }
 
-    /// Bytes that the next stripe takes at most, in whichever layout, when so much of the body is
-    /// left.
+    /// The most memory that the next stripe needs in any layout, with `left` bytes of the body
+    /// remaining.
     fn bytes_for(&self, left: u64) -> u64 {
         let data_len = left.min(self.profile.stripe_len());
         let fragments = |layout| {
@@ -266,7 +266,7 @@ impl Assembler {
         &self.inner.settings
     }
 
-    /// Makes room for a stripe in one piece, so that its bytes are copied once.
+    /// Reserves a contiguous buffer for a stripe, so that its bytes are copied only once.
     fn reserve(&mut self) {
         let len = self.profile.stripe_len();
         let data = self.source.left().map_or(len, |left| len.min(left));
@@ -314,7 +314,7 @@ impl Assembler {
         Ok(())
     }
 
-    /// The whole body, when it ended and is small enough to travel with its record.
+    /// The whole body, if it has ended and is small enough to store inline.
     fn whole_inline(&mut self) -> Option<Bytes> {
         let inline = self.next_stripe == 0
             && self.source.is_ended()
@@ -322,7 +322,7 @@ impl Assembler {
         inline.then(|| std::mem::take(&mut self.partial).freeze())
     }
 
-    /// Begins to encode the stripe that was filled.
+    /// Starts encoding the filled stripe.
     async fn close_stripe(
         &mut self,
         open: &mut OpenRun,
@@ -351,7 +351,7 @@ impl Assembler {
         let (mut crcs, of_crcs) = (self.wanted.crcs(), bytes.clone());
         let encode = move || {
             let stripe = Stripe::encode(&codec, shape, volume, number, padded)?;
-            // While the stripe is in this core's cache.
+            // Compute the CRCs while the stripe is in this core's cache.
             crcs.update(&of_crcs);
             Ok((stripe, crcs.finish()))
         };
@@ -430,7 +430,7 @@ fn took_too_long() -> WriteError {
     BodyError::Incomplete("the upload exceeded its time limit".to_owned()).into()
 }
 
-/// The codec refused what this module gave it: a defect, but no reason to stop the process.
+/// A codec error indicates a bug in this module. It fails the write but not the process.
 fn refused(error: &ErasureError) -> WriteError {
     tracing::error!(%error, "failed to encode a stripe");
     WriteError::NoVolume(format!("failed to encode a stripe: {error}"))

@@ -1,4 +1,4 @@
-//! A run: consecutive stripes of one blob, encoded, that go to the members in one append each.
+//! A run is a sequence of encoded stripes of one blob, sent to each member in one append.
 
 use std::sync::Arc;
 
@@ -34,7 +34,8 @@ pub(crate) struct Run {
     pub(crate) volume: VolumeId,
     /// The stripes; at least one.
     pub(crate) stripes: Vec<Stripe>,
-    /// What the run holds of the byte budget. The digests hold it too, until they have the bytes.
+    /// The run's share of the memory budget. The digests hold it too, until they have hashed the
+    /// bytes.
     pub(crate) lease: Arc<Lease>,
 }
 
@@ -49,7 +50,7 @@ impl Stripe {
     /// Encodes padded data, and computes the checksums in the same pass (PROTOCOLS 18).
     ///
     /// # Errors
-    /// Never for data that [`pad`] gave.
+    /// Never for data returned by [`pad`].
     pub(crate) fn encode(
         codec: &Codec,
         shape: Shape,
@@ -123,7 +124,7 @@ impl Run {
         self.stripes.first().map_or(0, |stripe| stripe.number)
     }
 
-    /// How many stripes there are.
+    /// The number of stripes.
     pub(crate) fn count(&self) -> u32 {
         u32::try_from(self.stripes.len()).expect("a run is a few MiB")
     }

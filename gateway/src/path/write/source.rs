@@ -17,9 +17,9 @@ const BLOCK_BYTES: usize = 16 << 10;
 /// A body that is being read.
 pub(crate) struct Source {
     body: Body,
-    /// What came and found no room yet.
+    /// Received bytes that have not been consumed yet.
     rest: Bytes,
-    /// Bytes that were set aside under a lease of the slow budget. They come before `rest`.
+    /// Bytes buffered under a lease of the slow budget. They precede `rest`.
     buffered: VecDeque<Bytes>,
     announced: Option<u64>,
     len_max: u64,
@@ -30,17 +30,17 @@ pub(crate) struct Source {
 /// Why [`Source::fill`] returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FillOutcome {
-    /// The buffer holds what was wanted.
+    /// The buffer reached the requested length.
     Full,
-    /// The body ended before.
+    /// The body ended first.
     Ended,
-    /// The time was over before.
+    /// The deadline passed first.
     Slow,
 }
 
 impl Source {
     /// # Errors
-    /// When the announced length is more than accepted.
+    /// When the declared length exceeds `len_max`.
     pub(crate) fn new(
         body: Body,
         announced: Option<u64>,
@@ -60,28 +60,28 @@ impl Source {
         })
     }
 
-    /// Bytes that came so far.
+    /// Bytes received so far.
     pub(crate) fn received(&self) -> u64 {
         self.received
     }
 
-    /// Whether the body ended, as announced, and all of it was given out.
+    /// Whether the body has ended at its declared length and has been fully consumed.
     pub(super) fn is_ended(&self) -> bool {
         self.ended && self.rest.is_empty() && self.buffered.is_empty()
     }
 
-    /// Bytes that are still to be given out, when the length was announced.
+    /// Bytes not yet consumed, if the length was declared.
     pub(crate) fn left(&self) -> Option<u64> {
         let given = self.received - (self.rest.len() + self.buffered_len()) as u64;
         self.announced
             .map(|announced| announced.saturating_sub(given))
     }
 
-    /// Appends to `into` until it holds `want` bytes, the body ends, or the clock shows `until`.
-    /// This is the only copy of the body's bytes, unless the body is slow.
+    /// Appends to `into` until it holds `want` bytes, the body ends, or the deadline `until`
+    /// passes. This is the only copy of the body's bytes, unless the body is slow.
     ///
     /// # Errors
-    /// When the body breaks off, or is longer or shorter than announced or accepted.
+    /// When the body is interrupted, differs from its declared length or exceeds the limit.
     pub(super) async fn fill(
         &mut self,
         into: &mut BytesMut,
@@ -103,7 +103,7 @@ impl Source {
     /// Takes back the last bytes that [`Source::fill`] returned, and buffers them under `budget`.
     ///
     /// # Errors
-    /// [`WriteError::Busy`] when the budget has no room within `wait`.
+    /// [`WriteError::Busy`] when no lease is granted within `wait`.
     pub(crate) async fn put_back(
         &mut self,
         bytes: &[u8],
@@ -174,7 +174,8 @@ impl Source {
         }
     }
 
-    /// When all announced bytes came: waits for the end of the body, which may yet prove it wrong.
+    /// Once all declared bytes have arrived, waits for the end of the body, where verification may
+    /// still fail.
     ///
     /// # Errors
     /// As [`Source::fill`].

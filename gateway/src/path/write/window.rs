@@ -1,8 +1,9 @@
-//! The runs of one body that are being appended, and the extents that came of those that are done.
+//! The in-flight appends of one body, and the extents of those that completed.
 //!
-//! Runs are settled in order. When one fails, it and all after it go to another volume: so no
-//! stripe is acked thinner than its profile (promise P3). Every run names the owner: a later one
-//! may be all that reaches a member, and what has no owner can never be condemned (PROTOCOLS 19).
+//! Runs complete in order. When one fails, it and all later runs move to another volume, so no
+//! stripe is acknowledged with fewer fragments than its profile requires (promise P3). Every run
+//! carries the owner: a later run may be the only one that reaches a member, and data without an
+//! owner can never be condemned (PROTOCOLS 19).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,12 +22,12 @@ use crate::volumes::Fault;
 /// A run gets at least this many attempts. Each retry waits for a volume not known to be bad.
 const ATTEMPTS_MIN: u32 = 8;
 
-/// Appends the runs of one body, a bounded number at the same time.
+/// Appends the runs of one body with bounded concurrency.
 pub(crate) struct Window {
     inner: Arc<Inner>,
     owner: Owner,
     profile: Profile,
-    /// Where the next run goes.
+    /// The volume for the next run.
     target: Option<Arc<Volume>>,
     runs: VecDeque<PendingAppend>,
     extents: Vec<Extent>,
@@ -50,10 +51,10 @@ impl Window {
         }
     }
 
-    /// The volume that the next stripes should be encoded for; waits for one.
+    /// The volume to encode the next stripes for. Waits until one is available.
     ///
     /// # Errors
-    /// When there is none in time.
+    /// When none becomes available in time.
     pub(super) async fn target(&mut self) -> Result<Arc<Volume>, WriteError> {
         if let Some(volume) = &self.target
             && self.inner.volumes.still_usable(volume)
@@ -76,10 +77,10 @@ impl Window {
         Ok(volume)
     }
 
-    /// Begins to append a run; waits until the window has room.
+    /// Starts appending a run, after waiting for a free slot in the window.
     ///
     /// # Errors
-    /// When an earlier run finds no volume that takes it.
+    /// When no volume accepts an earlier run.
     pub(crate) async fn push(&mut self, run: Run) -> Result<(), WriteError> {
         while self.runs.len() >= self.inner.settings.runs_in_flight.max(1) {
             self.settle_first().await?;
@@ -88,10 +89,10 @@ impl Window {
         self.submit(Arc::new(run), volume).await
     }
 
-    /// Waits until all runs are acked.
+    /// Waits until all runs are acknowledged.
     ///
     /// # Errors
-    /// When one finds no volume that takes it.
+    /// When no volume accepts one of them.
     pub(super) async fn settle(&mut self) -> Result<(), WriteError> {
         while !self.runs.is_empty() {
             self.settle_first().await?;
@@ -99,7 +100,7 @@ impl Window {
         Ok(())
     }
 
-    /// The extents of all runs that were settled.
+    /// The extents of all acknowledged runs.
     pub(super) fn into_extents(self) -> Vec<Extent> {
         self.extents
     }
@@ -186,7 +187,7 @@ impl Window {
     }
 }
 
-/// A task of this process was stopped: it is shutting down.
+/// The error for a task that was cancelled because the process is shutting down.
 pub(super) fn ended_early() -> WriteError {
     WriteError::NoVolume("the gateway is shutting down".to_owned())
 }

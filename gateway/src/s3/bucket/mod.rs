@@ -1,4 +1,4 @@
-//! Buckets.
+//! Handlers for bucket operations.
 
 use std::time::Duration;
 
@@ -21,10 +21,10 @@ use crate::s3::{Backend, errors};
 /// The region in which S3 has no location constraint.
 const CLASSIC: &str = "us-east-1";
 
-/// How long a client waits for the end of a bucket's deletion; it goes on beyond that.
+/// How long a request waits for a bucket deletion, which then continues in the background.
 const DELETE_WAIT: Duration = Duration::from_secs(20);
 
-/// How often its end is asked for.
+/// The interval at which the deletion is polled.
 const DELETE_POLL: Duration = Duration::from_millis(25);
 
 /// The most buckets of one page.
@@ -62,7 +62,7 @@ pub(crate) async fn create(
     Ok(S3Response::new(CreateBucketOutput { location }))
 }
 
-/// Proposes a command to the root group, and hears of its effect.
+/// Proposes a command to the root group, then refreshes the view so that it shows the effect.
 async fn propose(backend: &Backend, command: RootCommand) -> S3Result<()> {
     let outcome = backend.metadata.root(backend.request(), command).await;
     let outcome = outcome.map_err(errors::metadata)?;
@@ -91,8 +91,8 @@ pub(crate) async fn delete(
 ) -> S3Result<S3Response<DeleteBucketOutput>> {
     let expected = input.expected_bucket_owner.as_deref();
     let bucket = backend.bucket(&input.bucket, expected).await?;
-    // The metadata service fences, looks and removes, and goes on with it after any crash
-    // (PROTOCOLS 6); its end shows in the root state.
+    // The metadata service fences the bucket, checks that it is empty and removes it, resuming
+    // after any crash (PROTOCOLS 6). The result appears in the root state.
     propose(
         backend,
         RootCommand::BeginDeleteBucket {
@@ -176,7 +176,7 @@ pub(crate) async fn set_versioning(
     };
     let expected = input.expected_bucket_owner.as_deref();
     let name = backend.bucket(&input.bucket, expected).await?.name;
-    // Answered when every partition of the bucket has heard of it (PROTOCOLS 6).
+    // Returns once every partition of the bucket has applied the change (PROTOCOLS 6).
     propose(backend, RootCommand::SetVersioning { name, versioning }).await?;
     Ok(S3Response::new(PutBucketVersioningOutput {}))
 }

@@ -1,4 +1,4 @@
-//! Text of listings: keys in URL encoding, and tokens that name where a listing goes on.
+//! URL encoding of listed keys, and continuation tokens.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -12,23 +12,23 @@ use crate::s3::errors;
 /// The bytes that `encoding-type=url` escapes.
 const ESCAPED: &AsciiSet = &uri::PATH.remove(b'*');
 
-/// What a token begins with, so that another form can be told from this one.
+/// The first character of a token, which identifies its format.
 const TOKEN_VERSION: char = '1';
 
-/// The same of a place inside a prefix that is yet to be listed.
+/// The first character of a token that resumes inside a common prefix not yet listed.
 const TOKEN_INSIDE: char = '2';
 
-/// How the keys of an answer are written.
+/// The encoding of keys in a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Encoding {
-    /// As they are.
+    /// Unencoded.
     Plain,
-    /// In URL encoding, since XML cannot hold every key.
+    /// URL-encoded, because XML cannot represent every key.
     Url,
 }
 
 impl Encoding {
-    /// What a request asks for.
+    /// Parses the `encoding-type` parameter.
     ///
     /// # Errors
     /// `InvalidArgument` for anything but `url`.
@@ -42,7 +42,7 @@ impl Encoding {
         }
     }
 
-    /// A key as this encoding writes it.
+    /// Encodes a key.
     pub(crate) fn write(self, text: &str) -> String {
         match self {
             Self::Plain => text.to_owned(),
@@ -50,21 +50,21 @@ impl Encoding {
         }
     }
 
-    /// As the answer tells it.
+    /// The `EncodingType` element of the response.
     pub(crate) fn to_dto(self) -> Option<EncodingType> {
         (self == Self::Url).then(|| EncodingType::from_static(EncodingType::URL))
     }
 }
 
-/// An opaque token for a place in a listing.
+/// Encodes a listing position as an opaque token.
 pub(crate) fn token(place: &str) -> String {
     format!("{TOKEN_VERSION}{}", URL_SAFE_NO_PAD.encode(place))
 }
 
-/// The place that a token names.
+/// Decodes the listing position in a token.
 ///
 /// # Errors
-/// `InvalidArgument` when it is none of ours.
+/// `InvalidArgument` when the token is malformed.
 pub(crate) fn place(token: &str) -> S3Result<String> {
     let bytes = token
         .strip_prefix(TOKEN_VERSION)
@@ -75,7 +75,7 @@ pub(crate) fn place(token: &str) -> S3Result<String> {
         .ok_or_else(wrong)
 }
 
-/// As [`token`]; with `inside` of a place inside a prefix that is yet to be listed.
+/// Like [`token`]; `inside` marks a position inside a common prefix not yet listed.
 pub(crate) fn token_inside(at: &str, inside: bool) -> String {
     match inside {
         true => format!("{TOKEN_INSIDE}{}", URL_SAFE_NO_PAD.encode(at)),
@@ -83,10 +83,10 @@ pub(crate) fn token_inside(at: &str, inside: bool) -> String {
     }
 }
 
-/// The place that such a token names, and whether it is inside a prefix.
+/// Decodes a token from [`token_inside`] into its position and `inside` flag.
 ///
 /// # Errors
-/// `InvalidArgument` when it is none of ours.
+/// `InvalidArgument` when the token is malformed.
 pub(crate) fn place_inside(token: &str) -> S3Result<(Option<String>, bool)> {
     match token.strip_prefix(TOKEN_INSIDE) {
         Some(rest) => Ok((Some(place(&format!("{TOKEN_VERSION}{rest}"))?), true)),

@@ -1,4 +1,4 @@
-//! Listings of objects: ListObjects, and its second version.
+//! `ListObjects` and `ListObjectsV2`.
 
 pub(super) mod encoding;
 pub(super) mod versions;
@@ -20,11 +20,11 @@ use crate::s3::object::attributes::signed;
 use crate::s3::object::conditions::{strong, timestamp};
 use crate::s3::{Backend, errors};
 
-/// A whole answer's worth of entries, and where the next one begins.
+/// The entries of one response, and the position where the next begins.
 struct Listing {
     entries: Vec<ListEntry>,
     next: Option<String>,
-    /// As [`ListQuery::inside`] of the next one.
+    /// The [`ListQuery::inside`] of the next query.
     inside: bool,
 }
 
@@ -42,13 +42,14 @@ pub(crate) fn limit(max: Option<i32>) -> S3Result<u32> {
     Ok(max.min(PAGE_MAX))
 }
 
-/// Empty text counts as none.
+/// Treats an empty string as absent.
 pub(crate) fn some(text: Option<String>) -> Option<String> {
     text.filter(|text| !text.is_empty())
 }
 
-/// Gathers pages, which may be short or empty, until the answer is full, the end is reached, or
-/// time is up. Without `tokens` it does not end inside a prefix: a key could not say so.
+/// Fetches pages, which may be short or empty, until the response is full, the listing ends or
+/// [`FILL_TIME`] elapses. Without `tokens` it never stops inside a common prefix, because a key
+/// marker cannot express that position.
 async fn gather(
     backend: &Backend,
     bucket: &Bucket,
@@ -78,7 +79,7 @@ async fn gather(
         if listing.next.is_none() || query.limit == 0 || enough {
             break;
         }
-        // A page that began inside a prefix may end with that prefix itself, which is less.
+        // A page that began inside a prefix may end with the prefix itself, which sorts earlier.
         if listing.next <= query.after && (listing.inside || !query.inside) {
             return Err(errors::internal(
                 "the listing made no progress",
@@ -91,7 +92,7 @@ async fn gather(
     Ok(listing)
 }
 
-/// The entries as S3 tells them, in its two lists.
+/// Splits the entries into S3's lists of objects and common prefixes.
 fn to_dto(
     entries: Vec<ListEntry>,
     encoding: Encoding,

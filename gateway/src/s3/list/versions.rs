@@ -1,4 +1,4 @@
-//! Listings of versions: ListObjectVersions.
+//! `ListObjectVersions`.
 
 use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::query::{ListedVersion, VersionsPage, VersionsQuery};
@@ -22,8 +22,8 @@ use crate::s3::{Backend, Document, errors};
 /// Where a listing begins: after a key, or after a version of it.
 type VersionMarker = Option<(String, Option<Stamp>)>;
 
-/// What the markers of a request say. That of a version is the `NextVersionIdMarker` of the page
-/// before, or the id of a version.
+/// Resolves the markers of a request. The version marker is the previous page's
+/// `NextVersionIdMarker` or a version ID.
 async fn after(
     backend: &Backend,
     bucket: &Bucket,
@@ -53,8 +53,8 @@ async fn after(
     }
 }
 
-/// Gathers pages, which may be short or empty, until the answer is full, the end is reached, or
-/// time is up.
+/// Fetches pages, which may be short or empty, until the response is full, the listing ends or
+/// [`FILL_TIME`] elapses.
 async fn gather(
     backend: &Backend,
     bucket: &Bucket,

@@ -1,4 +1,5 @@
-//! Completing a multipart upload: what the client names, what the parts say, what follows.
+//! `CompleteMultipartUpload`: validates the client's part list and derives the object's length and
+//! checksum.
 
 use enfilade_cluster::api::command::{ChosenPart, KeyOp, KeyReply};
 use enfilade_cluster::api::key::ObjectKey;
@@ -31,7 +32,8 @@ pub(crate) async fn upload(
         .and_then(|named| named.parts.as_deref());
     let named = chosen_parts(named.unwrap_or_default())?;
     let at = ObjectKey::new(bucket.id, &input.key);
-    // Gone when the upload was completed already: then the state machine repeats its answer.
+    // If the upload is already complete, its parts are gone and the state machine repeats its
+    // reply.
     let summary = match parts_of(backend, &at, upload).await? {
         Some((chosen, parts)) => ObjectSummary::of(&named, &parts, chosen)?,
         None => ObjectSummary::default(),
@@ -88,18 +90,18 @@ pub(crate) async fn upload(
     Ok(S3Response::new(output))
 }
 
-/// A part as a completion names it.
+/// A part as listed in the request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct NamedPart {
     chosen: ChosenPart,
     algorithm: Option<ChecksumAlgorithm>,
 }
 
-/// Reads the parts that a completion names.
+/// Parses the request's part list.
 ///
 /// # Errors
-/// `MalformedXML` when there is none, or too many, or one lacks number or ETag; `InvalidPartOrder`;
-/// `InvalidPart` for a number out of range.
+/// `MalformedXML` when it is empty or too long, or a part lacks its number or ETag;
+/// `InvalidPartOrder`; `InvalidPart` for a number out of range.
 fn chosen_parts(named: &[CompletedPart]) -> S3Result<Vec<NamedPart>> {
     if named.is_empty() || named.len() > PARTS_MAX {
         let text = format!("The request must list 1 to {PARTS_MAX} parts");
@@ -144,10 +146,10 @@ fn invalid_part(why: &str) -> S3Error {
     errors::error(S3ErrorCode::InvalidPart, text)
 }
 
-/// MD5 over the parts' ETags, be they MD5s or not, and their number.
+/// The multipart ETag: the MD5 of the parts' ETags (which need not be MD5s), and the part count.
 ///
 /// # Errors
-/// `InvalidPart` when an ETag is none of a part.
+/// `InvalidPart` when an ETag is malformed.
 fn etag_of_parts<'a>(etags: impl Iterator<Item = &'a str>) -> S3Result<String> {
     let (mut md5, mut count) = (Md5::new(), 0_usize);
     for etag in etags {
@@ -159,7 +161,7 @@ fn etag_of_parts<'a>(etags: impl Iterator<Item = &'a str>) -> S3Result<String> {
     Ok(format!("{}-{count}", hex::encode(md5.finalize())))
 }
 
-/// The choice of an upload and all its parts; none when there is no such upload.
+/// An upload's checksum settings and all its parts; `None` when the upload does not exist.
 async fn parts_of(
     backend: &Backend,
     at: &ObjectKey,
@@ -187,7 +189,7 @@ async fn parts_of(
     }
 }
 
-/// What follows from the parts.
+/// The length and checksum of the assembled object.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct ObjectSummary {
     len: Option<u64>,
@@ -244,7 +246,7 @@ impl ObjectSummary {
         })
     }
 
-    /// Compares with what the client says of the object.
+    /// Verifies the size and checksum that the client declared for the object.
     fn check(&self, input: &CompleteMultipartUploadInput) -> S3Result<()> {
         let size = input.mpu_object_size.map(u64::try_from);
         if let (Some(size), Some(len)) = (size, self.len)
@@ -271,7 +273,7 @@ impl ObjectSummary {
                 let text = "The upload was created with another checksum algorithm";
                 return Err(errors::invalid_request(text));
             }
-            // A composite may be named with or without its number of parts.
+            // Clients may send a composite checksum with or without its part count.
             let bare = summary.value.split('-').next();
             if *value != summary.value && Some(value.as_str()) != bare {
                 let name = checksum::name(algorithm);
@@ -283,7 +285,7 @@ impl ObjectSummary {
     }
 }
 
-/// A part's checksum of that algorithm, raw, and its length.
+/// A part's raw checksum in the given algorithm, and its length.
 fn raw_of(part: &PartRecord, algorithm: ChecksumAlgorithm) -> S3Result<(Vec<u8>, u64)> {
     let stored = part
         .checksum

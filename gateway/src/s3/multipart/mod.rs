@@ -1,4 +1,4 @@
-//! Multipart uploads: create, abort, list. What becomes of their parts is in `complete`.
+//! Multipart uploads: create, abort and list. See also [`parts`] and [`complete`].
 
 pub(super) mod complete;
 pub(super) mod parts;
@@ -30,7 +30,7 @@ use crate::s3::{Backend, errors};
 /// The most parts of an upload, as in S3.
 pub(crate) const PARTS_MAX: usize = 10_000;
 
-/// What parts of an upload carry, and what its object's checksum will be over.
+/// The checksum algorithm of an upload's parts, and the scope of its object's checksum.
 pub(crate) type UploadChecksum = (ChecksumAlgorithm, ChecksumScope);
 
 pub(crate) async fn create(
@@ -82,7 +82,7 @@ fn new_upload_id(created_ms: u64, random: u64) -> UploadId {
     UploadId::new(u128::from(order) << 64 | u128::from(random))
 }
 
-/// What a client chose, with the defaults of S3: none stands for CRC-64/NVME over the object.
+/// The client's checksum settings, with S3's defaults. `None` means full-object CRC-64/NVME.
 fn upload_checksum(
     algorithm: Option<&str>,
     scope: Option<&str>,
@@ -116,10 +116,10 @@ fn upload_checksum(
     Ok(Some((algorithm, scope)))
 }
 
-/// The upload id of a request.
+/// Parses an upload ID.
 ///
 /// # Errors
-/// `NoSuchUpload` when it cannot be one of ours.
+/// `NoSuchUpload` when it is malformed.
 pub(crate) fn upload_id(text: &str) -> S3Result<UploadId> {
     text.parse().map_err(|_| errors::no_such_upload())
 }
@@ -204,7 +204,7 @@ pub(crate) async fn list(
     }))
 }
 
-/// Gathers pages until the answer is full or the end is reached.
+/// Fetches pages until the response is full or the listing ends.
 async fn gather(
     backend: &Backend,
     bucket: &enfilade_cluster::api::root::Bucket,

@@ -1,4 +1,4 @@
-//! Parts of uploads: put and list.
+//! `UploadPart` and `ListParts`.
 
 use enfilade_cluster::api::command::KeyOp;
 use enfilade_cluster::api::key::ObjectKey;
@@ -21,20 +21,16 @@ use crate::s3::object::attributes::{signed, standard};
 use crate::s3::object::conditions::{strong, timestamp};
 use crate::s3::{Backend, errors};
 
-/// Where a part goes.
+/// Identifies a part of a multipart upload.
 pub(crate) struct PartLocation<'a> {
-    /// The bucket.
     pub(crate) bucket: &'a Bucket,
-    /// The key.
     pub(crate) key: &'a str,
-    /// The upload.
     pub(crate) upload: UploadId,
-    /// The number of the part.
     pub(crate) number: u16,
 }
 
 impl PartLocation<'_> {
-    /// Whom the part's blob is for.
+    /// The owner of the part's blob.
     pub(crate) fn owner(&self) -> Owner {
         let at = ObjectKey::new(self.bucket.id, self.key);
         Owner {
@@ -44,7 +40,7 @@ impl PartLocation<'_> {
     }
 }
 
-/// The number of a part.
+/// Validates a part number.
 ///
 /// # Errors
 /// `InvalidArgument` when it is out of range.
@@ -55,10 +51,10 @@ pub(crate) fn part_number(number: i32) -> S3Result<u16> {
     number.ok_or_else(|| errors::invalid_argument(text))
 }
 
-/// The algorithm that parts of an open upload carry, if it was chosen.
+/// The checksum algorithm chosen for an open upload, if any.
 ///
 /// # Errors
-/// `NoSuchUpload`, before any byte of the part is taken in.
+/// `NoSuchUpload`, before any byte of the part is read.
 pub(crate) async fn algorithm_of(
     backend: &Backend,
     part: &PartLocation<'_>,

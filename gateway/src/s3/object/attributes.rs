@@ -1,4 +1,4 @@
-//! What clients say about objects besides their bytes: in from headers, out into answers.
+//! Object attributes: parsed from request headers and returned in responses.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::conditions::{strong, timestamp};
 use crate::s3::checksum::{scope_type, set_checksum};
 use crate::s3::errors;
 
-/// Standard headers that are kept as they came.
+/// Standard headers that are stored with an object.
 const KEPT: [&str; 7] = [
     "cache-control",
     "content-disposition",
@@ -23,17 +23,17 @@ const KEPT: [&str; 7] = [
     "x-amz-website-redirect-location",
 ];
 
-/// What S3 says of an object whose type nobody named.
+/// S3's default content type.
 const TYPE_UNKNOWN: &str = "binary/octet-stream";
 
 /// The most bytes of user metadata, names and values together, as in S3.
 const METADATA_MAX: usize = 2048;
 
-/// What a request says about the object that it makes.
+/// Parses the attributes of a new object from its request.
 ///
 /// # Errors
-/// `MetadataTooLarge`; `InvalidArgument` for a header that is no text; `NotImplemented` for a
-/// storage class that is not offered.
+/// `MetadataTooLarge`; `InvalidArgument` for a header that is not UTF-8; `NotImplemented` for an
+/// unsupported storage class.
 pub(crate) fn of_request(headers: &HeaderMap, metadata: Option<Metadata>) -> S3Result<Attributes> {
     let metadata: BTreeMap<String, String> = metadata.unwrap_or_default().into_iter().collect();
     let bytes: usize = metadata
@@ -106,7 +106,7 @@ pub(crate) fn headers(record: &ObjectRecord) -> HeaderMap {
     headers
 }
 
-/// An answer to a read of a whole object, without its body and its standard [`headers`].
+/// The output for reading a whole object, without its body and its standard [`headers`].
 pub(crate) fn output(record: &ObjectRecord) -> GetObjectOutput {
     let metadata = &record.attributes.metadata;
     GetObjectOutput {
@@ -119,13 +119,13 @@ pub(crate) fn output(record: &ObjectRecord) -> GetObjectOutput {
     }
 }
 
-/// Adds the checksum that a record keeps.
+/// Adds a stored checksum to the output.
 pub(crate) fn add_checksum(output: &mut GetObjectOutput, checksum: &Checksum) {
     set_checksum!(output, checksum.algorithm, checksum.value.clone());
     output.checksum_type = Some(scope_type(checksum.scope));
 }
 
-/// The same answer to a HEAD.
+/// Converts a GET output to the equivalent HEAD output.
 pub(crate) fn head(output: GetObjectOutput) -> HeadObjectOutput {
     HeadObjectOutput {
         accept_ranges: output.accept_ranges,
@@ -146,12 +146,12 @@ pub(crate) fn head(output: GetObjectOutput) -> HeadObjectOutput {
     }
 }
 
-/// The storage class of everything.
+/// The only storage class.
 pub(crate) fn standard() -> StorageClass {
     StorageClass::from_static(StorageClass::STANDARD)
 }
 
-/// A length as S3's types have it.
+/// Converts a length to the signed type that S3 uses.
 pub(crate) fn signed(len: u64) -> i64 {
     i64::try_from(len).unwrap_or(i64::MAX)
 }

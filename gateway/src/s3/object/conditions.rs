@@ -22,14 +22,14 @@ pub(crate) struct Preconditions {
     if_unmodified_since: Option<i64>,
 }
 
-/// What conditions come to.
+/// The result of evaluating preconditions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// All hold.
+    /// All preconditions hold.
     Pass,
-    /// The client has it already (304; 412 for the source of a copy).
+    /// The client's copy is current (304; 412 for the source of a copy).
     NotModified,
-    /// One does not hold (412).
+    /// A precondition does not hold (412).
     Failed,
 }
 
@@ -69,8 +69,8 @@ impl Preconditions {
         }
     }
 
-    /// Decides, in the order of S3: `If-Match` that holds overrides `If-Unmodified-Since`, and
-    /// `If-None-Match` overrides `If-Modified-Since`.
+    /// Evaluates the preconditions with S3's precedence: a matching `If-Match` overrides
+    /// `If-Unmodified-Since`, and `If-None-Match` overrides `If-Modified-Since`.
     pub(crate) fn decide(&self, etag: &str, modified_ms: u64) -> Verdict {
         let modified = seconds(modified_ms);
         match (&self.if_match, self.if_unmodified_since) {
@@ -193,7 +193,7 @@ pub(crate) fn timestamp(ms: u64) -> Timestamp {
     moment.unwrap_or(OffsetDateTime::UNIX_EPOCH).into()
 }
 
-/// An ETag as S3 tells it, from one without quotes.
+/// Wraps an unquoted ETag as a strong ETag.
 pub(crate) fn strong(etag: impl Into<String>) -> ETag {
     ETag::Strong(etag.into())
 }

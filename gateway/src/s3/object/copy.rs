@@ -1,6 +1,7 @@
-//! Copies: of whole objects, and of ranges into parts.
+//! `CopyObject` and `UploadPartCopy`.
 //!
-//! A copy reads and writes the bytes: a blob has one record only (PROTOCOLS 19).
+//! A copy reads and rewrites the bytes, because a blob belongs to exactly one record (PROTOCOLS
+//! 19).
 
 use std::ops::Range;
 
@@ -36,18 +37,18 @@ const ONTO_ITSELF: &str = "This copy request is illegal because it is trying to 
                            itself without changing the object's metadata, storage class, website \
                            redirect location or encryption attributes";
 
-/// The source of a copy, found.
+/// The resolved source of a copy.
 struct Source {
     at: ObjectKey,
     found: Found,
-    /// Its version id, as it is told.
+    /// The version ID to return to the client.
     version: Option<String>,
     /// Whether the request names that version.
     named: bool,
 }
 
 impl Source {
-    /// Finds the source and decides its conditions.
+    /// Authorizes reading the source, looks it up and evaluates its preconditions.
     async fn find(
         backend: &Backend,
         context: &RequestContext,
@@ -89,7 +90,7 @@ impl Source {
         }
     }
 
-    /// Writes a range of it as a blob of its own.
+    /// Writes a range of the source as a new blob.
     async fn rewrite(
         self,
         backend: &Backend,
@@ -146,7 +147,7 @@ pub(crate) async fn object(
     let source = Source::find(backend, context, &input.copy_source, owner).await?;
     let at = ObjectKey::new(bucket.id, &input.key);
     let redirect = headers.contains_key(REDIRECT);
-    // To name a version is how an older one is brought back.
+    // Copying a named version onto its own key is how clients restore it.
     let same = source.at == at && !source.named;
     if same && !replace && !redirect && asked.is_none() {
         return Err(errors::invalid_request(ONTO_ITSELF));
@@ -157,7 +158,7 @@ pub(crate) async fn object(
         true => from_request,
         false => kept(record.attributes.clone(), &from_request),
     };
-    // As in S3, a copy carries the algorithm of its source on.
+    // As in S3, a copy inherits the checksum algorithm of its source.
     let carried = record.checksum.as_ref().map(|checksum| checksum.algorithm);
     let algorithm = asked.or(carried);
     let (whole, digests) = (0..record.len, (algorithm, bucket.etag));
@@ -201,7 +202,7 @@ pub(crate) async fn object(
     }))
 }
 
-/// The source's attributes; a redirect is never copied, only said anew.
+/// The source's attributes. A redirect is never copied; it comes only from the request.
 fn kept(
     mut source: enfilade_cluster::api::record::Attributes,
     request: &enfilade_cluster::api::record::Attributes,

@@ -1,4 +1,4 @@
-//! Deleting objects, one or many.
+//! `DeleteObject` and `DeleteObjects`.
 
 use std::time::Duration;
 
@@ -21,11 +21,11 @@ use crate::s3::{Backend, errors};
 /// The most objects of one multi-delete, as in S3.
 const OBJECTS_MAX: usize = 1000;
 
-/// After so long a multi-delete begins no more deletes: those that are left are to be sent again.
-/// One that waited for each key of a stuck partition would hold up others for minutes.
+/// After this long, a multi-delete starts no more deletes and the client must retry the remaining
+/// keys. Waiting for each key of a stuck partition would block other requests for minutes.
 const TIME_MAX: Duration = Duration::from_secs(20);
 
-/// What a delete came to, as S3 tells it.
+/// The result of one delete: the version ID of the delete marker created or removed, if any.
 struct DeleteOutcome {
     marker: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! Objects: put, get, head.
+//! Handlers that write and read single objects.
 
 pub(super) mod attributes;
 pub(super) mod conditions;
@@ -93,7 +93,7 @@ pub(crate) async fn put(
     Ok(S3Response::new(output))
 }
 
-/// The version id to tell after a put, when the bucket keeps versions or did.
+/// The version ID to return after a write; `None` if versioning was never enabled.
 pub(crate) fn put_version(bucket: &Bucket, reply: &KeyReply) -> Option<String> {
     match reply {
         KeyReply::Put {
@@ -153,7 +153,7 @@ fn check_preconditions(
     }
 }
 
-/// 304, with what a cache needs to keep its copy.
+/// A 304 response with the headers that a cache needs to revalidate its copy.
 fn not_modified(record: &ObjectRecord, stored: &HeaderMap) -> S3Error {
     let mut error = S3Error::new(S3ErrorCode::NotModified);
     let mut headers = HeaderMap::new();
@@ -247,7 +247,7 @@ pub(crate) async fn attributes(
         ..GetObjectAttributesOutput::default()
     };
     let mut etag = None;
-    // One header may name several, with commas between.
+    // One header may hold a comma-separated list.
     let names = input
         .object_attributes
         .iter()
@@ -323,7 +323,8 @@ fn parts_dto(
     }))
 }
 
-/// The tags of an object: none, as long as none can be put; clients ask before they copy.
+/// Returns an object's tags. They are empty until tagging is implemented, but clients request them
+/// before a copy.
 pub(crate) async fn tagging(
     backend: &Backend,
     _context: &RequestContext,

@@ -1,4 +1,4 @@
-//! Which bytes of an object a read asks for.
+//! Selects the byte range of a read.
 
 use std::ops::Range as Bytes;
 
@@ -10,11 +10,10 @@ use crate::s3::errors;
 /// The bytes to send.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Selection {
-    /// The bytes.
     pub(crate) bytes: Bytes<u64>,
-    /// `Content-Range`, when it is an answer in part (206).
+    /// The `Content-Range` of a partial response (206).
     pub(crate) content_range: Option<String>,
-    /// How many parts the object has, when one was asked for by number.
+    /// The object's part count, if a part was requested by number.
     pub(crate) parts: Option<i32>,
 }
 
@@ -46,11 +45,12 @@ pub(crate) fn parse(header: &str) -> Option<Range> {
     unit.eq_ignore_ascii_case("bytes").then_some(range)
 }
 
-/// What to send of an object of `len` bytes whose parts have the lengths `parts` (none when it did
-/// not come by multipart).
+/// Selects the bytes to send from an object of `len` bytes. `parts` holds its part lengths and is
+/// empty unless it came from a multipart upload.
 ///
 /// # Errors
-/// `InvalidRange` (416) when nothing of it exists; `InvalidRequest` when both are given.
+/// `InvalidRange` (416) when the selection is outside the object; `InvalidRequest` when both
+/// `range` and `part` are given.
 pub(crate) fn select(
     len: u64,
     parts: &[u64],
@@ -133,10 +133,10 @@ fn not_satisfiable(len: u64, text: &'static str) -> S3Error {
     error
 }
 
-/// The bytes of a copy's source: `bytes=first-last`, both given and within it.
+/// Parses the range of a copy source: `bytes=first-last`, with both bounds inside the source.
 ///
 /// # Errors
-/// `InvalidArgument` when the text is malformed or reaches past the source.
+/// `InvalidArgument` when the text is malformed or the range extends past the source.
 pub(crate) fn of_copy_source(text: Option<&str>, len: u64) -> S3Result<Bytes<u64>> {
     let Some(text) = text else { return Ok(0..len) };
     let range = Range::parse(text);

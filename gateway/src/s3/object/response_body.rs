@@ -1,7 +1,7 @@
-//! An object's bytes on their way to a client.
+//! The response body of a download.
 //!
-//! An open read holds a connection and delays garbage collection. If the client reads nothing for
-//! a long time, the response is therefore aborted.
+//! An open read holds a connection and delays garbage collection. If the client reads nothing for a
+//! long time, the response is therefore aborted.
 
 use std::io;
 use std::pin::Pin;
@@ -20,8 +20,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::path::types::ReadStream;
 
-/// The bytes of a read as an answer: exactly `len` of them, or a broken connection; also when its
-/// client takes none for so long. Must be called within a tokio runtime.
+/// Turns a read into a response body of exactly `len` bytes. Any other length, or a client that
+/// reads nothing for `idle`, aborts the connection. Must be called within a tokio runtime.
 pub(crate) fn outgoing(bytes: ReadStream, len: u64, env: &Env, idle: Duration) -> StreamingBlob {
     let read = ReadState {
         bytes: Some(bytes),
@@ -38,13 +38,13 @@ pub(crate) fn outgoing(bytes: ReadStream, len: u64, env: &Env, idle: Duration) -
 }
 
 struct ReadState {
-    /// None: its client has not taken it.
+    /// `None` after the idle timeout.
     bytes: Option<ReadStream>,
-    /// When the client was given something, and has not asked for more since.
+    /// When the last piece was yielded; `None` while the client waits for the next.
     given: Option<Duration>,
 }
 
-/// Lets go of a read that nobody takes. Ends with the answer at the latest.
+/// Drops the read once the client has been idle for `idle`. Aborted when the response is dropped.
 async fn watch(read: Arc<Mutex<ReadState>>, env: Env, idle: Duration) {
     let mut pause = idle;
     loop {
@@ -69,7 +69,7 @@ struct DownloadBody {
 }
 
 impl Drop for DownloadBody {
-    /// The task that watches may end a little later.
+    /// Releases the read immediately; the watchdog task may end slightly later.
     fn drop(&mut self) {
         let bytes = self.read.lock().bytes.take();
         drop(bytes);
