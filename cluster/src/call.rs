@@ -13,18 +13,18 @@ use serde::{Deserialize, Serialize};
 use crate::api::command::{GroupTime, Outcome, PartitionEnvelope};
 use crate::api::encoding::bytes_field;
 use crate::api::garbage::{GarbageEntry, GarbageQuery};
-use crate::api::heartbeat::{DriveReport, GatewayBeat, Heartbeat, HeartbeatReply};
+use crate::api::heartbeat::{DriveReport, GatewayHeartbeat, Heartbeat, HeartbeatReply};
 use crate::api::key::{ObjectKey, RowPrefix};
 use crate::api::level::Level;
 use crate::api::query::{
-    BlobAt, Found, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
+    BlobAt, FetchedObject, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
     UploadsQuery, Usage, VersionsPage, VersionsQuery,
 };
 use crate::api::record::{Blob, VersionId};
 use crate::api::restore::{ExportPart, ExportQuery, FoundQuery, FoundShard};
-use crate::api::roles::{MetaBeat, RoleReport};
+use crate::api::roles::{MetaHeartbeat, RoleReport};
 use crate::api::root::{LedgerQuery, LedgerRow, RootEnvelope, RootOutcome};
-use crate::api::watch::{RootNews, WatchQuery};
+use crate::api::watch::{RootUpdate, WatchQuery};
 
 /// A request to one replica.
 #[expect(
@@ -174,14 +174,14 @@ pub enum Call {
     /// Reads the latest drive reports of the storage nodes.
     DriveReports,
     /// A gateway's heartbeat, which reports its oldest running read.
-    GatewayBeat(GatewayBeat),
+    GatewayBeat(GatewayHeartbeat),
     /// Finds a partition's median split point.
     Middle {
         /// The partition.
         partition: PartitionId,
     },
     /// A metadata service's heartbeat.
-    MetaBeat(MetaBeat),
+    MetaBeat(MetaHeartbeat),
     /// Reads the latest report of every role.
     Roles,
     /// Reads one part of a group's export.
@@ -218,7 +218,7 @@ pub enum Answer {
     /// The response to [`Call::Time`].
     Time(GroupTime),
     /// The response to [`Call::Object`].
-    Object(Option<Found>),
+    Object(Option<FetchedObject>),
     /// The response to [`Call::Blobs`].
     Blobs(Vec<BlobAt>),
     /// The response to [`Call::Inline`].
@@ -234,7 +234,7 @@ pub enum Answer {
     /// The response to [`Call::Garbage`].
     Garbage(Vec<GarbageEntry>),
     /// The response to [`Call::Watch`].
-    News(RootNews),
+    News(RootUpdate),
     /// The response to [`Call::Volumes`] and [`Call::AllVolumes`].
     Volumes(Vec<Volume>),
     /// The response to [`Call::Ledger`] and [`Call::LedgerOf`].

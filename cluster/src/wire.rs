@@ -15,6 +15,7 @@ use enfilade_placement::{ClusterId, EnclosureId, Incarnation, PartitionId, Topol
 use http::HeaderValue;
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
+use subtle::ConstantTimeEq;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
@@ -132,12 +133,7 @@ impl Identity {
             .get("authorization")
             .map_or(&[][..], |value| value.as_encoded_bytes());
         let expected = self.credential.as_encoded_bytes();
-        let longest = given.len().max(expected.len());
-        let at = |bytes: &[u8], index: usize| bytes.get(index).copied().unwrap_or(0);
-        let differs = (0..longest).fold(given.len() ^ expected.len(), |differs, index| {
-            differs | usize::from(at(given, index) ^ at(expected, index))
-        });
-        if std::hint::black_box(differs) == 0 {
+        if given.ct_eq(expected).into() {
             Ok(())
         } else {
             Err(Status::unauthenticated(

@@ -21,22 +21,29 @@ pub(crate) trait Enclosures: Send + Sync + 'static {
 
     /// Restarts an enclosure's process with the same ports and directory, and waits until it
     /// responds.
-    async fn start(&self, id: u32) -> Result<model::Acted, ActError>;
+    async fn start(&self, id: u32) -> Result<model::EnclosureResponse, EnclosureError>;
 
     /// Stops an enclosure's process and waits for it to exit.
-    async fn stop(&self, id: u32, how: model::StopEnclosure) -> Result<model::Acted, ActError>;
+    async fn stop(
+        &self,
+        id: u32,
+        how: model::StopEnclosure,
+    ) -> Result<model::EnclosureResponse, EnclosureError>;
 
     /// Adds an enclosure and waits until it has joined the cluster.
-    async fn add(&self, new: model::AddEnclosure) -> Result<model::Acted, ActError>;
+    async fn add(
+        &self,
+        new: model::AddEnclosure,
+    ) -> Result<model::EnclosureResponse, EnclosureError>;
 
     /// Permanently stops the process of a removed enclosure, if it is supervised here. Its
     /// directory is kept.
-    async fn forget(&self, id: u32) -> Result<(), ActError>;
+    async fn forget(&self, id: u32) -> Result<(), EnclosureError>;
 }
 
 /// The failure of an operation on an enclosure.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ActError {
+pub(crate) enum EnclosureError {
     /// No enclosure has this id.
     #[error("enclosure {0} does not exist")]
     NotFound(u32),
@@ -60,25 +67,32 @@ impl Enclosures for NoEnclosures {
         Vec::new()
     }
 
-    async fn start(&self, _: u32) -> Result<model::Acted, ActError> {
+    async fn start(&self, _: u32) -> Result<model::EnclosureResponse, EnclosureError> {
         Err(refused())
     }
 
-    async fn stop(&self, _: u32, _: model::StopEnclosure) -> Result<model::Acted, ActError> {
+    async fn stop(
+        &self,
+        _: u32,
+        _: model::StopEnclosure,
+    ) -> Result<model::EnclosureResponse, EnclosureError> {
         Err(refused())
     }
 
-    async fn add(&self, _: model::AddEnclosure) -> Result<model::Acted, ActError> {
+    async fn add(
+        &self,
+        _: model::AddEnclosure,
+    ) -> Result<model::EnclosureResponse, EnclosureError> {
         Err(refused())
     }
 
-    async fn forget(&self, _: u32) -> Result<(), ActError> {
+    async fn forget(&self, _: u32) -> Result<(), EnclosureError> {
         Ok(())
     }
 }
 
-fn refused() -> ActError {
-    ActError::Unsupported(
+fn refused() -> EnclosureError {
+    EnclosureError::Unsupported(
         "this process does not supervise enclosures: send the request to `enfilade up`".to_owned(),
     )
 }

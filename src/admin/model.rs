@@ -390,7 +390,7 @@ pub(crate) struct StopEnclosure {
 
 /// The response to adding, starting or stopping an enclosure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Acted {
+pub(crate) struct EnclosureResponse {
     /// The enclosure id.
     pub(crate) id: u32,
     /// The resulting state: `running` or `stopped`.
@@ -477,7 +477,7 @@ pub(crate) struct ErrorBody {
 /// init`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Birth {
+pub(crate) struct BootstrapRequest {
     /// The erasure code of new volumes, `k+m`.
     pub(crate) profile: String,
     /// The shard size at which a volume is sealed, in bytes.
@@ -485,13 +485,13 @@ pub(crate) struct Birth {
     /// The number of volumes to keep open.
     pub(crate) open_volumes: u32,
     /// The enclosures that hold the initial metadata replicas.
-    pub(crate) replicas: Vec<Founder>,
+    pub(crate) replicas: Vec<InitialReplica>,
 }
 
 /// An enclosure that holds an initial metadata replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Founder {
+pub(crate) struct InitialReplica {
     pub(crate) id: u32,
     /// The address of the metadata service, `host:port`.
     pub(crate) meta: String,

@@ -15,7 +15,7 @@ use enfilade_cluster::api::command::{Conditions, KeyOp, WriteRequest};
 use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::query::{ListQuery, PAGE_MAX};
 use enfilade_cluster::api::restore::FIRST_LIFE;
-use enfilade_cluster::api::root::{Birth, Bucket, RootCommand, RootReply};
+use enfilade_cluster::api::root::{BootstrapParams, Bucket, RootCommand, RootReply};
 use enfilade_cluster::bench::{key, led_groups, make_groups, object};
 use enfilade_cluster::env::Env;
 use enfilade_cluster::metrics::metrics;
@@ -228,7 +228,7 @@ impl Cluster {
         let first = started
             .first()
             .context("at least one replica is required")?;
-        let birth = Birth {
+        let birth = BootstrapParams {
             cluster: token.cluster,
             profile: "4+2".parse::<Profile>()?,
             volume_target: 1 << 36,

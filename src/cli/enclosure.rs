@@ -155,7 +155,7 @@ async fn stop(args: &EnclosureStopArgs) -> Result<()> {
     print_acted(&args.admin, &acted, "has stopped")
 }
 
-fn print_acted(args: &AdminArgs, acted: &model::Acted, what: &str) -> Result<()> {
+fn print_acted(args: &AdminArgs, acted: &model::EnclosureResponse, what: &str) -> Result<()> {
     let pid = acted
         .pid
         .map(|pid| format!(" (pid {pid})"))

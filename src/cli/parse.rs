@@ -4,6 +4,12 @@ use anyhow::Result;
 
 /// Parses a duration such as `90s` or `1h30m` into a positive, whole number of seconds.
 pub(crate) fn seconds(text: &str) -> Result<u64, String> {
+    // humantime reads `M` as months, but `30M` most likely stands for minutes.
+    if text.contains('M') {
+        return Err(format!(
+            "'{text}' is ambiguous: write m for minutes or d for days"
+        ));
+    }
     // humantime rejects a leading plus sign, which existing configurations may contain.
     match humantime::parse_duration(text.strip_prefix('+').unwrap_or(text)) {
         Ok(time) if time.as_secs() > 0 && time.subsec_nanos() == 0 => Ok(time.as_secs()),
@@ -41,7 +47,9 @@ mod tests {
         assert_eq!(seconds("+02h"), Ok(7200));
         assert_eq!(seconds("1h30m"), Ok(5400));
         assert_eq!(seconds(&format!("{}s", u64::MAX)), Ok(u64::MAX));
-        for wrong in ["", "m", "30", "0m", "-1s", "3x", "500ms", "1.5s"] {
+        for wrong in [
+            "", "m", "30", "0m", "-1s", "3x", "500ms", "1.5s", "30M", "1h30M",
+        ] {
             assert!(seconds(wrong).is_err(), "{wrong}");
         }
         assert_eq!(millionths("1.5"), Ok(15_000));

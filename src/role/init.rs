@@ -121,7 +121,7 @@ async fn begin(config: &InitConfig) -> Result<()> {
         .replicas
         .first()
         .context("the configuration lists no replicas")?;
-    let birth = model::Birth {
+    let birth = model::BootstrapRequest {
         profile: config.profile.clone(),
         volume_target: config
             .volume_target
@@ -131,7 +131,7 @@ async fn begin(config: &InitConfig) -> Result<()> {
         replicas: config
             .replicas
             .iter()
-            .map(|founder| model::Founder {
+            .map(|founder| model::InitialReplica {
                 id: founder.enclosure,
                 meta: founder.address.clone(),
             })

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, ensure};
 use async_trait::async_trait;
 use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::root::Birth;
+use enfilade_cluster::api::root::BootstrapParams;
 use enfilade_cluster::call::{Answer, Call};
 use enfilade_cluster::client::{ClientSettings, in_process, remote};
 use enfilade_cluster::env::Env;
@@ -129,8 +129,8 @@ impl Bootstrapper {
 }
 
 #[async_trait]
-impl routes::Birth for Bootstrapper {
-    async fn begin(&self, birth: model::Birth) -> Result<()> {
+impl routes::BootstrapParams for Bootstrapper {
+    async fn begin(&self, birth: model::BootstrapParams) -> Result<()> {
         // Empty metadata would disown every shard on the drives.
         ensure!(
             !self.member || holds_root(&self.service).await,
@@ -147,7 +147,7 @@ impl routes::Birth for Bootstrapper {
             members.len() == birth.replicas.len(),
             "a replica is listed twice"
         );
-        let birth = Birth {
+        let birth = BootstrapParams {
             cluster: self.cluster,
             profile,
             volume_target: birth.volume_target,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result};
 use async_trait::async_trait;
 use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::root::{Addresses, Birth};
+use enfilade_cluster::api::root::{Addresses, BootstrapParams};
 use enfilade_cluster::env::Env;
 use enfilade_cluster::server::Replica;
 use enfilade_cluster::settings::Settings;
@@ -18,7 +18,7 @@ use enfilade_storage_node::host::Host;
 use parking_lot::Mutex;
 
 use crate::admin::local::LocalDrives;
-use crate::admin::{ActError, Enclosures, model};
+use crate::admin::{EnclosureError, Enclosures, model};
 use crate::credentials::RootCredentials;
 use crate::files;
 use crate::role::backups::Scheduler;
@@ -188,7 +188,7 @@ impl OneProcess {
         }
     }
 
-    async fn grow(&self, new: &model::AddEnclosure) -> Result<model::Acted> {
+    async fn grow(&self, new: &model::AddEnclosure) -> Result<model::EnclosureResponse> {
         let mut setup = self.setup.lock().await;
         let member = setup.describe_new(new.drives, new.chain, &self.env)?;
         self.join(&setup, &member).await?;
@@ -196,7 +196,7 @@ impl OneProcess {
         setup.all_joined()?;
         write_run_file(&setup)?;
         let (state, pid) = ("running".to_owned(), Some(std::process::id()));
-        Ok(model::Acted {
+        Ok(model::EnclosureResponse {
             id: member.id.get(),
             state,
             pid,
@@ -224,7 +224,7 @@ async fn start_meta(startup: &Startup, setup: &ClusterSetup) -> Result<Meta> {
     };
     let started = Meta::start(settings, replica, peers, startup.env.clone(), None).await?;
     if !setup.description.born {
-        let birth = Birth {
+        let birth = BootstrapParams {
             cluster: setup.token.cluster,
             profile: setup.description.profile,
             volume_target: setup.volume_target.get(),
@@ -249,8 +249,8 @@ fn write_run_file(setup: &ClusterSetup) -> Result<()> {
     setup.run_file(enclosures).write(&setup.layout)
 }
 
-fn unsupported(what: &str) -> ActError {
-    ActError::Unsupported(format!(
+fn unsupported(what: &str) -> EnclosureError {
+    EnclosureError::Unsupported(format!(
         "an individual enclosure cannot be {what} in a single-process cluster; use `up --processes`"
     ))
 }
@@ -262,19 +262,26 @@ impl Enclosures for OneProcess {
         Vec::new()
     }
 
-    async fn start(&self, _: u32) -> Result<model::Acted, ActError> {
+    async fn start(&self, _: u32) -> Result<model::EnclosureResponse, EnclosureError> {
         Err(unsupported("started"))
     }
 
-    async fn stop(&self, _: u32, _: model::StopEnclosure) -> Result<model::Acted, ActError> {
+    async fn stop(
+        &self,
+        _: u32,
+        _: model::StopEnclosure,
+    ) -> Result<model::EnclosureResponse, EnclosureError> {
         Err(unsupported("stopped"))
     }
 
-    async fn add(&self, new: model::AddEnclosure) -> Result<model::Acted, ActError> {
+    async fn add(
+        &self,
+        new: model::AddEnclosure,
+    ) -> Result<model::EnclosureResponse, EnclosureError> {
         Ok(self.grow(&new).await?)
     }
 
-    async fn forget(&self, id: u32) -> Result<(), ActError> {
+    async fn forget(&self, id: u32) -> Result<(), EnclosureError> {
         let id = EnclosureId::new(id);
         let mut setup = self.setup.lock().await;
         setup.forget(id)?;

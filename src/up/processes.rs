@@ -15,7 +15,7 @@ use enfilade_cluster::env::Env;
 use enfilade_gateway::Gateway;
 use enfilade_placement::EnclosureId;
 
-use crate::admin::{ActError, Enclosures, model};
+use crate::admin::{EnclosureError, Enclosures, model};
 use crate::credentials::RootCredentials;
 use crate::files::{self, Secrecy};
 use crate::role::drives::DeferredNodes;
@@ -251,11 +251,11 @@ impl Processes {
         let first = metas
             .first()
             .context("no enclosure holds metadata replicas")?;
-        let founder = |replica: MetaAddress| model::Founder {
+        let founder = |replica: MetaAddress| model::InitialReplica {
             id: replica.enclosure.get(),
             meta: replica.address,
         };
-        let birth = model::Birth {
+        let birth = model::BootstrapRequest {
             profile: setup.description.profile.to_string(),
             volume_target: setup.volume_target.get(),
             open_volumes: OPEN_VOLUMES,
@@ -301,7 +301,7 @@ impl Processes {
         self.children.stop_all().await;
     }
 
-    async fn grow(&self, new: &model::AddEnclosure) -> Result<model::Acted> {
+    async fn grow(&self, new: &model::AddEnclosure) -> Result<model::EnclosureResponse> {
         let mut setup = self.setup.lock().await;
         let member = setup.describe_new(new.drives, new.chain, &self.env)?;
         restore::apply_incarnation(&setup.layout, &setup.description)?;
@@ -316,7 +316,7 @@ impl Processes {
             .await?;
         self.children.wait_ready(id).await?;
         setup.all_joined()?;
-        Ok(model::Acted {
+        Ok(model::EnclosureResponse {
             id,
             state: "running".to_owned(),
             pid: Some(pid),
@@ -436,12 +436,12 @@ impl Enclosures for Processes {
             .collect()
     }
 
-    async fn start(&self, id: u32) -> Result<model::Acted, ActError> {
+    async fn start(&self, id: u32) -> Result<model::EnclosureResponse, EnclosureError> {
         let _one_at_a_time = self.setup.lock().await;
         match self.children.is_alive(id) {
-            None => return Err(ActError::NotFound(id)),
+            None => return Err(EnclosureError::NotFound(id)),
             Some(true) => {
-                return Err(ActError::Conflict(format!(
+                return Err(EnclosureError::Conflict(format!(
                     "enclosure {id} is already running"
                 )));
             }
@@ -449,37 +449,46 @@ impl Enclosures for Processes {
         }
         let pid = self.children.spawn(id)?;
         self.children.wait_ready(id).await?;
-        Ok(model::Acted {
+        Ok(model::EnclosureResponse {
             id,
             state: "running".to_owned(),
             pid: Some(pid),
         })
     }
 
-    async fn stop(&self, id: u32, how: model::StopEnclosure) -> Result<model::Acted, ActError> {
+    async fn stop(
+        &self,
+        id: u32,
+        how: model::StopEnclosure,
+    ) -> Result<model::EnclosureResponse, EnclosureError> {
         // Not under the lock: an enclosure that hangs during start-up must be stoppable.
         match self.children.is_alive(id) {
-            None => return Err(ActError::NotFound(id)),
+            None => return Err(EnclosureError::NotFound(id)),
             Some(false) => {
-                return Err(ActError::Conflict(format!("enclosure {id} is not running")));
+                return Err(EnclosureError::Conflict(format!(
+                    "enclosure {id} is not running"
+                )));
             }
             Some(true) => {}
         }
         self.children
             .stop(id, if how.kill { Stop::Kill } else { Stop::Ask })
             .await;
-        Ok(model::Acted {
+        Ok(model::EnclosureResponse {
             id,
             state: "stopped".to_owned(),
             pid: None,
         })
     }
 
-    async fn add(&self, new: model::AddEnclosure) -> Result<model::Acted, ActError> {
+    async fn add(
+        &self,
+        new: model::AddEnclosure,
+    ) -> Result<model::EnclosureResponse, EnclosureError> {
         Ok(self.grow(&new).await?)
     }
 
-    async fn forget(&self, id: u32) -> Result<(), ActError> {
+    async fn forget(&self, id: u32) -> Result<(), EnclosureError> {
         let mut setup = self.setup.lock().await;
         setup.forget(EnclosureId::new(id))?;
         self.children.stop(id, Stop::Ask).await;

@@ -7,7 +7,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::engine::commit::Committers;
 use crate::engine::index::rocks::IndexMemory;
-use crate::engine::throttle::duty_cycle::Share;
+use crate::engine::throttle::duty_cycle::DutyCycle;
 use crate::engine::throttle::moves::PaceBounds;
 use crate::metrics::Metrics;
 use crate::settings::Settings;
@@ -27,7 +27,7 @@ pub struct Host {
     pub(crate) reads: Budget,
     pub(crate) repairs: Budget,
     pub(crate) pace: Arc<PaceBounds>,
-    pub(crate) share: Arc<Share>,
+    pub(crate) share: Arc<DutyCycle>,
 }
 
 impl Host {
@@ -48,7 +48,7 @@ impl Host {
             reads: Budget::new(settings.node_reads.get()),
             repairs: Budget::new(settings.repair_memory.get()),
             pace: Arc::default(),
-            share: Share::new(env.clone()),
+            share: DutyCycle::new(env.clone()),
             settings: Arc::new(settings),
             env,
         }

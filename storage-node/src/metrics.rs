@@ -7,7 +7,7 @@ use prometheus::{
 };
 
 use crate::api::Cause;
-use crate::engine::metrics::Upkeep;
+use crate::engine::metrics::MaintenanceMetrics;
 use crate::erasure::Kernel;
 
 /// Counters of all drives and nodes of a process.
@@ -31,7 +31,7 @@ pub struct Metrics {
     pub(crate) orphans: IntCounter,
     pub(crate) garbage: IntCounter,
     /// Compaction and scrub metrics.
-    pub(crate) upkeep: Upkeep,
+    pub(crate) upkeep: MaintenanceMetrics,
     pub(crate) repair: RepairMetrics,
 }
 
@@ -186,7 +186,7 @@ impl Default for Metrics {
                 "enfilade_storage_node_garbage_dropped_total",
                 "Dead blobs deleted by garbage collection",
             ),
-            upkeep: Upkeep::default(),
+            upkeep: MaintenanceMetrics::default(),
         }
     }
 }

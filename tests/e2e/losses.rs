@@ -43,7 +43,7 @@ pub(crate) async fn of_two_enclosures() {
         .admin(&["enclosure", "stop", "1"])
         .await
         .unwrap_err();
-    assert!(twice.contains("does not run"), "{twice}");
+    assert!(twice.contains("is not running"), "{twice}");
 
     let started = cluster.admin(&["enclosure", "start", "1"]).await.unwrap();
     assert!(started["pid"].as_u64().is_some(), "{started}");

@@ -68,7 +68,7 @@ pub(crate) async fn are_refused_in_words() {
     assert_eq!(files_in(folder.path()), 1);
 
     let nobody = run(&["status", "--admin", "http://127.0.0.1:1"]).await;
-    assert!(complaint(&nobody).contains("does not answer"));
+    assert!(complaint(&nobody).contains("cannot reach the admin API"));
     let config = folder.path().join("file");
     let config = run(&["node", "--config", config.to_str().unwrap()]).await;
     assert!(complaint(&config).contains("file"));
@@ -104,7 +104,7 @@ pub(crate) async fn are_exclusive() {
     until(|| async { !others.iter().any(|pid| lives(*pid)) }).await;
     let survivor = complaint(&up(text, &[]).await);
     assert!(
-        survivor.contains("still live") && survivor.contains(&held.to_string()),
+        survivor.contains("still running") && survivor.contains(&held.to_string()),
         "{survivor}"
     );
     drop(input);

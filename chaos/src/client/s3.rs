@@ -3,7 +3,6 @@
 use std::future::Future;
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -21,6 +20,7 @@ use aws_sdk_s3::primitives::ByteStream;
 use aws_sdk_s3::types::{CompletedMultipartUpload, CompletedPart};
 use aws_smithy_runtime_api::client::orchestrator::HttpResponse;
 use bytes::{Bytes, BytesMut};
+use parking_lot::RwLock;
 
 use super::connector::Connector;
 use super::{Condition, Failure, Store};
@@ -67,7 +67,7 @@ impl S3 {
     /// Switches to another endpoint. Operations in flight keep the old one.
     pub(crate) fn retarget(&self, s3: SocketAddr) {
         let client = connect(&self.login, s3);
-        *self.client.write().unwrap_or_else(PoisonError::into_inner) = client;
+        *self.client.write() = client;
     }
 
     /// Creates the bucket.
@@ -98,7 +98,7 @@ impl S3 {
     }
 
     fn client(&self) -> Client {
-        let client = self.client.read().unwrap_or_else(PoisonError::into_inner);
+        let client = self.client.read();
         client.clone()
     }
 

@@ -1,6 +1,6 @@
 //! Admission of file system requests: open, frozen or failing.
 
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Phase {
@@ -33,10 +33,7 @@ impl Gate {
     pub(super) fn enter(&self) -> Option<Pass<'_>> {
         let mut state = self.lock();
         while state.phase == Phase::Frozen {
-            state = self
-                .changed
-                .wait(state)
-                .unwrap_or_else(PoisonError::into_inner);
+            self.changed.wait(&mut state);
         }
         if state.phase == Phase::Gone {
             return None;
@@ -50,10 +47,7 @@ impl Gate {
         let mut state = self.lock();
         state.phase = Phase::Frozen;
         while state.inside > 0 {
-            state = self
-                .changed
-                .wait(state)
-                .unwrap_or_else(PoisonError::into_inner);
+            self.changed.wait(&mut state);
         }
     }
 
@@ -69,7 +63,7 @@ impl Gate {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use fuser::{BackgroundSession, Config, MountOption};
+use parking_lot::Mutex;
 
 use super::Lost;
 use super::fate::Fate;
@@ -68,7 +69,7 @@ impl Volatile {
     /// When it cannot be unmounted or mounted, or the backing folder fails.
     pub(crate) fn come_back(&mut self, fate: &mut Fate) -> anyhow::Result<Lost> {
         self.detach()?;
-        let mut image = self.image.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut image = self.image.lock();
         let lost = image.cut(fate).context("cutting the power")?;
         drop(image);
         self.attach()?;
@@ -78,7 +79,7 @@ impl Volatile {
     /// Unmounts and exports the files to `remains`, beside the mount point.
     pub(crate) fn lay_out(&mut self) -> anyhow::Result<()> {
         self.detach()?;
-        let image = self.image.lock().unwrap_or_else(PoisonError::into_inner);
+        let image = self.image.lock();
         let remains = self.at.with_file_name("remains");
         image.export(&remains).context("laying out what remains")?;
         Ok(())

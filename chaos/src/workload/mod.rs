@@ -6,10 +6,11 @@ pub(crate) mod bulk;
 pub(crate) mod keys;
 pub(crate) mod ops;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
 use tokio::task::JoinSet;
 
@@ -95,7 +96,7 @@ impl Load {
         close_window(&self.windows, self.history.now());
         self.stop.store(true, Ordering::Release);
         while self.writers.join_next().await.is_some() {}
-        let windows = self.windows.lock().unwrap_or_else(PoisonError::into_inner);
+        let windows = self.windows.lock();
         windows.clone()
     }
 }
@@ -131,12 +132,12 @@ pub(crate) async fn keep(
 }
 
 fn open_window(windows: &Windows, now: u64) {
-    let mut windows = windows.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut windows = windows.lock();
     windows.push((now, u64::MAX));
 }
 
 fn close_window(windows: &Windows, now: u64) {
-    let mut windows = windows.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut windows = windows.lock();
     if let Some((_, end)) = windows.last_mut() {
         *end = now.min(*end);
     }

@@ -26,7 +26,7 @@ use crate::root;
 use crate::root::watch::ChangeHistory;
 use crate::rows::{MemoryRows, Rows, RowsError, Txn};
 use crate::server::read::{self, ReadSettings};
-use crate::server::reports::heartbeats::Beats;
+use crate::server::reports::heartbeats::HeartbeatTable;
 
 /// A client of the in-memory metadata service.
 pub type MemoryMetadata = Client<MemoryGroups>;
@@ -34,7 +34,7 @@ pub type MemoryMetadata = Client<MemoryGroups>;
 /// All groups of a cluster, in one map of rows.
 pub struct MemoryGroups {
     rows: Mutex<MemoryRows>,
-    beats: Beats,
+    beats: HeartbeatTable,
     revision: watch::Sender<u64>,
     told: Mutex<ChangeHistory>,
 }
@@ -51,7 +51,7 @@ impl MemoryMetadata {
     pub fn born(birth: BootstrapParams, env: Env) -> Self {
         let groups = MemoryGroups {
             rows: Mutex::default(),
-            beats: Beats::default(),
+            beats: HeartbeatTable::default(),
             revision: watch::Sender::new(0),
             told: Mutex::default(),
         };

@@ -15,15 +15,15 @@ use super::retry::{Client, RetryState, Transport, unexpected};
 use crate::api::command::{Outcome, PartitionCommand, PartitionEnvelope, Refusal, WriteRequest};
 use crate::api::error::MetadataError;
 use crate::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
-use crate::api::heartbeat::{DriveReport, GatewayBeat, Heartbeat, HeartbeatReply};
+use crate::api::heartbeat::{DriveReport, GatewayHeartbeat, Heartbeat, HeartbeatReply};
 use crate::api::key::{ObjectKey, RowPrefix};
 use crate::api::query::{
-    BlobAt, Found, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
+    BlobAt, FetchedObject, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
     UploadsQuery, Usage, VersionsPage, VersionsQuery,
 };
 use crate::api::record::{Blob, VersionId};
 use crate::api::restore::{ExportPart, ExportQuery, FoundQuery, FoundShard};
-use crate::api::roles::{MetaBeat, RoleReport};
+use crate::api::roles::{MetaHeartbeat, RoleReport};
 use crate::api::root::{LedgerQuery, LedgerRow, RootCommand, RootEnvelope, RootOutcome, RootView};
 use crate::api::{MetadataClient, Result};
 use crate::call::{Answer, Call};
@@ -67,7 +67,7 @@ impl<T: Transport> Client<T> {
     }
 
     /// Sends a metadata service's heartbeat and device status to the root leader.
-    pub(crate) async fn meta_beat(&self, beat: MetaBeat) -> Result<()> {
+    pub(crate) async fn meta_beat(&self, beat: MetaHeartbeat) -> Result<()> {
         let call = Call::MetaBeat(beat);
         expect!(&call, self.ask_root(&call).await?, Answer::MetaBeat)
     }
@@ -140,7 +140,11 @@ impl<T: Transport> MetadataClient for Client<T> {
         }
     }
 
-    async fn object(&self, at: &ObjectKey, version: Option<VersionId>) -> Result<Option<Found>> {
+    async fn object(
+        &self,
+        at: &ObjectKey,
+        version: Option<VersionId>,
+    ) -> Result<Option<FetchedObject>> {
         let make = |partition| Call::Object {
             partition,
             at: at.clone(),
@@ -322,7 +326,7 @@ impl<T: Transport> MetadataClient for Client<T> {
         expect!(&call, self.ask_root(&call).await?, Answer::Heartbeat)
     }
 
-    async fn gateway_beat(&self, beat: GatewayBeat) -> Result<()> {
+    async fn gateway_beat(&self, beat: GatewayHeartbeat) -> Result<()> {
         let call = Call::GatewayBeat(beat);
         expect!(&call, self.ask_root(&call).await?, Answer::GatewayBeat)
     }

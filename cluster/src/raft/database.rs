@@ -31,7 +31,7 @@ pub struct Database {
 
 /// How to reopen a database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reopen {
+pub(crate) enum ReopenMode {
     /// As at the start of a process.
     Normally,
     /// After verifying the checksums of all rows.
@@ -41,9 +41,9 @@ pub(crate) enum Reopen {
 }
 
 /// Guard that keeps the database from being reopened.
-pub(crate) struct Held<'a>(RwLockReadGuard<'a, Option<Rocks>>);
+pub(crate) struct DatabaseGuard<'a>(RwLockReadGuard<'a, Option<Rocks>>);
 
-impl Held<'_> {
+impl DatabaseGuard<'_> {
     /// The database.
     ///
     /// # Errors
@@ -72,9 +72,12 @@ impl Database {
     ///
     /// # Errors
     /// While the database is being reopened.
-    pub(crate) fn hold(&self) -> io::Result<Held<'_>> {
+    pub(crate) fn hold(&self) -> io::Result<DatabaseGuard<'_>> {
         let reopening = || io::Error::other("the metadata database is being reopened");
-        self.rocks.try_read().map(Held).ok_or_else(reopening)
+        self.rocks
+            .try_read()
+            .map(DatabaseGuard)
+            .ok_or_else(reopening)
     }
 
     /// Makes every operation fail until the next reopen, as after a failed write. Blocks.
@@ -88,8 +91,8 @@ impl Database {
     ///
     /// # Errors
     /// As for [`Rocks::open`]. The database then stays closed, and the call can be retried.
-    pub(crate) fn reopen(&self, how: Reopen) -> io::Result<()> {
-        if let Ok(Ok(rocks)) = self.hold().as_ref().map(Held::rocks) {
+    pub(crate) fn reopen(&self, how: ReopenMode) -> io::Result<()> {
+        if let Ok(Ok(rocks)) = self.hold().as_ref().map(DatabaseGuard::rocks) {
             // A caller waiting for a compaction would hold the database open for a long time.
             rocks.abort_work();
         }
@@ -97,10 +100,10 @@ impl Database {
         // A directory cannot be open twice.
         *rocks = None;
         let scan_bytes = match how {
-            Reopen::Normally => integrity::SCAN_AT_START,
-            Reopen::Scanning | Reopen::Empty => u64::MAX,
+            ReopenMode::Normally => integrity::SCAN_AT_START,
+            ReopenMode::Scanning | ReopenMode::Empty => u64::MAX,
         };
-        if how == Reopen::Empty {
+        if how == ReopenMode::Empty {
             integrity::quarantine(&self.folder)?;
         }
         let opened = Rocks::open_scanning(&self.folder, &self.settings, scan_bytes);
@@ -118,7 +121,7 @@ impl Database {
 impl LogStore for Database {
     fn submit(&self, group: PartitionId, write: LogWrite, done: WriteCallback) {
         let held = self.hold();
-        match held.as_ref().map(Held::rocks) {
+        match held.as_ref().map(DatabaseGuard::rocks) {
             Ok(Ok(rocks)) => rocks.submit(group, write, done),
             Ok(Err(error)) => done(Err(error)),
             Err(error) => done(Err(io::Error::other(error.to_string()))),

@@ -18,9 +18,9 @@ use crate::env::Env;
 use crate::wire::{Lane, Peers, open};
 
 /// The heartbeats of one message, each for a group.
-pub(crate) type Beats = Vec<(PartitionId, AppendEntriesRequest<TypeConfig>)>;
+pub(crate) type HeartbeatBatch = Vec<(PartitionId, AppendEntriesRequest<TypeConfig>)>;
 /// The responses in request order; `None` where the group did not respond.
-pub(crate) type BeatAnswers = Vec<Option<AppendEntriesResponse<TypeConfig>>>;
+pub(crate) type HeartbeatResponses = Vec<Option<AppendEntriesResponse<TypeConfig>>>;
 
 /// Queue limit per target process; reached only if nothing is being sent.
 const QUEUE_MAX: usize = 4096;
@@ -142,7 +142,7 @@ async fn exchange(
     target: EnclosureId,
     batch: Vec<PendingHeartbeat>,
 ) -> Option<bool> {
-    let (mut beats, mut waiting) = (Beats::new(), Vec::new());
+    let (mut beats, mut waiting) = (HeartbeatBatch::new(), Vec::new());
     for beat in batch {
         beats.push((beat.group, beat.request));
         waiting.push(beat.answer);
@@ -170,8 +170,8 @@ async fn exchange(
 pub(crate) async fn ask(
     peers: &Peers,
     target: EnclosureId,
-    beats: &Beats,
-) -> Result<(BeatAnswers, bool), Status> {
+    beats: &HeartbeatBatch,
+) -> Result<(HeartbeatResponses, bool), Status> {
     let client = peers.client(target, Lane::Heartbeats);
     let mut client = client.map_err(|error| Status::unavailable(error.to_string()))?;
     // Callers apply their own timeouts.

@@ -77,7 +77,7 @@ pub(crate) enum SnapshotData {
     /// An outgoing snapshot.
     Export(Export),
     /// A received snapshot.
-    Staged(Staged),
+    Staged(StagedSnapshot),
 }
 
 /// Rows and the index of their range; `None` at the end.
@@ -92,13 +92,13 @@ pub(crate) struct Export {
 }
 
 /// A complete, synced file of a snapshot.
-pub(crate) struct Staged {
+pub(crate) struct StagedSnapshot {
     path: PathBuf,
     /// Reserves the key range until the snapshot is installed.
     pub(crate) claim: Option<Claim>,
 }
 
-impl Staged {
+impl StagedSnapshot {
     /// Renames the file to the name that a restart looks for, which commits to installing it.
     pub(super) fn persist(&self, dir: &Path, group: PartitionId) -> io::Result<()> {
         fs::rename(&self.path, import_path(dir, group))?;
@@ -106,7 +106,7 @@ impl Staged {
     }
 }
 
-impl Drop for Staged {
+impl Drop for StagedSnapshot {
     /// A persisted file has been renamed and is unaffected.
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.path);
@@ -241,7 +241,7 @@ impl Staging {
     }
 
     /// Syncs the file after checking that all parts have arrived.
-    pub(crate) fn end(mut self, parts: u64) -> io::Result<Staged> {
+    pub(crate) fn end(mut self, parts: u64) -> io::Result<StagedSnapshot> {
         if parts != self.parts {
             let came = self.parts;
             return Err(io::Error::other(format!(
@@ -251,7 +251,7 @@ impl Staging {
         self.file.flush()?;
         self.file.get_ref().sync_all()?;
         self.check_room()?;
-        Ok(Staged {
+        Ok(StagedSnapshot {
             path: std::mem::take(&mut self.path),
             claim: None,
         })
@@ -272,7 +272,7 @@ pub(super) async fn stage(
     group: PartitionId,
     meta: &SnapshotMeta,
     mut export: Export,
-) -> io::Result<Staged> {
+) -> io::Result<StagedSnapshot> {
     let mut staging = Staging::begin(dir, group, 0)?;
     let mut add = |part: &Part| staging.add(&Bytes::from(encode(part)));
     let (applied, membership) = (meta.last_log_id, meta.last_membership.clone());
@@ -325,7 +325,7 @@ pub(super) fn install(
     dir: &Path,
     group: PartitionId,
     store: &dyn StateStore,
-    staged: &Staged,
+    staged: &StagedSnapshot,
 ) -> io::Result<Position> {
     staged.persist(dir, group)?;
     finish(dir, group, store)?

@@ -16,7 +16,7 @@ use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, any, prop_assert_eq, proptest};
 use tempfile::TempDir;
 
-use super::database::{Database, Reopen};
+use super::database::{Database, ReopenMode};
 use super::log::GroupLog;
 use super::memory::MemoryStore;
 use super::rocks::Rocks;
@@ -99,7 +99,7 @@ fn a_database_is_opened_again_in_place_and_refuses_nobody_for_long() {
     submit(&store, LogWrite::Vote(Bytes::from_static(b"vote")));
     std::thread::scope(|scope| {
         let held = store.hold().unwrap();
-        let reopening = scope.spawn(|| store.reopen(Reopen::Normally));
+        let reopening = scope.spawn(|| store.reopen(ReopenMode::Normally));
         // Who comes while it waits for the last user is refused, and does not wait.
         while store.hold().is_ok() {
             std::thread::yield_now();

@@ -9,7 +9,7 @@ use super::MetadataService;
 use crate::api::Result;
 use crate::api::command::GroupTime;
 use crate::api::error::{MetadataError, Retry};
-use crate::api::root::{Birth, RootCommand, RootEnvelope, RootRefusal};
+use crate::api::root::{BootstrapParams, RootCommand, RootEnvelope, RootRefusal};
 use crate::call::{Answer, Call};
 use crate::client::call_replica;
 use crate::root::DEADLINE_MS;
@@ -30,7 +30,7 @@ impl MetadataService {
     /// replica was not reached in time; the cluster may then exist, and keeps trying to add it.
     pub async fn bootstrap(
         &self,
-        birth: Birth,
+        birth: BootstrapParams,
         members: &BTreeMap<EnclosureId, String>,
     ) -> Result<()> {
         self.check_birth(&birth, members)?;
@@ -77,7 +77,11 @@ impl MetadataService {
         }
     }
 
-    fn check_birth(&self, birth: &Birth, members: &BTreeMap<EnclosureId, String>) -> Result<()> {
+    fn check_birth(
+        &self,
+        birth: &BootstrapParams,
+        members: &BTreeMap<EnclosureId, String>,
+    ) -> Result<()> {
         let invalid = |text: String| Err(MetadataError::Invalid(text));
         if !birth.replicas.contains(&self.0.replica) {
             return invalid(format!(
@@ -101,7 +105,7 @@ impl MetadataService {
     /// Waits until every other initial replica confirms that it is empty. This replica may be empty
     /// because it lost its data, and bootstrapping again would create a second, empty cluster
     /// beside the running one.
-    async fn check_unborn(&self, birth: &Birth, end: Duration) -> Result<()> {
+    async fn check_unborn(&self, birth: &BootstrapParams, end: Duration) -> Result<()> {
         let others = birth.replicas.iter().filter(|id| **id != self.0.replica);
         for other in others {
             loop {
@@ -130,7 +134,7 @@ impl MetadataService {
     }
 
     /// Proposes the `Init` command until it is committed.
-    async fn enter(&self, birth: Birth, end: Duration) -> Result<()> {
+    async fn enter(&self, birth: BootstrapParams, end: Duration) -> Result<()> {
         let cluster = birth.cluster;
         let request = RequestId::new(self.0.env.random.next_u128());
         let deadline = GroupTime(DEADLINE_MS);

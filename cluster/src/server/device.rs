@@ -12,12 +12,12 @@ use super::MetadataService;
 use super::replicas::rebuild;
 use crate::api::Result;
 use crate::api::command::{KeyOp, PartitionCommand};
-use crate::api::device::{DeviceStatus, Room};
+use crate::api::device::{DeviceStatus, FillLevel};
 use crate::api::error::MetadataError;
 use crate::device::{Device, Fill};
 use crate::env::spawn_blocking;
 use crate::metrics::metrics;
-use crate::raft::database::{Database, Reopen};
+use crate::raft::database::{Database, ReopenMode};
 use crate::raft::integrity::is_corruption;
 
 /// Interval between device checks.
@@ -43,7 +43,7 @@ impl DeviceStatusCache {
         known.clone()
     }
 
-    fn room(&self) -> Room {
+    fn room(&self) -> FillLevel {
         self.0.lock().room
     }
 
@@ -66,7 +66,7 @@ const fn adds(command: &PartitionCommand) -> bool {
 impl MetadataService {
     /// Rejects commands that add data while the device is full. Deletions are still accepted.
     pub(super) fn check_room(&self, command: &PartitionCommand) -> Result<()> {
-        if self.0.device.room() < Room::Full || !adds(command) {
+        if self.0.device.room() < FillLevel::Full || !adds(command) {
             return Ok(());
         }
         let DeviceStatus { used, capacity, .. } = self.0.device.get();
@@ -184,14 +184,14 @@ impl DeviceMonitor {
     }
 
     /// A corrupt database is replaced only while other replicas can refill it.
-    async fn how_to_reopen(&self, service: &MetadataService, failure: &str) -> Reopen {
+    async fn how_to_reopen(&self, service: &MetadataService, failure: &str) -> ReopenMode {
         let (peers, own) = (&service.0.peers, service.0.replica);
         if self.corrupt && rebuild::peers_have_quorum(peers, own).await {
-            Reopen::Empty
+            ReopenMode::Empty
         } else if self.corrupt || failure.contains("Corruption") {
-            Reopen::Scanning
+            ReopenMode::Scanning
         } else {
-            Reopen::Normally
+            ReopenMode::Normally
         }
     }
 
@@ -215,7 +215,7 @@ impl DeviceMonitor {
                 "free space level of the metadata device changed"
             );
         }
-        if room == Room::Ample && !self.closed {
+        if room == FillLevel::Ample && !self.closed {
             self.set_aside(fill).await;
         } else {
             self.relieve(service).await;
@@ -223,9 +223,9 @@ impl DeviceMonitor {
     }
 
     /// Publishes a measurement and returns the resulting fill level.
-    fn tell(&self, service: &MetadataService, fill: Fill) -> Room {
+    fn tell(&self, service: &MetadataService, fill: Fill) -> FillLevel {
         let folder = self.device.folder().display().to_string();
-        let mut room = Room::default();
+        let mut room = FillLevel::default();
         service.0.device.change(|known| {
             room = known.room.after(fill.percent());
             *known = DeviceStatus {

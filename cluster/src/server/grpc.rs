@@ -26,7 +26,7 @@ use crate::descriptors::Port;
 use crate::env;
 use crate::raft::bootstrap::range_of;
 use crate::raft::groups::Group;
-use crate::raft::heartbeats::{BeatAnswers, Beats, UNREACHABLE};
+use crate::raft::heartbeats::{HeartbeatBatch, HeartbeatResponses, UNREACHABLE};
 use crate::raft::snapshot::{Part, SnapshotData, Staging};
 use crate::raft::types::{SnapshotMeta, TypeConfig, Vote};
 use crate::wire::{Envelope, GrpcServer, GrpcService, MESSAGE_BYTES_MAX, open};
@@ -213,7 +213,7 @@ impl GrpcService for GrpcHandler {
 
     async fn beats(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         let group = self.admit(&request)?;
-        let beats: Beats = open(request.get_ref())?;
+        let beats: HeartbeatBatch = open(request.get_ref())?;
         let leader = beats.first().map(|(_, beat)| beat.vote.leader_id.node_id);
         let leader = leader.and_then(enclosure);
         let unreachable = leader.is_some_and(|leader| self.service.0.probes.hear(leader));
@@ -227,7 +227,7 @@ impl GrpcService for GrpcHandler {
             };
             tokio::time::timeout(limit, answer).await.ok().flatten()
         });
-        let answers: BeatAnswers = futures::future::join_all(answers).await;
+        let answers: HeartbeatResponses = futures::future::join_all(answers).await;
         let mut response = self.seal(group, &answers);
         if unreachable {
             let headers = response.metadata_mut();

@@ -32,10 +32,10 @@ use crate::api::Result;
 use crate::api::command::{GroupTime, KeyReply, PartitionCommand, PartitionEnvelope};
 use crate::api::encoding::encode;
 use crate::api::error::MetadataError;
-use crate::api::heartbeat::{DriveReport, GatewayBeat, Heartbeat, HeartbeatReply};
+use crate::api::heartbeat::{DriveReport, GatewayHeartbeat, Heartbeat, HeartbeatReply};
 use crate::api::level::{Level, LevelError, Levels};
 use crate::api::restore::FIRST_LIFE;
-use crate::api::roles::{MetaBeat, Role};
+use crate::api::roles::{MetaHeartbeat, Role};
 use crate::api::root::{RootCommand, RootEnvelope, RootOutcome};
 use crate::call::{Answer, Call};
 use crate::client::in_process::LocalService;
@@ -50,7 +50,7 @@ use crate::workers::Supervisor;
 
 use self::admission::AdmissionLimit;
 use self::replicas::rebalance::Weights;
-use self::reports::heartbeats::Beats;
+use self::reports::heartbeats::HeartbeatTable;
 use self::reports::reachability::Probes;
 use self::reports::read_watermarks::ReadWatermarks;
 use self::reports::roles::RoleTracker;
@@ -73,7 +73,7 @@ pub(crate) struct Inner {
     env: Env,
     peers: Arc<Peers>,
     groups: Arc<Groups>,
-    beats: Beats,
+    beats: HeartbeatTable,
     probes: Probes,
     reads: ReadWatermarks,
     roles: RoleTracker,
@@ -340,7 +340,7 @@ impl MetadataService {
         })
     }
 
-    fn gateway_beat(&self, beat: &GatewayBeat, newest: Level) -> Result<()> {
+    fn gateway_beat(&self, beat: &GatewayHeartbeat, newest: Level) -> Result<()> {
         self.check_identity(beat.cluster, beat.incarnation)?;
         let (term, now) = (self.check_root_leader()?, self.0.env.clock.now());
         self.0.reads.hear(beat, term, now);
@@ -349,7 +349,7 @@ impl MetadataService {
         Ok(())
     }
 
-    fn meta_beat(&self, beat: &MetaBeat, newest: Level) -> Result<()> {
+    fn meta_beat(&self, beat: &MetaHeartbeat, newest: Level) -> Result<()> {
         self.check_identity(beat.cluster, beat.incarnation)?;
         let (term, now) = (self.check_root_leader()?, self.0.env.clock.now());
         let (role, device) = (Role::Meta(beat.enclosure), beat.device.clone());

@@ -15,7 +15,7 @@ use super::device::{DeviceMonitor, DeviceStatusCache};
 use super::exports::Exports;
 use super::replicas::rebalance::Weights;
 use super::replicas::rebuild;
-use super::reports::heartbeats::Beats;
+use super::reports::heartbeats::HeartbeatTable;
 use super::reports::reachability::Probes;
 use super::reports::read_watermarks::ReadWatermarks;
 use super::reports::roles::RoleTracker;
@@ -197,7 +197,7 @@ impl MetadataService {
             env,
             peers,
             groups,
-            beats: Beats::default(),
+            beats: HeartbeatTable::default(),
             probes: Probes::default(),
             reads: ReadWatermarks::default(),
             roles: RoleTracker::default(),

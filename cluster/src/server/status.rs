@@ -8,7 +8,7 @@ use super::MetadataService;
 use crate::api::query::{GroupStatus, Usage};
 use crate::metrics::metrics;
 use crate::partition;
-use crate::raft::database::Held;
+use crate::raft::database::DatabaseGuard;
 use crate::raft::groups::Group;
 
 fn enclosure(id: u64) -> Option<EnclosureId> {
@@ -146,7 +146,7 @@ impl MetadataService {
         }
         self.gauge_buckets();
         let held = self.0.rocks.as_ref().and_then(|rocks| rocks.hold().ok());
-        if let Some(Ok(rocks)) = held.as_ref().map(Held::rocks) {
+        if let Some(Ok(rocks)) = held.as_ref().map(DatabaseGuard::rocks) {
             let [memtables, cache, tables] = rocks.sizes();
             metrics().memtable_bytes.set(signed(memtables));
             metrics().block_cache_bytes.set(signed(cache));

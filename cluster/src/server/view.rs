@@ -15,11 +15,11 @@ use crate::api::command::GroupTime;
 use crate::api::error::MetadataError;
 use crate::api::level::Level;
 use crate::api::root::RootView;
-use crate::api::watch::{RootNews, WatchQuery};
+use crate::api::watch::{RootUpdate, WatchQuery};
 use crate::api::{MetadataClient, Result};
 use crate::client::in_process;
 use crate::root;
-use crate::root::watch::Told;
+use crate::root::watch::ChangeHistory;
 
 /// Maximum long-poll time of a watch.
 const WATCH_MAX: Duration = Duration::from_secs(60);
@@ -31,7 +31,7 @@ const FOLLOW_WAIT: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(super) struct Views {
     /// The latest view built from local rows, with the history of recent changes.
-    own: Mutex<Told>,
+    own: Mutex<ChangeHistory>,
     /// The latest view received from other replicas.
     heard: Mutex<Option<Arc<RootView>>>,
 }
@@ -124,7 +124,7 @@ impl MetadataService {
 
     /// Long-polls the root state until it is newer than requested or the wait elapses. The result
     /// is linearizable.
-    pub(super) async fn watch(&self, query: &WatchQuery) -> Result<RootNews> {
+    pub(super) async fn watch(&self, query: &WatchQuery) -> Result<RootUpdate> {
         let group = self.group(PartitionId::ROOT)?;
         let wait = query.wait.min(WATCH_MAX);
         let end = self.0.env.clock.now().saturating_add(wait);

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use enfilade_cluster::api::error::MetadataError;
-use enfilade_cluster::api::query::Found;
+use enfilade_cluster::api::query::FetchedObject;
 use enfilade_cluster::api::record::{Blob, ChecksumAlgorithm, Content};
 use enfilade_placement::Stamp;
 use enfilade_storage_node::api::Owner;
@@ -87,8 +87,8 @@ pub struct ReadContent {
     pub inline: Bytes,
 }
 
-impl From<Found> for ReadContent {
-    fn from(found: Found) -> Self {
+impl From<FetchedObject> for ReadContent {
+    fn from(found: FetchedObject) -> Self {
         Self {
             stamp: found.record.stamp,
             content: found.record.content,

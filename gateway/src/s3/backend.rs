@@ -5,7 +5,7 @@ use std::sync::Arc;
 use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::command::{KeyOp, KeyReply, Refusal, Versioning, WriteRequest};
 use enfilade_cluster::api::key::{KEY_LEN_MAX, ObjectKey};
-use enfilade_cluster::api::query::Found;
+use enfilade_cluster::api::query::FetchedObject;
 use enfilade_cluster::api::record::{ChecksumAlgorithm, ObjectRecord, VersionId, VersionKind};
 use enfilade_cluster::api::root::{Bucket, EtagKind, RootView};
 use enfilade_cluster::env::Env;
@@ -202,7 +202,11 @@ impl Backend {
     /// # Errors
     /// `NoSuchKey`, also behind a delete marker; `NoSuchVersion` for a missing version;
     /// `MethodNotAllowed` for a version that is a delete marker.
-    pub(crate) async fn found(&self, at: &ObjectKey, version: Option<&str>) -> S3Result<Found> {
+    pub(crate) async fn found(
+        &self,
+        at: &ObjectKey,
+        version: Option<&str>,
+    ) -> S3Result<FetchedObject> {
         let version = version.map(version_of).transpose()?;
         let found = self
             .metadata

@@ -40,7 +40,7 @@ async fn token(State(admin): State<Arc<Admin>>) -> Json<model::TokenText> {
 
 async fn bootstrap(
     State(admin): State<Arc<Admin>>,
-    body: Result<Json<model::Birth>, AdminError>,
+    body: Result<Json<model::BootstrapRequest>, AdminError>,
 ) -> Reply<Value> {
     let Some(bootstrap) = admin.birth.get() else {
         return Err(AdminError::conflict(

@@ -37,14 +37,14 @@ async fn list(cluster: Cluster) -> Reply<Vec<model::Enclosure>> {
 async fn add(
     EnclosureControl(control): EnclosureControl,
     Json(request): Json<model::AddEnclosure>,
-) -> Reply<model::Acted> {
+) -> Reply<model::EnclosureResponse> {
     Ok(Json(control.add(request).await?))
 }
 
 async fn start(
     EnclosureControl(control): EnclosureControl,
     Param(id): Param<u32>,
-) -> Reply<model::Acted> {
+) -> Reply<model::EnclosureResponse> {
     Ok(Json(control.start(id).await?))
 }
 
@@ -52,7 +52,7 @@ async fn stop(
     EnclosureControl(control): EnclosureControl,
     Param(id): Param<u32>,
     Json(request): Json<model::StopEnclosure>,
-) -> Reply<model::Acted> {
+) -> Reply<model::EnclosureResponse> {
     Ok(Json(control.stop(id, request).await?))
 }
 

@@ -10,7 +10,7 @@ use tokio::time::error::Elapsed;
 
 use super::extract::Json;
 use super::routes::Starting;
-use crate::admin::{ActError, model};
+use crate::admin::{EnclosureError, model};
 
 /// A failed request. It is sent as `{"error": "..."}` with its status code.
 #[derive(Debug)]
@@ -96,13 +96,13 @@ impl From<RootRefusal> for AdminError {
     }
 }
 
-impl From<ActError> for AdminError {
-    fn from(error: ActError) -> Self {
+impl From<EnclosureError> for AdminError {
+    fn from(error: EnclosureError) -> Self {
         let status = match error {
-            ActError::NotFound(_) => StatusCode::NOT_FOUND,
-            ActError::Conflict(_) => StatusCode::CONFLICT,
-            ActError::Unsupported(_) => StatusCode::NOT_IMPLEMENTED,
-            ActError::Failed(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            EnclosureError::NotFound(_) => StatusCode::NOT_FOUND,
+            EnclosureError::Conflict(_) => StatusCode::CONFLICT,
+            EnclosureError::Unsupported(_) => StatusCode::NOT_IMPLEMENTED,
+            EnclosureError::Failed(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::new(status, error)
     }

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::routing::post;
 use enfilade_cluster::api::moves::Subject;
-use enfilade_cluster::api::outlook::Outlook;
+use enfilade_cluster::api::outlook::MoveForecast;
 use enfilade_cluster::api::root::RootView;
-use enfilade_placement::plan::{self, Input, Summary, Violated, Wait};
+use enfilade_placement::plan::{self, Input, Summary, Violations, Wait};
 use enfilade_placement::{
     ChainId, Drive, DriveId, DriveState, Enclosure, EnclosureId, EnclosureState, Generation,
     Topology, Volume, VolumeState,
@@ -162,7 +162,7 @@ pub(super) async fn dry_run(facts: &Facts, change: &Change) -> Result<DryRun, Ad
         Change::Add { .. } | Change::Drain(_) => waiting(&facts.view, &leaving),
     };
     let drives = facts.reports.iter().map(|report| &report.beat);
-    let outlook = Outlook::new(&facts.view, |_| true, drives);
+    let outlook = MoveForecast::new(&facts.view, |_| true, drives);
     let (view, volumes) = (facts.view.clone(), facts.volumes.clone());
     let hardware = facts.inspection.hardware();
     let planned = tokio::task::spawn_blocking(move || {
@@ -303,7 +303,7 @@ fn shown(plan: &plan::Plan, rate: u64) -> model::Plan {
         overflow_bytes,
         ..
     } = plan.summary;
-    let side = |violated: Violated, fullest, emptiest| model::PlanSide {
+    let side = |violated: Violations, fullest, emptiest| model::PlanSide {
         drive_violations: violated.drive,
         enclosure_violations: violated.enclosure,
         chain_violations: violated.chain,

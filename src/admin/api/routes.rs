@@ -38,7 +38,7 @@ pub(crate) struct Admin {
     /// Control over enclosure processes.
     pub(crate) enclosures: OnceLock<Arc<dyn Enclosures>>,
     /// Set if this process can bootstrap a cluster.
-    pub(crate) birth: OnceLock<Arc<dyn Birth>>,
+    pub(crate) birth: OnceLock<Arc<dyn Bootstrapper>>,
     /// Set when startup is complete.
     pub(crate) ready: OnceLock<()>,
     /// The drives that this process serves.
@@ -49,9 +49,9 @@ pub(crate) struct Admin {
 
 /// A process that can bootstrap a cluster (PROTOCOLS 10).
 #[async_trait::async_trait]
-pub(crate) trait Birth: Send + Sync + 'static {
+pub(crate) trait Bootstrapper: Send + Sync + 'static {
     /// Bootstraps the cluster. Repeating the same request succeeds.
-    async fn begin(&self, birth: model::Birth) -> anyhow::Result<()>;
+    async fn begin(&self, birth: model::BootstrapRequest) -> anyhow::Result<()>;
 }
 
 impl Admin {

@@ -17,7 +17,7 @@ use serde_json::Value;
 use super::routes::{Admin, router};
 use crate::admin::client::AdminClient;
 use crate::admin::server::{AdminServer, bind};
-use crate::admin::{ActError, Enclosures, model};
+use crate::admin::{EnclosureError, Enclosures, model};
 use crate::credentials::{RootCredentials, Token};
 
 /// Echoes `stop` requests, and fails the others in a different way each.
@@ -29,28 +29,35 @@ impl Enclosures for FakeEnclosures {
         Vec::new()
     }
 
-    async fn start(&self, id: u32) -> Result<model::Acted, ActError> {
+    async fn start(&self, id: u32) -> Result<model::EnclosureResponse, EnclosureError> {
         Err(match id {
-            1 => ActError::Conflict("already running".to_owned()),
-            2 => ActError::Failed(anyhow::anyhow!("cause").context("spawn failed")),
-            _ => ActError::NotFound(id),
+            1 => EnclosureError::Conflict("already running".to_owned()),
+            2 => EnclosureError::Failed(anyhow::anyhow!("cause").context("spawn failed")),
+            _ => EnclosureError::NotFound(id),
         })
     }
 
-    async fn stop(&self, id: u32, how: model::StopEnclosure) -> Result<model::Acted, ActError> {
+    async fn stop(
+        &self,
+        id: u32,
+        how: model::StopEnclosure,
+    ) -> Result<model::EnclosureResponse, EnclosureError> {
         let state = if how.kill { "killed" } else { "stopped" }.to_owned();
-        Ok(model::Acted {
+        Ok(model::EnclosureResponse {
             id,
             state,
             pid: None,
         })
     }
 
-    async fn add(&self, _: model::AddEnclosure) -> Result<model::Acted, ActError> {
-        Err(ActError::Unsupported("not supervised".to_owned()))
+    async fn add(
+        &self,
+        _: model::AddEnclosure,
+    ) -> Result<model::EnclosureResponse, EnclosureError> {
+        Err(EnclosureError::Unsupported("not supervised".to_owned()))
     }
 
-    async fn forget(&self, _: u32) -> Result<(), ActError> {
+    async fn forget(&self, _: u32) -> Result<(), EnclosureError> {
         Ok(())
     }
 }

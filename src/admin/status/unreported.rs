@@ -91,8 +91,8 @@ impl UnreportedDrives {
             None => format!(
                 "the node of enclosure {id} does not report drives {}: if a second node has \
                  them, two nodes share enclosure number {id} and that one needs a new number (see \
-                 docs/cli.md); otherwise attach them again, or rebuild their data with `enfilade \
-                 drive fail`",
+                 docs/operations/deployment.md); otherwise attach them again, or rebuild their \
+                 data with `enfilade drive fail`",
                 list(drives)
             ),
         };

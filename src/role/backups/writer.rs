@@ -13,7 +13,7 @@ use enfilade_cluster::api::restore::{ExportPart, ExportQuery};
 use enfilade_cluster::backup;
 use enfilade_cluster::env::Env;
 use enfilade_placement::choose::FILL_LIMIT_PERCENT;
-use enfilade_storage_node::engine::{Engine, Fill};
+use enfilade_storage_node::engine::{Engine, SpaceUsage};
 use enfilade_storage_node::server::StorageNode;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -65,7 +65,7 @@ impl Store {
         let backups = self.engine.backup_bytes().saturating_sub(freed);
         self.engine.fill().map_or(0, |fill| {
             let used = fill.used.saturating_sub(freed);
-            space(Fill { used, ..fill }, backups)
+            space(SpaceUsage { used, ..fill }, backups)
         })
     }
 
@@ -116,7 +116,7 @@ impl Store {
 }
 
 /// The bytes that backups may add to a drive on which they already take `backups` bytes.
-fn space(fill: Fill, backups: u64) -> u64 {
+fn space(fill: SpaceUsage, backups: u64) -> u64 {
     let below_limit = (fill.capacity / 100 * FILL_LIMIT_PERCENT).saturating_sub(fill.used);
     below_limit.min((fill.capacity / 2).saturating_sub(backups))
 }
@@ -201,10 +201,10 @@ mod tests {
 
     #[test]
     fn backups_stay_below_the_fill_limit_and_within_half_of_a_drive() {
-        let fill = |used| Fill {
+        let fill = |used| SpaceUsage {
             capacity: 1000,
             used,
-            ..Fill::default()
+            ..SpaceUsage::default()
         };
         assert_eq!(space(fill(0), 0), 500);
         assert_eq!(space(fill(450), 450), 50);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use enfilade_cluster::api::heartbeat::{DriveBeat, Heartbeat, ShardBeat, TEXT_MAX};
+use enfilade_cluster::api::heartbeat::{DriveHeartbeat, Heartbeat, ShardHeartbeat, TEXT_MAX};
 use enfilade_placement::{DriveId, DriveState, Volume, VolumeState};
 
 use super::Context;
@@ -83,7 +83,7 @@ fn compose(context: &Context) -> Heartbeat {
         let fill = engines.get(&drive).and_then(|engine| engine.fill().ok());
         fill.map_or(0, |fill| fill.logs)
     };
-    let drive = |(drive, condition): (DriveId, super::Condition)| DriveBeat {
+    let drive = |(drive, condition): (DriveId, super::Condition)| DriveHeartbeat {
         drive,
         state: condition.state,
         capacity: condition.capacity,
@@ -107,7 +107,7 @@ fn compose(context: &Context) -> Heartbeat {
         .into_iter()
         .filter_map(|(key, _, drive)| {
             let stats = context.engine(drive)?.shard_stats(key)?;
-            Some(ShardBeat {
+            Some(ShardHeartbeat {
                 volume: key.volume,
                 member: key.member,
                 epoch: stats.epoch,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use enfilade_cluster::api::heartbeat::ScrubBeat;
+use enfilade_cluster::api::heartbeat::ScrubSummary;
 
 use super::Context;
 use crate::engine::{CompactError, Engine, ShardKey, Throttle};
@@ -124,7 +124,7 @@ pub(super) async fn watch_scrub(context: Arc<Context>) {
             let Ok(Some(state)) = tokio::task::spawn_blocking(look).await else {
                 continue;
             };
-            let scrub = ScrubBeat {
+            let scrub = ScrubSummary {
                 period_s: period.as_secs(),
                 complete_s: state.complete.map(|age| age.as_secs()),
                 oldest_s: state.oldest.as_secs(),

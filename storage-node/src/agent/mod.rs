@@ -21,7 +21,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::heartbeat::ScrubBeat;
+use enfilade_cluster::api::heartbeat::ScrubSummary;
 use enfilade_cluster::api::root::RootView;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{DriveId, DriveState, Generation, RequestId, Volume, VolumeId};
@@ -145,7 +145,7 @@ struct Context {
     /// Drives found in more than one folder, each with a message that lists the folders.
     twins: Mutex<BTreeMap<DriveId, String>>,
     /// Scrub progress of the attached drives.
-    scrubs: Mutex<BTreeMap<DriveId, ScrubBeat>>,
+    scrubs: Mutex<BTreeMap<DriveId, ScrubSummary>>,
     /// Results of decoding sampled blobs.
     sampled: verify::history::SampleHistory,
     spare: Mutex<Option<ReadWatermark>>,
@@ -303,11 +303,11 @@ impl Context {
         *self.twins.lock() = twins;
     }
 
-    fn scrubs(&self) -> BTreeMap<DriveId, ScrubBeat> {
+    fn scrubs(&self) -> BTreeMap<DriveId, ScrubSummary> {
         self.scrubs.lock().clone()
     }
 
-    fn set_scrubs(&self, scrubs: BTreeMap<DriveId, ScrubBeat>) {
+    fn set_scrubs(&self, scrubs: BTreeMap<DriveId, ScrubSummary>) {
         *self.scrubs.lock() = scrubs;
     }
 

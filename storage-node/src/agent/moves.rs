@@ -24,7 +24,7 @@ pub(super) use self::claims::{Claims, drop_left, drop_retired};
 use super::Context;
 use super::repair::{LedgerCache, RepairError, ShardRepair, WAITING_MAX, catch_panic};
 use crate::api::Cause;
-use crate::engine::{Engine, Paced, ShardKey};
+use crate::engine::{Engine, ShardKey, TrafficClass};
 use crate::rebuild::{Original, Rebuild, Sources, Target, window};
 use crate::settings::Settings;
 
@@ -332,10 +332,10 @@ const fn cause(reason: Reason) -> Cause {
     }
 }
 
-fn pace(reason: Reason, settings: &Settings) -> Paced {
+fn pace(reason: Reason, settings: &Settings) -> TrafficClass {
     match reason {
-        Reason::Repair => Paced::Repair(settings.rebuild_rate.get()),
-        Reason::Drain | Reason::Spread | Reason::Rebalance => Paced::Moves,
+        Reason::Repair => TrafficClass::Repair(settings.rebuild_rate.get()),
+        Reason::Drain | Reason::Spread | Reason::Rebalance => TrafficClass::Moves,
     }
 }
 

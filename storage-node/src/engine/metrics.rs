@@ -7,7 +7,7 @@ use crate::metrics::{by_drive, counter};
 
 /// Counters of compaction and scrub.
 #[derive(Debug, Clone)]
-pub(crate) struct Upkeep {
+pub(crate) struct MaintenanceMetrics {
     pub(crate) compactions: IntCounter,
     pub(crate) compacted: IntCounter,
     pub(crate) reclaimed: IntCounter,
@@ -36,7 +36,7 @@ fn period() -> IntGauge {
     IntGauge::new(name, text).expect("metric name is valid")
 }
 
-impl Default for Upkeep {
+impl Default for MaintenanceMetrics {
     fn default() -> Self {
         Self {
             compactions: counter(
@@ -85,7 +85,7 @@ impl Default for Upkeep {
     }
 }
 
-impl Upkeep {
+impl MaintenanceMetrics {
     /// Returns the collectors to register.
     pub(crate) fn all(&self) -> [Box<dyn Collector>; 12] {
         [

@@ -54,7 +54,7 @@ pub use self::read::{Blocks, RECENT_MEMORY};
 pub use self::reindex::ReindexStats;
 pub use self::rows::ShardKey;
 pub use self::scrub::{ScrubError, ScrubState, ScrubStats};
-pub(crate) use self::throttle::background::{Paced, Throttle};
+pub(crate) use self::throttle::background::{Throttle, TrafficClass};
 
 /// The former name of [`MissingLog`].
 pub type Gone = MissingLog;

@@ -24,7 +24,7 @@ use crate::api::append::{APPEND_BYTES_MAX, FragmentHeader};
 use crate::api::read::{FragmentFault, FragmentRange};
 use crate::api::shape::Shape;
 use crate::api::{Cause, Owner};
-use crate::engine::{Append, Engine, EngineError, Paced, ShardKey};
+use crate::engine::{Append, Engine, EngineError, ShardKey, TrafficClass};
 use crate::erasure::checksum::{FragmentSeed, fragment_checksums};
 use crate::erasure::{Codec, ErasureError};
 use crate::host::{Budget, Host, Lease};
@@ -88,7 +88,7 @@ pub(crate) struct Target {
     /// The volume's epoch.
     pub(crate) epoch: Epoch,
     /// The rate limit; `None` is unlimited.
-    pub(crate) pace: Option<Paced>,
+    pub(crate) pace: Option<TrafficClass>,
     /// The label for traffic metrics.
     pub(crate) cause: Cause,
     /// Limits the bytes in flight; see [`window`].
@@ -149,8 +149,8 @@ impl Rebuild {
     pub(crate) async fn turn(&self, target: &Target, bytes: u64, memory: u64) -> RebuildPermit {
         let window = target.window.lease(bytes).await;
         let room = match target.pace {
-            Some(Paced::Moves) => self.host.share.room(bytes).await,
-            Some(Paced::Repair(_)) | None => None,
+            Some(TrafficClass::Moves) => self.host.share.room(bytes).await,
+            Some(TrafficClass::Repair(_)) | None => None,
         };
         RebuildPermit {
             _window: window,

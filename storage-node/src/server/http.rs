@@ -18,6 +18,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::Watcher;
 use serde::Serialize;
+use subtle::ConstantTimeEq;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -152,22 +153,13 @@ impl ResponseTimer {
     }
 }
 
-/// Compares in constant time.
-fn same(given: &[u8], expected: &[u8]) -> bool {
-    let differs = given
-        .iter()
-        .zip(expected)
-        .fold(0u8, |all, (a, b)| all | (a ^ b));
-    given.len() == expected.len() && std::hint::black_box(differs) == 0
-}
-
 impl Service {
     async fn answer(&self, request: Request<Incoming>, call: &Call) -> Response<Chunks> {
         let given = request
             .headers()
             .get(AUTHORIZATION)
             .map(http::HeaderValue::as_bytes);
-        if !given.is_some_and(|given| same(given, self.expected.as_bytes())) {
+        if !given.is_some_and(|given| given.ct_eq(self.expected.as_bytes()).into()) {
             return refusal(&ShardError::Forbidden(
                 "wrong cluster credential".to_owned(),
             ));

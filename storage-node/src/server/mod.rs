@@ -24,7 +24,7 @@ use crate::api::append::{AppendAck, AppendHeader, AppendRequest};
 use crate::api::error::ShardError;
 use crate::api::read::{Completeness, FragmentFault, InventoryPage, InventoryRequest, ReadRequest};
 use crate::api::{Cause, ShardAddress};
-use crate::engine::{Admission, Append, Blocks, Engine, EngineError, Paced, ShardKey};
+use crate::engine::{Admission, Append, Blocks, Engine, EngineError, ShardKey, TrafficClass};
 use crate::host::{Host, Lease};
 use crate::wire::PortProbe;
 
@@ -269,7 +269,7 @@ impl StorageNode {
         if moves {
             // Throttle before leasing memory, so that the source drive's clients do not wait for
             // it.
-            engine.spend(bytes, Paced::Moves, PACED_MAX).await;
+            engine.spend(bytes, TrafficClass::Moves, PACED_MAX).await;
         }
         let lease = self.host.reads.lease(bytes).await;
         let _step = moves.then(|| self.host.share.begin());

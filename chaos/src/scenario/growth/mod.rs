@@ -322,7 +322,7 @@ impl Growth {
         let moves = Moves::ask(&ask).await?;
         if !moves.are_done() {
             let (bytes, under_way) = (moves.backlog_bytes, moves.under_way.len());
-            other.push(format!("{bytes} bytes to move, {under_way} under way"));
+            other.push(format!("{bytes} bytes to move, {under_way} in flight"));
         }
         if moves.unplaced + moves.unreadable > 0 {
             let (unplaced, unreadable) = (moves.unplaced, moves.unreadable);

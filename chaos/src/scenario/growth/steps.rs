@@ -187,7 +187,7 @@ impl Growth {
         let began = std::time::Instant::now();
         loop {
             let Err(error) = self.ask()?.text(&["enclosure", "out", id]).await else {
-                self.stage.fault(&format!("enclosure {id} is given up"));
+                self.stage.fault(&format!("enclosure {id} is marked out"));
                 return Ok(());
             };
             ensure!(began.elapsed() < self.stage.options.patience(), "{error:#}");

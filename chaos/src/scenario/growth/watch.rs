@@ -1,8 +1,9 @@
 //! Polls the rebalance status during a step.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::task::JoinHandle;
 
@@ -122,9 +123,7 @@ impl Watch {
                 tokio::time::sleep(PERIOD).await;
                 // Requests fail during leader elections.
                 if let Ok(moves) = Moves::ask(&ask).await {
-                    told.lock()
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .note(moves);
+                    told.lock().note(moves);
                 }
             }
         });
@@ -132,7 +131,7 @@ impl Watch {
     }
 
     pub(crate) fn seen(&self) -> Seen {
-        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = self.seen.lock();
         seen.clone()
     }
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_placement::liveness::{Change, Observed, judge};
+use enfilade_placement::liveness::{Change, Observations, judge};
 use enfilade_placement::{BucketId, EnclosureId, EnclosureState, PartitionId, RequestId};
 
 use tokio::sync::Mutex;
@@ -157,6 +157,8 @@ impl ControlLoop {
         *self = Self {
             changes: std::mem::take(&mut self.changes),
             clearing: self.clearing.take(),
+            garbage: std::mem::take(&mut self.garbage),
+            evenness: std::mem::take(&mut self.evenness),
             ..Self::default()
         };
     }
@@ -427,7 +429,7 @@ impl ControlLoop {
         let time = service.root_time().unwrap_or(view.time);
         let ago = |at: &GroupTime| Duration::from_millis(time.0.saturating_sub(at.0));
         let outs = view.outs.iter().map(|(id, at)| (*id, ago(at)));
-        let observed = Observed {
+        let observed = Observations {
             silence,
             heard: beats.keys().copied().collect(),
             outs: outs.collect(),

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use enfilade_placement::replicas::even::{Group, next_shift};
-use enfilade_placement::replicas::{Wish, improve};
+use enfilade_placement::replicas::{Constraints, improve};
 use enfilade_placement::{EnclosureId, EnclosureState, PartitionId, RequestId};
 
 use super::MetadataService;
@@ -134,10 +134,10 @@ fn leaving(view: &RootView) -> BTreeSet<EnclosureId> {
     enclosures.collect()
 }
 
-fn wish(view: &RootView, group: PartitionId) -> Wish {
+fn wish(view: &RootView, group: PartitionId) -> Constraints {
     let leftovers = view.replicas.leftovers.keys();
     let of_group = leftovers.filter(|(of, _)| *of == group);
-    Wish {
+    Constraints {
         widest_m: view.profile.map_or(0, enfilade_placement::Profile::m),
         most: usize::try_from(view.replicas.most).unwrap_or(usize::MAX),
         leaving: leaving(view),

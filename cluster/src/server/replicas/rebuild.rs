@@ -25,7 +25,7 @@ const POLL: Duration = Duration::from_secs(1);
     "no quorum of other replicas is running to rebuild it from, so nothing was changed. If there \
      are other replicas, start them and then this process. Otherwise restore the newest backup: \
      `enfilade meta list` finds it, `enfilade meta restore BACKUP` restores it, and \
-     docs/backup.md has the steps. Cause"
+     docs/operations/backup.md has the steps. Cause"
 )]
 struct NoQuorum(#[source] io::Error);
 

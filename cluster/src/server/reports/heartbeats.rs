@@ -12,9 +12,9 @@ use crate::server::control::planner;
 
 /// The latest heartbeat of each enclosure, with its arrival time.
 #[derive(Default)]
-pub(crate) struct Beats(Mutex<BTreeMap<EnclosureId, (Duration, Heartbeat)>>);
+pub(crate) struct HeartbeatTable(Mutex<BTreeMap<EnclosureId, (Duration, Heartbeat)>>);
 
-impl Beats {
+impl HeartbeatTable {
     /// Records a heartbeat.
     pub(crate) fn hear(&self, beat: Heartbeat, now: Duration) {
         let mut beats = self.0.lock();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use enfilade_placement::GatewayId;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::api::heartbeat::GatewayBeat;
+use crate::api::heartbeat::GatewayHeartbeat;
 use crate::server::MetadataService;
 
 /// A gateway with running reads reports every few seconds. After this much silence it is presumed
@@ -71,7 +71,7 @@ impl ReadWatermarks {
     }
 
     /// Records a gateway's report.
-    pub(crate) fn hear(&self, beat: &GatewayBeat, term: u64, now: Duration) {
+    pub(crate) fn hear(&self, beat: &GatewayHeartbeat, term: u64, now: Duration) {
         let mut heard = self.heard(term, now);
         heard.gateways.insert(beat.gateway, (beat.oldest_read, now));
     }
@@ -142,8 +142,8 @@ mod tests {
         Duration::from_secs(seconds)
     }
 
-    fn beat(gateway: u128, oldest_read: Option<Duration>) -> GatewayBeat {
-        GatewayBeat {
+    fn beat(gateway: u128, oldest_read: Option<Duration>) -> GatewayHeartbeat {
+        GatewayHeartbeat {
             cluster: ClusterId::new(1),
             incarnation: Incarnation::new(1),
             gateway: GatewayId::new(gateway),

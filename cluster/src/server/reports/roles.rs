@@ -8,9 +8,9 @@ use enfilade_placement::EnclosureId;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::api::Result;
-use crate::api::device::{DeviceStatus, Room};
+use crate::api::device::{DeviceStatus, FillLevel};
 use crate::api::level::Level;
-use crate::api::roles::{MetaBeat, Role, RoleReport, behind, holders};
+use crate::api::roles::{MetaHeartbeat, Role, RoleReport, behind, holders};
 use crate::api::root::{RootCommand, RootRefusal, RootView};
 use crate::client::in_process;
 use crate::server::MetadataService;
@@ -99,7 +99,7 @@ fn tight(
         Role::Meta(id) if holders.contains(&id) => report.device.as_ref(),
         _ => None,
     });
-    let tight = devices.any(|device| device.room >= Room::Tight);
+    let tight = devices.any(|device| device.room >= FillLevel::Tight);
     (tight || *listened > silence).then_some(tight)
 }
 
@@ -110,7 +110,7 @@ impl MetadataService {
         let identity = self.0.peers.identity();
         while self.pause(self.0.settings.keeper.silence / BEATS).await {
             let device = self.0.device.get();
-            let beat = MetaBeat {
+            let beat = MetaHeartbeat {
                 cluster: identity.cluster,
                 incarnation: identity.incarnation,
                 enclosure: self.0.replica,
@@ -183,7 +183,7 @@ mod tests {
         Duration::from_secs(seconds)
     }
 
-    fn device(room: Room) -> Option<DeviceStatus> {
+    fn device(room: FillLevel) -> Option<DeviceStatus> {
         Some(DeviceStatus {
             room,
             ..DeviceStatus::default()
@@ -200,15 +200,15 @@ mod tests {
         let hear = |id, room, now| {
             roles.hear(Role::Meta(id), Level::FIRST, device(room), (1, now));
         };
-        hear(one, Room::Ample, seconds(100));
-        hear(other, Room::Full, seconds(100));
+        hear(one, FillLevel::Ample, seconds(100));
+        hear(other, FillLevel::Full, seconds(100));
         assert_eq!(tight(seconds(101)), None);
-        hear(two, Room::Tight, seconds(101));
+        hear(two, FillLevel::Tight, seconds(101));
         assert_eq!(tight(seconds(101)), Some(true));
-        hear(one, Room::Ample, seconds(116));
-        hear(two, Room::Ample, seconds(116));
+        hear(one, FillLevel::Ample, seconds(116));
+        hear(two, FillLevel::Ample, seconds(116));
         assert_eq!(tight(seconds(116)), Some(false));
-        hear(two, Room::Full, seconds(117));
+        hear(two, FillLevel::Full, seconds(117));
         // It is gone: others take its place.
         assert_eq!(tight(seconds(133)), Some(false));
     }

@@ -11,7 +11,7 @@ use crate::api::MetadataClient;
 use crate::api::command::KeyReply;
 use crate::api::error::MetadataError;
 use crate::server::MetadataService;
-use crate::server::admission::Stay;
+use crate::server::admission::Permit;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_and_reads_go_on_when_leaders_stop_and_nothing_acked_is_lost() {
@@ -146,7 +146,7 @@ async fn without_a_majority_writes_have_no_certain_outcome_and_reads_fail() {
 }
 
 /// Takes all the room that a process has for a group.
-fn fill(service: &MetadataService) -> Vec<Stay<'_>> {
+fn fill(service: &MetadataService) -> Vec<Permit<'_>> {
     std::iter::from_fn(|| service.0.room.take(FIRST, 1).ok()).collect()
 }
 

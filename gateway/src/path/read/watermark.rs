@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::heartbeat::GatewayBeat;
+use enfilade_cluster::api::heartbeat::GatewayHeartbeat;
 use enfilade_cluster::env::Env;
 use enfilade_cluster::workers::Supervisor;
 use enfilade_placement::GatewayId;
@@ -72,7 +72,7 @@ pub(crate) fn report(
                 if root.revision == 0 {
                     continue;
                 }
-                let beat = GatewayBeat {
+                let beat = GatewayHeartbeat {
                     cluster: root.cluster,
                     incarnation: root.incarnation,
                     gateway,

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use enfilade_cluster::api::command::{KeyOp, NewObject};
 use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::query::Found;
+use enfilade_cluster::api::query::FetchedObject;
 use enfilade_cluster::api::record::{ChecksumAlgorithm, ChecksumScope};
 use enfilade_cluster::api::root::EtagKind;
 use enfilade_storage_node::api::Owner;
@@ -40,7 +40,7 @@ const ONTO_ITSELF: &str = "This copy request is illegal because it is trying to 
 /// The resolved source of a copy.
 struct Source {
     at: ObjectKey,
-    found: Found,
+    found: FetchedObject,
     /// The version ID to return to the client.
     version: Option<String>,
     /// Whether the request names that version.

@@ -9,7 +9,7 @@ pub(super) mod response_body;
 
 use enfilade_cluster::api::command::{KeyOp, KeyReply, NewObject, Versioning};
 use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::query::Found;
+use enfilade_cluster::api::query::FetchedObject;
 use enfilade_cluster::api::record::{Checksum, ObjectRecord};
 use enfilade_cluster::api::root::Bucket;
 use enfilade_storage_node::api::Owner;
@@ -239,7 +239,7 @@ pub(crate) async fn attributes(
         .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
         .await?;
     let at = ObjectKey::new(bucket.id, input.key);
-    let Found { record, .. } = backend.found(&at, input.version_id.as_deref()).await?;
+    let FetchedObject { record, .. } = backend.found(&at, input.version_id.as_deref()).await?;
     check_preconditions(&record, headers, &HeaderMap::new())?;
     let mut output = GetObjectAttributesOutput {
         last_modified: Some(timestamp(record.modified_ms)),

@@ -11,7 +11,7 @@ use crate::agent::Context;
 use crate::agent::verify::faults;
 use crate::api::Owner;
 use crate::api::read::InventoryBlob;
-use crate::engine::Paced;
+use crate::engine::TrafficClass;
 use crate::rebuild::{BLOBS_AT_ONCE, Rebuild, RebuildError, Target};
 
 /// Blobs per page of a remote inventory, and of the local one. The local page is larger because it
@@ -181,7 +181,7 @@ impl ShardRepair {
         let (profile, member) = (self.volume.profile, usize::from(self.target.key.member));
         let mut unsure = None;
         loop {
-            if self.target.pace == Some(Paced::Moves) {
+            if self.target.pace == Some(TrafficClass::Moves) {
                 drop(rebuild.host.share.turn().await);
             }
             let heard = self.sources.hear(after, PAGE).await;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use enfilade_cluster::api::heartbeat::SampleBeat;
+use enfilade_cluster::api::heartbeat::SampleSummary;
 use enfilade_placement::{BlobId, DriveId};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -48,9 +48,9 @@ impl SampleHistory {
     }
 
     /// A drive's results, for heartbeats.
-    pub(crate) fn of(&self, drive: DriveId) -> SampleBeat {
+    pub(crate) fn of(&self, drive: DriveId) -> SampleSummary {
         let drives = self.of_drives();
-        let beat = |of: &DriveSamples| SampleBeat {
+        let beat = |of: &DriveSamples| SampleSummary {
             blobs: of.blobs,
             wrong: of.wrong,
             unclear: of.unclear.len() as u64,

@@ -25,7 +25,7 @@ use enfilade_placement::{DriveId, Epoch, Volume, VolumeState};
 
 use self::hear::{PeerComparison, ScanProgress, Verdict};
 use crate::agent::Context;
-use crate::engine::{Engine, Gone, Probe, ShardKey};
+use crate::engine::{Engine, MissingLog, Probe, ShardKey};
 
 /// Volumes per page.
 const PAGE: usize = 1000;
@@ -105,7 +105,7 @@ async fn enter_vanished(context: &Context, engine: &Arc<Engine>) {
     }
 }
 
-async fn enter(engine: &Arc<Engine>, gone: Gone, epoch: Epoch) {
+async fn enter(engine: &Arc<Engine>, gone: MissingLog, epoch: Epoch) {
     if let Err(error) = engine.lose(gone, epoch).await {
         tracing::warn!(drive = %engine.id(), key = ?gone.key, %error, "failed to record lost log");
     }
@@ -218,7 +218,7 @@ async fn judge(
             false => Verdict::Fine,
         };
         match verdict {
-            Verdict::Lost => enter(engine, Gone::unknown(key), volume.epoch).await,
+            Verdict::Lost => enter(engine, MissingLog::unknown(key), volume.epoch).await,
             Verdict::Fine => {
                 if let Err(error) = engine.trust(key).await {
                     let drive = engine.id();

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 
 use enfilade_placement::{DriveId, Epoch};
 
-use crate::api::read::Knows;
+use crate::api::read::Completeness;
 use crate::drive::{Drive, DriveError, DriveFile, Open};
 use crate::engine::commit::{ExclusiveTask, Work};
 use crate::engine::log::{HEAD_LEN, Log, encode_head, write_record};
@@ -195,15 +195,15 @@ impl Engine {
     }
 
     /// Returns how complete a shard's knowledge of its past writes is.
-    pub(crate) fn knows(&self, shard: &ShardStats) -> Knows {
+    pub(crate) fn knows(&self, shard: &ShardStats) -> Completeness {
         if shard.damaged > 0 {
-            Knows::Part
+            Completeness::Part
         } else if !shard.doubtful {
-            Knows::All
+            Completeness::All
         } else if lock(&self.suspects.narrowed).contains(&shard.key) {
-            Knows::Referenced
+            Completeness::Referenced
         } else {
-            Knows::InDoubt
+            Completeness::InDoubt
         }
     }
 

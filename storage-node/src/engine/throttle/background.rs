@@ -10,7 +10,7 @@ const LOOK: Duration = Duration::from_millis(50);
 
 /// The traffic class of a data transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Paced {
+pub(crate) enum TrafficClass {
     /// Limited to the duty cycle of moves.
     Moves,
     /// Guaranteed this many bytes per second regardless of clients, and not queued behind moves.
@@ -59,7 +59,7 @@ impl Throttle {
 impl Engine {
     /// Waits until `bytes` may move to or from this drive, for at most `most`, or until the drive
     /// fails. Returns whether the transfer counts against the duty cycle of moves.
-    pub(crate) async fn spend(&self, bytes: u64, paced: Paced, most: Duration) -> bool {
+    pub(crate) async fn spend(&self, bytes: u64, paced: TrafficClass, most: Duration) -> bool {
         let (clock, bounds) = (&self.host.env.clock, &self.host.pace);
         let begun = clock.now();
         let ticket = self.pacer.ask(begun, bytes, paced, bounds);

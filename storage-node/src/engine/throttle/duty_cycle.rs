@@ -55,7 +55,7 @@ const HANGS: Duration = Duration::from_secs(30);
 const PASSED_BY: Duration = Duration::from_secs(60);
 
 /// Divides the time of a process between clients and moves.
-pub(crate) struct Share {
+pub(crate) struct DutyCycle {
     env: Env,
     seconds: Mutex<Schedule>,
     crowd: Budget,
@@ -64,7 +64,7 @@ pub(crate) struct Share {
 }
 
 /// A move step, in flight until dropped.
-pub(crate) struct Step(Arc<Share>);
+pub(crate) struct Step(Arc<DutyCycle>);
 
 impl Drop for Step {
     fn drop(&mut self) {
@@ -73,7 +73,7 @@ impl Drop for Step {
     }
 }
 
-impl Share {
+impl DutyCycle {
     pub(crate) fn new(env: Env) -> Arc<Self> {
         Arc::new(Self {
             env,
@@ -407,7 +407,7 @@ mod tests {
             clock: Arc::clone(&clock) as Arc<dyn enfilade_cluster::env::Clock>,
             ..Env::seeded(1)
         };
-        let share = Share::new(env);
+        let share = DutyCycle::new(env);
         for _ in 0..3 {
             for _ in 0..20 {
                 share.observe(share.env.clock.now(), 0);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use enfilade_cluster::api::tuning::Tuning;
 use parking_lot::Mutex;
 
-use super::background::Paced;
+use super::background::TrafficClass;
 
 /// Maximum single wait, so that changed settings take effect promptly.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -41,11 +41,11 @@ impl PaceBounds {
     }
 
     /// Returns the floor and ceiling of a traffic class. Repair has its own floor.
-    fn get(&self, paced: Paced) -> (u64, f64) {
+    fn get(&self, paced: TrafficClass) -> (u64, f64) {
         let floor = self.floor.load(Ordering::Relaxed).max(1);
         let floor = match paced {
-            Paced::Moves => floor,
-            Paced::Repair(least) => floor.max(least),
+            TrafficClass::Moves => floor,
+            TrafficClass::Repair(least) => floor.max(least),
         };
         let ceiling = self.ceiling.load(Ordering::Relaxed).max(floor);
         (floor, ceiling as f64)
@@ -106,7 +106,7 @@ impl Lane {
 pub(crate) struct Ticket {
     begin: f64,
     bytes: u64,
-    paced: Paced,
+    paced: TrafficClass,
 }
 
 impl Pacer {
@@ -115,7 +115,7 @@ impl Pacer {
         &self,
         now: Duration,
         bytes: u64,
-        paced: Paced,
+        paced: TrafficClass,
         bounds: &PaceBounds,
     ) -> Ticket {
         let (_, ceiling) = bounds.get(paced);
@@ -161,7 +161,8 @@ impl Pacer {
         let mut pacing = self.0.lock();
         pacing.turn_to(second);
         let lane = pacing.lane(ticket.paced);
-        let shares = ticket.paced == Paced::Moves || !lane.is_below(second, ticket.bytes, floor);
+        let shares =
+            ticket.paced == TrafficClass::Moves || !lane.is_below(second, ticket.bytes, floor);
         lane.went += ticket.bytes;
         if ticket.bytes > floor {
             lane.even = second.saturating_add(ticket.bytes.div_ceil(floor));
@@ -179,10 +180,10 @@ impl Pacer {
 }
 
 impl Pacing {
-    const fn lane(&mut self, paced: Paced) -> &mut Lane {
+    const fn lane(&mut self, paced: TrafficClass) -> &mut Lane {
         match paced {
-            Paced::Moves => &mut self.moves,
-            Paced::Repair(_) => &mut self.repair,
+            TrafficClass::Moves => &mut self.moves,
+            TrafficClass::Repair(_) => &mut self.repair,
         }
     }
 
@@ -228,7 +229,7 @@ mod tests {
     fn bytes_of_all_moves_go_one_after_another_and_repair_waits_for_no_others() {
         let (pacer, bounds) = (Pacer::default(), fixed(8 << 20));
         let now = Duration::from_secs(100);
-        let (moves, repair) = (Paced::Moves, Paced::Repair(64 << 20));
+        let (moves, repair) = (TrafficClass::Moves, TrafficClass::Repair(64 << 20));
         let asked = [
             (8 << 20, moves, 0.0),
             (16 << 20, moves, 1.0),
@@ -251,14 +252,14 @@ mod tests {
         let (pacer, bounds) = (Pacer::default(), fixed(100));
         let now = Duration::from_secs(100);
         for _ in 0..1000 {
-            pacer.ask(now, 1 << 20, Paced::Moves, &bounds);
+            pacer.ask(now, 1 << 20, TrafficClass::Moves, &bounds);
         }
         bounds.set(&Tuning {
             pace_floor: 1 << 20,
             pace_ceiling: 1 << 20,
             ..Tuning::default()
         });
-        let ticket = pacer.ask(now, 1 << 20, Paced::Moves, &bounds);
+        let ticket = pacer.ask(now, 1 << 20, TrafficClass::Moves, &bounds);
         let wait = whole(&pacer, &bounds, &ticket, now);
         assert!((0.0..1.1).contains(&wait), "{wait}");
     }
@@ -268,12 +269,12 @@ mod tests {
         let (pacer, bounds) = (Pacer::default(), fixed(1 << 20));
         let now = Duration::from_secs(100);
         let ask = |paced| pacer.ask(now, 600 << 10, paced, &bounds);
-        let first = ask(Paced::Moves);
+        let first = ask(TrafficClass::Moves);
         assert!(pacer.is_below(7, &first, &bounds));
         pacer.go(7, &first, &bounds);
-        assert!(!pacer.is_below(7, &ask(Paced::Moves), &bounds));
-        assert!(pacer.is_below(7, &ask(Paced::Repair(64 << 20)), &bounds));
-        assert!(pacer.is_below(8, &ask(Paced::Moves), &bounds));
+        assert!(!pacer.is_below(7, &ask(TrafficClass::Moves), &bounds));
+        assert!(pacer.is_below(7, &ask(TrafficClass::Repair(64 << 20)), &bounds));
+        assert!(pacer.is_below(8, &ask(TrafficClass::Moves), &bounds));
         assert_eq!((pacer.rate(8), pacer.rate(10)), (600 << 10, 0));
     }
 
@@ -284,15 +285,22 @@ mod tests {
             let ticket = pacer.ask(Duration::ZERO, 1 << 20, paced, &bounds);
             pacer.go(second, &ticket, &bounds)
         };
-        let repairs = [7, 7, 7, 8].map(|second| shares(second, Paced::Repair(2 << 20)));
+        let repairs = [7, 7, 7, 8].map(|second| shares(second, TrafficClass::Repair(2 << 20)));
         assert_eq!(repairs, [false, false, true, false]);
-        assert!(shares(8, Paced::Moves));
+        assert!(shares(8, TrafficClass::Moves));
     }
 
     #[test]
     fn steps_larger_than_the_floor_have_it_too() {
         let (pacer, bounds) = (Pacer::default(), fixed(1 << 20));
-        let ask = || pacer.ask(Duration::from_secs(100), 5 << 19, Paced::Moves, &bounds);
+        let ask = || {
+            pacer.ask(
+                Duration::from_secs(100),
+                5 << 19,
+                TrafficClass::Moves,
+                &bounds,
+            )
+        };
         let go = |second| {
             let step = ask();
             let below = pacer.is_below(second, &step, &bounds);

@@ -13,7 +13,7 @@ use enfilade_placement::{DriveId, Volume, VolumeId, VolumeState};
 
 use super::MoveContext;
 use super::basis::PlanBasis;
-use crate::api::outlook::Outlook;
+use crate::api::outlook::MoveForecast;
 use crate::metrics::metrics;
 
 /// Volumes per page.
@@ -32,7 +32,7 @@ pub(crate) type DamageLookup =
 /// The inputs of a survey.
 pub(super) struct SurveyInput {
     pub(super) basis: PlanBasis,
-    outlook: Outlook,
+    outlook: MoveForecast,
     damaged: DamageLookup,
     /// Last reported shard sizes of unsealed volumes.
     heard: BTreeMap<VolumeId, u64>,
@@ -67,7 +67,7 @@ impl SurveyInput {
         let drives = scene.beats.values().flat_map(|(_, beat)| &beat.drives);
         Self {
             basis,
-            outlook: Outlook::new(view, goes_on, drives),
+            outlook: MoveForecast::new(view, goes_on, drives),
             damaged: Arc::clone(&scene.damaged),
             heard: open
                 .map(|one| (one.id, super::super::planner::bytes(one, scene.beats)))
