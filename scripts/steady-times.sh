@@ -10,7 +10,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 target=${CARGO_TARGET_DIR:-target}
 stamp=$target/third-party.stamp
-mapfile -t files < <(find third_party -type f | LC_ALL=C sort)
+mapfile -t files < <(find third_party -type f ! -name '*.md' | LC_ALL=C sort)
 sum=$(sha256sum "${files[@]}" | sha256sum)
 
 mkdir -p "$target"

@@ -129,8 +129,8 @@ impl Bootstrapper {
 }
 
 #[async_trait]
-impl routes::BootstrapParams for Bootstrapper {
-    async fn begin(&self, birth: model::BootstrapParams) -> Result<()> {
+impl routes::Bootstrapper for Bootstrapper {
+    async fn begin(&self, birth: model::BootstrapRequest) -> Result<()> {
         // Empty metadata would disown every shard on the drives.
         ensure!(
             !self.member || holds_root(&self.service).await,

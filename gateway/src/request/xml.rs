@@ -162,7 +162,7 @@ mod tests {
         let mut reservation = Budget::new(BUDGET).reserve();
         let received = receive(
             body.boxed(),
-            &operation,
+            operation,
             &extras,
             &mut reservation,
             &*env.clock,
