@@ -118,14 +118,8 @@ pub(crate) fn format_plan(plan: &Plan) -> String {
     };
     let bytes = |bytes: u64| ByteSize::bytes(bytes).to_string();
     line("moves", plan.moves.to_string());
-    line(
-        "bytes",
-        format!(
-            "{} ({} rebuilt)",
-            bytes(plan.bytes),
-            bytes(plan.rebuilt_bytes)
-        ),
-    );
+    let (total, rebuilt) = (bytes(plan.bytes), bytes(plan.rebuilt_bytes));
+    line("bytes", format!("{total} ({rebuilt} rebuilt)"));
     line("lower bound", bytes(plan.bound_bytes));
     line(
         "time",

@@ -72,10 +72,8 @@ pub(crate) async fn prepare(args: &UpArgs, env: &Env) -> Result<PreparedFolder> 
             description.check_flags(requested)?;
             copies::refuse_shared(&layout, &description)?;
             if token.cluster != description.cluster {
-                bail!(
-                    "the token in {} belongs to another cluster",
-                    layout.token().display()
-                );
+                let file = layout.token().display().to_string();
+                bail!("the token in {file} belongs to another cluster; restore the original");
             }
             (description, token)
         }

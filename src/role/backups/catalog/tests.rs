@@ -27,7 +27,7 @@ impl backup::Source for Empty {
             end: None,
         };
         Ok(match query.part {
-            0 => ExportPart::Bootstrapper(head),
+            0 => ExportPart::Birth(head),
             _ => ExportPart::End,
         })
     }
