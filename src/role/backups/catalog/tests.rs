@@ -27,7 +27,7 @@ impl backup::Source for Empty {
             end: None,
         };
         Ok(match query.part {
-            0 => ExportPart::Birth(head),
+            0 => ExportPart::Begin(head),
             _ => ExportPart::End,
         })
     }
