@@ -23,7 +23,7 @@ pub(crate) enum StopReason {
     /// SIGTERM.
     Terminated,
     /// The parent has exited, or is stopping the whole cluster.
-    LeftAlone,
+    ParentExited,
 }
 
 /// Listens for SIGINT and SIGTERM from its creation on.
@@ -62,7 +62,7 @@ impl StopSignals {
         tokio::select! {
             _ = self.interrupt.recv() => StopReason::Interrupted,
             _ = self.terminate.recv() => StopReason::Terminated,
-            () = ended(self.supervisor.as_mut()) => StopReason::LeftAlone,
+            () = ended(self.supervisor.as_mut()) => StopReason::ParentExited,
         }
     }
 

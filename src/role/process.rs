@@ -87,7 +87,7 @@ pub(crate) async fn run(args: NodeArgs) -> Result<()> {
             Ok(())
         }
     };
-    let mut why = StopReason::LeftAlone;
+    let mut why = StopReason::ParentExited;
     if joined.is_ok() && process.is_ready() {
         tokio::select! {
             told = signals.stop() => {
@@ -102,7 +102,7 @@ pub(crate) async fn run(args: NodeArgs) -> Result<()> {
     if let Some(node) = process
         .node
         .as_ref()
-        .filter(|_| why != StopReason::LeftAlone)
+        .filter(|_| why != StopReason::ParentExited)
     {
         // The rest of the cluster keeps running, so take open volumes out of service (PROTOCOLS
         // 14).

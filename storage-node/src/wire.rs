@@ -266,6 +266,6 @@ mod tests {
     async fn a_head_that_claims_too_much_is_refused() {
         let mut reader = BodyReader::new(Chunks::new([Bytes::from_static(&[255; 8])]));
         let error = reader.head::<u32>(16).await.unwrap_err();
-        assert_eq!(error.0, "a head of 4294967295 bytes: at most 16");
+        assert_eq!(error.0, "header of 4294967295 bytes exceeds 16");
     }
 }
