@@ -24,7 +24,9 @@ struct Device {
 
 /// Makes a small file system; how many bytes of it are tables, or none when it cannot be made.
 async fn format(image: &str) -> Option<u64> {
-    let options = "^has_journal,^resize_inode,flex_bg";
+    // With extents, a failed write truncates the file, and ext4 retries that truncation for ever
+    // when it cannot read the extent tree. Indirect blocks return the error instead.
+    let options = "^has_journal,^resize_inode,^extent,^64bit,flex_bg";
     let flags = ["-q", "-b", "4096", "-N", "1024", "-O", options, image];
     if !succeeds("mkfs.ext4", &flags).await {
         return None;
