@@ -32,11 +32,11 @@ const DRIVE: u64 = (1 << 20) + RECENT_MEMORY as u64;
 /// The copy buffer and index overlay of one drive's compaction.
 const COMPACTION: u64 = 8 << 20;
 
-/// A connection of a client with its request: two HTTP buffers of 128 KiB, and 64 KiB for the
+/// One client connection and its request: two HTTP buffers of 128 KiB, and 64 KiB for the
 /// signature, an inline body and a record.
 const CLIENT: u64 = 320 << 10;
 
-/// A volume in the view of a gateway.
+/// One volume in a gateway's cached cluster view.
 const VIEWED_VOLUME: u64 = 256;
 
 /// Open files per drive besides logs and index tables: WAL, manifest, lock and folders.
@@ -61,7 +61,7 @@ struct Sum {
     drives: u32,
     clients: u32,
     memory: u64,
-    /// The memory bound without the `gateway` role, which promise P9 limits.
+    /// The memory bound without the `gateway` role; must stay under 1 GiB with 24 drives (P9).
     node_memory: u64,
     memory_parts: Vec<Part>,
     files: u64,

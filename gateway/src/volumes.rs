@@ -1,10 +1,10 @@
 //! Selects an open volume for each write, and handles volumes that fail.
 //!
-//! Of two random volumes, the one with less loaded members wins (power of two choices). This
-//! balances almost as well as choosing the best and needs no coordination between gateways. A
-//! failed volume or member is avoided for a while, and the volume is reported so that the root
-//! group suspends it for all gateways (PROTOCOLS 14). Reports are rate-limited: the fault may be in
-//! this gateway's own network, and the other gateways need volumes.
+//! Selection samples two random volumes and takes the one whose members are less loaded (power of
+//! two choices). This balances almost as well as choosing the best and needs no coordination
+//! between gateways. A failed volume or member is avoided for a while, and the volume is reported
+//! so that the root group suspends it for all gateways (PROTOCOLS 14). Reports are rate-limited:
+//! the fault may be in this gateway's own network, and the other gateways need volumes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
@@ -100,7 +100,7 @@ impl Volumes {
             if self.env.clock.now() >= until || self.is_full().await {
                 return None;
             }
-            // All volumes may be shunned, so retry when the first exclusion ends. Drives also fill
+            // All volumes may be excluded, so retry when the first exclusion ends. Drives also fill
             // up without a change of the view.
             let retry = self.next_end().unwrap_or(until).min(until);
             let retry = retry.saturating_sub(self.env.clock.now()).min(FULL_CACHE);

@@ -86,7 +86,7 @@ impl Identity {
         files::replace(&Self::path(folder), text.as_bytes(), Secrecy::Public)
     }
 
-    /// Moves to a newer incarnation, and quarantines the metadata of the old one for good.
+    /// Moves to a newer incarnation, and permanently quarantines the old one's metadata.
     ///
     /// # Errors
     /// When a folder cannot be written.

@@ -266,7 +266,7 @@ impl Process {
         }
     }
 
-    /// The enclosure number to join with; none: the next free one.
+    /// The enclosure number to join with, or `None` for the next free one.
     async fn claim_number(&self) -> Result<Option<EnclosureId>> {
         if self.supervised {
             return Ok(self.identity.enclosure);

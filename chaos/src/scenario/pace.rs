@@ -33,7 +33,7 @@ const FILL: usize = 3 << 30;
 const FILLER: usize = 8 << 20;
 const FILLERS: usize = 8;
 
-/// What clients write and read, and how many objects each of them has.
+/// The size of the objects that clients write and read, and the number of objects per client.
 const OBJECT: usize = 1 << 20;
 const OBJECTS: usize = 16;
 
@@ -133,7 +133,7 @@ async fn work(server: SocketAddr, targets: Vec<(String, String)>, done: Arc<Done
     }
 }
 
-/// MiB a second in a turn.
+/// The throughput of one turn, in MiB/s.
 #[derive(Clone, Copy, Debug)]
 struct Rates {
     clients: f64,

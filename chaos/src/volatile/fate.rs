@@ -94,7 +94,7 @@ impl Fate {
         };
     }
 
-    /// What remains of the next page of the file.
+    /// Draws the state of the file's next page after the power cut.
     pub(super) fn page(&mut self) -> Page {
         if matches!(self.mood, Mood::Some(_)) && self.rng.random_ratio(1, 16) {
             return Page::Torn(self.rng.random());

@@ -569,9 +569,9 @@ pub struct LedgerQuery {
 /// Which fragments of a shard are missing or corrupt.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum LedgerRange {
-    /// All.
+    /// Every fragment of the shard.
     Whole,
-    /// Of one blob, a run of stripes.
+    /// A contiguous range of stripes of one blob.
     Stripes {
         /// The blob.
         blob: BlobId,

@@ -69,7 +69,7 @@ pub trait LogStore: Send + Sync + 'static {
     fn vote(&self, group: PartitionId) -> io::Result<Option<Bytes>>;
 }
 
-/// A range of rows of one table: from (inclusive) to (exclusive; none: the table's end).
+/// A range of rows of one table: start (inclusive) and end (exclusive; `None` is unbounded).
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct RowRange {
     /// Index into [`Table::ALL`].

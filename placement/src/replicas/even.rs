@@ -36,7 +36,7 @@ pub struct Shift {
 }
 
 impl Shift {
-    /// The replicas of the group after this, in order of their ids.
+    /// The enclosures of the group's replicas after this move, sorted by id.
     pub fn apply(&self, replicas: &[EnclosureId]) -> Vec<EnclosureId> {
         let kept = replicas.iter().copied().filter(|id| *id != self.from);
         let mut moved: Vec<_> = kept.chain([self.to]).collect();
@@ -47,9 +47,9 @@ impl Shift {
 
 /// The move that improves the balance most; `None` if there is none.
 ///
-/// Only enclosures that are up take part, and only groups whose replicas are all up: a degraded
-/// group needs the ones it has. Expects layouts that [`improve`] leaves unchanged. Always `None` in
-/// a single-process cluster, which has no metadata addresses.
+/// Considers only enclosures that are up, and only groups whose replicas are all up: a degraded
+/// group needs its remaining replicas. Expects layouts that [`improve`] leaves unchanged. Always
+/// `None` in a single-process cluster, which has no metadata addresses.
 pub fn next_shift(topology: &Topology, groups: &[Group]) -> Option<Shift> {
     let loads = loads(topology, groups);
     let mut best = (0, None);

@@ -14,7 +14,7 @@ use super::{Cluster, quantile};
 use crate::bench::table;
 use crate::cli::BenchMetaArgs;
 
-/// Pages of each kind.
+/// The number of pages sampled for each kind of listing.
 const PAGES: u64 = 200;
 
 /// The number of keys in the baseline bucket.
@@ -34,11 +34,11 @@ struct Report {
 /// The latency of one kind of listing.
 #[derive(Debug, Serialize)]
 struct Pages {
-    /// What was listed.
+    /// A description of the listing.
     what: String,
-    /// Pages.
+    /// The number of pages listed.
     pages: usize,
-    /// Entries of all pages.
+    /// The total number of entries on those pages.
     entries: usize,
     p50_ms: f64,
     p99_ms: f64,

@@ -31,7 +31,7 @@ pub(crate) struct Claim {
 /// The outcome of a claim.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Decision<'a> {
-    /// Join under this number; none: under the next free one.
+    /// Join with this enclosure number, or with the next free one if `None`.
     Join(Option<EnclosureId>),
     /// The first metadata replicas have not all joined yet, and their numbers are reserved.
     Wait,

@@ -80,7 +80,7 @@ pub struct InventoryPage {
     pub blobs: Vec<InventoryBlob>,
     /// Whether more pages follow.
     pub more: bool,
-    /// What the absence of a blob from the inventory proves.
+    /// The inventory's completeness, which determines how to interpret an absent blob.
     pub knows: Completeness,
 }
 

@@ -1,9 +1,9 @@
 //! Checksums of fragments, end to end (PROTOCOLS 18).
 //!
-//! Every block of 4096 bytes of a fragment has a CRC32C of its own; the last block may be shorter.
-//! The gateway computes them when it encodes, the node verifies and stores them, and they are
-//! compared on every read. The CRC covers a seed before the bytes, the block's address, so that the
-//! right bytes in the wrong place are found as well as wrong bytes:
+//! Each 4096-byte block of a fragment has its own CRC32C; the last block may be shorter. The
+//! gateway computes the checksums when it encodes, the node verifies and stores them, and every
+//! read verifies them. The CRC is seeded with the block's address, so it detects misplaced blocks
+//! as well as corrupt ones:
 //!
 //! ```text
 //! CRC32C(volume: u64 | blob: u128 | stripe: u32 | index: u8 | block: u32 | bytes of the block)

@@ -35,7 +35,7 @@ impl<'q> ListScope<'q> {
             .to_vec()
     }
 
-    /// The first row after the listing; none: the table's end.
+    /// The first row after the listing, or `None` for the end of the table.
     pub(super) fn end(&self) -> Option<Vec<u8>> {
         RowPrefix::of_keys_from(self.bucket, self.prefix).after()
     }
