@@ -1,9 +1,9 @@
-# Two commands: `make up` runs a cluster in the foreground, `make test` runs every test. Both first
-# install what the build lacks (scripts/setup.sh). Everything is built with the one release profile,
-# so that RocksDB compiles once.
+# `make up` runs a cluster in the foreground; `make test` runs every test. Both first install
+# missing prerequisites (scripts/setup.sh). Everything uses the release profile, so that RocksDB
+# compiles only once.
 
 SHELL := /bin/bash
-# A Rust that set-up has just installed is not on the caller's PATH yet.
+# A toolchain that set-up has just installed is not on the caller's PATH yet.
 export PATH := $(or $(CARGO_HOME),$(HOME)/.cargo)/bin:$(PATH)
 CARGO_FLAGS := --release --locked
 TEST_FLAGS := $(CARGO_FLAGS) --config .cargo/test.toml --workspace --no-fail-fast
@@ -26,11 +26,11 @@ test-clients: setup
 	scripts/build.sh build $(CARGO_FLAGS)
 	scripts/test-clients.sh "$${CARGO_TARGET_DIR:-target}/release/enfilade" $(ARGS)
 
-# The same tests with the long sequences and many seeds that do not fit into `make test`, then real
-# processes: every pair of replica holders is killed once, all processes ten times, and the power is
-# cut fifty times on a file system that forgets what was not synced; then 512 clients at once; then
-# a cluster grows and shrinks under load, and what that costs clients is measured. The gray failures
-# follow. FROM adds a rolling upgrade from an older program: make soak FROM=/path/to/enfilade
+# Runs the tests with the long sequences and seed counts that are too slow for `make test`, then the
+# chaos scenarios on real processes: killing every pair of replica holders once and all processes
+# ten times; fifty power cuts on a file system that drops unsynced writes; 512 concurrent clients;
+# growing and shrinking under load, measuring the impact on clients; and gray failures. FROM adds a
+# rolling upgrade from an older binary: make soak FROM=/path/to/enfilade
 soak: setup
 	@seed=$${PROPTEST_RNG_SEED:-$$RANDOM}; echo "PROPTEST_RNG_SEED=$$seed"; \
 	  ENFILADE_SOAK=1 PROPTEST_RNG_SEED=$$seed scripts/build.sh test $(TEST_FLAGS) $(ARGS)

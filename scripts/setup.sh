@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Installs what the build lacks, and nothing else: a C++20 compiler and linker (RocksDB), and Rust.
+# Installs only missing build prerequisites: a C++20 compiler and linker (for RocksDB), and Rust.
 # No libclang, cmake or protoc: third_party/bindgen-prebuilt holds RocksDB's bindings.
 #
 #   scripts/setup.sh            what building and testing need
 #   scripts/setup.sh --checks   also rustfmt and clippy
 #   scripts/setup.sh --packages NAME...   only the named Debian packages
 #
-# Where installing is not permitted it prints the one line to run, changes nothing and fails. With
-# nothing lacking it prints nothing. tests/setup.rs runs it with every tool below replaced.
+# Without permission to install, the script prints the command to run, changes nothing and fails. It
+# prints nothing if no prerequisite is missing. tests/setup.rs runs it with every tool stubbed.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -24,7 +24,7 @@ os_name() {
   printf '%s' "${name:-this system}"
 }
 
-# The compiler that the crate `cc` will run, asked whether it can do what RocksDB needs.
+# Whether the compiler that the `cc` crate will run meets RocksDB's requirements.
 has_cxx() {
   has cc && "${CXX:-c++}" -std=c++20 -x c++ -fsyntax-only - >/dev/null 2>&1 <<'CXX'
 #include <version>
@@ -36,8 +36,8 @@ CXX
 
 wanted_rust() { sed -n 's/^rust-version = "\(.*\)"$/\1/p' "$root/Cargo.toml"; }
 
-# True when `cargo` runs and the compiler behind it is new enough. Asked in the checkout, where an
-# override of rustup's may hold.
+# True when `cargo` runs and rustc is new enough. Checked inside the checkout, where a rustup
+# override may apply.
 has_rust() {
   local have major minor want
   want=$(wanted_rust)
@@ -50,7 +50,7 @@ has_rust() {
   [ "$major" -gt "${want%%.*}" ] || { [ "$major" -eq "${want%%.*}" ] && [ "$minor" -ge "${want#*.}" ]; }
 }
 
-# Debian and Ubuntu packages that are lacking; curl only where rustup has to be fetched.
+# Lists the missing Debian and Ubuntu packages; curl only if rustup must be downloaded.
 lacking_packages() {
   has_cxx || printf 'build-essential\n'
   if ! has_rust && ! has rustup && ! has curl; then
@@ -71,7 +71,7 @@ install_packages() {
     as_root=(sudo -n)
   fi
   say "$(os_name) lacks ${packages[*]}; installing"
-  # A stale list of an unrelated source must not stop the set-up; the install tells what is wrong.
+  # A stale index of an unrelated source must not stop set-up; the install reports real errors.
   ${as_root[@]+"${as_root[@]}"} apt-get update || say "apt-get update failed; going on with the lists as they are"
   # A fresh Ubuntu may hold the lock for its own updates during its first minutes.
   ${as_root[@]+"${as_root[@]}"} env DEBIAN_FRONTEND=noninteractive \

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Keeps a build folder that outlives the checkout warm: cargo goes by the times of files, and in a
-# fresh clone all are new. For our own crates that costs minutes; for third_party, which RocksDB's
-# build script depends on, it would compile RocksDB again.
+# Keeps a build directory usable across checkouts. Cargo detects changes by modification time, and a
+# fresh clone resets those times. Rebuilding our own crates takes minutes, but new times in
+# third_party, which RocksDB's build script depends on, would also recompile RocksDB.
 #
-# A stamp in the build folder holds the checksum of third_party and, as its own time, when that
-# content came. While the content is the same, its files get the stamp's time.
+# A stamp file in the build directory holds the checksum of third_party; its modification time
+# records when that content first appeared. While the checksum matches, the files get that time.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 

@@ -18,7 +18,7 @@ scrape_configs:
       - targets: ["127.0.0.1:9001"]
         labels:
           role: up
-    # The processes of `enfilade up --processes`, one an enclosure. README.md has the command that
+    # One process per enclosure of `enfilade up --processes`. grafana/README.md has the command that
     # writes this file from run.json; without it there is nothing more to scrape.
     file_sd_configs:
       - files: ["targets/*.json"]
