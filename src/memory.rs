@@ -123,7 +123,7 @@ fn node_parts(limits: &Limits, drives: u64) -> Vec<Part> {
             format!("meta_log_cache x {GROUPS} groups"),
         ),
         part(
-            "metadata: commands under way",
+            "metadata: in-flight commands",
             meta.raft.proposals as u64,
             "meta_commands",
         ),
@@ -148,7 +148,7 @@ fn node_parts(limits: &Limits, drives: u64) -> Vec<Part> {
             format!("{drives} x {}", ByteSize::bytes(DRIVE)),
         ),
         part(
-            "writes past the page cache",
+            "direct I/O write buffers",
             WRITE_MEMORY as u64 * drives,
             format!("{drives} x {}", ByteSize::bytes(WRITE_MEMORY as u64)),
         ),

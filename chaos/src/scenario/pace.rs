@@ -85,7 +85,7 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<Verdict> {
         "clients keep {median:.2} (median); {failed} requests failed"
     ));
     if median < KEPT {
-        let text = format!("clients keep {median:.2} of their throughput, {KEPT} are promised");
+        let text = format!("clients keep {median:.2} of their throughput, below {KEPT}");
         stage.found(vec![Finding::new(Kind::OverLimit, text)]);
     }
     stage.audit_at_rest("after all moves", "").await?;
