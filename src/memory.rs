@@ -48,6 +48,7 @@ const PROCESS_FILES: u64 = 64;
 /// One part of the sum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct Part {
+    /// Identifies the part in `--json` output, so released names must not change.
     name: &'static str,
     /// The upper bound.
     amount: u64,
@@ -123,7 +124,7 @@ fn node_parts(limits: &Limits, drives: u64) -> Vec<Part> {
             format!("meta_log_cache x {GROUPS} groups"),
         ),
         part(
-            "metadata: in-flight commands",
+            "metadata: commands under way",
             meta.raft.proposals as u64,
             "meta_commands",
         ),
@@ -148,7 +149,7 @@ fn node_parts(limits: &Limits, drives: u64) -> Vec<Part> {
             format!("{drives} x {}", ByteSize::bytes(DRIVE)),
         ),
         part(
-            "direct I/O write buffers",
+            "writes past the page cache",
             WRITE_MEMORY as u64 * drives,
             format!("{drives} x {}", ByteSize::bytes(WRITE_MEMORY as u64)),
         ),
