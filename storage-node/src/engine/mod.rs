@@ -463,10 +463,10 @@ impl Engine {
             ours += log.tail.saturating_sub(log.row.punched);
             dead += log.row.dead.saturating_sub(log.row.punched);
         }
-        let capacity = self.capacity.unwrap_or(device.total);
+        let capacity = self.capacity.unwrap_or(u64::MAX).min(device.total);
         let taken = ours.saturating_add(self.backup_bytes());
         let free = match self.capacity {
-            Some(capacity) => capacity.saturating_sub(taken).min(device.available),
+            Some(_) => capacity.saturating_sub(taken).min(device.available),
             None => device.available.min(capacity),
         };
         SpaceUsage {

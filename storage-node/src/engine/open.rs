@@ -64,7 +64,7 @@ impl Engine {
     /// Opens a drive's engine and recovers its logs. Blocks while it replays everything written
     /// since the last checkpoint.
     ///
-    /// `capacity` limits the bytes used; `None` allows the whole file system.
+    /// `capacity` limits the bytes used; `None` or a larger value allows the whole file system.
     ///
     /// # Errors
     /// [`EngineOpenError`].

@@ -134,6 +134,20 @@ async fn a_steady_overwrite_load_takes_less_than_1_3_times_what_is_live() {
     }
 }
 
+#[tokio::test]
+async fn the_capacity_never_exceeds_the_file_system() {
+    const GIB: u64 = 1 << 30;
+    let host = Host::new(Env::seeded(7), Settings::default());
+    for (configured, expected) in [(None, GIB), (Some(GIB / 2), GIB / 2), (Some(20 * GIB), GIB)] {
+        let drive = MemoryDrive::default();
+        drive.set_capacity(GIB);
+        let index = Arc::new(MemoryIndex::default());
+        let engine = Engine::open_with(&host, Arc::new(drive), DRIVE, configured, index).unwrap();
+        let fill = engine.fill().unwrap();
+        assert_eq!((fill.capacity, fill.used), (expected, 0), "{configured:?}");
+    }
+}
+
 /// PROTOCOLS 15.
 #[tokio::test]
 async fn a_full_drive_takes_deletes_fences_and_compaction_and_then_appends() {
