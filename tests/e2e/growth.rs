@@ -155,7 +155,8 @@ async fn failure(cluster: &Cluster) {
     let drive = drive_in(cluster, 4, 0).await.unwrap();
     let id = drive["id"].as_str().unwrap().to_owned();
     let refused = cluster.admin(&["drive", "fail", &id]).await;
-    assert!(refused.unwrap_err().contains("--force"));
+    let refused = refused.unwrap_err();
+    assert!(refused.contains("--force"), "{refused}");
     cluster
         .admin(&["drive", "fail", "--force", &id])
         .await

@@ -159,14 +159,18 @@ impl FileDrive {
         path: &Path,
         expected: DriveId,
     ) -> std::result::Result<(Self, Superblock), OpenError> {
-        let (drive, superblock) = Self::open_any(path)?;
-        if superblock.drive != expected {
-            return Err(OpenError::Other {
+        let check = |superblock: &Superblock| match superblock.drive == expected {
+            true => Ok(()),
+            false => Err(OpenError::Other {
                 path: path.to_owned(),
                 expected,
                 found: superblock.drive,
-            });
-        }
+            }),
+        };
+        // Taking another drive's lock, even briefly, would make that drive fail to attach.
+        Self::look(path).as_ref().map_or(Ok(()), check)?;
+        let (drive, superblock) = Self::open_any(path)?;
+        check(&superblock)?;
         Ok((drive, superblock))
     }
 

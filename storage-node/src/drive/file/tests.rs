@@ -73,6 +73,15 @@ fn a_second_opener_is_refused() {
 }
 
 #[test]
+fn the_search_for_a_replaced_drive_does_not_contend_for_the_lock_of_its_successor() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("drive");
+    let _successor = FileDrive::format(&path, &block(5)).unwrap();
+    let old = FileDrive::open(&path, DriveId::new(4));
+    assert!(matches!(old, Err(OpenError::Other { .. })), "{old:?}");
+}
+
+#[test]
 fn files_are_written_in_many_slices_punched_and_cut() {
     let folder = tempfile::tempdir().unwrap();
     let drive = FileDrive::format(&folder.path().join("drive"), &block(5)).unwrap();
