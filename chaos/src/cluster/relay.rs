@@ -186,10 +186,11 @@ mod tests {
         let (rules, watched) = watch::channel(vec![Block { from, to }]);
         let _relay = Relay::start(address, server, watched).await.unwrap();
         let connect = || tokio::time::timeout(FILL_TIMEOUT, TcpStream::connect(address));
-        let mut attempts = 0;
+        // Until the relay has bound its port again, connections succeed or are refused at once.
+        let deadline = Instant::now() + 2 * BIND_TIMEOUT;
         while connect().await.is_ok() {
-            attempts += 1;
-            assert!(attempts < 100, "handshakes still succeed");
+            assert!(Instant::now() < deadline, "handshakes still succeed");
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
 
         rules.send_replace(Vec::new());
