@@ -10,13 +10,29 @@ use serde_json::Value;
 use super::{Finding, licence, root};
 
 /// For each of our packages the ones of ours that it may depend on. The arrows point one way:
-/// placement <- cluster <- storage-node <- gateway <- enfilade; nothing depends on chaos.
-const ARROWS: [(&str, &[&str]); 6] = [
+/// placement and crypto <- cluster <- storage-node <- gateway <- enfilade, and iam <- gateway;
+/// nothing depends on chaos.
+const ARROWS: [(&str, &[&str]); 8] = [
     ("placement", &[]),
-    ("cluster", &["placement"]),
-    ("storage-node", &["placement", "cluster"]),
-    ("gateway", &["placement", "cluster", "storage-node"]),
-    ("", &["placement", "cluster", "storage-node", "gateway"]),
+    ("crypto", &[]),
+    ("iam", &[]),
+    ("cluster", &["placement", "crypto"]),
+    ("storage-node", &["placement", "crypto", "cluster"]),
+    (
+        "gateway",
+        &["placement", "crypto", "iam", "cluster", "storage-node"],
+    ),
+    (
+        "",
+        &[
+            "placement",
+            "crypto",
+            "iam",
+            "cluster",
+            "storage-node",
+            "gateway",
+        ],
+    ),
     (
         "chaos",
         &["placement", "cluster", "storage-node", "gateway", ""],

@@ -27,7 +27,8 @@ const BANNED_WORDS: [(&str, &str); 8] = [
 const BANNED_MODULES: [&str; 5] = ["utils", "common", "helpers", "misc", "manager"];
 
 /// Where decisions are made: plain functions over plain data.
-const PURE: [&str; 4] = [
+const PURE: [&str; 5] = [
+    "iam/src/",
     "placement/src/",
     "cluster/src/root/",
     "cluster/src/partition/",
