@@ -1,10 +1,15 @@
-//! Response bodies that s3s cannot serialize as S3 does.
+//! XML documents that s3s cannot parse or serialize as S3 does.
+
+mod element;
+pub(crate) mod iso8601;
 
 use bytes::Bytes;
 use s3s::xml::{SerResult, Serializer};
 use s3s::{S3Response, S3Result};
 
 use crate::s3::errors;
+
+pub(crate) use element::Element;
 
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
@@ -32,4 +37,35 @@ impl Document {
         response.extensions.insert(self);
         response
     }
+}
+
+/// The body that s3s gets for an operation whose handler parses the real one as an [`Element`].
+/// s3s would skip unknown elements, and its errors name no field.
+pub(crate) fn stand_in(operation: &str) -> Option<&'static str> {
+    Some(match operation {
+        "PutBucketTagging" | "PutObjectTagging" => "<Tagging><TagSet></TagSet></Tagging>",
+        "PutBucketCors" => {
+            "<CORSConfiguration><CORSRule><AllowedMethod>GET</AllowedMethod>\
+             <AllowedOrigin>*</AllowedOrigin></CORSRule></CORSConfiguration>"
+        }
+        "PutBucketLifecycleConfiguration" => {
+            "<LifecycleConfiguration><Rule><Status>Disabled</Status></Rule>\
+             </LifecycleConfiguration>"
+        }
+        "PutObjectLockConfiguration" => "<ObjectLockConfiguration></ObjectLockConfiguration>",
+        "PutObjectRetention" => "<Retention></Retention>",
+        "PutObjectLegalHold" => "<LegalHold></LegalHold>",
+        "PutBucketOwnershipControls" => {
+            "<OwnershipControls><Rule><ObjectOwnership>ObjectWriter</ObjectOwnership></Rule>\
+             </OwnershipControls>"
+        }
+        "PutPublicAccessBlock" => {
+            "<PublicAccessBlockConfiguration></PublicAccessBlockConfiguration>"
+        }
+        "PutBucketEncryption" => {
+            "<ServerSideEncryptionConfiguration><Rule></Rule></ServerSideEncryptionConfiguration>"
+        }
+        "PutBucketAcl" | "PutObjectAcl" => "",
+        _ => return None,
+    })
 }

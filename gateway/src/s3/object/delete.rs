@@ -13,10 +13,9 @@ use s3s::dto::{
 use s3s::{S3Error, S3ErrorCode, S3Response, S3Result};
 
 use super::conditions::Preconditions;
-use crate::auth::{Resource, authorize};
 use crate::request::RequestContext;
 use crate::s3::backend::{checked_key, version_of, version_text};
-use crate::s3::{Backend, errors};
+use crate::s3::{Backend, errors, lock};
 
 /// The most objects of one multi-delete, as in S3.
 const OBJECTS_MAX: usize = 1000;
@@ -36,15 +35,13 @@ pub(crate) async fn one(
     input: DeleteObjectInput,
 ) -> S3Result<S3Response<DeleteObjectOutput>> {
     let headers = &context.extras.headers;
-    let bucket = backend
-        .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
-        .await?;
+    let bucket = context.bucket()?;
     let (at, version) = (ObjectKey::new(bucket.id, &input.key), input.version_id);
     let named = version.as_deref().map(version_of).transpose()?;
     let conditions = Preconditions::of(headers)
         .on_write(backend, &at, named)
         .await?;
-    let deleted = delete(backend, &bucket, &input.key, version.as_deref(), conditions).await?;
+    let deleted = delete(backend, context, &input.key, version.as_deref(), conditions).await?;
     Ok(S3Response::new(DeleteObjectOutput {
         delete_marker: deleted.marker.as_ref().map(|_| true),
         version_id: deleted.marker.or(version),
@@ -54,18 +51,30 @@ pub(crate) async fn one(
 
 async fn delete(
     backend: &Backend,
-    bucket: &Bucket,
+    context: &RequestContext,
     key: &str,
     version: Option<&str>,
     conditions: Conditions,
 ) -> S3Result<DeleteOutcome> {
     checked_key(key)?;
+    let bucket = context.bucket()?;
     let named = version.map(version_of).transpose()?;
     let modified_ms = backend.env.clock.wall_ms();
-    let op = KeyOp::Delete {
-        version: named,
-        conditions,
-        modified_ms,
+    let bypasses = match version {
+        Some(version) => lock::delete_bypasses_governance(backend, context, key, version).await?,
+        None => false,
+    };
+    let op = match named {
+        Some(version) if bypasses => KeyOp::DeleteBypassingGovernance {
+            version,
+            conditions,
+            modified_ms,
+        },
+        version => KeyOp::Delete {
+            version,
+            conditions,
+            modified_ms,
+        },
     };
     match backend.commit(bucket, key, backend.request(), op).await? {
         KeyReply::Deleted { marker, .. } => Ok(DeleteOutcome {
@@ -91,10 +100,7 @@ pub(crate) async fn many(
         let text = format!("A DeleteObjects request must list 1 to {OBJECTS_MAX} objects");
         return Err(errors::error(S3ErrorCode::MalformedXML, text));
     }
-    let bucket = backend
-        .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
-        .await?;
-    let bucket = &bucket;
+    let bucket = context.bucket()?;
     let clock = &backend.env.clock;
     let began = clock.now();
     let outcomes: Vec<_> = stream::iter(objects)
@@ -136,12 +142,9 @@ async fn delete_named(
     bucket: &Bucket,
     object: &ObjectIdentifier,
 ) -> S3Result<DeleteOutcome> {
-    let action = context.operation.action.name(object.version_id.as_deref());
-    let resource = Resource::Object {
-        bucket: &bucket.name,
-        key: &object.key,
-    };
-    authorize(&context.principal, action, resource)?;
+    let (key, version) = (object.key.as_str(), object.version_id.as_deref());
+    let action = context.operation.action.name(version);
+    context.authorize(backend, action, bucket, Some(key), version, None)?;
     if object.last_modified_time.is_some() || object.size.is_some() {
         return Err(errors::not_implemented(
             "a delete conditional on modification time or size",
@@ -154,14 +157,7 @@ async fn delete_named(
         }),
         if_none_match: None,
     };
-    delete(
-        backend,
-        bucket,
-        &object.key,
-        object.version_id.as_deref(),
-        conditions,
-    )
-    .await
+    delete(backend, context, key, version, conditions).await
 }
 
 fn to_dto(object: ObjectIdentifier, deleted: DeleteOutcome) -> DeletedObject {
