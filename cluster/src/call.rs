@@ -7,11 +7,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_placement::{BlobId, BucketId, DriveId, Epoch, PartitionId, Stamp, Volume, VolumeId};
+use enfilade_placement::{
+    BlobId, BucketId, DriveId, Epoch, PartitionId, Stamp, UploadId, Volume, VolumeId,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::api::command::{GroupTime, Outcome, PartitionEnvelope};
-use crate::api::encoding::bytes_field;
+use crate::api::document::{DocumentPage, DocumentQuery};
+use crate::api::encoding::optional_bytes;
+use crate::api::extension::{Extensions, OwnedBy};
 use crate::api::garbage::{GarbageEntry, GarbageQuery};
 use crate::api::heartbeat::{DriveReport, GatewayHeartbeat, Heartbeat, HeartbeatReply};
 use crate::api::key::{ObjectKey, RowPrefix};
@@ -20,7 +24,7 @@ use crate::api::query::{
     BlobAt, FetchedObject, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
     UploadsQuery, Usage, VersionsPage, VersionsQuery,
 };
-use crate::api::record::{Blob, VersionId};
+use crate::api::record::{Blob, UploadRecord, VersionId};
 use crate::api::restore::{ExportPart, ExportQuery, FoundQuery, FoundShard};
 use crate::api::roles::{MetaHeartbeat, RoleReport};
 use crate::api::root::{LedgerQuery, LedgerRow, RootEnvelope, RootOutcome};
@@ -202,6 +206,26 @@ pub enum Call {
         /// Maximum number of blobs.
         limit: u32,
     },
+    /// Reads a page of documents.
+    Documents(DocumentQuery),
+    /// Reads an open upload with its extensions.
+    Upload {
+        /// The partition.
+        partition: PartitionId,
+        /// The key.
+        at: ObjectKey,
+        /// The upload.
+        upload: UploadId,
+    },
+    /// Reads the owners of versions and uploads.
+    Owners {
+        /// The partition that holds all the keys.
+        partition: PartitionId,
+        /// The bucket.
+        bucket: BucketId,
+        /// The keys, each with a version or an upload.
+        entries: Vec<(String, OwnedBy)>,
+    },
 }
 
 /// The response to a [`Call`].
@@ -265,6 +289,12 @@ pub enum Answer {
     FoundShards(Vec<(DriveId, FoundShard)>),
     /// The response to [`Call::Dead`].
     Dead(Vec<BlobId>),
+    /// The response to [`Call::Documents`].
+    Documents(DocumentPage),
+    /// The response to [`Call::Upload`].
+    Upload(Option<(UploadRecord, Extensions)>),
+    /// The response to [`Call::Owners`].
+    Owners(Vec<Option<String>>),
 }
 
 impl Call {
@@ -283,6 +313,8 @@ impl Call {
             | Self::Usage { partition, .. }
             | Self::Middle { partition }
             | Self::Dead { partition, .. }
+            | Self::Upload { partition, .. }
+            | Self::Owners { partition, .. }
             | Self::Blob { partition, .. } => Some(*partition),
             Self::Garbage(query) => Some(query.partition),
             Self::Time { group } | Self::Export { group, .. } => Some(*group),
@@ -298,6 +330,7 @@ impl Call {
             | Self::MetaBeat(_)
             | Self::Roles
             | Self::FoundShards(_)
+            | Self::Documents(_)
             | Self::DriveReports => Some(PartitionId::ROOT),
         }
     }
@@ -312,6 +345,7 @@ impl Call {
         match self {
             Self::Propose { envelope, .. } => envelope.command.since(),
             Self::Root(envelope) => envelope.command.since(),
+            Self::Documents(_) | Self::Upload { .. } | Self::Owners { .. } => Level::SECOND,
             _ => Level::FIRST,
         }
     }
@@ -356,30 +390,9 @@ impl Call {
             Self::Export { .. } => "export",
             Self::FoundShards(_) => "found_shards",
             Self::Dead { .. } => "dead",
+            Self::Documents(_) => "documents",
+            Self::Upload { .. } => "upload",
+            Self::Owners { .. } => "owners",
         }
-    }
-}
-
-/// `Option<Bytes>` as a length and raw bytes.
-mod optional_bytes {
-    use bytes::Bytes;
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-    use super::bytes_field;
-
-    #[derive(Serialize, Deserialize)]
-    struct Wrapped(#[serde(with = "bytes_field")] Bytes);
-
-    pub(super) fn serialize<S: Serializer>(
-        bytes: &Option<Bytes>,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        bytes.clone().map(Wrapped).serialize(serializer)
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<Option<Bytes>, D::Error> {
-        Ok(Option::<Wrapped>::deserialize(deserializer)?.map(|wrapped| wrapped.0))
     }
 }

@@ -42,7 +42,8 @@ pub(crate) fn broken(table: Table, key: &[u8], reason: &str) -> RowsError {
     undecodable(table, key, EncodingError::Malformed { what, reason })
 }
 
-fn undecodable(table: Table, key: &[u8], source: EncodingError) -> RowsError {
+/// The error for a row that cannot be decoded.
+pub(crate) fn undecodable(table: Table, key: &[u8], source: EncodingError) -> RowsError {
     RowsError::Undecodable {
         table: table.name(),
         key: hex::encode(key),

@@ -1,4 +1,4 @@
-//! The gateway's cached copy of the root state, valid under a lease.
+//! The gateway's cached copy of the root state and its documents, valid under a lease.
 //!
 //! A worker long-polls the metadata service for changes. Each response confirms the view as of the
 //! time that its request was sent. A view not confirmed within the lease must not be used, because
@@ -10,8 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_cluster::api::MetadataClient;
+use enfilade_cluster::api::document::Documents;
 use enfilade_cluster::api::error::MetadataError;
+use enfilade_cluster::api::level::Level;
 use enfilade_cluster::api::root::RootView;
+use enfilade_cluster::client::documents::DocumentCache;
 use enfilade_cluster::env::Env;
 use enfilade_cluster::workers::Supervisor;
 use enfilade_placement::{Epoch, Volume, VolumeId, VolumeState};
@@ -40,6 +43,7 @@ struct Shared {
     env: Env,
     metadata: Arc<dyn MetadataClient>,
     root: watch::Sender<Arc<RootView>>,
+    documents: DocumentCache,
     /// The send time of the latest request that confirmed the view.
     confirmed: watch::Sender<Option<Duration>>,
     volumes: Mutex<VolumeCache>,
@@ -52,6 +56,7 @@ impl View {
     pub fn start(settings: ViewSettings, env: Env, metadata: Arc<dyn MetadataClient>) -> Arc<Self> {
         let shared = Arc::new(Shared {
             volumes: Mutex::new(VolumeCache::new(settings.volumes_max)),
+            documents: DocumentCache::new(Arc::clone(&metadata)),
             settings,
             env,
             metadata,
@@ -70,6 +75,12 @@ impl View {
     /// The last known root state, however stale; revision 0 before the first response.
     pub fn root(&self) -> Arc<RootView> {
         Arc::clone(&self.shared.root.borrow())
+    }
+
+    /// The documents. They are at least as new as any root state returned before, so the lease
+    /// covers them: call [`View::fresh`] or [`View::wait_fresh`] first.
+    pub fn documents(&self) -> Arc<Documents> {
+        self.shared.documents.current()
     }
 
     /// The root state, if it was confirmed within the lease.
@@ -110,7 +121,7 @@ impl View {
         self.shared.root.subscribe()
     }
 
-    /// Fetches the current root state.
+    /// Fetches the current root state and documents.
     ///
     /// # Errors
     /// When the metadata request fails.
@@ -174,6 +185,12 @@ impl Shared {
         let asked = self.env.clock.now();
         let heard = Arc::new(self.metadata.watch(since, wait).await?);
         let order = |root: &RootView| (root.incarnation, root.revision);
+        // Every document change raises the revision. Documents are published first, so that no
+        // request sees a bucket without its policy, or a confirmed view with a revoked key.
+        let changed = order(&heard) > order(&self.root.borrow());
+        if changed && Level::new(heard.level) >= Level::SECOND {
+            self.documents.refresh().await?;
+        }
         let mut current = false;
         self.root.send_if_modified(|root| {
             let change = order(&heard).cmp(&order(root));
@@ -257,6 +274,7 @@ impl VolumeCache {
 mod tests {
     use super::*;
     use crate::path::tests::{Cluster, profile, until};
+    use enfilade_cluster::api::document::{DocumentEdit, DocumentKey};
     use enfilade_cluster::api::root::RootCommand;
     use enfilade_placement::Profile;
     use std::sync::atomic::Ordering;
@@ -334,6 +352,28 @@ mod tests {
         };
         let (root, ()) = tokio::join!(patient.wait_fresh(), election);
         assert!(root.unwrap().revision > 0);
+    }
+
+    /// PROTOCOLS 28.
+    #[tokio::test]
+    async fn a_root_state_is_never_published_before_its_documents() {
+        let cluster = Cluster::bare(profile("2+1"), 3, |_| {}).await;
+        let key = DocumentKey::cluster("user", "alice");
+        for edit in [
+            DocumentEdit::put(key.clone(), "{}"),
+            DocumentEdit::delete(key.clone()),
+        ] {
+            let exists = edit.body.is_some();
+            let (edits, expected) = (vec![edit], None);
+            cluster
+                .root(RootCommand::EditDocuments { edits, expected })
+                .await;
+            let now = cluster.metadata.watch(0, Duration::ZERO).await.unwrap();
+            let mut changes = cluster.view.changes();
+            let heard = changes.wait_for(|root| root.revision >= now.revision);
+            drop(heard.await.unwrap());
+            assert_eq!(cluster.view.documents().get(&key).is_some(), exists);
+        }
     }
 
     #[tokio::test]

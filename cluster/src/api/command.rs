@@ -10,6 +10,7 @@ use enfilade_placement::{
 use serde::{Deserialize, Serialize};
 
 use super::encoding::bytes_field;
+use super::extension::{Amendment, Extensions};
 use super::garbage::GarbageAck;
 use super::key::RowPrefix;
 use super::level::Level;
@@ -121,7 +122,10 @@ pub enum PartitionCommand {
 impl PartitionCommand {
     /// The minimum cluster level at which the command may be proposed (PROTOCOLS 10).
     pub const fn since(&self) -> Level {
-        Level::FIRST
+        match self {
+            Self::Key { op, .. } => op.since(),
+            _ => Level::FIRST,
+        }
     }
 }
 
@@ -239,6 +243,77 @@ pub enum KeyOp {
         /// The blob.
         blob: BlobId,
     },
+    /// A `Put`, `CreateUpload` or `CompleteUpload` with extensions. Those of a completion are
+    /// merged over the upload's.
+    Extended {
+        /// The operation.
+        op: Box<KeyOp>,
+        /// The extensions of the object or upload.
+        extensions: Extensions,
+    },
+    /// Changes a version's metadata in place.
+    Amend {
+        /// The version.
+        stamp: Stamp,
+        /// The revision of the version that the proposer read.
+        revision: u64,
+        /// Wall time of the gateway, in milliseconds of Unix time.
+        at_ms: u64,
+        /// The change.
+        change: Amendment,
+    },
+    /// Deletes one version despite retention in governance mode. Compliance mode and legal holds
+    /// still protect it.
+    DeleteBypassingGovernance {
+        /// The version.
+        version: VersionId,
+        /// Conditions on the key.
+        conditions: Conditions,
+        /// Wall time of the gateway, in milliseconds of Unix time.
+        modified_ms: u64,
+    },
+}
+
+impl KeyOp {
+    /// Adds extensions. Without any, the operation is unchanged and thus valid at level 1.
+    #[must_use]
+    pub fn with(self, added: Extensions) -> Self {
+        match self {
+            op if added.is_empty() => op,
+            Self::Extended { op, mut extensions } => {
+                extensions.merge(&added);
+                Self::Extended { op, extensions }
+            }
+            op => Self::Extended {
+                op: Box::new(op),
+                extensions: added,
+            },
+        }
+    }
+
+    /// The operation without its extensions.
+    pub fn base(&self) -> &Self {
+        match self {
+            Self::Extended { op, .. } => op,
+            op => op,
+        }
+    }
+
+    /// The minimum cluster level at which the operation may be proposed (PROTOCOLS 10).
+    pub const fn since(&self) -> Level {
+        match self {
+            Self::Put { .. }
+            | Self::Delete { .. }
+            | Self::CreateUpload { .. }
+            | Self::PutPart { .. }
+            | Self::CompleteUpload { .. }
+            | Self::AbortUpload { .. }
+            | Self::Condemn { .. } => Level::FIRST,
+            Self::Extended { .. } | Self::Amend { .. } | Self::DeleteBypassingGovernance { .. } => {
+                Level::SECOND
+            }
+        }
+    }
 }
 
 /// A part listed in a `CompleteMultipartUpload` request.
@@ -347,4 +422,11 @@ pub enum Refusal {
     /// retry.
     #[error("the route is stale: the partition's epoch is {0}")]
     StaleRoute(Epoch),
+    /// The version was amended, replaced or deleted since it was read: read it again.
+    #[error("the version has changed")]
+    StaleVersion,
+    /// The operation takes no extensions, or would add or remove the encryption of existing data: a
+    /// bug in the proposer (500).
+    #[error("the extensions do not fit the operation or the stored data")]
+    InvalidExtension,
 }

@@ -3,6 +3,7 @@
 //! Each claim is a function over a cluster that has been born and is otherwise in any state: it
 //! makes what it needs under names of its own.
 
+mod extensions;
 mod objects;
 mod splits;
 mod topology;
@@ -53,8 +54,11 @@ pub async fn check(subject: &Subject) {
     topology::a_watch_waits_for_a_change(subject).await;
     topology::dead_blobs_are_garbage_until_all_members_acked(subject).await;
     topology::every_group_has_a_leader(subject).await;
+    extensions::edits_reach_every_cache(subject).await;
+    extensions::a_bucket_created_with_object_lock_keeps_versions(subject).await;
     // Last: others look for what is theirs in the first partition.
     splits::a_bucket_is_one_however_many_partitions_hold_it(subject).await;
+    extensions::extensions_survive_a_split(subject).await;
 }
 
 impl Subject {

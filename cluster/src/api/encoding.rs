@@ -52,20 +52,39 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 /// # Errors
 /// When the version is unknown, or the bytes are not a `T`.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
+    take_all(body::<T>(bytes)?)
+}
+
+/// Decodes an encoded `T`, or an encoded `(T, U)`. This lets a row gain an optional tail.
+pub(crate) fn decode_with_tail<T: DeserializeOwned, U: DeserializeOwned>(
+    bytes: &[u8],
+) -> Result<(T, Option<U>), EncodingError> {
+    let (value, rest) = postcard::take_from_bytes(body::<T>(bytes)?).map_err(malformed::<T>)?;
+    let tail = (!rest.is_empty()).then(|| take_all(rest)).transpose()?;
+    Ok((value, tail))
+}
+
+/// Checks and strips the version byte.
+fn body<T>(bytes: &[u8]) -> Result<&[u8], EncodingError> {
     let what = std::any::type_name::<T>();
-    let (version, body) = bytes.split_first().ok_or(EncodingError::Empty { what })?;
-    if *version != VERSION {
-        return Err(EncodingError::Version {
-            what,
-            version: *version,
-        });
+    match bytes.split_first() {
+        Some((&VERSION, body)) => Ok(body),
+        Some((&version, _)) => Err(EncodingError::Version { what, version }),
+        None => Err(EncodingError::Empty { what }),
     }
-    let malformed = |reason: String| EncodingError::Malformed { what, reason };
-    let (value, rest) = postcard::take_from_bytes(body).map_err(|e| malformed(e.to_string()))?;
-    if rest.is_empty() {
-        Ok(value)
-    } else {
-        Err(malformed(format!("{} trailing bytes", rest.len())))
+}
+
+fn take_all<T: DeserializeOwned>(body: &[u8]) -> Result<T, EncodingError> {
+    match postcard::take_from_bytes(body).map_err(malformed::<T>)? {
+        (value, []) => Ok(value),
+        (_, rest) => Err(malformed::<T>(format!("{} trailing bytes", rest.len()))),
+    }
+}
+
+fn malformed<T>(reason: impl std::fmt::Display) -> EncodingError {
+    EncodingError::Malformed {
+        what: std::any::type_name::<T>(),
+        reason: reason.to_string(),
     }
 }
 
@@ -88,6 +107,50 @@ pub mod bytes_field {
     /// When the deserializer fails.
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
         Vec::<u8>::deserialize(deserializer).map(Bytes::from)
+    }
+}
+
+/// `Option<Bytes>` as a length and raw bytes.
+pub(crate) mod optional_bytes {
+    use bytes::Bytes;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use super::bytes_field;
+
+    #[derive(Serialize, Deserialize)]
+    struct Wrapped(#[serde(with = "bytes_field")] Bytes);
+
+    pub(crate) fn serialize<S: Serializer>(
+        bytes: &Option<Bytes>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        bytes.clone().map(Wrapped).serialize(serializer)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<Bytes>, D::Error> {
+        Ok(Option::<Wrapped>::deserialize(deserializer)?.map(|wrapped| wrapped.0))
+    }
+}
+
+/// `Vec<(String, Bytes)>`, each body as a length and raw bytes.
+pub(crate) mod named_bytes {
+    use bytes::Bytes;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(crate) fn serialize<S: Serializer>(
+        all: &[(String, Bytes)],
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(all.iter().map(|(name, body)| (name, &body[..])))
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Vec<(String, Bytes)>, D::Error> {
+        let all = Vec::<(String, Vec<u8>)>::deserialize(deserializer)?.into_iter();
+        Ok(all.map(|(name, body)| (name, body.into())).collect())
     }
 }
 

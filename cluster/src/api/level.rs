@@ -22,10 +22,13 @@ use serde::{Deserialize, Serialize};
 pub struct Level(u32);
 
 impl Level {
-    /// The level of the first release and of every new cluster.
+    /// The level of the first release.
     pub const FIRST: Self = Self(1);
-    /// The highest level that this binary supports. It also supports all lower ones.
-    pub const NEWEST: Self = Self::FIRST;
+    /// Adds [documents](super::document) and [extensions](super::extension).
+    pub const SECOND: Self = Self(2);
+    /// The highest level that this binary supports, and the level of new clusters. The binary also
+    /// supports all lower ones.
+    pub const NEWEST: Self = Self::SECOND;
 
     /// Wraps the number.
     pub const fn new(number: u32) -> Self {

@@ -14,6 +14,7 @@ use super::Result;
 use super::command::{GroupTime, PartitionCommand, PartitionEnvelope};
 use super::error::MetadataError;
 use super::heartbeat::HeartbeatReply;
+use super::level::Level;
 use super::query::{GroupStatus, Usage};
 use super::root::{BootstrapParams, RootCommand, RootEnvelope};
 use super::split::Split;
@@ -49,6 +50,14 @@ impl MemoryMetadata {
     /// # Panics
     /// If the bootstrap is refused, which is a bug in the calling test.
     pub fn born(birth: BootstrapParams, env: Env) -> Self {
+        Self::born_at(birth, env, Level::NEWEST)
+    }
+
+    /// Like [`Self::born`], at an older level. [`RootCommand::RaiseLevel`] raises it.
+    ///
+    /// # Panics
+    /// If the bootstrap is refused, which is a bug in the calling test.
+    pub fn born_at(birth: BootstrapParams, env: Env, level: Level) -> Self {
         let groups = MemoryGroups {
             rows: Mutex::default(),
             beats: HeartbeatTable::default(),
@@ -57,7 +66,7 @@ impl MemoryMetadata {
         };
         let request = RequestId::new(env.random.next_u128());
         let deadline = GroupTime(root::DEADLINE_MS);
-        let command = RootCommand::Init(birth);
+        let command = RootCommand::InitAt(birth, level);
         let born = groups.root(&RootEnvelope {
             request,
             deadline,

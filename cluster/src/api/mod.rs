@@ -9,11 +9,14 @@ pub mod command;
 pub mod conformance;
 pub mod damage;
 pub mod device;
+pub mod document;
 pub mod encoding;
 pub mod error;
+pub mod extension;
 pub mod garbage;
 pub mod heartbeat;
 pub mod key;
+mod ledger;
 pub mod level;
 #[cfg(any(test, feature = "test-util"))]
 pub mod memory;
@@ -38,11 +41,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use enfilade_placement::{
-    BlobId, BucketId, DriveId, PartitionId, RequestId, Stamp, Volume, VolumeId,
+    BlobId, BucketId, DriveId, PartitionId, RequestId, Stamp, UploadId, Volume, VolumeId,
 };
 
 use command::{Outcome, WriteRequest};
+use document::{DocumentPage, DocumentQuery};
 use error::MetadataError;
+use extension::{Extensions, OwnedBy};
 use garbage::{GarbageAck, GarbageEntry, GarbageQuery};
 use heartbeat::{DriveReport, GatewayHeartbeat, Heartbeat, HeartbeatReply};
 use key::{ObjectKey, RowPrefix};
@@ -50,7 +55,7 @@ use query::{
     BlobAt, FetchedObject, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
     UploadsQuery, Usage, VersionsPage, VersionsQuery,
 };
-use record::{Blob, VersionId};
+use record::{Blob, UploadRecord, VersionId};
 use restore::{ExportPart, ExportQuery, FoundQuery, FoundShard};
 use roles::RoleReport;
 use root::{LedgerQuery, LedgerRow, RootCommand, RootOutcome, RootView};
@@ -115,6 +120,32 @@ pub trait MetadataClient: Send + Sync + 'static {
 
     /// Lists one page of an upload's parts by number. `None` if the upload does not exist.
     async fn parts(&self, at: &ObjectKey, query: PartsQuery) -> Result<Option<PartsPage>>;
+
+    /// Returns an open upload with its extensions, or `None` if it does not exist. At level 1 there
+    /// are no extensions, and `created_ms` is 0.
+    async fn upload(
+        &self,
+        at: &ObjectKey,
+        upload: UploadId,
+    ) -> Result<Option<(UploadRecord, Extensions)>> {
+        upload_from_parts(self, at, upload).await
+    }
+
+    /// Returns the owning account of each version or upload, in order. `None` if it has no ACL
+    /// extension or no longer exists.
+    async fn owners(
+        &self,
+        _bucket: BucketId,
+        entries: Vec<(String, OwnedBy)>,
+    ) -> Result<Vec<Option<String>>> {
+        Ok(vec![None; entries.len()])
+    }
+
+    /// Returns a page of documents; an empty one at level 1. Most callers want a
+    /// [`crate::client::documents::DocumentCache`].
+    async fn documents(&self, _query: DocumentQuery) -> Result<DocumentPage> {
+        Ok(DocumentPage::default())
+    }
 
     /// Whether a bucket has no objects, versions or delete markers. Open uploads do not count.
     async fn is_empty(&self, bucket: BucketId) -> Result<bool>;
@@ -199,4 +230,26 @@ pub trait MetadataClient: Send + Sync + 'static {
     ) -> Result<Vec<BlobId>> {
         Ok(Vec::new())
     }
+}
+
+/// Implements [`MetadataClient::upload`] with the requests of level 1.
+pub(crate) async fn upload_from_parts(
+    client: &(impl MetadataClient + ?Sized),
+    at: &ObjectKey,
+    upload: UploadId,
+) -> Result<Option<(UploadRecord, Extensions)>> {
+    let query = PartsQuery {
+        upload,
+        after: 0,
+        limit: 0,
+    };
+    Ok(client.parts(at, query).await?.map(|page| {
+        let record = UploadRecord {
+            id: upload,
+            created_ms: 0,
+            attributes: page.attributes,
+            checksum: page.checksum,
+        };
+        (record, Extensions::default())
+    }))
 }

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use enfilade_placement::{BlobId, Profile, Stamp, UploadId, VolumeId};
 use serde::{Deserialize, Serialize};
 
+use super::extension::{ExtendedContent, Extensions};
+
 /// Maximum number of blobs and extents inside a record. Larger content goes to separate rows.
 pub const CONTENT_IN_RECORD_MAX: usize = 64;
 
@@ -52,7 +54,7 @@ pub struct Blob {
     pub id: BlobId,
     /// Size in bytes.
     pub len: u64,
-    /// CRC-64/NVME over the client's bytes (PROTOCOLS 18).
+    /// CRC-64/NVME over the stored bytes: the client's, unless encrypted (PROTOCOLS 18).
     pub crc64: u64,
     /// Where the data is stored.
     pub place: Place,
@@ -68,6 +70,48 @@ pub enum Content {
         /// How many blobs.
         blobs: u32,
     },
+    /// Either of the above, with extensions. Requires level 2.
+    Extended(Box<ExtendedContent>),
+}
+
+impl Content {
+    /// The content without its extensions; never [`Content::Extended`].
+    pub fn stored(&self) -> &Self {
+        match self {
+            Self::Extended(extended) => extended.content.stored(),
+            content => content,
+        }
+    }
+
+    /// The blobs, if they are stored in the record. `None` if they are in separate rows.
+    pub fn in_record(&self) -> Option<&[Blob]> {
+        match self.stored() {
+            Self::Blobs(blobs) => Some(blobs),
+            _ => None,
+        }
+    }
+
+    /// The number of blobs.
+    pub fn blob_count(&self) -> usize {
+        match self {
+            Self::Blobs(blobs) => blobs.len(),
+            Self::Rows { blobs } => *blobs as usize,
+            Self::Extended(extended) => extended.content.blob_count(),
+        }
+    }
+
+    /// Replaces the revision and extensions. Without either, the encoding is that of level 1.
+    pub(crate) fn extended(self, revision: u64, extensions: Extensions) -> Self {
+        match self {
+            Self::Extended(old) => old.content.extended(revision, extensions),
+            content if revision == 0 && extensions.is_empty() => content,
+            content => Self::Extended(Box::new(ExtendedContent {
+                revision,
+                extensions,
+                content,
+            })),
+        }
+    }
 }
 
 /// An algorithm of `x-amz-checksum-*`.
@@ -162,7 +206,7 @@ pub struct ObjectRecord {
     pub kind: VersionKind,
     /// Whether its S3 version id is `null`: written while versioning was not enabled.
     pub null_version: bool,
-    /// Bytes of the object.
+    /// Bytes of the object, as the client sees it.
     pub len: u64,
     /// The ETag, without quotes.
     pub etag: String,
@@ -176,6 +220,24 @@ pub struct ObjectRecord {
     pub parts: Vec<u64>,
     /// The object's blobs.
     pub content: Content,
+}
+
+impl ObjectRecord {
+    /// Its extensions.
+    pub fn extensions(&self) -> &Extensions {
+        match &self.content {
+            Content::Extended(extended) => &extended.extensions,
+            _ => Extensions::none(),
+        }
+    }
+
+    /// How often it was amended.
+    pub fn revision(&self) -> u64 {
+        match &self.content {
+            Content::Extended(extended) => extended.revision,
+            _ => 0,
+        }
+    }
 }
 
 /// An open multipart upload.

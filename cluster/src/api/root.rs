@@ -1,16 +1,19 @@
 //! Root group commands, and the view of the root state that every process watches.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 
+use bytes::Bytes;
 use enfilade_placement::{
-    BlobId, BucketId, ChainId, ClusterId, DriveId, DriveState, EnclosureId, EnclosureState, Epoch,
+    BucketId, ChainId, ClusterId, DriveId, DriveState, EnclosureId, EnclosureState, Epoch,
     Generation, Incarnation, IntentId, PartitionId, Profile, RequestId, Topology, Volume, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 
 use super::command::{GroupTime, Versioning};
+use super::document::DocumentEdit;
+use super::encoding::named_bytes;
 use super::key::RowPrefix;
+pub use super::ledger::{LedgerQuery, LedgerRange, LedgerRow};
 use super::level::Level;
 use super::moves::{Flip, Intent, MoveOrder, Moves, PlanNote, Subject};
 use super::replicas::Replicas;
@@ -32,7 +35,7 @@ pub struct RootEnvelope {
 /// A command of the root group. Each is applied atomically, or refused and changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RootCommand {
-    /// Bootstraps the cluster (PROTOCOLS 10). Refused if it already exists.
+    /// Bootstraps the cluster at level 1 (PROTOCOLS 10). Refused if it already exists.
     Init(BootstrapParams),
     /// Registers an enclosure at the end of its chain. A retry with the same request id, or a join
     /// of the same enclosure with new addresses, returns the same id.
@@ -351,21 +354,51 @@ pub enum RootCommand {
         /// Whether the chain is a closed ring, in which a single cut isolates nothing.
         closed: bool,
     },
+    /// [`RootCommand::Init`] at a given level. One command, so that no crash can leave a new
+    /// cluster at an older level.
+    InitAt(BootstrapParams, Level),
+    /// Creates, replaces and deletes documents.
+    EditDocuments {
+        /// The edits.
+        edits: Vec<DocumentEdit>,
+        /// The required [`super::document::Documents::revision`], if any.
+        expected: Option<u64>,
+    },
+    /// Creates a bucket together with its documents, so that it never exists without them.
+    CreateBucketWith {
+        /// Its name.
+        name: String,
+        /// Its owner.
+        owner: String,
+        /// Wall time of the gateway, in milliseconds of Unix time.
+        created_ms: u64,
+        /// Its versioning mode, which is `pending` as after [`RootCommand::SetVersioning`].
+        versioning: Versioning,
+        /// The bodies of its documents, by kind.
+        #[serde(with = "named_bytes")]
+        documents: Vec<(String, Bytes)>,
+    },
+    /// Applies a command only if a name still refers to the bucket that the request was authorized
+    /// for. Otherwise refused with [`RootRefusal::NotFound`].
+    IfBucket {
+        /// The bucket's name.
+        name: String,
+        /// Its expected id.
+        id: BucketId,
+        /// [`RootCommand::BeginDeleteBucket`] or [`RootCommand::SetVersioning`] for that name.
+        command: Box<RootCommand>,
+    },
 }
 
 impl RootCommand {
-    /// A replica count that requires level 2. Tests need a gated command, and no real one exists
-    /// yet.
-    #[cfg(test)]
-    pub(crate) const LATER: u32 = 9_999;
-
     /// The minimum cluster level at which the command may be proposed (PROTOCOLS 10).
     pub const fn since(&self) -> Level {
-        #[cfg(test)]
-        if let Self::SetReplicas { most: Self::LATER } = self {
-            return Level::new(2);
+        match self {
+            Self::EditDocuments { .. } | Self::CreateBucketWith { .. } | Self::IfBucket { .. } => {
+                Level::SECOND
+            }
+            _ => Level::FIRST,
         }
-        Level::FIRST
     }
 }
 
@@ -490,6 +523,15 @@ pub enum RootRefusal {
          finish` to end the recovery"
     )]
     Recovering,
+    /// A document does not have the expected revision: read it again.
+    #[error("the configuration was changed concurrently: try again")]
+    StaleDocument,
+    /// A document, or all together, would be too large.
+    #[error("{0}: shorten it or delete unused entries")]
+    DocumentLimit(String),
+    /// Object lock was requested without versioning, or versioning would be suspended under it.
+    #[error("object lock requires that versioning is and stays enabled")]
+    ObjectLockNeedsVersioning,
 }
 
 /// A bucket.
@@ -499,7 +541,8 @@ pub struct Bucket {
     pub id: BucketId,
     /// Its name.
     pub name: String,
-    /// The owner's access key.
+    /// `account:ID`. Any other value, such as the access key that level 1 stores, means the root
+    /// account.
     pub owner: String,
     /// When it was created, in milliseconds of Unix time.
     pub created_ms: u64,
@@ -542,55 +585,6 @@ pub struct Partition {
     pub replicas: Vec<EnclosureId>,
     /// The latest membership change started; 0 if none.
     pub change: IntentId,
-}
-
-/// An entry of the ledger: fragments known to be missing or corrupt (PROTOCOLS 22).
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct LedgerRow {
-    /// The volume.
-    pub volume: VolumeId,
-    /// The member.
-    pub member: u8,
-    /// Which fragments.
-    pub what: LedgerRange,
-}
-
-/// A node's request for ledger rows.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct LedgerQuery {
-    /// Its drives.
-    pub drives: Vec<DriveId>,
-    /// Only shards after this one, by volume and member.
-    pub after: Option<(VolumeId, u8)>,
-    /// Row count after which the page starts no further shard.
-    pub limit: u32,
-}
-
-/// Which fragments of a shard are missing or corrupt.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum LedgerRange {
-    /// Every fragment of the shard.
-    Whole,
-    /// A contiguous range of stripes of one blob.
-    Stripes {
-        /// The blob.
-        blob: BlobId,
-        /// The first stripe.
-        first: u32,
-        /// The last stripe.
-        last: u32,
-    },
-}
-
-impl LedgerRange {
-    /// The stripes of one blob.
-    pub fn stripes(blob: BlobId, stripes: RangeInclusive<u32>) -> Self {
-        Self::Stripes {
-            blob,
-            first: *stripes.start(),
-            last: *stripes.end(),
-        }
-    }
 }
 
 /// The view of the root state that every process holds.

@@ -8,9 +8,7 @@ use enfilade_placement::{Epoch, PartitionId, RequestId};
 
 use super::retry::{Client, RetryState, Transport, unexpected};
 use crate::api::Result;
-use crate::api::command::{
-    KeyReply, Outcome, PartitionCommand, PartitionEnvelope, Refusal, Versioning,
-};
+use crate::api::command::{KeyReply, Outcome, PartitionCommand, PartitionEnvelope, Refusal};
 use crate::api::error::MetadataError;
 use crate::api::key::RowPrefix;
 use crate::api::root::{Bucket, RootCommand, RootOutcome, RootRefusal, RootReply, RootView};
@@ -38,14 +36,34 @@ enum EmptinessCheck {
 }
 
 impl<T: Transport> Client<T> {
+    /// Proposes [`RootCommand::CreateBucketWith`], then applies its versioning mode.
+    pub(super) async fn create_bucket(
+        &self,
+        request: RequestId,
+        command: RootCommand,
+    ) -> Result<RootOutcome> {
+        let mut effort = self.effort();
+        let bucket = match self.propose_root(request, command, &mut effort).await? {
+            Ok(RootReply::Bucket(bucket)) => bucket,
+            outcome => return Ok(outcome),
+        };
+        let driven = self.drive_versioning(&bucket, &mut effort).await?;
+        Ok(driven.map(|_| {
+            RootReply::Bucket(Bucket {
+                versioning: bucket.pending.unwrap_or(bucket.versioning),
+                pending: None,
+                ..bucket
+            })
+        }))
+    }
+
     /// Deletes a bucket, starting with [`RootCommand::BeginDeleteBucket`].
     pub(super) async fn delete_bucket(
         &self,
         request: RequestId,
-        name: String,
+        begin: RootCommand,
     ) -> Result<RootOutcome> {
         let mut effort = self.effort();
-        let begin = RootCommand::BeginDeleteBucket { name };
         match self.propose_root(request, begin, &mut effort).await? {
             Ok(RootReply::Bucket(bucket)) => self.drive_deletion(&bucket, &mut effort).await,
             Ok(_) => Err(MetadataError::Undecodable(
@@ -100,11 +118,9 @@ impl<T: Transport> Client<T> {
     pub(super) async fn set_versioning(
         &self,
         request: RequestId,
-        name: String,
-        versioning: Versioning,
+        begin: RootCommand,
     ) -> Result<RootOutcome> {
         let mut effort = self.effort();
-        let begin = RootCommand::SetVersioning { name, versioning };
         match self.propose_root(request, begin, &mut effort).await? {
             Ok(RootReply::Bucket(bucket)) => self.drive_versioning(&bucket, &mut effort).await,
             outcome => Ok(outcome),

@@ -6,26 +6,29 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use enfilade_placement::{
-    BlobId, BucketId, DriveId, PartitionId, RequestId, Stamp, Volume, VolumeId,
+    BlobId, BucketId, DriveId, PartitionId, RequestId, Stamp, UploadId, Volume, VolumeId,
 };
 
 use super::bucket::acked;
 use super::pages::covering;
 use super::retry::{Client, RetryState, Transport, unexpected};
 use crate::api::command::{Outcome, PartitionCommand, PartitionEnvelope, Refusal, WriteRequest};
+use crate::api::document::{DocumentPage, DocumentQuery};
 use crate::api::error::MetadataError;
+use crate::api::extension::{Extensions, OwnedBy};
 use crate::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
 use crate::api::heartbeat::{DriveReport, GatewayHeartbeat, Heartbeat, HeartbeatReply};
 use crate::api::key::{ObjectKey, RowPrefix};
+use crate::api::level::Level;
 use crate::api::query::{
     BlobAt, FetchedObject, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
     UploadsQuery, Usage, VersionsPage, VersionsQuery,
 };
-use crate::api::record::{Blob, VersionId};
+use crate::api::record::{Blob, UploadRecord, VersionId};
 use crate::api::restore::{ExportPart, ExportQuery, FoundQuery, FoundShard};
 use crate::api::roles::{MetaHeartbeat, RoleReport};
 use crate::api::root::{LedgerQuery, LedgerRow, RootCommand, RootEnvelope, RootOutcome, RootView};
-use crate::api::{MetadataClient, Result};
+use crate::api::{MetadataClient, Result, upload_from_parts};
 use crate::call::{Answer, Call};
 
 /// Maximum long-poll time of one watch attempt. Together with the attempt timeout it bounds the
@@ -78,6 +81,7 @@ impl<T: Transport> Client<T> {
         command: RootCommand,
         effort: &mut RetryState,
     ) -> Result<RootOutcome> {
+        self.require(command.since(), effort).await?;
         let deadline = self.deadline(PartitionId::ROOT, effort).await?;
         let call = Call::Root(RootEnvelope {
             request,
@@ -100,6 +104,7 @@ impl<T: Transport> MetadataClient for Client<T> {
         } = request;
         let row = ObjectKey::new(bucket, key.clone()).row_prefix();
         let mut effort = self.effort();
+        self.require(op.since(), &mut effort).await?;
         let (mut partition, epoch) = self.route(&row, &mut effort).await?;
         let deadline = self.deadline(partition, &mut effort).await?;
         let command = PartitionCommand::Key {
@@ -219,6 +224,39 @@ impl<T: Transport> MetadataClient for Client<T> {
         expect!(&call, answer, Answer::Parts)
     }
 
+    async fn upload(
+        &self,
+        at: &ObjectKey,
+        upload: UploadId,
+    ) -> Result<Option<(UploadRecord, Extensions)>> {
+        if self.level(Level::SECOND, &mut self.effort()).await? < Level::SECOND {
+            return upload_from_parts(self, at, upload).await;
+        }
+        let make = |partition| Call::Upload {
+            partition,
+            at: at.clone(),
+            upload,
+        };
+        let (call, answer) = self.ask(at, make).await?;
+        expect!(&call, answer, Answer::Upload)
+    }
+
+    async fn owners(
+        &self,
+        bucket: BucketId,
+        entries: Vec<(String, OwnedBy)>,
+    ) -> Result<Vec<Option<String>>> {
+        self.find_owners(bucket, &entries).await
+    }
+
+    async fn documents(&self, query: DocumentQuery) -> Result<DocumentPage> {
+        if self.level(Level::SECOND, &mut self.effort()).await? < Level::SECOND {
+            return Ok(DocumentPage::default());
+        }
+        let call = Call::Documents(query);
+        expect!(&call, self.ask_root(&call).await?, Answer::Documents)
+    }
+
     async fn is_empty(&self, bucket: BucketId) -> Result<bool> {
         let first = RowPrefix::of_bucket(bucket);
         let mut effort = self.effort();
@@ -274,12 +312,15 @@ impl<T: Transport> MetadataClient for Client<T> {
     }
 
     async fn root(&self, request: RequestId, command: RootCommand) -> Result<RootOutcome> {
-        match command {
-            RootCommand::BeginDeleteBucket { name } => self.delete_bucket(request, name).await,
-            RootCommand::SetVersioning { name, versioning } => {
-                self.set_versioning(request, name, versioning).await
-            }
-            command => {
+        let guarded: &RootCommand = match &command {
+            RootCommand::IfBucket { command, .. } => command,
+            command => command,
+        };
+        match guarded {
+            RootCommand::BeginDeleteBucket { .. } => self.delete_bucket(request, command).await,
+            RootCommand::SetVersioning { .. } => self.set_versioning(request, command).await,
+            RootCommand::CreateBucketWith { .. } => self.create_bucket(request, command).await,
+            _ => {
                 self.propose_root(request, command, &mut self.effort())
                     .await
             }

@@ -2,10 +2,12 @@
 
 mod bucket;
 mod calls;
+mod extensions;
 mod pages;
 mod retry;
 mod route;
 
+pub mod documents;
 pub mod in_process;
 pub mod remote;
 

@@ -57,7 +57,7 @@ fn ops() -> Vec<KeyOp> {
     ]
 }
 
-/// Fails to compile when a kind is added: it needs a sample above.
+/// Fails to compile when a kind is added: it needs a sample above, or in its level's module.
 const fn op_name(op: &KeyOp) -> &'static str {
     match op {
         KeyOp::Put { .. } => "put",
@@ -67,6 +67,9 @@ const fn op_name(op: &KeyOp) -> &'static str {
         KeyOp::CompleteUpload { .. } => "complete-upload",
         KeyOp::AbortUpload { .. } => "abort-upload",
         KeyOp::Condemn { .. } => "condemn",
+        KeyOp::Extended { .. } | KeyOp::Amend { .. } | KeyOp::DeleteBypassingGovernance { .. } => {
+            "level-2"
+        }
     }
 }
 
@@ -148,6 +151,7 @@ const fn refusal_name(refusal: &Refusal) -> &'static str {
         Refusal::BucketFenced => "bucket-fenced",
         Refusal::StaleRevision(_) => "stale-revision",
         Refusal::StaleRoute(_) => "stale-route",
+        Refusal::StaleVersion | Refusal::InvalidExtension => "level-2",
     }
 }
 

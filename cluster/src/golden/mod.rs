@@ -1,11 +1,12 @@
 //! Pinned bytes of everything that is kept: commands, answers, records, rows.
 //!
 //! A change of a format fails here. What is kept stays readable: a new variant goes to the end of
-//! its enum and adds lines; lines that change need a new version byte ([`crate::api::encoding`]).
+//! its enum and adds lines to the files of its level. Existing lines never change.
 //! `GOLDEN=write cargo test --release -p enfilade-cluster golden` writes the files anew.
 
 mod backup;
 mod commands;
+mod level2;
 mod records;
 mod root;
 mod rows;

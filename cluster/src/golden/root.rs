@@ -377,6 +377,10 @@ const fn command_name(command: &RootCommand) -> &'static str {
         RootCommand::EndRecovery { .. } => "end-recovery",
         RootCommand::ForgetRecovery => "forget-recovery",
         RootCommand::SetChain { .. } => "set-chain",
+        RootCommand::InitAt(..)
+        | RootCommand::EditDocuments { .. }
+        | RootCommand::CreateBucketWith { .. }
+        | RootCommand::IfBucket { .. } => "level-2",
     }
 }
 
@@ -412,6 +416,9 @@ const fn refusal_name(refusal: &RootRefusal) -> &'static str {
         RootRefusal::Removed(_) => "removed",
         RootRefusal::UnfitReplicas(_) => "unfit-replicas",
         RootRefusal::Recovering => "recovering",
+        RootRefusal::StaleDocument
+        | RootRefusal::DocumentLimit(_)
+        | RootRefusal::ObjectLockNeedsVersioning => "level-2",
     }
 }
 

@@ -27,7 +27,7 @@ use super::samples::{part, profile};
 const GROUP: PartitionId = PartitionId::new(7);
 const BUCKET: BucketId = BucketId::new(3);
 
-fn dump(rows: &dyn Rows) -> Lines {
+pub(super) fn dump(rows: &dyn Rows) -> Lines {
     let mut lines = Lines::default();
     for table in Table::ALL {
         rows.scan(table, &[], None, &mut |key, value| {

@@ -8,8 +8,7 @@ use crate::api::command::{GroupTime, Versioning};
 use crate::api::key::RowPrefix;
 use crate::api::query::Usage;
 use crate::api::record::{
-    Blob, CONTENT_IN_RECORD_MAX, Content, ObjectRecord, PartRecord, Place, UploadRecord,
-    VersionKind,
+    Blob, CONTENT_IN_RECORD_MAX, Content, ObjectRecord, PartRecord, Place, VersionKind,
 };
 use crate::partition::apply::ack_garbage::bit;
 use crate::partition::keys::{self, Kind, Side};
@@ -18,6 +17,7 @@ use crate::partition::state::{
     self, CompletedUpload, CondemnedBlob, Garbage, Owner, Range, RetainedVersion, Settings,
     StoredResult,
 };
+use crate::partition::upload::UploadRow;
 use crate::rows::{Rows, RowsError, Table};
 use crate::typed;
 
@@ -262,10 +262,18 @@ impl<'r> Check<'r> {
         let span = keys::all_content(row, stamp);
         self.contents.insert(span.0.clone());
         let chunks = typed::collect::<Vec<Blob>>(self.rows, Table::Content, &span, usize::MAX)?;
-        let (mut offset, mut count) = (0u64, 0u32);
-        let in_record = match &record.content {
-            Content::Blobs(blobs) => vec![(keys::content(row, stamp, 0), blobs.clone())],
-            Content::Rows { .. } => Vec::new(),
+        let (mut offset, mut count) = (0u64, 0usize);
+        let mut len = 0;
+        if let Content::Extended(extended) = &record.content {
+            let canonical = extended.content.clone();
+            let canonical = canonical.extended(extended.revision, extended.extensions.clone());
+            self.expect(canonical == record.content, || {
+                format!("{row:?}: {stamp} has nested or needless extensions")
+            });
+        }
+        let in_record = match record.content.in_record() {
+            Some(blobs) => vec![(keys::content(row, stamp, 0), blobs.to_vec())],
+            None => Vec::new(),
         };
         let is_rows = in_record.is_empty();
         self.expect(is_rows || chunks.is_empty(), || {
@@ -284,17 +292,16 @@ impl<'r> Check<'r> {
             for blob in blobs {
                 self.reference(row, &blob, Owner::Record { stamp, offset });
                 offset += blob.len;
+                len += record.extensions().client_len(blob.len);
                 count += 1;
             }
         }
-        self.expect(offset == record.len, || {
-            format!("{row:?}: {stamp} has {offset} bytes, not {}", record.len)
+        self.expect(len == record.len, || {
+            format!("{row:?}: {stamp} has {len} bytes, not {}", record.len)
         });
-        if let Content::Rows { blobs } = record.content {
-            self.expect(blobs == count, || {
-                format!("{row:?}: {stamp} has {count} blobs")
-            });
-        }
+        self.expect(record.content.blob_count() == count, || {
+            format!("{row:?}: {stamp} has {count} blobs")
+        });
         let parts: u64 = record.parts.iter().sum();
         self.expect(record.parts.is_empty() || parts == record.len, || {
             format!("{row:?}: the parts of {stamp} are {parts} bytes")
@@ -314,8 +321,10 @@ impl<'r> Check<'r> {
     }
 
     fn uploads(&mut self) -> Result<(), RowsError> {
-        let mut open = BTreeSet::new();
-        for (key, upload) in self.all::<UploadRecord>(Table::Uploads)? {
+        let mut open = BTreeMap::new();
+        let span = self.range.cut((Vec::new(), None));
+        for (key, row) in UploadRow::collect(self.rows, &span, usize::MAX)? {
+            let (upload, extensions) = (row.record, row.extensions);
             let row = RowPrefix::split_row(&key).map(|(at, _)| at.row_prefix());
             let right = row.as_ref().map(|row| keys::upload(row, upload.id));
             self.expect(right.as_ref() == Some(&key), || {
@@ -331,11 +340,11 @@ impl<'r> Check<'r> {
             let bucket = RowPrefix::split_row(&key).map(|(at, _)| at.bucket);
             let bucket = bucket.unwrap_or_default();
             self.usages.entry(bucket).or_default().uploads += 1;
-            open.insert(key);
+            open.insert(key, extensions);
         }
         for (key, part) in self.all::<PartRecord>(Table::Parts)? {
             let (of, number) = key.split_at(key.len().saturating_sub(2));
-            self.expect(open.contains(of), || {
+            self.expect(open.contains_key(of), || {
                 format!("part {}: no upload", part.number)
             });
             let named = number == part.number.to_be_bytes();
@@ -347,7 +356,8 @@ impl<'r> Check<'r> {
                 let number = part.number;
                 let usage = self.usages.entry(at.bucket).or_default();
                 usage.parts += 1;
-                usage.part_bytes += i64::try_from(part.blob.len).unwrap_or(i64::MAX);
+                let len = open.get(of).map_or(0, |one| one.client_len(part.blob.len));
+                usage.part_bytes += i64::try_from(len).unwrap_or(i64::MAX);
                 self.reference(&at.row_prefix(), &part.blob, Owner::Part { upload, number });
             }
         }

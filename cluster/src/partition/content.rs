@@ -47,8 +47,8 @@ pub(super) fn all(
     row: &RowPrefix,
     record: &ObjectRecord,
 ) -> Result<Vec<Blob>, RowsError> {
-    if let Content::Blobs(blobs) = &record.content {
-        return Ok(blobs.clone());
+    if let Some(blobs) = record.content.in_record() {
+        return Ok(blobs.to_vec());
     }
     let span = keys::all_content(row, record.stamp);
     let chunks = typed::collect::<Vec<Blob>>(rows, Table::Content, &span, usize::MAX)?;
@@ -101,13 +101,13 @@ pub(super) fn from(
 pub(super) fn find(
     rows: &dyn Rows,
     row: &RowPrefix,
-    record: ObjectRecord,
+    record: &ObjectRecord,
     offset: u64,
     id: BlobId,
 ) -> Result<Option<Blob>, RowsError> {
-    let blobs = match record.content {
-        Content::Blobs(blobs) => blobs,
-        Content::Rows { .. } => {
+    let blobs = match record.content.in_record() {
+        Some(blobs) => blobs.to_vec(),
+        None => {
             let (first, _) = keys::all_content(row, record.stamp);
             let mut to = keys::content(row, record.stamp, offset);
             to.push(0);
@@ -133,17 +133,22 @@ pub(super) fn of_owner(
             let part = typed::load::<PartRecord>(rows, Table::Parts, &key)?;
             Ok(part.map(|part| part.blob).filter(|found| found.id == blob))
         }
-        Owner::Record { stamp, offset } => {
-            let latest = typed::load::<ObjectRecord>(rows, Table::Latest, &keys::latest(row))?;
-            let record = match latest.filter(|latest| latest.stamp == stamp) {
-                Some(latest) => Some(latest),
-                None => typed::load(rows, Table::Versions, &keys::version(row, stamp))?,
-            };
-            match record {
-                Some(record) => find(rows, row, record, offset, blob),
-                None => Ok(None),
-            }
-        }
+        Owner::Record { stamp, offset } => match version(rows, row, stamp)? {
+            Some(record) => find(rows, row, &record, offset, blob),
+            None => Ok(None),
+        },
+    }
+}
+
+/// Loads a version's record, whether or not it is current.
+pub(super) fn version(
+    rows: &dyn Rows,
+    row: &RowPrefix,
+    stamp: Stamp,
+) -> Result<Option<ObjectRecord>, RowsError> {
+    match typed::load::<ObjectRecord>(rows, Table::Latest, &keys::latest(row))? {
+        Some(latest) if latest.stamp == stamp => Ok(Some(latest)),
+        _ => typed::load(rows, Table::Versions, &keys::version(row, stamp)),
     }
 }
 

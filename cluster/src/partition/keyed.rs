@@ -4,9 +4,10 @@ use bytes::Bytes;
 use enfilade_placement::{BucketId, Stamp, VolumeId};
 
 use crate::api::command::{GroupTime, Refusal, Versioning};
+use crate::api::extension::Extensions;
 use crate::api::key::RowPrefix;
 use crate::api::query::Usage;
-use crate::api::record::{Blob, Content, ObjectRecord, PartRecord, Place, VersionKind};
+use crate::api::record::{Blob, ObjectRecord, PartRecord, Place, VersionKind};
 use crate::partition::keys::{self, Kind, Side};
 use crate::partition::state::{self, CondemnedBlob, Garbage, Owner, RetainedVersion, Settings};
 use crate::partition::{READS_MAX_MS, content};
@@ -118,9 +119,9 @@ impl<'t, 'a> KeyRows<'t, 'a> {
     }
 
     /// Counts a part as added (1) or removed (-1).
-    pub(super) fn tally_part(&mut self, part: &PartRecord, times: i64) {
+    pub(super) fn tally_part(&mut self, part: &PartRecord, upload: &Extensions, times: i64) {
         self.usage.parts += times;
-        self.usage.part_bytes += signed(part.blob.len) * times;
+        self.usage.part_bytes += signed(upload.client_len(part.blob.len)) * times;
     }
 
     /// The next stamp.
@@ -193,7 +194,7 @@ impl<'t, 'a> KeyRows<'t, 'a> {
                 _ => self.release(blob)?,
             }
         }
-        if inline.is_empty() && matches!(record.content, Content::Blobs(_)) {
+        if inline.is_empty() && record.content.in_record().is_some() {
             return Ok(());
         }
         let until = GroupTime(self.now.0.saturating_add(READS_MAX_MS));

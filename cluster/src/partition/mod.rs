@@ -15,6 +15,7 @@ pub(crate) mod restored;
 mod state;
 #[cfg(test)]
 mod tests;
+mod upload;
 mod validate;
 
 use enfilade_placement::PartitionId;

@@ -8,11 +8,14 @@ use enfilade_placement::{
 };
 use serde::de::DeserializeOwned;
 
+use crate::api::command::Versioning;
+use crate::api::document::{OBJECT_LOCK, Scope, TOTAL_MAX};
 use crate::api::moves::{Intent, Stage, may_move};
 use crate::api::replicas::ReplicaChange;
 use crate::api::root::{Bucket, LedgerRange, LedgerRow, Partition};
 use crate::api::split::Split;
 use crate::root::apply::ledger::SHARD_ROWS_MAX;
+use crate::root::documents::{self, DocumentRow, HISTORY_MAX};
 use crate::root::keys::{self, Kind};
 use crate::root::read;
 use crate::root::state::{self, DriveRow, Head, StoredResult};
@@ -33,6 +36,7 @@ pub fn check(rows: &dyn Rows) -> Result<Vec<String>, RowsError> {
     check.volumes()?;
     check.retired()?;
     check.buckets()?;
+    check.documents()?;
     check.partitions()?;
     check.ledger()?;
     check.intents()?;
@@ -72,6 +76,37 @@ impl Check<'_> {
             values.push(value);
         }
         Ok(values)
+    }
+
+    fn documents(&mut self) -> Result<(), RowsError> {
+        let totals = documents::totals(self.rows)?;
+        let (mut bytes, mut revisions) = (0, BTreeSet::new());
+        let all = self.all(Kind::Document, |row: &DocumentRow| keys::document(&row.key))?;
+        for DocumentRow { key, document } in all {
+            bytes += documents::size(&key, &document.body);
+            let revision = document.revision;
+            let unique = (1..=totals.revision).contains(&revision) && revisions.insert(revision);
+            self.expect(unique, || format!("{key:?}: revision {revision}"));
+            if let Scope::Bucket(id) = key.scope {
+                let bucket = typed::load::<Bucket>(self.rows, Table::Root, &keys::bucket(id))?;
+                let mode = bucket.map(|bucket| bucket.pending.unwrap_or(bucket.versioning));
+                let fits = |mode| key.kind != OBJECT_LOCK || mode == Versioning::Enabled;
+                self.expect(mode.is_some_and(fits), || {
+                    format!("{key:?}: bucket is {mode:?}")
+                });
+            }
+        }
+        self.expect(bytes == totals.bytes && bytes <= TOTAL_MAX, || {
+            format!("documents have {bytes} bytes, counted as {}", totals.bytes)
+        });
+        let span = keys::all(Kind::DocumentChange);
+        let history = typed::keys(self.rows, Table::Root, &span, usize::MAX)?;
+        let newest = (1..=totals.revision).rev().map(keys::document_change);
+        let complete = history.iter().rev().zip(newest).all(|(a, b)| *a == b);
+        self.expect(complete && history.len() as u64 <= HISTORY_MAX, || {
+            "the document history has a gap or is too long".to_owned()
+        });
+        Ok(())
     }
 
     fn topology(&mut self) -> Result<(), RowsError> {

@@ -7,6 +7,7 @@ use enfilade_placement::{
 };
 
 use crate::api::command::GroupTime;
+use crate::api::document::{DocumentKey, Scope};
 use crate::api::moves::Subject;
 use crate::api::root::LedgerRange;
 use crate::typed::{Span, starting_with};
@@ -68,11 +69,17 @@ pub(super) enum Kind {
     Found = 25,
     /// `volume (8)`: the volume as restored, before shard reports changed it.
     Restored = 26,
+    /// Singleton: the revision and total size of the documents.
+    DocumentTotals = 27,
+    /// `0` or `1, bucket (8)`, then `length of the kind (8), kind, name`: a document.
+    Document = 28,
+    /// `revision (8)`: the key of the document that changed at that revision.
+    DocumentChange = 29,
 }
 
 impl Kind {
     /// The highest kind.
-    pub(super) const LAST: Self = Self::Restored;
+    pub(super) const LAST: Self = Self::DocumentChange;
 }
 
 fn key(kind: Kind, rest: &[u8]) -> Vec<u8> {
@@ -307,6 +314,30 @@ pub(super) fn replica_of(key: &[u8]) -> Option<(PartitionId, EnclosureId)> {
     let group = PartitionId::new(u32::from_be_bytes(*group));
     let enclosure = u32::from_be_bytes(enclosure.try_into().ok()?);
     Some((group, EnclosureId::new(enclosure)))
+}
+
+fn scope_bytes(scope: Scope) -> Vec<u8> {
+    match scope {
+        Scope::Cluster => vec![0],
+        Scope::Bucket(id) => [&[1][..], &id.get().to_be_bytes()].concat(),
+    }
+}
+
+pub(super) fn document(document: &DocumentKey) -> Vec<u8> {
+    let mut rest = scope_bytes(document.scope);
+    rest.extend_from_slice(&(document.kind.len() as u64).to_be_bytes());
+    rest.extend_from_slice(document.kind.as_bytes());
+    rest.extend_from_slice(document.name.as_bytes());
+    key(Kind::Document, &rest)
+}
+
+/// All documents of a scope.
+pub(super) fn documents_of(scope: Scope) -> Span {
+    starting_with(key(Kind::Document, &scope_bytes(scope)))
+}
+
+pub(super) fn document_change(revision: u64) -> Vec<u8> {
+    key(Kind::DocumentChange, &revision.to_be_bytes())
 }
 
 pub(super) fn result(request: RequestId) -> Vec<u8> {

@@ -1,4 +1,4 @@
-//! The root group's state machine: topology, volumes, buckets and the partition table.
+//! The root group's state machine: topology, volumes, buckets, documents and partitions.
 //!
 //! Pure, like the partition state machine. Commands are under `apply`, one per file; row keys are
 //! in `keys` and queries in [`read`].
@@ -6,6 +6,7 @@
 mod apply;
 #[cfg(any(test, feature = "test-util"))]
 pub mod check;
+pub mod documents;
 mod keys;
 pub mod read;
 pub(crate) mod restored;
@@ -18,6 +19,7 @@ pub mod watch;
 pub use self::watch as news;
 
 use crate::api::command::GroupTime;
+use crate::api::level::Level;
 use crate::api::root::{RootCommand, RootEnvelope, RootOutcome, RootRefusal, RootReply};
 use crate::rows::{RowsError, Table, Txn};
 use crate::typed;
@@ -82,10 +84,15 @@ pub fn apply(txn: &mut Txn<'_>, envelope: &RootEnvelope) -> Result<RootOutcome, 
 
 fn act(txn: &mut Txn<'_>, envelope: &RootEnvelope) -> Result<RootReply, ApplyError> {
     let head = state::head(txn)?;
-    if let RootCommand::Init(birth) = &envelope.command {
+    let init = match &envelope.command {
+        RootCommand::Init(birth) => Some((birth, Level::FIRST)),
+        RootCommand::InitAt(birth, level) => Some((birth, *level)),
+        _ => None,
+    };
+    if let Some((birth, level)) = init {
         return match head {
             Some(head) => Err(RootRefusal::Born(head.cluster).into()),
-            None => Ok(apply::init::apply(txn, birth)),
+            None => Ok(apply::init::apply(txn, birth, level)),
         };
     }
     let head = head.ok_or(RootRefusal::NotBorn)?;

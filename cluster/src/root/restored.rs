@@ -15,6 +15,7 @@ use crate::api::encoding::encode;
 use crate::api::key::RowPrefix;
 use crate::api::restore::Recovery;
 use crate::api::root::{Bucket, Partition};
+use crate::root::documents::DocumentTotals;
 use crate::root::keys::{self, Kind};
 use crate::root::state::{DriveRow, Head};
 use crate::rows::{RowWrite, RowsError, Table};
@@ -22,7 +23,8 @@ use crate::typed;
 
 /// Epoch increment: far more than a volume's member and state changes.
 pub(super) const EPOCHS: u64 = 1 << 20;
-/// Increment for volume, bucket and intent ids: a thousand per second for weeks.
+/// Increment for volume, bucket and intent ids and document revisions:
+/// a thousand per second for weeks.
 const IDS: u64 = 1 << 32;
 /// Increment for enclosure and partition ids: small, because operators see them.
 const FEW_IDS: u32 = 1000;
@@ -112,6 +114,7 @@ impl RootRestorer {
             Kind::Split,
             Kind::Found,
             Kind::Restored,
+            Kind::DocumentChange,
         ];
         if is(&under_way) {
             return Ok(None);
@@ -131,6 +134,11 @@ impl RootRestorer {
             let mut row: DriveRow = typed::decode(Table::Root, key, &value)?;
             row.told = false;
             return Ok(Some(encode(&row)));
+        }
+        if is(&[Kind::DocumentTotals]) {
+            let mut totals: DocumentTotals = typed::decode(Table::Root, key, &value)?;
+            totals.revision = totals.revision.saturating_add(IDS);
+            return Ok(Some(encode(&totals)));
         }
         if is(&[Kind::Enclosure]) {
             let enclosure: Enclosure = typed::decode(Table::Root, key, &value)?;

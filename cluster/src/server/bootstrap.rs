@@ -133,7 +133,8 @@ impl MetadataService {
         Ok(())
     }
 
-    /// Proposes the `Init` command until it is committed.
+    /// Creates the cluster at the newest level that this process supports. An existing cluster keeps
+    /// its level.
     async fn enter(&self, birth: BootstrapParams, end: Duration) -> Result<()> {
         let cluster = birth.cluster;
         let request = RequestId::new(self.0.env.random.next_u128());
@@ -141,7 +142,7 @@ impl MetadataService {
         let envelope = RootEnvelope {
             request,
             deadline,
-            command: RootCommand::Init(birth),
+            command: RootCommand::InitAt(birth, self.levels().newest()),
         };
         loop {
             match self.propose_root(&envelope).await {

@@ -14,6 +14,7 @@ use crate::api::Result;
 use crate::api::command::{KeyOp, PartitionCommand};
 use crate::api::device::{DeviceStatus, FillLevel};
 use crate::api::error::MetadataError;
+use crate::api::extension::Amendment;
 use crate::device::{Device, Fill};
 use crate::env::spawn_blocking;
 use crate::metrics::metrics;
@@ -53,14 +54,18 @@ impl DeviceStatusCache {
 }
 
 /// Whether a command increases the stored data.
-const fn adds(command: &PartitionCommand) -> bool {
-    matches!(
-        command,
-        PartitionCommand::Key {
-            op: KeyOp::Put { .. } | KeyOp::PutPart { .. } | KeyOp::CreateUpload { .. },
-            ..
+fn adds(command: &PartitionCommand) -> bool {
+    let PartitionCommand::Key { op, .. } = command else {
+        return false;
+    };
+    match op.base() {
+        KeyOp::Put { .. } | KeyOp::PutPart { .. } | KeyOp::CreateUpload { .. } => true,
+        // Locks and ACLs protect data, so they can still be changed.
+        KeyOp::Amend { change, .. } => {
+            matches!(change, Amendment::Tags(_) | Amendment::Replace { .. })
         }
-    )
+        _ => false,
+    }
 }
 
 impl MetadataService {

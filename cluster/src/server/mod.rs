@@ -36,7 +36,7 @@ use crate::api::heartbeat::{DriveReport, GatewayHeartbeat, Heartbeat, HeartbeatR
 use crate::api::level::{Level, LevelError, Levels};
 use crate::api::restore::FIRST_LIFE;
 use crate::api::roles::{MetaHeartbeat, Role};
-use crate::api::root::{RootCommand, RootEnvelope, RootOutcome};
+use crate::api::root::{RootCommand, RootEnvelope, RootOutcome, RootRefusal};
 use crate::call::{Answer, Call};
 use crate::client::in_process::LocalService;
 use crate::env::{self, Env};
@@ -45,7 +45,7 @@ use crate::raft::database::Database;
 use crate::raft::groups::{Group, Groups};
 use crate::raft::types::Reply;
 use crate::settings::Settings;
-use crate::wire::Peers;
+use crate::wire::{APPEND_BYTES_MAX, Peers};
 use crate::workers::Supervisor;
 
 use self::admission::AdmissionLimit;
@@ -179,7 +179,7 @@ impl MetadataService {
             Call::Root(envelope) => {
                 if matches!(
                     envelope.command,
-                    RootCommand::Tick { .. } | RootCommand::Init(_)
+                    RootCommand::Tick { .. } | RootCommand::Init(_) | RootCommand::InitAt(..)
                 ) {
                     return Err(MetadataError::Invalid(
                         "clients may not propose this command".to_owned(),
@@ -293,9 +293,17 @@ impl MetadataService {
     pub(crate) async fn propose_root(&self, envelope: &RootEnvelope) -> Result<RootOutcome> {
         self.allow("the command", envelope.command.since())?;
         let group = self.group(PartitionId::ROOT)?;
-        match group.propose(Bytes::from(encode(envelope))).await? {
+        let command = Bytes::from(encode(envelope));
+        // Clients choose the size of documents, and an entry must fit in a replication message.
+        if envelope.command.since() >= Level::SECOND && command.len() > APPEND_BYTES_MAX {
+            let text = format!("the change is larger than {APPEND_BYTES_MAX} bytes");
+            return Ok(Err(RootRefusal::DocumentLimit(text)));
+        }
+        match group.propose(command).await? {
             Reply::Root(outcome) => {
-                if let (Ok(_), RootCommand::RaiseLevel { to }) = (&outcome, &envelope.command) {
+                if let (Ok(_), RootCommand::RaiseLevel { to } | RootCommand::InitAt(_, to)) =
+                    (&outcome, &envelope.command)
+                {
                     // The caller may use the new level as soon as it gets the response.
                     self.levels().learn(*to);
                 }
@@ -441,6 +449,8 @@ const fn pages(call: &Call) -> bool {
             | Call::LedgerOf(_)
             | Call::FoundShards(_)
             | Call::Dead { .. }
+            | Call::Documents(_)
+            | Call::Owners { .. }
     )
 }
 

@@ -70,6 +70,22 @@ pub fn answer(
             let dead = partition::read::dead(rows, *partition, *volume, limited(*limit));
             Answer::Dead(dead.map_err(failed)?)
         }
+        Call::Documents(query) => {
+            Answer::Documents(root::documents::page(rows, query).map_err(failed)?)
+        }
+        Call::Owners {
+            partition,
+            bucket,
+            entries,
+        } => {
+            check_page(u32::try_from(entries.len()).unwrap_or(u32::MAX))?;
+            let owner = |(key, of): &(String, _)| {
+                let at = ObjectKey::new(*bucket, key.as_str());
+                check(rows, *partition, &at)?;
+                partition::read::owner(rows, &at, *of).map_err(failed)
+            };
+            Answer::Owners(entries.iter().map(owner).collect::<Result<_, _>>()?)
+        }
         _ => return Ok(None),
     };
     Ok(Some(answer))
@@ -121,6 +137,14 @@ fn answer_key(rows: &dyn Rows, call: &Call) -> Result<Option<Answer>, MetadataEr
         } => {
             check(rows, *partition, at)?;
             Answer::Parts(partition::read::parts(rows, at, query).map_err(failed)?)
+        }
+        Call::Upload {
+            partition,
+            at,
+            upload,
+        } => {
+            check(rows, *partition, at)?;
+            Answer::Upload(partition::read::upload(rows, at, *upload).map_err(failed)?)
         }
         _ => return Ok(None),
     };

@@ -8,7 +8,7 @@ use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::query::{
     ListedVersion, PAGE_MAX, PartsQuery, UploadsQuery, VersionsQuery,
 };
-use enfilade_cluster::api::record::{Blob, Content, Layout, Place, VersionKind};
+use enfilade_cluster::api::record::{Blob, Layout, Place, VersionKind};
 use enfilade_cluster::api::{MetadataClient, Result as MetadataResult};
 use enfilade_placement::{BucketId, Stamp};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
@@ -77,10 +77,10 @@ async fn of_version(
         // Deleted since it was listed.
         return Ok(Vec::new());
     };
-    let count = match found.record.content {
-        Content::Blobs(blobs) => return Ok(blobs.iter().filter_map(|b| place(&key, b)).collect()),
-        Content::Rows { blobs } => blobs as usize,
-    };
+    if let Some(blobs) = found.record.content.in_record() {
+        return Ok(blobs.iter().filter_map(|b| place(&key, b)).collect());
+    }
+    let count = found.record.content.blob_count();
     let (mut places, mut seen, mut offset) = (Vec::new(), 0, 0);
     while seen < count {
         let rows = metadata.blobs(&at, stamp, offset, BLOBS).await?;

@@ -9,7 +9,7 @@ use crate::api::query::{ListEntry, ListQuery};
 use crate::api::root::{Bucket, RootCommand, RootRefusal, RootReply};
 
 /// Splits the partition that holds a key there, and waits until that is done.
-async fn split(subject: &Subject, bucket: &Bucket, key: &str) {
+pub(super) async fn split(subject: &Subject, bucket: &Bucket, key: &str) {
     let at = RowPrefix::of_keys_from(bucket.id, key);
     let view = subject.client.watch(0, Duration::ZERO).await.unwrap();
     let partition = view.partition_of(at.as_bytes()).unwrap();

@@ -6,27 +6,25 @@ use crate::api::command::{KeyReply, Outcome, Refusal};
 use crate::api::record::PartRecord;
 use crate::partition::keyed::KeyRows;
 use crate::partition::keys;
-use crate::rows::{Rows, RowsError, Table};
+use crate::partition::upload::UploadRow;
+use crate::rows::{RowsError, Table};
 use crate::typed;
 
 pub(super) fn apply(rows: &mut KeyRows<'_, '_>, upload: UploadId) -> Result<Outcome, RowsError> {
-    if rows
-        .txn
-        .get(Table::Uploads, &keys::upload(&rows.row, upload))?
-        .is_none()
-    {
+    let Some(row) = UploadRow::load(rows.txn, &keys::upload(&rows.row, upload))? else {
         return Ok(Err(Refusal::NoSuchUpload));
-    }
-    abort(rows, upload)?;
+    };
+    abort(rows, &row)?;
     Ok(Ok(KeyReply::UploadAborted))
 }
 
 /// Removes an upload with its parts; returns how many parts there were.
-pub(super) fn abort(rows: &mut KeyRows<'_, '_>, upload: UploadId) -> Result<usize, RowsError> {
+pub(super) fn abort(rows: &mut KeyRows<'_, '_>, row: &UploadRow) -> Result<usize, RowsError> {
+    let upload = row.record.id;
     let span = keys::all_parts(&rows.row, upload);
     let parts = typed::collect::<PartRecord>(rows.txn, Table::Parts, &span, usize::MAX)?;
     for (_, part) in &parts {
-        rows.tally_part(part, -1);
+        rows.tally_part(part, &row.extensions, -1);
         rows.release(&part.blob)?;
     }
     remove_upload(rows, upload)?;

@@ -4,10 +4,10 @@ use enfilade_placement::BucketId;
 
 use crate::api::command::{KeyReply, Outcome, Refusal, Versioning};
 use crate::api::key::RowPrefix;
-use crate::api::record::UploadRecord;
 use crate::partition::keyed::KeyRows;
 use crate::partition::keys::{self, Kind, Side};
 use crate::partition::state::{self, Clock, Range, Settings};
+use crate::partition::upload::UploadRow;
 use crate::rows::{RowsError, Table, Txn};
 use crate::typed;
 
@@ -95,12 +95,12 @@ fn abort_some(
 ) -> Result<usize, RowsError> {
     let settings = settings(txn, side, bucket)?;
     let span = range.cut(keys::all_of(&RowPrefix::of_bucket(bucket)));
-    for (key, upload) in typed::collect::<UploadRecord>(txn, Table::Uploads, &span, left)? {
+    for (key, upload) in UploadRow::collect(txn, &span, left)? {
         let Some((at, _)) = RowPrefix::split_row(&key) else {
             return Err(typed::broken(Table::Uploads, &key, "no object key"));
         };
         let mut rows = KeyRows::new(txn, side, at.row_prefix(), settings, clock.now);
-        let parts = abort(&mut rows, upload.id)?;
+        let parts = abort(&mut rows, &upload)?;
         rows.count(bucket)?;
         left = left.saturating_sub(1 + parts);
         if left == 0 {

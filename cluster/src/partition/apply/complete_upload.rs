@@ -7,9 +7,11 @@ use enfilade_placement::UploadId;
 use crate::api::command::{
     ChosenPart, Conditions, GroupTime, KeyReply, Outcome, Refusal, Versioning,
 };
-use crate::api::record::{Blob, Checksum, ObjectRecord, PartRecord, UploadRecord, VersionKind};
+use crate::api::extension::Extensions;
+use crate::api::record::{Blob, Checksum, ObjectRecord, PartRecord, VersionKind};
 use crate::partition::keyed::KeyRows;
 use crate::partition::state::{self, CompletedUpload, Owner};
+use crate::partition::upload::UploadRow;
 use crate::partition::{content, keys};
 use crate::rows::{RowsError, Table};
 use crate::typed;
@@ -33,6 +35,7 @@ pub(super) struct Completion<'c> {
     pub(super) checksum: Option<&'c Checksum>,
     pub(super) modified_ms: u64,
     pub(super) conditions: &'c Conditions,
+    pub(super) extensions: &'c Extensions,
 }
 
 pub(super) fn apply(
@@ -40,12 +43,15 @@ pub(super) fn apply(
     complete: &Completion<'_>,
 ) -> Result<Outcome, RowsError> {
     let upload_key = keys::upload(&rows.row, complete.upload);
-    let upload = typed::load::<UploadRecord>(rows.txn, Table::Uploads, &upload_key)?;
-    let Some(upload) = upload else {
+    let Some(mut upload) = UploadRow::load(rows.txn, &upload_key)? else {
         let key = rows.side.completed(&rows.row, complete.upload);
         let completed = typed::load::<CompletedUpload>(rows.txn, Table::Side, &key)?;
         return Ok(completed.map_or(Err(Refusal::NoSuchUpload), |done| Ok(done.reply)));
     };
+    if complete.extensions.encryption().is_some() && upload.extensions.encryption().is_none() {
+        return Ok(Err(Refusal::InvalidExtension));
+    }
+    upload.extensions.merge(complete.extensions);
     let span = keys::all_parts(&rows.row, complete.upload);
     let parts = typed::collect::<PartRecord>(rows.txn, Table::Parts, &span, usize::MAX)?;
     let mut parts: BTreeMap<u16, PartRecord> = parts
@@ -53,9 +59,9 @@ pub(super) fn apply(
         .map(|(_, part)| (part.number, part))
         .collect();
     for part in parts.values() {
-        rows.tally_part(part, -1);
+        rows.tally_part(part, &upload.extensions, -1);
     }
-    let chosen = match choose(&mut parts, complete.parts) {
+    let chosen = match choose(&mut parts, complete.parts, &upload.extensions) {
         Ok(chosen) => chosen,
         Err(refusal) => return Ok(Err(refusal)),
     };
@@ -77,6 +83,7 @@ pub(super) fn apply(
 fn choose(
     parts: &mut BTreeMap<u16, PartRecord>,
     named: &[ChosenPart],
+    extensions: &Extensions,
 ) -> Result<Vec<Blob>, Refusal> {
     let ascending = named.windows(2).all(|pair| pair[0].number < pair[1].number);
     let Some((last, _)) = named.split_last().filter(|_| ascending) else {
@@ -90,7 +97,7 @@ fn choose(
         };
         let part = parts.remove(&name.number).filter(fits);
         let part = part.ok_or(Refusal::InvalidPart(name.number))?;
-        if name.number != last.number && part.blob.len < PART_LEN_MIN {
+        if name.number != last.number && extensions.client_len(part.blob.len) < PART_LEN_MIN {
             return Err(Refusal::PartTooSmall(name.number));
         }
         chosen.push(part.blob);
@@ -101,16 +108,18 @@ fn choose(
 /// Writes the object and the result.
 fn write(
     rows: &mut KeyRows<'_, '_>,
-    upload: UploadRecord,
+    upload: UploadRow,
     blobs: Vec<Blob>,
     complete: &Completion<'_>,
 ) -> Result<KeyReply, RowsError> {
     let stamp = rows.next_stamp()?;
-    let parts: Vec<u64> = blobs.iter().map(|blob| blob.len).collect();
-    let mut len = 0u64;
+    let (mut parts, mut len, mut offset) = (Vec::with_capacity(blobs.len()), 0u64, 0u64);
     for blob in &blobs {
-        rows.hand_over(blob, Owner::Record { stamp, offset: len });
-        len = len.saturating_add(blob.len);
+        rows.hand_over(blob, Owner::Record { stamp, offset });
+        offset = offset.saturating_add(blob.len);
+        let part = upload.extensions.client_len(blob.len);
+        len = len.saturating_add(part);
+        parts.push(part);
     }
     let content = content::store(rows.txn, &rows.row, stamp, blobs);
     rows.put_latest(&ObjectRecord {
@@ -120,10 +129,10 @@ fn write(
         len,
         etag: complete.etag.to_owned(),
         modified_ms: complete.modified_ms,
-        attributes: upload.attributes,
+        attributes: upload.record.attributes,
         checksum: complete.checksum.cloned(),
         parts,
-        content,
+        content: content.extended(0, upload.extensions),
     });
     let reply = KeyReply::Completed {
         stamp,

@@ -50,6 +50,7 @@ pub(super) fn version(
     version: VersionId,
     conditions: &Conditions,
     at_ms: u64,
+    bypass_governance: bool,
 ) -> Result<Outcome, RowsError> {
     let latest = rows.latest()?;
     if let Some(refusal) = fails(conditions, latest.as_ref()) {
@@ -69,7 +70,7 @@ pub(super) fn version(
         let (marker, existed) = (None, false);
         return Ok(Ok(KeyReply::Deleted { marker, existed }));
     };
-    if locked(&record, at_ms) {
+    if locked(&record, at_ms, bypass_governance) {
         return Ok(Err(Refusal::Locked));
     }
     let newest = current || (absent && rows.is_newest(record.stamp)?);

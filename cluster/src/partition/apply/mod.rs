@@ -2,6 +2,7 @@
 
 pub(super) mod abort_upload;
 pub(super) mod ack_garbage;
+pub(super) mod amend;
 pub(super) mod bucket;
 pub(super) mod complete_upload;
 pub(super) mod condemn;
@@ -13,14 +14,18 @@ pub(super) mod split;
 pub(super) mod tick;
 
 use crate::api::command::{Conditions, ETags, KeyOp, Outcome, Refusal};
-use crate::api::record::ObjectRecord;
+use crate::api::extension::Extensions;
+use crate::api::record::{ObjectRecord, UploadRecord};
 use crate::partition::keyed::KeyRows;
 use crate::rows::RowsError;
 
 /// Dispatches a single-key operation. After a refusal the caller discards all writes.
 pub(super) fn key(rows: &mut KeyRows<'_, '_>, op: &KeyOp) -> Result<Outcome, RowsError> {
     match op {
-        KeyOp::Put { object, conditions } => put::apply(rows, object, conditions),
+        KeyOp::Extended { op, extensions } => write(rows, op, extensions),
+        KeyOp::Put { .. } | KeyOp::CreateUpload { .. } | KeyOp::CompleteUpload { .. } => {
+            write(rows, op, Extensions::none())
+        }
         KeyOp::Delete {
             version: None,
             conditions,
@@ -30,18 +35,50 @@ pub(super) fn key(rows: &mut KeyRows<'_, '_>, op: &KeyOp) -> Result<Outcome, Row
             version: Some(version),
             conditions,
             modified_ms,
-        } => delete::version(rows, *version, conditions, *modified_ms),
-        KeyOp::CreateUpload {
-            upload,
-            created_ms,
-            attributes,
-            checksum,
-        } => create_upload::apply(rows, *upload, *created_ms, attributes, *checksum),
+        } => delete::version(rows, *version, conditions, *modified_ms, false),
+        KeyOp::DeleteBypassingGovernance {
+            version,
+            conditions,
+            modified_ms,
+        } => delete::version(rows, *version, conditions, *modified_ms, true),
         KeyOp::PutPart {
             upload,
             part,
             inline,
         } => put_part::apply(rows, *upload, part, inline),
+        KeyOp::AbortUpload { upload } => abort_upload::apply(rows, *upload),
+        KeyOp::Condemn { blob } => condemn::apply(rows, *blob),
+        KeyOp::Amend {
+            stamp,
+            revision,
+            at_ms,
+            change,
+        } => amend::apply(rows, (*stamp, *revision), *at_ms, change),
+    }
+}
+
+/// Dispatches the operations that take extensions.
+fn write(
+    rows: &mut KeyRows<'_, '_>,
+    op: &KeyOp,
+    extensions: &Extensions,
+) -> Result<Outcome, RowsError> {
+    match op {
+        KeyOp::Put { object, conditions } => put::apply(rows, object, conditions, extensions),
+        KeyOp::CreateUpload {
+            upload,
+            created_ms,
+            attributes,
+            checksum,
+        } => {
+            let record = UploadRecord {
+                id: *upload,
+                created_ms: *created_ms,
+                attributes: attributes.clone(),
+                checksum: *checksum,
+            };
+            create_upload::apply(rows, record, extensions.clone())
+        }
         KeyOp::CompleteUpload {
             upload,
             parts,
@@ -57,11 +94,11 @@ pub(super) fn key(rows: &mut KeyRows<'_, '_>, op: &KeyOp) -> Result<Outcome, Row
                 checksum: checksum.as_ref(),
                 modified_ms: *modified_ms,
                 conditions,
+                extensions,
             };
             complete_upload::apply(rows, &complete)
         }
-        KeyOp::AbortUpload { upload } => abort_upload::apply(rows, *upload),
-        KeyOp::Condemn { blob } => condemn::apply(rows, *blob),
+        _ => Ok(Err(Refusal::InvalidExtension)),
     }
 }
 
@@ -86,10 +123,10 @@ fn fails(conditions: &Conditions, current: Option<&ObjectRecord>) -> Option<Refu
 
 /// Whether object lock protects a version at `at_ms`, the gateway's wall time in milliseconds of
 /// Unix time.
-const fn locked(record: &ObjectRecord, at_ms: u64) -> bool {
+const fn locked(record: &ObjectRecord, at_ms: u64, bypass_governance: bool) -> bool {
     let lock = &record.attributes.lock;
     let retained = match lock.retain_until {
-        Some((until_ms, _)) => until_ms > at_ms,
+        Some((until_ms, compliance)) => until_ms > at_ms && (compliance || !bypass_governance),
         None => false,
     };
     retained || lock.legal_hold

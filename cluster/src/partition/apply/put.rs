@@ -1,6 +1,7 @@
 //! Writes an object.
 
 use crate::api::command::{Conditions, KeyReply, NewObject, Outcome, Refusal, Versioning};
+use crate::api::extension::Extensions;
 use crate::api::record::{ObjectRecord, VersionKind};
 use crate::partition::content;
 use crate::partition::keyed::KeyRows;
@@ -13,6 +14,7 @@ pub(super) fn apply(
     rows: &mut KeyRows<'_, '_>,
     object: &NewObject,
     conditions: &Conditions,
+    extensions: &Extensions,
 ) -> Result<Outcome, RowsError> {
     let latest = rows.latest()?;
     if let Some(refusal) = fails(conditions, latest.as_ref()) {
@@ -32,13 +34,13 @@ pub(super) fn apply(
         stamp,
         kind: VersionKind::Object,
         null_version: rows.settings.versioning != Versioning::Enabled,
-        len: object.blob.len,
+        len: extensions.client_len(object.blob.len),
         etag: object.etag.clone(),
         modified_ms: object.modified_ms,
         attributes: object.attributes.clone(),
         checksum: object.checksum.clone(),
         parts: Vec::new(),
-        content,
+        content: content.extended(0, extensions.clone()),
     });
     let versioned = rows.settings.versioning == Versioning::Enabled;
     Ok(Ok(KeyReply::Put { stamp, versioned }))
@@ -54,7 +56,7 @@ pub(super) fn make_room(
     let replaces = rows.settings.versioning != Versioning::Enabled;
     match latest {
         Some(latest) if replaces && latest.null_version => {
-            if locked(latest, at_ms) {
+            if locked(latest, at_ms, false) {
                 return Ok(Err(Refusal::Locked));
             }
             rows.remove_latest(latest)?;
@@ -64,7 +66,7 @@ pub(super) fn make_room(
         None => {}
     }
     if replaces && let Some(null) = rows.older_null()? {
-        if locked(&null, at_ms) {
+        if locked(&null, at_ms, false) {
             return Ok(Err(Refusal::Locked));
         }
         rows.remove_older(&null)?;

@@ -8,7 +8,8 @@ use crate::api::record::PartRecord;
 use crate::partition::keyed::KeyRows;
 use crate::partition::keys;
 use crate::partition::state::Owner;
-use crate::rows::{Rows, RowsError, Table};
+use crate::partition::upload::UploadRow;
+use crate::rows::{RowsError, Table};
 use crate::typed;
 
 /// The highest part number, as in S3.
@@ -21,13 +22,9 @@ pub(super) fn apply(
     inline: &Bytes,
 ) -> Result<Outcome, RowsError> {
     let number = part.number;
-    if rows
-        .txn
-        .get(Table::Uploads, &keys::upload(&rows.row, upload))?
-        .is_none()
-    {
+    let Some(row) = UploadRow::load(rows.txn, &keys::upload(&rows.row, upload))? else {
         return Ok(Err(Refusal::NoSuchUpload));
-    }
+    };
     if number == 0 || number > PART_MAX {
         return Ok(Err(Refusal::InvalidPart(number)));
     }
@@ -36,10 +33,10 @@ pub(super) fn apply(
     }
     let key = keys::part(&rows.row, upload, number);
     if let Some(old) = typed::load::<PartRecord>(rows.txn, Table::Parts, &key)? {
-        rows.tally_part(&old, -1);
+        rows.tally_part(&old, &row.extensions, -1);
         rows.release(&old.blob)?;
     }
-    rows.tally_part(part, 1);
+    rows.tally_part(part, &row.extensions, 1);
     typed::store(rows.txn, Table::Parts, key, part);
     rows.reference(&part.blob, inline, Owner::Part { upload, number });
     Ok(Ok(KeyReply::PartPut))

@@ -11,18 +11,22 @@ mod uploads;
 mod versions;
 
 use bytes::Bytes;
-use enfilade_placement::{BlobId, BucketId, Epoch, IntentId, PartitionId, Stamp, VolumeId};
+use enfilade_placement::{
+    BlobId, BucketId, Epoch, IntentId, PartitionId, Stamp, UploadId, VolumeId,
+};
 
 use crate::api::command::GroupTime;
+use crate::api::extension::{Extensions, OwnedBy};
 use crate::api::garbage::{GarbageEntry, GarbageQuery};
 use crate::api::key::{ObjectKey, RowPrefix};
 use crate::api::query::{BlobAt, FetchedObject, PartsPage, PartsQuery, Usage};
-use crate::api::record::{Blob, Content, ObjectRecord, PartRecord, Place, UploadRecord, VersionId};
+use crate::api::record::{Blob, ObjectRecord, PartRecord, Place, UploadRecord, VersionId};
 use crate::partition::apply::ack_garbage::bit;
 use crate::partition::content;
 use crate::partition::keyed::older_null;
 use crate::partition::keys::{self, Kind, Side};
 use crate::partition::state::{self, Garbage};
+use crate::partition::upload::UploadRow;
 use crate::rows::{Rows, RowsError, Table};
 use crate::typed;
 
@@ -141,18 +145,14 @@ pub fn object(
     let Some(record) = record else {
         return Ok(None);
     };
-    let inline = match &record.content {
-        Content::Blobs(blobs) => match blobs.as_slice() {
-            [blob] if blob.place == Place::Inline => {
-                let bytes = inline(rows, at, blob.id)?;
-                bytes.ok_or_else(|| {
-                    let key = keys::blob(&row, blob.id);
-                    typed::broken(Table::Inline, &key, "the object's inline data is missing")
-                })?
-            }
-            _ => Bytes::new(),
-        },
-        Content::Rows { .. } => Bytes::new(),
+    let inline = match record.content.in_record() {
+        Some([blob]) if blob.place == Place::Inline => {
+            inline(rows, at, blob.id)?.ok_or_else(|| {
+                let key = keys::blob(&row, blob.id);
+                typed::broken(Table::Inline, &key, "the object's inline data is missing")
+            })?
+        }
+        _ => Bytes::new(),
     };
     Ok(Some(FetchedObject { record, inline }))
 }
@@ -193,6 +193,32 @@ pub fn blob(rows: &dyn Rows, at: &ObjectKey, blob: BlobId) -> Result<Option<Blob
     }
 }
 
+/// As [`crate::api::MetadataClient::upload`].
+///
+/// # Errors
+/// When rows cannot be read or decoded.
+pub fn upload(
+    rows: &dyn Rows,
+    at: &ObjectKey,
+    upload: UploadId,
+) -> Result<Option<(UploadRecord, Extensions)>, RowsError> {
+    let row = UploadRow::load(rows, &keys::upload(&at.row_prefix(), upload))?;
+    Ok(row.map(|row| (row.record, row.extensions)))
+}
+
+/// One entry of [`crate::api::MetadataClient::owners`].
+///
+/// # Errors
+/// When rows cannot be read or decoded.
+pub fn owner(rows: &dyn Rows, at: &ObjectKey, of: OwnedBy) -> Result<Option<String>, RowsError> {
+    let owner = |extensions: &Extensions| extensions.acl().map(|acl| acl.owner.clone());
+    Ok(match of {
+        OwnedBy::Version(stamp) => content::version(rows, &at.row_prefix(), stamp)?
+            .and_then(|record| owner(record.extensions())),
+        OwnedBy::Upload(id) => upload(rows, at, id)?.and_then(|(_, extensions)| owner(&extensions)),
+    })
+}
+
 /// As [`crate::api::MetadataClient::parts`].
 ///
 /// # Errors
@@ -203,8 +229,7 @@ pub fn parts(
     query: &PartsQuery,
 ) -> Result<Option<PartsPage>, RowsError> {
     let row = at.row_prefix();
-    let key = keys::upload(&row, query.upload);
-    let Some(upload) = typed::load::<UploadRecord>(rows, Table::Uploads, &key)? else {
+    let Some((upload, _)) = upload(rows, at, query.upload)? else {
         return Ok(None);
     };
     let (_, end) = keys::all_parts(&row, query.upload);

@@ -4,9 +4,9 @@ use enfilade_placement::{BucketId, PartitionId, UploadId};
 
 use crate::api::key::{ObjectKey, RowPrefix};
 use crate::api::query::{ListedUpload, PAGE_MAX, UploadsPage, UploadsQuery};
-use crate::api::record::UploadRecord;
 use crate::partition::keys::{self, Side};
 use crate::partition::state;
+use crate::partition::upload::UploadRow;
 use crate::rows::{Rows, RowsError, Table};
 use crate::typed;
 
@@ -64,7 +64,7 @@ pub fn uploads(
                 from = folding.past_folded(folded);
                 return Ok(typed::go_on_while(false));
             }
-            let record: UploadRecord = typed::decode(Table::Uploads, row, value)?;
+            let record = UploadRow::decode(row, value)?.record;
             last = Some((at.key.clone(), Some(record.id)));
             page.uploads.push(ListedUpload {
                 key: at.key,

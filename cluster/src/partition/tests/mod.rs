@@ -1,6 +1,7 @@
 //! The state machine against its invariants, and against a simple model of what S3 promises.
 
 mod door;
+mod extensions;
 mod garbage;
 mod harness;
 mod heavy;

@@ -6,6 +6,8 @@ use crate::api::root::{Bucket, RootRefusal, RootReply};
 use crate::root::keys;
 use crate::root::state::{ApplyError, State, not_found};
 
+use super::edit_documents;
+
 pub(super) fn apply(
     state: &mut State<'_, '_>,
     id: BucketId,
@@ -20,6 +22,7 @@ pub(super) fn apply(
     if empty {
         state.unset(keys::bucket_name(&bucket.name))?;
         state.unset(keys::bucket(id))?;
+        edit_documents::delete_of_bucket(state, id)?;
         return Ok(RootReply::Done);
     }
     bucket.deleting = false;

@@ -16,15 +16,18 @@ use crate::typed;
 /// The first partition covers the whole key space.
 const FIRST_PARTITION: PartitionId = PartitionId::new(1);
 
-pub(in crate::root) fn apply(txn: &mut Txn<'_>, birth: &BootstrapParams) -> RootReply {
+pub(in crate::root) fn apply(
+    txn: &mut Txn<'_>,
+    birth: &BootstrapParams,
+    level: Level,
+) -> RootReply {
     let mut replicas = birth.replicas.clone();
     replicas.sort_unstable();
     let head = Head {
         revision: 1,
         cluster: birth.cluster,
         incarnation: FIRST_LIFE,
-        // Independent of what this binary supports: all replicas must reach the same state.
-        level: Level::FIRST,
+        level,
         profile: birth.profile,
         volume_target: birth.volume_target,
         open_volumes: birth.open_volumes,

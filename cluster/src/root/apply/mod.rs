@@ -7,8 +7,10 @@ mod cancel_moves;
 mod close_faults;
 mod create_bucket;
 mod drain;
+mod edit_documents;
 mod end_delete_bucket;
 mod flip_member;
+mod if_bucket;
 pub(super) mod init;
 mod join_enclosure;
 pub(super) mod ledger;
@@ -37,6 +39,7 @@ mod tune;
 mod volume_emptied;
 mod volume_fenced;
 
+use crate::api::command::Versioning;
 use crate::api::moves::Stage;
 use crate::api::root::{RootCommand, RootEnvelope, RootRefusal, RootReply};
 
@@ -50,7 +53,9 @@ pub(super) fn command(
 ) -> Result<RootReply, ApplyError> {
     restore::admit(state, &envelope.command)?;
     match &envelope.command {
-        RootCommand::Init(_) => Err(RootRefusal::Born(state.head.cluster).into()),
+        RootCommand::Init(_) | RootCommand::InitAt(..) => {
+            Err(RootRefusal::Born(state.head.cluster).into())
+        }
         RootCommand::Tick { .. } => Ok(RootReply::Done),
         RootCommand::JoinEnclosure {
             id,
@@ -136,7 +141,7 @@ pub(super) fn command(
             name,
             owner,
             created_ms,
-        } => create_bucket::apply(state, name, owner, *created_ms),
+        } => create_bucket::apply(state, name, owner, *created_ms, Versioning::Off, &[]),
         RootCommand::BeginDeleteBucket { name } => begin_delete_bucket::apply(state, name),
         RootCommand::EndDeleteBucket {
             bucket,
@@ -170,5 +175,16 @@ pub(super) fn command(
         RootCommand::EndRecovery { without } => restore::end(state, without),
         RootCommand::ForgetRecovery => restore::forget(state),
         RootCommand::SetChain { id, closed } => set_chain::apply(state, *id, *closed),
+        RootCommand::EditDocuments { edits, expected } => {
+            edit_documents::apply(state, edits, *expected)
+        }
+        RootCommand::CreateBucketWith {
+            name,
+            owner,
+            created_ms,
+            versioning,
+            documents,
+        } => create_bucket::apply(state, name, owner, *created_ms, *versioning, documents),
+        RootCommand::IfBucket { name, id, command } => if_bucket::apply(state, name, *id, command),
     }
 }

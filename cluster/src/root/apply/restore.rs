@@ -8,6 +8,7 @@ use enfilade_placement::{DriveId, DriveState, Epoch, Volume, VolumeId, VolumeSta
 use super::flip_member::violated;
 use super::ledger::{self, Shard};
 use crate::api::command::GroupTime;
+use crate::api::document::Scope;
 use crate::api::restore::{KEPT_MS, Recovery, ShardReport};
 use crate::api::root::{LedgerRange, LedgerRow, RootCommand, RootRefusal, RootReply};
 use crate::root::keys::{self, Kind};
@@ -28,6 +29,12 @@ pub(super) fn admit(state: &State<'_, '_>, command: &RootCommand) -> Result<(), 
     // The volume may hold data newer than the backup.
     if matches!(command, RootCommand::VolumeEmptied { .. }) {
         return Err(RootRefusal::Recovering.into());
+    }
+    // A restore brings back revoked credentials, so they must be revocable at once.
+    if let RootCommand::EditDocuments { edits, .. } = command
+        && edits.iter().all(|edit| edit.key.scope == Scope::Cluster)
+    {
+        return Ok(());
     }
     let goes_on = matches!(
         command,

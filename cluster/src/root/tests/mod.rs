@@ -1,6 +1,7 @@
 //! The root state machine against its invariants.
 
 mod buckets;
+mod documents;
 mod door;
 mod harness;
 mod ledger;

@@ -13,7 +13,7 @@ use crate::root::{check, read};
 use crate::rows::{MemoryRows, RowWrite, Rows, Table};
 
 /// The cluster restored from a backup of this moment, in its next life.
-fn restore(root: &Root) -> Root {
+pub(super) fn restore(root: &Root) -> Root {
     let view = root.view();
     let mut restoring = RootRestorer::new(NewIncarnation {
         incarnation: view.incarnation.next(),

@@ -80,6 +80,16 @@ impl Cluster {
         replicas: u32,
         tune: fn(&mut Settings),
     ) -> Self {
+        Self::start_at(Level::NEWEST, profile, replicas, tune).await
+    }
+
+    /// As above, with processes of a release that supports levels up to `newest`.
+    pub(super) async fn start_at(
+        newest: Level,
+        profile: Profile,
+        replicas: u32,
+        tune: fn(&mut Settings),
+    ) -> Self {
         let dir = TempDir::new().unwrap();
         let cluster = ClusterId::new(7);
         let identity = Identity::new(cluster, Incarnation::new(1), "credential").unwrap();
@@ -99,7 +109,7 @@ impl Cluster {
             known: BTreeMap::new(),
             running: BTreeMap::new(),
             tune,
-            newest: Level::NEWEST,
+            newest,
         };
         for (id, listener) in listeners {
             started.run(id, listener).await;

@@ -1,10 +1,11 @@
-//! Clusters whose processes are of different releases (PROTOCOLS 10). Level 2 is in tests only.
+//! Clusters whose processes are of different releases (PROTOCOLS 10).
 
 use std::time::Duration;
 
-use enfilade_placement::{PartitionId, RequestId};
+use enfilade_placement::{PartitionId, Profile, RequestId};
 
 use super::harness::Cluster;
+use crate::api::document::{DocumentEdit, DocumentKey, DocumentQuery};
 use crate::api::error::MetadataError;
 use crate::api::level::{Level, LevelError};
 use crate::api::root::{RootCommand, RootOutcome, RootRefusal, RootReply};
@@ -14,11 +15,20 @@ use crate::env::Env;
 use crate::server::{MetadataService, StartError};
 use crate::settings::Settings;
 
-const SECOND: Level = Level::new(2);
-/// What came with it.
-const LATER: RootCommand = RootCommand::SetReplicas {
-    most: RootCommand::LATER,
-};
+const SECOND: Level = Level::SECOND;
+
+/// A command that requires level 2.
+fn edit() -> RootCommand {
+    RootCommand::EditDocuments {
+        edits: vec![DocumentEdit::put(DocumentKey::cluster("user", "a"), "{}")],
+        expected: None,
+    }
+}
+
+async fn documents(client: &Remote) -> usize {
+    let page = client.documents(DocumentQuery::Scan(None)).await;
+    page.unwrap().entries.len()
+}
 
 /// The longest that a test waits for anything.
 const WAIT_MAX: Duration = Duration::from_secs(240);
@@ -57,7 +67,8 @@ async fn upgrade(cluster: &mut Cluster, id: u32) {
 /// PROTOCOLS 10.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_new_is_used_before_all_can_do_it_and_then_nobody_old_takes_part() {
-    let mut cluster = Cluster::start_tuned(3, tune).await;
+    let profile = Profile::new(4, 2).unwrap();
+    let mut cluster = Cluster::start_at(Level::FIRST, profile, 3, tune).await;
     for id in 1..=3 {
         // So that those that start anew find each other.
         cluster.enter(id).await;
@@ -68,13 +79,13 @@ async fn nothing_new_is_used_before_all_can_do_it_and_then_nobody_old_takes_part
 
     // One is old: neither does a client send what is new, nor does a leader propose it.
     let client = cluster.client();
-    let refused = ask(&client, LATER).await;
+    let refused = ask(&client, edit()).await;
     let Err(MetadataError::Invalid(why)) = refused else {
         panic!("{refused:?}");
     };
     assert!(why.contains("upgrade finish"), "{why}");
     let leader = cluster.leader(PartitionId::ROOT).await;
-    let proposed = cluster.service(leader).allow("it", LATER.since());
+    let proposed = cluster.service(leader).allow("it", edit().since());
     assert!(matches!(proposed, Err(MetadataError::Invalid(_))));
     let Err(RootRefusal::Unfit(why)) = finish(&client).await else {
         panic!("the level was raised although one cannot do it");
@@ -82,14 +93,14 @@ async fn nothing_new_is_used_before_all_can_do_it_and_then_nobody_old_takes_part
     let names = |id| why.contains(&format!("the metadata service of enclosure {id}"));
     assert!(names(3) && !names(1) && !names(2), "{why}");
     let view = client.watch(0, Duration::ZERO).await.unwrap();
-    assert_eq!((view.level, view.replicas.most), (1, 0));
+    assert_eq!((view.level, documents(&client).await), (1, 0));
 
     // All can do it.
     upgrade(&mut cluster, 3).await;
     assert_eq!(finish(&client).await, Ok(RootReply::Done));
-    assert_eq!(ask(&client, LATER).await, Ok(Ok(RootReply::Done)));
+    assert_eq!(ask(&client, edit()).await, Ok(Ok(RootReply::Done)));
     let view = client.watch(0, Duration::ZERO).await.unwrap();
-    assert_eq!((view.level, view.replicas.most), (2, RootCommand::LATER));
+    assert_eq!((view.level, documents(&client).await), (2, 1));
 
     // Who is old now, or is so again, is told what to do.
     let knows = |(_, service): (u32, &MetadataService)| {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::query::BlobAt;
-use enfilade_cluster::api::record::{Blob, Content, Place};
+use enfilade_cluster::api::record::{Blob, Place};
 use enfilade_placement::{BlobId, Stamp};
 
 use super::plan::{Group, Striped};
@@ -120,9 +120,9 @@ impl Pieces {
             offset += blob.len;
             at
         };
-        let (blobs, rows) = match &content.content {
-            Content::Blobs(blobs) => (blobs.iter().map(place).collect(), false),
-            Content::Rows { .. } => (VecDeque::new(), true),
+        let (blobs, rows) = match content.content.in_record() {
+            Some(blobs) => (blobs.iter().map(place).collect(), false),
+            None => (VecDeque::new(), true),
         };
         Self {
             metadata,

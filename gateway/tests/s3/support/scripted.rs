@@ -8,7 +8,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use enfilade_cluster::api::command::{KeyOp, KeyReply, Outcome, Refusal, WriteRequest};
+use enfilade_cluster::api::document::{DocumentPage, DocumentQuery};
 use enfilade_cluster::api::error::MetadataError;
+use enfilade_cluster::api::extension::{Extensions, OwnedBy};
 use enfilade_cluster::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
 use enfilade_cluster::api::heartbeat::{DriveReport, GatewayBeat, Heartbeat, HeartbeatReply};
 use enfilade_cluster::api::key::ObjectKey;
@@ -17,10 +19,12 @@ use enfilade_cluster::api::query::{
     BlobAt, Found, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
     UploadsQuery, Usage, VersionsPage, VersionsQuery,
 };
-use enfilade_cluster::api::record::{Blob, VersionId};
+use enfilade_cluster::api::record::{Blob, UploadRecord, VersionId};
 use enfilade_cluster::api::root::{LedgerQuery, LedgerRow, RootCommand, RootOutcome, RootView};
 use enfilade_cluster::api::{MetadataClient, Result};
-use enfilade_placement::{BlobId, BucketId, PartitionId, RequestId, Stamp, Volume, VolumeId};
+use enfilade_placement::{
+    BlobId, BucketId, PartitionId, RequestId, Stamp, UploadId, Volume, VolumeId,
+};
 
 /// What a write comes to.
 #[derive(Debug, Clone)]
@@ -146,6 +150,26 @@ impl MetadataClient for Scripted {
 
     async fn parts(&self, at: &ObjectKey, query: PartsQuery) -> Result<Option<PartsPage>> {
         self.inner.parts(at, query).await
+    }
+
+    async fn upload(
+        &self,
+        at: &ObjectKey,
+        upload: UploadId,
+    ) -> Result<Option<(UploadRecord, Extensions)>> {
+        self.inner.upload(at, upload).await
+    }
+
+    async fn owners(
+        &self,
+        bucket: BucketId,
+        entries: Vec<(String, OwnedBy)>,
+    ) -> Result<Vec<Option<String>>> {
+        self.inner.owners(bucket, entries).await
+    }
+
+    async fn documents(&self, query: DocumentQuery) -> Result<DocumentPage> {
+        self.inner.documents(query).await
     }
 
     async fn is_empty(&self, bucket: BucketId) -> Result<bool> {

@@ -1,0 +1,200 @@
+//! Documents: small named values in the root group, such as users, policies and bucket settings.
+//!
+//! The state machine does not interpret their bodies, so a new kind needs no new command. Processes
+//! keep a full copy in a [`crate::client::documents::DocumentCache`].
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use enfilade_placement::BucketId;
+use serde::{Deserialize, Serialize};
+
+use super::encoding::{bytes_field, optional_bytes};
+
+/// The kind of a bucket's object lock configuration. While it exists, versioning stays enabled.
+pub const OBJECT_LOCK: &str = "object-lock";
+
+/// Maximum size of a body, in bytes.
+pub const BODY_MAX: usize = 256 << 10;
+
+/// Maximum size of a kind or a name, in bytes.
+pub const NAME_MAX: usize = 1024;
+
+/// Maximum size of all documents together, in bytes.
+pub const TOTAL_MAX: u64 = 64 << 20;
+
+/// The part of [`TOTAL_MAX`] that bucket documents cannot use, so that bucket owners cannot prevent
+/// changes to users and keys.
+pub const CLUSTER_RESERVE: u64 = 8 << 20;
+
+/// What a document belongs to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Scope {
+    /// The cluster.
+    Cluster,
+    /// A bucket. The document is deleted with it.
+    Bucket(BucketId),
+}
+
+/// Identifies a document.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct DocumentKey {
+    /// What it belongs to.
+    pub scope: Scope,
+    /// Its kind, which determines the format of the body.
+    pub kind: String,
+    /// Its name; empty if the scope has only one document of the kind.
+    pub name: String,
+}
+
+impl DocumentKey {
+    /// The key of a cluster-wide document.
+    pub fn cluster(kind: &str, name: &str) -> Self {
+        Self {
+            scope: Scope::Cluster,
+            kind: kind.to_owned(),
+            name: name.to_owned(),
+        }
+    }
+
+    /// The key of a bucket's document.
+    pub fn bucket(id: BucketId, kind: &str) -> Self {
+        Self {
+            scope: Scope::Bucket(id),
+            kind: kind.to_owned(),
+            name: String::new(),
+        }
+    }
+}
+
+/// A stored document.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Document {
+    /// The revision of its last change: positive, unique among all documents, and never reused.
+    pub revision: u64,
+    /// Its content.
+    #[serde(with = "bytes_field")]
+    pub body: Bytes,
+}
+
+/// A change to one document.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DocumentEdit {
+    /// The document.
+    pub key: DocumentKey,
+    /// The revision that it must have, 0 if it must not exist. `None` is unconditional.
+    pub expected: Option<u64>,
+    /// The new body. `None` deletes the document.
+    #[serde(with = "optional_bytes")]
+    pub body: Option<Bytes>,
+}
+
+impl DocumentEdit {
+    /// Creates or replaces a document.
+    pub fn put(key: DocumentKey, body: impl Into<Bytes>) -> Self {
+        Self {
+            key,
+            expected: None,
+            body: Some(body.into()),
+        }
+    }
+
+    /// Deletes a document, if it exists.
+    pub const fn delete(key: DocumentKey) -> Self {
+        Self {
+            key,
+            expected: None,
+            body: None,
+        }
+    }
+
+    /// Makes the edit conditional on the document's revision; 0 requires that it does not exist.
+    #[must_use]
+    pub const fn expecting(mut self, revision: u64) -> Self {
+        self.expected = Some(revision);
+        self
+    }
+}
+
+/// A request for a page of documents.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DocumentQuery {
+    /// The documents that changed after a revision.
+    Since(u64),
+    /// All documents in storage order, starting after a key.
+    Scan(Option<DocumentKey>),
+}
+
+/// The response to a [`DocumentQuery`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct DocumentPage {
+    /// The revision of all documents when the page was read.
+    pub revision: u64,
+    /// Documents as of that revision. `None` marks a deleted one.
+    pub entries: Vec<(DocumentKey, Option<Document>)>,
+    /// The query to continue with; `None` at the end. A [`DocumentQuery::Since`] that is older than
+    /// the change history continues with a scan from the start.
+    pub next: Option<DocumentQuery>,
+}
+
+/// All documents at one revision.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Documents {
+    revision: u64,
+    documents: BTreeMap<DocumentKey, Document>,
+}
+
+impl Documents {
+    /// The revision of the last change to any document; 0 if there was none.
+    pub const fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// Looks up a document.
+    pub fn get(&self, key: &DocumentKey) -> Option<&Document> {
+        self.documents.get(key)
+    }
+
+    /// The cluster-wide documents of a kind, by name.
+    pub fn of_kind<'a>(
+        &'a self,
+        kind: &str,
+    ) -> impl Iterator<Item = (&'a str, &'a Document)> + use<'a> {
+        let first = DocumentKey::cluster(kind, "");
+        self.documents
+            .range(&first..)
+            .take_while(move |(key, _)| key.scope == first.scope && key.kind == first.kind)
+            .map(|(key, document)| (key.name.as_str(), document))
+    }
+
+    /// The documents of a bucket, by kind.
+    pub fn of_bucket(&self, id: BucketId) -> impl Iterator<Item = (&str, &Document)> {
+        self.documents
+            .range(DocumentKey::bucket(id, "")..)
+            .take_while(move |(key, _)| key.scope == Scope::Bucket(id))
+            .map(|(key, document)| (key.kind.as_str(), document))
+    }
+
+    /// Applies a page. The result is a consistent snapshot only after the last page of changes.
+    pub(crate) fn apply(&mut self, page: DocumentPage) {
+        self.revision = page.revision;
+        for (key, document) in page.entries {
+            match document {
+                Some(document) => self.documents.insert(key, document),
+                None => self.documents.remove(&key),
+            };
+        }
+    }
+}
+
+/// Builds a snapshot whose revision is that of its newest document.
+impl FromIterator<(DocumentKey, Document)> for Documents {
+    fn from_iter<I: IntoIterator<Item = (DocumentKey, Document)>>(documents: I) -> Self {
+        let documents: BTreeMap<_, _> = documents.into_iter().collect();
+        let newest = documents.values().map(|document| document.revision).max();
+        Self {
+            revision: newest.unwrap_or_default(),
+            documents,
+        }
+    }
+}

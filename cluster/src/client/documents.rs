@@ -1,0 +1,116 @@
+//! A process's copy of all documents, kept up to date incrementally.
+
+use std::sync::Arc;
+
+use enfilade_placement::RequestId;
+use parking_lot::Mutex;
+
+use crate::api::document::{DocumentEdit, DocumentQuery, Documents};
+use crate::api::root::{RootCommand, RootRefusal};
+use crate::api::{MetadataClient, Result};
+use crate::env::Env;
+
+/// Caches the documents. It has no worker: callers decide when to refresh it.
+pub struct DocumentCache {
+    metadata: Arc<dyn MetadataClient>,
+    current: Mutex<Arc<Documents>>,
+    /// Held while loading several pages, so that concurrent callers do not each build a copy.
+    loading: tokio::sync::Mutex<()>,
+}
+
+impl DocumentCache {
+    /// Creates an empty cache.
+    pub fn new(metadata: Arc<dyn MetadataClient>) -> Self {
+        Self {
+            metadata,
+            current: Mutex::default(),
+            loading: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// The last snapshot, however stale; empty before the first refresh.
+    pub fn current(&self) -> Arc<Documents> {
+        Arc::clone(&self.current.lock())
+    }
+
+    /// Returns a snapshot that includes every edit acknowledged before the call. Only changes are
+    /// transferred. A cluster at level 1 has no documents.
+    ///
+    /// # Errors
+    /// When a metadata request fails. The cached snapshot is then unchanged.
+    pub async fn refresh(&self) -> Result<Arc<Documents>> {
+        let base = self.current();
+        let since = DocumentQuery::Since(base.revision());
+        let page = self.metadata.documents(since).await?;
+        if page.next.is_some() {
+            drop((base, page));
+            return self.load().await;
+        }
+        if page.revision == base.revision() {
+            return Ok(self.current());
+        }
+        let mut documents = Documents::clone(&base);
+        documents.apply(page);
+        Ok(self.publish(&base, documents))
+    }
+
+    /// Applies edits atomically, then returns a snapshot that includes them. With `expected`, they
+    /// are refused unless [`Documents::revision`] still has that value.
+    ///
+    /// # Errors
+    /// When a metadata request fails, or the cluster is at level 1. If the refresh fails, the edits
+    /// were applied nevertheless. After [`RootRefusal::StaleDocument`], refresh and decide again.
+    pub async fn edit(
+        &self,
+        env: &Env,
+        edits: Vec<DocumentEdit>,
+        expected: Option<u64>,
+    ) -> Result<std::result::Result<Arc<Documents>, RootRefusal>> {
+        let request = RequestId::new(env.random.next_u128());
+        let command = RootCommand::EditDocuments { edits, expected };
+        match self.metadata.root(request, command).await? {
+            Ok(_) => self.refresh().await.map(Ok),
+            Err(refusal) => Ok(Err(refusal)),
+        }
+    }
+
+    /// Follows pages to the end. Each is read at its own revision, so a scan is followed by the
+    /// changes since its first page, which makes the result consistent.
+    async fn load(&self) -> Result<Arc<Documents>> {
+        let _loading = self.loading.lock().await;
+        let base = self.current();
+        let mut documents = Documents::clone(&base);
+        let mut next = Some(DocumentQuery::Since(base.revision()));
+        let mut scan_began = None;
+        while let Some(query) = next {
+            let restarts = query == DocumentQuery::Scan(None);
+            let mut page = self.metadata.documents(query).await?;
+            if restarts {
+                documents = Documents::default();
+                scan_began = Some(page.revision);
+            }
+            next = page.next.take();
+            next = next.or_else(|| scan_began.take().map(DocumentQuery::Since));
+            documents.apply(page);
+        }
+        Ok(self.publish(&base, documents))
+    }
+
+    /// Caches a snapshot derived from `base`, unless a concurrent refresh has cached a newer one.
+    fn publish(&self, base: &Arc<Documents>, documents: Documents) -> Arc<Documents> {
+        let mut current = self.current.lock();
+        if Arc::ptr_eq(&current, base) || documents.revision() > current.revision() {
+            *current = Arc::new(documents);
+        }
+        Arc::clone(&current)
+    }
+}
+
+impl std::fmt::Debug for DocumentCache {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "DocumentCache(revision {})", self.current().revision())
+    }
+}
+
+#[cfg(test)]
+mod tests;

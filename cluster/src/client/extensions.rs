@@ -1,0 +1,86 @@
+//! Level checks, and reads of the extensions of uploads and listed versions.
+
+use std::collections::BTreeMap;
+
+use enfilade_placement::{BucketId, PartitionId};
+
+use super::retry::{Client, RetryState, Transport, unexpected};
+use crate::api::Result;
+use crate::api::error::MetadataError;
+use crate::api::extension::OwnedBy;
+use crate::api::key::ObjectKey;
+use crate::api::level::{Level, LevelError};
+use crate::api::query::PAGE_MAX;
+use crate::call::{Answer, Call};
+
+impl<T: Transport> Client<T> {
+    /// The cluster's level. A cached level below `wanted` is confirmed first, because the level may
+    /// have been raised since.
+    pub(super) async fn level(&self, wanted: Level, effort: &mut RetryState) -> Result<Level> {
+        match self.known_view().map(|view| Level::new(view.level)) {
+            Some(level) if level >= wanted => Ok(level),
+            _ => Ok(Level::new(self.refresh(effort).await?.level)),
+        }
+    }
+
+    /// Fails unless the cluster has reached the level that a command requires (PROTOCOLS 10).
+    pub(super) async fn require(&self, since: Level, effort: &mut RetryState) -> Result<()> {
+        if since == Level::FIRST {
+            return Ok(());
+        }
+        let cluster = self.level(since, effort).await?;
+        if cluster >= since {
+            return Ok(());
+        }
+        let error = LevelError::TooEarly {
+            what: "this feature",
+            since,
+            cluster,
+        };
+        Err(MetadataError::Invalid(error.to_string()))
+    }
+
+    /// Implements [`crate::api::MetadataClient::owners`], with one request per partition and page.
+    pub(super) async fn find_owners(
+        &self,
+        bucket: BucketId,
+        entries: &[(String, OwnedBy)],
+    ) -> Result<Vec<Option<String>>> {
+        let mut effort = self.effort();
+        let mut owners = vec![None; entries.len()];
+        if entries.is_empty() || self.level(Level::SECOND, &mut effort).await? < Level::SECOND {
+            return Ok(owners);
+        }
+        'routes: loop {
+            let mut batches: BTreeMap<PartitionId, Vec<usize>> = BTreeMap::new();
+            for (index, (key, _)) in entries.iter().enumerate() {
+                let row = ObjectKey::new(bucket, key.as_str()).row_prefix();
+                let (partition, _) = self.route(&row, &mut effort).await?;
+                batches.entry(partition).or_default().push(index);
+            }
+            for (partition, batch) in batches {
+                for page in batch.chunks(PAGE_MAX as usize) {
+                    let call = Call::Owners {
+                        partition,
+                        bucket,
+                        entries: page.iter().map(|index| entries[*index].clone()).collect(),
+                    };
+                    match self.perform(&call, &mut effort).await {
+                        Ok(Answer::Owners(found)) if found.len() == page.len() => {
+                            for (index, owner) in page.iter().zip(found) {
+                                owners[*index] = owner;
+                            }
+                        }
+                        Ok(_) => return Err(unexpected(&call)),
+                        Err(MetadataError::StaleRoute(why)) => {
+                            self.reroute(&mut effort, why).await?;
+                            continue 'routes;
+                        }
+                        Err(error) => return Err(error),
+                    }
+                }
+            }
+            return Ok(owners);
+        }
+    }
+}
