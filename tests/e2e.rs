@@ -21,6 +21,8 @@ mod growth;
 mod health;
 #[path = "e2e/kept.rs"]
 mod kept;
+#[path = "e2e/keys.rs"]
+mod keys;
 #[path = "e2e/listing.rs"]
 mod listing;
 #[path = "e2e/losses.rs"]
@@ -45,6 +47,10 @@ mod rot;
 mod splits;
 #[path = "e2e/starts.rs"]
 mod starts;
+#[path = "e2e/tls.rs"]
+mod tls;
+#[path = "e2e/users.rs"]
+mod users;
 #[path = "e2e/versions.rs"]
 mod versions;
 

@@ -381,3 +381,25 @@ groups:
           description: >-
             Scheduled backups are failing or not running. The node logs give the cause.
           runbook_url: docs/operations/alerts.md#enfilademetadatabackupold
+
+      - alert: EnfiladeKeyMissing
+        expr: enfilade_keyring_missing_keys > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} lacks {{ $value }} master keys"
+          description: >-
+            Start an enclosure that holds the keys, or run `enfilade keyring import`.
+          runbook_url: docs/operations/alerts.md#enfiladekeymissing
+
+      - alert: EnfiladeKeyUnderReplicated
+        expr: max by (job) (enfilade_keyring_under_replicated_keys) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} master keys have too few holders"
+          description: >-
+            Bring enclosures back, and check that you have a current key backup.
+          runbook_url: docs/operations/alerts.md#enfiladekeyunderreplicated

@@ -348,3 +348,22 @@ tests:
       - eval_time: 8m
         alertname: EnfiladeWorkerUnhealthy
         exp_alerts: []
+
+  - name: EnfiladeKeyMissing fires for a lost key, but not during a rotation
+    interval: 1m
+    input_series:
+      - series: 'enfilade_keyring_missing_keys{job="enfilade", instance="n"}'
+        values: "0 1 0 1x5"
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: EnfiladeKeyMissing
+        exp_alerts: []
+      - eval_time: 6m
+        alertname: EnfiladeKeyMissing
+        exp_alerts:
+          - exp_labels: {severity: critical, job: enfilade, instance: n}
+            exp_annotations:
+              summary: "n lacks 1 master keys"
+              description: >-
+                Start an enclosure that holds the keys, or run `enfilade keyring import`.
+              runbook_url: docs/operations/alerts.md#enfiladekeymissing

@@ -85,6 +85,8 @@ impl Admin {
         };
         let overdue = backups.as_ref().and_then(backups::Summary::warning);
         status.warnings.extend(overdue);
+        let keyring = self.custodian.get().map(|keys| keys.warnings());
+        status.warnings.extend(keyring.unwrap_or_default());
         status.backups = backups;
         if self.exports_status() {
             self.monitor.set_status(Some(status.clone()));

@@ -9,6 +9,7 @@ pub(crate) mod model;
 mod monitor;
 pub(crate) mod process;
 pub(crate) mod server;
+pub(crate) mod signature;
 pub(crate) mod status;
 
 use async_trait::async_trait;

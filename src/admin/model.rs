@@ -2,6 +2,8 @@
 //! are a stable interface: fields may be added, but not renamed or removed.
 
 pub(crate) mod extents;
+pub(crate) mod identity;
+pub(crate) mod keyring;
 mod local;
 mod moves;
 pub(crate) mod recovery;

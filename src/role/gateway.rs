@@ -6,38 +6,109 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::env::Env;
+use enfilade_cluster::workers::Supervisor;
+use enfilade_crypto::Keyring;
+use enfilade_gateway::kms::Kms;
 use enfilade_gateway::{Gateway, GatewaySettings};
 use enfilade_storage_node::api::Nodes;
-use prometheus::Registry;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::credentials::RootCredentials;
+use crate::admin::api::routes::Admin;
 use crate::limits::Limits;
+use crate::role::transport::Transport;
+use crate::settings::kms::KmsConfig;
 
 /// A metadata service without a leader after this time lacks a quorum.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The interval at which the Vault token is read again.
+const TOKEN_PERIOD: Duration = Duration::from_secs(2);
+
+/// The key management service of a gateway.
+pub(crate) struct KeyService {
+    kms: Kms,
+    _workers: Supervisor,
+}
+
+impl KeyService {
+    /// Sets up Vault if it is configured, and follows its token file until dropped. The keyring
+    /// starts out empty.
+    ///
+    /// # Errors
+    /// When a setting is invalid.
+    pub(crate) fn start(config: Option<KmsConfig>, env: &Env) -> Result<Self> {
+        let workers = Supervisor::new(Arc::clone(&env.clock), CancellationToken::new());
+        let kms = match &config {
+            Some(config) => Kms::vault(Keyring::default(), config.load()?),
+            None => Kms::embedded(Keyring::default()),
+        };
+        if let Some(config) = config.filter(|config| config.token_file.is_some()) {
+            let (kms, env) = (kms.clone(), env.clone());
+            workers.spawn("vault_token", move || {
+                follow_token(config.clone(), kms.clone(), env.clone())
+            });
+        }
+        Ok(Self {
+            kms,
+            _workers: workers,
+        })
+    }
+
+    /// The keyring of the process.
+    pub(crate) fn keyring(&self) -> Keyring {
+        self.kms.keyring().clone()
+    }
+}
+
+async fn follow_token(config: KmsConfig, kms: Kms, env: Env) {
+    let mut failing = false;
+    loop {
+        env.clock.sleep(TOKEN_PERIOD).await;
+        let config = config.clone();
+        let read = tokio::task::spawn_blocking(move || config.read_token()).await;
+        let read = read.map_err(anyhow::Error::from).flatten();
+        match read.map(|token| kms.set_vault_token(token)) {
+            Err(error) if !std::mem::replace(&mut failing, true) => {
+                tracing::warn!(
+                    error = format!("{error:#}"),
+                    "keeping the previous Vault token"
+                );
+            }
+            read => failing = read.is_err(),
+        }
+    }
+}
 
 /// Builds the gateway. It has no view of the cluster yet.
 ///
 /// # Errors
 /// When the credentials are invalid.
 pub(crate) fn build(
-    credentials: &RootCredentials,
+    admin: &Admin,
+    keys: &KeyService,
     domain: Option<&String>,
     env: Env,
     metadata: Arc<dyn MetadataClient>,
     nodes: Arc<dyn Nodes>,
-    registry: &Registry,
     limits: &Limits,
 ) -> Result<Gateway> {
+    let credentials = &admin.credentials;
     let mut settings = GatewaySettings::new(&credentials.user, &credentials.password);
     settings.path = limits.path.clone();
     settings.view = limits.view.clone();
     settings.s3.domains.extend(domain.cloned());
-    Gateway::new(settings, env, metadata, nodes, registry).context("cannot start the gateway")
+    Gateway::with_keys(
+        settings,
+        env,
+        metadata,
+        nodes,
+        &admin.registry,
+        keys.kms.clone(),
+    )
+    .context("cannot start the gateway")
 }
 
 /// Waits until the gateway's view contains an open volume, or shows that the cluster is recovering
@@ -62,14 +133,17 @@ pub(crate) struct S3Server {
 }
 
 impl S3Server {
-    /// Starts serving on `listener`.
-    pub(crate) fn start(gateway: Gateway, listener: TcpListener) -> Self {
+    /// Starts serving on `listener`, over TLS if the process has a certificate.
+    pub(crate) fn start(gateway: Gateway, listener: TcpListener, transport: &Transport) -> Self {
+        let certificate = transport.certificate();
         let stop = CancellationToken::new();
         let stopped = stop.clone();
         let task = tokio::spawn(async move {
-            gateway
-                .serve(listener, async move { stopped.cancelled().await })
-                .await;
+            let stopped = stopped.cancelled_owned();
+            match certificate {
+                Some(tls) => gateway.serve_tls(listener, tls, stopped).await,
+                None => gateway.serve(listener, stopped).await,
+            }
         });
         Self { stop, task }
     }

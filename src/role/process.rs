@@ -16,6 +16,7 @@ use enfilade_cluster::env::Env;
 use enfilade_cluster::server::{Replica, StartError};
 use enfilade_cluster::settings::Settings;
 use enfilade_cluster::wire::Peers;
+use enfilade_cluster::workers::Supervisor;
 use enfilade_placement::{EnclosureId, Incarnation};
 use prometheus::Registry;
 use tokio::net::TcpListener;
@@ -24,17 +25,19 @@ use crate::admin::NoEnclosures;
 use crate::admin::api::routes::Admin;
 use crate::admin::server::{AdminServer, bind};
 use crate::cli::NodeArgs;
-use crate::credentials::{RootCredentials, Token};
+use crate::credentials::RootCredentials;
 use crate::files;
 use crate::limits::Limits;
 use crate::os;
 
 use crate::role::backups::{self, Scheduler};
 use crate::role::drives::{self, DeferredNodes, Node};
-use crate::role::gateway::{self, S3Server};
+use crate::role::gateway::{self, KeyService, S3Server};
 use crate::role::identity::Identity;
 use crate::role::incarnation;
+use crate::role::keyring::Custodian;
 use crate::role::meta::{self, Bootstrapper, Meta};
+use crate::role::transport::Transport;
 use crate::settings::NodeConfig;
 use crate::signals::{StopReason, StopSignals};
 use crate::telemetry;
@@ -54,6 +57,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The interval between checks of the cluster's incarnation.
 const INCARNATION_POLL: Duration = Duration::from_secs(10);
+
+/// How long a starting process waits for the master keys before it serves without them.
+const KEYRING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs the process until a stop signal arrives.
 ///
@@ -134,8 +140,10 @@ struct Process {
     /// Whether the parent registers the enclosure, so that chain positions follow ids.
     supervised: bool,
     env: Env,
-    token: Token,
-    credentials: RootCredentials,
+    keys: KeyService,
+    custodian: Arc<Custodian>,
+    /// The workers that follow the transport mode and the keyring.
+    workers: Vec<Supervisor>,
     identity: Identity,
     admin: Arc<Admin>,
     metadata: Arc<dyn MetadataClient>,
@@ -160,16 +168,20 @@ impl Process {
         let token = config.read_token()?;
         let file = config.credentials_file.clone().unwrap_or_default();
         let credentials = RootCredentials::find(&file)?;
+        let tls = config.tls.load()?;
+        let keys = KeyService::start(config.kms.clone(), &env)?;
         files::make_folder(&config.folder)?;
         let lock = FolderLock::acquire(&config.folder.join("lock"))?;
         let identity = Identity::read(&config, &token)?;
+        let transport = Transport::open(&config.folder, token, tls)?;
         if let Some(meta) = &config.meta {
             // Complete a restore that was interrupted in its last step.
             incarnation::begin(&meta.folder, identity.incarnation)?;
         }
         // Before binding: peers that start at the same time would otherwise wait for this process
         // to respond.
-        let (identity, peers) = adopt_incarnation(&config, identity, &token, supervised).await?;
+        let (identity, peers) =
+            adopt_incarnation(&config, identity, &transport, supervised).await?;
         let admin_socket = take("the admin API", Some(config.admin.listen)).await?;
         let meta_socket = take("metadata", config.meta.as_ref().map(|m| m.listen)).await?;
         let shard_socket = take("fragments", config.node.as_ref().map(|n| n.listen)).await?;
@@ -177,7 +189,8 @@ impl Process {
 
         let registry = Registry::new();
         telemetry::register(&registry)?;
-        let admin = Admin::new(credentials.clone(), token.clone(), registry);
+        let access = config.admin.access();
+        let admin = Admin::new(credentials, transport, keys.keyring(), access, registry);
         // These cannot fail: each is the only `set`.
         let _ = admin.enclosures.set(Arc::new(NoEnclosures));
         let mut meta_socket = meta_socket;
@@ -188,6 +201,7 @@ impl Process {
             None => meta::remote_client(Arc::clone(&peers), env.clone()),
         };
         let _ = admin.metadata.set(Arc::clone(&metadata));
+        let custodian = Custodian::open(&admin, &env, Some(config.folder.clone())).await?;
         if let Some(meta) = &meta {
             let _ = admin
                 .birth
@@ -200,8 +214,9 @@ impl Process {
             limits,
             supervised,
             env,
-            token,
-            credentials,
+            keys,
+            custodian,
+            workers: Vec::new(),
             identity,
             admin,
             metadata,
@@ -236,8 +251,16 @@ impl Process {
             if Identity::of(&self.config.folder)?.as_ref() != Some(&self.identity) {
                 self.identity.write(&self.config.folder)?;
             }
+            self.custodian.add_enclosure(id, self.config.folder.clone());
+            self.workers
+                .push(self.admin.transport.follow(&self.admin, Some(id)));
             self.start_node(id).await?;
+        } else {
+            self.workers
+                .push(self.admin.transport.follow(&self.admin, None));
         }
+        self.custodian.settle(KEYRING_TIMEOUT).await;
+        self.workers.push(self.custodian.start());
         self.start_gateway().await?;
         // Logged first: `up` prints its banner as soon as every process reports readiness.
         tracing::info!(
@@ -328,13 +351,13 @@ impl Process {
             return Ok(());
         };
         let host = drives::host(&self.env, &self.admin.registry, &self.limits)?;
-        let identity = drives::identity(self.token.cluster, self.identity.incarnation, id);
+        let identity = drives::identity(self.identity.cluster, self.identity.incarnation, id);
         let sources = drives::sources(node);
-        let remote = Some((socket, &self.token));
+        let remote = Some((socket, &self.admin.transport));
         let nodes = Arc::new(DeferredNodes::default());
         let others = Arc::clone(&nodes) as _;
         let node = Node::start(&host, identity, &self.metadata, others, sources, remote).await?;
-        nodes.follow(node.view(), &self.token)?;
+        nodes.follow(node.view(), &self.admin.transport);
         let _ = self.admin.nodes.set(nodes);
         self.admin.local.add(node.service());
         self.backups = Some(Scheduler::start(&node, &self.metadata, self.config.backup));
@@ -348,18 +371,18 @@ impl Process {
         };
         let nodes = Arc::new(DeferredNodes::default());
         let gateway = gateway::build(
-            &self.credentials,
+            &self.admin,
+            &self.keys,
             config.domain.as_ref(),
             self.env.clone(),
             Arc::clone(&self.metadata),
             Arc::clone(&nodes) as _,
-            &self.admin.registry,
             &self.limits,
         )?;
-        nodes.follow(gateway.view().changes(), &self.token)?;
+        nodes.follow(gateway.view().changes(), &self.admin.transport);
         // No effect if the `node` role has already set them.
         let _ = self.admin.nodes.set(nodes);
-        self.s3 = Some(S3Server::start(gateway, socket));
+        self.s3 = Some(S3Server::start(gateway, socket, &self.admin.transport));
         Ok(())
     }
 
@@ -368,7 +391,7 @@ impl Process {
         let mut told = false;
         loop {
             match self.root_client().await.1.watch(0, REQUEST_TIMEOUT).await {
-                Ok(view) if view.cluster == self.token.cluster => {
+                Ok(view) if view.cluster == self.identity.cluster => {
                     let entered = |id| {
                         view.topology.enclosures.contains_key(&id)
                             && self.config.agrees_with(&view.topology, id)
@@ -392,6 +415,9 @@ impl Process {
                     bail!("the metadata service rejected this process: {why}")
                 }
                 Err(error) => {
+                    if !self.supervised {
+                        self.admin.transport.check_token(&self.peers).await?;
+                    }
                     if !told {
                         tracing::info!(%error, "waiting for the metadata service");
                         told = true;
@@ -424,6 +450,7 @@ impl Process {
         if let Some(s3) = self.s3 {
             s3.stop().await;
         }
+        drop(self.workers);
         if let Some(backups) = self.backups {
             backups.stop().await;
         }
@@ -450,20 +477,21 @@ async fn newer_incarnation(peers: &Peers, identity: &Identity) -> Option<Incarna
 async fn adopt_incarnation(
     config: &NodeConfig,
     identity: Identity,
-    token: &Token,
+    transport: &Transport,
     supervised: bool,
 ) -> Result<(Identity, Arc<Peers>)> {
     let peers = |life| {
         let mut replicas = known_replicas::read(&config.folder);
         let configured = config.metadata.iter();
         replicas.extend(configured.map(|r| (r.enclosure, r.address.clone())));
-        meta::peers(token, life, replicas)
+        transport.peers(life, replicas)
     };
     let ours = peers(identity.incarnation)?;
     if supervised {
         ours.prefer_configured();
         return Ok((identity, ours));
     }
+    transport.check_token(&ours).await?;
     match newer_incarnation(&ours, &identity).await {
         None => Ok((identity, ours)),
         Some(life) => {

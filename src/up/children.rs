@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use crate::admin::client::AdminClient;
 use crate::credentials::RootCredentials;
 use crate::os;
+use crate::role::transport::Transport;
 use crate::settings::OVERRIDE_PREFIX;
 use crate::up::layout::Layout;
 use crate::up::run_file::{ProcessState, RunEnclosure, RunFile};
@@ -44,6 +45,7 @@ pub(crate) struct Children {
     layout: Layout,
     program: PathBuf,
     credentials: RootCredentials,
+    transport: Transport,
     state: Mutex<State>,
 }
 
@@ -66,7 +68,12 @@ impl Children {
     ///
     /// # Errors
     /// When the path of this executable is unknown.
-    pub(crate) fn new(layout: Layout, credentials: RootCredentials, run: RunFile) -> Result<Self> {
+    pub(crate) fn new(
+        layout: Layout,
+        credentials: RootCredentials,
+        transport: Transport,
+        run: RunFile,
+    ) -> Result<Self> {
         let program = std::env::current_exe().context("cannot locate the enfilade executable")?;
         let state = Mutex::new(State {
             run,
@@ -76,6 +83,7 @@ impl Children {
             layout,
             program,
             credentials,
+            transport,
             state,
         })
     }
@@ -264,7 +272,7 @@ impl Children {
         let address = &enclosure
             .with_context(|| format!("enclosure {id} does not exist"))?
             .admin;
-        AdminClient::new(&format!("http://{address}"), &self.credentials)
+        Ok(AdminClient::peer(address, &self.transport, false)?.signed_with(&self.credentials))
     }
 
     /// Stops a process and waits for its exit. Does nothing if it is not running.

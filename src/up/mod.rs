@@ -16,9 +16,12 @@ pub(crate) mod restore;
 pub(crate) mod run_file;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use enfilade_cluster::env::Env;
+use enfilade_cluster::workers::Supervisor;
+use parking_lot::Mutex;
 use prometheus::Registry;
 
 use crate::admin::api::routes::Admin;
@@ -26,11 +29,17 @@ use crate::admin::server::AdminServer;
 use crate::cli::UpArgs;
 use crate::limits::{LimitOverrides, Limits};
 use crate::os;
-use crate::role::gateway::S3Server;
+use crate::role::gateway::{KeyService, S3Server};
+use crate::role::keyring::Custodian;
+use crate::role::transport::Transport;
+use crate::settings::tls::TlsConfig;
 use crate::signals::StopSignals;
 use crate::telemetry;
 use crate::up::banner::Banner;
 use crate::up::prepare::{PreparedFolder, prepare};
+
+/// How long the start waits for an active master key before it serves without one.
+const KEYRING_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs a cluster until a stop signal arrives.
 ///
@@ -42,6 +51,8 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
     let limits = Limits::new(&given)?.with_device(args.meta_capacity, None)?;
     let limit = os::raise_file_limit()?;
     let env = Env::real();
+    let tls = TlsConfig::from(&args.tls).load()?;
+    let keys = KeyService::start(args.vault.config(), &env)?;
     let prepared = prepare(&args, &env).await?;
     tracing::debug!(files = limit, data = %args.data.display(), "locked the data folder");
     for warning in plan::warnings(&prepared.description) {
@@ -50,12 +61,21 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
     let registry = Registry::new();
     telemetry::register(&registry)?;
     let (credentials, token) = (prepared.credentials.clone(), prepared.token.clone());
-    let admin = Admin::new(credentials, token, registry);
+    let transport = Transport::open_embedded(&prepared.layout, token, tls)?;
+    let admin = Admin::new(
+        credentials,
+        transport,
+        keys.keyring(),
+        args.access,
+        registry,
+    );
     let startup = Startup {
         args,
         limits,
         env,
         admin,
+        keys,
+        workers: Mutex::default(),
     };
     let mut cluster = tokio::select! {
         started = start(&startup, prepared) => started?,
@@ -65,7 +85,7 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
     let why = signals.stop().await;
     tracing::info!(?why, "shutting down");
     signals.arm_forced_exit();
-    cluster.stop().await;
+    cluster.stop(&startup).await;
     Ok(())
 }
 
@@ -75,6 +95,26 @@ struct Startup {
     limits: Limits,
     env: Env,
     admin: Arc<Admin>,
+    keys: KeyService,
+    /// The workers that follow the transport mode and the keyring.
+    workers: Mutex<Vec<Supervisor>>,
+}
+
+impl Startup {
+    /// Follows the cluster's transport mode and token. The metadata service must be running.
+    fn follow_transport(&self) {
+        let follower = self.admin.transport.follow(&self.admin, None);
+        self.workers.lock().push(follower);
+    }
+
+    /// Waits for an active master key, and then follows the keyring.
+    async fn follow_keyring(&self, custodian: &Arc<Custodian>) {
+        custodian.settle(KEYRING_TIMEOUT).await;
+        for warning in custodian.warnings() {
+            tracing::warn!("{warning}");
+        }
+        self.workers.lock().push(custodian.start());
+    }
 }
 
 /// A started cluster.
@@ -122,15 +162,15 @@ async fn start(startup: &Startup, prepared: PreparedFolder) -> Result<RunningClu
     let (s3_address, admin_address) = (setup.s3, setup.admin);
     let admin = AdminServer::start(admin_socket, Arc::clone(&startup.admin));
     let (backend, gateway, shape) = if setup.description.processes {
-        let (many, gateway) = processes::Processes::start(startup, setup, &credentials).await?;
+        let (many, gateway) = processes::Processes::start(startup, setup).await?;
         let shape = many.shape();
         (Backend::Many(many), gateway, shape)
     } else {
-        let (one, gateway) = one_process::OneProcess::start(startup, setup, &credentials).await?;
+        let (one, gateway) = one_process::OneProcess::start(startup, setup).await?;
         let shape = one.shape();
         (Backend::One(one), gateway, shape)
     };
-    let s3 = S3Server::start(gateway, s3);
+    let s3 = S3Server::start(gateway, s3, &startup.admin.transport);
     // Cannot fail: this is the only `set`.
     let _ = startup.admin.ready.set(());
     let banner = Banner {
@@ -140,6 +180,7 @@ async fn start(startup: &Startup, prepared: PreparedFolder) -> Result<RunningClu
         program: std::env::current_exe().unwrap_or_else(|_| "enfilade".into()),
         s3: s3_address,
         admin: admin_address,
+        certificate: startup.admin.transport.certificate_file(),
         shape,
     };
     Ok(RunningCluster {
@@ -153,10 +194,11 @@ async fn start(startup: &Startup, prepared: PreparedFolder) -> Result<RunningClu
 
 impl RunningCluster {
     /// Stops the gateway, then the nodes, then the metadata service.
-    async fn stop(&mut self) {
+    async fn stop(&mut self, startup: &Startup) {
         if let Some(s3) = self.s3.take() {
             s3.stop().await;
         }
+        startup.workers.lock().clear();
         match &self.backend {
             Backend::One(one) => one.stop().await,
             Backend::Many(many) => many.stop().await,

@@ -19,16 +19,16 @@ use parking_lot::Mutex;
 
 use crate::admin::local::LocalDrives;
 use crate::admin::{EnclosureError, Enclosures, model};
-use crate::credentials::RootCredentials;
 use crate::files;
 use crate::role::backups::Scheduler;
 use crate::role::drives::{self, DriveSources, EmbeddedDrive, Node};
 use crate::role::gateway;
+use crate::role::keyring::Custodian;
 use crate::role::meta::{self, Meta, OPEN_VOLUMES};
-use crate::up::Startup;
 use crate::up::bootstrap::{ClusterSetup, is_removed, join};
 use crate::up::description::Member;
 use crate::up::run_file::{ProcessState, RunEnclosure};
+use crate::up::{KEYRING_TIMEOUT, Startup};
 
 /// The enclosure whose folder holds the metadata.
 const META: EnclosureId = EnclosureId::new(1);
@@ -40,6 +40,7 @@ pub(crate) struct OneProcess {
     host: Host,
     local: LocalNodes,
     local_drives: Arc<LocalDrives>,
+    custodian: Arc<Custodian>,
     meta: Mutex<Option<Meta>>,
     nodes: Mutex<BTreeMap<EnclosureId, (Node, Scheduler)>>,
     setup: tokio::sync::Mutex<ClusterSetup>,
@@ -50,7 +51,6 @@ impl OneProcess {
     pub(super) async fn start(
         startup: &Startup,
         setup: ClusterSetup,
-        credentials: &RootCredentials,
     ) -> Result<(Arc<Self>, Gateway)> {
         let env = &startup.env;
         setup.check_metadata()?;
@@ -66,11 +66,12 @@ impl OneProcess {
             host,
             local: LocalNodes::default(),
             local_drives: Arc::clone(&startup.admin.local),
+            custodian: Custodian::open(&startup.admin, env, None).await?,
             meta: Mutex::new(Some(started)),
             nodes: Mutex::default(),
             setup: tokio::sync::Mutex::new(setup),
         });
-        let begun = one.begin(startup, credentials).await;
+        let begun = one.begin(startup).await;
         let gateway = match begun {
             Ok(gateway) => gateway,
             Err(error) => {
@@ -85,9 +86,10 @@ impl OneProcess {
         Ok((one, gateway))
     }
 
-    async fn begin(&self, startup: &Startup, credentials: &RootCredentials) -> Result<Gateway> {
+    async fn begin(&self, startup: &Startup) -> Result<Gateway> {
         let mut setup = self.setup.lock().await;
         setup.format_new()?;
+        startup.follow_transport();
         // Join sequentially, so that chain positions follow enclosure ids.
         let mut removed = Vec::new();
         for member in &setup.description.members {
@@ -109,15 +111,16 @@ impl OneProcess {
         // Cannot fail: this is the only `set`.
         let _ = startup.admin.nodes.set(Arc::clone(&nodes));
         let gateway = gateway::build(
-            credentials,
+            &startup.admin,
+            &startup.keys,
             startup.args.domain.as_ref(),
             self.env.clone(),
             Arc::clone(&self.metadata),
             nodes,
-            &startup.admin.registry,
             &startup.limits,
         )?;
-        gateway::wait_ready(&gateway).await?;
+        let keyring = startup.follow_keyring(&self.custodian);
+        tokio::join!(gateway::wait_ready(&gateway), keyring).0?;
         write_run_file(&setup)?;
         Ok(gateway)
     }
@@ -149,6 +152,7 @@ impl OneProcess {
             shelf: Some(setup.shelf(member)),
         };
         let node = Node::start(&self.host, identity, &self.metadata, nodes, sources, None).await?;
+        self.custodian.add_enclosure(id, setup.layout.enclosure(id));
         self.local.insert(node.service());
         self.local_drives.add(node.service());
         let backups = Scheduler::start(&node, &self.metadata, setup.backup);
@@ -194,6 +198,7 @@ impl OneProcess {
         self.join(&setup, &member).await?;
         self.start_node(&setup, &member).await?;
         setup.all_joined()?;
+        self.custodian.settle(KEYRING_TIMEOUT).await;
         write_run_file(&setup)?;
         let (state, pid) = ("running".to_owned(), Some(std::process::id()));
         Ok(model::EnclosureResponse {
@@ -285,6 +290,7 @@ impl Enclosures for OneProcess {
         let id = EnclosureId::new(id);
         let mut setup = self.setup.lock().await;
         setup.forget(id)?;
+        self.custodian.remove_enclosure(id);
         let node = self.nodes.lock().remove(&id);
         if let Some(node) = node {
             self.local.remove(id);

@@ -16,13 +16,15 @@ use enfilade_gateway::Gateway;
 use enfilade_placement::EnclosureId;
 
 use crate::admin::{EnclosureError, Enclosures, model};
-use crate::credentials::RootCredentials;
+use crate::cli::UpArgs;
 use crate::files::{self, Secrecy};
 use crate::role::drives::DeferredNodes;
 use crate::role::gateway;
+use crate::role::keyring::Custodian;
 use crate::role::meta::{self, OPEN_VOLUMES};
+use crate::settings::tls::TlsConfig;
 use crate::settings::{
-    Capacity, DriveConfig, DrivesConfig, Listen, MetaAddress, MetaConfig, NodeConfig, Role,
+    AdminConfig, Capacity, DriveConfig, DrivesConfig, MetaAddress, MetaConfig, NodeConfig, Role,
 };
 use crate::up::Startup;
 use crate::up::bootstrap::{ClusterSetup, is_removed, join};
@@ -41,6 +43,7 @@ const METADATA_PAUSE: Duration = Duration::from_millis(200);
 /// The processes of a cluster.
 pub(crate) struct Processes {
     env: Env,
+    args: UpArgs,
     children: Arc<Children>,
     metadata: OnceLock<Arc<dyn MetadataClient>>,
     /// The lock serializes operations on enclosures.
@@ -52,23 +55,29 @@ impl Processes {
     pub(super) async fn start(
         startup: &Startup,
         setup: ClusterSetup,
-        credentials: &RootCredentials,
     ) -> Result<(Arc<Self>, Gateway)> {
         setup.check_metadata()?;
         setup.format_new()?;
-        let configs = configure(&setup, &startup.env)?;
+        let configs = configure(&setup, &startup.args, &startup.env)?;
         let described = setup.description.members.iter().zip(&configs);
         let enclosures = described.map(|(member, config)| entry(&setup, member, config));
         let run = setup.run_file(enclosures.collect::<Result<_>>()?);
         run.write(&setup.layout)?;
-        let children = Children::new(setup.layout.clone(), credentials.clone(), run)?;
+        let (credentials, transport) = (&startup.admin.credentials, &startup.admin.transport);
+        let children = Children::new(
+            setup.layout.clone(),
+            credentials.clone(),
+            transport.clone(),
+            run,
+        )?;
         let many = Arc::new(Self {
             env: startup.env.clone(),
+            args: startup.args.clone(),
             children: Arc::new(children),
             metadata: OnceLock::new(),
             setup: tokio::sync::Mutex::new(setup),
         });
-        match many.begin(startup, credentials, &configs).await {
+        match many.begin(startup, &configs).await {
             Ok(gateway) => {
                 // Cannot fail: this is the only `set`.
                 let _ = startup
@@ -84,12 +93,7 @@ impl Processes {
         }
     }
 
-    async fn begin(
-        &self,
-        startup: &Startup,
-        credentials: &RootCredentials,
-        configs: &[NodeConfig],
-    ) -> Result<Gateway> {
+    async fn begin(&self, startup: &Startup, configs: &[NodeConfig]) -> Result<Gateway> {
         let mut setup = self.setup.lock().await;
         let mut ids: Vec<u32> = setup
             .description
@@ -108,13 +112,14 @@ impl Processes {
             .into_iter()
             .map(|replica| (replica.enclosure, replica.address));
         let life = setup.description.incarnation;
-        let peers = meta::peers(&setup.token, life, addresses)?;
+        let peers = startup.admin.transport.peers(life, addresses)?;
         peers.prefer_configured();
         let metadata: Arc<dyn MetadataClient> = meta::remote_client(peers, self.env.clone());
         let _ = startup.admin.metadata.set(Arc::clone(&metadata));
         let _ = self.metadata.set(Arc::clone(&metadata));
         let answered = self.await_metadata(metadata.as_ref(), &ids).await;
         answered.map_err(|error| setup.with_restore_steps(error))?;
+        startup.follow_transport();
         let removed = self
             .register_new(&setup, metadata.as_ref(), configs)
             .await?;
@@ -140,19 +145,30 @@ impl Processes {
         self.forget_removed(&mut setup, metadata.as_ref(), missing)
             .await?;
         setup.all_joined()?;
+        self.start_gateway(startup, metadata).await
+    }
+
+    /// Builds the gateway, and waits until it can serve. It keeps master keys only in memory.
+    async fn start_gateway(
+        &self,
+        startup: &Startup,
+        metadata: Arc<dyn MetadataClient>,
+    ) -> Result<Gateway> {
+        let custodian = Custodian::open(&startup.admin, &self.env, None).await?;
         let nodes = Arc::new(DeferredNodes::default());
         let gateway = gateway::build(
-            credentials,
+            &startup.admin,
+            &startup.keys,
             startup.args.domain.as_ref(),
             self.env.clone(),
             metadata,
             Arc::clone(&nodes) as _,
-            &startup.admin.registry,
             &startup.limits,
         )?;
-        nodes.follow(gateway.view().changes(), &setup.token)?;
+        nodes.follow(gateway.view().changes(), &startup.admin.transport);
         let _ = startup.admin.nodes.set(nodes);
-        gateway::wait_ready(&gateway).await?;
+        let keyring = startup.follow_keyring(&custodian);
+        tokio::join!(gateway::wait_ready(&gateway), keyring).0?;
         Ok(gateway)
     }
 
@@ -305,7 +321,7 @@ impl Processes {
         let mut setup = self.setup.lock().await;
         let member = setup.describe_new(new.drives, new.chain, &self.env)?;
         restore::apply_incarnation(&setup.layout, &setup.description)?;
-        let configs = configure(&setup, &self.env)?;
+        let configs = configure(&setup, &self.args, &self.env)?;
         let config = configs
             .last()
             .context("the new enclosure has no configuration")?;
@@ -361,7 +377,7 @@ fn sockets(path: &Path, env: &Env) -> Result<(SocketAddr, SocketAddr, SocketAddr
 }
 
 /// Writes the configurations of all enclosures.
-fn configure(setup: &ClusterSetup, env: &Env) -> Result<Vec<NodeConfig>> {
+fn configure(setup: &ClusterSetup, args: &UpArgs, env: &Env) -> Result<Vec<NodeConfig>> {
     let members = setup.description.members.iter();
     let sockets = members.map(|member| sockets(&setup.layout.node_config(member.id), env));
     let sockets = sockets.collect::<Result<Vec<_>>>()?;
@@ -391,10 +407,7 @@ fn configure(setup: &ClusterSetup, env: &Env) -> Result<Vec<NodeConfig>> {
             token_file: Some(PathBuf::from("../../token")),
             token: None,
             credentials_file: Some(PathBuf::from("../../credentials")),
-            admin: Listen {
-                listen: admin,
-                advertise: None,
-            },
+            admin: AdminConfig::new(admin),
             meta: Some(MetaConfig {
                 listen: meta,
                 advertise: None,
@@ -410,6 +423,8 @@ fn configure(setup: &ClusterSetup, env: &Env) -> Result<Vec<NodeConfig>> {
                 shelf_capacity,
             }),
             gateway: None,
+            tls: TlsConfig::from(&args.tls).for_child(),
+            kms: None,
             backup: setup.backup,
             limits: setup.limits.clone(),
         };
