@@ -354,7 +354,7 @@ mod tests {
         assert!(root.unwrap().revision > 0);
     }
 
-    /// PROTOCOLS 28.
+    /// PROTOCOLS 6.
     #[tokio::test]
     async fn a_root_state_is_never_published_before_its_documents() {
         let cluster = Cluster::bare(profile("2+1"), 3, |_| {}).await;

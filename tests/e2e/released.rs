@@ -5,7 +5,9 @@ use std::path::Path;
 
 use aws_sdk_s3::Client;
 use aws_sdk_s3::primitives::ByteStream;
-use aws_sdk_s3::types::{CompletedMultipartUpload, CompletedPart};
+use aws_sdk_s3::types::{
+    CompletedMultipartUpload, CompletedPart, ServerSideEncryption, Tag, Tagging,
+};
 use enfilade_cluster::api::level::Level;
 use md5::{Digest as _, Md5};
 use serde::Deserialize;
@@ -46,10 +48,23 @@ async fn a_folder_of_version_1_is_whole_before_and_after_the_upgrade() {
     cluster.await_health(true).await;
     let levels = cluster.admin(&["upgrade", "status"]).await.unwrap();
     assert_eq!(levels["level"], 1, "only an operator raises the level");
+    let error = cluster.admin(&["user", "add", "alice"]).await.unwrap_err();
+    assert!(error.contains("enfilade upgrade finish"), "{error}");
     verify(&cluster.client(), &manifest).await;
+    for refused in use_level_2(&cluster).await {
+        let error = refused.unwrap_err();
+        assert!(error.contains("enfilade upgrade finish"), "{error}");
+    }
 
-    let levels = eventually(|| cluster.admin(&["upgrade", "finish"])).await;
+    let levels = cluster.admin(&["upgrade", "finish"]).await.unwrap();
     assert_eq!(levels["level"], Level::NEWEST.get());
+    // The gateway learns the level, and the cluster activates its first key, in the background.
+    eventually(|| async {
+        let results = use_level_2(&cluster).await;
+        results.into_iter().collect::<Result<(), _>>()
+    })
+    .await;
+    cluster.admin(&["user", "add", "alice"]).await.unwrap();
     verify(&cluster.client(), &manifest).await;
 
     cluster.stop().await;
@@ -81,8 +96,35 @@ async fn a_backup_of_version_1_restores_every_object() {
     let mut cluster = Cluster::start_in(folder, &[]).await;
     eventually(|| cluster.admin(&["meta", "restore", "finish"])).await;
     cluster.await_health(true).await;
+    let levels = cluster.admin(&["upgrade", "status"]).await.unwrap();
+    assert_eq!(levels["level"], 1, "a restore keeps the backup's level");
     verify(&cluster.client(), &manifest).await;
     cluster.stop().await;
+}
+
+/// Tags a bucket and an object of the release, and writes and deletes an encrypted object. Leaves
+/// the manifest's versions as they are.
+async fn use_level_2(cluster: &Cluster) -> [Result<(), String>; 3] {
+    fn outcome<T>(result: Result<T, impl std::error::Error>) -> Result<(), String> {
+        result.map(drop).map_err(|error| format!("{error:?}"))
+    }
+    let client = cluster.client();
+    let tag = Tag::builder().key("team").value("storage").build().unwrap();
+    let tags = Tagging::builder().tag_set(tag).build().unwrap();
+    let bucket = client.put_bucket_tagging().bucket("plain");
+    let bucket = outcome(bucket.tagging(tags.clone()).send().await);
+
+    let listed = client.list_objects_v2().bucket("plain").send().await;
+    let key = listed.unwrap().contents()[0].key.clone();
+    let object = client.put_object_tagging().bucket("plain").set_key(key);
+    let object = outcome(object.tagging(tags).send().await);
+
+    let put = client.put_object().bucket("plain").key("encrypted");
+    let put = put.server_side_encryption(ServerSideEncryption::Aes256);
+    let encrypted = outcome(put.body(bytes(2, 100).into()).send().await);
+    let delete = client.delete_object().bucket("plain").key("encrypted");
+    delete.send().await.unwrap();
+    [bucket, object, encrypted]
 }
 
 fn unpack(name: &str) -> (TempDir, Manifest) {

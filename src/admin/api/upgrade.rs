@@ -1,5 +1,7 @@
 //! Feature levels: what each process supports, and raising the cluster's level (PROTOCOLS 10).
 
+use std::time::Duration;
+
 use axum::routing::{get, post};
 use enfilade_cluster::api::level::Level;
 use enfilade_cluster::api::roles::{Role, RoleReport, SILENCE, behind};
@@ -12,6 +14,9 @@ use super::routes::Routes;
 use crate::admin::health::FACTS_TIMEOUT;
 use crate::admin::model::{RoleLevel, Upgrade};
 
+/// Covers the wait of a new root leader for the reports of all processes.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(45);
+
 pub(super) fn routes() -> Routes {
     Routes::new()
         .route("/upgrade", get(show))
@@ -23,7 +28,7 @@ async fn show(cluster: Cluster) -> Reply<Upgrade> {
 }
 
 async fn finish(cluster: Cluster) -> Reply<Upgrade> {
-    timeout(FACTS_TIMEOUT, raise_level(&cluster))
+    timeout(FINISH_TIMEOUT, raise_level(&cluster))
         .await?
         .map(Json)
 }
@@ -37,10 +42,11 @@ async fn levels(cluster: &Cluster) -> Result<Upgrade, AdminError> {
 /// processes support that level.
 async fn raise_level(cluster: &Cluster) -> Result<Upgrade, AdminError> {
     let before = levels(cluster).await?;
-    if before.newest == before.level {
+    // Just after a start, not even this process has reported its level.
+    let to = Level::new(before.newest).max(Level::NEWEST);
+    if to.get() == before.level {
         return Ok(before);
     }
-    let to = Level::new(before.newest);
     cluster.submit(RootCommand::RaiseLevel { to }).await?;
     levels(cluster).await
 }
@@ -72,8 +78,6 @@ fn summarize(view: &RootView, reports: &[RoleReport]) -> Upgrade {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     use crate::cli::upgrade::format_upgrade;

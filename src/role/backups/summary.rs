@@ -14,7 +14,7 @@ use super::metrics;
 use super::scheduler::chosen;
 use crate::admin::client::AdminClient;
 use crate::admin::status::duration;
-use crate::credentials::RootCredentials;
+use crate::role::transport::Transport;
 
 /// `status` waits this long for the report of another process.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -71,14 +71,14 @@ pub(crate) fn local_reports() -> Vec<Report> {
 }
 
 /// Collects reports from the enclosures that take backups; `None` if none responds.
-pub(crate) async fn summary(view: &RootView, credentials: &RootCredentials) -> Option<Summary> {
+pub(crate) async fn summary(view: &RootView, transport: &Transport) -> Option<Summary> {
     let ask = async |id: EnclosureId| {
         let local = REPORTS.lock().get(&id.get()).copied();
         if local.is_some() {
             return local;
         }
         let address = &view.topology.enclosures.get(&id)?.admin_address;
-        let client = AdminClient::new(&format!("http://{address}"), credentials).ok()?;
+        let client = AdminClient::peer(address, transport, false).ok()?;
         let asked = tokio::time::timeout(REPORT_TIMEOUT, client.get::<Vec<Report>>("backups"));
         let mut reports = asked.await.ok()?.ok()?.into_iter();
         reports.find(|report| report.enclosure == id.get())

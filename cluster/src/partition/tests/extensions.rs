@@ -1,4 +1,4 @@
-//! Extensions, amendments and object lock (PROTOCOLS 29).
+//! Extensions, amendments and object lock (PROTOCOLS 4).
 
 use enfilade_crypto::frame::stored_len;
 use enfilade_placement::{BlobId, Stamp, UploadId};

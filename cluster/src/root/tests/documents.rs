@@ -1,4 +1,4 @@
-//! Documents: conditions, limits, and their ties to buckets (PROTOCOLS 28).
+//! Documents: conditions, limits, and their ties to buckets (PROTOCOLS 6).
 
 use bytes::Bytes;
 use enfilade_placement::BucketId;

@@ -9,6 +9,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::api::Result;
 use crate::api::device::{DeviceStatus, FillLevel};
+use crate::api::error::MetadataError;
 use crate::api::level::Level;
 use crate::api::roles::{MetaHeartbeat, Role, RoleReport, behind, holders};
 use crate::api::root::{RootCommand, RootRefusal, RootView};
@@ -148,7 +149,8 @@ impl MetadataService {
     }
 
     /// Returns a refusal if the command would raise the cluster level before every process supports
-    /// it. A refused command is not proposed (PROTOCOLS 10).
+    /// it. A refused command is not proposed (PROTOCOLS 10). A new leader is unavailable until it
+    /// can have heard from every process.
     pub(crate) fn refuse_level(&self, command: &RootCommand) -> Result<Option<RootRefusal>> {
         let RootCommand::RaiseLevel { to } = command else {
             return Ok(None);
@@ -156,14 +158,16 @@ impl MetadataService {
         let (reports, listened) = self.reports()?;
         let silence = self.0.settings.keeper.silence;
         let view = self.local_view()?;
-        let mut why = behind(&view, &reports, silence, *to);
-        if listened <= silence {
+        let too_old = |report: &RoleReport| report.newest < *to && report.age <= silence;
+        if listened <= silence && !reports.iter().any(too_old) {
+            // Clients retry this error for longer than the wait.
             let left = silence.saturating_sub(listened).as_secs() + 1;
-            why.push(format!(
+            return Err(MetadataError::Unavailable(format!(
                 "the metadata leader changed recently and may lack reports from some gateways; \
                  try again in {left} seconds"
-            ));
+            )));
         }
+        let why = behind(&view, &reports, silence, *to);
         let refusal = || {
             RootRefusal::Unfit(format!(
                 "not every process supports level {to}: {}",

@@ -50,7 +50,7 @@ async fn finish(client: &Remote) -> RootOutcome {
             .await
             .unwrap();
         match &outcome {
-            Err(RootRefusal::Unfit(why)) if why.contains("silent") || why.contains("try again") => {
+            Err(RootRefusal::Unfit(why)) if why.contains("silent") => {
                 assert!(tokio::time::Instant::now() < end, "{why}");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
