@@ -1,0 +1,190 @@
+//! An authenticated principal with its policies.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock};
+
+use crate::policy::Policy;
+use crate::{Context, Decision, ROOT_ACCOUNT, Request, StatementRef};
+
+/// Who makes a request. Cloning is cheap.
+#[derive(Clone, Debug)]
+pub struct Caller(Arc<Profile>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CallerKind {
+    Root,
+    AccountOwner,
+    User,
+    Role,
+    /// The holder of an OpenID Connect token who has not assumed a role yet.
+    Federated,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Profile {
+    pub(crate) kind: CallerKind,
+    pub(crate) account: String,
+    pub(crate) name: String,
+    /// The value of `aws:userid`.
+    pub(crate) id: String,
+    pub(crate) arn: String,
+    /// The value of `aws:PrincipalArn`. For a role session, the ARN of the role.
+    pub(crate) principal_arn: String,
+    /// The identity policies, or a description of one that cannot be read.
+    pub(crate) policies: Result<Vec<Arc<Policy>>, Arc<str>>,
+    pub(crate) session_policy: Option<Arc<Policy>>,
+    /// The condition keys of a session: its time of issue and its token's claims.
+    pub(crate) session_keys: BTreeMap<String, Vec<String>>,
+}
+
+impl Profile {
+    pub(crate) fn new(kind: CallerKind, account: &str, name: &str, id: &str, arn: String) -> Self {
+        Self {
+            kind,
+            account: account.to_owned(),
+            name: name.to_owned(),
+            id: id.to_owned(),
+            principal_arn: arn.clone(),
+            arn,
+            policies: Ok(Vec::new()),
+            session_policy: None,
+            session_keys: BTreeMap::new(),
+        }
+    }
+}
+
+impl Caller {
+    pub(crate) fn new(profile: Profile) -> Self {
+        Self(Arc::new(profile))
+    }
+
+    pub(crate) fn profile(&self) -> &Profile {
+        &self.0
+    }
+
+    /// The root user.
+    pub fn root() -> Self {
+        static ROOT: LazyLock<Caller> = LazyLock::new(|| {
+            let arn = format!("arn:aws:iam::{ROOT_ACCOUNT}:root");
+            Caller::new(Profile::new(
+                CallerKind::Root,
+                ROOT_ACCOUNT,
+                "root",
+                ROOT_ACCOUNT,
+                arn,
+            ))
+        });
+        ROOT.clone()
+    }
+
+    /// The id of the caller's account.
+    pub fn account(&self) -> &str {
+        &self.0.account
+    }
+
+    /// The ARN of the user or role session.
+    pub fn arn(&self) -> &str {
+        &self.0.arn
+    }
+
+    /// The name of the user or role.
+    pub fn name(&self) -> &str {
+        &self.0.name
+    }
+
+    /// The unique id of the user or role session: the value of `aws:userid`.
+    pub fn id(&self) -> &str {
+        &self.0.id
+    }
+
+    /// Whether this is the root user.
+    pub fn is_root(&self) -> bool {
+        self.0.kind == CallerKind::Root
+    }
+
+    /// Whether the caller owns its account, as the root user does.
+    pub fn owns_account(&self) -> bool {
+        matches!(self.0.kind, CallerKind::Root | CallerKind::AccountOwner)
+    }
+
+    /// Evaluates the caller's identity policies and its session policy.
+    pub fn evaluate(&self, request: &Request) -> Decision {
+        let policies = match &self.0.policies {
+            Ok(policies) => policies,
+            Err(what) => return Decision::Deny(StatementRef::Unreadable(what.clone())),
+        };
+        let administers = request
+            .action
+            .get(..6)
+            .is_some_and(|s| s.eq_ignore_ascii_case("admin:"));
+        if administers && self.account() != ROOT_ACCOUNT {
+            return Decision::Deny(StatementRef::ForeignAccount);
+        }
+        let mut decision = Decision::Default;
+        if self.owns_account() {
+            decision = Decision::Allow(StatementRef::AccountOwner);
+        }
+        for policy in policies {
+            match policy.evaluate(Some(self), request) {
+                denial @ Decision::Deny(_) => return denial,
+                other if decision == Decision::Default => decision = other,
+                _ => {}
+            }
+        }
+        match self
+            .0
+            .session_policy
+            .as_ref()
+            .map(|policy| policy.evaluate(Some(self), request))
+        {
+            None | Some(Decision::Allow(_)) => decision,
+            Some(refusal) => refusal,
+        }
+    }
+
+    pub(crate) fn session_allows(&self, request: &Request) -> bool {
+        let policy = self.0.session_policy.as_ref();
+        policy.is_none_or(|policy| policy.evaluate(Some(self), request).is_allowed())
+    }
+}
+
+/// Adds the keys that describe the caller. A request cannot supply them.
+pub(crate) struct CallerContext<'a> {
+    pub(crate) caller: Option<&'a Caller>,
+    pub(crate) rest: &'a dyn Context,
+}
+
+impl Context for CallerContext<'_> {
+    fn values(&self, key: &str) -> Option<Vec<String>> {
+        let profile = self.caller.map(Caller::profile);
+        let value = match key {
+            "aws:userid" => profile.map_or("anonymous", |p| &p.id),
+            "aws:principalaccount" => profile.map_or("anonymous", |p| &p.account),
+            "aws:principalarn" => &profile?.principal_arn,
+            "aws:principalisawsservice" => profile.map(|_| "false")?,
+            "aws:username" => {
+                let is_user =
+                    |p: &&Profile| matches!(p.kind, CallerKind::User | CallerKind::AccountOwner);
+                &profile.filter(is_user)?.name
+            }
+            "aws:principaltype" => match profile.map(|p| p.kind) {
+                None => "Anonymous",
+                Some(CallerKind::Root | CallerKind::AccountOwner) => "Account",
+                Some(CallerKind::User) => "User",
+                Some(CallerKind::Role) => "AssumedRole",
+                Some(CallerKind::Federated) => "WebIdentityUser",
+            },
+            "aws:tokenissuetime" | "aws:federatedprovider" => {
+                return profile?.session_keys.get(key).cloned();
+            }
+            _ if ["aws:", "s3:", "sts:"]
+                .iter()
+                .any(|service| key.starts_with(service)) =>
+            {
+                return self.rest.values(key);
+            }
+            _ => return profile?.session_keys.get(key).cloned(),
+        };
+        Some(vec![value.to_owned()])
+    }
+}
