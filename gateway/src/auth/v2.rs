@@ -1,4 +1,5 @@
-//! URLs presigned with Signature Version 2, which boto3 makes by default.
+//! Signature Version 2: in presigned URLs, which boto3 makes by default, and in the `Authorization`
+//! header.
 
 use std::collections::BTreeMap;
 
@@ -8,18 +9,23 @@ use hmac::{Hmac, KeyInit, Mac};
 use s3s::{S3ErrorCode, S3Result};
 use sha1::Sha1;
 
-use crate::auth::{Payload, RootUser, denied, mismatch, v4};
-use crate::request::{Head, Target};
+use crate::auth::{Keys, Payload, Signed, denied, mismatch, v4};
+use crate::request::{Head, Target, date};
+use crate::s3::errors;
+
+/// The name of this version in policies.
+const VERSION: &str = "AWS";
 
 /// The query parameters that the signature covers; the holder of a URL can add any other.
-/// `legal-hold` and `retention` select operations, so they are covered although clients omit them.
-const SUBRESOURCES: [&str; 37] = [
+/// Those that select an operation are covered even if clients omit them, such as `retention`.
+const SUBRESOURCES: [&str; 41] = [
     "accelerate",
     "acl",
     "analytics",
     "cors",
     "defaultObjectAcl",
     "delete",
+    "encryption",
     "inventory",
     "legal-hold",
     "lifecycle",
@@ -28,8 +34,11 @@ const SUBRESOURCES: [&str; 37] = [
     "metrics",
     "notification",
     "object-lock",
+    "ownershipControls",
     "partNumber",
     "policy",
+    "policyStatus",
+    "publicAccessBlock",
     "replication",
     "requestPayment",
     "response-cache-control",
@@ -59,7 +68,7 @@ pub(crate) fn is_presigned(head: &Head) -> bool {
     has("Signature") && has("AWSAccessKeyId") && !v4::is_presigned(head)
 }
 
-pub(super) fn verify(user: &RootUser, head: &Head, now: i64) -> S3Result<Payload> {
+pub(super) fn verify_query(keys: Keys<'_>, head: &Head, now: i64) -> S3Result<(Signed, Payload)> {
     let parameter = |name| head.parameter(name).unwrap_or_default();
     let Ok(expires) = parameter("Expires").parse::<i64>() else {
         return Err(denied("The Expires parameter must be a number of seconds"));
@@ -67,29 +76,76 @@ pub(super) fn verify(user: &RootUser, head: &Head, now: i64) -> S3Result<Payload
     if now > expires {
         return Err(denied("Request has expired"));
     }
-    let secret_key = user.secret_key(parameter("AWSAccessKeyId"))?;
+    let credential = keys(parameter("AWSAccessKeyId"))?;
     // Some clients leave the `+` of base64 unescaped.
-    let signature = STANDARD.decode(parameter("Signature").replace(' ', "+"));
-    let signature = signature.map_err(|_| mismatch())?;
-    let mut mac = Hmac::<Sha1>::new_from_slice(secret_key.as_bytes())
-        .expect("HMAC accepts keys of any length");
-    mac.update(&signed_headers(head, parameter("Expires")));
-    let (path, subresources) = (head.path_style(), subresources(head)?);
-    let matches = |slash: &str| {
-        let resource = format!("{path}{slash}{subresources}");
-        let mac = mac.clone().chain_update(resource);
-        mac.verify_slice(&signature).is_ok()
+    let signature = parameter("Signature").replace(' ', "+");
+    let dates = [parameter("Expires")];
+    let payload = verify(head, &credential.secret_key, &dates, &signature)?;
+    let signed = Signed {
+        caller: credential.caller,
+        version: VERSION,
+        auth_type: "REST-QUERY-STRING",
+        time: None,
     };
-    // boto3 signs `/bucket/` and sends `/bucket`.
-    match matches("") || (head.target == Target::Bucket && matches("/")) {
-        true => Payload::of(head, None, S3ErrorCode::BadDigest),
-        false => Err(mismatch()),
+    Ok((signed, payload))
+}
+
+/// Verifies `Authorization: AWS <fields>`.
+pub(super) fn verify_header(
+    keys: Keys<'_>,
+    head: &Head,
+    fields: &str,
+    now: i64,
+) -> S3Result<(Signed, Payload)> {
+    let Some((access_key, signature)) = fields.trim().rsplit_once(':') else {
+        let text = "The Authorization header must have the form AWS AccessKeyId:Signature";
+        return Err(errors::invalid_argument(text));
+    };
+    let (amz_date, date) = (head.header("x-amz-date"), head.header("date"));
+    let time = amz_date.or(date).and_then(date::parse);
+    let time = time.map(|time| time.unix_timestamp());
+    let Some(time) = time.filter(|time| *time >= 0) else {
+        return Err(denied("A valid x-amz-date or Date header is required"));
+    };
+    v4::check_skew(now, time)?;
+    let credential = keys(access_key)?;
+    // x-amz-date is signed among the headers, and the date line is then empty. botocore fills it.
+    let date = date.unwrap_or_default();
+    let dates = [amz_date.map_or(date, |_| ""), date];
+    let payload = verify(head, &credential.secret_key, &dates, signature)?;
+    let signed = Signed {
+        caller: credential.caller,
+        version: VERSION,
+        auth_type: "REST-HEADER",
+        time: Some(time),
+    };
+    Ok((signed, payload))
+}
+
+/// Accepts a signature with any of `dates` as its date line.
+fn verify(head: &Head, secret_key: &str, dates: &[&str], signature: &str) -> S3Result<Payload> {
+    let signature = STANDARD.decode(signature).map_err(|_| mismatch())?;
+    let mac = Hmac::<Sha1>::new_from_slice(secret_key.as_bytes())
+        .expect("HMAC accepts keys of any length");
+    let (path, subresources) = (head.path_style(), subresources(head)?);
+    for date in dates {
+        let mac = mac.clone().chain_update(signed_headers(head, date));
+        let matches = |slash: &str| {
+            let resource = format!("{path}{slash}{subresources}");
+            let mac = mac.clone().chain_update(resource);
+            mac.verify_slice(&signature).is_ok()
+        };
+        // boto3 signs `/bucket/` and sends `/bucket`.
+        if matches("") || (head.target == Target::Bucket && matches("/")) {
+            return Payload::of(head, None, S3ErrorCode::BadDigest);
+        }
     }
+    Err(mismatch())
 }
 
 /// The string to sign, up to the resource. Clients repeat the signed headers in the query, where
 /// they stand in for headers that are not sent.
-fn signed_headers(head: &Head, expires: &str) -> Vec<u8> {
+fn signed_headers(head: &Head, date: &str) -> Vec<u8> {
     let mut headers: BTreeMap<String, Vec<&[u8]>> = BTreeMap::new();
     for (name, value) in &head.headers {
         let values = headers.entry(name.as_str().to_owned()).or_default();
@@ -107,7 +163,7 @@ fn signed_headers(head: &Head, expires: &str) -> Vec<u8> {
         head.method.as_str().as_bytes().to_vec(),
         value("content-md5").unwrap_or_default(),
         value("content-type").unwrap_or_default(),
-        expires.as_bytes().to_vec(),
+        date.as_bytes().to_vec(),
     ];
     for (name, values) in headers
         .iter()

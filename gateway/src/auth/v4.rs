@@ -1,7 +1,7 @@
 //! Signature Version 4, in the `Authorization` header and in presigned URLs.
 
 use hmac::{Hmac, KeyInit, Mac};
-use http::HeaderName;
+use http::{HeaderMap, HeaderName};
 use s3s::{S3Error, S3ErrorCode, S3Result};
 use sha2::{Digest, Sha256};
 use time::format_description::BorrowedFormatItem;
@@ -9,7 +9,7 @@ use time::macros::format_description;
 use time::{OffsetDateTime, PrimitiveDateTime, UtcOffset};
 
 use crate::auth::payload::{CONTENT_SHA256, UNSIGNED};
-use crate::auth::{Payload, RootUser, denied, mismatch};
+use crate::auth::{Keys, Payload, Signed, denied, mismatch};
 use crate::request::{Head, date, uri};
 use crate::s3::errors;
 
@@ -30,12 +30,33 @@ const SIGNATURE: &str = "X-Amz-Signature";
 /// `x-amz-*` headers that need no signature: the payload hash, and one that CloudFront adds.
 const EXEMPT: [&str; 2] = [CONTENT_SHA256, "x-amz-cf-id"];
 
+/// The service that a request is addressed to.
+#[derive(Clone, Copy)]
+pub(super) enum Service<'a> {
+    S3,
+    /// STS clients sign the hash of the body without sending it.
+    Sts {
+        body: &'a [u8],
+    },
+}
+
+impl Service<'_> {
+    fn name(self) -> &'static str {
+        match self {
+            Self::S3 => "s3",
+            Self::Sts { .. } => "sts",
+        }
+    }
+}
+
 /// The parts of a signature, from the header or the query.
 struct Signature<'a> {
     credential: &'a str,
     signed_headers: &'a str,
     value: &'a str,
     time: OffsetDateTime,
+    service: Service<'a>,
+    auth_type: &'static str,
 }
 
 /// The signing key and scope of one request.
@@ -59,11 +80,12 @@ pub(super) fn is_presigned(head: &Head) -> bool {
 }
 
 pub(super) fn verify_header(
-    user: &RootUser,
+    keys: Keys<'_>,
     head: &Head,
     authorization: &str,
     now: i64,
-) -> S3Result<Payload> {
+    service: Service<'_>,
+) -> S3Result<(Signed, Payload)> {
     let Some(fields) = authorization.strip_prefix(ALGORITHM) else {
         let text = "The authorization mechanism you have provided is not supported. Please use \
                     AWS4-HMAC-SHA256";
@@ -84,19 +106,36 @@ pub(super) fn verify_header(
         signed_headers: field("SignedHeaders")?,
         value,
         time: time.ok_or_else(|| denied("A valid x-amz-date or Date header is required"))?,
+        service,
+        auth_type: "REST-HEADER",
     };
-    if (now - signature.time.unix_timestamp()).abs() > SKEW_MAX {
-        return Err(skewed());
+    check_skew(now, signature.time.unix_timestamp())?;
+    if let Service::Sts { body } = service {
+        return signature.verify_body(keys, head, body);
     }
     let Some(payload) = head.header(CONTENT_SHA256) else {
         let text = "Missing required header for this request: x-amz-content-sha256";
         return Err(errors::invalid_request(text));
     };
-    let signer = signature.verify(user, head, &[payload])?;
-    Payload::of(head, Some((signer, value)), sha256_mismatch())
+    let (signed, signer) = signature.verify(keys, head, &[payload])?;
+    let payload = Payload::of(head, Some((signer, value)), sha256_mismatch())?;
+    Ok((signed, payload))
 }
 
-pub(super) fn verify_query(user: &RootUser, head: &Head, now: i64) -> S3Result<Payload> {
+/// Refuses a signature in a header that was made too long before or after `now`.
+pub(super) fn check_skew(now: i64, time: i64) -> S3Result<()> {
+    match (now - time).abs() > SKEW_MAX {
+        true => Err(skewed()),
+        false => Ok(()),
+    }
+}
+
+pub(super) fn verify_query(
+    keys: Keys<'_>,
+    head: &Head,
+    now: i64,
+    service: Service<'_>,
+) -> S3Result<(Signed, Payload)> {
     let invalid =
         |text: String| errors::error(S3ErrorCode::AuthorizationQueryParametersError, text);
     let field = |name: &str| {
@@ -128,17 +167,28 @@ pub(super) fn verify_query(user: &RootUser, head: &Head, now: i64) -> S3Result<P
         signed_headers: field("X-Amz-SignedHeaders")?,
         value: field(SIGNATURE)?,
         time,
+        service,
+        auth_type: "REST-QUERY-STRING",
     };
+    if let Service::Sts { body } = service {
+        return signature.verify_body(keys, head, body);
+    }
     let mut payloads = vec![UNSIGNED];
     payloads.extend(head.header_or_parameter(CONTENT_SHA256));
-    signature.verify(user, head, &payloads)?;
-    Payload::of(head, None, sha256_mismatch())
+    let (signed, _) = signature.verify(keys, head, &payloads)?;
+    Ok((signed, Payload::of(head, None, sha256_mismatch())?))
 }
 
 impl Signature<'_> {
+    /// Accepts only a signature over this body.
+    fn verify_body(&self, keys: Keys<'_>, head: &Head, body: &[u8]) -> S3Result<(Signed, Payload)> {
+        let (signed, _) = self.verify(keys, head, &[&hex::encode(Sha256::digest(body))])?;
+        Ok((signed, Payload::Unsigned))
+    }
+
     /// Accepts a signature over any of `payloads`, and over each canonical form that clients use.
-    fn verify(&self, user: &RootUser, head: &Head, payloads: &[&str]) -> S3Result<Signer> {
-        let signer = self.signer(user)?;
+    fn verify(&self, keys: Keys<'_>, head: &Head, payloads: &[&str]) -> S3Result<(Signed, Signer)> {
+        let (signed, signer) = self.signer(keys)?;
         let names = self.header_names(head)?;
         let query = head.query.iter().filter(|(name, _)| name != SIGNATURE);
         let (query, list) = (uri::encode_query(query), names.join(";"));
@@ -156,7 +206,7 @@ impl Signature<'_> {
                     .iter()
                     .any(|payload| matches(path, spaces, payload))
                 {
-                    return Ok(signer);
+                    return Ok((signed, signer));
                 }
             }
         }
@@ -164,12 +214,15 @@ impl Signature<'_> {
     }
 
     /// Derives the signing key. Any region is accepted.
-    fn signer(&self, user: &RootUser) -> S3Result<Signer> {
+    fn signer(&self, keys: Keys<'_>) -> S3Result<(Signed, Signer)> {
         let parts: Vec<&str> = self.credential.rsplitn(5, '/').collect();
-        let ["aws4_request", "s3", region, day, access_key] = parts[..] else {
-            return Err(malformed(
-                "The credential must be KEY/DATE/REGION/s3/aws4_request",
-            ));
+        let service = self.service.name();
+        let (region, day, access_key) = match parts[..] {
+            ["aws4_request", named, region, day, key] if named == service => (region, day, key),
+            _ => {
+                let text = format!("The credential must be KEY/DATE/REGION/{service}/aws4_request");
+                return Err(malformed(&text));
+            }
         };
         let time = self.time.format(TIME_FORMAT).unwrap_or_default();
         if time.get(..8) != Some(day) {
@@ -178,12 +231,19 @@ impl Signature<'_> {
         let keyed = |key: &[u8]| {
             Hmac::<Sha256>::new_from_slice(key).expect("HMAC accepts keys of any length")
         };
-        let mut key = keyed(format!("AWS4{}", user.secret_key(access_key)?).as_bytes());
-        for step in [day, region, "s3", "aws4_request"] {
+        let credential = keys(access_key)?;
+        let mut key = keyed(format!("AWS4{}", credential.secret_key).as_bytes());
+        for step in [day, region, service, "aws4_request"] {
             key = keyed(&key.chain_update(step).finalize().into_bytes());
         }
-        let context = format!("{time}\n{day}/{region}/s3/aws4_request");
-        Ok(Signer { key, context })
+        let context = format!("{time}\n{day}/{region}/{service}/aws4_request");
+        let signed = Signed {
+            caller: credential.caller,
+            version: ALGORITHM,
+            auth_type: self.auth_type,
+            time: Some(self.time.unix_timestamp()),
+        };
+        Ok((signed, Signer { key, context }))
     }
 
     /// The signed header names, sorted. They must cover every header that selects what the request
@@ -242,6 +302,12 @@ fn canonical_headers(head: &Head, names: &[&str], spaces: Spaces) -> Vec<u8> {
     text
 }
 
+/// The time in `x-amz-date`, in seconds of Unix time.
+pub(super) fn time_of(headers: &HeaderMap) -> Option<i64> {
+    let time = parse_time(headers.get("x-amz-date")?.to_str().ok()?);
+    time.map(OffsetDateTime::unix_timestamp)
+}
+
 fn parse_time(text: &str) -> Option<OffsetDateTime> {
     match PrimitiveDateTime::parse(text, TIME_FORMAT) {
         Ok(time) => Some(time.assume_utc()),
@@ -249,7 +315,7 @@ fn parse_time(text: &str) -> Option<OffsetDateTime> {
     }
 }
 
-fn sha256_mismatch() -> S3ErrorCode {
+pub(super) fn sha256_mismatch() -> S3ErrorCode {
     S3ErrorCode::Custom("XAmzContentSHA256Mismatch".into())
 }
 

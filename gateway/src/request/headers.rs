@@ -28,7 +28,8 @@ const PARSED: [&str; 12] = [
 ];
 
 /// Implemented `x-amz-*` headers that the operations parse.
-const UNPARSED: [&str; 9] = [
+const UNPARSED: [&str; 10] = [
+    "x-amz-content-sha256",
     "x-amz-copy-source-if-match",
     "x-amz-copy-source-if-modified-since",
     "x-amz-copy-source-if-none-match",
@@ -40,33 +41,89 @@ const UNPARSED: [&str; 9] = [
     "x-amz-website-redirect-location",
 ];
 
-/// Headers that ask for nothing with the listed values, or with any value if none is listed. There
-/// is one owner, and no object has tags or a retention period.
-const IGNORED: [(&str, &[&str]); 21] = [
+/// An ACL. This group and the following ones are honored by the operations that list them.
+pub(crate) const ACL: &[&str] = &[
+    "x-amz-acl",
+    "x-amz-grant-full-control",
+    "x-amz-grant-read",
+    "x-amz-grant-read-acp",
+    "x-amz-grant-write",
+    "x-amz-grant-write-acp",
+];
+
+/// The settings of a new bucket.
+pub(crate) const NEW_BUCKET: &[&str] =
+    &["x-amz-bucket-object-lock-enabled", "x-amz-object-ownership"];
+
+/// The tags and the lock of a new object.
+pub(crate) const NEW_OBJECT: &[&str] = &[
+    "x-amz-object-lock-legal-hold",
+    "x-amz-object-lock-mode",
+    "x-amz-object-lock-retain-until-date",
+    "x-amz-tagging",
+];
+
+/// Encryption with a key that the cluster manages.
+pub(crate) const SSE: &[&str] = &[
+    "x-amz-server-side-encryption",
+    "x-amz-server-side-encryption-aws-kms-key-id",
+    "x-amz-server-side-encryption-bucket-key-enabled",
+    "x-amz-server-side-encryption-context",
+];
+
+/// Encryption with the client's key.
+pub(crate) const SSE_C: &[&str] = &[
+    "x-amz-server-side-encryption-customer-algorithm",
+    "x-amz-server-side-encryption-customer-key",
+    "x-amz-server-side-encryption-customer-key-md5",
+];
+
+/// The client's key for the source of a copy.
+pub(crate) const SOURCE_SSE_C: &[&str] = &[
+    "x-amz-copy-source-server-side-encryption-customer-algorithm",
+    "x-amz-copy-source-server-side-encryption-customer-key",
+    "x-amz-copy-source-server-side-encryption-customer-key-md5",
+];
+
+/// Whether a copy keeps the tags of its source.
+pub(crate) const TAGGING_DIRECTIVE: &[&str] = &["x-amz-tagging-directive"];
+
+/// The request to override retention in governance mode.
+pub(crate) const BYPASS: &[&str] = &["x-amz-bypass-governance-retention"];
+
+/// An option of lifecycle rules.
+pub(crate) const LIFECYCLE: &[&str] = &["x-amz-transition-default-minimum-object-size"];
+
+/// Headers that ask for nothing with these values, in any operation.
+const DEFAULTS: [(&str, &str); 4] = [
+    ("x-amz-bucket-object-lock-enabled", "false"),
+    ("x-amz-confirm-remove-self-bucket-access", "false"),
+    ("x-amz-object-lock-legal-hold", "off"),
+    ("x-amz-server-side-encryption-bucket-key-enabled", "false"),
+];
+
+/// Headers that ask nothing of an operation that does not honor them: with the listed values, or
+/// with any value if none is listed.
+const IGNORED: [(&str, &[&str]); 19] = [
     (
         "x-amz-acl",
         &["private", "bucket-owner-read", "bucket-owner-full-control"],
     ),
     ("x-amz-api-version", &[]),
     ("x-amz-bucket-namespace", &["global"]),
-    ("x-amz-bucket-object-lock-enabled", &["false"]),
+    ("x-amz-bucket-object-lock-token", &[]),
     ("x-amz-bucket-region", &[]),
     ("x-amz-bypass-governance-retention", &[]),
     ("x-amz-cf-id", &[]),
-    ("x-amz-content-sha256", &[]),
     ("x-amz-date", &[]),
     ("x-amz-id-2", &[]),
-    ("x-amz-object-lock-legal-hold", &["off"]),
     ("x-amz-object-ownership", &["BucketOwnerEnforced"]),
     ("x-amz-optional-object-attributes", &[]),
     ("x-amz-request-id", &[]),
     ("x-amz-request-payer", &[]),
     ("x-amz-sdk-invocation-id", &[]),
     ("x-amz-sdk-request", &[]),
-    (
-        "x-amz-server-side-encryption-bucket-key-enabled",
-        &["false"],
-    ),
+    ("x-amz-security-token", &[]),
     ("x-amz-tagging-directive", &[]),
     ("x-amz-te", &[]),
     ("x-amz-user-agent", &[]),
@@ -166,7 +223,7 @@ pub(super) fn overrides(head: &Head, operation: &Operation) -> S3Result<HeaderMa
 ///
 /// # Errors
 /// When the headers are too large, or one asks for something that the operation would not do.
-pub(super) fn filter(headers: &HeaderMap, operation: &Operation) -> S3Result<HeaderMap> {
+pub(crate) fn filter(headers: &HeaderMap, operation: &Operation) -> S3Result<HeaderMap> {
     let counted = headers.iter().filter(|(name, _)| *name != "authorization");
     let len: usize = counted
         .map(|(name, value)| name.as_str().len() + value.len())
@@ -218,7 +275,15 @@ fn is_kept(name: &str, value: &[u8], operation: &Operation) -> S3Result<bool> {
     if name.starts_with("x-amz-meta-") {
         return Ok(true);
     }
-    if (value.is_empty() && !SIGNIFICANT.contains(&name)) || is_ignored(name, value) {
+    let is_default =
+        |row: &(&str, &str)| row.0 == name && value.eq_ignore_ascii_case(row.1.as_bytes());
+    if (value.is_empty() && !SIGNIFICANT.contains(&name)) || DEFAULTS.iter().any(is_default) {
+        return Ok(false);
+    }
+    if operation.honors(name) {
+        return Ok(true);
+    }
+    if is_ignored(name, value) {
         return Ok(false);
     }
     if name == "x-amz-checksum-algorithm" && !operation.is_read() {
@@ -235,7 +300,7 @@ fn is_kept(name: &str, value: &[u8], operation: &Operation) -> S3Result<bool> {
         return Ok(true);
     }
     if operation.has(Flag::ReadsObject) && name.starts_with("x-amz-server-side-encryption") {
-        let text = format!("The header {name} does not apply: the object is not encrypted");
+        let text = format!("The header {name} does not apply to a read. Remove it");
         return Err(errors::invalid_request(text));
     }
     match operation.is_read() {

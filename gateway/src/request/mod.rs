@@ -8,12 +8,13 @@
 pub(crate) mod budget;
 mod context;
 pub(crate) mod date;
-mod headers;
+pub(crate) mod headers;
 mod host;
 mod operation;
 pub(crate) mod uri;
 pub(crate) mod xml;
 
+use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HOST};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Uri};
@@ -63,13 +64,17 @@ pub(crate) struct Extras {
     pub(crate) trailers: Option<Trailers>,
     /// The SHA-256 that the body has if it ends without an error.
     pub(crate) sha256: Option<[u8; 32]>,
+    /// The query parameters that the operation takes.
+    pub(crate) parameters: Vec<(String, String)>,
+    /// The buffered body: normalized XML, or a policy as it was sent.
+    pub(crate) body: Bytes,
 }
 
 impl Head {
     /// Decodes the path and the query.
     ///
     /// # Errors
-    /// 400 for an invalid path, bucket name or key; 501 for a form upload.
+    /// 400 for an invalid path, bucket name or key.
     pub(crate) fn parse(parts: Parts, hosts: &Hosts) -> S3Result<Self> {
         let Parts {
             method,
@@ -100,7 +105,7 @@ impl Head {
             S3Path::Bucket { .. } => Target::Bucket,
             S3Path::Object { .. } => Target::Object,
         };
-        let head = Self {
+        Ok(Self {
             method,
             raw_path: uri.path().to_owned(),
             path,
@@ -109,22 +114,28 @@ impl Head {
             target,
             query: uri::decode_query(uri.query().unwrap_or_default()),
             headers,
-        };
-        // A form carries its signature in its body, which is never read before authentication.
-        match head.is_form_upload() {
-            true => Err(errors::not_implemented("a POST of a form")),
-            false => Ok(head),
-        }
+        })
     }
 
-    fn is_form_upload(&self) -> bool {
+    /// The bucket that the request names.
+    pub(crate) fn bucket(&self) -> Option<&str> {
+        self.s3_path.get_bucket_name()
+    }
+
+    /// The key that the request names.
+    pub(crate) fn key(&self) -> Option<&str> {
+        self.s3_path.get_object_key()
+    }
+
+    /// Whether the request is a browser's upload, which carries its signature in its body.
+    pub(crate) fn is_form_upload(&self) -> bool {
         let is_form = |value: &HeaderValue| {
             let value = value.as_bytes().trim_ascii().to_ascii_lowercase();
             value.starts_with(b"multipart/form-data")
         };
-        // In CreateMultipartUpload, the content type is that of the object.
         self.method == Method::POST
-            && self.parameter("uploads").is_none()
+            && self.target == Target::Bucket
+            && self.parameter("delete").is_none()
             && self.headers.get_all(CONTENT_TYPE).iter().any(is_form)
     }
 
@@ -163,24 +174,27 @@ impl Head {
     /// # Errors
     /// 501 for a parameter or header whose meaning is not implemented; 400 for an invalid one.
     pub(crate) fn normalize(
-        mut self,
+        &mut self,
         operation: &Operation,
         payload: &Payload,
     ) -> S3Result<(Request<()>, Extras)> {
-        let query = uri::encode_query(operation.parameters(&self)?.into_iter());
+        let parameters = operation.parameters(self)?;
+        let query = uri::encode_query(parameters.iter());
         let target = Uri::try_from(format!("{}?{query}", self.path_style()));
-        let overrides = headers::overrides(&self, operation)?;
-        headers::hoist(&mut self)?;
+        let overrides = headers::overrides(self, operation)?;
+        headers::hoist(self)?;
         let headers = headers::filter(&self.headers, operation)?;
         let mut request = Request::new(());
         *request.uri_mut() = target.map_err(|_| invalid_uri())?;
-        *request.method_mut() = self.method;
+        *request.method_mut() = self.method.clone();
         *request.headers_mut() = headers::for_s3s(&headers);
         let extras = Extras {
             headers,
             overrides,
             trailers: payload.trailers(),
             sha256: payload.sha256(),
+            parameters,
+            body: Bytes::new(),
         };
         Ok((request, extras))
     }

@@ -4,9 +4,8 @@
 //! refused, because `DELETE /bucket?something-new` would otherwise delete the bucket.
 
 use s3s::S3Result;
-use s3s::path::S3Path;
 
-use crate::auth::{Action, Resource};
+use crate::auth::Action;
 use crate::request::{Head, Target};
 use crate::s3::{OPERATIONS, errors};
 
@@ -114,6 +113,8 @@ pub(crate) enum BodyKind {
     Empty,
     /// An XML document, buffered under the XML budget.
     Xml,
+    /// A policy, buffered under the XML budget.
+    Json,
     /// Object data, streamed to the handler.
     Stream,
 }
@@ -135,6 +136,14 @@ pub(crate) enum Flag {
     ObjectChecksum,
     /// The body names the objects to act on, and the handler authorizes each.
     KeysInBody,
+    /// The decision can depend on the object's record, so the handler authorizes with it.
+    ObjectAccess,
+    /// Acts on the caller's account, not on an existing bucket.
+    OfAccount,
+    /// Adds to an upload, whose creation carried the headers that policies test.
+    ContinuesUpload,
+    /// Makes an object visible.
+    CreatesObject,
 }
 
 /// An implemented operation: one row of [`OPERATIONS`].
@@ -148,6 +157,8 @@ pub(crate) struct Operation {
     pub(crate) selectors: &'static [Selector],
     /// The query parameters that s3s parses, in addition to those in `selectors`.
     pub(crate) parameters: &'static [&'static str],
+    /// The groups of [`headers`](super::headers) that the handler acts on.
+    pub(crate) headers: &'static [&'static [&'static str]],
     pub(crate) body: BodyKind,
     pub(crate) action: Action,
     pub(crate) flags: &'static [Flag],
@@ -183,14 +194,9 @@ impl Operation {
         self.flags.contains(&flag)
     }
 
-    /// The resource on which a request for this operation is authorized.
-    pub(crate) fn resource<'h>(&self, head: &'h Head) -> Resource<'h> {
-        match &head.s3_path {
-            S3Path::Root => Resource::Service,
-            S3Path::Bucket { bucket } if self.has(Flag::KeysInBody) => Resource::ObjectsIn(bucket),
-            S3Path::Bucket { bucket } => Resource::Bucket(bucket),
-            S3Path::Object { bucket, key } => Resource::Object { bucket, key },
-        }
+    /// Whether the operation acts on a header that only some operations do.
+    pub(super) fn honors(&self, header: &str) -> bool {
+        self.headers.iter().any(|group| group.contains(&header))
     }
 
     fn accepts(&self, parameter: &str) -> bool {
@@ -205,18 +211,23 @@ impl Operation {
     ///
     /// # Errors
     /// `NotImplemented` for a parameter that must not be ignored.
-    pub(super) fn parameters<'h>(&self, head: &'h Head) -> S3Result<Vec<&'h (String, String)>> {
+    pub(super) fn parameters(&self, head: &Head) -> S3Result<Vec<(String, String)>> {
         let subresources: &[&str] = match head.target {
             Target::Service => &[],
             Target::Bucket => &OF_BUCKETS,
             Target::Object => &OF_OBJECTS,
         };
-        let mut kept = Vec::new();
+        let mut kept: Vec<(String, String)> = Vec::new();
         for pair in &head.query {
             let (name, value) = (pair.0.as_str(), pair.1.as_str());
             if self.accepts(name) {
+                // Authorization and the handler must not see different values.
+                if kept.iter().any(|(other, _)| other == name) {
+                    let text = format!("The query parameter {name} is repeated");
+                    return Err(errors::invalid_request(text));
+                }
                 if !value.is_empty() || !DEFAULTED.contains(&name) {
-                    kept.push(pair);
+                    kept.push(pair.clone());
                 }
                 continue;
             }

@@ -11,7 +11,7 @@ use quick_xml::{Reader, Writer};
 use s3s::{S3Error, S3ErrorCode, S3Result};
 
 use crate::request::budget::Reservation;
-use crate::request::{Extras, Flag, Operation};
+use crate::request::{BodyKind, Extras, Flag, Operation};
 use crate::s3::checksum::Claims;
 use crate::s3::{announced_len, errors};
 
@@ -27,7 +27,7 @@ const ELEMENTS_MAX: usize = 100_000;
 /// The time in which a whole body must arrive.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Reads a body to its end, verifies its checksums and returns it normalized.
+/// Reads a body to its end, verifies its checksums and returns it, normalized if it is XML.
 ///
 /// # Errors
 /// 400 when the body is too large, late, incomplete, corrupt or malformed; 503 without memory.
@@ -67,12 +67,15 @@ pub(crate) async fn receive(
         () = clock.sleep(TIMEOUT) => return Err(errors::timed_out()),
     };
     claims.verify_bytes(&document, extras.trailers.as_ref())?;
-    normalize(&document)
+    match operation.body {
+        BodyKind::Json => Ok(document),
+        _ => normalize(&document, operation.has(Flag::OfAccount)),
+    }
 }
 
 /// Replaces CDATA sections, which s3s drops, and character references, some of which s3s rejects,
 /// with plain text.
-fn normalize(document: &[u8]) -> S3Result<Vec<u8>> {
+fn normalize(document: &[u8], refuses_tags: bool) -> S3Result<Vec<u8>> {
     let mut reader = Reader::from_reader(document);
     let mut writer = Writer::new(Vec::with_capacity(document.len()));
     let text = |text: &str| Event::Text(BytesText::from_escaped(partial_escape(text).into_owned()));
@@ -91,7 +94,7 @@ fn normalize(document: &[u8]) -> S3Result<Vec<u8>> {
         if let Event::Start(element) | Event::Empty(element) = &event {
             elements += 1;
             // s3s skips the tags of CreateBucket as unknown elements.
-            if element.local_name().as_ref() == b"Tag" {
+            if refuses_tags && element.local_name().as_ref() == b"Tag" {
                 return Err(errors::not_implemented("a Tag element"));
             }
         }
@@ -125,7 +128,7 @@ mod tests {
     #[test]
     fn cdata_and_character_references_become_text() {
         let document = "<K>a<![CDATA[&<b]]>&#x1F600;&#38;&lt;&#13;</K>";
-        let normalized = String::from_utf8(normalize(document.as_bytes()).unwrap()).unwrap();
+        let normalized = String::from_utf8(normalize(document.as_bytes(), false).unwrap()).unwrap();
         assert!(
             normalized.starts_with("<K>a&amp;&lt;b\u{1F600}&amp;&lt;"),
             "{normalized}"
@@ -140,10 +143,10 @@ mod tests {
             "<!DOCTYPE K><K/>",
             "<K></L>",
         ] {
-            let error = normalize(document.as_bytes()).unwrap_err();
+            let error = normalize(document.as_bytes(), false).unwrap_err();
             assert_eq!(error.code(), &S3ErrorCode::MalformedXML, "{document}");
         }
-        let error = normalize("<Part/>".repeat(ELEMENTS_MAX + 1).as_bytes()).unwrap_err();
+        let error = normalize("<Part/>".repeat(ELEMENTS_MAX + 1).as_bytes(), false).unwrap_err();
         assert_eq!(error.code(), &S3ErrorCode::MaxMessageLengthExceeded);
     }
 

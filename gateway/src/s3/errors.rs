@@ -9,10 +9,11 @@ use std::sync::Arc;
 use enfilade_cluster::api::command::Refusal;
 use enfilade_cluster::api::error::MetadataError;
 use enfilade_cluster::api::root::RootRefusal;
-use http::{HeaderMap, HeaderValue, header};
+use http::{HeaderMap, HeaderValue, StatusCode, header};
 use parking_lot::Mutex;
 use s3s::{S3Error, S3ErrorCode};
 
+use crate::kms::KmsError;
 use crate::path::types::{BodyError, ReadError, STORAGE_FULL, WriteError};
 use crate::view::StaleView;
 
@@ -22,6 +23,18 @@ const RETRY_AFTER: &str = "1";
 /// An error with a code and a human-readable message.
 pub(crate) fn error(code: S3ErrorCode, message: impl Into<String>) -> S3Error {
     S3Error::with_message(code, message.into())
+}
+
+/// An error with a code that s3s does not know.
+pub(crate) fn custom(code: &str, status: StatusCode, message: impl Into<String>) -> S3Error {
+    let mut error = error(S3ErrorCode::Custom(code.into()), message);
+    error.set_status_code(status);
+    error
+}
+
+/// 403 `AccessDenied`.
+pub(crate) fn denied(message: impl Into<String>) -> S3Error {
+    error(S3ErrorCode::AccessDenied, message)
 }
 
 /// 503: nothing is known to have changed; the client should retry.
@@ -105,7 +118,9 @@ pub(crate) fn refusal(cause: Refusal) -> S3Error {
         | Refusal::Expired
         | Refusal::BucketFenced
         | Refusal::StaleRevision(_)
+        | Refusal::StaleVersion
         | Refusal::StaleRoute(_) => unavailable(text),
+        Refusal::InvalidExtension => internal("the metadata service rejected an extension", text),
         Refusal::BlobReferenced => {
             internal("the blob is already referenced by another record", text)
         }
@@ -125,6 +140,14 @@ pub(crate) fn root_refusal(cause: RootRefusal) -> S3Error {
         RootRefusal::BucketBusy | RootRefusal::Expired | RootRefusal::NotBorn => {
             unavailable(cause.to_string())
         }
+        RootRefusal::StaleDocument => error(
+            S3ErrorCode::OperationAborted,
+            "The configuration changed during the request. Retry the request",
+        ),
+        RootRefusal::DocumentLimit(_) => invalid_request(cause.to_string()),
+        RootRefusal::ObjectLockNeedsVersioning => {
+            error(S3ErrorCode::InvalidBucketState, cause.to_string())
+        }
         RootRefusal::Recovering => recovering(),
         RootRefusal::NotFound(_) => no_such_bucket(),
         other => internal("the root group rejected the gateway's command", other),
@@ -139,12 +162,11 @@ pub(crate) fn write(cause: WriteError) -> S3Error {
         ),
         WriteError::Body(BodyError::Mismatch(text)) => error(S3ErrorCode::BadDigest, text),
         WriteError::TooLong(_) => too_large(),
-        WriteError::NoVolume(text) if text == STORAGE_FULL => {
-            let code = S3ErrorCode::Custom("InsufficientStorage".into());
-            let mut full = error(code, text);
-            full.set_status_code(http::StatusCode::INSUFFICIENT_STORAGE);
-            full
-        }
+        WriteError::NoVolume(text) if text == STORAGE_FULL => custom(
+            "InsufficientStorage",
+            StatusCode::INSUFFICIENT_STORAGE,
+            text,
+        ),
         WriteError::NoVolume(text) => {
             tracing::debug!(text, "write failed: no volume is available");
             unavailable("Too few healthy drives are accepting writes. Retry the request")
@@ -168,7 +190,20 @@ pub(crate) fn read(cause: ReadError) -> S3Error {
             tracing::warn!(%cause, "failed to read an object: too few fragments are available");
             unavailable("Too few of the object's fragments are available. Retry the request")
         }
+        ReadError::Undecryptable(_) => internal("an encrypted object failed authentication", cause),
         ReadError::Mismatch(_) => internal("an object does not match its checksum", cause),
+    }
+}
+
+pub(crate) fn kms(cause: KmsError) -> S3Error {
+    match cause {
+        KmsError::NoSuchKey(_) => custom(
+            "KMS.NotFoundException",
+            StatusCode::BAD_REQUEST,
+            cause.to_string(),
+        ),
+        KmsError::Unavailable(text) => unavailable(text),
+        KmsError::Corrupt => internal("failed to unwrap the object's key", cause),
     }
 }
 
@@ -216,6 +251,10 @@ pub(crate) fn invalid_argument(message: impl Into<String>) -> S3Error {
     error(S3ErrorCode::InvalidArgument, message)
 }
 
+pub(crate) fn malformed_xml(message: impl Into<String>) -> S3Error {
+    error(S3ErrorCode::MalformedXML, message)
+}
+
 pub(crate) fn invalid_request(message: impl Into<String>) -> S3Error {
     error(S3ErrorCode::InvalidRequest, message)
 }
@@ -244,8 +283,6 @@ impl BodyErrorSlot {
 
 #[cfg(test)]
 mod tests {
-    use http::StatusCode;
-
     use super::*;
 
     #[test]

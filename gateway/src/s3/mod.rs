@@ -2,21 +2,30 @@
 //!
 //! [`operations`] lists every implemented operation. Any other returns `NotImplemented`.
 
-mod backend;
-mod body;
-mod bucket;
+pub(crate) mod acl;
+mod amendment;
+pub(crate) mod backend;
+pub(crate) mod body;
+pub(crate) mod bucket;
 pub(crate) mod checksum;
-mod document;
+pub(crate) mod config;
+pub(crate) mod cors;
+pub(crate) mod document;
 pub(crate) mod errors;
+mod fixed;
+pub(crate) mod lifecycle;
 mod list;
+pub(crate) mod lock;
 mod multipart;
-mod object;
+pub(crate) mod object;
 mod operations;
 mod settings;
+pub(crate) mod sse;
+pub(crate) mod tagging;
 
 pub(crate) use self::backend::Backend;
 pub use body::BodyTimes;
 pub(crate) use body::announced_len;
 pub(crate) use document::Document;
-pub(crate) use operations::OPERATIONS;
+pub(crate) use operations::{OPERATIONS, POST_OBJECT};
 pub use settings::S3Settings;

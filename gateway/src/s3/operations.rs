@@ -6,6 +6,8 @@
 //! - `route`: the method, the target, and the selectors that a request must all match. The first
 //!   matching row wins, so a row goes above those with fewer selectors.
 //! - `parameters`: the other query parameters that s3s parses.
+//! - `headers`: the groups of [`headers`](crate::request::headers) that the handler acts on.
+//!   Other operations refuse them.
 //! - `body`, `action`, `flags`: see [`BodyKind`], [`Action`] and [`Flag`].
 //! - `s3s`: the trait method, with its input and output types.
 //! - `handler`: an `async fn(&Backend, &RequestContext, Input) -> S3Result<S3Response<Output>>`.
@@ -15,17 +17,21 @@ use tracing::Instrument;
 
 use crate::auth::Action;
 use crate::request::Selector::{CopySource, Query, QueryValue};
-use crate::request::{BodyKind, Flag, Operation, RequestContext, Target};
-use crate::s3::{Backend, bucket, errors, list, multipart, object};
+use crate::request::{BodyKind, Flag, Operation, RequestContext, Target, headers};
+use crate::s3::{
+    Backend, acl, bucket, cors, errors, fixed, lifecycle, list, lock, multipart, object, sse,
+    tagging,
+};
 
 /// Generates [`OPERATIONS`] and the `S3` implementation from the same rows.
 macro_rules! operations {
     ($($name:ident {
         route: $method:ident $target:ident $selectors:expr,
-        parameters: $parameters:expr,
+        $(parameters: [$($parameter:literal),* $(,)?],)?
+        $(headers: [$($group:ident),*],)?
         body: $body:ident,
         action: $action:expr,
-        flags: [$($flag:ident),*],
+        $(flags: [$($flag:ident),*],)?
         s3s: $function:ident($input:ident) -> $output:ident,
         handler: $handler:path,
     })*) => {
@@ -36,10 +42,11 @@ macro_rules! operations {
                 method: stringify!($method),
                 target: Target::$target,
                 selectors: &$selectors,
-                parameters: &$parameters,
+                parameters: &[$($($parameter),*)?],
+                headers: &[$($(headers::$group),*)?],
                 body: BodyKind::$body,
                 action: $action,
-                flags: &[$(Flag::$flag),*],
+                flags: &[$($(Flag::$flag),*)?],
             },
         )*];
 
@@ -52,7 +59,9 @@ macro_rules! operations {
                 let context = RequestContext::take(&mut request);
                 check_authorized_for(&context, $action)?;
                 let span = context.span.clone();
-                $handler(self, &context, request.input).instrument(span).await
+                let response = $handler(self, &context, request.input).instrument(span).await?;
+                context.check_record_authorized()?;
+                Ok(response)
             }
         )*}
     };
@@ -69,18 +78,23 @@ fn check_authorized_for(context: &RequestContext, action: Action) -> S3Result<()
     }
 }
 
-/// The query parameters of both versions of `ListObjects`.
-const LISTING: [&str; 9] = [
-    "continuation-token",
-    "delimiter",
-    "encoding-type",
-    "fetch-owner",
-    "list-type",
-    "marker",
-    "max-keys",
-    "prefix",
-    "start-after",
-];
+/// A browser's upload. The service routes it without s3s, which would buffer the form.
+pub(crate) static POST_OBJECT: Operation = Operation {
+    name: "PostObject",
+    method: "POST",
+    target: Target::Bucket,
+    selectors: &[],
+    parameters: &[],
+    headers: &[
+        headers::ACL,
+        headers::NEW_OBJECT,
+        headers::SSE,
+        headers::SSE_C,
+    ],
+    body: BodyKind::Stream,
+    action: Action::PUT_OBJECT,
+    flags: &[Flag::CreatesObject],
+};
 
 operations! {
     ListBuckets {
@@ -88,25 +102,139 @@ operations! {
         parameters: ["bucket-region", "continuation-token", "max-buckets", "prefix"],
         body: Empty,
         action: Action::new("s3:ListAllMyBuckets"),
-        flags: [],
+        flags: [OfAccount],
         s3s: list_buckets(ListBucketsInput) -> ListBucketsOutput,
         handler: bucket::list,
     }
+    GetBucketAccelerateConfiguration {
+        route: GET Bucket [Query("accelerate")],
+        body: Empty,
+        action: Action::new("s3:GetAccelerateConfiguration"),
+        s3s: get_bucket_accelerate_configuration(GetBucketAccelerateConfigurationInput)
+            -> GetBucketAccelerateConfigurationOutput,
+        handler: fixed::accelerate,
+    }
+    GetBucketAcl {
+        route: GET Bucket [Query("acl")],
+        body: Empty,
+        action: Action::new("s3:GetBucketAcl"),
+        s3s: get_bucket_acl(GetBucketAclInput) -> GetBucketAclOutput,
+        handler: acl::get_bucket,
+    }
+    GetBucketCors {
+        route: GET Bucket [Query("cors")],
+        body: Empty,
+        action: Action::new("s3:GetBucketCORS"),
+        s3s: get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput,
+        handler: cors::get,
+    }
+    GetBucketEncryption {
+        route: GET Bucket [Query("encryption")],
+        body: Empty,
+        action: Action::new("s3:GetEncryptionConfiguration"),
+        s3s: get_bucket_encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput,
+        handler: sse::default::get,
+    }
+    GetBucketLifecycleConfiguration {
+        route: GET Bucket [Query("lifecycle")],
+        body: Empty,
+        action: Action::new("s3:GetLifecycleConfiguration"),
+        s3s: get_bucket_lifecycle_configuration(GetBucketLifecycleConfigurationInput)
+            -> GetBucketLifecycleConfigurationOutput,
+        handler: lifecycle::get,
+    }
+    GetBucketLogging {
+        route: GET Bucket [Query("logging")],
+        body: Empty,
+        action: Action::new("s3:GetBucketLogging"),
+        s3s: get_bucket_logging(GetBucketLoggingInput) -> GetBucketLoggingOutput,
+        handler: fixed::logging,
+    }
+    GetBucketNotificationConfiguration {
+        route: GET Bucket [Query("notification")],
+        body: Empty,
+        action: Action::new("s3:GetBucketNotification"),
+        s3s: get_bucket_notification_configuration(GetBucketNotificationConfigurationInput)
+            -> GetBucketNotificationConfigurationOutput,
+        handler: fixed::notification,
+    }
+    GetBucketOwnershipControls {
+        route: GET Bucket [Query("ownershipControls")],
+        body: Empty,
+        action: Action::new("s3:GetBucketOwnershipControls"),
+        s3s: get_bucket_ownership_controls(GetBucketOwnershipControlsInput)
+            -> GetBucketOwnershipControlsOutput,
+        handler: bucket::ownership::get,
+    }
+    GetBucketPolicy {
+        route: GET Bucket [Query("policy")],
+        body: Empty,
+        action: Action::new("s3:GetBucketPolicy"),
+        s3s: get_bucket_policy(GetBucketPolicyInput) -> GetBucketPolicyOutput,
+        handler: bucket::policy::get,
+    }
+    GetBucketPolicyStatus {
+        route: GET Bucket [Query("policyStatus")],
+        body: Empty,
+        action: Action::new("s3:GetBucketPolicyStatus"),
+        s3s: get_bucket_policy_status(GetBucketPolicyStatusInput) -> GetBucketPolicyStatusOutput,
+        handler: bucket::policy::status,
+    }
+    GetBucketReplication {
+        route: GET Bucket [Query("replication")],
+        body: Empty,
+        action: Action::new("s3:GetReplicationConfiguration"),
+        s3s: get_bucket_replication(GetBucketReplicationInput) -> GetBucketReplicationOutput,
+        handler: fixed::replication,
+    }
+    GetBucketRequestPayment {
+        route: GET Bucket [Query("requestPayment")],
+        body: Empty,
+        action: Action::new("s3:GetBucketRequestPayment"),
+        s3s: get_bucket_request_payment(GetBucketRequestPaymentInput)
+            -> GetBucketRequestPaymentOutput,
+        handler: fixed::request_payment,
+    }
+    GetBucketTagging {
+        route: GET Bucket [Query("tagging")],
+        body: Empty,
+        action: Action::new("s3:GetBucketTagging"),
+        s3s: get_bucket_tagging(GetBucketTaggingInput) -> GetBucketTaggingOutput,
+        handler: tagging::get_bucket,
+    }
+    GetBucketWebsite {
+        route: GET Bucket [Query("website")],
+        body: Empty,
+        action: Action::new("s3:GetBucketWebsite"),
+        s3s: get_bucket_website(GetBucketWebsiteInput) -> GetBucketWebsiteOutput,
+        handler: fixed::website,
+    }
+    GetObjectLockConfiguration {
+        route: GET Bucket [Query("object-lock")],
+        body: Empty,
+        action: Action::new("s3:GetBucketObjectLockConfiguration"),
+        s3s: get_object_lock_configuration(GetObjectLockConfigurationInput)
+            -> GetObjectLockConfigurationOutput,
+        handler: lock::get_configuration,
+    }
+    GetPublicAccessBlock {
+        route: GET Bucket [Query("publicAccessBlock")],
+        body: Empty,
+        action: Action::new("s3:GetBucketPublicAccessBlock"),
+        s3s: get_public_access_block(GetPublicAccessBlockInput) -> GetPublicAccessBlockOutput,
+        handler: bucket::public_access::get,
+    }
     GetBucketLocation {
         route: GET Bucket [Query("location")],
-        parameters: [],
         body: Empty,
         action: Action::new("s3:GetBucketLocation"),
-        flags: [],
         s3s: get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput,
         handler: bucket::location,
     }
     GetBucketVersioning {
         route: GET Bucket [Query("versioning")],
-        parameters: [],
         body: Empty,
         action: Action::new("s3:GetBucketVersioning"),
-        flags: [],
         s3s: get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput,
         handler: bucket::versioning,
     }
@@ -117,7 +245,6 @@ operations! {
         ],
         body: Empty,
         action: Action::new("s3:ListBucketMultipartUploads"),
-        flags: [],
         s3s: list_multipart_uploads(ListMultipartUploadsInput) -> ListMultipartUploadsOutput,
         handler: multipart::list,
     }
@@ -128,67 +255,199 @@ operations! {
         ],
         body: Empty,
         action: Action::new("s3:ListBucketVersions"),
-        flags: [],
         s3s: list_object_versions(ListObjectVersionsInput) -> ListObjectVersionsOutput,
         handler: list::versions::list,
     }
     ListObjectsV2 {
         route: GET Bucket [QueryValue("list-type", "2")],
-        parameters: LISTING,
+        parameters: [
+            "continuation-token", "delimiter", "encoding-type", "fetch-owner", "list-type",
+            "marker", "max-keys", "prefix", "start-after",
+        ],
         body: Empty,
         action: Action::new("s3:ListBucket"),
-        flags: [],
         s3s: list_objects_v2(ListObjectsV2Input) -> ListObjectsV2Output,
         handler: list::objects_v2,
     }
     ListObjects {
         route: GET Bucket [],
-        parameters: LISTING,
+        parameters: [
+            "continuation-token", "delimiter", "encoding-type", "fetch-owner", "list-type",
+            "marker", "max-keys", "prefix", "start-after",
+        ],
         body: Empty,
         action: Action::new("s3:ListBucket"),
-        flags: [],
         s3s: list_objects(ListObjectsInput) -> ListObjectsOutput,
         handler: list::objects,
     }
     HeadBucket {
         route: HEAD Bucket [],
-        parameters: [],
         body: Empty,
         action: Action::new("s3:ListBucket"),
-        flags: [],
         s3s: head_bucket(HeadBucketInput) -> HeadBucketOutput,
         handler: bucket::head,
     }
+    PutBucketAcl {
+        route: PUT Bucket [Query("acl")],
+        headers: [ACL],
+        body: Xml,
+        action: Action::new("s3:PutBucketAcl"),
+        s3s: put_bucket_acl(PutBucketAclInput) -> PutBucketAclOutput,
+        handler: acl::put_bucket,
+    }
+    PutBucketCors {
+        route: PUT Bucket [Query("cors")],
+        body: Xml,
+        action: Action::new("s3:PutBucketCORS"),
+        s3s: put_bucket_cors(PutBucketCorsInput) -> PutBucketCorsOutput,
+        handler: cors::put,
+    }
+    PutBucketEncryption {
+        route: PUT Bucket [Query("encryption")],
+        body: Xml,
+        action: Action::new("s3:PutEncryptionConfiguration"),
+        s3s: put_bucket_encryption(PutBucketEncryptionInput) -> PutBucketEncryptionOutput,
+        handler: sse::default::put,
+    }
+    PutBucketLifecycleConfiguration {
+        route: PUT Bucket [Query("lifecycle")],
+        headers: [LIFECYCLE],
+        body: Xml,
+        action: Action::new("s3:PutLifecycleConfiguration"),
+        s3s: put_bucket_lifecycle_configuration(PutBucketLifecycleConfigurationInput)
+            -> PutBucketLifecycleConfigurationOutput,
+        handler: lifecycle::put,
+    }
+    PutBucketOwnershipControls {
+        route: PUT Bucket [Query("ownershipControls")],
+        body: Xml,
+        action: Action::new("s3:PutBucketOwnershipControls"),
+        s3s: put_bucket_ownership_controls(PutBucketOwnershipControlsInput)
+            -> PutBucketOwnershipControlsOutput,
+        handler: bucket::ownership::put,
+    }
+    PutBucketPolicy {
+        route: PUT Bucket [Query("policy")],
+        body: Json,
+        action: Action::new("s3:PutBucketPolicy"),
+        s3s: put_bucket_policy(PutBucketPolicyInput) -> PutBucketPolicyOutput,
+        handler: bucket::policy::put,
+    }
+    PutBucketTagging {
+        route: PUT Bucket [Query("tagging")],
+        body: Xml,
+        action: Action::new("s3:PutBucketTagging"),
+        s3s: put_bucket_tagging(PutBucketTaggingInput) -> PutBucketTaggingOutput,
+        handler: tagging::put_bucket,
+    }
+    PutObjectLockConfiguration {
+        route: PUT Bucket [Query("object-lock")],
+        body: Xml,
+        action: Action::new("s3:PutBucketObjectLockConfiguration"),
+        s3s: put_object_lock_configuration(PutObjectLockConfigurationInput)
+            -> PutObjectLockConfigurationOutput,
+        handler: lock::put_configuration,
+    }
+    PutPublicAccessBlock {
+        route: PUT Bucket [Query("publicAccessBlock")],
+        body: Xml,
+        action: Action::new("s3:PutBucketPublicAccessBlock"),
+        s3s: put_public_access_block(PutPublicAccessBlockInput) -> PutPublicAccessBlockOutput,
+        handler: bucket::public_access::put,
+    }
     PutBucketVersioning {
         route: PUT Bucket [Query("versioning")],
-        parameters: [],
         body: Xml,
         action: Action::new("s3:PutBucketVersioning"),
-        flags: [],
         s3s: put_bucket_versioning(PutBucketVersioningInput) -> PutBucketVersioningOutput,
         handler: bucket::set_versioning,
     }
     CreateBucket {
         route: PUT Bucket [],
-        parameters: [],
+        headers: [ACL, NEW_BUCKET],
         body: Xml,
         action: Action::new("s3:CreateBucket"),
-        flags: [IgnoresIfAbsent],
+        flags: [IgnoresIfAbsent, OfAccount],
         s3s: create_bucket(CreateBucketInput) -> CreateBucketOutput,
-        handler: bucket::create,
+        handler: bucket::create::create,
     }
     DeleteObjects {
         route: POST Bucket [Query("delete")],
-        parameters: [],
+        headers: [BYPASS],
         body: Xml,
         action: Action::versioned("s3:DeleteObject", "s3:DeleteObjectVersion"),
         flags: [KeysInBody],
         s3s: delete_objects(DeleteObjectsInput) -> DeleteObjectsOutput,
         handler: object::delete::many,
     }
+    DeleteBucketCors {
+        route: DELETE Bucket [Query("cors")],
+        body: Empty,
+        action: Action::new("s3:PutBucketCORS"),
+        s3s: delete_bucket_cors(DeleteBucketCorsInput) -> DeleteBucketCorsOutput,
+        handler: cors::delete,
+    }
+    DeleteBucketEncryption {
+        route: DELETE Bucket [Query("encryption")],
+        body: Empty,
+        action: Action::new("s3:PutEncryptionConfiguration"),
+        s3s: delete_bucket_encryption(DeleteBucketEncryptionInput) -> DeleteBucketEncryptionOutput,
+        handler: sse::default::delete,
+    }
+    DeleteBucketLifecycle {
+        route: DELETE Bucket [Query("lifecycle")],
+        body: Empty,
+        action: Action::new("s3:PutLifecycleConfiguration"),
+        s3s: delete_bucket_lifecycle(DeleteBucketLifecycleInput) -> DeleteBucketLifecycleOutput,
+        handler: lifecycle::delete,
+    }
+    DeleteBucketOwnershipControls {
+        route: DELETE Bucket [Query("ownershipControls")],
+        body: Empty,
+        action: Action::new("s3:PutBucketOwnershipControls"),
+        s3s: delete_bucket_ownership_controls(DeleteBucketOwnershipControlsInput)
+            -> DeleteBucketOwnershipControlsOutput,
+        handler: bucket::ownership::delete,
+    }
+    DeleteBucketPolicy {
+        route: DELETE Bucket [Query("policy")],
+        body: Empty,
+        action: Action::new("s3:DeleteBucketPolicy"),
+        s3s: delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput,
+        handler: bucket::policy::delete,
+    }
+    DeleteBucketReplication {
+        route: DELETE Bucket [Query("replication")],
+        body: Empty,
+        action: Action::new("s3:PutReplicationConfiguration"),
+        s3s: delete_bucket_replication(DeleteBucketReplicationInput)
+            -> DeleteBucketReplicationOutput,
+        handler: fixed::delete_replication,
+    }
+    DeleteBucketTagging {
+        route: DELETE Bucket [Query("tagging")],
+        body: Empty,
+        action: Action::new("s3:PutBucketTagging"),
+        s3s: delete_bucket_tagging(DeleteBucketTaggingInput) -> DeleteBucketTaggingOutput,
+        handler: tagging::delete_bucket,
+    }
+    DeleteBucketWebsite {
+        route: DELETE Bucket [Query("website")],
+        body: Empty,
+        action: Action::new("s3:DeleteBucketWebsite"),
+        s3s: delete_bucket_website(DeleteBucketWebsiteInput) -> DeleteBucketWebsiteOutput,
+        handler: fixed::delete_website,
+    }
+    DeletePublicAccessBlock {
+        route: DELETE Bucket [Query("publicAccessBlock")],
+        body: Empty,
+        action: Action::new("s3:PutBucketPublicAccessBlock"),
+        s3s: delete_public_access_block(DeletePublicAccessBlockInput)
+            -> DeletePublicAccessBlockOutput,
+        handler: bucket::public_access::delete,
+    }
     DeleteBucket {
         route: DELETE Bucket [],
-        parameters: [],
         body: Empty,
         action: Action::new("s3:DeleteBucket"),
         flags: [StrictQuery],
@@ -198,115 +457,191 @@ operations! {
     GetObjectAttributes {
         route: GET Object [Query("attributes")],
         parameters: ["versionId"],
+        headers: [SSE_C],
         body: Empty,
-        action: Action::versioned("s3:GetObjectAttributes", "s3:GetObjectVersionAttributes"),
-        flags: [ReadsObject],
+        action: Action::GET_ATTRIBUTES,
+        flags: [ReadsObject, ObjectAccess],
         s3s: get_object_attributes(GetObjectAttributesInput) -> GetObjectAttributesOutput,
         handler: object::attributes,
+    }
+    GetObjectAcl {
+        route: GET Object [Query("acl")],
+        parameters: ["versionId"],
+        body: Empty,
+        action: Action::versioned("s3:GetObjectAcl", "s3:GetObjectVersionAcl"),
+        flags: [ObjectAccess],
+        s3s: get_object_acl(GetObjectAclInput) -> GetObjectAclOutput,
+        handler: acl::get_object,
+    }
+    GetObjectLegalHold {
+        route: GET Object [Query("legal-hold")],
+        parameters: ["versionId"],
+        body: Empty,
+        action: Action::new("s3:GetObjectLegalHold"),
+        flags: [ObjectAccess],
+        s3s: get_object_legal_hold(GetObjectLegalHoldInput) -> GetObjectLegalHoldOutput,
+        handler: lock::get_legal_hold,
+    }
+    GetObjectRetention {
+        route: GET Object [Query("retention")],
+        parameters: ["versionId"],
+        body: Empty,
+        action: Action::new("s3:GetObjectRetention"),
+        flags: [ObjectAccess],
+        s3s: get_object_retention(GetObjectRetentionInput) -> GetObjectRetentionOutput,
+        handler: lock::get_retention,
     }
     GetObjectTagging {
         route: GET Object [Query("tagging")],
         parameters: ["versionId"],
         body: Empty,
         action: Action::versioned("s3:GetObjectTagging", "s3:GetObjectVersionTagging"),
-        flags: [],
+        flags: [ObjectAccess],
         s3s: get_object_tagging(GetObjectTaggingInput) -> GetObjectTaggingOutput,
-        handler: object::tagging,
+        handler: tagging::get_object,
     }
     ListParts {
         route: GET Object [Query("uploadId")],
         parameters: ["max-parts", "part-number-marker"],
+        headers: [SSE_C],
         body: Empty,
         action: Action::new("s3:ListMultipartUploadParts"),
-        flags: [],
         s3s: list_parts(ListPartsInput) -> ListPartsOutput,
         handler: multipart::parts::list,
     }
     GetObject {
         route: GET Object [],
         parameters: ["partNumber", "versionId"],
+        headers: [SSE_C],
         body: Empty,
         action: Action::GET_OBJECT,
-        flags: [ReadsObject],
+        flags: [ReadsObject, ObjectAccess],
         s3s: get_object(GetObjectInput) -> GetObjectOutput,
         handler: object::get,
     }
     HeadObject {
         route: HEAD Object [],
         parameters: ["partNumber", "versionId"],
+        headers: [SSE_C],
         body: Empty,
         action: Action::GET_OBJECT,
-        flags: [ReadsObject],
+        flags: [ReadsObject, ObjectAccess],
         s3s: head_object(HeadObjectInput) -> HeadObjectOutput,
         handler: object::head,
     }
+    PutObjectAcl {
+        route: PUT Object [Query("acl")],
+        parameters: ["versionId"],
+        headers: [ACL],
+        body: Xml,
+        action: Action::versioned("s3:PutObjectAcl", "s3:PutObjectVersionAcl"),
+        flags: [ObjectAccess],
+        s3s: put_object_acl(PutObjectAclInput) -> PutObjectAclOutput,
+        handler: acl::put_object,
+    }
+    PutObjectLegalHold {
+        route: PUT Object [Query("legal-hold")],
+        parameters: ["versionId"],
+        body: Xml,
+        action: Action::new("s3:PutObjectLegalHold"),
+        flags: [ObjectAccess],
+        s3s: put_object_legal_hold(PutObjectLegalHoldInput) -> PutObjectLegalHoldOutput,
+        handler: lock::put_legal_hold,
+    }
+    PutObjectRetention {
+        route: PUT Object [Query("retention")],
+        parameters: ["versionId"],
+        headers: [BYPASS],
+        body: Xml,
+        action: Action::new("s3:PutObjectRetention"),
+        flags: [ObjectAccess],
+        s3s: put_object_retention(PutObjectRetentionInput) -> PutObjectRetentionOutput,
+        handler: lock::put_retention,
+    }
+    PutObjectTagging {
+        route: PUT Object [Query("tagging")],
+        parameters: ["versionId"],
+        body: Xml,
+        action: Action::versioned("s3:PutObjectTagging", "s3:PutObjectVersionTagging"),
+        flags: [ObjectAccess],
+        s3s: put_object_tagging(PutObjectTaggingInput) -> PutObjectTaggingOutput,
+        handler: tagging::put_object,
+    }
     UploadPartCopy {
         route: PUT Object [Query("partNumber"), Query("uploadId"), CopySource],
-        parameters: [],
+        headers: [SSE, SSE_C, SOURCE_SSE_C],
         body: Empty,
-        action: Action::new("s3:PutObject"),
-        flags: [IgnoresIfAbsent, CopiesRange],
+        action: Action::PUT_OBJECT,
+        flags: [IgnoresIfAbsent, CopiesRange, ContinuesUpload],
         s3s: upload_part_copy(UploadPartCopyInput) -> UploadPartCopyOutput,
         handler: object::copy::part,
     }
     UploadPart {
         route: PUT Object [Query("partNumber"), Query("uploadId")],
-        parameters: [],
+        headers: [SSE, SSE_C],
         body: Stream,
-        action: Action::new("s3:PutObject"),
-        flags: [IgnoresIfAbsent],
+        action: Action::PUT_OBJECT,
+        flags: [IgnoresIfAbsent, ContinuesUpload],
         s3s: upload_part(UploadPartInput) -> UploadPartOutput,
         handler: multipart::parts::put,
     }
     CopyObject {
         route: PUT Object [CopySource],
-        parameters: [],
+        headers: [ACL, NEW_OBJECT, SSE, SSE_C, SOURCE_SSE_C, TAGGING_DIRECTIVE],
         body: Empty,
-        action: Action::new("s3:PutObject"),
-        flags: [Conditional],
+        action: Action::PUT_OBJECT,
+        flags: [Conditional, CreatesObject],
         s3s: copy_object(CopyObjectInput) -> CopyObjectOutput,
         handler: object::copy::object,
     }
     PutObject {
         route: PUT Object [],
-        parameters: [],
+        headers: [ACL, NEW_OBJECT, SSE, SSE_C],
         body: Stream,
-        action: Action::new("s3:PutObject"),
-        flags: [Conditional],
+        action: Action::PUT_OBJECT,
+        flags: [Conditional, CreatesObject],
         s3s: put_object(PutObjectInput) -> PutObjectOutput,
         handler: object::put,
     }
     CreateMultipartUpload {
         route: POST Object [Query("uploads")],
-        parameters: [],
+        headers: [ACL, NEW_OBJECT, SSE, SSE_C],
         body: Empty,
-        action: Action::new("s3:PutObject"),
+        action: Action::PUT_OBJECT,
         flags: [Conditional],
         s3s: create_multipart_upload(CreateMultipartUploadInput) -> CreateMultipartUploadOutput,
         handler: multipart::create,
     }
     CompleteMultipartUpload {
         route: POST Object [Query("uploadId")],
-        parameters: [],
+        headers: [SSE, SSE_C],
         body: Xml,
-        action: Action::new("s3:PutObject"),
-        flags: [Conditional, ObjectChecksum],
+        action: Action::PUT_OBJECT,
+        flags: [Conditional, ObjectChecksum, ContinuesUpload, CreatesObject],
         s3s: complete_multipart_upload(CompleteMultipartUploadInput)
             -> CompleteMultipartUploadOutput,
         handler: multipart::complete::upload,
     }
+    DeleteObjectTagging {
+        route: DELETE Object [Query("tagging")],
+        parameters: ["versionId"],
+        body: Empty,
+        action: Action::versioned("s3:DeleteObjectTagging", "s3:DeleteObjectVersionTagging"),
+        flags: [ObjectAccess],
+        s3s: delete_object_tagging(DeleteObjectTaggingInput) -> DeleteObjectTaggingOutput,
+        handler: tagging::delete_object,
+    }
     AbortMultipartUpload {
         route: DELETE Object [Query("uploadId")],
-        parameters: [],
         body: Empty,
         action: Action::new("s3:AbortMultipartUpload"),
-        flags: [],
         s3s: abort_multipart_upload(AbortMultipartUploadInput) -> AbortMultipartUploadOutput,
         handler: multipart::abort,
     }
     DeleteObject {
         route: DELETE Object [],
         parameters: ["versionId"],
+        headers: [BYPASS],
         body: Empty,
         action: Action::versioned("s3:DeleteObject", "s3:DeleteObjectVersion"),
         flags: [Conditional],

@@ -11,6 +11,7 @@ use http::header::CONTENT_LENGTH;
 use http::{Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use s3s::{HttpResponse, StdError};
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::service::alive::LateStatus;
 use crate::service::arriving::BodyProgress;
@@ -26,6 +27,8 @@ pub(crate) struct Exchange {
     pub(crate) arrival: BodyProgress,
     /// Whether the response is sent without its body.
     pub(crate) is_head: bool,
+    /// The place of an anonymous request, held until the response has been sent.
+    pub(crate) anonymous: Option<OwnedSemaphorePermit>,
 }
 
 impl Exchange {
@@ -143,6 +146,7 @@ mod tests {
             operation: None,
             arrival: BodyProgress::default(),
             is_head: false,
+            anonymous: None,
         };
         exchange.answer(response).into_body()
     }

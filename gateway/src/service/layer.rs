@@ -2,27 +2,33 @@
 //! responses.
 
 use std::sync::Arc;
-use std::time::Duration;
 
+use bytes::Bytes;
 use enfilade_cluster::connections::Call;
-use enfilade_cluster::env::Env;
-use futures::TryStreamExt;
-use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, SERVER};
-use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
+use enfilade_iam::Caller;
+use futures::{StreamExt, TryStreamExt};
+use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, ORIGIN, SERVER};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use hyper::body::Incoming;
 use s3s::service::{S3Service, S3ServiceBuilder};
-use s3s::{HttpError, HttpRequest, HttpResponse, S3Result};
+use s3s::{HttpError, HttpRequest, HttpResponse, S3Error, S3ErrorCode, S3Result};
+use tokio::sync::Semaphore;
 
-use crate::auth::{Principal, RootUser, authorize, signature_required};
+use crate::auth::{authenticate, signature_required};
+use crate::form;
 use crate::request::budget::{Budget, Reservation};
 use crate::request::{BodyKind, Head, Hosts, Operation, RequestContext, xml};
-use crate::s3::{Backend, Document};
-use crate::service::alive;
+use crate::s3::{Backend, Document, POST_OBJECT, cors, document, errors};
 use crate::service::answer::{Exchange, ResponseBody};
 use crate::service::arriving::{BodyProgress, IdleTimer, RequestBody};
 use crate::service::metrics::Metrics;
+use crate::service::{Client, alive};
+use crate::sts::{self, Sts};
+
+/// Anonymous requests get one part in this many of the connection limit and of the XML budget.
+const ANONYMOUS_SHARE: usize = 8;
 
 /// The service of one connection; cheap to clone.
 #[derive(Clone)]
@@ -31,26 +37,46 @@ pub(crate) struct Layer(Arc<Shared>);
 struct Shared {
     /// Has no authentication of its own, so only [`Layer::call`] may call it.
     s3: S3Service,
-    user: RootUser,
+    sts: Sts,
+    backend: Backend,
     hosts: Hosts,
     xml_budget: Budget,
-    env: Env,
+    /// Separate, so that an anonymous body cannot evict a user's.
+    anonymous_xml_budget: Budget,
+    /// One permit for each anonymous request or form upload in flight.
+    anonymous_requests: Arc<Semaphore>,
     metrics: Metrics,
-    /// How long a body may stall.
-    idle: Duration,
+}
+
+/// A request whose head has been decoded.
+struct ParsedRequest {
+    head: Head,
+    body: RequestBody,
+    client: Client,
+    /// Protects the connection from eviction once a signature has been verified.
+    call: Option<Call>,
+}
+
+/// Where a request goes.
+enum Route {
+    S3(Box<PreparedRequest>),
+    /// It was served without s3s.
+    Served(HttpResponse),
 }
 
 impl Layer {
     pub(crate) fn new(backend: &Backend, metrics: Metrics) -> Self {
         let settings = &backend.settings;
+        let anonymous_max = settings.connections_max.div_ceil(ANONYMOUS_SHARE);
         Self(Arc::new(Shared {
             s3: S3ServiceBuilder::new(backend.clone()).build(),
-            user: RootUser::new(&settings.access_key, &settings.secret_key),
+            sts: Sts::new(),
+            backend: backend.clone(),
             hosts: Hosts::new(&settings.domains),
             xml_budget: Budget::new(xml::BUDGET),
-            env: backend.env.clone(),
+            anonymous_xml_budget: Budget::new(xml::BUDGET / ANONYMOUS_SHARE),
+            anonymous_requests: Arc::new(Semaphore::new(anonymous_max)),
             metrics,
-            idle: settings.body.idle,
         }))
     }
 
@@ -59,30 +85,40 @@ impl Layer {
         &self,
         request: Request<Incoming>,
     ) -> Result<Response<ResponseBody>, HttpError> {
-        let Shared {
-            s3, env, metrics, ..
-        } = &*self.0;
+        let (s3, env) = (&self.0.s3, &self.0.backend.env);
         let mut exchange = Exchange {
             env: env.clone(),
-            metrics: metrics.clone(),
+            metrics: self.0.metrics.clone(),
             began: env.clock.now(),
             operation: None,
             arrival: BodyProgress::default(),
             is_head: request.method() == Method::HEAD,
+            anonymous: None,
         };
         let expects = request.headers().contains_key(EXPECT) && request.version() < Version::HTTP_2;
         let id = format!("{:016X}", env.random.next_u64());
-        let mut response = match self.prepare(request, &id, &mut exchange).await {
-            Ok(prepared) if prepared.operation.is_copy() => {
+        let (route, cors) = match self.parse(request, &exchange) {
+            Ok(request) => {
+                let cors = self.cors_headers(&request.head);
+                (self.route(request, &id, &mut exchange).await, cors)
+            }
+            Err(error) => (Err(error), HeaderMap::new()),
+        };
+        let mut response = match route {
+            Ok(Route::S3(prepared)) if prepared.operation.is_copy() => {
                 let s3 = s3.clone();
                 let work = Box::pin(async move { prepared.run(&s3).await });
                 alive::answer(work, Arc::clone(&env.clock), alive::QUIET).await?
             }
-            Ok(prepared) => prepared.run(s3).await?,
+            Ok(Route::S3(prepared)) => prepared.run(s3).await?,
+            Ok(Route::Served(response)) => response,
             Err(error) => error
                 .to_http_response()
                 .map_err(|error| HttpError::new(error.into()))?,
         };
+        if is_error(&response) {
+            exchange.anonymous = None;
+        }
         if expects && exchange.arrival.received() == 0 {
             // hyper sends `100 Continue` only when a non-empty body is read. After a final response
             // in its place, botocore misreads the next response on the connection.
@@ -91,75 +127,170 @@ impl Layer {
         } else if is_error(&response) {
             exchange.arrival.drain(&*env.clock).await;
         }
+        response.headers_mut().extend(cors);
         complete(&mut response, &id);
         Ok(exchange.answer(response))
     }
 
-    /// Authenticates and authorizes a request, and builds the one for s3s. An XML body is read only
-    /// after authorization.
+    fn parse(&self, request: Request<Incoming>, exchange: &Exchange) -> S3Result<ParsedRequest> {
+        let Backend { env, settings, .. } = &self.0.backend;
+        let (mut parts, body) = request.into_parts();
+        let idle = IdleTimer::new(env.clone(), settings.body.idle);
+        Ok(ParsedRequest {
+            body: RequestBody::new(body, exchange.arrival.clone(), idle),
+            client: parts.extensions.remove().unwrap_or_default(),
+            call: parts.extensions.remove(),
+            head: Head::parse(parts, &self.0.hosts)?,
+        })
+    }
+
+    /// The CORS headers of the response to anything but a preflight request.
+    fn cors_headers(&self, head: &Head) -> HeaderMap {
+        match head.bucket() {
+            Some(bucket) if head.method != Method::OPTIONS && head.headers.contains_key(ORIGIN) => {
+                cors::response_headers(&self.0.backend, bucket, &head.method, &head.headers)
+            }
+            _ => HeaderMap::new(),
+        }
+    }
+
+    /// Serves the requests that s3s does not, and prepares the others for it. The futures of the
+    /// former are boxed, so that they do not enlarge every request's.
+    async fn route(
+        &self,
+        request: ParsedRequest,
+        id: &str,
+        exchange: &mut Exchange,
+    ) -> S3Result<Route> {
+        let (backend, head) = (&self.0.backend, &request.head);
+        let response = match head.bucket() {
+            None if sts::is_request(head) => {
+                exchange.operation = Some("STS");
+                let ParsedRequest {
+                    head,
+                    body,
+                    client,
+                    call,
+                } = request;
+                Box::pin(self.0.sts.serve(backend, head, body.boxed(), client, call)).await
+            }
+            Some(bucket) if head.method == Method::OPTIONS => {
+                exchange.operation = Some("Preflight");
+                Box::pin(cors::preflight(backend, bucket, &head.headers)).await?
+            }
+            Some(bucket) if head.is_form_upload() => {
+                exchange.operation = Some(POST_OBJECT.name);
+                // Its signature is in its body, so it starts as an anonymous request.
+                self.take_anonymous_place(exchange)?;
+                let bucket = bucket.to_owned();
+                let ParsedRequest {
+                    head,
+                    body,
+                    client,
+                    call,
+                } = request;
+                Box::pin(form::serve(
+                    backend,
+                    head,
+                    &bucket,
+                    body.boxed(),
+                    client,
+                    call,
+                ))
+                .await?
+            }
+            _ => {
+                return Ok(Route::S3(Box::new(
+                    self.prepare(request, id, exchange).await?,
+                )));
+            }
+        };
+        Ok(Route::Served(response))
+    }
+
+    fn take_anonymous_place(&self, exchange: &mut Exchange) -> S3Result<()> {
+        let permit = Arc::clone(&self.0.anonymous_requests).try_acquire_owned();
+        let text = "The gateway is serving too many anonymous requests. Retry the request";
+        exchange.anonymous = Some(permit.map_err(|_| errors::slow_down(text))?);
+        Ok(())
+    }
+
+    /// Authenticates and authorizes a request, and builds the one for s3s. A buffered body is read
+    /// only after authorization.
     async fn prepare(
         &self,
-        request: Request<Incoming>,
+        request: ParsedRequest,
         id: &str,
         exchange: &mut Exchange,
     ) -> S3Result<PreparedRequest> {
-        let Shared { user, env, .. } = &*self.0;
-        let (parts, body) = request.into_parts();
-        let body = RequestBody::new(
-            body,
-            exchange.arrival.clone(),
-            IdleTimer::new(env.clone(), self.0.idle),
-        );
-        let call = parts.extensions.get::<Call>().cloned();
-        let head = Head::parse(parts, &self.0.hosts)?;
+        let (backend, mut head) = (&self.0.backend, request.head);
         let operation = Operation::of(&head);
         exchange.operation = operation.as_ref().ok().map(|operation| operation.name);
-        let now = i64::try_from(env.clock.wall_ms() / 1000).unwrap_or_default();
-        let (principal, payload) = user.authenticate(&head, now)?;
-        let is_anonymous = principal == Principal::Anonymous;
-        if let Some(call) = call.filter(|_| !is_anonymous) {
+        let (signed, payload) = authenticate(backend, &head).await?;
+        let is_anonymous = signed.is_none();
+        if let Some(call) = request.call.filter(|_| !is_anonymous) {
             call.authenticated();
         }
         // An anonymous caller does not learn which operations are implemented.
-        let operation = operation.map_err(|error| match is_anonymous {
-            true => signature_required(),
-            false => error,
-        })?;
-        let resource = operation.resource(&head);
-        let span = tracing::debug_span!(
+        let conceal = |error: S3Error| match error.code() {
+            S3ErrorCode::NotImplemented if is_anonymous => signature_required(),
+            _ => error,
+        };
+        let operation = operation.map_err(conceal)?;
+        let (mut normalized, extras) = head.normalize(operation, &payload).map_err(conceal)?;
+        let mut context = RequestContext::new(operation, request.client, signed, extras);
+        context.span = tracing::debug_span!(
             "s3_request",
             id,
             operation = operation.name,
-            resource = ?resource.to_string(),
-            ?principal
+            bucket = head.bucket(),
+            key = ?head.key(),
+            caller = context.caller().map(Caller::arn),
         );
-        let action = operation.action.name(head.parameter("versionId"));
-        span.in_scope(|| authorize(&principal, action, resource))?;
-        let (mut request, extras) = head.normalize(operation, &payload)?;
-        let body = body.verified_by(payload);
-        let mut reservation = None;
-        let body = match operation.body {
-            BodyKind::Empty => s3s::Body::empty(),
-            BodyKind::Xml => {
-                let reservation = reservation.insert(self.0.xml_budget.reserve());
-                let document = xml::receive(body, operation, &extras, reservation, &*env.clock);
-                s3s::Body::from(document.await?)
+        context.admit(backend, head.bucket(), head.key()).await?;
+        if is_anonymous {
+            // Otherwise a link could make a browser run any public object as a page.
+            if !context.extras.overrides.is_empty() {
+                let text = "The response-* parameters require a signed request";
+                return Err(errors::invalid_request(text));
             }
-            BodyKind::Stream => {
-                s3s::Body::http_body_unsync(StreamBody::new(body.map_ok(Frame::data)))
-            }
-        };
-        request.extensions_mut().insert(RequestContext {
-            principal,
-            operation,
-            span,
-            extras,
-        });
+            self.take_anonymous_place(exchange)?;
+        }
+        let body = request.body.verified_by(payload);
+        let (body, reservation) = self.body_for_s3s(body, &mut context).await?;
+        normalized.extensions_mut().insert(context);
         Ok(PreparedRequest {
             operation,
-            request: request.map(|()| body),
+            request: normalized.map(|()| body),
             reservation,
         })
+    }
+
+    /// Buffers a document into the context, or passes object data through.
+    async fn body_for_s3s(
+        &self,
+        body: RequestBody,
+        context: &mut RequestContext,
+    ) -> S3Result<(s3s::Body, Option<Reservation>)> {
+        let operation = context.operation;
+        let mut reservation = match (operation.body, context.caller()) {
+            (BodyKind::Empty, _) => return Ok((s3s::Body::empty(), None)),
+            (BodyKind::Stream, _) => {
+                let frames = StreamBody::new(body.map_ok(Frame::data));
+                return Ok((s3s::Body::http_body_unsync(frames), None));
+            }
+            (BodyKind::Xml | BodyKind::Json, Some(_)) => self.0.xml_budget.reserve(),
+            (BodyKind::Xml | BodyKind::Json, None) => self.0.anonymous_xml_budget.reserve(),
+        };
+        let clock = &*self.0.backend.env.clock;
+        let received = xml::receive(body, operation, &context.extras, &mut reservation, clock);
+        context.extras.body = received.await?.into();
+        let body = match document::stand_in(operation.name) {
+            _ if operation.body == BodyKind::Json => Bytes::from_static(b"{}"),
+            Some(text) => Bytes::from_static(text.as_bytes()),
+            None => context.extras.body.clone(),
+        };
+        Ok((body.into(), Some(reservation)))
     }
 }
 
@@ -194,9 +325,10 @@ fn complete(response: &mut HttpResponse, request_id: &str) {
         response.headers_mut().remove(CONTENT_TYPE);
         response.headers_mut().remove(CONTENT_LENGTH);
     }
-    // Every body in memory is XML; objects are streams. s3s leaves a carriage return in a key
-    // unescaped, and the client's parser would turn it into a line feed.
-    if let Some(body) = response.body().bytes().filter(|body| body.contains(&b'\r')) {
+    // A body in memory is XML or a policy; objects are streams. s3s leaves a carriage return in a
+    // key unescaped, and the client's parser would turn it into a line feed.
+    let is_affected = |body: &Bytes| body.starts_with(b"<") && body.contains(&b'\r');
+    if let Some(body) = response.body().bytes().filter(is_affected) {
         let lines: Vec<&[u8]> = body.split(|byte| *byte == b'\r').collect();
         *response.body_mut() = lines.join(&b"&#13;"[..]).into();
     }

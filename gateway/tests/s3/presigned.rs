@@ -1,4 +1,4 @@
-//! Presigned URLs: version 2 as boto3 makes them, and the lifetime of version 4.
+//! Version 2 signatures as boto3 makes them, and the lifetime of version 4 URLs.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -134,4 +134,50 @@ async fn a_version_4_url_lasts_at_most_seven_days() {
     list(604_801)
         .await
         .refused(400, "AuthorizationQueryParametersError");
+}
+
+#[tokio::test]
+async fn a_version_2_header_covers_the_date_the_headers_and_the_operation() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    let authorization = |text: String| {
+        let mac = Hmac::<sha1::Sha1>::new_from_slice(SECRET_KEY.as_bytes()).unwrap();
+        let signature = STANDARD.encode(mac.chain_update(text).finalize().into_bytes());
+        format!("AWS {ACCESS_KEY}:{signature}")
+    };
+    let now = httpdate::fmt_http_date(std::time::SystemTime::now());
+    let put = authorization(format!("PUT\n\n\n{now}\n/bucket/key"));
+    let headers = [("date", now.as_str()), ("authorization", &put)];
+    send(&client, "PUT", "/bucket/key", &headers)
+        .await
+        .expect(200);
+    for url in [
+        "/bucket/other",
+        "/bucket/key?acl",
+        "/bucket/key?x-amz-acl=public-read",
+    ] {
+        send(&client, "PUT", url, &headers)
+            .await
+            .refused(403, "SignatureDoesNotMatch");
+    }
+    let get = authorization(format!("GET\n\n\n\nx-amz-date:{now}\n/bucket/key"));
+    let headers = [("x-amz-date", now.as_str()), ("authorization", &get)];
+    assert_eq!(
+        send(&client, "GET", "/bucket/key", &headers).await.text(),
+        "hello"
+    );
+
+    let old = "Sun, 06 Nov 1994 08:49:37 GMT";
+    let replayed = authorization(format!("GET\n\n\n{old}\n/bucket/key"));
+    for (date, authorization, status, code) in [
+        (old, replayed.as_str(), 403, "RequestTimeTooSkewed"),
+        ("yesterday", &replayed, 403, "AccessDenied"),
+        (&now, "AWS no-signature", 400, "InvalidArgument"),
+        (&now, "AWS nobody:AAAA", 403, "InvalidAccessKeyId"),
+    ] {
+        let headers = [("date", date), ("authorization", authorization)];
+        send(&client, "GET", "/bucket/key", &headers)
+            .await
+            .refused(status, code);
+    }
 }

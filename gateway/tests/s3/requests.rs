@@ -53,16 +53,16 @@ async fn what_would_change_the_meaning_of_a_write_is_refused() {
     for refused in [
         put().header("x-amz-write-offset-bytes", "4"),
         put().header("x-amz-rename-source", ""),
-        put().header("x-amz-server-side-encryption-customer-key", "AAAA"),
-        put().header("x-amz-object-lock-legal-hold", "ON"),
-        put().header("x-amz-grant-read", "id=x"),
+        delete().header("x-amz-server-side-encryption-customer-key", "AAAA"),
+        delete().header("x-amz-object-lock-legal-hold", "ON"),
+        delete().header("x-amz-grant-read", "id=x"),
         put().header("x-amz-checksum-sha512", "AAAA"),
         put().header("x-amz-something-new", "1"),
-        put().query("X-Amz-Tagging", "a=b"),
+        delete().query("X-Amz-Tagging", "a=b"),
         put().query("partNumber", "1"),
         put().query("uploadId", "1"),
         delete().query("something-new", ""),
-        delete().query("tagging", "1"),
+        delete().query("retention", "1"),
         delete().query("policy", "1"),
         put().query("position", "4"),
         put().header("x-amz-copy-source-range", "bytes=0-1"),
@@ -74,7 +74,8 @@ async fn what_would_change_the_meaning_of_a_write_is_refused() {
         delete().header("x-amz-mfa", "1 2"),
         call("DELETE", "/bucket").query("something-new", "1"),
         call("DELETE", "/bucket").header("if-match", "*"),
-        call("PUT", "/other").header("x-amz-bucket-object-lock-enabled", "true"),
+        put().header("x-amz-bucket-object-lock-enabled", "true"),
+        call("PUT", "/other").header("x-amz-server-side-encryption", "AES256"),
     ] {
         client.send(refused).await.refused(501, "NotImplemented");
     }
@@ -83,6 +84,9 @@ async fn what_would_change_the_meaning_of_a_write_is_refused() {
         put().header("x-amz-copy-source", ""),
         put().header("x-amz-checksum-algorithm", "SHA512"),
         put().query("x-amz-meta-a", "\n"),
+        put().header("x-amz-server-side-encryption-customer-key", "AAAA"),
+        put().header("x-amz-object-lock-legal-hold", "ON"),
+        put().header("x-amz-grant-read", "id=x"),
         call("GET", "/bucket/key").header("x-amz-server-side-encryption-customer-key", "AAAA"),
     ] {
         client.send(invalid).await.expect(400);
@@ -210,26 +214,18 @@ async fn no_body_is_requested_before_authentication() {
     let cluster = Cluster::start().await;
     let mut client = cluster.bucket("bucket").await;
     client.signer.secret_key = "another-secret-key".to_owned();
-    let post = call("POST", "/bucket").header("expect", "100-continue");
-    for (request, status) in [
-        (
-            post.clone()
-                .header("content-type", "Multipart/Form-Data; boundary=x"),
-            "501",
-        ),
-        (
-            post.clone()
-                .header("content-type", "MULTIPART/FORM-DATA+xml;boundary=x"),
-            "501",
-        ),
-        (post.query("delete", ""), "403"),
+    for request in [
+        call("POST", "/bucket").query("delete", ""),
+        call("PUT", "/bucket").query("policy", ""),
+        call("PUT", "/bucket/key"),
     ] {
+        let request = request.header("expect", "100-continue");
         let (head, _) = raw(&client, &request, 1 << 20).await;
         let mut stream = TcpStream::connect(client.address).await.unwrap();
         stream.write_all(&head).await.unwrap();
         let mut line = [0; 12];
         stream.read_exact(&mut line).await.unwrap();
-        assert_eq!(&line[9..], status.as_bytes());
+        assert_eq!(&line[9..], b"403");
     }
 }
 

@@ -247,7 +247,7 @@ async fn session_tokens_and_version_2_headers_are_refused() {
         .refused(400, "InvalidToken");
     let mut old = client.signed(&call("GET", "/bucket"));
     old.headers_mut()
-        .insert("authorization", "AWS key:signature".parse().unwrap());
+        .insert("authorization", "Bearer token".parse().unwrap());
     client.exchange(old).await.refused(400, "InvalidRequest");
 }
 

@@ -1,18 +1,24 @@
 //! Handlers for bucket operations.
 
+pub(crate) mod create;
+pub(crate) mod owner;
+pub(crate) mod ownership;
+pub(crate) mod policy;
+pub(crate) mod public_access;
+
 use std::time::Duration;
 
 use enfilade_cluster::api::command::Versioning;
-use enfilade_cluster::api::root::{RootCommand, RootRefusal};
+use enfilade_cluster::api::root::{Bucket, RootCommand, RootRefusal};
 use s3s::dto::{
-    self, BucketLocationConstraint, BucketVersioningStatus, CreateBucketInput, CreateBucketOutput,
-    DeleteBucketInput, DeleteBucketOutput, GetBucketLocationInput, GetBucketLocationOutput,
-    GetBucketVersioningInput, GetBucketVersioningOutput, HeadBucketInput, HeadBucketOutput,
-    ListBucketsInput, ListBucketsOutput, MFADelete, PutBucketVersioningInput,
-    PutBucketVersioningOutput,
+    self, BucketLocationConstraint, BucketVersioningStatus, DeleteBucketInput, DeleteBucketOutput,
+    GetBucketLocationInput, GetBucketLocationOutput, GetBucketVersioningInput,
+    GetBucketVersioningOutput, HeadBucketInput, HeadBucketOutput, ListBucketsInput,
+    ListBucketsOutput, MFADelete, PutBucketVersioningInput, PutBucketVersioningOutput,
 };
 use s3s::{S3ErrorCode, S3Response, S3Result};
 
+use crate::auth::signature_required;
 use crate::request::RequestContext;
 use crate::s3::list::encoding;
 use crate::s3::object::conditions::timestamp;
@@ -30,38 +36,6 @@ const DELETE_POLL: Duration = Duration::from_millis(25);
 /// The most buckets of one page.
 const PAGE_MAX: i32 = 10_000;
 
-pub(crate) async fn create(
-    backend: &Backend,
-    _context: &RequestContext,
-    input: CreateBucketInput,
-) -> S3Result<S3Response<CreateBucketOutput>> {
-    // Any location constraint is accepted: there is one location.
-    let directory = input.create_bucket_configuration.as_ref();
-    if directory.is_some_and(|config| config.bucket.is_some() || config.location.is_some()) {
-        return Err(errors::not_implemented("a directory bucket"));
-    }
-    let command = RootCommand::CreateBucket {
-        name: input.bucket.clone(),
-        owner: backend.settings.access_key.clone(),
-        created_ms: backend.env.clock.wall_ms(),
-    };
-    match propose(backend, command).await {
-        // In its classic region, S3 lets the owner create a bucket again.
-        Err(error)
-            if *error.code() == S3ErrorCode::BucketAlreadyOwnedByYou
-                && backend.settings.region == CLASSIC =>
-        {
-            let owner = Some(backend.settings.access_key.as_str());
-            if backend.bucket(&input.bucket, owner).await?.deleting {
-                return Err(errors::root_refusal(RootRefusal::BucketBusy));
-            }
-        }
-        created => created?,
-    }
-    let location = Some(format!("/{}", input.bucket));
-    Ok(S3Response::new(CreateBucketOutput { location }))
-}
-
 /// Proposes a command to the root group, then refreshes the view so that it shows the effect.
 async fn propose(backend: &Backend, command: RootCommand) -> S3Result<()> {
     let outcome = backend.metadata.root(backend.request(), command).await;
@@ -70,14 +44,25 @@ async fn propose(backend: &Backend, command: RootCommand) -> S3Result<()> {
     outcome.map(|_| ()).map_err(errors::root_refusal)
 }
 
+/// Proposes a command that names a bucket, so that it cannot reach a later bucket of that name.
+async fn propose_for(backend: &Backend, bucket: &Bucket, command: RootCommand) -> S3Result<()> {
+    // At level 1 all buckets have the same owner and no policy.
+    if !backend.is_level_2() {
+        return propose(backend, command).await;
+    }
+    let command = RootCommand::IfBucket {
+        name: bucket.name.clone(),
+        id: bucket.id,
+        command: Box::new(command),
+    };
+    propose(backend, command).await
+}
+
 pub(crate) async fn head(
     backend: &Backend,
     _context: &RequestContext,
-    input: HeadBucketInput,
+    _input: HeadBucketInput,
 ) -> S3Result<S3Response<HeadBucketOutput>> {
-    backend
-        .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
-        .await?;
     Ok(S3Response::new(HeadBucketOutput {
         bucket_region: Some(backend.settings.region.clone()),
         ..HeadBucketOutput::default()
@@ -86,20 +71,14 @@ pub(crate) async fn head(
 
 pub(crate) async fn delete(
     backend: &Backend,
-    _context: &RequestContext,
-    input: DeleteBucketInput,
+    context: &RequestContext,
+    _input: DeleteBucketInput,
 ) -> S3Result<S3Response<DeleteBucketOutput>> {
-    let expected = input.expected_bucket_owner.as_deref();
-    let bucket = backend.bucket(&input.bucket, expected).await?;
+    let bucket = context.bucket()?;
     // The metadata service fences the bucket, checks that it is empty and removes it, resuming
     // after any crash (PROTOCOLS 6). The result appears in the root state.
-    propose(
-        backend,
-        RootCommand::BeginDeleteBucket {
-            name: bucket.name.clone(),
-        },
-    )
-    .await?;
+    let name = bucket.name.clone();
+    propose_for(backend, bucket, RootCommand::BeginDeleteBucket { name }).await?;
     let began = backend.env.clock.now();
     loop {
         let root = backend.root().await?;
@@ -123,11 +102,8 @@ pub(crate) async fn delete(
 pub(crate) async fn location(
     backend: &Backend,
     _context: &RequestContext,
-    input: GetBucketLocationInput,
+    _input: GetBucketLocationInput,
 ) -> S3Result<S3Response<GetBucketLocationOutput>> {
-    backend
-        .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
-        .await?;
     let region = &backend.settings.region;
     let location_constraint =
         (region != CLASSIC).then(|| BucketLocationConstraint::from(region.clone()));
@@ -137,12 +113,11 @@ pub(crate) async fn location(
 }
 
 pub(crate) async fn versioning(
-    backend: &Backend,
-    _context: &RequestContext,
-    input: GetBucketVersioningInput,
+    _backend: &Backend,
+    context: &RequestContext,
+    _input: GetBucketVersioningInput,
 ) -> S3Result<S3Response<GetBucketVersioningOutput>> {
-    let expected = input.expected_bucket_owner.as_deref();
-    let bucket = backend.bucket(&input.bucket, expected).await?;
+    let bucket = context.bucket()?;
     let status = match bucket.versioning {
         Versioning::Off => None,
         Versioning::Enabled => Some(BucketVersioningStatus::ENABLED),
@@ -156,7 +131,7 @@ pub(crate) async fn versioning(
 
 pub(crate) async fn set_versioning(
     backend: &Backend,
-    _context: &RequestContext,
+    context: &RequestContext,
     input: PutBucketVersioningInput,
 ) -> S3Result<S3Response<PutBucketVersioningOutput>> {
     let wanted = input.versioning_configuration;
@@ -174,16 +149,21 @@ pub(crate) async fn set_versioning(
             return Err(errors::error(S3ErrorCode::MalformedXML, text));
         }
     };
-    let expected = input.expected_bucket_owner.as_deref();
-    let name = backend.bucket(&input.bucket, expected).await?.name;
+    let bucket = context.bucket()?;
+    let name = bucket.name.clone();
     // Returns once every partition of the bucket has applied the change (PROTOCOLS 6).
-    propose(backend, RootCommand::SetVersioning { name, versioning }).await?;
+    propose_for(
+        backend,
+        bucket,
+        RootCommand::SetVersioning { name, versioning },
+    )
+    .await?;
     Ok(S3Response::new(PutBucketVersioningOutput {}))
 }
 
 pub(crate) async fn list(
     backend: &Backend,
-    _context: &RequestContext,
+    context: &RequestContext,
     input: ListBucketsInput,
 ) -> S3Result<S3Response<ListBucketsOutput>> {
     let max = input.max_buckets.unwrap_or(PAGE_MAX);
@@ -198,6 +178,7 @@ pub(crate) async fn list(
         .map(encoding::place)
         .transpose()?;
     let root = backend.root().await?;
+    let account = context.caller().ok_or_else(signature_required)?.account();
     let elsewhere = input
         .bucket_region
         .is_some_and(|region| region != backend.settings.region);
@@ -205,6 +186,7 @@ pub(crate) async fn list(
     let mut buckets: Vec<dto::Bucket> = root
         .buckets
         .values()
+        .filter(|bucket| owner::account_of(bucket) == account)
         .filter(|bucket| !elsewhere && bucket.name.starts_with(&prefix))
         .filter(|bucket| after.as_ref().is_none_or(|after| bucket.name > *after))
         .take(usize::try_from(max).unwrap_or(0) + 1)
@@ -222,7 +204,7 @@ pub(crate) async fn list(
     Ok(S3Response::new(ListBucketsOutput {
         continuation_token: last.filter(|_| more).map(encoding::token),
         buckets: Some(buckets),
-        owner: Some(backend.owner()),
+        owner: Some(owner::to_dto(backend, account)),
         prefix: input.prefix,
     }))
 }

@@ -5,6 +5,7 @@ pub(super) mod versions;
 
 use std::time::Duration;
 
+use enfilade_cluster::api::extension::OwnedBy;
 use enfilade_cluster::api::query::{ListEntry, ListQuery, ListedObject, PAGE_MAX};
 use enfilade_cluster::api::root::Bucket;
 use s3s::dto::{
@@ -18,7 +19,7 @@ use crate::request::RequestContext;
 use crate::s3::checksum;
 use crate::s3::object::attributes::signed;
 use crate::s3::object::conditions::{strong, timestamp};
-use crate::s3::{Backend, errors};
+use crate::s3::{Backend, acl, errors};
 
 /// The entries of one response, and the position where the next begins.
 struct Listing {
@@ -92,16 +93,26 @@ async fn gather(
     Ok(listing)
 }
 
+/// The owners of the objects among the entries.
+async fn owners(backend: &Backend, bucket: &Bucket, entries: &[ListEntry]) -> S3Result<Vec<Owner>> {
+    let objects = entries.iter().filter_map(|entry| match entry {
+        ListEntry::Object(listed) => Some((listed.key.clone(), OwnedBy::Version(listed.stamp))),
+        ListEntry::Prefix(_) => None,
+    });
+    acl::owners(backend, bucket, objects.collect()).await
+}
+
 /// Splits the entries into S3's lists of objects and common prefixes.
 fn to_dto(
     entries: Vec<ListEntry>,
     encoding: Encoding,
-    owner: Option<&Owner>,
+    owners: Vec<Owner>,
 ) -> (Vec<Object>, Vec<CommonPrefix>) {
+    let mut owners = owners.into_iter();
     let (mut objects, mut prefixes) = (Vec::new(), Vec::new());
     for entry in entries {
         match entry {
-            ListEntry::Object(listed) => objects.push(object_dto(listed, encoding, owner)),
+            ListEntry::Object(listed) => objects.push(object_dto(listed, encoding, owners.next())),
             ListEntry::Prefix(prefix) => {
                 prefixes.push(CommonPrefix {
                     prefix: Some(encoding.write(&prefix)),
@@ -112,11 +123,7 @@ fn to_dto(
     (objects, prefixes)
 }
 
-pub(crate) fn object_dto(
-    listed: ListedObject,
-    encoding: Encoding,
-    owner: Option<&Owner>,
-) -> Object {
+pub(crate) fn object_dto(listed: ListedObject, encoding: Encoding, owner: Option<Owner>) -> Object {
     let algorithm = listed
         .checksum
         .map(|(algorithm, _)| checksum::name(algorithm));
@@ -128,7 +135,7 @@ pub(crate) fn object_dto(
         e_tag: Some(strong(listed.etag)),
         key: Some(encoding.write(&listed.key)),
         last_modified: Some(timestamp(listed.modified_ms)),
-        owner: owner.cloned(),
+        owner,
         restore_status: None,
         size: Some(signed(listed.len)),
         storage_class: Some(ObjectStorageClass::from_static(
@@ -139,14 +146,12 @@ pub(crate) fn object_dto(
 
 pub(crate) async fn objects(
     backend: &Backend,
-    _context: &RequestContext,
+    context: &RequestContext,
     input: ListObjectsInput,
 ) -> S3Result<S3Response<ListObjectsOutput>> {
     let encoding = Encoding::of(input.encoding_type.as_ref())?;
     let limit = limit(input.max_keys)?;
-    let bucket = backend
-        .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
-        .await?;
+    let bucket = context.bucket()?;
     let (delimiter, prefix) = (some(input.delimiter), input.prefix.unwrap_or_default());
     let query = ListQuery {
         prefix: prefix.clone(),
@@ -155,9 +160,9 @@ pub(crate) async fn objects(
         inside: false,
         limit,
     };
-    let Listing { entries, next, .. } = gather(backend, &bucket, query, false).await?;
-    let owner = backend.owner();
-    let (contents, prefixes) = to_dto(entries, encoding, Some(&owner));
+    let Listing { entries, next, .. } = gather(backend, bucket, query, false).await?;
+    let owners = owners(backend, bucket, &entries).await?;
+    let (contents, prefixes) = to_dto(entries, encoding, owners);
     Ok(S3Response::new(ListObjectsOutput {
         name: Some(input.bucket),
         prefix: Some(encoding.write(&prefix)),
@@ -175,7 +180,7 @@ pub(crate) async fn objects(
 
 pub(crate) async fn objects_v2(
     backend: &Backend,
-    _context: &RequestContext,
+    context: &RequestContext,
     input: ListObjectsV2Input,
 ) -> S3Result<S3Response<ListObjectsV2Output>> {
     let encoding = Encoding::of(input.encoding_type.as_ref())?;
@@ -185,9 +190,7 @@ pub(crate) async fn objects_v2(
         Some(token) => encoding::place_inside(token)?,
         None => (some(input.start_after.clone()), false),
     };
-    let bucket = backend
-        .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
-        .await?;
+    let bucket = context.bucket()?;
     let (delimiter, prefix) = (some(input.delimiter), input.prefix.unwrap_or_default());
     let query = ListQuery {
         prefix: prefix.clone(),
@@ -200,10 +203,13 @@ pub(crate) async fn objects_v2(
         entries,
         next,
         inside,
-    } = gather(backend, &bucket, query, true).await?;
+    } = gather(backend, bucket, query, true).await?;
     let count = i32::try_from(entries.len()).unwrap_or(i32::MAX);
-    let owner = input.fetch_owner.unwrap_or(false).then(|| backend.owner());
-    let (contents, prefixes) = to_dto(entries, encoding, owner.as_ref());
+    let owners = match input.fetch_owner {
+        Some(true) => owners(backend, bucket, &entries).await?,
+        _ => Vec::new(),
+    };
+    let (contents, prefixes) = to_dto(entries, encoding, owners);
     Ok(S3Response::new(ListObjectsV2Output {
         name: Some(input.bucket),
         prefix: Some(encoding.write(&prefix)),

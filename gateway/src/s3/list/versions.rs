@@ -1,5 +1,6 @@
 //! `ListObjectVersions`.
 
+use enfilade_cluster::api::extension::OwnedBy;
 use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::query::{ListedVersion, VersionsPage, VersionsQuery};
 use enfilade_cluster::api::record::{VersionId, VersionKind};
@@ -17,7 +18,7 @@ use crate::request::RequestContext;
 use crate::s3::backend::{NULL, version_text};
 use crate::s3::list::{FILL_TIME, limit, object_dto, some};
 use crate::s3::object::conditions::timestamp;
-use crate::s3::{Backend, Document, errors};
+use crate::s3::{Backend, Document, acl, errors};
 
 /// Where a listing begins: after a key, or after a version of it.
 type VersionMarker = Option<(String, Option<Stamp>)>;
@@ -85,7 +86,7 @@ async fn gather(
     Ok(gathered)
 }
 
-fn version_dto(listed: ListedVersion, encoding: Encoding, owner: &Owner) -> ObjectVersion {
+fn version_dto(listed: ListedVersion, encoding: Encoding, owner: Owner) -> ObjectVersion {
     let version = version_text(listed.null_version, listed.object.stamp);
     let object = object_dto(listed.object, encoding, Some(owner));
     ObjectVersion {
@@ -105,36 +106,36 @@ fn version_dto(listed: ListedVersion, encoding: Encoding, owner: &Owner) -> Obje
     }
 }
 
-fn marker_dto(listed: ListedVersion, encoding: Encoding, owner: &Owner) -> DeleteMarkerEntry {
+fn marker_dto(listed: ListedVersion, encoding: Encoding, owner: Owner) -> DeleteMarkerEntry {
     DeleteMarkerEntry {
         is_latest: Some(listed.current),
         key: Some(encoding.write(&listed.object.key)),
         last_modified: Some(timestamp(listed.object.modified_ms)),
-        owner: Some(owner.clone()),
+        owner: Some(owner),
         version_id: Some(version_text(listed.null_version, listed.object.stamp)),
     }
 }
 
 pub(crate) async fn list(
     backend: &Backend,
-    _context: &RequestContext,
+    context: &RequestContext,
     input: ListObjectVersionsInput,
 ) -> S3Result<S3Response<ListObjectVersionsOutput>> {
     let encoding = Encoding::of(input.encoding_type.as_ref())?;
     let limit = limit(input.max_keys)?;
-    let bucket = backend
-        .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
-        .await?;
+    let bucket = context.bucket()?;
     let (delimiter, prefix) = (some(input.delimiter), input.prefix.unwrap_or_default());
     let (key, version) = (input.key_marker.clone(), input.version_id_marker.clone());
     let query = VersionsQuery {
         prefix: prefix.clone(),
         delimiter: delimiter.clone(),
-        after: after(backend, &bucket, key, version).await?,
+        after: after(backend, bucket, key, version).await?,
         limit,
     };
-    let page = gather(backend, &bucket, query).await?;
-    let owner = backend.owner();
+    let page = gather(backend, bucket, query).await?;
+    let objects = page.versions.iter().map(|listed| &listed.object);
+    let entries = objects.map(|object| (object.key.clone(), OwnedBy::Version(object.stamp)));
+    let owners = acl::owners(backend, bucket, entries.collect()).await?;
     let prefixes = page.prefixes.iter().map(|prefix| CommonPrefix {
         prefix: Some(encoding.write(prefix)),
     });
@@ -161,12 +162,13 @@ pub(crate) async fn list(
         summary.serialize_content(xml)?;
         page.versions
             .into_iter()
-            .try_for_each(|listed| match listed.kind {
+            .zip(owners)
+            .try_for_each(|(listed, owner)| match listed.kind {
                 VersionKind::Object => {
-                    xml.content("Version", &version_dto(listed, encoding, &owner))
+                    xml.content("Version", &version_dto(listed, encoding, owner))
                 }
                 VersionKind::DeleteMarker => {
-                    xml.content("DeleteMarker", &marker_dto(listed, encoding, &owner))
+                    xml.content("DeleteMarker", &marker_dto(listed, encoding, owner))
                 }
             })
     })?;

@@ -161,6 +161,7 @@ impl Client {
                 secret_key,
                 skew: 0,
                 region: "us-east-1",
+                token: None,
             },
         }
     }
@@ -183,6 +184,8 @@ impl Client {
         headers.push(("host".to_owned(), host));
         headers.push(("x-amz-date".to_owned(), date.clone()));
         headers.push(("x-amz-content-sha256".to_owned(), payload.clone()));
+        let token = self.signer.token.clone();
+        headers.extend(token.map(|token| ("x-amz-security-token".to_owned(), token)));
         if payload.starts_with("STREAMING") {
             let len = call.body.len().to_string();
             if !headers
@@ -233,6 +236,9 @@ impl Client {
         ] {
             call.query.push((name.to_owned(), value));
         }
+        if let Some(token) = &self.signer.token {
+            call = call.query("X-Amz-Security-Token", token);
+        }
         let unsigned = Unsigned {
             method: call.method,
             path: &call.path,
@@ -249,6 +255,14 @@ impl Client {
 
     pub(crate) async fn send(&self, call: Call) -> Answer {
         self.exchange(self.signed(&call)).await
+    }
+
+    /// Sends a request without a signature.
+    pub(crate) async fn anonymous(&self, call: Call) -> Answer {
+        let mut headers = call.headers.clone();
+        headers.push(("host".to_owned(), self.address.to_string()));
+        self.exchange(request(&call, &headers, call.body.clone()))
+            .await
     }
 
     /// Sends a request on a connection of its own.

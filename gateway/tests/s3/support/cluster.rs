@@ -3,10 +3,15 @@
 use std::sync::Arc;
 
 use enfilade_cluster::api::MetadataClient;
+use enfilade_cluster::api::document::{DocumentEdit, DocumentKey};
+use enfilade_cluster::api::level::Level;
 use enfilade_cluster::api::memory::MemoryMetadata;
 use enfilade_cluster::api::root::{Addresses, Birth, RootCommand};
 use enfilade_cluster::env::Env;
+use enfilade_crypto::keyring::Keyring;
+use enfilade_gateway::kms::Kms;
 use enfilade_gateway::{Gateway, GatewaySettings};
+use enfilade_iam::{AccessKey, Account, ROOT_ACCOUNT, User, directory, secret_context};
 use enfilade_placement::{
     ChainId, ClusterId, EnclosureId, Generation, Incarnation, Profile, RequestId,
 };
@@ -25,6 +30,8 @@ pub(crate) struct Cluster {
     pub(crate) metadata: Arc<Scripted>,
     pub(crate) nodes: Arc<MemoryNodes>,
     pub(crate) registry: prometheus::Registry,
+    pub(crate) keyring: Keyring,
+    pub(crate) gateway: Gateway,
     client: Client,
     stop: Option<oneshot::Sender<()>>,
     server: Option<JoinHandle<()>>,
@@ -38,6 +45,15 @@ impl Cluster {
 
     /// The same, with settings of its own.
     pub(crate) async fn with(change: impl FnOnce(&mut GatewaySettings)) -> Self {
+        Self::at(Level::NEWEST, change).await
+    }
+
+    /// A cluster whose upgrade has not been finished.
+    pub(crate) async fn at_level_1() -> Self {
+        Self::at(Level::FIRST, |_| {}).await
+    }
+
+    async fn at(level: Level, change: impl FnOnce(&mut GatewaySettings)) -> Self {
         let env = Env::real();
         let cluster = ClusterId::new(1);
         let profile: Profile = "4+2".parse().unwrap();
@@ -48,7 +64,7 @@ impl Cluster {
             open_volumes: 2,
             replicas: vec![EnclosureId::new(1)],
         };
-        let metadata = MemoryMetadata::born(birth, env.clone());
+        let metadata = MemoryMetadata::born_at(birth, env.clone(), level);
         let metadata = Arc::new(Scripted::new(metadata));
         let nodes = Arc::new(MemoryNodes::new(
             cluster,
@@ -61,18 +77,23 @@ impl Cluster {
         change(&mut settings);
         let registry = prometheus::Registry::new();
         let (own, theirs) = (metadata.clone(), nodes.clone());
-        let gateway = Gateway::new(settings, env, own, theirs, &registry).unwrap();
+        let keyring = Keyring::ephemeral();
+        let kms = Kms::embedded(keyring.clone());
+        let gateway = Gateway::with_keys(settings, env, own, theirs, &registry, kms).unwrap();
         gateway.view().refresh().await.unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = Client::new(listener.local_addr().unwrap());
         let (stop, stopped) = oneshot::channel::<()>();
+        let serving = gateway.clone();
         let server = tokio::spawn(async move {
-            gateway.serve(listener, async { drop(stopped.await) }).await;
+            serving.serve(listener, async { drop(stopped.await) }).await;
         });
         Self {
             metadata,
             nodes,
             registry,
+            keyring,
+            gateway,
             client,
             stop: Some(stop),
             server: Some(server),
@@ -93,11 +114,97 @@ impl Cluster {
         client
     }
 
+    /// Makes the gateway see the current root state.
+    pub(crate) async fn refresh(&self) {
+        self.gateway.view().refresh().await.unwrap();
+    }
+
+    /// Applies a command to the root group, and refreshes the gateway.
+    pub(crate) async fn apply(&self, command: RootCommand) {
+        let request = RequestId::new(Env::real().random.next_u128());
+        self.metadata
+            .inner
+            .root(request, command)
+            .await
+            .unwrap()
+            .unwrap();
+        self.refresh().await;
+    }
+
+    /// Stores a document of the cluster.
+    pub(crate) async fn put_document(&self, kind: &str, name: &str, body: impl Into<String>) {
+        let edits = vec![DocumentEdit::put(
+            DocumentKey::cluster(kind, name),
+            body.into(),
+        )];
+        self.apply(RootCommand::EditDocuments {
+            edits,
+            expected: None,
+        })
+        .await;
+    }
+
+    /// Creates or replaces a user of the root account, with this identity policy.
+    pub(crate) async fn user(&self, name: &str, policy: Option<&str>) -> Client {
+        let mut user = User {
+            account: ROOT_ACCOUNT.to_owned(),
+            ..User::default()
+        };
+        if let Some(policy) = policy {
+            self.put_document(directory::POLICY, name, policy).await;
+            user.policies.insert(name.to_owned());
+        }
+        self.add_user(name, user).await
+    }
+
+    /// Creates the account [`account_id`] of `name` and returns a client of its owner.
+    pub(crate) async fn account(&self, name: &str) -> Client {
+        let account = Account {
+            id: account_id(name),
+            display_name: name.to_owned(),
+            email: Some(format!("{name}@example.com")),
+        };
+        let json = serde_json::to_string(&account).unwrap();
+        self.put_document(directory::ACCOUNT, &account.id, json)
+            .await;
+        let user = User {
+            account: account.id,
+            owns_account: true,
+            ..User::default()
+        };
+        self.add_user(name, user).await
+    }
+
+    /// Gives a user a name and an access key, and stores it.
+    pub(crate) async fn add_user(&self, name: &str, mut user: User) -> Client {
+        let (id, secret) = (format!("{name}-key"), format!("{name}-secret-key"));
+        let sealed = self.keyring.seal(&secret_context(&id), secret.as_bytes());
+        (user.name, user.id) = (name.to_owned(), format!("{name}-id"));
+        user.keys.push(AccessKey {
+            id: id.clone(),
+            sealed_secret: hex::encode(sealed.unwrap()),
+            ..AccessKey::default()
+        });
+        let json = serde_json::to_string(&user).unwrap();
+        self.put_document(directory::USER, name, json).await;
+        let mut client = self.client();
+        (client.signer.access_key, client.signer.secret_key) = (id, secret);
+        client
+    }
+
     /// Stops the server; done when it has ended.
     pub(crate) async fn stop(mut self) {
         drop(self.stop.take());
         self.server.take().unwrap().await.unwrap();
     }
+}
+
+/// The ID of the account that [`Cluster::account`] creates for a name.
+pub(crate) fn account_id(name: &str) -> String {
+    let hash = name.bytes().fold(1, |hash, byte| {
+        (hash * 257 + u64::from(byte)) % 999_999_999_989
+    });
+    format!("{hash:012}")
 }
 
 /// Enters enclosures and drives, and opens volumes over them.

@@ -13,6 +13,8 @@ pub(crate) struct Signer {
     /// Added to the time of day, in seconds.
     pub(crate) skew: i64,
     pub(crate) region: &'static str,
+    /// The session token of temporary credentials.
+    pub(crate) token: Option<String>,
 }
 
 pub(crate) fn sha256_hex(bytes: &[u8]) -> String {

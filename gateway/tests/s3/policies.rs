@@ -1,0 +1,290 @@
+//! Identity and bucket policies, their condition keys, and anonymous access.
+
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use crate::support::client::{Call, Payload, call};
+use crate::support::cluster::{Cluster, account_id};
+
+const BUCKET: &str = "arn:aws:s3:::bucket";
+const OBJECTS: &str = "arn:aws:s3:::bucket/*";
+
+fn document(statements: &[Value]) -> String {
+    json!({"Version": "2012-10-17", "Statement": statements}).to_string()
+}
+
+/// A request that sets the policy of `bucket`.
+pub(crate) fn put_policy(statements: &[Value]) -> Call {
+    call("PUT", "/bucket")
+        .query("policy", "")
+        .body(document(statements))
+}
+
+/// A statement for everyone, about the bucket and its objects.
+pub(crate) fn statement(effect: &str, action: &str) -> Value {
+    json!({"Effect": effect, "Principal": "*", "Action": action, "Resource": [BUCKET, OBJECTS]})
+}
+
+fn when(mut statement: Value, condition: Value) -> Value {
+    statement["Condition"] = condition;
+    statement
+}
+
+#[tokio::test]
+async fn a_policy_is_returned_as_sent_and_a_malformed_one_changes_nothing() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    let policy = |method| call(method, "/bucket").query("policy", "");
+    client
+        .send(policy("GET"))
+        .await
+        .refused(404, "NoSuchBucketPolicy");
+    let allow = || statement("Allow", "s3:GetObject");
+    let text = format!("{}\r\n", document(&[allow()]));
+    client
+        .send(policy("PUT").body(format!("\u{feff}{text}")))
+        .await
+        .expect(204);
+    let mut elsewhere = allow();
+    elsewhere["Resource"] = json!("arn:aws:s3:::other/*");
+    for (request, field) in [
+        (put_policy(&[statement("Permit", "s3:GetObject")]), "Effect"),
+        (put_policy(&[elsewhere]), "Resource"),
+        (
+            put_policy(&[when(allow(), json!({"Bool": {"aws:Typo": "true"}}))]),
+            "aws:Typo",
+        ),
+        (put_policy(&vec![allow(); 300]), "exceeds"),
+        (policy("PUT").body(vec![0xff]), "UTF-8"),
+    ] {
+        let answer = client.send(request).await.refused(400, "MalformedPolicy");
+        assert!(answer.text().contains(field), "{}", answer.text());
+    }
+    assert_eq!(client.send(policy("GET")).await.text(), text);
+    client.send(policy("DELETE")).await.expect(204);
+    client.send(policy("GET")).await.expect(404);
+}
+
+#[tokio::test]
+async fn the_owner_is_bound_by_a_denial_but_can_remove_it() {
+    let cluster = Cluster::start().await;
+    let owner = cluster.account("owner").await;
+    owner.send(call("PUT", "/bucket")).await.expect(200);
+    owner
+        .send(put_policy(&[statement("Deny", "s3:*")]))
+        .await
+        .expect(204);
+    owner
+        .put("/bucket/key", "x")
+        .await
+        .refused(403, "AccessDenied");
+    owner
+        .send(call("DELETE", "/bucket").query("policy", ""))
+        .await
+        .expect(204);
+    owner.put("/bucket/key", "x").await.expect(200);
+}
+
+#[tokio::test]
+async fn a_user_sees_only_its_prefix_and_cannot_probe_for_keys() {
+    let cluster = Cluster::start().await;
+    let root = cluster.bucket("bucket").await;
+    let policy = document(&[
+        json!({"Effect": "Allow", "Action": ["s3:GetObject", "s3:PutObject"],
+            "Resource": "arn:aws:s3:::bucket/${aws:username}/*"}),
+        json!({"Effect": "Allow", "Action": "s3:ListBucket", "Resource": BUCKET,
+            "Condition": {"StringLike": {"s3:prefix": "alice/*"}}}),
+    ]);
+    let alice = cluster.user("alice", Some(&policy)).await;
+    alice.put("/bucket/alice/a", "mine").await.expect(200);
+    alice
+        .get("/bucket/alice/missing")
+        .await
+        .refused(404, "NoSuchKey");
+    let get = alice.presigned(&call("GET", "/bucket/alice/a"), 60);
+    assert_eq!(alice.exchange(get).await.text(), "mine");
+
+    let missing = alice.get("/bucket/bob/b").await.expect(403);
+    root.put("/bucket/bob/b", "secret").await.expect(200);
+    let existing = alice.get("/bucket/bob/b").await.expect(403);
+    assert_eq!(missing.element("Message"), existing.element("Message"));
+    let copy = call("PUT", "/bucket/alice/b").header("x-amz-copy-source", "bucket/bob/b");
+    alice.send(copy).await.expect(403);
+
+    let list = |prefix| call("GET", "/bucket").query("prefix", prefix);
+    assert_eq!(
+        alice.send(list("alice/")).await.elements("Key"),
+        ["alice/a"]
+    );
+    alice.send(list("bob/")).await.expect(403);
+    alice
+        .send(list("alice/").query("prefix", "bob/"))
+        .await
+        .expect(400);
+    alice.get("/bucket").await.expect(403);
+
+    cluster.user("alice", None).await;
+    alice.get("/bucket/alice/a").await.expect(403);
+}
+
+#[tokio::test]
+async fn another_account_needs_the_bucket_policy() {
+    let cluster = Cluster::start().await;
+    let root = cluster.bucket("bucket").await;
+    let (partner, stranger) = (
+        cluster.account("partner").await,
+        cluster.account("other").await,
+    );
+    root.put("/bucket/key", "x").await.expect(200);
+    partner.get("/bucket/key").await.expect(403);
+    let mut allow = statement("Allow", "s3:GetObject");
+    allow["Principal"] = json!({"AWS": format!("arn:aws:iam::{}:root", account_id("partner"))});
+    root.send(put_policy(&[allow])).await.expect(204);
+    partner.get("/bucket/key").await.expect(200);
+    stranger.get("/bucket/key").await.expect(403);
+    root.anonymous(call("GET", "/bucket/key")).await.expect(403);
+}
+
+#[tokio::test]
+async fn the_address_and_the_transport_come_from_the_socket() {
+    let cluster = Cluster::start().await;
+    let root = cluster.bucket("bucket").await;
+    root.put("/bucket/key", "x").await.expect(200);
+    let get = call("GET", "/bucket/key")
+        .header("x-forwarded-for", "192.0.2.1")
+        .header("x-forwarded-proto", "https");
+    for (condition, status) in [
+        (json!({"IpAddress": {"aws:SourceIp": "127.0.0.0/8"}}), 200),
+        (json!({"IpAddress": {"aws:SourceIp": "192.0.2.0/24"}}), 403),
+        (json!({"Bool": {"aws:SecureTransport": "false"}}), 200),
+        (json!({"Bool": {"aws:SecureTransport": "true"}}), 403),
+        (
+            json!({"DateGreaterThan": {"aws:CurrentTime": "2020-01-01T00:00:00Z"}}),
+            200,
+        ),
+        (
+            json!({"DateLessThan": {"aws:CurrentTime": "2020-01-01T00:00:00Z"}}),
+            403,
+        ),
+    ] {
+        let allow = when(statement("Allow", "s3:GetObject"), condition);
+        root.send(put_policy(&[allow])).await.expect(204);
+        root.anonymous(get.clone()).await.expect(status);
+    }
+}
+
+#[tokio::test]
+async fn a_condition_sees_a_header_in_every_spelling() {
+    let cluster = Cluster::start().await;
+    let root = cluster.bucket("bucket").await;
+    root.put("/bucket/secret", "x").await.expect(200);
+    let deny = |key: &str, pattern| {
+        when(
+            statement("Deny", "s3:PutObject"),
+            json!({"StringLike": {key: pattern}}),
+        )
+    };
+    let policy = [
+        deny("s3:x-amz-acl", "public*"),
+        deny("s3:x-amz-copy-source", "bucket/secret*"),
+        deny("s3:RequestObjectTag/Class", "secret"),
+    ];
+    root.send(put_policy(&policy)).await.expect(204);
+    let put = || call("PUT", "/bucket/key");
+    for (name, value) in [
+        ("X-Amz-Acl", "public-read"),
+        ("x-amz-copy-source", "/bucket/%73ecret"),
+        ("x-amz-tagging", "a=b&Class=%73ecret"),
+    ] {
+        root.send(put().header(name, value)).await.expect(403);
+        root.exchange(root.presigned(&put().query(name, value), 60))
+            .await
+            .expect(403);
+    }
+    root.send(put().header("x-amz-tagging", "Class=open"))
+        .await
+        .expect(200);
+}
+
+#[tokio::test]
+async fn the_tags_of_the_object_decide() {
+    let cluster = Cluster::start().await;
+    let root = cluster.bucket("bucket").await;
+    let tag = json!({"s3:ExistingObjectTag/Class": "open"});
+    let policy = [
+        statement("Allow", "s3:GetObject"),
+        when(
+            statement("Deny", "s3:GetObject"),
+            json!({"StringNotEquals": tag}),
+        ),
+    ];
+    root.send(put_policy(&policy)).await.expect(204);
+    for (tags, status) in [("Class=open", 200), ("Class=closed", 403), ("", 403)] {
+        root.send(call("PUT", "/bucket/key").header("x-amz-tagging", tags))
+            .await
+            .expect(200);
+        root.anonymous(call("GET", "/bucket/key"))
+            .await
+            .expect(status);
+        root.head("/bucket/key").await.expect(status);
+    }
+}
+
+#[tokio::test]
+async fn parts_count_as_encrypted_if_their_upload_is() {
+    let cluster = Cluster::start().await;
+    let root = cluster.bucket("bucket").await;
+    let create = || call("POST", "/bucket/key").query("uploads", "");
+    let plain = root.send(create()).await.expect(200);
+    let unencrypted = json!({"Null": {"s3:x-amz-server-side-encryption": "true"}});
+    let deny = when(statement("Deny", "s3:PutObject"), unencrypted);
+    root.send(put_policy(&[deny])).await.expect(204);
+    root.send(create()).await.expect(403);
+    let encrypted = root
+        .send(create().header("x-amz-server-side-encryption", "AES256"))
+        .await;
+    for (upload, status) in [(plain, 403), (encrypted.expect(200), 200)] {
+        let part = call("PUT", "/bucket/key")
+            .query("uploadId", &upload.element("UploadId").unwrap())
+            .query("partNumber", "1");
+        root.send(part.body("x")).await.expect(status);
+    }
+}
+
+#[tokio::test]
+async fn an_anonymous_upload_is_decoded_and_a_link_cannot_change_its_type() {
+    let cluster = Cluster::start().await;
+    let root = cluster.bucket("bucket").await;
+    root.send(put_policy(&[statement("Allow", "s3:*Object")]))
+        .await
+        .expect(204);
+    let put = call("PUT", "/bucket/key").body("hello");
+    let mut request = root.signed(&put.payload(Payload::UnsignedTrailer(2)));
+    request.headers_mut().remove("authorization");
+    root.exchange(request).await.expect(200);
+    assert_eq!(root.get("/bucket/key").await.text(), "hello");
+    let link = call("GET", "/bucket/key").query("response-content-type", "text/html");
+    root.anonymous(link).await.refused(400, "InvalidRequest");
+}
+
+#[tokio::test]
+async fn anonymous_requests_cannot_crowd_out_users() {
+    let cluster = Cluster::with(|settings| settings.s3.connections_max = 8).await;
+    let root = cluster.bucket("bucket").await;
+    root.send(put_policy(&[statement("Allow", "s3:*Object")]))
+        .await
+        .expect(204);
+    root.put("/bucket/key", "x").await.expect(200);
+    let mut stalled = TcpStream::connect(root.address).await.unwrap();
+    let head = "PUT /bucket/slow HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9\r\n\
+                expect: 100-continue\r\n\r\n";
+    stalled.write_all(head.as_bytes()).await.unwrap();
+    let mut line = [0; 12];
+    stalled.read_exact(&mut line).await.unwrap();
+    assert_eq!(&line[9..], b"100");
+    root.anonymous(call("GET", "/bucket/key"))
+        .await
+        .refused(503, "SlowDown");
+    root.get("/bucket/key").await.expect(200);
+}
