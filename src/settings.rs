@@ -2,6 +2,8 @@
 //! anything is opened.
 
 pub(crate) mod backup;
+pub(crate) mod kms;
+pub(crate) mod tls;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -13,9 +15,13 @@ use enfilade_placement::{ChainId, DriveId, EnclosureId, Topology};
 use serde::{Deserialize, Serialize};
 
 use self::backup::BackupConfig;
+use self::kms::KmsConfig;
+use self::tls::TlsConfig;
+use crate::admin::api::auth::AdminAccess;
 use crate::credentials::Token;
 use crate::files;
 use crate::limits::{LimitOverrides, Limits};
+use crate::role::transport::current_token;
 
 /// `ENFILADE_NODE_META__LISTEN=127.0.0.1:7001` overrides `listen` in `[meta]`.
 pub(crate) const OVERRIDE_PREFIX: &str = "ENFILADE_NODE_";
@@ -58,7 +64,13 @@ pub(crate) struct NodeConfig {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) credentials_file: Option<PathBuf>,
     /// Metrics, health and the admin API.
-    pub(crate) admin: Listen,
+    pub(crate) admin: AdminConfig,
+    /// The certificate for clients, and whether plaintext is refused.
+    #[serde(default, skip_serializing_if = "TlsConfig::is_default")]
+    pub(crate) tls: TlsConfig,
+    /// An external key management service for SSE-KMS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) kms: Option<KmsConfig>,
     /// Settings of the role `meta`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) meta: Option<MetaConfig>,
@@ -86,15 +98,54 @@ pub(crate) struct MetaAddress {
     pub(crate) address: String,
 }
 
-/// The addresses of a listener.
+/// Settings of the admin port.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Listen {
+pub(crate) struct AdminConfig {
     /// The address to listen on.
     pub(crate) listen: SocketAddr,
     /// The `host:port` that peers connect to; defaults to `listen`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) advertise: Option<String>,
+    /// Whether users may authenticate with HTTP Basic.
+    #[serde(default = "open", skip_serializing_if = "is_open")]
+    basic_auth: bool,
+    /// Whether `/metrics` needs no credentials.
+    #[serde(default = "open", skip_serializing_if = "is_open")]
+    open_metrics: bool,
+    /// Whether `/health` needs no credentials.
+    #[serde(default = "open", skip_serializing_if = "is_open")]
+    open_health: bool,
+}
+
+impl AdminConfig {
+    /// The settings of a port that advertises its listen address.
+    pub(crate) fn with_access(listen: SocketAddr, access: AdminAccess) -> Self {
+        Self {
+            listen,
+            advertise: None,
+            basic_auth: access.basic_auth,
+            open_metrics: access.open_metrics,
+            open_health: access.open_health,
+        }
+    }
+
+    /// Which weaker forms of access are allowed.
+    pub(crate) fn access(&self) -> AdminAccess {
+        AdminAccess {
+            basic_auth: self.basic_auth,
+            open_metrics: self.open_metrics,
+            open_health: self.open_health,
+        }
+    }
+}
+
+const fn open() -> bool {
+    true
+}
+
+const fn is_open(setting: &bool) -> bool {
+    *setting
 }
 
 /// Settings of the role `meta`.
@@ -232,12 +283,16 @@ impl NodeConfig {
         let paths = paths.chain(self.meta.iter_mut().map(|meta| &mut meta.folder));
         let paths = paths
             .chain(self.token_file.iter_mut())
+            .chain(self.tls.cert.iter_mut().chain(self.tls.key.iter_mut()))
             .chain(self.credentials_file.iter_mut());
         for path in paths.chain(std::iter::once(&mut self.folder)) {
             *path = base.join(&*path);
         }
         if let Some(shelf) = self.node.as_mut().and_then(|node| node.shelf.as_mut()) {
             *shelf = base.join(&*shelf);
+        }
+        if let Some(kms) = &mut self.kms {
+            kms.anchor(base);
         }
     }
 
@@ -301,6 +356,7 @@ impl NodeConfig {
             let distinct = folders.len().min(uuids.len()) == node.drives.len();
             ensure!(distinct, "node.drives: a folder or uuid is listed twice");
         }
+        self.tls.check(self.gateway.is_some())?;
         self.limits()?;
         self.addresses().map(drop)
     }
@@ -356,17 +412,18 @@ impl NodeConfig {
         })
     }
 
-    /// The token of the cluster.
+    /// The token of the cluster: the configured one, unless a rotation has replaced it.
     ///
     /// # Errors
     /// When the token is unreadable or invalid.
     pub(crate) fn read_token(&self) -> Result<Token> {
-        match (&self.token, &self.token_file) {
+        let configured = match (&self.token, &self.token_file) {
             (Some(text), _) => text.parse().context("token"),
             (None, Some(path)) => Token::from_file(path)?
                 .with_context(|| format!("{} does not exist", path.display())),
             (None, None) => bail!("set exactly one of token and token_file"),
-        }
+        };
+        current_token(&self.folder, &configured?)
     }
 
     /// Serializes the configuration as TOML.

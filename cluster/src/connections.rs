@@ -5,6 +5,7 @@
 //! last resort, when its client has stopped reading.
 
 mod connection;
+mod stream;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -20,6 +21,7 @@ use tokio::task::JoinSet;
 
 use self::connection::Idle;
 pub use self::connection::{Activity, Call, Connection};
+pub use self::stream::{Origin, Stream};
 use crate::descriptors::{self, Port, Reservation};
 use crate::env::Clock;
 

@@ -11,8 +11,11 @@ use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_crypto::tls::connector::PeerConnector;
+use enfilade_crypto::tls::peer::{PeerTls, Protocol, Rejection};
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation, PartitionId, Topology};
-use http::HeaderValue;
+use http::header::AUTHORIZATION;
+use http::{Extensions, HeaderMap, HeaderValue};
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use subtle::ConstantTimeEq;
@@ -60,6 +63,8 @@ pub struct Identity {
     /// The cluster's incarnation, which each restore increases.
     pub incarnation: Incarnation,
     credential: MetadataValue<Ascii>,
+    /// Supersedes `credential`.
+    tls: Option<PeerTls>,
     levels: Levels,
 }
 
@@ -88,8 +93,20 @@ impl Identity {
             cluster,
             incarnation,
             credential,
+            tls: None,
             levels: Levels::default(),
         })
+    }
+
+    /// Takes the credentials from `tls`, which may change them, and uses TLS as its mode demands.
+    #[must_use]
+    pub fn with_tls(self, tls: PeerTls) -> Self {
+        let tls = Some(tls);
+        Self { tls, ..self }
+    }
+
+    pub(crate) const fn tls(&self) -> Option<&PeerTls> {
+        self.tls.as_ref()
     }
 
     /// A copy for a fresh process that supports levels up to `newest`.
@@ -120,6 +137,11 @@ impl Identity {
 
     /// Builds a request that carries the credential.
     pub(crate) fn request<T>(&self, message: T) -> Request<T> {
+        if let Some(tls) = &self.tls {
+            let headers = HeaderMap::from_iter([(AUTHORIZATION, tls.authorization())]);
+            let metadata = MetadataMap::from_headers(headers);
+            return Request::from_parts(metadata, Extensions::new(), message);
+        }
         let mut request = Request::new(message);
         request
             .metadata_mut()
@@ -127,19 +149,18 @@ impl Identity {
         request
     }
 
-    /// Checks the credential of a request, in constant time.
-    pub(crate) fn admit(&self, metadata: &MetadataMap) -> Result<(), Status> {
+    /// Checks the credential of a request, in constant time. `certified` says whether it arrived
+    /// over mutual TLS.
+    pub(crate) fn admit(&self, metadata: &MetadataMap, certified: bool) -> Result<(), Status> {
         let given = metadata
             .get("authorization")
             .map_or(&[][..], |value| value.as_encoded_bytes());
-        let expected = self.credential.as_encoded_bytes();
-        if given.ct_eq(expected).into() {
-            Ok(())
-        } else {
-            Err(Status::unauthenticated(
-                "the cluster credential is missing or wrong",
-            ))
-        }
+        let admitted = match &self.tls {
+            Some(tls) => tls.admit(given, certified),
+            None if given.ct_eq(self.credential.as_encoded_bytes()).into() => Ok(()),
+            None => Err(Rejection::Credential),
+        };
+        admitted.map_err(|rejection| Status::unauthenticated(rejection.to_string()))
     }
 
     /// Checks that an envelope belongs to this cluster and incarnation, records the cluster level
@@ -230,21 +251,37 @@ pub(crate) enum Lane {
 /// Creates a lazily connecting channel to an address.
 pub type Dial = Arc<dyn Fn(&str) -> Result<Channel, tonic::transport::Error> + Send + Sync>;
 
-/// Returns a dialer for TCP channels.
+/// The time for opening a TCP connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Returns a dialer for plaintext TCP channels.
 pub fn dial_tcp() -> Dial {
     Arc::new(|address| {
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
-        let endpoint = endpoint
-            .connect_timeout(Duration::from_secs(1))
-            .tcp_nodelay(true)
-            .http2_keep_alive_interval(Duration::from_secs(5))
-            .keep_alive_timeout(Duration::from_secs(5))
-            .keep_alive_while_idle(true)
-            .initial_stream_window_size(2 << 20)
-            .initial_connection_window_size(4 << 20);
-        Ok(endpoint.connect_lazy())
+        let endpoint = endpoint(address)?.connect_timeout(CONNECT_TIMEOUT);
+        Ok(endpoint.tcp_nodelay(true).connect_lazy())
     })
 }
+
+fn dial_tls(
+    address: &str,
+    tls: &PeerTls,
+    protocol: Protocol,
+) -> Result<Channel, tonic::transport::Error> {
+    let connector = PeerConnector::new(tls, protocol, CONNECT_TIMEOUT);
+    Ok(endpoint(address)?.connect_with_connector_lazy(connector))
+}
+
+fn endpoint(address: &str) -> Result<Endpoint, tonic::transport::Error> {
+    Ok(Endpoint::from_shared(format!("http://{address}"))?
+        .http2_keep_alive_interval(Duration::from_secs(5))
+        .keep_alive_timeout(Duration::from_secs(5))
+        .keep_alive_while_idle(true)
+        .initial_stream_window_size(2 << 20)
+        .initial_connection_window_size(4 << 20))
+}
+
+/// A channel, with the address and the protocol that it was created for.
+type Dialed = (String, Protocol, Channel);
 
 /// The other processes: their addresses, and channels to them.
 pub struct Peers {
@@ -257,7 +294,7 @@ pub struct Peers {
     announcement: OnceLock<HeaderValue>,
     first_topology: Once,
     renumbered: AtomicBool,
-    channels: Mutex<BTreeMap<(EnclosureId, Lane), (String, Channel)>>,
+    channels: Mutex<BTreeMap<(EnclosureId, Lane), Dialed>>,
 }
 
 impl Peers {
@@ -355,12 +392,19 @@ impl Peers {
         let address = self
             .address(peer)
             .ok_or_else(|| format!("no address is known for enclosure {peer}"))?;
+        let tls = self.identity.tls();
+        let protocol = tls.map_or(Protocol::Plaintext, PeerTls::protocol);
         let mut channels = self.channels.lock();
         let channel = match channels.get(&(peer, lane)) {
-            Some((at, channel)) if *at == address => channel.clone(),
+            Some((at, used, channel)) if *at == address && *used == protocol => channel.clone(),
+            // Requests in flight keep the previous channel open until they end.
             _ => {
-                let channel = (self.dial)(&address).map_err(|error| error.to_string())?;
-                channels.insert((peer, lane), (address.clone(), channel.clone()));
+                let channel = match tls.filter(|_| protocol != Protocol::Plaintext) {
+                    Some(tls) => dial_tls(&address, tls, protocol),
+                    None => (self.dial)(&address),
+                };
+                let channel = channel.map_err(|error| error.to_string())?;
+                channels.insert((peer, lane), (address.clone(), protocol, channel.clone()));
                 channel
             }
         };
@@ -395,9 +439,13 @@ mod tests {
             ("secre", false),
         ] {
             let request = identity(1, 1, theirs).request(());
-            assert_eq!(ours.admit(request.metadata()).is_ok(), admitted, "{theirs}");
+            assert_eq!(
+                ours.admit(request.metadata(), false).is_ok(),
+                admitted,
+                "{theirs}"
+            );
         }
-        assert!(ours.admit(&MetadataMap::new()).is_err());
+        assert!(ours.admit(&MetadataMap::new(), false).is_err());
     }
 
     #[test]

@@ -1,13 +1,19 @@
 //! A client of the admin API.
 
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use base64::Engine as _;
 use bytes::Bytes;
+use enfilade_crypto::tls::connector::PeerConnector;
+use enfilade_crypto::tls::peer::Protocol;
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
-use hyper::{Method, Request, StatusCode, Uri};
+use hyper::body::Incoming;
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
+use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri};
+use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
@@ -16,7 +22,11 @@ use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use crate::admin::model::ErrorBody;
+use crate::admin::signature::{Message, Signer};
 use crate::credentials::RootCredentials;
+use crate::role::transport::{Transport, certificate_link};
+use crate::up::layout::Layout;
+use crate::up::run_file::RunFile;
 
 /// The maximum response size; enough to list a million volumes.
 const RESPONSE_MAX: usize = 512 << 20;
@@ -24,35 +34,115 @@ const RESPONSE_MAX: usize = 512 << 20;
 /// Long enough to start an enclosure, which reads its logs.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Names a file with further certificates that an https client trusts.
+const CA_VARIABLE: &str = "ENFILADE_CA_CERT";
+
 /// An authenticated client of one admin API endpoint.
 pub(crate) struct AdminClient {
     base: String,
-    authorization: String,
-    client: Client<HttpConnector, Full<Bytes>>,
+    authentication: Authentication,
+    /// Whether the connection uses TLS or stays on this machine.
+    confidential: bool,
+    pool: Pool,
+}
+
+enum Authentication {
+    Signed(Signer),
+    /// The current cluster token, by HTTP Basic.
+    Token(Transport),
+}
+
+enum Pool {
+    Https(Client<HttpsConnector<HttpConnector>, Full<Bytes>>),
+    /// Plaintext or mutual TLS.
+    Direct(Client<PeerConnector, Full<Bytes>>),
 }
 
 impl AdminClient {
-    /// Creates a client for `url`, such as `http://127.0.0.1:9001`.
+    /// Creates a client for `url`, such as `https://s3.example.com:9001`.
     ///
     /// # Errors
-    /// When `url` is not of the form `http://host:port`.
+    /// When `url` is malformed, or the file in `ENFILADE_CA_CERT` is.
     pub(crate) fn new(url: &str, credentials: &RootCredentials) -> Result<Self> {
-        let uri: Uri = url
-            .parse()
-            .with_context(|| format!("'{url}' is not a valid URL"))?;
-        ensure!(
-            uri.scheme_str() == Some("http") && uri.host().is_some() && uri.path() == "/",
-            "'{url}' is not of the form http://host:port"
+        let ca_file = std::env::var_os(CA_VARIABLE).filter(|file| !file.is_empty());
+        let ca_file = ca_file.map(PathBuf::from);
+        Self::signed(url, ca_file.as_deref(), Signer::new(credentials))
+    }
+
+    /// Creates the client of a command. If `url` leads to the embedded cluster in `layout`, and
+    /// that has a certificate, the client uses https and by default trusts that certificate.
+    ///
+    /// # Errors
+    /// When `url` or the file with certificates is malformed.
+    pub(crate) fn for_command(
+        url: &str,
+        ca_file: Option<&Path>,
+        layout: &Layout,
+        signer: Signer,
+    ) -> Result<Self> {
+        let (uri, link) = (parse_url(url)?, certificate_link(layout));
+        match uri.authority() {
+            Some(authority) if link.exists() && is_embedded(&uri, layout) => {
+                let url = format!("https://{authority}");
+                Self::signed(&url, ca_file.or(Some(&link)), signer)
+            }
+            _ => Self::signed(url, ca_file, signer),
+        }
+    }
+
+    fn signed(url: &str, ca_file: Option<&Path>, signer: Signer) -> Result<Self> {
+        let uri = parse_url(url)?;
+        let (https, builder) = (
+            uri.scheme_str() == Some("https"),
+            Client::builder(TokioExecutor::new()),
         );
-        let pair = format!("{}:{}", credentials.user, credentials.password);
-        let encoded = base64::engine::general_purpose::STANDARD.encode(pair);
-        let mut connector = HttpConnector::new();
-        connector.set_connect_timeout(Some(Duration::from_secs(5)));
+        let pool = if https {
+            let config = enfilade_crypto::tls::client::config(ca_file);
+            let config = config.with_context(|| format!("--ca-cert ({CA_VARIABLE})"))?;
+            let mut tcp = HttpConnector::new();
+            tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+            tcp.set_nodelay(true);
+            tcp.enforce_http(false);
+            Pool::Https(builder.build(HttpsConnector::from((tcp, config))))
+        } else {
+            Pool::Direct(builder.build(PeerConnector::plaintext(CONNECT_TIMEOUT)))
+        };
         Ok(Self {
             base: url.trim_end_matches('/').to_owned(),
-            authorization: format!("Basic {encoded}"),
-            client: Client::builder(TokioExecutor::new()).build(connector),
+            authentication: Authentication::Signed(signer),
+            confidential: https || is_loopback(&uri),
+            pool,
         })
+    }
+
+    /// Creates a short-lived client for the internal routes of the process at `host:port`. It uses
+    /// mutual TLS if the cluster does, or with `force_tls`.
+    ///
+    /// # Errors
+    /// When `address` is malformed.
+    pub(crate) fn peer(address: &str, transport: &Transport, force_tls: bool) -> Result<Self> {
+        let base = format!("http://{address}");
+        let protocol = match force_tls {
+            true => Protocol::Tls,
+            false => transport.tls().protocol(),
+        };
+        let connector = PeerConnector::new(transport.tls(), protocol, CONNECT_TIMEOUT);
+        Ok(Self {
+            confidential: is_loopback(&parse_url(&base)?) || protocol == Protocol::Tls,
+            base,
+            authentication: Authentication::Token(transport.clone()),
+            pool: Pool::Direct(Client::builder(TokioExecutor::new()).build(connector)),
+        })
+    }
+
+    /// Authenticates as a user instead of with the cluster token.
+    pub(crate) fn signed_with(self, credentials: &RootCredentials) -> Self {
+        Self {
+            authentication: Authentication::Signed(Signer::new(credentials)),
+            ..self
+        }
     }
 
     /// Sends a GET request to `path` below `/admin/v1/` and decodes the JSON response.
@@ -117,17 +207,19 @@ impl AdminClient {
     }
 
     async fn send(&self, method: Method, path: &str, body: Bytes) -> Result<(StatusCode, Bytes)> {
-        let request = Request::builder()
-            .method(method)
-            .uri(format!("{}{path}", self.base))
-            .header(AUTHORIZATION, &self.authorization)
-            .header(CONTENT_TYPE, "application/json")
-            .body(Full::new(body))
-            .context("failed to build the request")?;
+        let send = |headers| self.send_once(&method, path, body.clone(), headers);
         let exchange = async {
-            let response = self.client.request(request).await.map_err(|error| {
-                anyhow!(error).context(format!("cannot reach the admin API at {}", self.base))
-            })?;
+            let response = match &self.authentication {
+                Authentication::Signed(signer) => {
+                    let message = Message {
+                        method: &method,
+                        target: path,
+                        body: &body,
+                    };
+                    signer.exchange(message, self.confidential, send).await?
+                }
+                Authentication::Token(transport) => send(basic(&transport.credentials())?).await?,
+            };
             let status = response.status();
             let body = Limited::new(response.into_body(), RESPONSE_MAX)
                 .collect()
@@ -138,4 +230,71 @@ impl AdminClient {
         let response = timeout(REQUEST_TIMEOUT, exchange).await;
         response.with_context(|| format!("request to the admin API at {} timed out", self.base))?
     }
+
+    async fn send_once(
+        &self,
+        method: &Method,
+        path: &str,
+        body: Bytes,
+        headers: HeaderMap,
+    ) -> Result<Response<Incoming>> {
+        let mut request = Request::builder()
+            .method(method)
+            .uri(format!("{}{path}", self.base))
+            .header(CONTENT_TYPE, "application/json")
+            .body(Full::new(body))
+            .context("failed to build the request")?;
+        request.headers_mut().extend(headers);
+        let response = match &self.pool {
+            Pool::Https(client) => client.request(request),
+            Pool::Direct(client) => client.request(request),
+        };
+        response.await.map_err(|error| {
+            let error = anyhow!(error);
+            let advice = match format!("{error:#}").contains("invalid peer certificate") {
+                true => " (pass its certificate or its authority with --ca-cert)",
+                false => "",
+            };
+            error.context(format!(
+                "cannot reach the admin API at {}{advice}",
+                self.base
+            ))
+        })
+    }
+}
+
+fn parse_url(url: &str) -> Result<Uri> {
+    let uri: Uri = url
+        .parse()
+        .with_context(|| format!("'{url}' is not a valid URL"))?;
+    ensure!(
+        matches!(uri.scheme_str(), Some("http" | "https"))
+            && uri.host().is_some()
+            && uri.path() == "/",
+        "'{url}' is not of the form http://host:port or https://host:port"
+    );
+    Ok(uri)
+}
+
+fn ip_of(uri: &Uri) -> Option<IpAddr> {
+    uri.host()?.trim_matches(['[', ']']).parse().ok()
+}
+
+fn is_loopback(uri: &Uri) -> bool {
+    uri.host() == Some("localhost") || ip_of(uri).is_some_and(|ip| ip.is_loopback())
+}
+
+/// Whether `uri` is the admin address of the embedded cluster in `layout`.
+fn is_embedded(uri: &Uri, layout: &Layout) -> bool {
+    RunFile::read(layout).ok().flatten().is_some_and(|run| {
+        uri.port_u16() == Some(run.admin.port())
+            && (is_loopback(uri) || ip_of(uri) == Some(run.admin.ip()))
+    })
+}
+
+fn basic(RootCredentials { user, password }: &RootCredentials) -> Result<HeaderMap> {
+    let pair = base64::engine::general_purpose::STANDARD.encode(format!("{user}:{password}"));
+    let mut value = HeaderValue::try_from(format!("Basic {pair}"))?;
+    value.set_sensitive(true);
+    Ok(HeaderMap::from_iter([(AUTHORIZATION, value)]))
 }

@@ -1,17 +1,23 @@
 //! The HTTP server of the admin API, metrics and health.
+//!
+//! One port serves plaintext, https for clients, and mutual TLS for other processes, which ask for
+//! it by their server name.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use axum::Router;
-use enfilade_cluster::connections::{Acceptor, Connection};
+use axum::response::{IntoResponse as _, Response};
+use enfilade_cluster::connections::{Acceptor, Connection, Stream};
 use enfilade_cluster::descriptors::Port;
 use enfilade_cluster::env::Env;
-use hyper::Request;
+use enfilade_crypto::tls::peer::SERVER_NAME;
 use hyper::body::Incoming;
+use hyper::header::CONTENT_TYPE;
 use hyper::service::{Service as _, service_fn};
+use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use hyper_util::server::graceful::Watcher;
 use hyper_util::service::TowerToHyperService;
@@ -19,6 +25,7 @@ use tokio::net::{TcpListener, TcpSocket};
 use tokio_util::sync::CancellationToken;
 
 use crate::admin::api::routes::{Admin, router};
+use crate::role::transport::Transport;
 
 /// The connection limit. A scraper and a few operators need a handful; each costs about 20 KiB.
 const CONNECTIONS_MAX: usize = 256;
@@ -35,6 +42,19 @@ const HEADER_BYTES_MAX: usize = 16 << 10;
 
 /// The grace period for in-flight requests at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The connection of a request, as a request extension.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Client {
+    /// The address of the other end.
+    pub(crate) peer: Option<IpAddr>,
+    /// Whether the connection uses TLS.
+    pub(crate) secure: bool,
+}
+
+/// The extension of a request that arrived over mutual TLS.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct FromPeer;
 
 /// A server that runs until it is stopped.
 pub(crate) struct AdminServer {
@@ -73,8 +93,11 @@ impl AdminServer {
             HEADER_TIMEOUT,
             clock,
         );
+        let transport = admin.transport.clone();
         let router = router(admin);
-        let handler = move |connection, watcher| serve(connection, watcher, router.clone());
+        let handler = move |connection, watcher| {
+            serve(connection, watcher, router.clone(), transport.clone())
+        };
         let task =
             tokio::spawn(acceptor.serve(stop.clone().cancelled_owned(), DRAIN_TIMEOUT, handler));
         Self { stop, task }
@@ -89,15 +112,33 @@ impl AdminServer {
     }
 }
 
-async fn serve(connection: Connection, watcher: Watcher, router: Router) {
+async fn serve(connection: Connection, watcher: Watcher, router: Router, transport: Transport) {
+    let peer = connection.peer_ip();
+    let accepted = Stream::accept(connection, |name| match name {
+        Some(SERVER_NAME) => Some(transport.tls().server_config()),
+        _ => transport.certificate().map(|tls| tls.config()),
+    });
+    let connection = match accepted.await {
+        Ok(stream) => stream,
+        Err(error) => return tracing::debug!(?peer, %error, "an admin handshake failed"),
+    };
+    let (origin, secure) = (connection.origin(), connection.is_tls());
+    let allowed = secure || !transport.requires_tls();
     let router = TowerToHyperService::new(router);
-    let activity = connection.activity();
-    let service = service_fn(move |request: Request<Incoming>| {
-        let (response, call) = (router.call(request), activity.begin());
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(Client { peer, secure });
+        if origin.certified {
+            request.extensions_mut().insert(FromPeer);
+        }
+        let response = allowed.then(|| router.call(request));
+        let call = origin.activity.begin();
         async move {
             // Safe before authentication: no route reads a body until the credentials are checked.
             call.protect();
-            response.await
+            match response {
+                Some(response) => response.await,
+                None => Ok(https_required()),
+            }
         }
     });
     let connection = hyper::server::conn::http1::Builder::new()
@@ -106,4 +147,10 @@ async fn serve(connection: Connection, watcher: Watcher, router: Router) {
     if let Err(error) = watcher.watch(connection).await {
         tracing::debug!(%error, "an admin connection failed");
     }
+}
+
+fn https_required() -> Response {
+    let body = r#"{"error":"this port accepts only TLS (tls.required): use an https:// URL"}"#;
+    let headers = [(CONTENT_TYPE, "application/json")];
+    (StatusCode::BAD_REQUEST, headers, body).into_response()
 }

@@ -1,21 +1,35 @@
-//! `enfilade cluster`: bootstraps a cluster and prints its join token.
+//! `enfilade cluster`: bootstraps a cluster, and manages its token and mutual TLS.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
+use enfilade_crypto::tls::peer::Mode;
+use serde_json::json;
+use tokio::time::Instant;
 
 use super::AdminArgs;
-use super::commands::show;
+use super::commands::{client, print, show};
 use crate::admin::model;
+use crate::role::transport::policy::Progress;
+
+/// The interval between two requests for the progress of a change.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The command gives up when a change makes no progress for this long; the change itself goes on.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Subcommands of `cluster`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
     /// Bootstraps a cluster from running nodes that do not belong to one yet.
     Init(InitArgs),
-    /// Prints the secret token that nodes need to join the cluster.
-    Token(AdminArgs),
+    /// Prints or rotates the secret token that nodes need to join the cluster.
+    Token(TokenArgs),
+    /// Switches mutual TLS between the processes on or off, without downtime.
+    #[command(subcommand)]
+    Tls(TlsCommand),
 }
 
 /// Flags of `cluster init`.
@@ -29,11 +43,55 @@ pub(crate) struct InitArgs {
     pub(crate) json: bool,
 }
 
+/// Flags of `cluster token`.
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(crate) struct TokenArgs {
+    #[command(subcommand)]
+    command: Option<TokenCommand>,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+/// Subcommands of `cluster token`.
+#[derive(Debug, Subcommand)]
+enum TokenCommand {
+    /// Replaces the token in all processes without downtime, and prints the new one.
+    Rotate(ChangeArgs),
+}
+
+/// Subcommands of `cluster tls`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum TlsCommand {
+    /// Makes all processes use mutual TLS and refuse plaintext from each other.
+    Enable(ChangeArgs),
+    /// Makes all processes talk to each other in plaintext.
+    Disable(ChangeArgs),
+    /// Shows the mode, and the progress of a change of the mode or the token.
+    Status(AdminArgs),
+}
+
+/// Flags of the commands that change all processes.
+#[derive(Debug, Args)]
+pub(crate) struct ChangeArgs {
+    /// Proceeds without enclosures that do not respond.
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
 /// Runs `enfilade cluster`.
 pub(crate) async fn run(command: ClusterCommand) -> Result<()> {
     match command {
         ClusterCommand::Init(args) => crate::role::init::run(args).await,
-        ClusterCommand::Token(args) => token(&args).await,
+        ClusterCommand::Token(args) => match args.command {
+            None => token(&args.admin).await,
+            Some(TokenCommand::Rotate(args)) => rotate(&args).await,
+        },
+        ClusterCommand::Tls(TlsCommand::Enable(args)) => switch_tls(&args, true).await,
+        ClusterCommand::Tls(TlsCommand::Disable(args)) => switch_tls(&args, false).await,
+        ClusterCommand::Tls(TlsCommand::Status(args)) => show(&args, "tls", describe).await,
     }
 }
 
@@ -42,4 +100,62 @@ async fn token(args: &AdminArgs) -> Result<()> {
         format!("{}\n", token.token)
     })
     .await
+}
+
+async fn rotate(args: &ChangeArgs) -> Result<()> {
+    let progress = change(args, "token/rotate", &json!({ "force": args.force })).await?;
+    for name in &progress.skipped {
+        eprintln!("{name} did not respond: configure the new token before starting it again");
+    }
+    token(&args.admin).await
+}
+
+async fn switch_tls(args: &ChangeArgs, enabled: bool) -> Result<()> {
+    let request = json!({ "enabled": enabled, "force": args.force });
+    let progress = change(args, "tls", &request).await?;
+    print(&args.admin, &progress, || {
+        let advice = "If the token has crossed an untrusted network in plaintext, replace it with \
+                      `enfilade cluster token rotate`.\n";
+        describe(&progress) + if enabled { advice } else { "" }
+    })
+}
+
+/// Begins or resumes a change, and waits for its end.
+async fn change(args: &ChangeArgs, path: &str, request: &serde_json::Value) -> Result<Progress> {
+    let client = client(&args.admin)?;
+    let mut progress: Progress = client.post(path, request).await?;
+    let mut changed = Instant::now();
+    while let Some(phase) = progress.phase {
+        ensure!(
+            changed.elapsed() < STALL_TIMEOUT,
+            "the phase '{phase}' is still waiting for {}. The change continues when they respond; \
+             start them, or repeat the command with --force",
+            progress.waiting_for.join(", ")
+        );
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let next: Progress = client.get("tls").await?;
+        if next != progress {
+            (progress, changed) = (next, Instant::now());
+        }
+    }
+    Ok(progress)
+}
+
+fn describe(progress: &Progress) -> String {
+    let mode = match progress.mode {
+        Mode::Off | Mode::Unknown => "off",
+        Mode::Enabled => "enabled; plaintext is still accepted",
+        Mode::Required => "required",
+    };
+    let mut lines = vec![format!("mutual TLS: {mode}")];
+    lines.extend(progress.phase.map(|phase| format!("in progress: {phase}")));
+    for (label, names) in [
+        ("waiting for", &progress.waiting_for),
+        ("skipped by the latest change", &progress.skipped),
+    ] {
+        if !names.is_empty() {
+            lines.push(format!("{label}: {}", names.join(", ")));
+        }
+    }
+    lines.join("\n") + "\n"
 }

@@ -12,7 +12,7 @@ use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ClusterId, DriveId, EnclosureId, Generation, Incarnation};
 use enfilade_storage_node::agent::{Agent, DriveSpec, Shelf};
 use enfilade_storage_node::api::{Nodes, ShardClient};
-use enfilade_storage_node::client::remote::{RemoteNodes, Transport};
+use enfilade_storage_node::client::remote::{self, RemoteNodes};
 use enfilade_storage_node::drive::file::{FileDrive, file_system_of};
 use enfilade_storage_node::drive::superblock::Superblock;
 use enfilade_storage_node::host::Host;
@@ -25,8 +25,8 @@ use tokio::sync::watch;
 
 use crate::cli::DriveAddArgs;
 use crate::cli::commands::say;
-use crate::credentials::Token;
 use crate::limits::Limits;
+use crate::role::transport::Transport;
 use crate::settings::{DriveConfig, DrivesConfig, NodeConfig};
 
 /// A running storage node: its service, its agent and, for remote clients, its HTTP server.
@@ -131,17 +131,17 @@ impl Node {
         metadata: &Arc<dyn MetadataClient>,
         nodes: Arc<dyn Nodes>,
         sources: DriveSources,
-        remote: Option<(TcpListener, &Token)>,
+        remote: Option<(TcpListener, &Transport)>,
     ) -> Result<Self> {
         let service = StorageNode::new(host.clone(), identity, Arc::clone(metadata));
         let (server, transport) = match remote {
             None => (None, None),
-            Some((listener, token)) => {
-                let transport = transport(token)?;
-                let server = HttpServer::start(listener, Arc::clone(&service), &token.credential);
+            Some((listener, transport)) => {
+                let tls = transport.tls().clone();
+                let server = HttpServer::start_tls(listener, Arc::clone(&service), tls);
                 (
                     Some(server.context("cannot start the shard server")?),
-                    Some(transport),
+                    Some(pool(transport)),
                 )
             }
         };
@@ -201,19 +201,14 @@ pub(crate) struct DeferredNodes(OnceLock<RemoteNodes>);
 
 impl DeferredNodes {
     /// Starts resolving node addresses through `view`.
-    ///
-    /// # Errors
-    /// When the token's credential is not a valid header value.
-    pub(crate) fn follow(&self, view: watch::Receiver<Arc<RootView>>, token: &Token) -> Result<()> {
-        let _ = self.0.set(RemoteNodes::new(transport(token)?, view));
-        Ok(())
+    pub(crate) fn follow(&self, view: watch::Receiver<Arc<RootView>>, transport: &Transport) {
+        let _ = self.0.set(RemoteNodes::new(pool(transport), view));
     }
 }
 
 /// A new connection pool for the data ports of other nodes.
-fn transport(token: &Token) -> Result<Transport> {
-    Transport::new(&token.credential, &Settings::default())
-        .context("invalid credential in the token")
+fn pool(transport: &Transport) -> remote::Transport {
+    remote::Transport::with_tls(transport.tls(), &Settings::default())
 }
 
 impl Nodes for DeferredNodes {

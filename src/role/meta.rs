@@ -13,6 +13,7 @@ use enfilade_cluster::env::Env;
 use enfilade_cluster::server::{MetadataService, Replica};
 use enfilade_cluster::settings::Settings;
 use enfilade_cluster::wire::{Identity, Peers, dial_tcp};
+use enfilade_crypto::tls::peer::{Mode, PeerTls};
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation, PartitionId, Profile};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -31,7 +32,7 @@ pub(crate) struct Meta {
     server: Option<JoinHandle<std::io::Result<()>>>,
 }
 
-/// The peer table: this process's credentials and the replica addresses.
+/// A peer table with a fixed token, for a short task. It uses TLS where the peer supports it.
 ///
 /// # Errors
 /// When the token's credential is not a valid header value.
@@ -40,10 +41,21 @@ pub(crate) fn peers(
     life: Incarnation,
     addresses: impl IntoIterator<Item = (EnclosureId, String)>,
 ) -> Result<Arc<Peers>> {
+    let tls = PeerTls::new(&token.credential, Mode::Unknown)?;
+    peers_with(token, tls, life, addresses)
+}
+
+/// A peer table whose credentials and mode follow `tls`.
+pub(super) fn peers_with(
+    token: &Token,
+    tls: PeerTls,
+    life: Incarnation,
+    addresses: impl IntoIterator<Item = (EnclosureId, String)>,
+) -> Result<Arc<Peers>> {
     let identity = Identity::new(token.cluster, life, &token.credential);
     let identity = identity.context("invalid credential in the token")?;
     Ok(Peers::new(
-        identity,
+        identity.with_tls(tls),
         addresses.into_iter().collect(),
         dial_tcp(),
     ))

@@ -150,3 +150,21 @@ fn backups_are_on_by_default_and_can_be_set_or_switched_off() {
     }
     assert!(complaint(&format!("{FULL}[backup]\nkeep = 0\n"), &[]).contains("nonzero"));
 }
+
+#[test]
+fn tls_and_admin_access_read_back_and_incomplete_sections_are_refused() {
+    let variables = [
+        ("ENFILADE_NODE_ADMIN__BASIC_AUTH", "false"),
+        ("ENFILADE_NODE_TLS__REQUIRED", "true"),
+        ("ENFILADE_NODE_TLS__CERT", "s3.crt"),
+        ("ENFILADE_NODE_TLS__KEY", "s3.key"),
+    ];
+    let mut config = parse(FULL, &variables).unwrap();
+    assert_eq!(parse(&config.text().unwrap(), &[]).unwrap(), config);
+    let access = config.admin.access();
+    assert!(!access.basic_auth && access.open_metrics && access.open_health);
+    config.anchor(Path::new("/etc/enfilade"));
+    assert_eq!(config.tls.key, Some("/etc/enfilade/s3.key".into()));
+    assert!(complaint(FULL, &variables[..2]).contains("a gateway needs tls.cert"));
+    assert!(complaint(FULL, &variables[..3]).contains("tls.key is missing"));
+}

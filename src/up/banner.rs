@@ -42,6 +42,8 @@ pub(crate) struct Banner<'a> {
     pub(crate) program: PathBuf,
     pub(crate) s3: SocketAddr,
     pub(crate) admin: SocketAddr,
+    /// The certificate of both listeners, if they serve https.
+    pub(crate) certificate: Option<PathBuf>,
     /// A summary of the enclosures and drives.
     pub(crate) shape: String,
 }
@@ -78,7 +80,11 @@ impl fmt::Display for Banner<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f)?;
         self.write_credentials(f)?;
-        let (s3, admin) = (local_url(self.s3), local_url(self.admin));
+        let scheme = self.certificate.as_ref().map_or("http", |_| "https");
+        let (s3, admin) = (local_url(scheme, self.s3), local_url(scheme, self.admin));
+        if let Some(file) = self.certificate.as_ref().map(quote) {
+            writeln!(f, "  export ENFILADE_CA_CERT={file} AWS_CA_BUNDLE={file}")?;
+        }
         // AWS CLI versions before 2.13 ignore AWS_ENDPOINT_URL and would send the request to AWS.
         let aws = format!("aws --endpoint-url {s3} s3");
         let commands = [
@@ -95,7 +101,7 @@ impl fmt::Display for Banner<'_> {
         }
         writeln!(
             f,
-            "\nenfilade is ready: S3 at http://{}, admin at http://{}, {}",
+            "\nenfilade is ready: S3 at {scheme}://{}, admin at {scheme}://{}, {}",
             self.s3, self.admin, self.shape
         )
     }
@@ -108,14 +114,14 @@ fn assignments(credentials: &RootCredentials) -> String {
 }
 
 /// The quoted URL at which a client on this machine reaches a listener.
-fn local_url(mut address: SocketAddr) -> String {
+fn local_url(scheme: &str, mut address: SocketAddr) -> String {
     if address.ip().is_unspecified() {
         address.set_ip(match address {
             SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
             SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
         });
     }
-    quote(format!("http://{address}"))
+    quote(format!("{scheme}://{address}"))
 }
 
 #[cfg(test)]
@@ -136,6 +142,7 @@ mod tests {
             program: PathBuf::from("/opt/my tools/enfilade"),
             s3: "0.0.0.0:9000".parse().unwrap(),
             admin: "[::]:9001".parse().unwrap(),
+            certificate: None,
             shape: "6 enclosures".to_owned(),
         };
         banner.to_string()

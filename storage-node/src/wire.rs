@@ -11,7 +11,8 @@
 //! | `POST /shard/v1/probe` | [`PortProbe`] | status 204; 404 from the first release |
 //!
 //! An error is a status of 400 or more with a `ShardError` as the head. Every request carries the
-//! cluster's credential as a bearer token.
+//! cluster's credential as a bearer token. A connection that begins with a TLS handshake uses
+//! mutual TLS.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;

@@ -1,6 +1,7 @@
 //! One accepted connection, and the record of its activity that decides whether it may be closed.
 
 use std::io::{self, IoSlice};
+use std::net::IpAddr;
 use std::os::fd::AsRawFd;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,7 +12,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tonic::transport::server::Connected;
 
 use super::Table;
 use crate::env::Clock;
@@ -72,6 +72,10 @@ impl Activity {
             accepted,
             state,
         }))
+    }
+
+    pub(super) fn clock(&self) -> Arc<dyn Clock> {
+        Arc::clone(&self.0.clock)
     }
 
     /// Records the start of a request, which ends when the last clone of the result is dropped.
@@ -196,6 +200,21 @@ impl Connection {
     pub fn activity(&self) -> Activity {
         self.activity.clone()
     }
+
+    /// The client's address, unless it has already disconnected.
+    pub fn peer_ip(&self) -> Option<IpAddr> {
+        Some(self.stream.peer_addr().ok()?.ip().to_canonical())
+    }
+
+    /// Waits for the next byte without consuming it. `None` at the end of the stream.
+    pub(super) async fn peek(&self) -> io::Result<Option<u8>> {
+        let mut byte = [0];
+        let len = std::future::poll_fn(|cx| {
+            let outcome = self.stream.poll_peek(cx, &mut ReadBuf::new(&mut byte));
+            self.activity.observe(Direction::Read, cx, outcome)
+        });
+        Ok((len.await? > 0).then_some(byte[0]))
+    }
 }
 
 #[expect(
@@ -218,14 +237,6 @@ fn limit_unsent(stream: &TcpStream) -> io::Result<()> {
 impl Drop for Connection {
     fn drop(&mut self) {
         self.entry.0.remove(self.entry.1);
-    }
-}
-
-impl Connected for Connection {
-    type ConnectInfo = Activity;
-
-    fn connect_info(&self) -> Activity {
-        self.activity()
     }
 }
 

@@ -21,7 +21,7 @@ use super::MetadataService;
 use crate::api::error::MetadataError;
 use crate::api::level::Level;
 use crate::call::Call;
-use crate::connections::{Acceptor, Activity};
+use crate::connections::{self, Acceptor, Origin};
 use crate::descriptors::Port;
 use crate::env;
 use crate::raft::bootstrap::range_of;
@@ -59,9 +59,17 @@ impl MetadataService {
             clock,
         );
         let connections = futures::stream::unfold(acceptor, |acceptor| async {
-            Some((Ok::<_, io::Error>(acceptor.accept().await), acceptor))
+            Some((acceptor.accept().await, acceptor))
         });
-        self.serve_on(connections).await
+        let tls = self.peers().identity().tls().cloned();
+        let handshakes = connections.map(move |connection| {
+            let tls = tls.clone();
+            async move { connections::Stream::accept_peer(connection, tls.as_ref()).await }
+        });
+        // One more than the limit, so that a full port still accepts and evicts.
+        let streams = handshakes.buffer_unordered(CONNECTIONS_MAX + 1);
+        self.serve_on(streams.filter_map(|stream| async { stream.map(Ok::<_, io::Error>) }))
+            .await
     }
 
     /// Serves a stream of connections of any type until the service is shut down.
@@ -107,9 +115,11 @@ impl MetadataService {
 
     /// Checks the headers of a request, before any of its message is read.
     fn authenticate(&self, mut head: Request<()>) -> Result<Request<()>, Status> {
-        self.peers().identity().admit(head.metadata())?;
-        if let Some(activity) = head.extensions().get::<Activity>() {
-            let call = activity.begin();
+        let origin = head.extensions().get::<Origin>();
+        let certified = origin.is_some_and(|origin| origin.certified);
+        self.peers().identity().admit(head.metadata(), certified)?;
+        if let Some(origin) = origin {
+            let call = origin.activity.begin();
             call.authenticated();
             head.extensions_mut().insert(call);
         }

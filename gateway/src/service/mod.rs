@@ -10,15 +10,20 @@ mod server;
 mod tests;
 
 use std::future::Future;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::connections::Acceptor;
 use enfilade_cluster::descriptors::Port;
 use enfilade_cluster::env::Env;
+use enfilade_crypto::keyring::Keyring;
+use enfilade_crypto::tls::server::ServerTls;
 use enfilade_storage_node::api::Nodes;
 use tokio::net::TcpListener;
 
+use crate::identity::Identities;
+use crate::kms::Kms;
 use crate::path::DataPath;
 use crate::s3::{Backend, S3Settings};
 use crate::settings::{PathSettings, ViewSettings};
@@ -60,6 +65,15 @@ pub enum GatewayError {
     Credentials,
 }
 
+/// The connection of a request, as a request extension. Never taken from forwarded headers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Client {
+    /// The address of the other end.
+    pub(crate) peer: Option<IpAddr>,
+    /// Whether the connection uses TLS.
+    pub(crate) secure: bool,
+}
+
 /// The S3 endpoint of a cluster. Stateless, so any number may serve the same cluster.
 #[derive(Clone)]
 pub struct Gateway {
@@ -69,7 +83,7 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Creates a gateway and starts its background workers. Must be called within a tokio runtime.
+    /// Creates a gateway with an empty keyring; see [`Gateway::with_keys`].
     ///
     /// # Errors
     /// When the credentials are too short, or the registry already holds a gateway's metrics.
@@ -79,6 +93,22 @@ impl Gateway {
         metadata: Arc<dyn MetadataClient>,
         nodes: Arc<dyn Nodes>,
         registry: &prometheus::Registry,
+    ) -> Result<Self, GatewayError> {
+        let kms = Kms::embedded(Keyring::default());
+        Self::with_keys(settings, env, metadata, nodes, registry, kms)
+    }
+
+    /// Creates a gateway and starts its background workers. Must be called within a tokio runtime.
+    ///
+    /// # Errors
+    /// As for [`Gateway::new`].
+    pub fn with_keys(
+        settings: GatewaySettings,
+        env: Env,
+        metadata: Arc<dyn MetadataClient>,
+        nodes: Arc<dyn Nodes>,
+        registry: &prometheus::Registry,
+        kms: Kms,
     ) -> Result<Self, GatewayError> {
         let s3 = settings.s3;
         if s3.access_key.len() < 3 || s3.secret_key.len() < 8 {
@@ -94,12 +124,17 @@ impl Gateway {
             Arc::clone(&view),
         );
         path.metrics().register(registry)?;
+        let (access_key, secret_key) = (s3.access_key.as_str(), s3.secret_key.as_str());
+        let identities = Identities::new(access_key, secret_key, kms.keyring().clone());
         let backend = Backend {
             settings: Arc::new(s3),
             env,
             metadata,
             view,
             path: Arc::new(path),
+            kms,
+            identities: Arc::new(identities),
+            configs: Arc::default(),
         };
         let layer = Layer::new(&backend, metrics.clone());
         Ok(Self {
@@ -122,13 +157,32 @@ impl Gateway {
     /// Serves until `shutdown` completes, then stops accepting connections and gives in-flight
     /// requests [`S3Settings::drain_time`] to finish.
     pub async fn serve(&self, listener: TcpListener, shutdown: impl Future<Output = ()>) {
+        self.serve_with(listener, None, shutdown).await;
+    }
+
+    /// Like [`Gateway::serve`], but over TLS only. A plaintext request gets an error that says so.
+    pub async fn serve_tls(
+        &self,
+        listener: TcpListener,
+        tls: ServerTls,
+        shutdown: impl Future<Output = ()>,
+    ) {
+        self.serve_with(listener, Some(tls), shutdown).await;
+    }
+
+    async fn serve_with(
+        &self,
+        listener: TcpListener,
+        tls: Option<ServerTls>,
+        shutdown: impl Future<Output = ()>,
+    ) {
         let settings = &self.backend.settings;
         let (max, clock) = (
             settings.connections_max,
             Arc::clone(&self.backend.env.clock),
         );
         let acceptor = Acceptor::new(listener, Port::S3, max, settings.head_time, clock);
-        let server = Server::new(self.layer.clone(), settings);
+        let server = Server::new(self.layer.clone(), settings, tls);
         let handler = |connection, watcher| {
             let (server, open) = (server.clone(), self.metrics.connection());
             async move {

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_cluster::connections::{Activity, Connection};
+use enfilade_cluster::connections::{Activity, Connection, Stream};
+use enfilade_crypto::tls::server::ServerTls;
+use http::header::{CONNECTION, CONTENT_TYPE, HeaderValue};
 use http::{Request, Response, StatusCode, Version};
-use http_body_util::{BodyExt, Either, Empty};
+use http_body_util::{BodyExt, Either, Full};
 use hyper::body::{Body, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -15,6 +17,7 @@ use s3s::StdError;
 use tokio::sync::Semaphore;
 
 use crate::s3::S3Settings;
+use crate::service::Client;
 use crate::service::layer::Layer;
 
 /// The size of an HTTP/1.1 connection's read buffer and of its write buffer, and therefore the
@@ -36,6 +39,11 @@ const WINDOW_BYTES: u32 = 256 << 10;
 /// How often a silent HTTP/2 connection is pinged, and how long it has to respond.
 const PING: Duration = Duration::from_secs(30);
 
+/// The response to a plaintext request on a TLS port.
+const HTTPS_REQUIRED: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<Error>\
+    <Code>InvalidRequest</Code>\
+    <Message>This port accepts only HTTPS. Use an https:// endpoint.</Message></Error>";
+
 /// Serves the connections of one listener. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Server {
@@ -43,10 +51,11 @@ pub(super) struct Server {
     http: Arc<auto::Builder<TokioExecutor>>,
     /// HTTP/2 requests in flight, which the connection limit alone would not bound.
     streams: Arc<Semaphore>,
+    tls: Option<ServerTls>,
 }
 
 impl Server {
-    pub(super) fn new(layer: Layer, settings: &S3Settings) -> Self {
+    pub(super) fn new(layer: Layer, settings: &S3Settings, tls: Option<ServerTls>) -> Self {
         let mut http = auto::Builder::new(TokioExecutor::new());
         http.http1()
             .timer(TokioTimer::new())
@@ -69,13 +78,26 @@ impl Server {
             layer,
             http: Arc::new(http),
             streams: Arc::new(Semaphore::new(streams)),
+            tls,
         }
     }
 
     /// Serves a connection until it closes.
     pub(super) async fn serve(self, connection: Connection, watcher: Watcher) {
         let (http, activity) = (Arc::clone(&self.http), connection.activity());
-        let service = service_fn(move |request| self.clone().respond(request, activity.clone()));
+        let peer = connection.peer_ip();
+        let accepted = match &self.tls {
+            Some(tls) => Stream::accept(connection, |_| Some(tls.config())).await,
+            None => Ok(Stream::Plain(connection)),
+        };
+        let connection = match accepted {
+            Ok(stream) => stream,
+            Err(error) => return tracing::debug!(?peer, %error, "S3 handshake failed"),
+        };
+        let secure = connection.is_tls();
+        let client = Client { peer, secure };
+        let service =
+            service_fn(move |request| self.clone().respond(request, activity.clone(), client));
         let connection = http.serve_connection(TokioIo::new(connection), service);
         if let Err(error) = watcher.watch(connection.into_owned()).await {
             tracing::debug!(error, "S3 connection closed with an error");
@@ -86,13 +108,22 @@ impl Server {
         self,
         mut request: Request<Incoming>,
         activity: Activity,
+        client: Client,
     ) -> Result<Response<impl Body<Data = bytes::Bytes, Error = StdError>>, s3s::HttpError> {
+        if self.tls.is_some() && !client.secure {
+            let mut response = Response::new(Either::Left(Full::from(HTTPS_REQUIRED)));
+            *response.status_mut() = StatusCode::BAD_REQUEST;
+            let headers = response.headers_mut();
+            headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
+            headers.insert(CONNECTION, HeaderValue::from_static("close"));
+            return Ok(response);
+        }
         let stream = match request.version() {
             Version::HTTP_2 => match self.streams.try_acquire_owned() {
                 Ok(permit) => Some(permit),
                 Err(_) => {
                     // Without a body, so that flow control cannot keep the response in memory.
-                    let mut response = Response::new(Either::Left(Empty::new()));
+                    let mut response = Response::new(Either::Left(Full::default()));
                     *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
                     return Ok(response);
                 }
@@ -102,6 +133,7 @@ impl Server {
         // The layer marks the call as authenticated when it has verified the signature.
         let call = activity.begin();
         request.extensions_mut().insert(call.clone());
+        request.extensions_mut().insert(client);
         let response = self.layer.call(request).await?;
         // The request is in flight until its response body is dropped.
         let in_flight = (call, stream);

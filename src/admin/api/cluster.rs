@@ -1,24 +1,53 @@
-//! Cluster-wide routes: status, topology, token and bootstrap, and the reports between processes.
+//! Cluster-wide routes: status, topology, token, TLS, bootstrap, and reports between processes.
 
 use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
+use enfilade_cluster::api::document::Documents;
+use enfilade_cluster::api::level::Level;
+use enfilade_cluster::api::root::RootRefusal;
+use enfilade_cluster::env::Env;
 use enfilade_placement::Topology;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json};
 use super::routes::{Admin, Routes};
 use crate::admin::model;
+use crate::credentials::Token;
 use crate::role::backups;
+use crate::role::transport::policy::{self, Policy, Progress};
+
+/// The most attempts to edit the transport policy while processes keep advancing it.
+const EDITS_MAX: usize = 5;
+
+/// The body of `POST tls`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SwitchTls {
+    enabled: bool,
+    #[serde(default)]
+    force: bool,
+}
+
+/// The body of `POST token/rotate`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RotateToken {
+    #[serde(default)]
+    force: bool,
+}
 
 pub(super) fn routes() -> Routes {
     Routes::new()
         .route("/status", get(status))
         .route("/topology", get(topology))
         .route("/token", get(token))
+        .route("/token/rotate", post(rotate_token))
+        .route("/tls", get(tls).post(switch_tls))
         .route("/birth", post(bootstrap))
         .route("/local", post(local_report))
         .route("/backups", get(local_backups))
@@ -34,8 +63,71 @@ async fn topology(cluster: Cluster) -> Reply<Topology> {
 }
 
 async fn token(State(admin): State<Arc<Admin>>) -> Json<model::TokenText> {
-    let token = admin.token.text();
+    let token = admin.transport.token().text();
     Json(model::TokenText { token })
+}
+
+async fn tls(cluster: Cluster) -> Reply<Progress> {
+    let topology = cluster.view().await?.topology;
+    progress(&*cluster.documents().await?, &topology)
+}
+
+async fn switch_tls(cluster: Cluster, Json(request): Json<SwitchTls>) -> Reply<Progress> {
+    change(&cluster, |policy, documents, topology| {
+        if let Some(name) = policy::requiring_tls(documents, topology) {
+            anyhow::ensure!(
+                request.enabled,
+                "cannot disable mutual TLS: {name} has tls.required set; unset it and restart \
+                 that process first"
+            );
+        }
+        policy.switch_tls(request.enabled, request.force)
+    })
+    .await
+}
+
+async fn rotate_token(cluster: Cluster, Json(request): Json<RotateToken>) -> Reply<Progress> {
+    let (admin, new) = (&cluster.admin, Token::generate(&Env::real()).credential);
+    change(&cluster, |policy, _, _| {
+        let old = admin.transport.token().credential;
+        policy.rotate((&old, &new), &admin.keyring, request.force)
+    })
+    .await
+}
+
+/// Begins or resumes a change of the transport policy. The processes carry it out.
+async fn change(
+    cluster: &Cluster,
+    decide: impl Fn(Policy, &Documents, &Topology) -> anyhow::Result<Policy>,
+) -> Reply<Progress> {
+    let view = cluster.view().await?;
+    if Level::new(view.level) < Level::SECOND {
+        return Err(AdminError::conflict(
+            "mutual TLS and token rotation require cluster level 2. Upgrade all processes, then \
+             run `enfilade upgrade finish`",
+        ));
+    }
+    let (cache, env) = (cluster.admin.documents()?, Env::real());
+    for _ in 0..EDITS_MAX {
+        let documents = cluster.documents().await?;
+        let edit = Policy::read(&documents)
+            .and_then(|policy| decide(policy, &documents, &view.topology)?.edit())
+            .map_err(|error| AdminError::conflict(format!("{error:#}")))?;
+        let edited = cache.edit(&env, vec![edit], None).await;
+        match edited.map_err(AdminError::unavailable)? {
+            Ok(documents) => return progress(&documents, &view.topology),
+            Err(RootRefusal::StaleDocument) => {}
+            Err(refusal) => return Err(AdminError::conflict(refusal)),
+        }
+    }
+    Err(AdminError::unavailable(
+        "the transport policy keeps changing; retry shortly",
+    ))
+}
+
+fn progress(documents: &Documents, topology: &Topology) -> Reply<Progress> {
+    let policy = Policy::read(documents).map_err(AdminError::internal)?;
+    Ok(Json(policy.progress(documents, topology)))
 }
 
 async fn bootstrap(

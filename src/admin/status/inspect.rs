@@ -17,7 +17,7 @@ use super::ports;
 use crate::admin::client::AdminClient;
 use crate::admin::local::{self, LocalDrives};
 use crate::admin::model::{LocalDrive, LocalQuery, LocalReport, UnreachablePort};
-use crate::credentials::{RootCredentials, Token};
+use crate::role::transport::Transport;
 
 /// The time that processes have for their reports; it includes their own probes.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(2500);
@@ -81,19 +81,16 @@ impl Inspection {
 
 /// Inspects the cluster, and remembers the hardware of processes that stop answering.
 pub(crate) struct Inspector {
-    /// The credentials for requests between processes: the cluster token, never the root password.
-    pub(crate) credentials: RootCredentials,
+    /// Requests between processes use the cluster token, never the root password.
+    transport: Transport,
     last: Mutex<Inspection>,
 }
 
 impl Inspector {
-    /// Creates an inspector that authenticates with `token`.
-    pub(crate) fn new(token: &Token) -> Self {
+    /// Creates an inspector that connects through `transport`.
+    pub(crate) fn new(transport: &Transport) -> Self {
         Self {
-            credentials: RootCredentials {
-                user: "cluster-token".to_owned(),
-                password: token.text(),
-            },
+            transport: transport.clone(),
             last: Mutex::default(),
         }
     }
@@ -146,8 +143,7 @@ impl Inspector {
     /// Requests the report of an enclosure's process. Returns `None` if it does not respond or its
     /// release lacks this route.
     async fn ask(&self, of: &Enclosure, query: LocalQuery) -> Option<(EnclosureId, LocalReport)> {
-        let url = format!("http://{}", of.admin_address);
-        let client = AdminClient::new(&url, &self.credentials).ok()?;
+        let client = AdminClient::peer(&of.admin_address, &self.transport, false).ok()?;
         Some((of.id, client.post("local", &query).await.ok()?))
     }
 }

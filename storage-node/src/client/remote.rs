@@ -11,12 +11,13 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use enfilade_cluster::api::root::RootView;
 use enfilade_cluster::descriptors;
+use enfilade_crypto::tls::connector::PeerConnector;
+use enfilade_crypto::tls::peer::{PeerTls, Protocol};
 use enfilade_placement::EnclosureId;
 use http::header::AUTHORIZATION;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -52,10 +53,44 @@ pub struct CredentialError;
 /// The connection pool and credential shared by all node clients. Clones share the pool.
 #[derive(Clone)]
 pub struct Transport {
-    http: Client<HttpConnector, Chunks>,
-    credential: HeaderValue,
+    pools: Arc<Pools>,
     append_deadline: Duration,
     read_deadline: Duration,
+}
+
+type Pool = Client<PeerConnector, Chunks>;
+
+/// The connections to all nodes, and the source of the credential.
+enum Pools {
+    Fixed(Box<Pool>, HeaderValue),
+    /// One pool for each protocol, so that a change of mode applies to the next request.
+    Peers(Box<[Pool; 3]>, PeerTls),
+}
+
+impl Pools {
+    /// The pool and the `Authorization` header for the next request.
+    fn current(&self) -> (&Pool, HeaderValue) {
+        match self {
+            Self::Fixed(pool, credential) => (pool, credential.clone()),
+            Self::Peers(pools, tls) => {
+                let [plaintext, secure, either] = &**pools;
+                let pool = match tls.protocol() {
+                    Protocol::Plaintext => plaintext,
+                    Protocol::Tls => secure,
+                    Protocol::TlsIfSupported => either,
+                };
+                (pool, tls.authorization())
+            }
+        }
+    }
+}
+
+fn pool(connector: PeerConnector) -> Pool {
+    Client::builder(TokioExecutor::new())
+        .pool_max_idle_per_host(IDLE_MAX)
+        .pool_idle_timeout(IDLE_TIME)
+        .pool_timer(TokioTimer::new())
+        .build(connector)
 }
 
 impl Transport {
@@ -64,24 +99,27 @@ impl Transport {
     /// # Errors
     /// If the credential is not a valid header value.
     pub fn new(credential: &str, settings: &Settings) -> Result<Self, CredentialError> {
-        let mut connector = HttpConnector::new();
-        connector.set_connect_timeout(Some(settings.connect_timeout));
-        connector.set_nodelay(true);
-        let http = Client::builder(TokioExecutor::new())
-            .pool_max_idle_per_host(IDLE_MAX)
-            .pool_idle_timeout(IDLE_TIME)
-            .pool_timer(TokioTimer::new())
-            .build(connector);
         let mut value: HeaderValue = format!("Bearer {credential}")
             .parse()
             .map_err(|_| CredentialError)?;
         value.set_sensitive(true);
-        Ok(Self {
-            http,
-            credential: value,
+        let pool = Box::new(pool(PeerConnector::plaintext(settings.connect_timeout)));
+        Ok(Self::of(Pools::Fixed(pool, value), settings))
+    }
+
+    /// Creates a transport that follows the credential and the mode of `tls`.
+    pub fn with_tls(tls: &PeerTls, settings: &Settings) -> Self {
+        let pools = [Protocol::Plaintext, Protocol::Tls, Protocol::TlsIfSupported]
+            .map(|protocol| pool(PeerConnector::new(tls, protocol, settings.connect_timeout)));
+        Self::of(Pools::Peers(Box::new(pools), tls.clone()), settings)
+    }
+
+    fn of(pools: Pools, settings: &Settings) -> Self {
+        Self {
+            pools: Arc::new(pools),
             append_deadline: settings.append_deadline,
             read_deadline: settings.read_deadline,
-        })
+        }
     }
 
     /// A client of the node that listens at `host:port`.
@@ -151,9 +189,8 @@ impl RemoteNode {
         let mut request = Request::new(body);
         *request.method_mut() = Method::POST;
         *request.uri_mut() = uri;
-        request
-            .headers_mut()
-            .insert(AUTHORIZATION, self.transport.credential.clone());
+        let (pool, credential) = self.transport.pools.current();
+        request.headers_mut().insert(AUTHORIZATION, credential);
         if path == PROBE {
             // A firewall may block only new connections, so every probe opens one.
             let close = HeaderValue::from_static("close");
@@ -161,7 +198,7 @@ impl RemoteNode {
                 .headers_mut()
                 .insert(http::header::CONNECTION, close);
         }
-        let sent = self.transport.http.request(request).await;
+        let sent = pool.request(request).await;
         sent.map_err(|error| self.unreachable(&describe(&error)))
     }
 

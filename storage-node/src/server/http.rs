@@ -7,9 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_cluster::connections::{Acceptor, Call, Connection};
+use enfilade_cluster::connections::{Acceptor, Call, Connection, Stream};
 use enfilade_cluster::descriptors::Port;
 use enfilade_cluster::env::Clock;
+use enfilade_crypto::tls::peer::{PeerTls, Rejection};
 use http::header::AUTHORIZATION;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -64,14 +65,33 @@ impl HttpServer {
         node: Arc<StorageNode>,
         credential: &str,
     ) -> std::io::Result<Self> {
+        let expected = format!("Bearer {credential}").into();
+        Self::start_with(listener, node, Admission::Fixed(expected))
+    }
+
+    /// Like [`HttpServer::start`], but accepts mutual TLS and follows the credentials and the mode
+    /// of `tls`.
+    ///
+    /// # Errors
+    /// If the listener has no local address.
+    pub fn start_tls(
+        listener: TcpListener,
+        node: Arc<StorageNode>,
+        tls: PeerTls,
+    ) -> std::io::Result<Self> {
+        Self::start_with(listener, node, Admission::Peers(tls))
+    }
+
+    fn start_with(
+        listener: TcpListener,
+        node: Arc<StorageNode>,
+        admission: Admission,
+    ) -> std::io::Result<Self> {
         let address = listener.local_addr()?;
         let stop = CancellationToken::new();
         let clock = Arc::clone(&node.host().env.clock);
         let acceptor = Acceptor::new(listener, Port::Shard, CONNECTIONS_MAX, IDLE_DEADLINE, clock);
-        let service = Service {
-            node,
-            expected: format!("Bearer {credential}").into(),
-        };
+        let service = Service { node, admission };
         let handler = move |connection, watcher| serve(connection, watcher, service.clone());
         let stopped = stop.clone().cancelled_owned();
         let task = tokio::spawn(acceptor.serve(stopped, DRAIN_DEADLINE, handler));
@@ -98,17 +118,46 @@ impl HttpServer {
 #[derive(Clone)]
 struct Service {
     node: Arc<StorageNode>,
-    expected: Arc<str>,
+    admission: Admission,
+}
+
+/// Decides which requests are served.
+#[derive(Clone)]
+enum Admission {
+    /// Plaintext requests with this `Authorization` header.
+    Fixed(Arc<str>),
+    Peers(PeerTls),
+}
+
+impl Admission {
+    const fn tls(&self) -> Option<&PeerTls> {
+        match self {
+            Self::Fixed(_) => None,
+            Self::Peers(tls) => Some(tls),
+        }
+    }
+
+    fn check(&self, authorization: &[u8], certified: bool) -> Result<(), Rejection> {
+        match self {
+            Self::Fixed(expected) if authorization.ct_eq(expected.as_bytes()).into() => Ok(()),
+            Self::Fixed(_) => Err(Rejection::Credential),
+            Self::Peers(tls) => tls.admit(authorization, certified),
+        }
+    }
 }
 
 /// Serves one connection.
 async fn serve(connection: Connection, watcher: Watcher, service: Service) {
-    let (activity, sending) = (connection.activity(), ResponseTimer::default());
+    let Some(connection) = Stream::accept_peer(connection, service.admission.tls()).await else {
+        return;
+    };
+    let (origin, sending) = (connection.origin(), ResponseTimer::default());
+    let (activity, certified) = (origin.activity, origin.certified);
     let (clock, watched) = (Arc::clone(&service.node.host().env.clock), sending.clone());
     let handler = service_fn(move |request| {
         let (service, sending, call) = (service.clone(), sending.clone(), activity.begin());
         async move {
-            let answer = service.answer(request, &call).await;
+            let answer = service.answer(request, &call, certified).await;
             let now = service.node.host().env.clock.now();
             Ok::<_, Infallible>(answer.map(|chunks| chunks.watched(sending.begin(now))))
         }
@@ -154,15 +203,18 @@ impl ResponseTimer {
 }
 
 impl Service {
-    async fn answer(&self, request: Request<Incoming>, call: &Call) -> Response<Chunks> {
+    async fn answer(
+        &self,
+        request: Request<Incoming>,
+        call: &Call,
+        certified: bool,
+    ) -> Response<Chunks> {
         let given = request
             .headers()
             .get(AUTHORIZATION)
-            .map(http::HeaderValue::as_bytes);
-        if !given.is_some_and(|given| given.ct_eq(self.expected.as_bytes()).into()) {
-            return refusal(&ShardError::Forbidden(
-                "wrong cluster credential".to_owned(),
-            ));
+            .map_or(&[][..], http::HeaderValue::as_bytes);
+        if let Err(rejection) = self.admission.check(given, certified) {
+            return refusal(&ShardError::Forbidden(rejection.to_string()));
         }
         call.authenticated();
         if request.method() != Method::POST {

@@ -1,0 +1,161 @@
+//! An accepted connection after its TLS handshake, if it has one.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use enfilade_crypto::tls::ServerConfig;
+use enfilade_crypto::tls::peer::PeerTls;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::rustls::server::Acceptor;
+use tokio_rustls::server::TlsStream;
+use tonic::transport::server::Connected;
+
+use super::{Activity, Connection};
+
+/// The time from the first byte of a handshake to its end.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The first byte of a TLS connection. No HTTP request begins with it.
+const HANDSHAKE_RECORD: u8 = 0x16;
+
+/// A connection in plaintext or with TLS.
+pub enum Stream {
+    /// Without TLS.
+    Plain(Connection),
+    /// With a completed handshake.
+    Tls(Box<TlsStream<Connection>>),
+}
+
+/// What a request's handler knows about its connection.
+#[derive(Clone)]
+pub struct Origin {
+    /// The request activity of the connection.
+    pub activity: Activity,
+    /// Whether the client presented a valid certificate.
+    pub certified: bool,
+}
+
+impl Stream {
+    /// Waits for the client's first byte, and completes the handshake that it may begin. `choose`
+    /// gets the server name that the client asks for. Meanwhile the connection counts against its
+    /// port's limit, and is evicted like any other that has not authenticated.
+    ///
+    /// # Errors
+    /// When the connection is closed, the handshake fails or times out, or `choose` returns `None`.
+    pub async fn accept(
+        connection: Connection,
+        choose: impl FnOnce(Option<&str>) -> Option<Arc<ServerConfig>>,
+    ) -> io::Result<Self> {
+        if connection.peek().await? != Some(HANDSHAKE_RECORD) {
+            return Ok(Self::Plain(connection));
+        }
+        let clock = connection.activity().clock();
+        // Boxed, so that its size does not add to the task of every plaintext connection.
+        let handshake = Box::pin(async {
+            let start = LazyConfigAcceptor::new(Acceptor::default(), connection).await?;
+            let config = choose(start.client_hello().server_name());
+            let config = config.ok_or_else(|| io::Error::other("no certificate is configured"))?;
+            start.into_stream(config).await
+        });
+        tokio::select! {
+            stream = handshake => Ok(Self::Tls(Box::new(stream?))),
+            () = clock.sleep(HANDSHAKE_TIMEOUT) => Err(io::ErrorKind::TimedOut.into()),
+        }
+    }
+
+    /// Accepts a connection from another process of the cluster. Failures are logged.
+    pub async fn accept_peer(connection: Connection, tls: Option<&PeerTls>) -> Option<Self> {
+        let Some(tls) = tls else {
+            return Some(Self::Plain(connection));
+        };
+        let address = connection.peer_ip();
+        let accepted = Self::accept(connection, |_| Some(tls.server_config())).await;
+        let log = |error: &io::Error| tracing::debug!(?address, %error, "peer handshake failed");
+        accepted.inspect_err(log).ok()
+    }
+
+    /// Whether the connection is encrypted.
+    pub const fn is_tls(&self) -> bool {
+        matches!(self, Self::Tls(_))
+    }
+
+    /// The activity and the authentication of the connection.
+    pub fn origin(&self) -> Origin {
+        let (connection, certified) = match self {
+            Self::Plain(connection) => (connection, false),
+            Self::Tls(stream) => {
+                let (connection, session) = stream.get_ref();
+                (connection, session.peer_certificates().is_some())
+            }
+        };
+        Origin {
+            activity: connection.activity(),
+            certified,
+        }
+    }
+}
+
+impl Connected for Stream {
+    type ConnectInfo = Origin;
+
+    fn connect_info(&self) -> Origin {
+        self.origin()
+    }
+}
+
+/// Calls a polling method of either variant.
+macro_rules! delegate {
+    ($stream:ident.$method:ident($($argument:expr),*)) => {
+        match $stream.get_mut() {
+            Stream::Plain(inner) => Pin::new(inner).$method($($argument),*),
+            Stream::Tls(inner) => Pin::new(inner).$method($($argument),*),
+        }
+    };
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        delegate!(self.poll_read(cx, buffer))
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        delegate!(self.poll_write(cx, bytes))
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        delegate!(self.poll_write_vectored(cx, slices))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        match self {
+            Self::Plain(inner) => inner.is_write_vectored(),
+            Self::Tls(inner) => inner.is_write_vectored(),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        delegate!(self.poll_flush(cx))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        delegate!(self.poll_shutdown(cx))
+    }
+}

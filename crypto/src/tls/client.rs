@@ -1,0 +1,109 @@
+//! Decides which servers an https client trusts.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+
+use super::pem::Pem;
+use super::{TlsError, provider};
+
+/// A configuration that trusts the system's authorities and those in `ca_file`.
+///
+/// A server that presents one of the file's certificates itself is trusted under any name. That
+/// covers self-signed certificates, and a local server that is reached by its IP address.
+///
+/// # Errors
+/// When the file is unreadable or malformed.
+pub fn config(ca_file: Option<&Path>) -> Result<Arc<ClientConfig>, TlsError> {
+    let mut roots = RootCertStore::empty();
+    let pinned = match ca_file {
+        Some(path) => add_file(path, &mut roots).map_err(|cause| {
+            let path = path.to_owned();
+            TlsError::Certificate { path, cause }
+        })?,
+        None => Vec::new(),
+    };
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    let provider = provider();
+    let verifier = Verifier {
+        roots,
+        pinned,
+        algorithms: provider.signature_verification_algorithms,
+    };
+    let config = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .map_err(TlsError::library)?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_no_client_auth();
+    Ok(Arc::new(config))
+}
+
+fn add_file(
+    path: &Path,
+    roots: &mut RootCertStore,
+) -> Result<Vec<CertificateDer<'static>>, String> {
+    let certificates = Pem::read(path)?.certificates()?;
+    for (number, certificate) in (1..).zip(&certificates) {
+        let added = roots.add(certificate.clone());
+        added.map_err(|error| format!("certificate {number} is malformed: {error}"))?;
+    }
+    Ok(certificates)
+}
+
+/// The standard verification, preceded by a comparison with the pinned certificates.
+#[derive(Debug)]
+struct Verifier {
+    roots: RootCertStore,
+    pinned: Vec<CertificateDer<'static>>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        issuers: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        if !self.pinned.iter().any(|pinned| pinned == certificate) {
+            let (parsed, all) = (
+                ParsedCertificate::try_from(certificate)?,
+                self.algorithms.all,
+            );
+            verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, issuers, now, all)?;
+            verify_server_name(&parsed, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

@@ -1,0 +1,125 @@
+//! Opens connections to the other processes of a cluster, for hyper and tonic.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use http::Uri;
+use hyper_rustls::MaybeHttpsStream;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioIo;
+use rustls::pki_types::ServerName;
+use rustls::{AlertDescription, CertificateError, Error};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tower::{BoxError, Service, ServiceExt as _};
+
+use super::peer::{PeerTls, Protocol, SERVER_NAME};
+
+/// The time that a peer has for its part of the handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A connection to a peer.
+pub type PeerStream = MaybeHttpsStream<TokioIo<TcpStream>>;
+
+/// Connects to `http://host:port` with one [`Protocol`].
+#[derive(Debug, Clone)]
+pub struct PeerConnector {
+    tcp: HttpConnector,
+    tls: Option<PeerTls>,
+    fall_back: bool,
+}
+
+/// A peer's certificate is from another authority.
+#[derive(Debug, thiserror::Error)]
+#[error("the peer has another cluster token; compare with `enfilade cluster token`")]
+struct UnknownAuthority;
+
+impl PeerConnector {
+    /// Creates a connector that never uses TLS.
+    pub fn plaintext(connect_timeout: Duration) -> Self {
+        let mut tcp = HttpConnector::new();
+        tcp.set_connect_timeout(Some(connect_timeout));
+        tcp.set_nodelay(true);
+        Self {
+            tcp,
+            tls: None,
+            fall_back: false,
+        }
+    }
+
+    /// Creates a connector that uses the current certificate of `tls` for each connection.
+    pub fn new(tls: &PeerTls, protocol: Protocol, connect_timeout: Duration) -> Self {
+        Self {
+            tls: (protocol != Protocol::Plaintext).then(|| tls.clone()),
+            fall_back: protocol == Protocol::TlsIfSupported,
+            ..Self::plaintext(connect_timeout)
+        }
+    }
+
+    /// Whether the metadata port at `address` accepts this process's certificate, and the other
+    /// way round. `None` if the handshake fails for another reason. The credential is not sent.
+    pub async fn is_trusted_by(tls: &PeerTls, address: &str, timeout: Duration) -> Option<bool> {
+        let uri = format!("http://{address}").parse().ok()?;
+        let check = async {
+            let connected = Self::new(tls, Protocol::Tls, timeout).connect(uri).await;
+            let stream = match connected {
+                Ok(stream) => stream,
+                Err(error) => return error.is::<UnknownAuthority>().then_some(false),
+            };
+            // The server checks last. If it accepts, it begins with its HTTP/2 settings.
+            match TokioIo::new(stream).read_u8().await {
+                Ok(_) => Some(true),
+                Err(error) => {
+                    let unknown = Error::AlertReceived(AlertDescription::UnknownCA);
+                    (tls_error(&error) == Some(&unknown)).then_some(false)
+                }
+            }
+        };
+        tokio::time::timeout(timeout, check).await.ok()?
+    }
+
+    async fn connect(self, uri: Uri) -> Result<PeerStream, BoxError> {
+        let tcp = self.tcp.clone().oneshot(uri.clone()).await?;
+        let Some(tls) = &self.tls else {
+            return Ok(MaybeHttpsStream::Http(tcp));
+        };
+        let handshake = TlsConnector::from(tls.client_config())
+            .connect(ServerName::try_from(SERVER_NAME)?, TokioIo::new(tcp));
+        let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await;
+        let error = match handshake.map_err(|_| "the TLS handshake timed out")? {
+            Ok(stream) => return Ok(MaybeHttpsStream::Https(TokioIo::new(stream))),
+            Err(error) => error,
+        };
+        match tls_error(&error) {
+            Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
+                Err(UnknownAuthority.into())
+            }
+            // A release without TLS responds in HTTP. A closed connection proves nothing.
+            Some(Error::InvalidMessage(_)) if self.fall_back => {
+                Ok(MaybeHttpsStream::Http(self.tcp.oneshot(uri).await?))
+            }
+            _ => Err(format!("the TLS handshake failed: {error}").into()),
+        }
+    }
+}
+
+fn tls_error(error: &io::Error) -> Option<&Error> {
+    error.get_ref()?.downcast_ref()
+}
+
+impl Service<Uri> for PeerConnector {
+    type Response = PeerStream;
+    type Error = BoxError;
+    type Future = Pin<Box<dyn Future<Output = Result<PeerStream, BoxError>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        Box::pin(self.clone().connect(uri))
+    }
+}

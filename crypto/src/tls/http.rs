@@ -1,0 +1,86 @@
+//! A small http and https client for external services.
+
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Request, Response};
+use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
+use hyper_rustls::HttpsConnector;
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+
+use super::{TlsError, client};
+
+/// The time for a whole request, including the connection and the response body.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The size and idle timeout of the connection pool for one host.
+const IDLE_MAX: usize = 16;
+const IDLE_TIME: Duration = Duration::from_secs(30);
+
+/// A request got no complete response.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum HttpError {
+    /// The connection or the handshake failed.
+    #[error("{0}")]
+    Connection(String),
+    /// The response did not arrive in time.
+    #[error("no response within {TIMEOUT:?}")]
+    Timeout,
+    /// The response body exceeds the limit.
+    #[error("the response is longer than {0} bytes")]
+    TooLong(usize),
+}
+
+/// A pooling HTTP/1.1 client that follows no redirects. Clones share the pool.
+#[derive(Debug, Clone)]
+pub struct HttpsClient(Client<HttpsConnector<HttpConnector>, Full<Bytes>>);
+
+impl HttpsClient {
+    /// Creates a client that trusts the system's authorities and those in `ca_file`.
+    ///
+    /// # Errors
+    /// When the file is unreadable or malformed.
+    pub fn new(ca_file: Option<&Path>) -> Result<Self, TlsError> {
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        let client = Client::builder(TokioExecutor::new())
+            .pool_max_idle_per_host(IDLE_MAX)
+            .pool_idle_timeout(IDLE_TIME)
+            .pool_timer(TokioTimer::new())
+            .build(HttpsConnector::from((tcp, client::config(ca_file)?)));
+        Ok(Self(client))
+    }
+
+    /// Sends a request with an absolute URL, and reads a body of at most `max_len` bytes.
+    ///
+    /// # Errors
+    /// When no complete response arrives. An error status is not an error here.
+    pub async fn send(
+        &self,
+        request: Request<Full<Bytes>>,
+        max_len: usize,
+    ) -> Result<Response<Bytes>, HttpError> {
+        let exchange = async {
+            let response = self.0.request(request).await;
+            let (head, body) = response.map_err(|error| describe(&error))?.into_parts();
+            match Limited::new(body, max_len).collect().await {
+                Ok(body) => Ok(Response::from_parts(head, body.to_bytes())),
+                Err(error) if error.is::<LengthLimitError>() => Err(HttpError::TooLong(max_len)),
+                Err(error) => Err(describe(&*error)),
+            }
+        };
+        let response = tokio::time::timeout(TIMEOUT, exchange).await;
+        response.unwrap_or(Err(HttpError::Timeout))
+    }
+}
+
+/// Formats an error with its source chain, which hyper omits.
+fn describe(error: &(dyn std::error::Error + 'static)) -> HttpError {
+    let chain = std::iter::successors(Some(error), |error| error.source());
+    let chain: Vec<String> = chain.map(ToString::to_string).collect();
+    HttpError::Connection(chain.join(": "))
+}
