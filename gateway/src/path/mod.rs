@@ -6,6 +6,9 @@
 //! In `read`, `pieces` iterates over an object's blobs, `plan` maps a range to stripes and
 //! fragments, `hedge` fetches a group of stripes and decodes around missing or slow fragments,
 //! `get` reads ahead and verifies, and `download` exposes the result as a stream.
+//!
+//! Both see only stored bytes. For an encrypted blob, `sealing` turns the body into frames before
+//! `put`, and `opening` turns the frames that `download` yields into plaintext.
 
 mod budget;
 mod codecs;
@@ -26,6 +29,7 @@ use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::record::Blob;
 use enfilade_cluster::env::{Clock, Env};
 use enfilade_cluster::workers::Supervisor;
+use enfilade_crypto::frame::{Opener, Sealer};
 use enfilade_placement::{DriveId, Generation, Volume, VolumeId};
 use enfilade_storage_node::api::error::ShardError;
 use enfilade_storage_node::api::{Nodes, ShardAddress, ShardClient};
@@ -36,6 +40,7 @@ use self::read::latency::Latency;
 use self::read::missing::Reporter;
 use self::read::watermark::ActiveReads;
 use self::write::marks::Marks;
+use crate::digest::Digests;
 use crate::metrics::PathMetrics;
 use crate::settings::PathSettings;
 use crate::view::View;
@@ -47,6 +52,17 @@ use types::{ReadContent, ReadError, ReadStream, WriteBody, WriteError, Written};
 
 /// Bytes that slow uploads may hold outside the write budget: 1,000 incomplete stripes at 4+2.
 pub const SLOW_UPLOAD_MEMORY: u64 = 256 << 20;
+
+/// Bytes that encrypted uploads may hold before the write budget covers them.
+pub const SEALING_MEMORY: u64 = 256 << 20;
+
+/// Encrypted downloads that may decrypt a whole batch at once: 64 MiB in all.
+const OPENED_BATCHES: usize = 256;
+
+/// The frames that one job encrypts or decrypts: enough to pay for the thread handoff.
+const BATCH_FRAMES: usize = 4;
+
+pub(crate) use read::opening::FrameSlice;
 
 /// Chunks of downloads that are handed to clients without a copy. Each keeps one member's response
 /// in memory, which is [`PathSettings::read_bytes`] long.
@@ -68,6 +84,8 @@ struct Inner {
     codecs: Codecs,
     /// For encoding, decoding and checksums of fragments.
     coding: Compute,
+    /// For encryption and decryption.
+    ciphering: Compute,
     /// For body digests, which are much slower and must not delay encoding.
     digesting: Compute,
     marks: Marks,
@@ -86,6 +104,10 @@ struct Inner {
     read_budget: Budget,
     /// For the incomplete stripes of slow uploads.
     slow_budget: Budget,
+    /// For the batches of encrypted uploads; see [`write::sealing`].
+    sealing_budget: Budget,
+    /// Decrypted batches that downloads may hold; see [`read::opening`].
+    opened_batches: Arc<Semaphore>,
     /// Chunks that clients may hold without a copy; see [`read::download`].
     shared_chunks: Arc<Semaphore>,
     metrics: PathMetrics,
@@ -111,6 +133,7 @@ impl DataPath {
             volumes: Arc::new(volumes),
             codecs: Codecs::default(),
             coding: Compute::new(),
+            ciphering: Compute::new(),
             digesting: Compute::new(),
             marks: Marks::default(),
             missing: Reporter::start(&workers, env.clone(), Arc::clone(&metadata)),
@@ -123,6 +146,8 @@ impl DataPath {
             write_budget: Budget::new(settings.write_budget, metrics.write_budget.clone()),
             read_budget: Budget::new(settings.read_budget, metrics.read_budget.clone()),
             slow_budget: Budget::new(SLOW_UPLOAD_MEMORY, metrics.write_budget.clone()),
+            sealing_budget: Budget::new(SEALING_MEMORY, metrics.write_budget.clone()),
+            opened_batches: Arc::new(Semaphore::new(OPENED_BATCHES)),
             shared_chunks: Arc::new(Semaphore::new(SHARED_CHUNKS)),
             metrics,
             settings,
@@ -145,6 +170,27 @@ impl DataPath {
     /// See [`WriteError`]. A failure never affects a record.
     pub async fn write(&self, body: WriteBody) -> Result<Written, WriteError> {
         write::put::write(Arc::clone(&self.inner), body).await
+    }
+
+    /// Like [`Self::write`], but stores the body as encrypted frames. The lengths and digests of
+    /// `body`, and the returned digests, refer to the plaintext.
+    pub(crate) async fn write_sealed(
+        &self,
+        body: WriteBody,
+        sealer: Sealer,
+    ) -> Result<(Written, Digests), WriteError> {
+        write::sealing::write(Arc::clone(&self.inner), body, sealer).await
+    }
+
+    /// Decrypts `stored`, which [`Self::read`] opened over exactly the bytes of `frames`. As there,
+    /// the first bytes are verified before this returns.
+    pub(crate) async fn decrypt(
+        &self,
+        stored: ReadStream,
+        frames: impl Iterator<Item = FrameSlice> + Send + 'static,
+        opener: Opener,
+    ) -> Result<ReadStream, ReadError> {
+        read::opening::open(Arc::clone(&self.inner), stored, Box::new(frames), opener).await
     }
 
     /// Opens the byte range `range` of an object, truncated to the object's length.

@@ -130,4 +130,7 @@ pub enum ReadError {
     /// A metadata request failed.
     #[error("metadata request failed")]
     Metadata(#[source] MetadataError),
+    /// A frame of an encrypted object is truncated, altered or out of place.
+    #[error("failed to decrypt the object: {0}")]
+    Undecryptable(#[from] enfilade_crypto::frame::FrameError),
 }

@@ -1,33 +1,33 @@
-//! Steps shared by all handlers: bucket lookup, receiving a body and proposing a command.
+//! Steps shared by all handlers: looking up an object and proposing a command.
 
 use std::sync::Arc;
 
 use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::command::{KeyOp, KeyReply, Refusal, Versioning, WriteRequest};
+use enfilade_cluster::api::extension::Amendment;
 use enfilade_cluster::api::key::{KEY_LEN_MAX, ObjectKey};
+use enfilade_cluster::api::level::Level;
 use enfilade_cluster::api::query::FetchedObject;
-use enfilade_cluster::api::record::{ChecksumAlgorithm, ObjectRecord, VersionId, VersionKind};
-use enfilade_cluster::api::root::{Bucket, EtagKind, RootView};
+use enfilade_cluster::api::record::{ObjectRecord, VersionId, VersionKind};
+use enfilade_cluster::api::root::{Bucket, RootView};
 use enfilade_cluster::env::Env;
 use enfilade_placement::{RequestId, Stamp};
-use enfilade_storage_node::api::Owner;
 use http::HeaderMap;
-use s3s::dto::{self, StreamingBlob};
 use s3s::{S3ErrorCode, S3Result};
 
+use crate::identity::Identities;
+use crate::kms::Kms;
 use crate::path::DataPath;
-use crate::path::types::{WriteBody, Written};
 use crate::s3::S3Settings;
-use crate::s3::body::{CheckedBody, announced_len};
-use crate::s3::checksum::{self, Claims};
-use crate::s3::errors::{self, BodyErrorSlot};
+use crate::s3::config::ConfigCache;
+use crate::s3::errors;
 use crate::view::View;
-
-/// The longest body of one put or part, as in S3.
-pub(crate) const BODY_LEN_MAX: u64 = 5 << 30;
 
 /// The most attempts to propose a command while the bucket's settings keep changing.
 const REVISIONS_MAX: usize = 5;
+
+/// The most attempts to amend a version that other requests keep changing.
+pub(crate) const AMENDMENTS_MAX: usize = 16;
 
 /// The settings and cluster clients that handlers use. Cheap to clone.
 #[derive(Clone)]
@@ -38,46 +38,15 @@ pub(crate) struct Backend {
     /// The cached root state.
     pub(crate) view: Arc<View>,
     pub(crate) path: Arc<DataPath>,
-}
-
-/// A request body to be written as a blob.
-pub(crate) struct IncomingUpload<'a> {
-    /// The key or part that the blob will belong to.
-    pub(crate) owner: Owner,
-    pub(crate) body: Option<StreamingBlob>,
-    pub(crate) headers: &'a HeaderMap,
-    /// The digests that the client declared.
-    pub(crate) claims: &'a Claims,
-    /// The checksum to compute.
-    pub(crate) algorithm: Option<ChecksumAlgorithm>,
-    /// SHA-256 of the body, when its signature is verified as the body is read.
-    pub(crate) verified: Option<[u8; 32]>,
-    /// The kind of ETag to compute.
-    pub(crate) etag: EtagKind,
+    /// Wraps and unwraps the data keys of objects.
+    pub(crate) kms: Kms,
+    /// Resolves access keys to callers.
+    pub(crate) identities: Arc<Identities>,
+    /// The parsed configuration documents of buckets.
+    pub(crate) configs: Arc<ConfigCache>,
 }
 
 impl Backend {
-    /// Looks up a bucket by name.
-    ///
-    /// # Errors
-    /// `NoSuchBucket`; `AccessDenied` when the client expects another owner; 503 when the cluster
-    /// view is stale.
-    pub(crate) async fn bucket(&self, name: &str, expected: Option<&str>) -> S3Result<Bucket> {
-        let root = self.view.wait_fresh().await.map_err(errors::stale_view)?;
-        let bucket = match root.buckets.get(name) {
-            Some(bucket) => bucket.clone(),
-            // The bucket may be newer than the cached view.
-            None => self.refreshed(name).await?,
-        };
-        match expected {
-            Some(owner) if owner != bucket.owner => Err(errors::error(
-                S3ErrorCode::AccessDenied,
-                "The bucket is not owned by the expected owner",
-            )),
-            _ => Ok(bucket),
-        }
-    }
-
     /// Refreshes and returns the root state.
     pub(crate) async fn root(&self) -> S3Result<Arc<RootView>> {
         self.view.refresh().await.map_err(errors::metadata)
@@ -91,6 +60,26 @@ impl Backend {
             .ok_or_else(errors::no_such_bucket)
     }
 
+    /// Whether the cluster's level allows documents, extensions and amendments.
+    pub(crate) fn is_level_2(&self) -> bool {
+        Level::new(self.view.root().level) >= Level::SECOND
+    }
+
+    /// Rejects a feature that older releases could not read. `feature` starts the message.
+    ///
+    /// # Errors
+    /// `NotImplemented` while the cluster is at level 1.
+    pub(crate) fn require_level_2(&self, feature: &'static str) -> S3Result<()> {
+        if self.is_level_2() {
+            return Ok(());
+        }
+        let text = format!(
+            "{feature} requires cluster level 2. Upgrade all processes, then run \
+             `enfilade upgrade finish`"
+        );
+        Err(errors::error(S3ErrorCode::NotImplemented, text))
+    }
+
     /// Rejects writes while the cluster recovers from a restore (PROTOCOLS 9). No volume would
     /// accept them, but the data path would only find that out after a timeout.
     ///
@@ -101,47 +90,6 @@ impl Backend {
             true => Err(errors::recovering()),
             false => Ok(()),
         }
-    }
-
-    /// Writes a body as one blob, which no record references yet.
-    ///
-    /// # Errors
-    /// The S3 error for a body that is too long, too short, wrongly signed or too slow; 503 when
-    /// the cluster cannot store it.
-    pub(crate) async fn receive(&self, what: IncomingUpload<'_>) -> S3Result<Written> {
-        self.check_writable()?;
-        let len = announced_len(what.headers)?;
-        if len > BODY_LEN_MAX {
-            return Err(errors::too_large());
-        }
-        let fault = BodyErrorSlot::default();
-        let body = CheckedBody::new(what.body, len, self.settings.body, &self.env, &fault);
-        let body = body
-            .open()
-            .await
-            .map_err(|error| fault.explain(error.into()))?;
-        // The signature check computes the same digest.
-        let known = what
-            .verified
-            .filter(|_| what.algorithm == Some(ChecksumAlgorithm::Sha256));
-        let digest = match known {
-            Some(_) => None,
-            None => checksum::wanted(what.algorithm),
-        };
-        let body = WriteBody {
-            owner: what.owner,
-            body,
-            len: Some(len),
-            len_max: BODY_LEN_MAX,
-            digest,
-            md5: what.etag == EtagKind::Md5 || what.claims.md5.is_some(),
-        };
-        let written = self.path.write(body).await;
-        let mut written = written.map_err(|error| fault.explain(error))?;
-        if let Some(sha256) = known {
-            written.digest = Some((ChecksumAlgorithm::Sha256, sha256.to_vec()));
-        }
-        Ok(written)
     }
 
     /// Proposes a command for a key under `request`, which is the blob's ID if the command
@@ -157,6 +105,18 @@ impl Backend {
         request: RequestId,
         op: KeyOp,
     ) -> S3Result<KeyReply> {
+        let outcome = self.propose(bucket, key, request, op).await?;
+        outcome.map_err(errors::refusal)
+    }
+
+    /// Like [`Self::commit`], but leaves the state machine's refusal to the caller.
+    pub(crate) async fn propose(
+        &self,
+        bucket: &Bucket,
+        key: &str,
+        request: RequestId,
+        op: KeyOp,
+    ) -> S3Result<Result<KeyReply, Refusal>> {
         let (mut revision, mut request) = (bucket.revision, request);
         for _ in 0..REVISIONS_MAX {
             let command = WriteRequest {
@@ -172,11 +132,11 @@ impl Backend {
                 .await
                 .map_err(errors::metadata)?
             {
-                Ok(reply) => return Ok(reply),
+                Ok(reply) => return Ok(Ok(reply)),
                 Err(refusal) => refusal,
             };
             let (Refusal::StaleRevision(_) | Refusal::BucketFenced) = refusal else {
-                return Err(errors::refusal(refusal));
+                return Ok(Err(refusal));
             };
             let now = self.refreshed(&bucket.name).await?;
             if now.id != bucket.id {
@@ -195,6 +155,38 @@ impl Backend {
         Err(errors::unavailable(
             "The bucket's settings changed repeatedly during the request. Retry the request",
         ))
+    }
+
+    /// Changes a version in place and returns its record as it was before. `change` decides from
+    /// the record, and is called again if another request changed the version first.
+    ///
+    /// # Errors
+    /// As [`Self::found`] and [`Self::commit`], and those of `change`.
+    pub(crate) async fn amend(
+        &self,
+        bucket: &Bucket,
+        key: &str,
+        version: Option<&str>,
+        change: impl Fn(&ObjectRecord) -> S3Result<Amendment> + Send + Sync,
+    ) -> S3Result<ObjectRecord> {
+        let at = ObjectKey::new(bucket.id, key);
+        for _ in 0..AMENDMENTS_MAX {
+            let record = self.found(&at, version).await?.record;
+            let change = change(&record)?;
+            self.require_level_2("Changing a stored object")?;
+            let op = KeyOp::Amend {
+                stamp: record.stamp,
+                revision: record.revision(),
+                at_ms: self.env.clock.wall_ms(),
+                change,
+            };
+            match self.propose(bucket, key, self.request(), op).await? {
+                Ok(_) => return Ok(record),
+                Err(Refusal::StaleVersion) => {}
+                Err(refusal) => return Err(errors::refusal(refusal)),
+            }
+        }
+        Err(contended())
     }
 
     /// Looks up the current object of a key, or the given version.
@@ -225,15 +217,11 @@ impl Backend {
     pub(crate) fn request(&self) -> RequestId {
         RequestId::new(self.env.random.next_u128())
     }
+}
 
-    /// The `Owner` element of responses.
-    pub(crate) fn owner(&self) -> dto::Owner {
-        let id = Some(self.settings.access_key.clone());
-        dto::Owner {
-            display_name: id.clone(),
-            id,
-        }
-    }
+/// The error after [`AMENDMENTS_MAX`] attempts.
+pub(crate) fn contended() -> s3s::S3Error {
+    errors::slow_down("The object changed repeatedly during the request. Retry the request")
 }
 
 /// The S3 version id of what was written while versioning was not enabled.

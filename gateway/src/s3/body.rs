@@ -12,6 +12,9 @@ use s3s::{S3Error, S3ErrorCode, S3Result, StdError};
 use crate::path::types::{Body, BodyError, ReadStream};
 use crate::s3::errors::{self, BodyErrorSlot, incomplete, timed_out};
 
+/// The longest body of one put or part, as in S3.
+pub(crate) const BODY_LEN_MAX: u64 = 5 << 30;
+
 /// Timeouts for request and response bodies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BodyTimes {
@@ -42,7 +45,8 @@ pub(crate) fn announced_len(headers: &HeaderMap) -> S3Result<u64> {
 /// and the trailers read.
 pub(crate) struct CheckedBody {
     blob: StreamingBlob,
-    left: u64,
+    /// The bytes still to come, if the length was declared.
+    left: Option<u64>,
     ended: bool,
     env: Env,
     times: BodyTimes,
@@ -51,10 +55,10 @@ pub(crate) struct CheckedBody {
 }
 
 impl CheckedBody {
-    /// Wraps a body of declared length `len`. A failure is stored in `fault`.
+    /// Wraps a body whose length is `len`, if declared. A failure is stored in `fault`.
     pub(crate) fn new(
         blob: Option<StreamingBlob>,
-        len: u64,
+        len: impl Into<Option<u64>>,
         times: BodyTimes,
         env: &Env,
         fault: &BodyErrorSlot,
@@ -64,7 +68,7 @@ impl CheckedBody {
         let (env, fault) = (env.clone(), fault.clone());
         Self {
             blob,
-            left: len,
+            left: len.into(),
             ended: false,
             env,
             times,
@@ -78,7 +82,7 @@ impl CheckedBody {
     /// An empty body is read to its end first: the data path may never poll it, but its signature
     /// and trailers must still be verified.
     pub(crate) async fn open(mut self) -> Result<Body, BodyError> {
-        if self.left == 0 {
+        if self.left == Some(0) {
             match self.next().await {
                 None => return Ok(stream::empty().boxed()),
                 Some(Err(error)) => return Err(error),
@@ -100,7 +104,7 @@ impl CheckedBody {
         }
         let piece = match self.piece().await {
             Ok(Some(piece)) => piece,
-            Ok(None) if self.left == 0 => {
+            Ok(None) if self.left.is_none_or(|left| left == 0) => {
                 self.ended = true;
                 return None;
             }
@@ -111,10 +115,13 @@ impl CheckedBody {
             }
             Err(error) => return Some(Err(self.broken(error))),
         };
-        let Some(left) = self.left.checked_sub(piece.len() as u64) else {
+        let Some(left) = self.left else {
+            return Some(Ok(piece));
+        };
+        let Some(left) = left.checked_sub(piece.len() as u64) else {
             return Some(Err(self.broken(incomplete(LONGER))));
         };
-        self.left = left;
+        self.left = Some(left);
         if left == 0 {
             match self.piece().await {
                 Ok(None) => self.ended = true,
@@ -167,7 +174,7 @@ fn classify(error: StdError) -> S3Error {
 }
 
 /// Turns a read into the body of a write, for a copy.
-pub(crate) fn relay(bytes: ReadStream, fault: &BodyErrorSlot) -> Body {
+pub(super) fn relay(bytes: ReadStream, fault: &BodyErrorSlot) -> Body {
     let fault = fault.clone();
     let pieces = bytes.map(move |piece| {
         piece.map_err(|error| {

@@ -5,15 +5,13 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use enfilade_cluster::api::record::{Checksum, ChecksumAlgorithm, ChecksumScope};
-use enfilade_cluster::api::root::EtagKind;
 use http::HeaderMap;
 use s3s::crypto::Checksum as _;
 use s3s::{S3ErrorCode, S3Result, crypto, dto};
 
 use crate::auth::Trailers;
 use crate::digest::crc::Crc;
-use crate::digest::fast_etag;
-use crate::path::types::Written;
+use crate::object_io::StoredBlob;
 use crate::s3::errors;
 
 /// All algorithms, with their headers and names in S3.
@@ -174,8 +172,12 @@ impl Claims {
     ///
     /// # Errors
     /// `BadDigest` on a mismatch; `IncompleteBody` when a declared trailer is missing.
-    pub(crate) fn verify(&self, written: &Written, trailers: Option<&Trailers>) -> S3Result<()> {
-        self.compare(written.md5, |algorithm| found(written, algorithm), trailers)
+    pub(crate) fn verify(&self, written: &StoredBlob, trailers: Option<&Trailers>) -> S3Result<()> {
+        self.compare(
+            written.digests.md5,
+            |algorithm| found(written, algorithm),
+            trailers,
+        )
     }
 
     /// Like [`Self::verify`], for a body in memory.
@@ -250,16 +252,22 @@ fn md5_value(value: &[u8]) -> S3Result<[u8; 16]> {
 }
 
 fn checksum_value(algorithm: ChecksumAlgorithm, value: &[u8]) -> S3Result<Vec<u8>> {
-    let bytes = STANDARD.decode(value).ok();
-    let text = format!("Value for the {} checksum is invalid", name(algorithm));
-    bytes
-        .filter(|bytes| bytes.len() == digest_len(algorithm))
-        .ok_or_else(|| errors::invalid_request(text))
+    let text = || format!("Value for the {} checksum is invalid", name(algorithm));
+    match STANDARD.decode(value) {
+        Ok(bytes) if bytes.len() == digest_len(algorithm) => Ok(bytes),
+        Ok(_) => Err(errors::invalid_request(text())),
+        Err(_) => Err(errors::error(S3ErrorCode::BadDigest, text())),
+    }
 }
 
 /// Decodes a base64 checksum; `None` when it is malformed.
 pub(crate) fn raw(algorithm: ChecksumAlgorithm, value: &str) -> Option<Vec<u8>> {
     checksum_value(algorithm, value.as_bytes()).ok()
+}
+
+/// Encodes a raw checksum as S3 writes it.
+pub(crate) fn encoded(raw: &[u8]) -> String {
+    STANDARD.encode(raw)
 }
 
 const fn digest_len(algorithm: ChecksumAlgorithm) -> usize {
@@ -289,26 +297,11 @@ pub(crate) fn wanted(algorithm: Option<ChecksumAlgorithm>) -> Option<ChecksumAlg
     algorithm.filter(|algorithm| *algorithm != ChecksumAlgorithm::Crc64Nvme)
 }
 
-/// The ETag of a body that was written.
-///
-/// # Errors
-/// When the data path was not asked for its MD5.
-pub(crate) fn etag_of(written: &Written, kind: EtagKind) -> S3Result<String> {
-    match (kind, written.md5) {
-        (EtagKind::Fast, _) => Ok(fast_etag(written.blob.crc64, written.blob.len)),
-        (EtagKind::Md5, Some(md5)) => Ok(hex::encode(md5)),
-        (EtagKind::Md5, None) => Err(errors::internal(
-            "a required digest was not computed",
-            "MD5",
-        )),
-    }
-}
-
-fn found(written: &Written, algorithm: ChecksumAlgorithm) -> S3Result<Vec<u8>> {
+fn found(written: &StoredBlob, algorithm: ChecksumAlgorithm) -> S3Result<Vec<u8>> {
     if algorithm == ChecksumAlgorithm::Crc64Nvme {
-        return Ok(written.blob.crc64.to_be_bytes().to_vec());
+        return Ok(written.digests.crc64.to_be_bytes().to_vec());
     }
-    let digest = written.digest.as_ref();
+    let digest = written.digests.asked.as_ref();
     let digest = digest.filter(|(computed, _)| *computed == algorithm);
     let missing = || errors::internal("a required digest was not computed", name(algorithm));
     digest.map(|(_, value)| value.clone()).ok_or_else(missing)
@@ -319,7 +312,7 @@ fn found(written: &Written, algorithm: ChecksumAlgorithm) -> S3Result<Vec<u8>> {
 /// # Errors
 /// When the data path was not asked to compute it.
 pub(crate) fn of_body(
-    written: &Written,
+    written: &StoredBlob,
     algorithm: Option<ChecksumAlgorithm>,
 ) -> S3Result<Checksum> {
     let algorithm = algorithm.unwrap_or(ChecksumAlgorithm::Crc64Nvme);
@@ -386,6 +379,7 @@ fn value_in(digest: &dto::Checksum, algorithm: ChecksumAlgorithm) -> Option<Stri
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::path::types::Written;
     use bytes::Bytes;
     use enfilade_cluster::api::record::{Blob, Place};
     use enfilade_placement::BlobId;
@@ -397,7 +391,7 @@ mod tests {
             .collect()
     }
 
-    fn written(body: &[u8]) -> Written {
+    fn written(body: &[u8]) -> StoredBlob {
         let crc64 = u64::from_be_bytes(crypto::Crc64Nvme::checksum(body));
         let blob = Blob {
             id: BlobId::new(1),
@@ -413,6 +407,7 @@ mod tests {
             md5,
             digest: Some((ChecksumAlgorithm::Crc32, crc32)),
         }
+        .into()
     }
 
     #[test]

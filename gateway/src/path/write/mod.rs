@@ -5,5 +5,6 @@ pub(super) mod digests;
 pub(super) mod marks;
 pub(super) mod put;
 pub(super) mod run;
+pub(super) mod sealing;
 pub(super) mod source;
 pub(super) mod window;

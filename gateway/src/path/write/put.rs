@@ -426,7 +426,7 @@ impl Assembler {
     }
 }
 
-fn took_too_long() -> WriteError {
+pub(super) fn took_too_long() -> WriteError {
     BodyError::Incomplete("the upload exceeded its time limit".to_owned()).into()
 }
 

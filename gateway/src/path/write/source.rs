@@ -187,6 +187,18 @@ impl Source {
         Ok(())
     }
 
+    /// Whether every byte has been consumed. Waits for the next piece if only that can tell.
+    ///
+    /// # Errors
+    /// As [`Source::fill`].
+    pub(super) async fn is_exhausted(&mut self) -> Result<bool, WriteError> {
+        while !self.ended && self.rest.is_empty() && self.left().is_none_or(|left| left == 0) {
+            let piece = self.body.next().await;
+            self.accept(piece)?;
+        }
+        Ok(self.is_ended())
+    }
+
     fn accept(&mut self, piece: Option<Result<Bytes, BodyError>>) -> Result<(), WriteError> {
         let Some(piece) = piece.transpose()? else {
             self.ended = true;

@@ -2,9 +2,12 @@
 //! checksum.
 
 use enfilade_cluster::api::command::{ChosenPart, KeyOp, KeyReply};
+use enfilade_cluster::api::extension::{Extension, Extensions, PartChecksum};
 use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::query::PartsQuery;
-use enfilade_cluster::api::record::{Checksum, ChecksumAlgorithm, ChecksumScope, PartRecord};
+use enfilade_cluster::api::record::{
+    Checksum, ChecksumAlgorithm, ChecksumScope, PartRecord, UploadRecord,
+};
 use enfilade_placement::UploadId;
 use md5::{Digest, Md5};
 use s3s::dto::{CompleteMultipartUploadInput, CompleteMultipartUploadOutput, CompletedPart};
@@ -12,72 +15,64 @@ use s3s::{S3Error, S3ErrorCode, S3Response, S3Result};
 
 use crate::request::RequestContext;
 use crate::s3::checksum::{self, named_checksums, scope_type, set_checksum};
-use crate::s3::multipart::{PARTS_MAX, UploadChecksum, upload_id};
+use crate::s3::multipart::{PARTS_MAX, UploadChecksum, find, upload_id};
 use crate::s3::object::conditions::{Preconditions, strong};
-use crate::s3::{Backend, errors, object};
+use crate::s3::object::write::{Target, put_version};
+use crate::s3::sse::{self, CustomerKey};
+use crate::s3::{Backend, errors};
 
 pub(crate) async fn upload(
     backend: &Backend,
     context: &RequestContext,
     input: CompleteMultipartUploadInput,
 ) -> S3Result<S3Response<CompleteMultipartUploadOutput>> {
-    let headers = &context.extras.headers;
-    let bucket = backend
-        .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
-        .await?;
-    let upload = upload_id(&input.upload_id)?;
-    let named = input
-        .multipart_upload
-        .as_ref()
-        .and_then(|named| named.parts.as_deref());
+    let (headers, bucket) = (&context.extras.headers, context.bucket()?);
+    let target = Target::new(backend, context, bucket, &input.key)?;
+    let (at, upload) = (target.at(), upload_id(&input.upload_id)?);
+    let named = input.multipart_upload.as_ref();
+    let named = named.and_then(|named| named.parts.as_deref());
     let named = chosen_parts(named.unwrap_or_default())?;
-    let at = ObjectKey::new(bucket.id, &input.key);
     // If the upload is already complete, its parts are gone and the state machine repeats its
     // reply.
-    let summary = match parts_of(backend, &at, upload).await? {
-        Some((chosen, parts)) => ObjectSummary::of(&named, &parts, chosen)?,
+    let open = find(backend, &at, upload).await?;
+    let summary = match &open {
+        Some((record, extensions)) => summarize(&target, record, extensions, &named).await?,
         None => ObjectSummary::default(),
     };
     summary.check(&input)?;
+    let mut extensions = Extensions::default();
+    if !summary.parts.is_empty() && backend.is_level_2() {
+        extensions.set(Extension::PartChecksums(summary.parts));
+    }
     let named_etag = etag_of_parts(named.iter().map(|part| part.chosen.etag.as_str()))?;
+    let modified_ms = backend.env.clock.wall_ms();
     let op = KeyOp::CompleteUpload {
         upload,
         etag: named_etag.clone(),
         parts: named.into_iter().map(|part| part.chosen).collect(),
         checksum: summary.checksum,
-        modified_ms: backend.env.clock.wall_ms(),
+        modified_ms,
         conditions: Preconditions::of(headers)
             .on_write(backend, &at, None)
             .await?,
     };
     let reply = backend
-        .commit(&bucket, &input.key, backend.request(), op)
+        .commit(bucket, &input.key, backend.request(), op.with(extensions))
         .await?;
-    let version_id = object::put_version(&bucket, &reply);
-    let KeyReply::Completed {
-        etag,
-        checksum,
-        len,
-        ..
-    } = reply
-    else {
-        return Err(errors::internal(
-            "unexpected metadata response to an upload completion",
-            upload,
-        ));
-    };
-    // Only a retry of the request that completed the upload succeeds again.
-    if etag != named_etag {
-        return Err(errors::no_such_upload());
-    }
-    let summary = ObjectSummary {
-        len: Some(len),
-        checksum,
-    };
+    let version_id = put_version(bucket, &reply);
+    let (summary, len) = completed(reply, &named_etag)?;
     summary.check(&input)?;
+    let headers = open.map(|(record, extensions)| {
+        target.headers(
+            extensions.encryption(),
+            &record.attributes,
+            len,
+            modified_ms,
+        )
+    });
     let mut output = CompleteMultipartUploadOutput {
         bucket: Some(input.bucket.clone()),
-        e_tag: Some(strong(etag)),
+        e_tag: Some(strong(named_etag)),
         location: Some(format!("/{}/{}", input.bucket, input.key)),
         key: Some(input.key),
         version_id,
@@ -87,7 +82,60 @@ pub(crate) async fn upload(
         output.checksum_type = Some(scope_type(checksum.scope));
         set_checksum!(output, checksum.algorithm, checksum.value);
     }
-    Ok(S3Response::new(output))
+    Ok(S3Response::with_headers(
+        output,
+        headers.unwrap_or_default(),
+    ))
+}
+
+/// The object that the state machine assembled, and its length.
+fn completed(reply: KeyReply, named_etag: &str) -> S3Result<(ObjectSummary, u64)> {
+    let KeyReply::Completed {
+        etag,
+        checksum,
+        len,
+        ..
+    } = reply
+    else {
+        let text = "unexpected metadata response to an upload completion";
+        return Err(errors::internal(text, named_etag));
+    };
+    // Only a retry of the request that completed the upload succeeds again.
+    if etag != named_etag {
+        return Err(errors::no_such_upload());
+    }
+    let summary = ObjectSummary {
+        len: Some(len),
+        checksum,
+        parts: Vec::new(),
+    };
+    Ok((summary, len))
+}
+
+/// Checks the request's encryption headers and part list against an open upload.
+async fn summarize(
+    target: &Target<'_>,
+    upload: &UploadRecord,
+    extensions: &Extensions,
+    named: &[NamedPart],
+) -> S3Result<ObjectSummary> {
+    let encryption = extensions.encryption();
+    sse::check_repeated(&target.context.extras.headers, encryption)?;
+    // As in S3, only an upload with a checksum algorithm needs its customer-provided key here.
+    let customer = CustomerKey::of_target(target.context)?;
+    if customer.is_some() || upload.checksum.is_some() {
+        sse::check_customer_key(encryption, customer.as_ref())?;
+    }
+    let Some(mut parts) = parts_of(target.backend, &target.at(), upload.id).await? else {
+        return Ok(ObjectSummary::default());
+    };
+    for part in &mut parts {
+        part.blob.len = extensions.client_len(part.blob.len);
+    }
+    match (encryption, upload.checksum) {
+        (Some(_), None) => ObjectSummary::of_encrypted(named, &parts),
+        (_, chosen) => ObjectSummary::of(named, &parts, chosen),
+    }
 }
 
 /// A part as listed in the request.
@@ -161,12 +209,12 @@ fn etag_of_parts<'a>(etags: impl Iterator<Item = &'a str>) -> S3Result<String> {
     Ok(format!("{}-{count}", hex::encode(md5.finalize())))
 }
 
-/// An upload's checksum settings and all its parts; `None` when the upload does not exist.
+/// All parts of an upload; `None` when the upload does not exist.
 async fn parts_of(
     backend: &Backend,
     at: &ObjectKey,
     upload: UploadId,
-) -> S3Result<Option<(Option<UploadChecksum>, Vec<PartRecord>)>> {
+) -> S3Result<Option<Vec<PartRecord>>> {
     let mut all: Vec<PartRecord> = Vec::new();
     loop {
         let after = all.last().map_or(0, |part| part.number);
@@ -184,7 +232,7 @@ async fn parts_of(
         let got = page.parts.len();
         all.extend(page.parts);
         if !page.more || got == 0 {
-            return Ok(Some((page.checksum, all)));
+            return Ok(Some(all));
         }
     }
 }
@@ -194,30 +242,53 @@ async fn parts_of(
 struct ObjectSummary {
     len: Option<u64>,
     checksum: Option<Checksum>,
+    /// The checksums of its parts, if the upload was created with a checksum algorithm.
+    parts: Vec<PartChecksum>,
+}
+
+/// The records of the parts that the request lists.
+fn matching<'a>(named: &[NamedPart], parts: &'a [PartRecord]) -> S3Result<Vec<&'a PartRecord>> {
+    let mut found = Vec::with_capacity(named.len());
+    for part in named {
+        let number = part.chosen.number;
+        let at = parts.binary_search_by_key(&number, |part| part.number);
+        let record = at.ok().and_then(|at| parts.get(at));
+        let Some(record) = record.filter(|record| record.etag == part.chosen.etag) else {
+            return Err(invalid_part(&format!("part {number}")));
+        };
+        let stored = record.checksum.as_ref().map(|checksum| checksum.algorithm);
+        if part.algorithm.is_some() && part.algorithm != stored {
+            return Err(invalid_part(&format!("checksum of part {number}")));
+        }
+        found.push(record);
+    }
+    Ok(found)
 }
 
 impl ObjectSummary {
+    /// For an encrypted upload without a checksum algorithm. The CRCs of its blobs cover
+    /// ciphertext, so the object has a checksum only if all parts have a CRC of one kind.
+    fn of_encrypted(named: &[NamedPart], parts: &[PartRecord]) -> S3Result<Self> {
+        let found = matching(named, parts)?;
+        let first = found.first().and_then(|part| part.checksum.as_ref());
+        let checksum = first.and_then(|first| {
+            let parts = found.iter().map(|part| raw_of(part, first.algorithm).ok());
+            checksum::combined(first.algorithm, &parts.collect::<Option<Vec<_>>>()?)
+        });
+        Ok(Self {
+            len: Some(found.iter().map(|part| part.blob.len).sum()),
+            checksum,
+            parts: Vec::new(),
+        })
+    }
+
     fn of(
         named: &[NamedPart],
         parts: &[PartRecord],
         chosen: Option<UploadChecksum>,
     ) -> S3Result<Self> {
-        let mut found = Vec::with_capacity(named.len());
-        for part in named {
-            let at = parts.binary_search_by_key(&part.chosen.number, |part| part.number);
-            let record = at.ok().and_then(|at| parts.get(at));
-            let Some(record) = record.filter(|record| record.etag == part.chosen.etag) else {
-                return Err(invalid_part(&format!("part {}", part.chosen.number)));
-            };
-            let stored = record.checksum.as_ref().map(|checksum| checksum.algorithm);
-            if part.algorithm.is_some() && part.algorithm != stored {
-                return Err(invalid_part(&format!(
-                    "checksum of part {}",
-                    part.chosen.number
-                )));
-            }
-            found.push(record);
-        }
+        let found = matching(named, parts)?;
+        let mut kept = Vec::new();
         let checksum = match chosen {
             None => {
                 let crc = |part: &&PartRecord| part.blob.crc64.to_be_bytes().to_vec();
@@ -230,6 +301,15 @@ impl ObjectSummary {
             Some((algorithm, scope)) => {
                 let parts = found.iter().map(|part| raw_of(part, algorithm));
                 let parts: Vec<(Vec<u8>, u64)> = parts.collect::<S3Result<_>>()?;
+                kept.extend(
+                    found
+                        .iter()
+                        .zip(&parts)
+                        .map(|(part, (raw, _))| PartChecksum {
+                            number: part.number,
+                            value: raw.clone(),
+                        }),
+                );
                 match scope {
                     ChecksumScope::FullObject => checksum::combined(algorithm, &parts),
                     ChecksumScope::Composite => {
@@ -243,6 +323,7 @@ impl ObjectSummary {
         Ok(Self {
             len: Some(len),
             checksum,
+            parts: kept,
         })
     }
 
@@ -256,6 +337,11 @@ impl ObjectSummary {
             return Err(errors::invalid_request(text));
         }
         let Some(summary) = &self.checksum else {
+            let claimed = named_checksums!(input).iter().any(|row| row.1.is_some());
+            if claimed && self.len.is_some() {
+                let text = "The upload was created without a checksum algorithm";
+                return Err(errors::invalid_request(text));
+            }
             return Ok(());
         };
         let scope = scope_type(summary.scope);

@@ -6,9 +6,10 @@ pub(super) mod parts;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use enfilade_cluster::api::command::KeyOp;
+use enfilade_cluster::api::extension::{Extensions, OwnedBy};
 use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::query::{UploadsPage, UploadsQuery};
-use enfilade_cluster::api::record::{ChecksumAlgorithm, ChecksumScope};
+use enfilade_cluster::api::record::{ChecksumAlgorithm, ChecksumScope, UploadRecord};
 use enfilade_placement::UploadId;
 use s3s::dto::{
     self, AbortMultipartUploadInput, AbortMultipartUploadOutput, ChecksumType, CommonPrefix,
@@ -18,14 +19,14 @@ use s3s::dto::{
 use s3s::{S3Response, S3Result};
 
 use crate::request::RequestContext;
-use crate::s3::backend::checked_key;
 use crate::s3::checksum::{self, scope_type};
 use crate::s3::list::encoding::Encoding;
 use crate::s3::list::{limit, some};
-use crate::s3::object::attributes;
 use crate::s3::object::attributes::standard;
 use crate::s3::object::conditions::{Preconditions, timestamp};
-use crate::s3::{Backend, errors};
+use crate::s3::object::write::Target;
+use crate::s3::sse::{self, Cipher, Mode};
+use crate::s3::{Backend, acl, errors, tagging};
 
 /// The most parts of an upload, as in S3.
 pub(crate) const PARTS_MAX: usize = 10_000;
@@ -39,7 +40,8 @@ pub(crate) async fn create(
     input: CreateMultipartUploadInput,
 ) -> S3Result<S3Response<CreateMultipartUploadOutput>> {
     let headers = &context.extras.headers;
-    checked_key(&input.key)?;
+    let bucket = context.bucket()?;
+    let target = Target::new(backend, context, bucket, &input.key)?;
     let chosen = upload_checksum(
         input
             .checksum_algorithm
@@ -47,31 +49,54 @@ pub(crate) async fn create(
             .map(dto::ChecksumAlgorithm::as_str),
         input.checksum_type.as_ref().map(ChecksumType::as_str),
     )?;
-    let bucket = backend
-        .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
-        .await?;
-    let at = ObjectKey::new(bucket.id, &input.key);
+    let mut properties = target.properties(input.metadata)?;
+    properties.attributes.tags = tagging::of_request(backend, context, bucket, &input.key)?;
+    let mode = Mode::of_new_object(backend, context, bucket)?;
+    let at = target.at();
     Preconditions::of(headers).check_now(backend, &at).await?;
+    let cipher = Cipher::generate(backend, mode).await?;
+    let encryption = cipher.as_ref().map(|cipher| &cipher.encryption);
+    let extensions = properties.extensions(encryption);
     let created_ms = backend.env.clock.wall_ms();
     let upload = new_upload_id(created_ms, backend.env.random.next_u64());
     let op = KeyOp::CreateUpload {
         upload,
         created_ms,
-        attributes: attributes::of_request(headers, input.metadata)?,
+        attributes: properties.attributes,
         checksum: chosen,
     };
     backend
-        .commit(&bucket, &input.key, backend.request(), op)
+        .commit(bucket, &input.key, backend.request(), op.with(extensions))
         .await?;
     let algorithm = chosen.map(|(algorithm, _)| checksum::name(algorithm));
-    Ok(S3Response::new(CreateMultipartUploadOutput {
+    let mut response = S3Response::new(CreateMultipartUploadOutput {
         bucket: Some(input.bucket),
         checksum_algorithm: algorithm.map(dto::ChecksumAlgorithm::from_static),
         checksum_type: chosen.map(|(_, scope)| scope_type(scope)),
         key: Some(input.key),
         upload_id: Some(upload.to_string()),
         ..CreateMultipartUploadOutput::default()
-    }))
+    });
+    sse::add_headers(encryption, headers, &mut response.headers);
+    Ok(response)
+}
+
+/// An open upload and its extensions; `None` when it does not exist.
+async fn find(
+    backend: &Backend,
+    at: &ObjectKey,
+    upload: UploadId,
+) -> S3Result<Option<(UploadRecord, Extensions)>> {
+    let found = backend.metadata.upload(at, upload).await;
+    found.map_err(errors::metadata)
+}
+
+/// An upload is initiated by the account that will own its object.
+fn initiator(owner: &dto::Owner) -> Initiator {
+    Initiator {
+        display_name: owner.display_name.clone(),
+        id: owner.id.clone(),
+    }
 }
 
 /// A key's uploads are listed in the order of their ids, so an id begins with the creation time (48
@@ -126,30 +151,26 @@ pub(crate) fn upload_id(text: &str) -> S3Result<UploadId> {
 
 pub(crate) async fn abort(
     backend: &Backend,
-    _context: &RequestContext,
+    context: &RequestContext,
     input: AbortMultipartUploadInput,
 ) -> S3Result<S3Response<AbortMultipartUploadOutput>> {
-    let bucket = backend
-        .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
-        .await?;
+    let bucket = context.bucket()?;
     let upload = upload_id(&input.upload_id)?;
     let op = KeyOp::AbortUpload { upload };
     backend
-        .commit(&bucket, &input.key, backend.request(), op)
+        .commit(bucket, &input.key, backend.request(), op)
         .await?;
     Ok(S3Response::new(AbortMultipartUploadOutput::default()))
 }
 
 pub(crate) async fn list(
     backend: &Backend,
-    _context: &RequestContext,
+    context: &RequestContext,
     input: ListMultipartUploadsInput,
 ) -> S3Result<S3Response<ListMultipartUploadsOutput>> {
     let encoding = Encoding::of(input.encoding_type.as_ref())?;
     let limit = limit(input.max_uploads)?;
-    let bucket = backend
-        .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
-        .await?;
+    let bucket = context.bucket()?;
     let key_marker = some(input.key_marker);
     // As in S3, an upload marker without a key marker is ignored.
     let upload_marker = some(input.upload_id_marker).filter(|_| key_marker.is_some());
@@ -164,22 +185,22 @@ pub(crate) async fn list(
         after: key_marker.clone().map(|key| (key, upload)),
         limit,
     };
-    let page = gather(backend, &bucket, query).await?;
+    let page = gather(backend, bucket, query).await?;
     let (next_key, next_upload) = page.next.unzip();
     let truncated = next_key.is_some();
-    let owner = backend.owner();
-    let uploads = page.uploads.into_iter().map(|upload| MultipartUpload {
+    let owned = page.uploads.iter();
+    let owned = owned.map(|upload| (upload.key.clone(), OwnedBy::Upload(upload.upload)));
+    let owners = acl::owners(backend, bucket, owned.collect()).await?;
+    let uploads = page.uploads.into_iter().zip(owners);
+    let uploads = uploads.map(|(upload, owner)| MultipartUpload {
         checksum_algorithm: upload
             .checksum
             .map(|(algorithm, _)| dto::ChecksumAlgorithm::from_static(checksum::name(algorithm))),
         checksum_type: upload.checksum.map(|(_, scope)| scope_type(scope)),
         initiated: Some(timestamp(upload.created_ms)),
-        initiator: Some(Initiator {
-            display_name: owner.display_name.clone(),
-            id: owner.id.clone(),
-        }),
+        initiator: Some(initiator(&owner)),
         key: Some(encoding.write(&upload.key)),
-        owner: Some(owner.clone()),
+        owner: Some(owner),
         storage_class: Some(standard()),
         upload_id: Some(upload.upload.to_string()),
     });

@@ -1,113 +1,136 @@
 //! `UploadPart` and `ListParts`.
 
 use enfilade_cluster::api::command::KeyOp;
+use enfilade_cluster::api::extension::Extensions;
 use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::query::{PartsPage, PartsQuery};
-use enfilade_cluster::api::record::{ChecksumAlgorithm, PartRecord};
-use enfilade_cluster::api::root::Bucket;
-use enfilade_placement::UploadId;
+use enfilade_cluster::api::query::PartsQuery;
+use enfilade_cluster::api::record::{ChecksumAlgorithm, PartRecord, UploadRecord};
 use enfilade_storage_node::api::Owner;
-use s3s::dto::{
-    self, Initiator, ListPartsInput, ListPartsOutput, Part, UploadPartInput, UploadPartOutput,
-};
+use http::HeaderMap;
+use s3s::dto::{self, ListPartsInput, ListPartsOutput, Part, UploadPartInput, UploadPartOutput};
 use s3s::{S3Response, S3Result};
 
-use crate::path::types::Written;
-use crate::request::{Extras, RequestContext};
-use crate::s3::backend::IncomingUpload;
-use crate::s3::checksum::{self, Claims, of_body, scope_type, set_checksum};
-use crate::s3::multipart::{PARTS_MAX, upload_id};
+use super::{PARTS_MAX, find, initiator, upload_id};
+use crate::object_io::StoredBlob;
+use crate::request::RequestContext;
+use crate::s3::body::announced_len;
+use crate::s3::checksum::{self, Claims, scope_type, set_checksum};
 use crate::s3::object::attributes::{signed, standard};
 use crate::s3::object::conditions::{strong, timestamp};
-use crate::s3::{Backend, errors};
+use crate::s3::object::incoming::Destination;
+use crate::s3::object::write::Target;
+use crate::s3::sse::{self, Cipher, CustomerKey};
+use crate::s3::{Backend, acl, errors};
 
-/// Identifies a part of a multipart upload.
-pub(crate) struct PartLocation<'a> {
-    pub(crate) bucket: &'a Bucket,
-    pub(crate) key: &'a str,
-    pub(crate) upload: UploadId,
-    pub(crate) number: u16,
+/// A part of an open upload that is about to be written.
+pub(crate) struct OpenPart<'a> {
+    target: Target<'a>,
+    upload: UploadRecord,
+    number: u16,
+    cipher: Option<Cipher>,
 }
 
-impl PartLocation<'_> {
-    /// The owner of the part's blob.
-    pub(crate) fn owner(&self) -> Owner {
-        let at = ObjectKey::new(self.bucket.id, self.key);
-        Owner {
-            at,
-            upload: Some((self.upload, self.number)),
+impl<'a> OpenPart<'a> {
+    /// Looks up the upload and recovers its key, before any byte of the part is read.
+    ///
+    /// # Errors
+    /// `NoSuchUpload`; `InvalidArgument` for a `number` out of range; as [`Cipher::unlock`].
+    pub(crate) async fn find(
+        backend: &'a Backend,
+        context: &'a RequestContext,
+        key: &'a str,
+        upload: &str,
+        number: i32,
+    ) -> S3Result<Self> {
+        let target = Target::new(backend, context, context.bucket()?, key)?;
+        let (upload, number) = (upload_id(upload)?, part_number(number)?);
+        let customer = CustomerKey::of_target(context)?;
+        let found = find(backend, &target.at(), upload).await?;
+        let (upload, extensions) = found.ok_or_else(errors::no_such_upload)?;
+        sse::check_repeated(&context.extras.headers, extensions.encryption())?;
+        let cipher = Cipher::unlock(backend, extensions.encryption(), customer.as_ref()).await?;
+        Ok(Self {
+            target,
+            upload,
+            number,
+            cipher,
+        })
+    }
+
+    /// How the part is stored, if the request declares a checksum in the `claimed` algorithm.
+    ///
+    /// # Errors
+    /// `InvalidRequest` when the upload uses another algorithm.
+    pub(crate) fn destination(
+        &self,
+        claimed: Option<ChecksumAlgorithm>,
+    ) -> S3Result<Destination<'_>> {
+        let chosen = self.upload.checksum.map(|(algorithm, _)| algorithm);
+        if let (Some(chosen), Some(claimed)) = (chosen, claimed)
+            && chosen != claimed
+        {
+            let text = format!(
+                "Checksum type mismatch occurred, expected checksum type: {}, actual checksum \
+                 type: {}",
+                checksum::name(chosen),
+                checksum::name(claimed)
+            );
+            return Err(errors::invalid_request(text));
         }
+        Ok(Destination {
+            owner: Owner {
+                at: self.target.at(),
+                upload: Some((self.upload.id, self.number)),
+            },
+            algorithm: chosen.or(claimed),
+            etag: self.target.bucket.etag,
+            cipher: self.cipher.as_ref(),
+        })
+    }
+
+    /// Proposes the part once its bytes are written to `destination`.
+    pub(crate) async fn commit(
+        &self,
+        destination: &Destination<'_>,
+        stored: StoredBlob,
+    ) -> S3Result<PartRecord> {
+        let (target, backend) = (&self.target, self.target.backend);
+        // The blob's own CRC is the default checksum, unless it covers ciphertext.
+        let needed = destination.algorithm.is_some() || self.cipher.is_some();
+        let record = PartRecord {
+            number: self.number,
+            etag: destination.etag_of(&stored)?,
+            modified_ms: backend.env.clock.wall_ms(),
+            checksum: destination.checksum_of(&stored)?.filter(|_| needed),
+            blob: stored.blob,
+        };
+        let op = KeyOp::PutPart {
+            upload: self.upload.id,
+            part: record.clone(),
+            inline: stored.inline,
+        };
+        backend
+            .commit(target.bucket, target.key, record.blob.id.into(), op)
+            .await?;
+        backend.path.committed(&record.blob);
+        Ok(record)
+    }
+
+    /// The response headers that report the upload's encryption.
+    pub(crate) fn headers(&self) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        let encryption = self.cipher.as_ref().map(|cipher| &cipher.encryption);
+        let request = &self.target.context.extras.headers;
+        sse::add_headers(encryption, request, &mut headers);
+        headers
     }
 }
 
-/// Validates a part number.
-///
-/// # Errors
-/// `InvalidArgument` when it is out of range.
-pub(crate) fn part_number(number: i32) -> S3Result<u16> {
+fn part_number(number: i32) -> S3Result<u16> {
     let number = u16::try_from(number).ok();
     let number = number.filter(|number| (1..=PARTS_MAX).contains(&usize::from(*number)));
     let text = "Part number must be an integer between 1 and 10000, inclusive";
     number.ok_or_else(|| errors::invalid_argument(text))
-}
-
-/// The checksum algorithm chosen for an open upload, if any.
-///
-/// # Errors
-/// `NoSuchUpload`, before any byte of the part is read.
-pub(crate) async fn algorithm_of(
-    backend: &Backend,
-    part: &PartLocation<'_>,
-) -> S3Result<Option<ChecksumAlgorithm>> {
-    let at = ObjectKey::new(part.bucket.id, part.key);
-    let page = page_of(
-        backend,
-        &at,
-        PartsQuery {
-            upload: part.upload,
-            after: 0,
-            limit: 0,
-        },
-    )
-    .await?;
-    Ok(page.checksum.map(|(algorithm, _)| algorithm))
-}
-
-async fn page_of(backend: &Backend, at: &ObjectKey, query: PartsQuery) -> S3Result<PartsPage> {
-    let page = backend
-        .metadata
-        .parts(at, query)
-        .await
-        .map_err(errors::metadata)?;
-    page.ok_or_else(errors::no_such_upload)
-}
-
-/// Proposes a part whose bytes are written.
-pub(crate) async fn commit(
-    backend: &Backend,
-    part: &PartLocation<'_>,
-    written: Written,
-    algorithm: Option<ChecksumAlgorithm>,
-) -> S3Result<PartRecord> {
-    let record = PartRecord {
-        number: part.number,
-        etag: checksum::etag_of(&written, part.bucket.etag)?,
-        modified_ms: backend.env.clock.wall_ms(),
-        checksum: algorithm
-            .map(|_| of_body(&written, algorithm))
-            .transpose()?,
-        blob: written.blob,
-    };
-    let op = KeyOp::PutPart {
-        upload: part.upload,
-        part: record.clone(),
-        inline: written.inline,
-    };
-    backend
-        .commit(part.bucket, part.key, record.blob.id.into(), op)
-        .await?;
-    backend.path.committed(&record.blob);
-    Ok(record)
 }
 
 pub(crate) async fn put(
@@ -115,46 +138,14 @@ pub(crate) async fn put(
     context: &RequestContext,
     input: UploadPartInput,
 ) -> S3Result<S3Response<UploadPartOutput>> {
-    let Extras {
-        headers,
-        trailers,
-        sha256,
-        ..
-    } = &context.extras;
-    let bucket = backend
-        .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
-        .await?;
-    let part = PartLocation {
-        bucket: &bucket,
-        key: &input.key,
-        upload: upload_id(&input.upload_id)?,
-        number: part_number(input.part_number)?,
-    };
-    let claims = Claims::of(headers)?;
-    let chosen = algorithm_of(backend, &part).await?;
-    if let (Some(chosen), Some(claimed)) = (chosen, claims.algorithm())
-        && chosen != claimed
-    {
-        let text = format!(
-            "Checksum type mismatch occurred, expected checksum type: {}, actual checksum type: {}",
-            checksum::name(chosen),
-            checksum::name(claimed)
-        );
-        return Err(errors::invalid_request(text));
-    }
-    let algorithm = chosen.or(claims.algorithm());
-    let body = IncomingUpload {
-        owner: part.owner(),
-        body: input.body,
-        headers,
-        claims: &claims,
-        algorithm,
-        verified: *sha256,
-        etag: bucket.etag,
-    };
-    let written = backend.receive(body).await?;
-    claims.verify(&written, trailers.as_ref())?;
-    let record = commit(backend, &part, written, algorithm).await?;
+    let (key, upload) = (&input.key, &input.upload_id);
+    let claims = Claims::of(&context.extras.headers)?;
+    let part = OpenPart::find(backend, context, key, upload, input.part_number).await?;
+    let destination = part.destination(claims.algorithm())?;
+    let len = Some(announced_len(&context.extras.headers)?);
+    let request = (&context.extras, &claims);
+    let stored = destination.receive(backend, request, input.body, len);
+    let record = part.commit(&destination, stored.await?).await?;
     let mut output = UploadPartOutput {
         e_tag: Some(strong(&record.etag)),
         ..UploadPartOutput::default()
@@ -163,17 +154,15 @@ pub(crate) async fn put(
     if let Some(dto) = record.checksum {
         set_checksum!(output, dto.algorithm, dto.value);
     }
-    Ok(S3Response::new(output))
+    Ok(S3Response::with_headers(output, part.headers()))
 }
 
 pub(crate) async fn list(
     backend: &Backend,
-    _context: &RequestContext,
+    context: &RequestContext,
     input: ListPartsInput,
 ) -> S3Result<S3Response<ListPartsOutput>> {
-    let bucket = backend
-        .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
-        .await?;
+    let bucket = context.bucket()?;
     let upload = upload_id(&input.upload_id)?;
     let max = input.max_parts.unwrap_or(1000);
     let limit = u32::try_from(max)
@@ -183,36 +172,35 @@ pub(crate) async fn list(
     let after = u32::try_from(marker).map_err(|_| not_negative("part-number-marker"))?;
     let after = u16::try_from(after).unwrap_or(u16::MAX);
     let at = ObjectKey::new(bucket.id, &input.key);
-    let page = page_of(
-        backend,
-        &at,
-        PartsQuery {
-            upload,
-            after,
-            limit,
-        },
-    )
-    .await?;
-    let owner = backend.owner();
+    let found = find(backend, &at, upload).await?;
+    let (_, extensions) = found.ok_or_else(errors::no_such_upload)?;
+    let query = PartsQuery {
+        upload,
+        after,
+        limit,
+    };
+    let page = backend.metadata.parts(&at, query).await;
+    let page = page.map_err(errors::metadata)?;
+    let page = page.ok_or_else(errors::no_such_upload)?;
+    let account = extensions.acl().map(|acl| acl.owner.as_str());
+    let owner = acl::owner_dto(backend, bucket, account);
     let next = page.parts.last().map(|part| i32::from(part.number));
     let algorithm = page
         .checksum
         .map(|(algorithm, _)| checksum::name(algorithm));
+    let parts = page.parts.into_iter().map(|part| to_dto(part, &extensions));
     Ok(S3Response::new(ListPartsOutput {
         bucket: Some(input.bucket),
         checksum_algorithm: algorithm.map(dto::ChecksumAlgorithm::from_static),
         checksum_type: page.checksum.map(|(_, scope)| scope_type(scope)),
-        initiator: Some(Initiator {
-            display_name: owner.display_name.clone(),
-            id: owner.id.clone(),
-        }),
+        initiator: Some(initiator(&owner)),
         is_truncated: Some(page.more && limit > 0),
         key: Some(input.key),
         max_parts: Some(max),
         next_part_number_marker: Some(next.unwrap_or(marker)),
         owner: Some(owner),
         part_number_marker: Some(marker),
-        parts: Some(page.parts.into_iter().map(to_dto).collect()),
+        parts: Some(parts.collect()),
         storage_class: Some(standard()),
         upload_id: Some(input.upload_id),
         ..ListPartsOutput::default()
@@ -223,12 +211,12 @@ fn not_negative(what: &str) -> s3s::S3Error {
     errors::invalid_argument(format!("{what} must not be negative"))
 }
 
-fn to_dto(part: PartRecord) -> Part {
+fn to_dto(part: PartRecord, upload: &Extensions) -> Part {
     let mut dto = Part {
         e_tag: Some(strong(part.etag)),
         last_modified: Some(timestamp(part.modified_ms)),
         part_number: Some(i32::from(part.number)),
-        size: Some(signed(part.blob.len)),
+        size: Some(signed(upload.client_len(part.blob.len))),
         ..Part::default()
     };
     if let Some(checksum) = part.checksum {

@@ -9,7 +9,7 @@ use s3s::dto::{GetObjectOutput, HeadObjectOutput, Metadata, StorageClass};
 use s3s::{S3ErrorCode, S3Result};
 
 use super::conditions::{strong, timestamp};
-use crate::s3::checksum::{scope_type, set_checksum};
+use crate::s3::checksum::{self, scope_type, set_checksum};
 use crate::s3::errors;
 
 /// Standard headers that are stored with an object.
@@ -123,6 +123,16 @@ pub(crate) fn output(record: &ObjectRecord) -> GetObjectOutput {
 pub(crate) fn add_checksum(output: &mut GetObjectOutput, checksum: &Checksum) {
     set_checksum!(output, checksum.algorithm, checksum.value.clone());
     output.checksum_type = Some(scope_type(checksum.scope));
+}
+
+/// The checksum of the part at position `number`, with the algorithm and scope of the object's.
+pub(crate) fn part_checksum(record: &ObjectRecord, number: i32) -> Option<Checksum> {
+    let index = usize::try_from(number).ok()?.checked_sub(1)?;
+    let part = record.extensions().part_checksums()?.get(index)?;
+    Some(Checksum {
+        value: checksum::encoded(&part.value),
+        ..*record.checksum.as_ref()?
+    })
 }
 
 /// Converts a GET output to the equivalent HEAD output.

@@ -1,35 +1,31 @@
 //! `CopyObject` and `UploadPartCopy`.
 //!
 //! A copy reads and rewrites the bytes, because a blob belongs to exactly one record (PROTOCOLS
-//! 19).
+//! 19). The exception is a copy of an object onto itself in an unversioned bucket, which amends the
+//! record in place unless the encryption or the checksum changes.
 
-use std::ops::Range;
+mod source;
 
-use enfilade_cluster::api::command::{KeyOp, NewObject};
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::query::FetchedObject;
-use enfilade_cluster::api::record::{ChecksumAlgorithm, ChecksumScope};
-use enfilade_cluster::api::root::EtagKind;
-use enfilade_storage_node::api::Owner;
+use enfilade_cluster::api::command::{KeyOp, Refusal, Versioning};
+use enfilade_cluster::api::extension::{Amendment, Extension, KeySource};
+use enfilade_cluster::api::record::{ChecksumAlgorithm, ChecksumScope, ObjectRecord};
+use http::HeaderMap;
 use s3s::dto::{
-    CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopyPartResult, CopySource,
-    MetadataDirective, UploadPartCopyInput, UploadPartCopyOutput,
+    CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopyPartResult, UploadPartCopyInput,
+    UploadPartCopyOutput,
 };
-use s3s::{S3ErrorCode, S3Response, S3Result};
+use s3s::{S3Response, S3Result};
 
-use super::attributes;
-use super::conditions::{Preconditions, Verdict, strong, timestamp};
+use self::source::Source;
+use super::conditions::{Preconditions, strong, timestamp};
 use super::range::of_copy_source;
-use crate::auth::{Action, Resource, authorize};
-use crate::path::types::{ReadContent, WriteBody, Written};
+use super::write::{Created, Properties, Target};
 use crate::request::RequestContext;
-use crate::s3::backend::{BODY_LEN_MAX, checked_key, response_version_id};
-use crate::s3::checksum::{self, of_body, scope_type, set_checksum};
-use crate::s3::errors::BodyErrorSlot;
-use crate::s3::multipart::parts;
-use crate::s3::multipart::parts::{PartLocation, part_number};
-use crate::s3::multipart::upload_id;
-use crate::s3::{Backend, body, errors, object};
+use crate::s3::backend::{AMENDMENTS_MAX, contended};
+use crate::s3::checksum::{self, scope_type, set_checksum};
+use crate::s3::multipart::parts::OpenPart;
+use crate::s3::sse::{Cipher, Mode};
+use crate::s3::{Backend, errors, tagging};
 
 const REDIRECT: &str = "x-amz-website-redirect-location";
 
@@ -37,189 +33,220 @@ const ONTO_ITSELF: &str = "This copy request is illegal because it is trying to 
                            itself without changing the object's metadata, storage class, website \
                            redirect location or encryption attributes";
 
-/// The resolved source of a copy.
-struct Source {
-    at: ObjectKey,
-    found: FetchedObject,
-    /// The version ID to return to the client.
-    version: Option<String>,
-    /// Whether the request names that version.
-    named: bool,
-}
-
-impl Source {
-    /// Authorizes reading the source, looks it up and evaluates its preconditions.
-    async fn find(
-        backend: &Backend,
-        context: &RequestContext,
-        source: &CopySource,
-        expected_owner: Option<&str>,
-    ) -> S3Result<Self> {
-        let CopySource::Bucket {
-            bucket,
-            key,
-            version_id,
-        } = source
-        else {
-            return Err(errors::not_implemented(
-                "a copy source that is an access point",
-            ));
-        };
-        let action = Action::GET_OBJECT.name(version_id.as_deref());
-        authorize(&context.principal, action, Resource::Object { bucket, key })?;
-        checked_key(key)?;
-        let bucket = backend.bucket(bucket, expected_owner).await?;
-        let at = ObjectKey::new(bucket.id, &**key);
-        let found = backend.found(&at, version_id.as_deref()).await?;
-        let conditions = Preconditions::of_copy_source(&context.extras.headers);
-        match conditions.decide(&found.record.etag, found.record.modified_ms) {
-            Verdict::Pass => {
-                let version = response_version_id(&bucket, &found.record);
-                let named = version_id.is_some();
-                Ok(Self {
-                    at,
-                    found,
-                    version,
-                    named,
-                })
-            }
-            Verdict::NotModified | Verdict::Failed => {
-                let text = "At least one of the pre-conditions on the source did not hold";
-                Err(errors::error(S3ErrorCode::PreconditionFailed, text))
-            }
-        }
-    }
-
-    /// Writes a range of the source as a new blob.
-    async fn rewrite(
-        self,
-        backend: &Backend,
-        range: Range<u64>,
-        owner: Owner,
-        (algorithm, etag): (Option<ChecksumAlgorithm>, EtagKind),
-    ) -> S3Result<Written> {
-        backend.check_writable()?;
-        let len = range.end - range.start;
-        if len > BODY_LEN_MAX {
-            let text = "The specified copy source is larger than the maximum allowable size for a \
-                        copy source: 5368709120";
-            return Err(errors::invalid_request(text));
-        }
-        let content = ReadContent::from(self.found);
-        let bytes = backend
-            .path
-            .read(self.at, content, range)
-            .await
-            .map_err(errors::read)?;
-        let fault = BodyErrorSlot::default();
-        let body = WriteBody {
-            owner,
-            body: body::relay(bytes, &fault),
-            len: Some(len),
-            len_max: BODY_LEN_MAX,
-            digest: checksum::wanted(algorithm),
-            md5: etag == EtagKind::Md5,
-        };
-        backend
-            .path
-            .write(body)
-            .await
-            .map_err(|error| fault.explain(error))
-    }
-}
+/// Headers with which a copy onto itself asks for a change, even if their values change nothing.
+const CHANGES: [&str; 5] = [
+    REDIRECT,
+    "x-amz-checksum-algorithm",
+    "x-amz-server-side-encryption",
+    "x-amz-server-side-encryption-customer-algorithm",
+    "x-amz-storage-class",
+];
 
 pub(crate) async fn object(
     backend: &Backend,
     context: &RequestContext,
     input: CopyObjectInput,
 ) -> S3Result<S3Response<CopyObjectOutput>> {
-    let headers = &context.extras.headers;
-    checked_key(&input.key)?;
-    let bucket = backend
-        .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
-        .await?;
-    let replace = replaces(input.metadata_directive.as_ref())?;
-    let asked = input.checksum_algorithm.as_ref();
-    let asked = asked
-        .map(|name| checksum::of_name(name.as_str()))
-        .transpose()?;
+    let copy = CopyRequest::parse(backend, context, &input)?;
     let owner = input.expected_source_bucket_owner.as_deref();
-    let source = Source::find(backend, context, &input.copy_source, owner).await?;
-    let at = ObjectKey::new(bucket.id, &input.key);
-    let redirect = headers.contains_key(REDIRECT);
-    // Copying a named version onto its own key is how clients restore it.
-    let same = source.at == at && !source.named;
-    if same && !replace && !redirect && asked.is_none() {
-        return Err(errors::invalid_request(ONTO_ITSELF));
+    for _ in 0..AMENDMENTS_MAX {
+        let source = Source::find(backend, context, &input.copy_source, owner).await?;
+        let copy_source_version_id = source.version_id();
+        // Boxed, because the future of a rewrite is large.
+        let Some(created) = Box::pin(copy.attempt(source)).await? else {
+            continue;
+        };
+        let mut result = CopyObjectResult {
+            e_tag: Some(strong(created.etag)),
+            last_modified: Some(timestamp(created.modified_ms)),
+            ..CopyObjectResult::default()
+        };
+        if let Some(checksum) = created.checksum {
+            result.checksum_type = Some(scope_type(checksum.scope));
+            set_checksum!(result, checksum.algorithm, checksum.value);
+        }
+        let output = CopyObjectOutput {
+            copy_object_result: Some(result),
+            copy_source_version_id,
+            version_id: created.version_id,
+            ..CopyObjectOutput::default()
+        };
+        return Ok(S3Response::with_headers(output, created.headers));
     }
-    let record = &source.found.record;
-    let from_request = attributes::of_request(headers, input.metadata)?;
-    let attributes = match replace {
-        true => from_request,
-        false => kept(record.attributes.clone(), &from_request),
-    };
-    // As in S3, a copy inherits the checksum algorithm of its source.
-    let carried = record.checksum.as_ref().map(|checksum| checksum.algorithm);
-    let algorithm = asked.or(carried);
-    let (whole, digests) = (0..record.len, (algorithm, bucket.etag));
-    let owner = Owner {
-        at: at.clone(),
-        upload: None,
-    };
-    let copy_source_version_id = source.version.clone();
-    let written = source.rewrite(backend, whole, owner, digests).await?;
-    let checksum = of_body(&written, algorithm)?;
-    let etag = checksum::etag_of(&written, bucket.etag)?;
-    let modified_ms = backend.env.clock.wall_ms();
-    let blob = written.blob;
-    let object = NewObject {
-        etag: etag.clone(),
-        modified_ms,
-        attributes,
-        checksum: Some(checksum.clone()),
-        blob: blob.clone(),
-        inline: written.inline,
-    };
-    let preconditions = Preconditions::of(headers);
-    let conditions = preconditions.on_write(backend, &at, None).await?;
-    let op = KeyOp::Put { object, conditions };
-    let reply = backend
-        .commit(&bucket, &input.key, blob.id.into(), op)
-        .await?;
-    backend.path.committed(&blob);
-    let mut result = CopyObjectResult {
-        checksum_type: Some(scope_type(ChecksumScope::FullObject)),
-        e_tag: Some(strong(etag)),
-        last_modified: Some(timestamp(modified_ms)),
-        ..CopyObjectResult::default()
-    };
-    set_checksum!(result, checksum.algorithm, checksum.value);
-    Ok(S3Response::new(CopyObjectOutput {
-        copy_object_result: Some(result),
-        copy_source_version_id,
-        version_id: object::put_version(&bucket, &reply),
-        ..CopyObjectOutput::default()
-    }))
+    Err(contended())
 }
 
-/// The source's attributes. A redirect is never copied; it comes only from the request.
-fn kept(
-    mut source: enfilade_cluster::api::record::Attributes,
-    request: &enfilade_cluster::api::record::Attributes,
-) -> enfilade_cluster::api::record::Attributes {
-    source.headers.remove(REDIRECT);
-    if let Some(value) = request.headers.get(REDIRECT) {
-        source.headers.insert(REDIRECT.to_owned(), value.clone());
-    }
-    source.lock = Default::default();
-    source
+/// What a `CopyObject` request asks for, apart from its source.
+struct CopyRequest<'a> {
+    target: Target<'a>,
+    /// The properties that the request's headers give.
+    requested: Properties,
+    replaces_metadata: bool,
+    replaces_tags: bool,
+    algorithm: Option<ChecksumAlgorithm>,
 }
 
-fn replaces(directive: Option<&MetadataDirective>) -> S3Result<bool> {
-    match directive.map(MetadataDirective::as_str) {
-        None | Some(MetadataDirective::COPY) => Ok(false),
-        Some(MetadataDirective::REPLACE) => Ok(true),
-        Some(_) => Err(errors::invalid_argument("Unknown metadata directive")),
+impl<'a> CopyRequest<'a> {
+    fn parse(
+        backend: &'a Backend,
+        context: &'a RequestContext,
+        input: &'a CopyObjectInput,
+    ) -> S3Result<Self> {
+        let target = Target::new(backend, context, context.bucket()?, &input.key)?;
+        let headers = &context.extras.headers;
+        let mut requested = target.properties(input.metadata.clone())?;
+        let replaces_tags = replaces(headers, "x-amz-tagging-directive")?;
+        if replaces_tags {
+            let tags = tagging::of_request(backend, context, target.bucket, target.key)?;
+            requested.attributes.tags = tags;
+        }
+        let algorithm = input.checksum_algorithm.as_ref();
+        let algorithm = algorithm.map(|name| checksum::of_name(name.as_str()));
+        Ok(Self {
+            target,
+            requested,
+            replaces_metadata: replaces(headers, "x-amz-metadata-directive")?,
+            replaces_tags,
+            algorithm: algorithm.transpose()?,
+        })
+    }
+
+    /// Copies `source`; `None` if it changed before it could be amended.
+    async fn attempt(&self, source: Source<'_>) -> S3Result<Option<Created>> {
+        let Target {
+            backend,
+            context,
+            bucket,
+            ..
+        } = self.target;
+        let record = source.record();
+        let encryption = record.extensions().encryption();
+        let onto_itself = source.at() == self.target.at();
+        let mut mode = Mode::of_new_object(backend, context, bucket)?;
+        if onto_itself && mode.is_none() {
+            // Changing an object's metadata must not silently decrypt it.
+            let kept = encryption.filter(|kept| kept.source != KeySource::Customer);
+            mode = kept.map(|kept| Mode::Managed(kept.source.clone()));
+        }
+        let same_key = match (&mode, encryption) {
+            (Some(mode), Some(encryption)) => mode.matches(encryption),
+            (mode, encryption) => mode.is_none() && encryption.is_none(),
+        };
+        // Copying a named version onto its own key is how clients restore it.
+        if onto_itself && same_key && !source.is_named() && !self.asks_for_change() {
+            return Err(errors::invalid_request(ONTO_ITSELF));
+        }
+        let properties = self.properties(&source)?;
+        if onto_itself && same_key && self.can_amend(record) {
+            return self.amend(record, properties).await;
+        }
+        // As in S3, a copy inherits the checksum algorithm of its source. The default is left to
+        // the destination, which has none with SSE-C.
+        let inherited = record.checksum.as_ref().map(|checksum| checksum.algorithm);
+        let inherited = checksum::wanted(inherited);
+        let cipher = Cipher::generate(backend, mode).await?;
+        let algorithm = self.algorithm.or(inherited);
+        let destination = self.target.destination(algorithm, cipher.as_ref());
+        let whole = 0..record.len;
+        let stored = source.rewrite(whole, &destination).await?;
+        let created = self.target.commit(properties, &destination, stored).await?;
+        Ok(Some(created))
+    }
+
+    fn asks_for_change(&self) -> bool {
+        let headers = &self.target.context.extras.headers;
+        let named = CHANGES.iter().any(|name| headers.contains_key(*name));
+        self.replaces_metadata || self.replaces_tags || named
+    }
+
+    /// The properties of the copy. Its ACL, lock and redirect come only from the request.
+    fn properties(&self, source: &Source<'_>) -> S3Result<Properties> {
+        let mut properties = self.requested.clone();
+        let (new, old) = (&mut properties.attributes, &source.record().attributes);
+        if !self.replaces_metadata {
+            let redirect = new.headers.remove_entry(REDIRECT);
+            new.headers.clone_from(&old.headers);
+            new.headers.remove(REDIRECT);
+            new.headers.extend(redirect);
+            new.metadata.clone_from(&old.metadata);
+        }
+        if !self.replaces_tags && !old.tags.is_empty() {
+            source.authorize_tags()?;
+            let (to, action) = (&self.target, "s3:PutObjectTagging");
+            let context = to.context;
+            context.authorize(to.backend, action, to.bucket, Some(to.key), None, None)?;
+            new.tags.clone_from(&old.tags);
+        }
+        Ok(properties)
+    }
+
+    /// Whether the bucket keeps no versions and the record already has the requested checksum.
+    fn can_amend(&self, record: &ObjectRecord) -> bool {
+        let Target {
+            backend, bucket, ..
+        } = self.target;
+        let stored = record.checksum.as_ref();
+        let stored = stored.map(|checksum| (checksum.algorithm, checksum.scope));
+        let wanted = self.algorithm.map(|name| (name, ChecksumScope::FullObject));
+        // Not `bucket`: versioning may have been enabled since an earlier attempt.
+        let root = backend.view.root();
+        let current = root.buckets.get(&bucket.name);
+        backend.is_level_2()
+            && current.is_some_and(|bucket| bucket.versioning == Versioning::Off)
+            && (wanted.is_none() || wanted == stored)
+    }
+
+    /// Replaces the properties of `record`; `None` if it was overwritten or amended meanwhile.
+    async fn amend(
+        &self,
+        record: &ObjectRecord,
+        properties: Properties,
+    ) -> S3Result<Option<Created>> {
+        let (target, backend) = (&self.target, self.target.backend);
+        let encryption = record.extensions().encryption();
+        let mut extensions = properties.extensions(encryption);
+        if let Some(checksums) = record.extensions().part_checksums() {
+            extensions.set(Extension::PartChecksums(checksums.to_vec()));
+        }
+        let conditions = Preconditions::of(&target.context.extras.headers)
+            .on_write(backend, &target.at(), None)
+            .await?;
+        let (attributes, at_ms) = (properties.attributes, backend.env.clock.wall_ms());
+        let created = Created {
+            etag: record.etag.clone(),
+            checksum: record.checksum.clone(),
+            modified_ms: at_ms,
+            version_id: None,
+            headers: target.headers(encryption, &attributes, record.len, at_ms),
+        };
+        let op = KeyOp::Amend {
+            stamp: record.stamp,
+            revision: record.revision(),
+            at_ms,
+            change: Amendment::Replace {
+                attributes,
+                extensions,
+                conditions,
+            },
+        };
+        let outcome = backend.propose(target.bucket, target.key, backend.request(), op);
+        match outcome.await? {
+            Ok(_) => Ok(Some(created)),
+            Err(Refusal::StaleVersion) => Ok(None),
+            Err(refusal) => Err(errors::refusal(refusal)),
+        }
+    }
+}
+
+/// Whether a directive header says `REPLACE`.
+fn replaces(headers: &HeaderMap, name: &str) -> S3Result<bool> {
+    match headers.get(name).map(|value| value.as_bytes()) {
+        None | Some(b"COPY") => Ok(false),
+        Some(b"REPLACE") => Ok(true),
+        Some(_) => {
+            let text = format!("The header {name} must be COPY or REPLACE");
+            Err(errors::invalid_argument(text))
+        }
     }
 }
 
@@ -228,24 +255,15 @@ pub(crate) async fn part(
     context: &RequestContext,
     input: UploadPartCopyInput,
 ) -> S3Result<S3Response<UploadPartCopyOutput>> {
-    let bucket = backend
-        .bucket(&input.bucket, input.expected_bucket_owner.as_deref())
-        .await?;
-    let part = PartLocation {
-        bucket: &bucket,
-        key: &input.key,
-        upload: upload_id(&input.upload_id)?,
-        number: part_number(input.part_number)?,
-    };
-    let algorithm = parts::algorithm_of(backend, &part).await?;
+    let (key, upload) = (&input.key, &input.upload_id);
+    let part = OpenPart::find(backend, context, key, upload, input.part_number).await?;
     let owner = input.expected_source_bucket_owner.as_deref();
     let source = Source::find(backend, context, &input.copy_source, owner).await?;
-    let copy_source_version_id = source.version.clone();
-    let range = of_copy_source(input.copy_source_range.as_deref(), source.found.record.len)?;
-    let written = source
-        .rewrite(backend, range, part.owner(), (algorithm, bucket.etag))
-        .await?;
-    let record = parts::commit(backend, &part, written, algorithm).await?;
+    let copy_source_version_id = source.version_id();
+    let range = of_copy_source(input.copy_source_range.as_deref(), source.record().len)?;
+    let destination = part.destination(None)?;
+    let stored = source.rewrite(range, &destination).await?;
+    let record = part.commit(&destination, stored).await?;
     let mut result = CopyPartResult {
         e_tag: Some(strong(&record.etag)),
         last_modified: Some(timestamp(record.modified_ms)),
@@ -254,9 +272,10 @@ pub(crate) async fn part(
     if let Some(checksum) = record.checksum {
         set_checksum!(result, checksum.algorithm, checksum.value);
     }
-    Ok(S3Response::new(UploadPartCopyOutput {
+    let output = UploadPartCopyOutput {
         copy_part_result: Some(result),
         copy_source_version_id,
         ..UploadPartCopyOutput::default()
-    }))
+    };
+    Ok(S3Response::with_headers(output, part.headers()))
 }

@@ -1,0 +1,101 @@
+//! Reads and writes the bytes of objects as clients see them. Independent of S3.
+//!
+//! Every handler reaches the data path through [`read`] and [`write`], which hide whether the bytes
+//! are stored as they are or as encrypted frames.
+
+mod layout;
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use enfilade_cluster::api::key::ObjectKey;
+use enfilade_cluster::api::query::FetchedObject;
+use enfilade_cluster::api::record::Blob;
+use enfilade_crypto::DataKey;
+use enfilade_crypto::frame::{Opener, Sealer, plain_len};
+
+use self::layout::FrameRange;
+use crate::digest::Digests;
+use crate::path::DataPath;
+use crate::path::types::{ReadError, ReadStream, WriteBody, WriteError, Written};
+
+/// A blob that is durable but not yet referenced by a record.
+pub(crate) struct StoredBlob {
+    /// Its length and CRC describe the stored bytes.
+    pub(crate) blob: Blob,
+    /// The stored bytes, when inline; else empty.
+    pub(crate) inline: Bytes,
+    /// The length of the client's bytes.
+    pub(crate) len: u64,
+    /// The digests of the client's bytes.
+    pub(crate) digests: Digests,
+}
+
+impl From<Written> for StoredBlob {
+    /// For a blob that stores the client's bytes as they are.
+    fn from(written: Written) -> Self {
+        Self {
+            len: written.blob.len,
+            digests: Digests {
+                md5: written.md5,
+                crc64: written.blob.crc64,
+                asked: written.digest,
+            },
+            blob: written.blob,
+            inline: written.inline,
+        }
+    }
+}
+
+/// Writes an object or a part as one blob, encrypted if there is a `key`.
+///
+/// # Errors
+/// As [`DataPath::write`].
+pub(crate) async fn write(
+    path: &DataPath,
+    body: WriteBody,
+    key: Option<&DataKey>,
+) -> Result<StoredBlob, WriteError> {
+    let Some(key) = key else {
+        return path.write(body).await.map(StoredBlob::from);
+    };
+    let part = body.owner.upload.map_or(0, |(_, number)| number);
+    // Boxed, so that plain writes do not carry this larger future.
+    let (written, digests) = Box::pin(path.write_sealed(body, Sealer::new(key, part))).await?;
+    Ok(StoredBlob {
+        len: plain_len(written.blob.len),
+        digests,
+        blob: written.blob,
+        inline: written.inline,
+    })
+}
+
+/// Opens `range` of an object. `key` is its data key if it is encrypted; then only the frames that
+/// overlap the range are fetched.
+///
+/// # Errors
+/// As [`DataPath::read`].
+pub(crate) async fn read(
+    path: &DataPath,
+    at: ObjectKey,
+    mut found: FetchedObject,
+    key: Option<DataKey>,
+    range: Range<u64>,
+) -> Result<ReadStream, ReadError> {
+    debug_assert_eq!(
+        key.is_some(),
+        found.record.extensions().encryption().is_some()
+    );
+    let Some(key) = key else {
+        return path.read(at, found.into(), range).await;
+    };
+    let mut parts = std::mem::take(&mut found.record.parts);
+    if parts.is_empty() {
+        parts.push(found.record.len);
+    }
+    let (stored, frames) = FrameRange::covering(parts, range);
+    let stored = path.read(at, found.into(), stored).await?;
+    Box::pin(path.decrypt(stored, frames, Opener::new(key))).await
+}
