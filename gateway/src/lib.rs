@@ -2,12 +2,19 @@
 
 mod auth;
 pub mod digest;
+mod form;
+#[cfg(any(test, feature = "test-util"))]
+pub mod fuzz;
+pub mod identity;
+pub mod kms;
 pub mod metrics;
+mod object_io;
 pub mod path;
 mod request;
 mod s3;
 mod service;
 pub mod settings;
+mod sts;
 pub mod view;
 pub mod volumes;
 
