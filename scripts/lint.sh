@@ -8,8 +8,9 @@ cd "$root"
 command -v shellcheck >/dev/null || scripts/setup.sh --packages shellcheck
 python_environment lint scripts/lint-requirements.txt
 
-shellcheck scripts/build.sh scripts/lint.sh scripts/test-clients.sh scripts/test-rustc.sh \
-  scripts/tools.sh third_party/bindgen-prebuilt/src/unity-cxx.sh
+shellcheck fuzz/rustc.sh scripts/build.sh scripts/fuzz.sh scripts/lint.sh scripts/s3-test-users \
+  scripts/test-clients.sh scripts/test-rustc.sh scripts/tools.sh \
+  third_party/bindgen-prebuilt/src/unity-cxx.sh
 ruff check --no-cache --line-length 100 scripts tests
 ruff format --no-cache --line-length 100 --check scripts/*.py tests/clients/*.py
 mypy --strict --ignore-missing-imports --cache-dir=/dev/null scripts/*.py

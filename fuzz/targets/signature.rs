@@ -1,0 +1,6 @@
+//! Fuzzes [`enfilade_gateway::fuzz::signature`].
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    enfilade_gateway::fuzz::signature(input);
+});

@@ -1,0 +1,42 @@
+#!/usr/bin/env bash
+# Fuzzes the parsers with libFuzzer, starting from the inputs in fuzz/seeds.
+#
+#   scripts/fuzz.sh [TARGET] [SECONDS]
+#
+# TARGET is policy, form, chunked, signature or all (the default). Each runs for SECONDS (300).
+set -euo pipefail
+# shellcheck source=scripts/tools.sh
+source "$(dirname "${BASH_SOURCE[0]}")/tools.sh"
+cd "$root"
+
+fail() {
+  printf 'fuzz: %s\n' "$1" >&2
+  exit 2
+}
+
+targets=(policy form chunked signature)
+seconds=${2:-300}
+if [ "${1:-all}" != all ]; then
+  [ -f "fuzz/targets/$1.rs" ] || fail "unknown target $1: use all or one of ${targets[*]}"
+  targets=("$1")
+fi
+[[ $seconds =~ ^[1-9][0-9]*$ ]] || fail "SECONDS must be a positive number, not $seconds"
+
+# The gateway links RocksDB, which no target calls. Reuse the library of the main build.
+build=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+libraries=("$build"/release/build/librocksdb-sys-*/out/librocksdb.a)
+[ -f "${libraries[0]}" ] || fail "RocksDB is not built in $build: run make test first"
+
+# Every dependency but libFuzzer has the version that the product uses.
+work=$build/fuzz
+[ fuzz/Cargo.lock -nt Cargo.lock ] || cp Cargo.lock fuzz/Cargo.lock
+ROCKSDB_LIB_DIR=$(dirname "${libraries[0]}") ROCKSDB_STATIC=1 RUSTC_WRAPPER=$root/fuzz/rustc.sh \
+  cargo build --release --manifest-path fuzz/Cargo.toml --target-dir "$work" --bins
+
+for target in "${targets[@]}"; do
+  printf '== %s, for %d s\n' "$target" "$seconds"
+  mkdir -p "$work/corpus/$target" "$work/failures"
+  "$work/release/$target" -max_total_time="$seconds" -max_len=32768 -timeout=10 \
+    -rss_limit_mb=1024 -verbosity=0 -print_final_stats=1 \
+    -artifact_prefix="$work/failures/$target-" "$work/corpus/$target" "fuzz/seeds/$target"
+done
