@@ -96,6 +96,21 @@ mod tests {
         assert!(keyring.seal(b"", b"message").is_ok());
     }
 
+    /// The sample was produced by an independent implementation of the format.
+    #[test]
+    fn a_stored_message_still_opens() {
+        let sealed = "01fe542e1a9c4cf336a730499183195b3d01000102030405060708090a0b0c0d0e0f10111213\
+                      14151617f463397236c7d5d7f5d420cf3484a91595ebf372f94e97";
+        let keyring = Keyring::default();
+        keyring.insert(DataKey::from_bytes([7; 32]));
+        assert_eq!(
+            keyring
+                .open(b"context", &hex::decode(sealed).unwrap())
+                .unwrap(),
+            b"message"
+        );
+    }
+
     #[test]
     fn old_messages_open_after_a_rotation() {
         let keyring = Keyring::ephemeral();

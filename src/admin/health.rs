@@ -69,7 +69,7 @@ impl Admin {
         let known = self.monitor.view();
         let (facts, backups) = tokio::join!(
             self.facts_with(Volumes::Sums, Sources::Processes),
-            backups::summary(&known, &self.inspector.credentials),
+            backups::summary(&known, &self.transport),
         );
         let mut status = match facts {
             Ok(facts) => status::build(&facts, &self.processes()),

@@ -34,16 +34,15 @@ pub(crate) struct KeyService {
 }
 
 impl KeyService {
-    /// Sets up Vault if it is configured, and follows its token file until dropped. The keyring
-    /// starts out empty.
+    /// Sets up Vault if it is configured, and follows its token file until dropped.
     ///
     /// # Errors
     /// When a setting is invalid.
-    pub(crate) fn start(config: Option<KmsConfig>, env: &Env) -> Result<Self> {
+    pub(crate) fn start(config: Option<KmsConfig>, keyring: Keyring, env: &Env) -> Result<Self> {
         let workers = Supervisor::new(Arc::clone(&env.clock), CancellationToken::new());
         let kms = match &config {
-            Some(config) => Kms::vault(Keyring::default(), config.load()?),
-            None => Kms::embedded(Keyring::default()),
+            Some(config) => Kms::vault(keyring, config.load()?),
+            None => Kms::embedded(keyring),
         };
         if let Some(config) = config.filter(|config| config.token_file.is_some()) {
             let (kms, env) = (kms.clone(), env.clone());
@@ -55,11 +54,6 @@ impl KeyService {
             kms,
             _workers: workers,
         })
-    }
-
-    /// The keyring of the process.
-    pub(crate) fn keyring(&self) -> Keyring {
-        self.kms.keyring().clone()
     }
 }
 

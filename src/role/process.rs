@@ -101,6 +101,7 @@ pub(crate) async fn run(args: NodeArgs) -> Result<()> {
                 tracing::info!(?why, "shutting down");
             }
             life = process.outlived() => joined = Err(StaleIncarnation(life).into()),
+            error = process.admin.transport.rejected(&process.peers) => joined = Err(error),
             error = process.follow_topology() => joined = Err(error),
         }
     }
@@ -169,7 +170,6 @@ impl Process {
         let file = config.credentials_file.clone().unwrap_or_default();
         let credentials = RootCredentials::find(&file)?;
         let tls = config.tls.load()?;
-        let keys = KeyService::start(config.kms.clone(), &env)?;
         files::make_folder(&config.folder)?;
         let lock = FolderLock::acquire(&config.folder.join("lock"))?;
         let identity = Identity::read(&config, &token)?;
@@ -190,7 +190,8 @@ impl Process {
         let registry = Registry::new();
         telemetry::register(&registry)?;
         let access = config.admin.access();
-        let admin = Admin::new(credentials, transport, keys.keyring(), access, registry);
+        let admin = Admin::new(credentials, transport, access, registry);
+        let keys = KeyService::start(config.kms.clone(), admin.keyring.clone(), &env)?;
         // These cannot fail: each is the only `set`.
         let _ = admin.enclosures.set(Arc::new(NoEnclosures));
         let mut meta_socket = meta_socket;

@@ -32,6 +32,7 @@ use crate::os;
 use crate::role::gateway::{KeyService, S3Server};
 use crate::role::keyring::Custodian;
 use crate::role::transport::Transport;
+use crate::settings::kms::KmsConfig;
 use crate::settings::tls::TlsConfig;
 use crate::signals::StopSignals;
 use crate::telemetry;
@@ -52,7 +53,9 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
     let limit = os::raise_file_limit()?;
     let env = Env::real();
     let tls = TlsConfig::from(&args.tls).load()?;
-    let keys = KeyService::start(args.vault.config(), &env)?;
+    // Invalid Vault settings are refused before anything is created.
+    let vault = args.vault.config();
+    vault.as_ref().map(KmsConfig::load).transpose()?;
     let prepared = prepare(&args, &env).await?;
     tracing::debug!(files = limit, data = %args.data.display(), "locked the data folder");
     for warning in plan::warnings(&prepared.description) {
@@ -62,13 +65,8 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
     telemetry::register(&registry)?;
     let (credentials, token) = (prepared.credentials.clone(), prepared.token.clone());
     let transport = Transport::open_embedded(&prepared.layout, token, tls)?;
-    let admin = Admin::new(
-        credentials,
-        transport,
-        keys.keyring(),
-        args.access,
-        registry,
-    );
+    let admin = Admin::new(credentials, transport, args.access, registry);
+    let keys = KeyService::start(vault, admin.keyring.clone(), &env)?;
     let startup = Startup {
         args,
         limits,

@@ -407,7 +407,7 @@ fn configure(setup: &ClusterSetup, args: &UpArgs, env: &Env) -> Result<Vec<NodeC
             token_file: Some(PathBuf::from("../../token")),
             token: None,
             credentials_file: Some(PathBuf::from("../../credentials")),
-            admin: AdminConfig::new(admin),
+            admin: AdminConfig::with_access(admin, args.access),
             meta: Some(MetaConfig {
                 listen: meta,
                 advertise: None,

@@ -4,6 +4,7 @@
 //! `encrypt`, the `datakey` endpoint never creates a transit key, so a misspelled name fails.
 
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base64::Engine;
@@ -43,6 +44,8 @@ pub(super) struct Vault {
     default_key: Option<String>,
     timeout: Duration,
     client: HttpsClient,
+    /// Whether the last connection failed, so that an outage is logged once.
+    unreachable: AtomicBool,
 }
 
 #[derive(Default, Deserialize)]
@@ -79,6 +82,7 @@ impl Vault {
             default_key,
             timeout,
             client,
+            unreachable: AtomicBool::new(false),
         }
     }
 
@@ -153,9 +157,12 @@ impl Vault {
             .map_err(|_| failure(name, format_args!("no reply within {:?}", self.timeout)))?
             .map_err(|error| {
                 // The cause names internal addresses, which S3 clients need not learn.
-                tracing::debug!(%error, url = self.base, "cannot reach Vault");
+                if !self.unreachable.swap(true, Ordering::Relaxed) {
+                    tracing::warn!(%error, url = self.base, "cannot reach Vault");
+                }
                 failure(name, "the connection failed or its certificate was refused")
             })?;
+        self.unreachable.store(false, Ordering::Relaxed);
         let status = response.status();
         let reply: Reply = serde_json::from_slice(response.body()).unwrap_or_default();
         let errors: String = reply.errors.join("; ").chars().take(200).collect();

@@ -12,7 +12,7 @@ use super::error::{AdminError, Reply};
 use super::extract::{Json, RawBody};
 use super::routes::{Admin, Routes, Starting};
 use crate::admin::model::keyring::{KeyringStatus, KmsKey};
-use crate::admin::server::FromPeer;
+use crate::admin::server::{Client, FromPeer};
 use crate::role::keyring::file::KeyFile;
 use crate::role::keyring::{Custodian, KeyringError};
 
@@ -45,7 +45,17 @@ async fn rotate(Keys(keys): Keys) -> Reply<KeyringStatus> {
     Ok(Json(keys.rotate().await?))
 }
 
-async fn export(Keys(keys): Keys) -> Reply<KeyFile> {
+async fn export(client: Option<Extension<Client>>, Keys(keys): Keys) -> Reply<KeyFile> {
+    let is_local = |client: &Client| {
+        client
+            .peer
+            .is_some_and(|ip| ip.to_canonical().is_loopback())
+    };
+    if !client.is_some_and(|client| client.secure || is_local(&client)) {
+        let message =
+            "cannot export the keyring over plain HTTP; use https, or connect on loopback";
+        return Err(AdminError::bad_request(message));
+    }
     let file = keys.export().await?;
     tracing::info!("exported the master keys");
     Ok(Json(file))
