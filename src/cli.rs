@@ -8,6 +8,8 @@ pub(crate) mod cluster;
 pub(crate) mod commands;
 pub(crate) mod drive;
 pub(crate) mod enclosure;
+pub(crate) mod identity;
+pub(crate) mod keyring;
 pub(crate) mod maintenance;
 pub(crate) mod meta;
 pub(crate) mod parse;
@@ -23,6 +25,7 @@ pub(crate) mod volume;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use clap::builder::BoolishValueParser;
 use clap::{Args, Parser, Subcommand};
 use enfilade_placement::Profile;
 use enfilade_placement::units::ByteSize;
@@ -52,7 +55,7 @@ pub(crate) enum Command {
     Up(UpArgs),
     /// Runs the process of one enclosure with the roles in its configuration.
     Node(NodeArgs),
-    /// Bootstraps a cluster and prints its join token.
+    /// Bootstraps a cluster, and manages its join token and TLS between its processes.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// Lists, adds, drains, fails, replaces and removes drives.
@@ -93,6 +96,30 @@ pub(crate) enum Command {
     /// Shows the usage and extents of buckets, and changes their settings.
     #[command(subcommand)]
     Bucket(bucket::BucketCommand),
+    /// Adds, lists, disables and removes users.
+    #[command(subcommand)]
+    User(identity::user::UserCommand),
+    /// Manages groups of users.
+    #[command(subcommand)]
+    Group(identity::group::GroupCommand),
+    /// Adds, rotates, disables and removes users' access keys.
+    #[command(subcommand)]
+    Key(identity::key::KeyCommand),
+    /// Stores and attaches access policies, and explains their decisions.
+    #[command(subcommand)]
+    Policy(identity::policy::PolicyCommand),
+    /// Manages the roles that clients assume through STS.
+    #[command(subcommand)]
+    Role(identity::role::RoleCommand),
+    /// Manages trusted OpenID Connect providers.
+    #[command(subcommand)]
+    Oidc(identity::oidc::OidcCommand),
+    /// Shows, rotates, exports and imports the cluster's master keys.
+    #[command(subcommand)]
+    Keyring(keyring::KeyringCommand),
+    /// Creates and lists named keys for SSE-KMS.
+    #[command(subcommand)]
+    Kms(keyring::KmsCommand),
     /// Shows the memory and open-file budget of a process.
     Memory(MemoryArgs),
 }
@@ -142,6 +169,12 @@ pub(crate) struct UpArgs {
     /// Scheduled metadata backups.
     #[command(flatten)]
     pub(crate) backups: meta::BackupFlags,
+    #[command(flatten)]
+    pub(crate) tls: crate::settings::tls::TlsFlags,
+    #[command(flatten)]
+    pub(crate) access: crate::admin::api::auth::AdminAccess,
+    #[command(flatten)]
+    pub(crate) vault: crate::settings::kms::VaultFlags,
 }
 
 /// Parses `NAME=VALUE`.
@@ -190,10 +223,16 @@ pub(crate) struct AdminArgs {
         default_value = "http://127.0.0.1:9001"
     )]
     pub(crate) admin: String,
-    /// Data directory of an embedded cluster; its credentials are used unless ENFILADE_ROOT_USER
-    /// and ENFILADE_ROOT_PASSWORD are set.
+    /// Data directory of an embedded cluster; its credentials are used unless ENFILADE_ACCESS_KEY
+    /// and ENFILADE_SECRET_KEY, or ENFILADE_ROOT_USER and ENFILADE_ROOT_PASSWORD, are set.
     #[arg(long, value_name = "DIR", default_value = DATA_DEFAULT)]
     pub(crate) data: PathBuf,
+    /// PEM file with the certificate authority, or the certificate itself, of an https admin API.
+    #[arg(long, value_name = "FILE", env = "ENFILADE_CA_CERT")]
+    pub(crate) ca_cert: Option<PathBuf>,
+    /// Sends the password unencrypted to a remote version-1 server, which cannot verify signatures.
+    #[arg(long, env = "ENFILADE_ALLOW_BASIC", value_parser = BoolishValueParser::new())]
+    pub(crate) allow_basic: bool,
     /// Prints JSON.
     #[arg(long)]
     pub(crate) json: bool,

@@ -103,7 +103,7 @@ pub(crate) fn read_if_there(path: &Path) -> Result<Option<String>> {
 }
 
 /// Windows editors add a byte order mark, and PowerShell redirects output as UTF-16.
-fn decode(bytes: &[u8]) -> Option<String> {
+pub(crate) fn decode(bytes: &[u8]) -> Option<String> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, rest) = bytes.as_chunks();
         let units: Vec<u16> = pairs.iter().copied().map(unit).collect();

@@ -1,17 +1,32 @@
 //! The admin client and the output functions that all commands share.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::AdminArgs;
 use crate::admin::client::AdminClient;
+use crate::admin::signature::Signer;
 use crate::credentials::RootCredentials;
 use crate::up::layout::Layout;
 
 pub(crate) fn client(args: &AdminArgs) -> Result<AdminClient> {
-    let credentials = RootCredentials::find(&Layout::new(&args.data).credentials())?;
-    AdminClient::new(&args.admin, &credentials)
+    let layout = Layout::new(&args.data);
+    let signer = signer(&layout)?.allowing_basic(args.allow_basic);
+    AdminClient::for_command(&args.admin, args.ca_cert.as_deref(), &layout, signer)
+}
+
+/// Signs as the user in the environment, or else as the root user.
+fn signer(layout: &Layout) -> Result<Signer> {
+    let get = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+    match (get("ENFILADE_ACCESS_KEY"), get("ENFILADE_SECRET_KEY")) {
+        (None, None) => Ok(Signer::new(&RootCredentials::find(&layout.credentials())?)),
+        (Some(user), Some(password)) => {
+            let signer = Signer::new(&RootCredentials { user, password });
+            Ok(signer.with_session_token(get("ENFILADE_SESSION_TOKEN")))
+        }
+        _ => bail!("set both ENFILADE_ACCESS_KEY and ENFILADE_SECRET_KEY, or neither"),
+    }
 }
 
 /// Fetches `path` and prints it as JSON or as text.

@@ -1,65 +1,329 @@
-//! HTTP Basic authentication for the routes under `/admin/v1/`.
+//! Authentication and authorization of admin requests.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use axum::extract::{Request, State};
+use axum::extract::{FromRequest as _, Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
+use clap::ArgAction::SetFalse;
+use enfilade_cluster::env::Env;
+use enfilade_gateway::identity::{Credential, IdentityError};
+use enfilade_iam::{Caller, Decision};
+use http::request::Parts;
 use hyper::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Method, StatusCode};
+use subtle::ConstantTimeEq as _;
+use tokio::time::timeout;
 
 use super::error::AdminError;
+use super::extract::RawBody;
+use super::identity::{now_s, time_context};
 use super::routes::{Admin, PREFIX};
+use crate::admin::server::{Client, FromPeer};
+use crate::admin::signature::{CHALLENGE, Message, SESSION_TOKEN, STALE, Signature};
+use crate::role::transport::PEER_USER;
 
 /// Routes that other processes call. They also accept the cluster token.
-const INTERNAL_ROUTES: [&str; 2] = ["local", "backups"];
+const INTERNAL_ROUTES: [&str; 3] = ["local", "backups", "keyring/exchange"];
 
-/// Rejects admin requests without valid credentials, then those that are neither GET nor POST.
-/// Both checks come before the body is read and apply to unknown paths too.
+/// The resources whose GET routes reveal no secret. All others need `admin:Write`.
+const READABLE: &str = "accounts backups buckets drives enclosures groups keyring keys kms ledger \
+                        moves oidc-providers policies restore roles settings status tls topology \
+                        upgrade user-groups users volumes";
+
+/// The resources whose POST routes change nothing.
+const QUERIES: [&str; 2] = ["explain", "plan"];
+
+/// The time allowed for reading the current identities.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The time allowed for the body of a request whose signature has not been verified yet.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What the admin port accepts besides signed requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::Args)]
+pub(crate) struct AdminAccess {
+    /// Refuses HTTP Basic on the admin API, so that requests must be signed.
+    #[arg(long = "no-basic-auth", action = SetFalse)]
+    pub(crate) basic_auth: bool,
+    /// Requires credentials for /metrics.
+    #[arg(long = "no-open-metrics", action = SetFalse)]
+    pub(crate) open_metrics: bool,
+    /// Requires credentials for /health and the probes below it.
+    #[arg(long = "no-open-health", action = SetFalse)]
+    pub(crate) open_health: bool,
+}
+
+impl Default for AdminAccess {
+    fn default() -> Self {
+        Self {
+            basic_auth: true,
+            open_metrics: true,
+            open_health: true,
+        }
+    }
+}
+
+/// What a request asks for.
+enum Route {
+    /// A path below `/admin/v1/`.
+    Api(String),
+    /// `metrics` or `health`.
+    Probe(&'static str),
+}
+
+impl Route {
+    /// Returns `None` if the path needs no credentials.
+    fn protected(path: &str, access: AdminAccess) -> Option<Self> {
+        if let Some(route) = path
+            .strip_prefix(PREFIX)
+            .and_then(|route| route.strip_prefix('/'))
+        {
+            return Some(Self::Api(route.to_owned()));
+        }
+        match path.split('/').nth(1)? {
+            "metrics" if !access.open_metrics => Some(Self::Probe("metrics")),
+            "health" if !access.open_health => Some(Self::Probe("health")),
+            _ => None,
+        }
+    }
+
+    /// The action that the request needs, and the name of its resource.
+    fn permission(&self, method: &Method) -> (&'static str, &str) {
+        let resource = match self {
+            Self::Probe(name) => return ("admin:Read", name),
+            Self::Api(route) => route.split('/').next().unwrap_or_default(),
+        };
+        let reads = match *method {
+            Method::GET => READABLE
+                .split_ascii_whitespace()
+                .any(|name| name == resource),
+            _ => QUERIES.contains(&resource),
+        };
+        (if reads { "admin:Read" } else { "admin:Write" }, resource)
+    }
+}
+
+/// Why a request is not admitted.
+enum Refusal {
+    /// The signature answers no current challenge. The client should sign again.
+    Stale,
+    Error(AdminError),
+}
+
+impl From<AdminError> for Refusal {
+    fn from(error: AdminError) -> Self {
+        Self::Error(error)
+    }
+}
+
+/// Rejects requests without valid credentials, then those that the caller's policies do not allow,
+/// then those that are neither GET nor POST. The checks apply to unknown paths too.
 pub(super) async fn authenticate(
     State(admin): State<Arc<Admin>>,
     request: Request,
     next: Next,
 ) -> Response {
-    let route = request.uri().path().strip_prefix(PREFIX);
-    if let Some(route) = route.and_then(|route| route.strip_prefix('/')) {
-        if let Err(error) = check_credentials(&admin, route, request.headers().get(AUTHORIZATION)) {
-            return ([(WWW_AUTHENTICATE, "Basic realm=\"enfilade\"")], error).into_response();
-        }
-        if !matches!(*request.method(), Method::GET | Method::POST) {
-            let message = "method not allowed: the admin API accepts only GET and POST";
-            return AdminError::new(StatusCode::METHOD_NOT_ALLOWED, message).into_response();
-        }
+    let Some(route) = Route::protected(request.uri().path(), admin.access) else {
+        return next.run(request).await;
+    };
+    let request = match admit(&admin, &route, request).await {
+        Ok(request) => request,
+        Err(refusal) => return refuse(&admin, refusal),
+    };
+    if matches!(route, Route::Api(_)) && !matches!(*request.method(), Method::GET | Method::POST) {
+        let message = "method not allowed: the admin API accepts only GET and POST";
+        return AdminError::new(StatusCode::METHOD_NOT_ALLOWED, message).into_response();
     }
     next.run(request).await
 }
 
-fn check_credentials(
-    admin: &Admin,
-    route: &str,
-    header: Option<&HeaderValue>,
-) -> Result<(), AdminError> {
-    let Some((user, password)) = basic_credentials(header) else {
-        let message = "authentication required: send the root credentials with HTTP Basic";
-        return Err(AdminError::new(StatusCode::UNAUTHORIZED, message));
+async fn admit(admin: &Admin, route: &Route, request: Request) -> Result<Request, Refusal> {
+    let (parts, mut body) = request.into_parts();
+    let authorization = header(&parts, AUTHORIZATION.as_str()).unwrap_or_default();
+    let caller = if let Some(signature) = Signature::parse(authorization) {
+        if !admin.replays.is_fresh(&signature) {
+            return Err(Refusal::Stale);
+        }
+        let credential = credential(admin, route, &parts, &signature.access_key).await?;
+        let read = timeout(BODY_TIMEOUT, RawBody::from_request(Request::new(body), &())).await;
+        let RawBody(bytes) =
+            read.map_err(|_| AdminError::bad_request("the request body did not arrive in time"))??;
+        let target = parts
+            .uri
+            .path_and_query()
+            .map_or("", |target| target.as_str());
+        let message = Message {
+            method: &parts.method,
+            target,
+            body: &bytes,
+        };
+        if !signature.covers(
+            &credential.secret_key,
+            header(&parts, SESSION_TOKEN),
+            &message,
+        ) {
+            return Err(wrong_credentials().into());
+        }
+        if !admin.replays.consume(&signature) {
+            return Err(Refusal::Stale);
+        }
+        body = bytes.into();
+        credential.caller
+    } else if let Some((user, password)) = basic_credentials(authorization) {
+        if is_peer(admin, route, &parts, &user, &password) {
+            return Ok(Request::from_parts(parts, body));
+        }
+        if !admin.access.basic_auth {
+            let message = "HTTP Basic is disabled: sign the request, as the enfilade command does";
+            return Err(unauthorized(message).into());
+        }
+        let credential = credential(admin, route, &parts, &user).await?;
+        if !bool::from(credential.secret_key.as_bytes().ct_eq(password.as_bytes())) {
+            return Err(wrong_credentials().into());
+        }
+        credential.caller
+    } else {
+        let message = "authentication required: sign the request, or use HTTP Basic if enabled";
+        return Err(unauthorized(message).into());
     };
-    let internal = INTERNAL_ROUTES.contains(&route);
-    if admin.credentials.are(&user, &password)
-        || internal && admin.inspector.credentials.are(&user, &password)
-    {
-        return Ok(());
+    authorize(&caller, route, &parts)?;
+    Ok(Request::from_parts(parts, body))
+}
+
+fn is_peer(admin: &Admin, route: &Route, parts: &Parts, user: &str, password: &str) -> bool {
+    matches!(route, Route::Api(route) if INTERNAL_ROUTES.contains(&route.as_str()))
+        && user == PEER_USER
+        && admin
+            .transport
+            .admits(password, parts.extensions.get::<FromPeer>().is_some())
+}
+
+/// Finds the holder of an access key. The root user needs no metadata service.
+async fn credential(
+    admin: &Admin,
+    route: &Route,
+    parts: &Parts,
+    access_key: &str,
+) -> Result<Credential, AdminError> {
+    let token = header(parts, SESSION_TOKEN);
+    if access_key == admin.credentials.user && token.is_none() {
+        let secret_key = admin.credentials.password.as_str().into();
+        return Ok(Credential {
+            caller: Caller::root(),
+            secret_key,
+        });
     }
-    Err(AdminError::new(
-        StatusCode::UNAUTHORIZED,
-        "the user or password is wrong: check the root credentials in ENFILADE_ROOT_USER and \
-         ENFILADE_ROOT_PASSWORD, or in the credentials file",
-    ))
+    let Ok(cache) = admin.documents() else {
+        return Err(unauthorized(
+            "the user or password is wrong: only the root credentials work while the process starts",
+        ));
+    };
+    let documents = match timeout(LOOKUP_TIMEOUT, cache.refresh()).await {
+        Ok(Ok(documents)) => documents,
+        // Monitoring matters most during an outage, so probes make do with the last known users.
+        _ if matches!(route, Route::Probe(_)) => cache.current(),
+        _ => {
+            return Err(AdminError::unavailable(
+                "cannot look up the access key: the metadata service does not respond; only the \
+                 root credentials work without it",
+            ));
+        }
+    };
+    let found = admin
+        .identities
+        .resolve(&documents, access_key, token, now_s(&Env::real()));
+    found.map_err(|error| match error {
+        IdentityError::UnknownKey => wrong_credentials(),
+        IdentityError::Unavailable(_) => AdminError::unavailable(error),
+        _ => unauthorized(error),
+    })
+}
+
+fn authorize(caller: &Caller, route: &Route, parts: &Parts) -> Result<(), AdminError> {
+    let (action, name) = route.permission(&parts.method);
+    let resource = &format!("arn:enfilade:admin:::{name}");
+    let client = parts.extensions.get::<Client>();
+    let keys = [
+        (
+            "aws:sourceip",
+            client
+                .and_then(|client| client.peer)
+                .map(|peer| peer.to_string()),
+        ),
+        (
+            "aws:securetransport",
+            Some(client.is_some_and(|client| client.secure).to_string()),
+        ),
+        (
+            "aws:useragent",
+            header(parts, "user-agent").map(str::to_owned),
+        ),
+        ("aws:referer", header(parts, "referer").map(str::to_owned)),
+    ];
+    let mut context = time_context(&Env::real());
+    context.extend(keys.map(|(key, value)| (key.to_owned(), Vec::from_iter(value))));
+    let context = &context;
+    let cause = match caller.evaluate(&enfilade_iam::Request {
+        action,
+        resource,
+        context,
+    }) {
+        Decision::Allow(_) => return Ok(()),
+        Decision::Deny(statement) => format!("it is denied by {statement}"),
+        Decision::Default => "no policy allows it; see `enfilade policy attach`".to_owned(),
+    };
+    let message = format!(
+        "access denied: {} needs {action} on {resource}: {cause}",
+        caller.arn()
+    );
+    Err(AdminError::new(StatusCode::FORBIDDEN, message))
+}
+
+fn refuse(admin: &Admin, refusal: Refusal) -> Response {
+    let mut response = match refusal {
+        Refusal::Error(error) => error.into_response(),
+        Refusal::Stale => {
+            let message = "the signature is stale or already used: sign the new challenge";
+            ([(STALE, "true")], unauthorized(message)).into_response()
+        }
+    };
+    if response.status() == StatusCode::UNAUTHORIZED {
+        let headers = response.headers_mut();
+        if let Ok(challenge) = HeaderValue::try_from(admin.replays.challenge()) {
+            headers.insert(CHALLENGE, challenge);
+        }
+        if admin.access.basic_auth {
+            headers.insert(
+                WWW_AUTHENTICATE,
+                HeaderValue::from_static("Basic realm=\"enfilade\""),
+            );
+        }
+    }
+    response
+}
+
+fn unauthorized(message: impl std::fmt::Display) -> AdminError {
+    AdminError::new(StatusCode::UNAUTHORIZED, message)
+}
+
+fn wrong_credentials() -> AdminError {
+    unauthorized(
+        "the user or password is wrong: check ENFILADE_ACCESS_KEY and ENFILADE_SECRET_KEY, or the \
+         root credentials in ENFILADE_ROOT_USER and ENFILADE_ROOT_PASSWORD, or in the credentials \
+         file",
+    )
+}
+
+fn header<'a>(parts: &'a Parts, name: &str) -> Option<&'a str> {
+    parts.headers.get(name)?.to_str().ok()
 }
 
 /// Decodes the user and password of an HTTP Basic header.
-fn basic_credentials(header: Option<&HeaderValue>) -> Option<(String, String)> {
-    let (scheme, encoded) = header?.to_str().ok()?.split_once(' ')?;
+fn basic_credentials(header: &str) -> Option<(String, String)> {
+    let (scheme, encoded) = header.split_once(' ')?;
     let bytes = base64::engine::general_purpose::STANDARD.decode(encoded.trim());
     let text = String::from_utf8(bytes.ok()?).ok()?;
     let (user, password) = text.split_once(':')?;

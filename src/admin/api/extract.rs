@@ -9,6 +9,8 @@ use axum::extract::{FromRequest, FromRequestParts, Path, Request};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use enfilade_cluster::api::MetadataClient;
+use enfilade_cluster::api::document::Documents;
+use enfilade_cluster::api::level::Level;
 use enfilade_cluster::api::root::{RootCommand, RootReply, RootView};
 use enfilade_cluster::env::Env;
 use enfilade_placement::RequestId;
@@ -129,6 +131,22 @@ impl Cluster {
     /// Reads the current root state.
     pub(super) async fn view(&self) -> Result<RootView, AdminError> {
         Ok(self.metadata.watch(0, Duration::ZERO).await?)
+    }
+
+    /// Fails with 409 until the cluster is at feature level 2.
+    pub(super) async fn require_level_2(&self, feature: &str) -> Result<(), AdminError> {
+        if timeout(FACTS_TIMEOUT, self.view()).await??.level >= Level::SECOND.get() {
+            return Ok(());
+        }
+        Err(AdminError::conflict(format!(
+            "{feature} needs feature level 2: upgrade every process, then run `enfilade upgrade \
+             finish`"
+        )))
+    }
+
+    /// Reads the current documents.
+    pub(super) async fn documents(&self) -> Result<Arc<Documents>, AdminError> {
+        Ok(timeout(FACTS_TIMEOUT, self.admin.documents()?.refresh()).await??)
     }
 
     /// Gathers the cluster state from the metadata service, with volume totals only.

@@ -1,4 +1,4 @@
-//! Health probes and Prometheus metrics. They need no credentials and accept any method.
+//! Health probes and Prometheus metrics. They are open by default and accept any method.
 
 use std::sync::Arc;
 

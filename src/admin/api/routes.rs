@@ -5,19 +5,27 @@ use std::sync::{Arc, OnceLock};
 use axum::Router;
 use axum::middleware::from_fn_with_state;
 use enfilade_cluster::api::MetadataClient;
+use enfilade_cluster::client::documents::DocumentCache;
+use enfilade_cluster::env::Env;
+use enfilade_crypto::Keyring;
+use enfilade_gateway::identity::Identities;
 use enfilade_storage_node::api::Nodes;
 use prometheus::Registry;
 
+use super::auth::AdminAccess;
 use super::error::AdminError;
 use super::{
-    auth, buckets, chains, cluster, drives, enclosures, groups, health, moves, plans, recovery,
-    settings, upgrade, volumes,
+    auth, buckets, chains, cluster, drives, enclosures, groups, health, identity, keyring, moves,
+    plans, recovery, settings, upgrade, volumes,
 };
 use crate::admin::local::LocalDrives;
 use crate::admin::monitor::Monitor;
+use crate::admin::signature::ReplayGuard;
 use crate::admin::status::inspect::Inspector;
 use crate::admin::{Enclosures, model};
-use crate::credentials::{RootCredentials, Token};
+use crate::credentials::RootCredentials;
+use crate::role::keyring::Custodian;
+use crate::role::transport::Transport;
 
 /// The prefix of all routes that require authentication.
 pub(super) const PREFIX: &str = "/admin/v1";
@@ -25,10 +33,14 @@ pub(super) const PREFIX: &str = "/admin/v1";
 /// The state of the admin API. The server starts first, and the process fills in each `OnceLock` as
 /// the service becomes available.
 pub(crate) struct Admin {
-    /// The credentials that clients must present.
+    /// The root user's credentials.
     pub(crate) credentials: RootCredentials,
-    /// The cluster's token.
-    pub(crate) token: Token,
+    /// The cluster's token and this process's certificates.
+    pub(crate) transport: Transport,
+    /// The cluster's master keys.
+    pub(crate) keyring: Keyring,
+    /// Stores and distributes the master keys.
+    pub(crate) custodian: OnceLock<Arc<Custodian>>,
     /// The metrics of this process.
     pub(crate) registry: Registry,
     /// The metadata client.
@@ -45,6 +57,12 @@ pub(crate) struct Admin {
     pub(crate) local: Arc<LocalDrives>,
     pub(in crate::admin) inspector: Inspector,
     pub(in crate::admin) monitor: Monitor,
+    pub(super) access: AdminAccess,
+    pub(super) identities: Identities,
+    pub(super) replays: ReplayGuard,
+    /// Queues this process's edits of identities, which would otherwise only conflict and retry.
+    pub(super) identity_edits: tokio::sync::Mutex<()>,
+    documents: OnceLock<DocumentCache>,
 }
 
 /// A process that can bootstrap a cluster (PROTOCOLS 10).
@@ -56,13 +74,28 @@ pub(crate) trait Bootstrapper: Send + Sync + 'static {
 
 impl Admin {
     /// Creates the state with no services attached. Must be called within a tokio runtime.
-    pub(crate) fn new(credentials: RootCredentials, token: Token, registry: Registry) -> Arc<Self> {
+    pub(crate) fn new(
+        credentials: RootCredentials,
+        transport: Transport,
+        access: AdminAccess,
+        registry: Registry,
+    ) -> Arc<Self> {
+        let keyring = Keyring::default();
+        let RootCredentials { user, password } = &credentials;
+        let identities = Identities::new(user, password, keyring.clone());
         Arc::new_cyclic(|admin| Self {
             local: Arc::default(),
-            inspector: Inspector::new(&token),
+            inspector: Inspector::new(&transport),
             monitor: Monitor::start(admin.clone()),
             credentials,
-            token,
+            transport,
+            keyring,
+            custodian: OnceLock::new(),
+            access,
+            identities,
+            replays: ReplayGuard::new(&Env::real()),
+            identity_edits: tokio::sync::Mutex::default(),
+            documents: OnceLock::new(),
             registry,
             metadata: OnceLock::new(),
             nodes: OnceLock::new(),
@@ -78,6 +111,17 @@ impl Admin {
     /// When the process has not connected to the metadata service yet.
     pub(crate) fn metadata(&self) -> Result<&Arc<dyn MetadataClient>, Starting> {
         self.metadata.get().ok_or(Starting)
+    }
+
+    /// This process's copy of the cluster's documents.
+    ///
+    /// # Errors
+    /// As for [`Self::metadata`].
+    pub(crate) fn documents(&self) -> Result<&DocumentCache, Starting> {
+        let metadata = self.metadata()?;
+        Ok(self
+            .documents
+            .get_or_init(|| DocumentCache::new(Arc::clone(metadata))))
     }
 
     /// The enclosure processes that this process supervises.
@@ -106,6 +150,8 @@ pub(crate) fn router(admin: Arc<Admin>) -> Router {
         .merge(drives::routes())
         .merge(enclosures::routes())
         .merge(groups::routes())
+        .merge(identity::routes())
+        .merge(keyring::routes())
         .merge(moves::routes())
         .merge(plans::routes())
         .merge(recovery::routes())

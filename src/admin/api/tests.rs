@@ -1,5 +1,7 @@
 //! Pins the HTTP behaviour that clients rely on, against a process without a metadata service.
 
+mod identity;
+
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -14,11 +16,13 @@ use hyper_util::service::TowerToHyperService;
 use prometheus::Registry;
 use serde_json::Value;
 
+use super::auth::AdminAccess;
 use super::routes::{Admin, router};
 use crate::admin::client::AdminClient;
 use crate::admin::server::{AdminServer, bind};
 use crate::admin::{EnclosureError, Enclosures, model};
 use crate::credentials::{RootCredentials, Token};
+use crate::role::transport::Transport;
 
 /// Echoes `stop` requests, and fails the others in a different way each.
 struct FakeEnclosures;
@@ -82,10 +86,15 @@ impl Received {
 }
 
 fn starting() -> Arc<Admin> {
+    starting_with(AdminAccess::default())
+}
+
+fn starting_with(access: AdminAccess) -> Arc<Admin> {
     let env = Env::real();
     Admin::new(
         RootCredentials::generate(&env),
-        Token::generate(&env),
+        Transport::ephemeral(Token::generate(&env)),
+        access,
         Registry::new(),
     )
 }
@@ -109,6 +118,10 @@ async fn send(
         let pair = base64::engine::general_purpose::STANDARD.encode(format!("{user}:{password}"));
         request = request.header("authorization", format!("Basic {pair}"));
     }
+    call(admin, request, body).await
+}
+
+async fn call(admin: &Arc<Admin>, request: http::request::Builder, body: &str) -> Received {
     let request = request.body(Full::new(Bytes::from(body.to_owned())));
     let service = TowerToHyperService::new(router(Arc::clone(admin)));
     let (parts, body) = service.call(request.unwrap()).await.unwrap().into_parts();
@@ -184,7 +197,7 @@ async fn the_cluster_token_opens_only_internal_routes() {
         ("GET /admin/v1/token", 401),
         ("POST /admin/v1/export", 401),
     ] {
-        let response = send(&admin, Some(&admin.inspector.credentials), line, "").await;
+        let response = send(&admin, Some(&admin.transport.credentials()), line, "").await;
         assert_eq!(response.status, status, "{line}");
     }
 }
@@ -270,7 +283,7 @@ async fn the_client_reaches_the_router_through_the_server() {
     let server = AdminServer::start(listener, Arc::clone(&admin));
     let client = AdminClient::new(&url, &admin.credentials).unwrap();
     let token: model::TokenText = client.get("token").await.unwrap();
-    assert_eq!(token.token, admin.token.text());
+    assert_eq!(token.token, admin.transport.token().text());
     let error = client.get::<Value>("drives").await.unwrap_err();
     assert!(error.to_string().contains("is starting"), "{error}");
     server.stop().await;

@@ -1,0 +1,203 @@
+//! The routes that manage identities, and the transaction in which they edit them.
+
+mod explain;
+mod groups;
+mod keys;
+mod oidc;
+mod policies;
+mod roles;
+mod users;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use enfilade_cluster::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_cluster::api::root::RootRefusal;
+use enfilade_cluster::env::Env;
+use enfilade_iam::Directory;
+use serde::Serialize;
+use tokio::time::timeout;
+
+use super::error::{AdminError, Reply};
+use super::extract::{Cluster, Json};
+use super::routes::Routes;
+use crate::admin::model::identity::Name;
+
+/// The kind of an empty document that every edit of identities rewrites, expecting the revision
+/// that it read. This serializes the edits, so that a check across documents, such as the
+/// uniqueness of an access key, cannot race. Edits of other documents do not conflict with them.
+const GUARD: &str = "identity-guard";
+
+/// The time allowed for an edit, including its retries.
+const EDIT_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .merge(explain::routes())
+        .merge(groups::routes())
+        .merge(keys::routes())
+        .merge(oidc::routes())
+        .merge(policies::routes())
+        .merge(roles::routes())
+        .merge(users::routes())
+}
+
+/// Edits to one snapshot of the identities.
+struct Transaction<'a> {
+    documents: &'a Documents,
+    directory: &'a Directory,
+    edits: Vec<DocumentEdit>,
+}
+
+impl Transaction<'_> {
+    /// Whether the document exists, even if it cannot be read.
+    fn exists(&self, kind: &str, name: &str) -> bool {
+        self.documents
+            .get(&DocumentKey::cluster(kind, name))
+            .is_some()
+    }
+
+    /// Checks that `name` is valid and free.
+    fn check_new(&self, kind: &str, name: &str) -> Result<(), AdminError> {
+        check_name(kind, name)?;
+        if self.exists(kind, name) {
+            return Err(AdminError::conflict(format!(
+                "{kind} {name} already exists"
+            )));
+        }
+        Ok(())
+    }
+
+    fn put(&mut self, kind: &str, name: &str, value: &impl Serialize) -> Result<(), AdminError> {
+        let body = serde_json::to_vec(value).map_err(AdminError::internal)?;
+        self.edits
+            .push(DocumentEdit::put(DocumentKey::cluster(kind, name), body));
+        Ok(())
+    }
+
+    fn delete(&mut self, kind: &str, name: &str) -> Result<Name, AdminError> {
+        if !self.exists(kind, name) {
+            return Err(missing(kind, name));
+        }
+        self.edits
+            .push(DocumentEdit::delete(DocumentKey::cluster(kind, name)));
+        Ok(Name {
+            name: name.to_owned(),
+        })
+    }
+}
+
+/// Reads the current identities.
+async fn directory(cluster: &Cluster) -> Result<Arc<Directory>, AdminError> {
+    Ok(cluster
+        .admin
+        .identities
+        .directory(&*cluster.documents().await?))
+}
+
+/// Runs `change` on the current identities and commits its edits atomically. If another process
+/// edits identities meanwhile, runs it again.
+async fn edit<T>(
+    cluster: &Cluster,
+    change: impl Fn(&mut Transaction) -> Result<T, AdminError>,
+) -> Reply<T> {
+    cluster.require_level_2("managing identities").await?;
+    let (admin, env) = (&cluster.admin, Env::real());
+    let attempts = async {
+        let _turn = admin.identity_edits.lock().await;
+        loop {
+            let documents = cluster.documents().await?;
+            let directory = admin.identities.directory(&documents);
+            let guard = DocumentKey::cluster(GUARD, "");
+            let revision = documents
+                .get(&guard)
+                .map_or(0, |document| document.revision);
+            let edits = vec![DocumentEdit::put(guard, "{}").expecting(revision)];
+            let mut transaction = Transaction {
+                documents: &documents,
+                directory: &directory,
+                edits,
+            };
+            let reply = change(&mut transaction)?;
+            match admin
+                .documents()?
+                .edit(&env, transaction.edits, None)
+                .await?
+            {
+                Ok(_) => return Ok(Json(reply)),
+                Err(RootRefusal::StaleDocument) => {
+                    env.clock
+                        .sleep(Duration::from_millis(env.random.next_u64() % 50))
+                        .await;
+                }
+                Err(refusal) => return Err(refusal.into()),
+            }
+        }
+    };
+    timeout(EDIT_TIMEOUT, attempts).await?
+}
+
+/// Finds `name` among the identities of one kind, or fails with 404.
+fn find<'a, T>(all: &'a BTreeMap<String, T>, kind: &str, name: &str) -> Result<&'a T, AdminError> {
+    all.get(name).ok_or_else(|| missing(kind, name))
+}
+
+fn missing(kind: &str, name: &str) -> AdminError {
+    AdminError::not_found(format!("{kind} {} does not exist", name.escape_debug()))
+}
+
+/// Accepts the names that AWS accepts, if they do not start with punctuation.
+fn check_name(kind: &str, name: &str) -> Result<(), AdminError> {
+    let valid = name.len() <= 64
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "+=,.@_-".contains(c));
+    check(valid, || {
+        format!(
+            "invalid {kind} name {name:?}: use 1 to 64 letters, digits and +=,.@_-, starting with \
+             a letter or digit"
+        )
+    })
+}
+
+/// Fails with 400 unless `valid`.
+fn check<M: std::fmt::Display>(valid: bool, message: impl FnOnce() -> M) -> Result<(), AdminError> {
+    if valid {
+        Ok(())
+    } else {
+        Err(AdminError::bad_request(message()))
+    }
+}
+
+const UPPER_CASE: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
+
+fn random_text(alphabet: &[u8], len: usize) -> String {
+    let env = Env::real();
+    let draw = |_| char::from(alphabet[(env.random.next_u64() % alphabet.len() as u64) as usize]);
+    (0..len).map(draw).collect()
+}
+
+/// An id that distinguishes an identity from earlier ones with its name.
+fn unique_id(prefix: &str) -> String {
+    format!("{prefix}{}", random_text(UPPER_CASE, 17))
+}
+
+pub(super) fn now_s(env: &Env) -> i64 {
+    (env.clock.wall_ms() / 1000).cast_signed()
+}
+
+fn timestamp(seconds: i64) -> String {
+    let time = UNIX_EPOCH + Duration::from_secs(seconds.unsigned_abs());
+    humantime::format_rfc3339_seconds(time).to_string()
+}
+
+/// The condition keys that give the current time.
+pub(super) fn time_context(env: &Env) -> BTreeMap<String, Vec<String>> {
+    let now = now_s(env);
+    BTreeMap::from([
+        ("aws:currenttime".to_owned(), vec![timestamp(now)]),
+        ("aws:epochtime".to_owned(), vec![now.to_string()]),
+    ])
+}

@@ -1,0 +1,160 @@
+//! OpenID Connect providers.
+
+use std::net::IpAddr;
+
+use axum::routing::{get, post};
+use enfilade_iam::OidcProvider;
+use enfilade_iam::directory::OIDC_PROVIDER;
+use http::Uri;
+use serde_json::Value;
+
+use super::{check, directory, edit, unique_id};
+use crate::admin::api::error::{AdminError, Reply};
+use crate::admin::api::extract::{Cluster, Json, Param};
+use crate::admin::api::routes::Routes;
+use crate::admin::model::identity as model;
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .route("/oidc-providers", get(list).post(add))
+        .route("/oidc-providers/{name}/remove", post(remove))
+}
+
+fn describe(provider: &OidcProvider) -> model::OidcProvider {
+    model::OidcProvider {
+        name: provider.name.clone(),
+        arn: provider.arn(),
+        issuer: provider.issuer.clone(),
+        audiences: provider.audiences.clone(),
+        jwks: provider.jwks.clone(),
+        jwks_url: provider.jwks_url.clone(),
+    }
+}
+
+async fn list(cluster: Cluster) -> Reply<Vec<model::OidcProvider>> {
+    Ok(Json(
+        directory(&cluster)
+            .await?
+            .oidc_providers()
+            .values()
+            .map(describe)
+            .collect(),
+    ))
+}
+
+/// Keys that were fetched without TLS could be anyone's.
+fn check_url(field: &str, url: &str) -> Result<(), AdminError> {
+    let is_loopback = |host: &str| {
+        let address = host.trim_matches(['[', ']']).parse();
+        host == "localhost" || address.is_ok_and(|address: IpAddr| address.is_loopback())
+    };
+    let valid = url
+        .parse::<Uri>()
+        .is_ok_and(|uri| match (uri.scheme_str(), uri.host()) {
+            _ if uri
+                .authority()
+                .is_some_and(|authority| authority.as_str().contains('@')) =>
+            {
+                false
+            }
+            (Some("https"), Some(host)) => !host.is_empty(),
+            (Some("http"), Some(host)) => is_loopback(host),
+            _ => false,
+        });
+    check(valid, || {
+        format!("{field} must be an https URL, or an http URL on loopback")
+    })
+}
+
+fn check_key_set(text: &str) -> Result<(), AdminError> {
+    let set: Value = serde_json::from_str(text)
+        .map_err(|error| AdminError::bad_request(format!("jwks is not valid JSON: {error}")))?;
+    let keys = set["keys"].as_array().map_or(&[][..], Vec::as_slice);
+    check(
+        !keys.is_empty(),
+        || "jwks.keys must be a list of public keys",
+    )?;
+    for (index, key) in keys.iter().enumerate() {
+        let fields: &[&str] = match key["kty"].as_str() {
+            Some("RSA") => &["n", "e"],
+            Some("EC") => &["crv", "x", "y"],
+            Some("OKP") => &["crv", "x"],
+            _ => &[],
+        };
+        check(!fields.is_empty(), || {
+            format!("jwks.keys[{index}].kty must be RSA, EC or OKP")
+        })?;
+        check(key["d"].is_null(), || {
+            format!("jwks.keys[{index}] is private; give the public key")
+        })?;
+        for field in fields {
+            check(key[field].is_string(), || {
+                format!("jwks.keys[{index}].{field} is required")
+            })?;
+        }
+    }
+    Ok(())
+}
+
+async fn add(
+    cluster: Cluster,
+    Json(new): Json<model::AddOidcProvider>,
+) -> Reply<model::OidcProvider> {
+    check_url("issuer", &new.issuer)?;
+    check(
+        !new.issuer.contains(['?', '#']),
+        || "issuer must have no query or fragment",
+    )?;
+    let is_text = |text: &String| !text.is_empty() && !text.contains(char::is_control);
+    check(
+        !new.audiences.is_empty() && new.audiences.iter().all(is_text),
+        || "audiences must list at least one client id, in printable characters",
+    )?;
+    check(
+        new.jwks.is_none() || new.jwks_url.is_none(),
+        || "jwks and jwks_url exclude each other",
+    )?;
+    let jwks = new
+        .jwks
+        .as_ref()
+        .map(|text| text.trim_start_matches('\u{feff}'));
+    jwks.map(check_key_set).transpose()?;
+    new.jwks_url
+        .as_ref()
+        .map(|url| check_url("jwks_url", url))
+        .transpose()?;
+    edit(&cluster, |transaction| {
+        let directory = transaction.directory;
+        let old = directory.oidc_provider(&new.name).filter(|_| new.replace);
+        if old.is_none() {
+            transaction.check_new(OIDC_PROVIDER, &new.name)?;
+        }
+        let same = old.filter(|old| old.issuer == new.issuer);
+        let provider = OidcProvider {
+            name: new.name.clone(),
+            id: same.map_or_else(|| unique_id("OIDC"), |old| old.id.clone()),
+            issuer: new.issuer.clone(),
+            audiences: new.audiences.clone(),
+            jwks: jwks.map(str::to_owned),
+            jwks_url: new.jwks_url.clone(),
+        };
+        let mut others = directory
+            .oidc_providers()
+            .values()
+            .filter(|o| o.name != provider.name);
+        if let Some(other) = others.find(|other| other.arn() == provider.arn()) {
+            let message = format!("provider {} already has this issuer", other.name);
+            return Err(AdminError::conflict(message));
+        }
+        transaction.put(OIDC_PROVIDER, &provider.name, &provider)?;
+        Ok(describe(&provider))
+    })
+    .await
+}
+
+async fn remove(Param(name): Param<String>, cluster: Cluster) -> Reply<model::Name> {
+    edit(&cluster, |transaction| {
+        transaction.delete(OIDC_PROVIDER, &name)
+    })
+    .await
+}

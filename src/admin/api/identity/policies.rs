@@ -1,0 +1,186 @@
+//! Identity policies, and their attachment to users, groups and roles.
+
+use std::collections::BTreeSet;
+
+use axum::routing::{get, post};
+use enfilade_cluster::api::document::{DocumentEdit, DocumentKey};
+use enfilade_iam::directory::{GROUP, NamedPolicy, POLICY, ROLE, USER};
+use enfilade_iam::{Directory, Policy, PolicyKind};
+
+use super::{Transaction, check_name, directory, edit, find};
+use crate::admin::api::error::{AdminError, Reply};
+use crate::admin::api::extract::{Cluster, Json, Param};
+use crate::admin::api::routes::Routes;
+use crate::admin::model::identity::{self as model, Holder};
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .route("/policies", get(list).post(add))
+        .route("/policies/{name}", get(show))
+        .route("/policies/{name}/attach", post(attach))
+        .route("/policies/{name}/detach", post(detach))
+        .route("/policies/{name}/remove", post(remove))
+}
+
+fn holders(directory: &Directory, policy: &str) -> Vec<String> {
+    let users = directory
+        .users()
+        .values()
+        .map(|user| (USER, &user.name, &user.policies));
+    let groups = directory
+        .groups()
+        .values()
+        .map(|group| (GROUP, &group.name, &group.policies));
+    let roles = directory
+        .roles()
+        .values()
+        .map(|role| (ROLE, &role.name, &role.policies));
+    let holders = users
+        .chain(groups)
+        .chain(roles)
+        .filter(|(.., held)| held.contains(policy));
+    holders
+        .map(|(kind, name, _)| format!("{kind} {name}"))
+        .collect()
+}
+
+fn describe(directory: &Directory, name: &str, policy: &NamedPolicy) -> model::Policy {
+    model::Policy {
+        name: name.to_owned(),
+        built_in: policy.built_in,
+        attached_to: holders(directory, name),
+        document: policy.text.clone(),
+    }
+}
+
+async fn list(cluster: Cluster) -> Reply<Vec<model::Policy>> {
+    let directory = directory(&cluster).await?;
+    let policies = directory.policies().iter();
+    Ok(Json(
+        policies
+            .map(|(name, policy)| describe(&directory, name, policy))
+            .collect(),
+    ))
+}
+
+async fn show(Param(name): Param<String>, cluster: Cluster) -> Reply<model::Policy> {
+    let directory = directory(&cluster).await?;
+    Ok(Json(describe(
+        &directory,
+        &name,
+        find(directory.policies(), POLICY, &name)?,
+    )))
+}
+
+fn check_editable(directory: &Directory, name: &str) -> Result<(), AdminError> {
+    if directory
+        .policies()
+        .get(name)
+        .is_some_and(|policy| policy.built_in)
+    {
+        let message = format!("policy {name} is built in and cannot be changed; use another name");
+        return Err(AdminError::conflict(message));
+    }
+    Ok(())
+}
+
+async fn add(cluster: Cluster, Json(new): Json<model::AddPolicy>) -> Reply<model::Policy> {
+    let model::AddPolicy {
+        name,
+        document,
+        replace,
+    } = &new;
+    check_name(POLICY, name)?;
+    Policy::parse(document, PolicyKind::Identity)
+        .map_err(|error| AdminError::bad_request(format!("invalid policy {name}: {error}")))?;
+    let document = document.trim_start_matches('\u{feff}');
+    edit(&cluster, |transaction| {
+        check_editable(transaction.directory, name)?;
+        if !replace && transaction.exists(POLICY, name) {
+            let message = format!("policy {name} already exists; pass --replace to change it");
+            return Err(AdminError::conflict(message));
+        }
+        let key = DocumentKey::cluster(POLICY, name);
+        transaction
+            .edits
+            .push(DocumentEdit::put(key, document.to_owned()));
+        Ok(model::Policy {
+            name: name.clone(),
+            built_in: false,
+            attached_to: holders(transaction.directory, name),
+            document: document.to_owned(),
+        })
+    })
+    .await
+}
+
+async fn attach(
+    Param(name): Param<String>,
+    cluster: Cluster,
+    Json(holder): Json<Holder>,
+) -> Reply<BTreeSet<String>> {
+    edit(&cluster, |transaction| {
+        find(transaction.directory.policies(), POLICY, &name)?;
+        change_policies(transaction, &holder, |held| {
+            held.insert(name.clone());
+            Ok(())
+        })
+    })
+    .await
+}
+
+/// Fails if the policy is not attached, so that a mistake does not look like a revocation.
+async fn detach(
+    Param(name): Param<String>,
+    cluster: Cluster,
+    Json(holder): Json<Holder>,
+) -> Reply<BTreeSet<String>> {
+    let absent = || AdminError::not_found(format!("policy {name:?} is not attached to {holder}"));
+    edit(&cluster, |transaction| {
+        change_policies(transaction, &holder, |held| {
+            held.take(&name).map(drop).ok_or_else(absent)
+        })
+    })
+    .await
+}
+
+/// Changes the policies of `holder` and returns them.
+fn change_policies(
+    transaction: &mut Transaction,
+    holder: &Holder,
+    change: impl Fn(&mut BTreeSet<String>) -> Result<(), AdminError>,
+) -> Result<BTreeSet<String>, AdminError> {
+    let directory = transaction.directory;
+    match holder {
+        Holder::User(name) => {
+            let mut user = find(directory.users(), USER, name)?.clone();
+            change(&mut user.policies)?;
+            transaction.put(USER, name, &user).map(|()| user.policies)
+        }
+        Holder::Group(name) => {
+            let mut group = find(directory.groups(), GROUP, name)?.clone();
+            change(&mut group.policies)?;
+            transaction
+                .put(GROUP, name, &group)
+                .map(|()| group.policies)
+        }
+        Holder::Role(name) => {
+            let mut role = find(directory.roles(), ROLE, name)?.clone();
+            change(&mut role.policies)?;
+            transaction.put(ROLE, name, &role).map(|()| role.policies)
+        }
+    }
+}
+
+async fn remove(Param(name): Param<String>, cluster: Cluster) -> Reply<model::Name> {
+    edit(&cluster, |transaction| {
+        check_editable(transaction.directory, &name)?;
+        if let Some(holder) = holders(transaction.directory, &name).first() {
+            return Err(AdminError::conflict(format!(
+                "policy {name} is attached to {holder}; run `enfilade policy detach` first"
+            )));
+        }
+        transaction.delete(POLICY, &name)
+    })
+    .await
+}

@@ -1,0 +1,175 @@
+//! Users and their accounts.
+
+use axum::routing::{get, post};
+use enfilade_cluster::env::Env;
+use enfilade_iam::directory::{ACCOUNT, USER};
+use enfilade_iam::{Account, ROOT_ACCOUNT, User};
+
+use super::{Transaction, check, directory, edit, find, keys};
+use super::{now_s, random_text, timestamp, unique_id};
+use crate::admin::api::error::{AdminError, Reply};
+use crate::admin::api::extract::{Cluster, Json, Param};
+use crate::admin::api::routes::Routes;
+use crate::admin::model::identity as model;
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .route("/accounts", get(accounts))
+        .route("/users", get(list).post(add))
+        .route("/users/{name}", get(show))
+        .route(
+            "/users/{name}/enable",
+            post(|name, cluster| set_disabled(name, cluster, false)),
+        )
+        .route(
+            "/users/{name}/disable",
+            post(|name, cluster| set_disabled(name, cluster, true)),
+        )
+        .route("/users/{name}/remove", post(remove))
+}
+
+fn describe(user: &User) -> model::User {
+    model::User {
+        name: user.name.clone(),
+        id: user.id.clone(),
+        arn: user.arn(),
+        account: user.account.clone(),
+        owns_account: user.owns_account,
+        enabled: !user.disabled,
+        created: timestamp(user.created_s),
+        groups: user.groups.clone(),
+        policies: user.policies.clone(),
+        keys: user
+            .keys
+            .iter()
+            .map(|key| keys::describe(user, key))
+            .collect(),
+    }
+}
+
+async fn accounts(cluster: Cluster) -> Reply<Vec<Account>> {
+    Ok(Json(
+        directory(&cluster)
+            .await?
+            .accounts()
+            .values()
+            .cloned()
+            .collect(),
+    ))
+}
+
+async fn list(cluster: Cluster) -> Reply<Vec<model::User>> {
+    Ok(Json(
+        directory(&cluster)
+            .await?
+            .users()
+            .values()
+            .map(describe)
+            .collect(),
+    ))
+}
+
+async fn show(Param(name): Param<String>, cluster: Cluster) -> Reply<model::User> {
+    Ok(Json(describe(find(
+        directory(&cluster).await?.users(),
+        USER,
+        &name,
+    )?)))
+}
+
+async fn add(cluster: Cluster, Json(new): Json<model::AddUser>) -> Reply<model::IssuedKey> {
+    edit(&cluster, |transaction| {
+        transaction.check_new(USER, &new.name)?;
+        let reserved = ["root", "anonymous"].contains(&new.name.as_str());
+        check(!reserved, || {
+            format!("the user name {} is reserved", new.name)
+        })?;
+        let user = User {
+            name: new.name.clone(),
+            id: unique_id("AIDA"),
+            account: account_of(transaction, &new)?,
+            owns_account: new.new_account || new.owner,
+            created_s: now_s(&Env::real()),
+            ..User::default()
+        };
+        let (access_key, secret_key) = (new.access_key.as_deref(), new.secret_key.as_deref());
+        keys::issue(transaction, &cluster.admin, user, access_key, secret_key)
+    })
+    .await
+}
+
+/// Finds or creates the account of a new user.
+fn account_of(transaction: &mut Transaction, new: &model::AddUser) -> Result<String, AdminError> {
+    if !new.new_account {
+        let plain = new.display_name.is_none() && new.email.is_none();
+        check(
+            plain,
+            || "display_name and email describe an account, so they need new_account",
+        )?;
+        let id = new.account.as_deref().unwrap_or(ROOT_ACCOUNT);
+        check(
+            !new.owner || id != ROOT_ACCOUNT,
+            || "only the root user owns the root account; attach the admin policy instead",
+        )?;
+        return Ok(find(transaction.directory.accounts(), ACCOUNT, id)?
+            .id
+            .clone());
+    }
+    check(
+        new.account.is_none(),
+        || "account and new_account exclude each other",
+    )?;
+    let display_name = new.display_name.as_ref().unwrap_or(&new.name).clone();
+    let is_text = |text: &str| {
+        let printable = |c: char| !c.is_control() && !matches!(c, '\u{fffe}' | '\u{ffff}');
+        (1..=128).contains(&text.len()) && text.chars().all(printable)
+    };
+    check(
+        is_text(&display_name),
+        || "display_name must be 1 to 128 bytes of printable text",
+    )?;
+    if let Some(email) = &new.email {
+        let valid = is_text(email) && email.contains('@') && !email.contains([' ', ',', '"']);
+        check(valid, || format!("email {email:?} is not an email address"))?;
+        if let Some(Account { id, .. }) = transaction.directory.account_by_email(email) {
+            return Err(AdminError::conflict(format!(
+                "account {id} already has the email {email}; to give it a new owner, pass \
+                 --account {id} --owner"
+            )));
+        }
+    }
+    // Accounts are never removed, so no id that owns data is ever given out again.
+    let id = loop {
+        let id = random_text(b"123456789", 1) + &random_text(b"0123456789", 11);
+        if !transaction.exists(ACCOUNT, &id) {
+            break id;
+        }
+    };
+    let account = Account {
+        id: id.clone(),
+        display_name,
+        email: new.email.clone(),
+    };
+    transaction.put(ACCOUNT, &id, &account)?;
+    Ok(id)
+}
+
+async fn set_disabled(
+    Param(name): Param<String>,
+    cluster: Cluster,
+    disabled: bool,
+) -> Reply<model::User> {
+    edit(&cluster, |transaction| {
+        let user = User {
+            disabled,
+            ..find(transaction.directory.users(), USER, &name)?.clone()
+        };
+        transaction.put(USER, &name, &user)?;
+        Ok(describe(&user))
+    })
+    .await
+}
+
+async fn remove(Param(name): Param<String>, cluster: Cluster) -> Reply<model::Name> {
+    edit(&cluster, |transaction| transaction.delete(USER, &name)).await
+}
