@@ -6,12 +6,12 @@ use enfilade_cluster::api::extension::{Extensions, Grantee, KeySource, Permissio
 use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::root::Bucket;
 use enfilade_iam::Caller;
-use http::header::{REFERER, USER_AGENT};
+use http::header::{IF_MATCH, REFERER, USER_AGENT};
 use http::{HeaderMap, HeaderValue};
 use s3s::S3Result;
 
 use crate::auth::decision::{Access, Controls, arn};
-use crate::auth::{Signed, signature_required};
+use crate::auth::{Action, Signed, signature_required};
 use crate::request::{Extras, Flag, RequestContext, headers};
 use crate::s3::bucket::owner;
 use crate::s3::{Backend, POST_OBJECT, acl, errors};
@@ -56,6 +56,9 @@ impl RequestContext {
         };
         if !is_admitted {
             return Err(self.refusal(action, &arn(name, key)));
+        }
+        if operation.has(Flag::Conditional) && self.extras.headers.contains_key(IF_MATCH) {
+            self.authorize_if_match(backend, access)?;
         }
         self.admitted = Some(bucket);
         Ok(())
@@ -126,6 +129,22 @@ impl RequestContext {
         context.admit(backend, Some(bucket), Some(key)).await?;
         let bucket = context.bucket()?.clone();
         Ok((context, bucket))
+    }
+
+    /// `If-Match` on a write tells whether the object has a guessed content, so it requires
+    /// permission to read, as in S3. Another account may have that through the object's ACL, which
+    /// a write does not fetch, so it is refused only if that is impossible.
+    fn authorize_if_match(&self, backend: &Backend, access: Access<'_>) -> S3Result<()> {
+        let action = Action::GET_OBJECT.name(access.version_id);
+        let verdict = self.evaluate(backend, Access { action, ..access })?;
+        let account = owner::account_of(access.bucket);
+        let is_outsider = self
+            .caller()
+            .is_none_or(|caller| caller.account() != account);
+        match verdict.is_allowed || (verdict.is_provisional && is_outsider) {
+            true => Ok(()),
+            false => Err(self.refusal(action, &arn(&access.bucket.name, access.key))),
+        }
     }
 
     /// False if no policy or ACL can allow the caller to write to any object of the bucket.

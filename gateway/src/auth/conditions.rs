@@ -2,13 +2,14 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use enfilade_cluster::api::record::ObjectRecord;
+use enfilade_cluster::api::record::{ObjectRecord, VersionId};
 use enfilade_iam::Context;
 use percent_encoding::percent_decode_str;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::request::{Flag, RequestContext};
+use crate::request::RequestContext;
+use crate::s3::backend::version_of;
 use crate::s3::{Backend, tagging};
 
 const EXISTING_TAG: &str = "s3:existingobjecttag/";
@@ -64,24 +65,25 @@ impl Conditions<'_> {
                 let now = OffsetDateTime::from_unix_timestamp(self.now()).ok()?;
                 now.format(&Rfc3339).ok()
             }
-            "requestedregion" => Some(self.backend.settings.region.clone()),
             "resourceaccount" => Some(self.account.to_owned()),
             _ => None,
         }
     }
 
     fn of_s3(&self, name: &str) -> Option<String> {
-        let (signed, operation) = (self.context.signed.as_ref(), self.context.operation);
+        let signed = self.context.signed.as_ref();
         match name {
             "prefix" if self.prefix.is_some() => self.prefix.map(str::to_owned),
             "prefix" | "delimiter" | "max-keys" => self.context.parameter(name).map(str::to_owned),
-            "versionid" => self.version_id.map(str::to_owned),
+            "versionid" => Some(match version_of(self.version_id?) {
+                Ok(VersionId::Stamp(stamp)) => stamp.to_string(),
+                _ => self.version_id?.to_owned(),
+            }),
             "resourceaccount" => Some(self.account.to_owned()),
             "locationconstraint" => Some(self.backend.settings.region.clone()),
             "authtype" => Some(signed?.auth_type.to_owned()),
             "signatureversion" => Some(signed?.version.to_owned()),
             "signatureage" => Some(((self.now() - signed?.time?).max(0) * 1000).to_string()),
-            "objectcreationoperation" => Some(operation.has(Flag::CreatesObject).to_string()),
             "x-amz-content-sha256" => {
                 let unsigned = || super::payload::UNSIGNED.to_owned();
                 Some(self.header(name).unwrap_or_else(unsigned))

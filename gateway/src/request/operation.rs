@@ -142,8 +142,6 @@ pub(crate) enum Flag {
     OfAccount,
     /// Adds to an upload, whose creation carried the headers that policies test.
     ContinuesUpload,
-    /// Makes an object visible.
-    CreatesObject,
 }
 
 /// An implemented operation: one row of [`OPERATIONS`].

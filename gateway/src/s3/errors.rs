@@ -251,10 +251,6 @@ pub(crate) fn invalid_argument(message: impl Into<String>) -> S3Error {
     error(S3ErrorCode::InvalidArgument, message)
 }
 
-pub(crate) fn malformed_xml(message: impl Into<String>) -> S3Error {
-    error(S3ErrorCode::MalformedXML, message)
-}
-
 pub(crate) fn invalid_request(message: impl Into<String>) -> S3Error {
     error(S3ErrorCode::InvalidRequest, message)
 }

@@ -93,7 +93,7 @@ pub(crate) static POST_OBJECT: Operation = Operation {
     ],
     body: BodyKind::Stream,
     action: Action::PUT_OBJECT,
-    flags: &[Flag::CreatesObject],
+    flags: &[],
 };
 
 operations! {
@@ -590,7 +590,7 @@ operations! {
         headers: [ACL, NEW_OBJECT, SSE, SSE_C, SOURCE_SSE_C, TAGGING_DIRECTIVE],
         body: Empty,
         action: Action::PUT_OBJECT,
-        flags: [Conditional, CreatesObject],
+        flags: [Conditional],
         s3s: copy_object(CopyObjectInput) -> CopyObjectOutput,
         handler: object::copy::object,
     }
@@ -599,7 +599,7 @@ operations! {
         headers: [ACL, NEW_OBJECT, SSE, SSE_C],
         body: Stream,
         action: Action::PUT_OBJECT,
-        flags: [Conditional, CreatesObject],
+        flags: [Conditional],
         s3s: put_object(PutObjectInput) -> PutObjectOutput,
         handler: object::put,
     }
@@ -617,7 +617,7 @@ operations! {
         headers: [SSE, SSE_C],
         body: Xml,
         action: Action::PUT_OBJECT,
-        flags: [Conditional, ObjectChecksum, ContinuesUpload, CreatesObject],
+        flags: [Conditional, ObjectChecksum, ContinuesUpload],
         s3s: complete_multipart_upload(CompleteMultipartUploadInput)
             -> CompleteMultipartUploadOutput,
         handler: multipart::complete::upload,

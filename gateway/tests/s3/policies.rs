@@ -129,6 +129,18 @@ async fn a_user_sees_only_its_prefix_and_cannot_probe_for_keys() {
 }
 
 #[tokio::test]
+async fn a_user_who_may_only_write_cannot_test_an_etag() {
+    let cluster = Cluster::start().await;
+    let root = cluster.bucket("bucket").await;
+    let allow = json!({"Effect": "Allow", "Action": "s3:PutObject", "Resource": OBJECTS});
+    let writer = cluster.user("writer", Some(&document(&[allow]))).await;
+    let stored = writer.put("/bucket/key", "x").await.expect(200);
+    let put = call("PUT", "/bucket/key").header("if-match", stored.header("etag"));
+    writer.send(put.clone()).await.refused(403, "AccessDenied");
+    root.send(put).await.expect(200);
+}
+
+#[tokio::test]
 async fn another_account_needs_the_bucket_policy() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("bucket").await;

@@ -122,17 +122,12 @@ async fn what_is_not_offered_is_not_implemented_and_changes_nothing() {
     for refused in [
         call("PUT", "/bucket").query("something-new", ""),
         call("DELETE", "/bucket").query("metadataConfiguration", ""),
-        call("GET", "/bucket").query("policy", ""),
+        call("GET", "/bucket").query("analytics", ""),
+        call("PUT", "/bucket").query("website", ""),
         call("PUT", "/bucket/key").query("renameObject", ""),
-        call("PUT", "/bucket/key")
-            .query("tagging", "")
-            .body("<Tagging/>"),
-        call("PUT", "/bucket/key").header("x-amz-server-side-encryption", "AES256"),
-        call("PUT", "/bucket/key").header("x-amz-acl", "public-read"),
-        call("PUT", "/bucket/key").header("x-amz-tagging", "a=b"),
-        call("PUT", "/bucket/key").header("x-amz-object-lock-mode", "GOVERNANCE"),
+        call("POST", "/bucket/key").query("restore", ""),
         call("PUT", "/bucket/key").header("x-amz-storage-class", "GLACIER"),
-        call("POST", "/bucket").header("content-type", "multipart/form-data; boundary=x"),
+        call("POST", "/bucket/key").header("content-type", "multipart/form-data; boundary=x"),
     ] {
         client.send(refused).await.refused(501, "NotImplemented");
     }

@@ -225,7 +225,10 @@ fn grants_dto(backend: &Backend, grants: &[Grant]) -> Vec<dto::Grant> {
             permission: permission.map(|row| dto::Permission::from_static(row.0)),
         }
     };
-    grants.iter().map(to_dto).collect()
+    let mut listed: Vec<dto::Grant> = grants.iter().map(to_dto).collect();
+    // S3 defines no order. Groups come first, as in Ceph, which some clients expect.
+    listed.sort_by_key(|grant| grant.grantee.as_ref().map(|grantee| grantee.uri.is_none()));
+    listed
 }
 
 pub(crate) async fn get_bucket(
