@@ -133,8 +133,8 @@ impl MetadataService {
         Ok(())
     }
 
-    /// Creates the cluster at the newest level that this process supports. An existing cluster keeps
-    /// its level.
+    /// Creates the cluster at the newest level that this process supports. An existing cluster
+    /// keeps its level.
     async fn enter(&self, birth: BootstrapParams, end: Duration) -> Result<()> {
         let cluster = birth.cluster;
         let request = RequestId::new(self.0.env.random.next_u128());
