@@ -5,7 +5,7 @@
 //! budget and a node's queue, but is in memory only once.
 
 use anyhow::Result;
-use enfilade_gateway::path::{SHARED_CHUNKS, SLOW_UPLOAD_MEMORY};
+use enfilade_gateway::path::{SEALING_MEMORY, SHARED_CHUNKS, SLOW_UPLOAD_MEMORY};
 use enfilade_placement::units::ByteSize;
 use enfilade_storage_node::drive::{READ_MEMORY_KEPT, READ_RINGS, WRITE_MEMORY};
 use enfilade_storage_node::engine::RECENT_MEMORY;
@@ -171,6 +171,7 @@ fn gateway_parts(limits: &Limits, clients: u64) -> Vec<Part> {
     vec![
         part("bodies being written", path.write_budget, "write_budget"),
         part("slow uploads", SLOW_UPLOAD_MEMORY, "fixed"),
+        part("bodies being encrypted", SEALING_MEMORY, "fixed"),
         part("bodies being read", path.read_budget, "read_budget"),
         part(
             "responses being sent",

@@ -4,7 +4,14 @@ use std::ops::Range;
 
 use enfilade_crypto::frame::{OVERHEAD, PLAIN_LEN, Position, STORED_LEN, stored_len};
 
-use crate::path::FrameSlice;
+/// A frame that a read covers.
+pub(super) struct FrameSlice {
+    pub(super) position: Position,
+    /// Its stored length.
+    pub(super) len: usize,
+    /// The requested bytes of its plaintext.
+    pub(super) wanted: Range<usize>,
+}
 
 /// Iterates over the frames that overlap a range.
 pub(super) struct FrameRange {

@@ -4,6 +4,7 @@
 //! are stored as they are or as encrypted frames.
 
 mod layout;
+mod opening;
 #[cfg(test)]
 mod tests;
 
@@ -17,9 +18,8 @@ use enfilade_crypto::DataKey;
 use enfilade_crypto::frame::{Opener, Sealer, plain_len};
 
 use self::layout::FrameRange;
-use crate::digest::Digests;
 use crate::path::DataPath;
-use crate::path::types::{ReadError, ReadStream, WriteBody, WriteError, Written};
+use crate::path::types::{BodyDigests, ReadError, ReadStream, WriteBody, WriteError, Written};
 
 /// A blob that is durable but not yet referenced by a record.
 pub(crate) struct StoredBlob {
@@ -30,7 +30,7 @@ pub(crate) struct StoredBlob {
     /// The length of the client's bytes.
     pub(crate) len: u64,
     /// The digests of the client's bytes.
-    pub(crate) digests: Digests,
+    pub(crate) digests: BodyDigests,
 }
 
 impl From<Written> for StoredBlob {
@@ -38,9 +38,9 @@ impl From<Written> for StoredBlob {
     fn from(written: Written) -> Self {
         Self {
             len: written.blob.len,
-            digests: Digests {
+            digests: BodyDigests {
                 md5: written.md5,
-                crc64: written.blob.crc64,
+                crc64: Some(written.blob.crc64),
                 asked: written.digest,
             },
             blob: written.blob,
@@ -49,7 +49,8 @@ impl From<Written> for StoredBlob {
     }
 }
 
-/// Writes an object or a part as one blob, encrypted if there is a `key`.
+/// Writes an object or a part as one blob, encrypted if there is a `key`. The CRC-64 of the
+/// client's bytes then takes another pass, which is made only if the caller `needs_crc64`.
 ///
 /// # Errors
 /// As [`DataPath::write`].
@@ -57,13 +58,15 @@ pub(crate) async fn write(
     path: &DataPath,
     body: WriteBody,
     key: Option<&DataKey>,
+    needs_crc64: bool,
 ) -> Result<StoredBlob, WriteError> {
     let Some(key) = key else {
         return path.write(body).await.map(StoredBlob::from);
     };
     let part = body.owner.upload.map_or(0, |(_, number)| number);
+    let sealer = Sealer::new(key, part);
     // Boxed, so that plain writes do not carry this larger future.
-    let (written, digests) = Box::pin(path.write_sealed(body, Sealer::new(key, part))).await?;
+    let (written, digests) = Box::pin(path.write_sealed(body, sealer, needs_crc64)).await?;
     Ok(StoredBlob {
         len: plain_len(written.blob.len),
         digests,
@@ -97,5 +100,5 @@ pub(crate) async fn read(
     }
     let (stored, frames) = FrameRange::covering(parts, range);
     let stored = path.read(at, found.into(), stored).await?;
-    Box::pin(path.decrypt(stored, frames, Opener::new(key))).await
+    Box::pin(opening::decrypt(stored, frames, Opener::new(key))).await
 }

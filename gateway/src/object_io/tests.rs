@@ -32,13 +32,13 @@ impl Fixture {
     async fn write(&self, body: Body, len: Option<u64>) -> Result<StoredBlob, WriteError> {
         let mut body = self.cluster.body("key", body);
         (body.len, body.digest) = (len, Some(ChecksumAlgorithm::Sha256));
-        write(&self.cluster.path, body, Some(&self.key)).await
+        write(&self.cluster.path, body, Some(&self.key), true).await
     }
 
     async fn write_part(&self, number: u16, bytes: &[u8]) -> Blob {
         let mut body = self.cluster.body("key", pieces(bytes, 50_000));
         body.owner.upload = Some((UploadId::new(1), number));
-        let stored = write(&self.cluster.path, body, Some(&self.key)).await;
+        let stored = write(&self.cluster.path, body, Some(&self.key), true).await;
         stored.unwrap().blob
     }
 
@@ -109,9 +109,9 @@ async fn bodies_of_known_and_unknown_length_round_trip_with_plaintext_digests() 
                 (len as u64, stored_len(len as u64))
             );
             let sha256 = crypto::Sha256::checksum(&bytes).to_vec();
-            let expected = Digests {
+            let expected = BodyDigests {
                 md5: Some(crypto::Md5::checksum(&bytes)),
-                crc64: u64::from_be_bytes(crypto::Crc64Nvme::checksum(&bytes)),
+                crc64: Some(u64::from_be_bytes(crypto::Crc64Nvme::checksum(&bytes))),
                 asked: Some((ChecksumAlgorithm::Sha256, sha256)),
             };
             assert_eq!(stored.digests, expected);
@@ -224,7 +224,8 @@ async fn a_stalled_upload_holds_little_memory_and_resumes() {
     let body = pieces(&bytes[..100], 10).chain(rest.flatten()).boxed();
     let stall = async {
         let one_frame = i64::try_from(PLAIN_LEN + STORED_LEN).unwrap();
-        until(|| fixture.leased() == one_frame).await;
+        // The gauge also counts the incomplete stripe, which is smaller than a frame here.
+        until(|| (one_frame..2 * one_frame).contains(&fixture.leased())).await;
         resume.send(()).unwrap();
     };
     let (stored, ()) = future::join(fixture.write(body, None), stall).await;
@@ -235,16 +236,4 @@ async fn a_stalled_upload_holds_little_memory_and_resumes() {
             .unwrap()
             == bytes
     );
-}
-
-#[tokio::test]
-async fn paused_downloads_do_not_block_others() {
-    let fixture = Fixture::new().await;
-    let bytes = noise(2 * FRAME + 1, 1);
-    let blobs = [fixture.write_part(1, &bytes).await];
-    let mut paused = Vec::new();
-    for _ in 0..300 {
-        paused.push(fixture.open(&blobs, 0..u64::MAX).await.unwrap());
-    }
-    assert!(fixture.read(&blobs, 0..u64::MAX).await.unwrap() == bytes);
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
-use tokio_util::task::AbortOnDropHandle;
 
 /// Runs jobs of one kind on the runtime's blocking pool.
 #[derive(Clone)]
@@ -20,22 +19,6 @@ impl Compute {
         Self {
             slots: Arc::new(Semaphore::new(cores)),
         }
-    }
-
-    /// Returns the output of a job, or `None` if the process is shutting down. A `small` job costs
-    /// less than a thread handoff and runs in place.
-    pub(super) async fn finish<T: Send + 'static>(
-        &self,
-        small: bool,
-        job: impl FnOnce() -> T + Send + 'static,
-    ) -> Option<T> {
-        if small {
-            return Some(job());
-        }
-        // A task of its own, so that a caller that is not polled never holds a slot.
-        let compute = self.clone();
-        let task = tokio::spawn(async move { compute.run(job).await.await });
-        AbortOnDropHandle::new(task).await.ok()?.ok()
     }
 
     /// Starts a job once a slot is free. The job runs to completion even if its handle is dropped.

@@ -8,7 +8,7 @@
 //! `get` reads ahead and verifies, and `download` exposes the result as a stream.
 //!
 //! Both see only stored bytes. For an encrypted blob, `sealing` turns the body into frames before
-//! `put`, and `opening` turns the frames that `download` yields into plaintext.
+//! `put`.
 
 mod budget;
 mod codecs;
@@ -29,7 +29,7 @@ use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::record::Blob;
 use enfilade_cluster::env::{Clock, Env};
 use enfilade_cluster::workers::Supervisor;
-use enfilade_crypto::frame::{Opener, Sealer};
+use enfilade_crypto::frame::Sealer;
 use enfilade_placement::{DriveId, Generation, Volume, VolumeId};
 use enfilade_storage_node::api::error::ShardError;
 use enfilade_storage_node::api::{Nodes, ShardAddress, ShardClient};
@@ -40,7 +40,6 @@ use self::read::latency::Latency;
 use self::read::missing::Reporter;
 use self::read::watermark::ActiveReads;
 use self::write::marks::Marks;
-use crate::digest::Digests;
 use crate::metrics::PathMetrics;
 use crate::settings::PathSettings;
 use crate::view::View;
@@ -48,21 +47,13 @@ use crate::volumes::{ExclusionList, Volumes};
 use budget::Budget;
 use codecs::Codecs;
 use compute::Compute;
-use types::{ReadContent, ReadError, ReadStream, WriteBody, WriteError, Written};
+use types::{BodyDigests, ReadContent, ReadError, ReadStream, WriteBody, WriteError, Written};
 
 /// Bytes that slow uploads may hold outside the write budget: 1,000 incomplete stripes at 4+2.
 pub const SLOW_UPLOAD_MEMORY: u64 = 256 << 20;
 
 /// Bytes that encrypted uploads may hold before the write budget covers them.
 pub const SEALING_MEMORY: u64 = 256 << 20;
-
-/// Encrypted downloads that may decrypt a whole batch at once: 64 MiB in all.
-const OPENED_BATCHES: usize = 256;
-
-/// The frames that one job encrypts or decrypts: enough to pay for the thread handoff.
-const BATCH_FRAMES: usize = 4;
-
-pub(crate) use read::opening::FrameSlice;
 
 /// Chunks of downloads that are handed to clients without a copy. Each keeps one member's response
 /// in memory, which is [`PathSettings::read_bytes`] long.
@@ -84,8 +75,6 @@ struct Inner {
     codecs: Codecs,
     /// For encoding, decoding and checksums of fragments.
     coding: Compute,
-    /// For encryption and decryption.
-    ciphering: Compute,
     /// For body digests, which are much slower and must not delay encoding.
     digesting: Compute,
     marks: Marks,
@@ -106,8 +95,6 @@ struct Inner {
     slow_budget: Budget,
     /// For the batches of encrypted uploads; see [`write::sealing`].
     sealing_budget: Budget,
-    /// Decrypted batches that downloads may hold; see [`read::opening`].
-    opened_batches: Arc<Semaphore>,
     /// Chunks that clients may hold without a copy; see [`read::download`].
     shared_chunks: Arc<Semaphore>,
     metrics: PathMetrics,
@@ -133,7 +120,6 @@ impl DataPath {
             volumes: Arc::new(volumes),
             codecs: Codecs::default(),
             coding: Compute::new(),
-            ciphering: Compute::new(),
             digesting: Compute::new(),
             marks: Marks::default(),
             missing: Reporter::start(&workers, env.clone(), Arc::clone(&metadata)),
@@ -147,7 +133,6 @@ impl DataPath {
             read_budget: Budget::new(settings.read_budget, metrics.read_budget.clone()),
             slow_budget: Budget::new(SLOW_UPLOAD_MEMORY, metrics.write_budget.clone()),
             sealing_budget: Budget::new(SEALING_MEMORY, metrics.write_budget.clone()),
-            opened_batches: Arc::new(Semaphore::new(OPENED_BATCHES)),
             shared_chunks: Arc::new(Semaphore::new(SHARED_CHUNKS)),
             metrics,
             settings,
@@ -178,19 +163,9 @@ impl DataPath {
         &self,
         body: WriteBody,
         sealer: Sealer,
-    ) -> Result<(Written, Digests), WriteError> {
-        write::sealing::write(Arc::clone(&self.inner), body, sealer).await
-    }
-
-    /// Decrypts `stored`, which [`Self::read`] opened over exactly the bytes of `frames`. As there,
-    /// the first bytes are verified before this returns.
-    pub(crate) async fn decrypt(
-        &self,
-        stored: ReadStream,
-        frames: impl Iterator<Item = FrameSlice> + Send + 'static,
-        opener: Opener,
-    ) -> Result<ReadStream, ReadError> {
-        read::opening::open(Arc::clone(&self.inner), stored, Box::new(frames), opener).await
+        crc64: bool,
+    ) -> Result<(Written, BodyDigests), WriteError> {
+        write::sealing::write(Arc::clone(&self.inner), body, sealer, crc64).await
     }
 
     /// Opens the byte range `range` of an object, truncated to the object's length.

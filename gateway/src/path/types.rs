@@ -51,6 +51,16 @@ pub struct Written {
     pub digest: Option<(ChecksumAlgorithm, Vec<u8>)>,
 }
 
+/// The requested digests of a client's bytes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct BodyDigests {
+    pub(crate) md5: Option<[u8; 16]>,
+    /// CRC-64/NVME.
+    pub(crate) crc64: Option<u64>,
+    /// Another algorithm's digest, as raw bytes (CRCs big endian).
+    pub(crate) asked: Option<(ChecksumAlgorithm, Vec<u8>)>,
+}
+
 /// The reason that a write failed. Data already appended is orphaned and later garbage collected.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {

@@ -41,6 +41,17 @@ pub(crate) fn announced_len(headers: &HeaderMap) -> S3Result<u64> {
     len.ok_or_else(|| errors::error(S3ErrorCode::MissingContentLength, text))
 }
 
+/// The length of an object's or a part's body; `None` if only the chunked transfer coding ends it.
+///
+/// # Errors
+/// As [`announced_len`], without that coding.
+pub(crate) fn upload_len(headers: &HeaderMap) -> S3Result<Option<u64>> {
+    match announced_len(headers) {
+        Err(_) if headers.contains_key(http::header::TRANSFER_ENCODING) => Ok(None),
+        len => len.map(Some),
+    }
+}
+
 /// A request body that withholds its last piece until the length and signatures have been verified
 /// and the trailers read.
 pub(crate) struct CheckedBody {

@@ -292,19 +292,20 @@ fn trailing(algorithm: ChecksumAlgorithm, trailers: Option<&Trailers>) -> S3Resu
     checksum_value(algorithm, value.as_bytes())
 }
 
-/// The extra digest to request from the data path, which always computes CRC-64/NVME.
+/// The extra digest to request from the data path, which computes CRC-64/NVME separately.
 pub(crate) fn wanted(algorithm: Option<ChecksumAlgorithm>) -> Option<ChecksumAlgorithm> {
     algorithm.filter(|algorithm| *algorithm != ChecksumAlgorithm::Crc64Nvme)
 }
 
 fn found(written: &StoredBlob, algorithm: ChecksumAlgorithm) -> S3Result<Vec<u8>> {
-    if algorithm == ChecksumAlgorithm::Crc64Nvme {
-        return Ok(written.digests.crc64.to_be_bytes().to_vec());
-    }
-    let digest = written.digests.asked.as_ref();
-    let digest = digest.filter(|(computed, _)| *computed == algorithm);
-    let missing = || errors::internal("a required digest was not computed", name(algorithm));
-    digest.map(|(_, value)| value.clone()).ok_or_else(missing)
+    let digest = match &written.digests.asked {
+        Some((computed, value)) if *computed == algorithm => Some(value.clone()),
+        _ if algorithm == ChecksumAlgorithm::Crc64Nvme => {
+            written.digests.crc64.map(|crc| crc.to_be_bytes().to_vec())
+        }
+        _ => None,
+    };
+    digest.ok_or_else(|| errors::internal("a required digest was not computed", name(algorithm)))
 }
 
 /// The checksum to store for a body: in the client's algorithm, or CRC-64/NVME by default.

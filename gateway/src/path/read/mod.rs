@@ -5,7 +5,6 @@ pub(super) mod get;
 pub(super) mod hedge;
 pub(super) mod latency;
 pub(super) mod missing;
-pub(super) mod opening;
 pub(super) mod pieces;
 pub(super) mod plan;
 pub(super) mod stripe;

@@ -3,11 +3,17 @@
 //! The body is read in batches of a few frames, each under a lease of the sealing budget. A stalled
 //! client holds only what it has sent, rounded up to a frame. The sealing stage runs beside the
 //! write instead of inside its body stream, so it never keeps a compute slot while the write waits.
+//!
+//! MD5 and SHA run on other threads. Encryption and CRCs run here, while the batch is in this
+//! core's cache: they take about 100 us, and handing the batch to another thread and back costs
+//! about as much again.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use crc_fast::Digest;
+use enfilade_cluster::api::record::ChecksumAlgorithm;
 use enfilade_crypto::frame::{PLAIN_LEN, Sealer, stored_len};
 use futures::{StreamExt, stream};
 use tokio::sync::{mpsc, oneshot};
@@ -18,25 +24,33 @@ use super::put::{self, took_too_long};
 use super::source::{FillOutcome, Source};
 use super::window::ended_early;
 use crate::digest::Digests;
+use crate::digest::crc::Crc;
+use crate::path::Inner;
 use crate::path::budget::{CONTENDED_PATIENCE, Lease, guarded};
-use crate::path::types::{WriteBody, WriteError, Written};
-use crate::path::{BATCH_FRAMES, Inner};
+use crate::path::types::{BodyDigests, WriteBody, WriteError, Written};
 
 const FRAME: usize = PLAIN_LEN as usize;
+
+/// The frames of a batch: enough to pay for the handoff to the digest threads.
+const BATCH_FRAMES: usize = 4;
 
 /// Writes a body; see [`crate::path::DataPath::write_sealed`].
 pub(crate) async fn write(
     inner: Arc<Inner>,
     body: WriteBody,
     sealer: Sealer,
-) -> Result<(Written, Digests), WriteError> {
+    crc64: bool,
+) -> Result<(Written, BodyDigests), WriteError> {
+    let crc = body.digest.and_then(Crc::of);
     let wanted = DigestSelection {
-        asked: body.digest,
+        asked: body.digest.filter(|_| crc.is_none()),
         md5: body.md5,
     };
     let stage = SealingStage {
         source: Source::new(body.body, body.len, body.len_max)?,
-        wanted,
+        asked: body.digest,
+        crc: crc.map(|crc| (crc, crc.begin())),
+        crc64: crc64.then(|| Crc::Crc64Nvme.begin()),
         digests: DigestChain::new(wanted, inner.digesting.clone()),
         until: inner.env.clock.now() + inner.settings.body_time_max,
         inner: Arc::clone(&inner),
@@ -67,7 +81,11 @@ struct SealingStage {
     inner: Arc<Inner>,
     /// The plaintext.
     source: Source,
-    wanted: DigestSelection,
+    asked: Option<ChecksumAlgorithm>,
+    /// Set if `asked` is a CRC.
+    crc: Option<(Crc, Digest)>,
+    crc64: Option<Digest>,
+    /// For MD5 and SHA.
     digests: DigestChain,
     /// The deadline for the whole body.
     until: Duration,
@@ -79,7 +97,7 @@ impl SealingStage {
         mut self,
         mut sealer: Sealer,
         frames: mpsc::Sender<Bytes>,
-    ) -> Result<Digests, WriteError> {
+    ) -> Result<BodyDigests, WriteError> {
         let mut last = self.source.is_exhausted().await?;
         while !last {
             let slot = frames.reserve().await.map_err(|_| ended_early())?;
@@ -88,23 +106,22 @@ impl SealingStage {
             self.digests
                 .push(plain.clone(), Some(Arc::clone(&lease)))
                 .await?;
-            let (mut crcs, small) = (self.wanted.crcs(), plain.len() <= FRAME);
-            let job = move || {
-                crcs.update(&plain);
-                (sealer.seal(&plain, last), crcs.finish(), sealer)
-            };
-            let done = self.inner.ciphering.finish(small, job).await;
-            let (sealed, crcs, returned) = done.ok_or_else(ended_early)?;
-            sealer = returned;
-            self.digests.add_crcs(&crcs);
-            let sealed = sealed.map_err(|error| {
+            self.crc64.iter_mut().for_each(|crc| crc.update(&plain));
+            self.crc.iter_mut().for_each(|(_, crc)| crc.update(&plain));
+            let sealed = sealer.seal(&plain, last).map_err(|error| {
                 tracing::error!(%error, "failed to encrypt a body");
                 WriteError::NoVolume(format!("failed to encrypt the body: {error}"))
             })?;
             slot.send(guarded(sealed.into(), lease));
         }
         drop(frames);
-        self.digests.finish().await
+        let Digests { md5, asked, .. } = self.digests.finish().await?;
+        let crc = self.crc.map(|(kind, crc)| kind.to_bytes(crc.finalize()));
+        Ok(BodyDigests {
+            md5,
+            crc64: self.crc64.map(|crc| crc.finalize()),
+            asked: asked.or(self.asked.zip(crc)),
+        })
     }
 
     /// The plaintext of the next frames, and a lease for it and its ciphertext.

@@ -13,7 +13,7 @@ use s3s::{S3Response, S3Result};
 use super::{PARTS_MAX, find, initiator, upload_id};
 use crate::object_io::StoredBlob;
 use crate::request::RequestContext;
-use crate::s3::body::announced_len;
+use crate::s3::body::upload_len;
 use crate::s3::checksum::{self, Claims, scope_type, set_checksum};
 use crate::s3::object::attributes::{signed, standard};
 use crate::s3::object::conditions::{strong, timestamp};
@@ -142,7 +142,7 @@ pub(crate) async fn put(
     let claims = Claims::of(&context.extras.headers)?;
     let part = OpenPart::find(backend, context, key, upload, input.part_number).await?;
     let destination = part.destination(claims.algorithm())?;
-    let len = Some(announced_len(&context.extras.headers)?);
+    let len = upload_len(&context.extras.headers)?;
     let request = (&context.extras, &claims);
     let stored = destination.receive(backend, request, input.body, len);
     let record = part.commit(&destination, stored.await?).await?;

@@ -95,21 +95,20 @@ impl Destination<'_> {
         fault: &BodyErrorSlot,
     ) -> S3Result<StoredBlob> {
         let key = self.cipher.map(|cipher| &cipher.key);
-        let stored = object_io::write(&backend.path, body, key).await;
+        let crc64 = self.etag == EtagKind::Fast || checksum::wanted(self.algorithm).is_none();
+        let stored = object_io::write(&backend.path, body, key, crc64).await;
         stored.map_err(|error| fault.explain(error))
     }
 
     /// The ETag of what was written. With SSE-C it is a keyed hash, which reveals nothing about the
     /// plaintext but stays the same when a part is uploaded again.
     pub(crate) fn etag_of(&self, stored: &StoredBlob) -> S3Result<String> {
-        let etag = match (self.etag, stored.digests.md5) {
-            (EtagKind::Fast, _) => fast_etag(stored.digests.crc64, stored.len),
-            (EtagKind::Md5, Some(md5)) => hex::encode(md5),
-            (EtagKind::Md5, None) => {
-                let text = "a required digest was not computed";
-                return Err(errors::internal(text, "MD5"));
-            }
+        let etag = match self.etag {
+            EtagKind::Fast => stored.digests.crc64.map(|crc| fast_etag(crc, stored.len)),
+            EtagKind::Md5 => stored.digests.md5.map(hex::encode),
         };
+        let missing = || errors::internal("a required digest was not computed", "ETag");
+        let etag = etag.ok_or_else(missing)?;
         Ok(match self.cipher.filter(|cipher| cipher.is_customer()) {
             Some(cipher) => cipher.key.derive("etag", etag.as_bytes()).id().to_string(),
             None => etag,

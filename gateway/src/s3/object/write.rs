@@ -16,7 +16,7 @@ use super::incoming::Destination;
 use crate::object_io::StoredBlob;
 use crate::request::RequestContext;
 use crate::s3::backend::{NULL, checked_key};
-use crate::s3::body::announced_len;
+use crate::s3::body::upload_len;
 use crate::s3::checksum::{Claims, scope_type, set_checksum};
 use crate::s3::sse::{self, Cipher, Mode};
 use crate::s3::{Backend, acl, lifecycle, lock, tagging};
@@ -27,7 +27,7 @@ pub(crate) async fn put(
     input: PutObjectInput,
 ) -> S3Result<S3Response<PutObjectOutput>> {
     let (bucket, key) = (context.bucket()?, &input.key);
-    let len = Some(announced_len(&context.extras.headers)?);
+    let len = upload_len(&context.extras.headers)?;
     store(
         backend,
         context,

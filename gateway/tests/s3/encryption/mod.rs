@@ -65,6 +65,23 @@ async fn objects_of_every_mode_and_size_round_trip() {
 }
 
 #[tokio::test]
+async fn a_body_without_a_declared_length_is_stored_only_if_its_hash_matches() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    let body = noise(2 * FRAME, 1);
+    for mode in MODES {
+        for (sent, status) in [(body.clone(), 200), (body.slice(..FRAME), 400)] {
+            let mut put = client.signed(&mode.create(call("PUT", PATH).body(body.clone())));
+            let chunked = "chunked".parse().unwrap();
+            put.headers_mut().insert("transfer-encoding", chunked);
+            *put.body_mut() = sent.into();
+            client.exchange(put).await.expect(status);
+            assert!(mode.get(&client, PATH).await.body == body);
+        }
+    }
+}
+
+#[tokio::test]
 async fn client_checksums_cover_the_plaintext() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
