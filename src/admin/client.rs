@@ -251,9 +251,14 @@ impl AdminClient {
         };
         response.await.map_err(|error| {
             let error = anyhow!(error);
-            let advice = match format!("{error:#}").contains("invalid peer certificate") {
-                true => " (pass its certificate or its authority with --ca-cert)",
-                false => "",
+            let advice = match format!("{error:#}") {
+                text if text.contains("invalid peer certificate") => {
+                    " (pass its certificate or its authority with --ca-cert)"
+                }
+                text if text.contains("tls handshake eof") => {
+                    " (if the process has no certificate, use http://)"
+                }
+                _ => "",
             };
             error.context(format!(
                 "cannot reach the admin API at {}{advice}",

@@ -18,8 +18,11 @@ use super::Transport;
 use super::policy::{Member, Policy, enclosure_name, gateway_name};
 use crate::admin::api::routes::Admin;
 
-/// The shortest and the longest time between two reads of the policy.
+/// The time between two reads of the policy during a change, and after a failure.
 const PAUSE: Duration = Duration::from_millis(200);
+
+/// Otherwise the policy is read when root changes, within these bounds.
+const IDLE_PAUSE: Duration = Duration::from_secs(1);
 const IDLE_WAIT: Duration = Duration::from_secs(5);
 
 /// The time for requests that were sent under the previous phase to arrive.
@@ -38,6 +41,8 @@ struct Follower {
     enclosure: Option<EnclosureId>,
     /// The root revision of the last pass.
     revision: u64,
+    /// Whether the last pass found no change in progress.
+    idle: bool,
     /// The step, whether all have acknowledged it, and since when both have been so.
     observed: Option<((u64, bool), Duration)>,
 }
@@ -54,6 +59,7 @@ impl Transport {
                 env: env.clone(),
                 enclosure,
                 revision: 0,
+                idle: false,
                 observed: None,
             };
             follower.run()
@@ -75,7 +81,7 @@ impl Follower {
                 }
                 Err(error) => {
                     // Others were probably cut off too, so their time starts again.
-                    (self.observed, self.revision) = (None, 0);
+                    (self.observed, self.revision, self.idle) = (None, 0, false);
                     if now.saturating_sub(succeeded) > CUT_OFF_AFTER
                         && !shared.cut_off.swap(true, Ordering::Relaxed)
                     {
@@ -87,17 +93,20 @@ impl Follower {
                     }
                 }
             }
-            self.env.clock.sleep(PAUSE).await;
+            let pause = if self.idle { IDLE_PAUSE } else { PAUSE };
+            self.env.clock.sleep(pause).await;
         }
     }
 
     async fn pass(&mut self) -> Result<()> {
-        let wait = self.observed.map_or(IDLE_WAIT, |_| PAUSE);
+        let wait = if self.idle { IDLE_WAIT } else { Duration::ZERO };
         let view = self.admin.metadata()?.watch(self.revision, wait).await?;
         self.revision = view.revision;
-        let cache = self.admin.documents()?;
+        let admin = Arc::clone(&self.admin);
+        let cache = admin.documents()?;
         let documents = cache.refresh().await?;
         let policy = Policy::read(&documents)?;
+        self.idle = policy.phase.is_none();
         let (transport, keyring) = (self.transport.clone(), self.admin.keyring.clone());
         let applied = policy.clone();
         tokio::task::spawn_blocking(move || transport.apply(&applied, &keyring))
