@@ -189,10 +189,11 @@ async fn each_key_of_a_batch_delete_is_authorized() {
     }
     let batch = on("POST", "delete").body(
         "<Delete><Object><Key>mine</Key></Object><Object><Key>theirs</Key></Object>\
-         <Object><Key>mine-too</Key><VersionId>null</VersionId></Object></Delete>",
+         <Object><Key>mine-too</Key><VersionId>null</VersionId></Object>\
+         <Object><Key>mine-too</Key><ETag>\"guess\"</ETag></Object></Delete>",
     );
     let answer = user.send(batch).await.expect(200);
-    assert_eq!(answer.elements("Code"), ["AccessDenied"; 2]);
+    assert_eq!(answer.elements("Code"), ["AccessDenied"; 3]);
     for (key, status) in [("mine", 404), ("mine-too", 200), ("theirs", 200)] {
         root.head(&format!("/bucket/{key}")).await.expect(status);
     }

@@ -13,6 +13,7 @@ use s3s::dto::{
 use s3s::{S3Error, S3ErrorCode, S3Response, S3Result};
 
 use super::conditions::Preconditions;
+use crate::auth::Action;
 use crate::request::RequestContext;
 use crate::s3::backend::{checked_key, version_of, version_text};
 use crate::s3::{Backend, errors, lock};
@@ -157,6 +158,11 @@ async fn delete_named(
         }),
         if_none_match: None,
     };
+    if matches!(conditions.if_match, Some(ETags::These(_))) {
+        // The outcome tells whether the object has a guessed content.
+        let read = Action::GET_OBJECT.name(version);
+        context.authorize(backend, read, bucket, Some(key), version, None)?;
+    }
     delete(backend, context, key, version, conditions).await
 }
 
