@@ -22,7 +22,7 @@ up: setup
 test: setup
 	scripts/build.sh test $(TEST_FLAGS) $(ARGS)
 
-# Installs pyarrow, s3cmd, boto3 and mc outside the checkout, and tests them against `enfilade up`.
+# Installs real S3 clients and Vault outside the checkout, and tests them against `enfilade up`.
 # ARGS go to pytest: make test-clients ARGS="-k parquet"
 test-clients: setup
 	scripts/build.sh build $(CARGO_FLAGS)

@@ -2,6 +2,7 @@ import http.client
 from urllib.parse import urlsplit
 
 import pytest
+import urllib3
 
 
 def send(method, url, body=None, headers=None):
@@ -44,3 +45,26 @@ def test_a_presigned_url_permits_only_its_request_until_it_expires(s3, bucket):
     assert send("DELETE", url)[0] == 403
     assert send("GET", s3.generate_presigned_url("get_object", at, ExpiresIn=-60))[0] == 403
     assert send("GET", url) == (200, b"public")
+
+
+@pytest.mark.parametrize("version", ["s3", "s3v4"])
+@pytest.mark.parametrize("is_temporary", [False, True])
+def test_a_presigned_form_uploads_within_its_limits(server, s3, bucket, version, is_temporary):
+    signer = server.client("s3", signature_version=version)
+    if is_temporary:
+        keys = server.client("sts").get_session_token()["Credentials"]
+        pair = (keys["AccessKeyId"], keys["SecretAccessKey"])
+        signer = server.client("s3", pair, keys["SessionToken"], signature_version=version)
+    limits = [["content-length-range", 1, 5]]
+    form = signer.generate_presigned_post(bucket, "up/${filename}", Conditions=limits)
+
+    def post(content, **changes):
+        fields = form["fields"] | changes | {"file": ("é.txt", content)}
+        body, content_type = urllib3.encode_multipart_formdata(fields)
+        return send("POST", form["url"], body, {"Content-Type": content_type})[0]
+
+    assert post(b"small") == 204
+    assert post(b"too large") == 400
+    assert post(b"small", key="elsewhere") == 403
+    assert post(b"small", policy=form["fields"]["policy"] + " ") == 403
+    assert s3.get_object(Bucket=bucket, Key="up/é.txt")["Body"].read() == b"small"
