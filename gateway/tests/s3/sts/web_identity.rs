@@ -37,7 +37,8 @@ impl Issuer {
     async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/realm", listener.local_addr().unwrap());
-        let key = EncodingKey::from_ec_der(&rcgen::KeyPair::generate().unwrap().serialize_der());
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+        let key = EncodingKey::from_ec_der(&pair.serialize_der());
         let public = Jwk::from_encoding_key(&key, Algorithm::ES256).unwrap();
         let shared = json!({"kty": "oct", "k": URL_SAFE_NO_PAD.encode(SECRET)});
         let key_set = json!({"keys": [shared, public]});
