@@ -1,6 +1,7 @@
 //! The cluster keyring: secrecy at rest, rotation, lost enclosures, key backup and restores.
 
 use std::fs;
+use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use aws_sdk_s3::Client;
@@ -8,8 +9,9 @@ use aws_sdk_s3::types::ServerSideEncryption;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
+use tokio::process::Child;
 
-use crate::cluster::{Cluster, PASSWORD, bytes, client, eventually, run, until};
+use crate::cluster::{Cluster, PASSWORD, bytes, client, eventually, program, run, until};
 use crate::objects::{get, put};
 use crate::{answer, refused};
 
@@ -89,6 +91,29 @@ fn alice(cluster: &Cluster) -> Client {
 
 async fn keyring(cluster: &Cluster) -> Value {
     eventually(|| cluster.admin(&["keyring", "status"])).await
+}
+
+/// Starts a process with only the gateway role, and returns it with its S3 address.
+fn start_gateway(cluster: &Cluster) -> (Child, SocketAddr) {
+    // No other test uses this loopback address, so the port stays free.
+    let [.., high, low] = std::process::id().to_be_bytes();
+    let socket = TcpListener::bind(format!("127.{high}.{low}.20:0"));
+    let s3 = socket.unwrap().local_addr().unwrap();
+    let replica = |one: &Value| {
+        format!(
+            "{{ enclosure = {}, address = {} }}",
+            one["id"], one["meta_address"]
+        )
+    };
+    let replicas: Vec<_> = cluster.enclosures().iter().map(replica).collect();
+    let text = format!(
+        "folder = 'gateway'\nroles = ['gateway']\nmetadata = [{}]\ntoken_file = 'data/token'\n\
+         [admin]\nlisten = '127.0.0.1:0'\n[gateway]\nlisten = '{s3}'\n",
+        replicas.join(", ")
+    );
+    let config = beside(cluster, "gateway.toml");
+    fs::write(&config, text).unwrap();
+    (program(&["node", "--config", &config]).spawn().unwrap(), s3)
 }
 
 /// A path next to the data folder.
@@ -244,6 +269,10 @@ async fn data_outlives_the_enclosure_that_created_the_keyring() {
     }
     check(&alice(&cluster), &[1]).await;
     eventually(|| cluster.admin(&["keyring", "rotate"])).await;
+    let (mut gateway, s3) = start_gateway(&cluster);
+    check(&client(s3, ACCESS_KEY, SECRET_KEY), &[1]).await;
+    gateway.kill().await.unwrap();
+    assert!(Path::new(&beside(&cluster, "gateway/keyring.json")).exists());
 
     // No process keeps the keys in memory across this restart.
     cluster.kill_all().await;

@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 
 use aws_sdk_s3::Client;
+use aws_sdk_s3::types::ServerSideEncryption;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::process::Child;
@@ -135,7 +136,13 @@ async fn nodes_keep_distinct_numbers_and_survive_lost_metadata_and_new_addresses
     let object = vec![7; 300_000];
     let s3 = site.client(4);
     s3.create_bucket().bucket("kept").send().await.unwrap();
-    let put = || s3.put_object().bucket("kept").key("k");
+    // Encrypted, so that reading it also shows that a node has recovered the keyring.
+    let put = || {
+        s3.put_object()
+            .bucket("kept")
+            .key("k")
+            .server_side_encryption(ServerSideEncryption::Aes256)
+    };
     until(|| async { put().body(object.clone().into()).send().await.is_ok() }).await;
 
     // A second claimant is refused: a new node, and one with a copied identity.

@@ -17,6 +17,9 @@ use crate::admin::model::{RoleLevel, Upgrade};
 /// Covers the wait of a new root leader for the reports of all processes.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(45);
 
+/// How long `finish` then waits for the first master key.
+const KEYRING_TIMEOUT: Duration = Duration::from_secs(10);
+
 pub(super) fn routes() -> Routes {
     Routes::new()
         .route("/upgrade", get(show))
@@ -28,9 +31,12 @@ async fn show(cluster: Cluster) -> Reply<Upgrade> {
 }
 
 async fn finish(cluster: Cluster) -> Reply<Upgrade> {
-    timeout(FINISH_TIMEOUT, raise_level(&cluster))
-        .await?
-        .map(Json)
+    let levels = timeout(FINISH_TIMEOUT, raise_level(&cluster)).await??;
+    if let Some(custodian) = cluster.admin.custodian.get() {
+        // Users and encryption need the first master key, which is generated at level 2.
+        custodian.settle(KEYRING_TIMEOUT).await;
+    }
+    Ok(Json(levels))
 }
 
 async fn levels(cluster: &Cluster) -> Result<Upgrade, AdminError> {

@@ -183,7 +183,7 @@ impl Manifest {
 
 fn warning(key: &KeyStatus, required: usize) -> Option<String> {
     let (id, holders) = (key.id, key.holders.len());
-    if key.state == "pending" && (holders > 0 || key.creator.is_some()) {
+    if key.state == "pending" && holders < required && (holders > 0 || key.creator.is_some()) {
         Some(format!(
             "master key {id} is not in use yet: {holders} of the required {required} enclosures \
              hold it; start the enclosures that are down"

@@ -5,6 +5,7 @@ use std::fs;
 use enfilade_cluster::api::level::Level;
 use enfilade_cluster::api::memory::MemoryMetadata;
 use enfilade_cluster::api::root::{Addresses, BootstrapParams};
+use enfilade_cluster::env::Clock;
 use enfilade_crypto::CryptoError;
 use enfilade_placement::{ChainId, Profile};
 use tempfile::TempDir;
@@ -16,6 +17,24 @@ const CLUSTER: ClusterId = ClusterId::new(7);
 const ENCLOSURES: u32 = 5;
 /// The number of a gateway-only process.
 const GATEWAY: u32 = 9;
+
+/// Follows tokio's paused time, so that timeouts pass at once.
+struct PausedClock(tokio::time::Instant);
+
+#[async_trait]
+impl Clock for PausedClock {
+    fn now(&self) -> Duration {
+        self.0.elapsed()
+    }
+
+    fn wall_ms(&self) -> u64 {
+        0
+    }
+
+    async fn sleep(&self, time: Duration) {
+        tokio::time::sleep(time).await;
+    }
+}
 
 /// The running processes, by number. The number is also the admin address.
 #[derive(Default)]
@@ -67,7 +86,12 @@ impl Site {
             let folder = self.file(id).parent().unwrap().to_owned();
             fs::create_dir_all(&folder).unwrap();
             let (metadata, network) = (Arc::clone(&self.metadata), Arc::clone(&self.network));
-            let (env, keyring, registry) = (Env::real(), Keyring::default(), Registry::new());
+            let clock = Arc::new(PausedClock(tokio::time::Instant::now()));
+            let env = Env {
+                clock,
+                ..Env::real()
+            };
+            let (keyring, registry) = (Keyring::default(), Registry::new());
             let process = Custodian::new(&env, CLUSTER, keyring, metadata, network, &registry);
             let process = process.unwrap();
             process
@@ -269,6 +293,27 @@ async fn metadata_older_than_the_keyring_adopts_the_stored_keys() {
     let status = site.status(1).await;
     assert_eq!((status.active, status.keys.len()), (rotated.active, 2));
     assert!(site.opens(1, &old));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gateway_has_a_rotated_key_before_another_process_uses_it() {
+    let site = Site::with_active_key().await;
+    site.start([GATEWAY]).await;
+    site.run().await;
+    let (old, rotating) = (site.status(1).await.active, site.process(1));
+    let rotation = tokio::spawn(async move { rotating.rotate().await });
+    let _workers: Vec<_> = site
+        .network
+        .0
+        .lock()
+        .values()
+        .map(Custodian::start)
+        .collect();
+    while !rotation.is_finished() {
+        assert!(site.opens(GATEWAY, &site.seal(1).unwrap()));
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    assert_ne!(rotation.await.unwrap().unwrap().active, old);
 }
 
 #[tokio::test(start_paused = true)]

@@ -32,6 +32,9 @@ const PAUSE: Duration = Duration::from_millis(10);
 const SURVEY_PERIOD: Duration = Duration::from_secs(3);
 /// A key that was never used is replaced if it cannot be obtained for this long.
 pub(super) const ABANDON_AFTER: Duration = Duration::from_secs(20);
+/// How long a new key waits before it replaces the active one, so that every running gateway can
+/// read what the others encrypt with it.
+const LEAD_TIME: Duration = Duration::from_millis(2500);
 /// The number of enclosures that are contacted at once.
 const CONCURRENCY: usize = 16;
 
@@ -42,6 +45,8 @@ pub(super) struct Progress {
     candidate: Option<MasterKey>,
     /// When all enclosures were last surveyed.
     surveyed: Option<Duration>,
+    /// The key that is to replace the active one, and since when this process has held it.
+    successor: Option<(KeyId, Duration)>,
     /// An unused key that could not be obtained, and since when.
     unobtainable: Option<(KeyId, Duration)>,
 }
@@ -130,7 +135,9 @@ impl Custodian {
         for (enclosure, keys) in &stored {
             next.record(&view, *enclosure, keys);
         }
-        next.activate(&view);
+        if self.is_due(&next, &held, &mut progress) {
+            next.activate(&view);
+        }
         // The first key is generated only if a survey has shown that no earlier one exists.
         let may_generate = complete || !next.keys.is_empty();
         if let Some(creator) = stored
@@ -296,6 +303,19 @@ impl Custodian {
             tracing::warn!(key = %id, "replacing a master key that was lost before its first use");
             next.keys.retain(|entry| entry.id != id);
         }
+    }
+
+    /// Whether the pending key may become active, once it has enough holders.
+    fn is_due(&self, next: &Manifest, held: &Keys, progress: &mut Progress) -> bool {
+        let Some(pending) = next.pending().filter(|entry| held.contains_key(&entry.id)) else {
+            return false;
+        };
+        let now = self.env.clock.now();
+        let known = progress.successor.filter(|(id, _)| *id == pending.id);
+        let (_, since) = *progress
+            .successor
+            .insert(known.unwrap_or((pending.id, now)));
+        next.active.is_none() || now >= since + LEAD_TIME
     }
 
     fn announce(next: &mut Manifest, creator: EnclosureId, progress: &mut Progress) {
