@@ -21,6 +21,7 @@ use super::conditions::{Preconditions, strong, timestamp};
 use super::range::of_copy_source;
 use super::write::{Created, Properties, Target};
 use crate::request::RequestContext;
+use crate::s3::amendment::described_by;
 use crate::s3::backend::{AMENDMENTS_MAX, contended};
 use crate::s3::checksum::{self, scope_type, set_checksum};
 use crate::s3::multipart::parts::OpenPart;
@@ -172,9 +173,12 @@ impl<'a> CopyRequest<'a> {
         }
         if !self.replaces_tags && !old.tags.is_empty() {
             source.authorize_tags()?;
-            let (to, action) = (&self.target, "s3:PutObjectTagging");
-            let context = to.context;
-            context.authorize(to.backend, action, to.bucket, Some(to.key), None, None)?;
+            // Conditions on the tags of a new object also apply to inherited ones.
+            let (to, tags) = (&self.target, tagging::to_header(&old.tags));
+            let context = described_by(to.context, [("x-amz-tagging", &tags)])?;
+            for action in ["s3:PutObject", "s3:PutObjectTagging"] {
+                context.authorize(to.backend, action, to.bucket, Some(to.key), None, None)?;
+            }
             new.tags.clone_from(&old.tags);
         }
         Ok(properties)
