@@ -139,12 +139,12 @@ impl MetadataService {
         let cluster = birth.cluster;
         let request = RequestId::new(self.0.env.random.next_u128());
         let deadline = GroupTime(DEADLINE_MS);
-        let envelope = RootEnvelope {
-            request,
-            deadline,
-            command: RootCommand::InitAt(birth, self.levels().newest()),
-        };
         loop {
+            let envelope = RootEnvelope {
+                request,
+                deadline,
+                command: self.init_command(birth.clone()),
+            };
             match self.propose_root(&envelope).await {
                 Ok(Ok(_)) => return Ok(()),
                 Ok(Err(RootRefusal::Born(born))) if born == cluster => return Ok(()),
@@ -154,6 +154,15 @@ impl MetadataService {
                     self.look_again(end, "the root group has no leader").await?;
                 }
             }
+        }
+    }
+
+    /// Even a refused command enters the log, and a replica of the first release stops at one that
+    /// it cannot decode. An existing cluster therefore gets the command of level 1.
+    pub(super) fn init_command(&self, birth: BootstrapParams) -> RootCommand {
+        match self.local_view() {
+            Ok(view) if view.revision > 0 => RootCommand::Init(birth),
+            _ => RootCommand::InitAt(birth, self.levels().newest()),
         }
     }
 

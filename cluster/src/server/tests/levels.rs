@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use enfilade_placement::{PartitionId, Profile, RequestId};
+use enfilade_placement::{ClusterId, EnclosureId, PartitionId, Profile, RequestId};
 
 use super::harness::Cluster;
 use crate::api::document::{DocumentEdit, DocumentKey, DocumentQuery};
 use crate::api::error::MetadataError;
 use crate::api::level::{Level, LevelError};
-use crate::api::root::{RootCommand, RootOutcome, RootRefusal, RootReply};
+use crate::api::root::{BootstrapParams, RootCommand, RootOutcome, RootRefusal, RootReply};
 use crate::api::{MetadataClient, Result};
 use crate::client::Remote;
 use crate::env::Env;
@@ -131,5 +131,27 @@ async fn nothing_new_is_used_before_all_can_do_it_and_then_nobody_old_takes_part
         Err(StartError::Outdated(found)) => assert_eq!(found, outdated),
         other => panic!("{other:?}"),
     }
+    cluster.stop().await;
+}
+
+/// PROTOCOLS 10: `cluster init` may be repeated while replicas of the first release still run.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repeated_bootstrap_proposes_only_a_command_of_level_1() {
+    let profile = Profile::new(4, 2).unwrap();
+    let mut cluster = Cluster::start_at(Level::FIRST, profile, 1, tune).await;
+    cluster.newest = SECOND;
+    upgrade(&mut cluster, 1).await;
+    let view = cluster.client().watch(0, Duration::ZERO).await.unwrap();
+    assert_eq!(view.level, 1);
+
+    let birth = BootstrapParams {
+        cluster: ClusterId::new(7),
+        profile,
+        volume_target: 1 << 30,
+        open_volumes: 2,
+        replicas: vec![EnclosureId::new(1)],
+    };
+    let command = cluster.service(1).init_command(birth.clone());
+    assert_eq!(command, RootCommand::Init(birth));
     cluster.stop().await;
 }
