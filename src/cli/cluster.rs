@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::AdminArgs;
 use super::commands::{client, print, show};
 use crate::admin::model;
+use crate::admin::model::keyring::is_exposed;
 use crate::role::transport::policy::Progress;
 
 /// The interval between two requests for the progress of a change.
@@ -107,7 +108,19 @@ async fn rotate(args: &ChangeArgs) -> Result<()> {
     for name in &progress.skipped {
         eprintln!("{name} did not respond: configure the new token before starting it again");
     }
+    if discloses_token(&args.admin.admin) {
+        eprintln!(
+            "the token was rotated, but the new one is not sent over plain HTTP; run `enfilade \
+             cluster token` with an https:// admin URL, or on a node"
+        );
+        return Ok(());
+    }
     token(&args.admin).await
+}
+
+/// Whether the network could read a token that is fetched from `url`, which would undo a rotation.
+fn discloses_token(url: &str) -> bool {
+    url.parse().is_ok_and(|uri| is_exposed(&uri))
 }
 
 async fn switch_tls(args: &ChangeArgs, enabled: bool) -> Result<()> {
@@ -158,4 +171,16 @@ fn describe(progress: &Progress) -> String {
         }
     }
     lines.join("\n") + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_token_is_fetched_only_over_https_or_loopback() {
+        assert!(discloses_token("http://node1.example:9001"));
+        assert!(!discloses_token("https://node1.example:9001"));
+        assert!(!discloses_token("http://127.0.0.1:9001"));
+    }
 }
