@@ -6,7 +6,7 @@ use enfilade_cluster::api::extension::{Extensions, Grantee, KeySource, Permissio
 use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::root::Bucket;
 use enfilade_iam::Caller;
-use http::header::{IF_MATCH, REFERER, USER_AGENT};
+use http::header::{IF_MATCH, IF_NONE_MATCH, REFERER, USER_AGENT};
 use http::{HeaderMap, HeaderValue};
 use s3s::S3Result;
 
@@ -31,6 +31,7 @@ impl RequestContext {
         key: Option<&str>,
     ) -> S3Result<()> {
         let operation = self.operation;
+        self.drop_ignored_tags();
         let version_id = self.parameter("versionId");
         let action = operation.action.name(version_id);
         let Some(name) = bucket.filter(|_| !operation.has(Flag::OfAccount)) else {
@@ -57,7 +58,7 @@ impl RequestContext {
         if !is_admitted {
             return Err(self.refusal(action, &arn(name, key)));
         }
-        if operation.has(Flag::Conditional) && self.extras.headers.contains_key(IF_MATCH) {
+        if operation.has(Flag::Conditional) && self.tests_etag() {
             self.authorize_if_match(backend, access)?;
         }
         self.admitted = Some(bucket);
@@ -131,7 +132,25 @@ impl RequestContext {
         Ok((context, bucket))
     }
 
-    /// `If-Match` on a write tells whether the object has a guessed content, so it requires
+    /// A copy that keeps the tags of its source ignores `x-amz-tagging`, so the header must not
+    /// satisfy a condition.
+    fn drop_ignored_tags(&mut self) {
+        let headers = &mut self.extras.headers;
+        let directive = headers.get("x-amz-tagging-directive");
+        if self.operation.is_copy() && directive.is_none_or(|value| value != "REPLACE") {
+            headers.remove("x-amz-tagging");
+        }
+    }
+
+    /// Whether the request has a precondition on the object's ETag.
+    fn tests_etag(&self) -> bool {
+        let headers = &self.extras.headers;
+        let not_matching = headers.get(IF_NONE_MATCH).map(HeaderValue::as_bytes);
+        headers.contains_key(IF_MATCH)
+            || not_matching.is_some_and(|value| !matches!(value.trim_ascii(), b"" | b"*"))
+    }
+
+    /// An ETag condition on a write tells whether the object has a guessed content, so it requires
     /// permission to read, as in S3. Another account may have that through the object's ACL, which
     /// a write does not fetch, so it is refused only if that is impossible.
     fn authorize_if_match(&self, backend: &Backend, access: Access<'_>) -> S3Result<()> {

@@ -10,6 +10,7 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::request::RequestContext;
 use crate::s3::backend::version_of;
+use crate::s3::document::iso8601;
 use crate::s3::{Backend, tagging};
 
 const EXISTING_TAG: &str = "s3:existingobjecttag/";
@@ -84,9 +85,11 @@ impl Conditions<'_> {
             "authtype" => Some(signed?.auth_type.to_owned()),
             "signatureversion" => Some(signed?.version.to_owned()),
             "signatureage" => Some(((self.now() - signed?.time?).max(0) * 1000).to_string()),
+            // The holder of a presigned URL can add this header without signing it.
             "x-amz-content-sha256" => {
-                let unsigned = || super::payload::UNSIGNED.to_owned();
-                Some(self.header(name).unwrap_or_else(unsigned))
+                let in_header = signed.filter(|signed| signed.auth_type == "REST-HEADER");
+                let hash = in_header.and_then(|_| self.header(name));
+                Some(hash.unwrap_or_else(|| super::payload::UNSIGNED.to_owned()))
             }
             // One source has many spellings, which must not get around a condition.
             "x-amz-copy-source" => {
@@ -94,19 +97,27 @@ impl Conditions<'_> {
                 let source = percent_decode_str(&source).decode_utf8_lossy();
                 Some(source.trim_start_matches('/').to_owned())
             }
+            "object-lock-retain-until-date" => self.retain_until()?.format(&Rfc3339).ok(),
             "object-lock-remaining-retention-days" => {
-                let until = self.header("x-amz-object-lock-retain-until-date")?;
-                let until = OffsetDateTime::parse(&until, &Rfc3339).ok()?;
+                let until = self.retain_until()?;
                 let seconds = (until.unix_timestamp() - self.now()).max(0);
                 Some(((seconds + DAY_SECONDS - 1) / DAY_SECONDS).to_string())
             }
-            "if-match" | "if-none-match" => self.header(name),
+            "if-match" => self.header(name),
+            // Any other value lets a write replace the object.
+            "if-none-match" => self.header(name).filter(|value| value == "*"),
             _ if name.starts_with("object-lock-") => self.header(&format!("x-amz-{name}")),
             _ if name.starts_with("x-amz-") && !name.ends_with("-customer-key") => {
                 self.header(name)
             }
             _ => None,
         }
+    }
+
+    /// The date as the handler parses it, because it accepts more spellings than policies do.
+    fn retain_until(&self) -> Option<OffsetDateTime> {
+        let until = self.header("x-amz-object-lock-retain-until-date")?;
+        iso8601::parse(&until).map(iso8601::calendar)
     }
 
     /// A header as the handler sees it, so including those that a presigned URL has in its query.

@@ -1,6 +1,9 @@
 //! Identity and bucket policies, their condition keys, and anonymous access.
 
+use std::sync::atomic::Ordering;
+
 use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -135,9 +138,105 @@ async fn a_user_who_may_only_write_cannot_test_an_etag() {
     let allow = json!({"Effect": "Allow", "Action": "s3:PutObject", "Resource": OBJECTS});
     let writer = cluster.user("writer", Some(&document(&[allow]))).await;
     let stored = writer.put("/bucket/key", "x").await.expect(200);
-    let put = call("PUT", "/bucket/key").header("if-match", stored.header("etag"));
-    writer.send(put.clone()).await.refused(403, "AccessDenied");
-    root.send(put).await.expect(200);
+    for (name, status) in [("if-match", 200), ("if-none-match", 412)] {
+        let put = call("PUT", "/bucket/key").header(name, stored.header("etag"));
+        let put = put.body("x");
+        writer.send(put.clone()).await.refused(403, "AccessDenied");
+        root.send(put).await.expect(status);
+    }
+}
+
+#[tokio::test]
+async fn a_policy_that_requires_if_none_match_prevents_overwrites() {
+    let cluster = Cluster::start().await;
+    let root = cluster.bucket("bucket").await;
+    let unconditional = json!({"Null": {"s3:if-none-match": "true"}});
+    let deny = when(statement("Deny", "s3:PutObject"), unconditional);
+    root.send(put_policy(&[deny])).await.expect(204);
+    for (value, status) in [("*", 200), ("*", 412), ("\"other\"", 403), ("", 403)] {
+        let put = call("PUT", "/bucket/key").header("if-none-match", value);
+        root.send(put).await.expect(status);
+    }
+}
+
+#[tokio::test]
+async fn a_limit_on_retention_holds_for_every_spelling_of_the_date() {
+    let cluster = Cluster::start().await;
+    let root = cluster.client();
+    let create = call("PUT", "/bucket").header("x-amz-bucket-object-lock-enabled", "true");
+    root.send(create).await.expect(200);
+    let limit = json!({"s3:object-lock-retain-until-date": "2200-01-01T00:00:00Z"});
+    let deny = statement("Deny", "s3:PutObjectRetention");
+    let deny = when(deny, json!({"DateGreaterThan": limit}));
+    root.send(put_policy(&[deny])).await.expect(204);
+    for (date, status) in [
+        ("2199-01-01t00:00:00z", 200),
+        ("2201-01-01T00:00:00Z", 403),
+        ("2201-01-01t00:00:00z", 403),
+        ("2201-01-01 00:00:00Z", 403),
+    ] {
+        let put = call("PUT", "/bucket/key")
+            .header("x-amz-object-lock-mode", "COMPLIANCE")
+            .header("x-amz-object-lock-retain-until-date", date);
+        root.send(put).await.expect(status);
+    }
+}
+
+#[tokio::test]
+async fn a_presigned_url_cannot_pass_for_a_signed_payload() {
+    let cluster = Cluster::start().await;
+    let root = cluster.bucket("bucket").await;
+    let unsigned = json!({"StringEquals": {"s3:x-amz-content-sha256": "UNSIGNED-PAYLOAD"}});
+    let deny = when(statement("Deny", "s3:PutObject"), unsigned);
+    root.send(put_policy(&[deny])).await.expect(204);
+    root.put("/bucket/key", "x").await.expect(200);
+    let mut put = root.presigned(&call("PUT", "/bucket/key").body("x"), 60);
+    let hash = hex::encode(Sha256::digest("x")).parse().unwrap();
+    put.headers_mut().insert("x-amz-content-sha256", hash);
+    root.exchange(put).await.refused(403, "AccessDenied");
+}
+
+#[tokio::test]
+async fn conditions_see_the_tags_that_a_copy_gets() {
+    let cluster = Cluster::start().await;
+    let root = cluster.bucket("bucket").await;
+    let tagged = |path, tags| call("PUT", path).header("x-amz-tagging", tags);
+    root.put("/bucket/plain", "x").await.expect(200);
+    let secret = tagged("/bucket/secret", "Class=secret");
+    root.send(secret).await.expect(200);
+    let copy = |source| tagged("/bucket/copy", "Class=open").header("x-amz-copy-source", source);
+    for (operator, value, source) in [
+        ("StringNotEquals", "open", "bucket/plain"),
+        ("StringEquals", "secret", "bucket/secret"),
+    ] {
+        let condition = json!({operator: {"s3:RequestObjectTag/Class": value}});
+        let deny = when(statement("Deny", "s3:PutObject"), condition);
+        root.send(put_policy(&[deny])).await.expect(204);
+        root.send(copy(source)).await.refused(403, "AccessDenied");
+        let replacing = copy(source).header("x-amz-tagging-directive", "REPLACE");
+        root.send(replacing).await.expect(200);
+    }
+}
+
+#[tokio::test]
+async fn authorizing_a_get_adds_no_metadata_call() {
+    let cluster = Cluster::start().await;
+    let root = cluster.bucket("bucket").await;
+    let allow = json!({"Effect": "Allow", "Action": "s3:Get*", "Resource": OBJECTS});
+    let user = cluster.user("reader", Some(&document(&[allow]))).await;
+    let partner = cluster.account("partner").await;
+    let closed = json!({"StringNotEquals": {"s3:ExistingObjectTag/Class": "open"}});
+    let deny = when(statement("Deny", "s3:GetObject"), closed);
+    root.send(put_policy(&[deny])).await.expect(204);
+    let put = call("PUT", "/bucket/key")
+        .header("x-amz-tagging", "Class=open")
+        .header("x-amz-acl", "authenticated-read");
+    root.send(put.body(vec![7; 4096])).await.expect(200);
+    for client in [root, user, partner] {
+        cluster.metadata.calls.store(0, Ordering::Relaxed);
+        client.get("/bucket/key").await.expect(200);
+        assert_eq!(cluster.metadata.calls.load(Ordering::Relaxed), 1);
+    }
 }
 
 #[tokio::test]

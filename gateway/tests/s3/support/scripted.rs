@@ -47,6 +47,8 @@ pub(crate) struct Scripted {
     pub(crate) requests: Mutex<Vec<WriteRequest>>,
     /// How many of the next listing pages end among deleted keys that follow the key `logs/`.
     pub(crate) empty_pages: AtomicU32,
+    /// The number of calls, except the gateway's heartbeats and its polls for a newer view.
+    pub(crate) calls: AtomicU32,
 }
 
 impl Scripted {
@@ -56,7 +58,13 @@ impl Scripted {
             turns: Mutex::default(),
             requests: Mutex::default(),
             empty_pages: AtomicU32::new(0),
+            calls: AtomicU32::new(0),
         }
+    }
+
+    fn counted(&self) -> &MemoryMetadata {
+        self.calls.fetch_add(1, Ordering::Relaxed);
+        &self.inner
     }
 
     /// Asks for what a node asks for when the blob of a put has reached the orphan age.
@@ -85,9 +93,9 @@ impl MetadataClient for Scripted {
         self.requests.lock().unwrap().push(request.clone());
         let turn = self.turns.lock().unwrap().pop_front();
         match turn {
-            None => self.inner.write(request).await,
+            None => self.counted().write(request).await,
             Some(Turn::Lost) => {
-                self.inner.write(request).await?.unwrap();
+                self.counted().write(request).await?.unwrap();
                 Err(MetadataError::UnknownOutcome(
                     "the leader is lost".to_owned(),
                 ))
@@ -95,7 +103,7 @@ impl MetadataClient for Scripted {
             Some(Turn::Condemned) => {
                 let condemned = self.condemn(&request).await;
                 assert_eq!(condemned, KeyReply::Condemned);
-                self.inner.write(request).await
+                self.counted().write(request).await
             }
             Some(Turn::Fail(error)) => Err(error),
             Some(Turn::Refuse(refusal)) => Ok(Err(refusal)),
@@ -103,7 +111,7 @@ impl MetadataClient for Scripted {
     }
 
     async fn object(&self, at: &ObjectKey, version: Option<VersionId>) -> Result<Option<Found>> {
-        self.inner.object(at, version).await
+        self.counted().object(at, version).await
     }
 
     async fn blobs(
@@ -113,43 +121,43 @@ impl MetadataClient for Scripted {
         offset: u64,
         limit: usize,
     ) -> Result<Vec<BlobAt>> {
-        self.inner.blobs(at, stamp, offset, limit).await
+        self.counted().blobs(at, stamp, offset, limit).await
     }
 
     async fn inline(&self, at: &ObjectKey, blob: BlobId) -> Result<Option<Bytes>> {
-        self.inner.inline(at, blob).await
+        self.counted().inline(at, blob).await
     }
 
     async fn blob(&self, at: &ObjectKey, blob: BlobId) -> Result<Option<Blob>> {
-        self.inner.blob(at, blob).await
+        self.counted().blob(at, blob).await
     }
 
     async fn list(&self, bucket: BucketId, query: ListQuery) -> Result<ListPage> {
         let left = self.empty_pages.load(Ordering::Relaxed);
         if left == 0 {
-            return self.inner.list(bucket, query).await;
+            return self.counted().list(bucket, query).await;
         }
         self.empty_pages.store(left - 1, Ordering::Relaxed);
-        let mut page = self.inner.list(bucket, query.clone()).await?;
+        let mut page = self.counted().list(bucket, query.clone()).await?;
         page.entries.truncate(usize::from(query.after.is_none()));
         page.next = Some(format!("logs/{:010}", u32::MAX - left));
         Ok(page)
     }
 
     async fn versions(&self, bucket: BucketId, query: VersionsQuery) -> Result<VersionsPage> {
-        self.inner.versions(bucket, query).await
+        self.counted().versions(bucket, query).await
     }
 
     async fn usage(&self, bucket: BucketId) -> Result<Usage> {
-        self.inner.usage(bucket).await
+        self.counted().usage(bucket).await
     }
 
     async fn uploads(&self, bucket: BucketId, query: UploadsQuery) -> Result<UploadsPage> {
-        self.inner.uploads(bucket, query).await
+        self.counted().uploads(bucket, query).await
     }
 
     async fn parts(&self, at: &ObjectKey, query: PartsQuery) -> Result<Option<PartsPage>> {
-        self.inner.parts(at, query).await
+        self.counted().parts(at, query).await
     }
 
     async fn upload(
@@ -157,7 +165,7 @@ impl MetadataClient for Scripted {
         at: &ObjectKey,
         upload: UploadId,
     ) -> Result<Option<(UploadRecord, Extensions)>> {
-        self.inner.upload(at, upload).await
+        self.counted().upload(at, upload).await
     }
 
     async fn owners(
@@ -165,51 +173,54 @@ impl MetadataClient for Scripted {
         bucket: BucketId,
         entries: Vec<(String, OwnedBy)>,
     ) -> Result<Vec<Option<String>>> {
-        self.inner.owners(bucket, entries).await
+        self.counted().owners(bucket, entries).await
     }
 
     async fn documents(&self, query: DocumentQuery) -> Result<DocumentPage> {
-        self.inner.documents(query).await
+        self.counted().documents(query).await
     }
 
     async fn is_empty(&self, bucket: BucketId) -> Result<bool> {
-        self.inner.is_empty(bucket).await
+        self.counted().is_empty(bucket).await
     }
 
     async fn garbage(&self, query: GarbageQuery) -> Result<Vec<GarbageEntry>> {
-        self.inner.garbage(query).await
+        self.counted().garbage(query).await
     }
 
     async fn ack_garbage(&self, partition: PartitionId, acks: Vec<GarbageAck>) -> Result<()> {
-        self.inner.ack_garbage(partition, acks).await
+        self.counted().ack_garbage(partition, acks).await
     }
 
     async fn root(&self, request: RequestId, command: RootCommand) -> Result<RootOutcome> {
-        self.inner.root(request, command).await
+        self.counted().root(request, command).await
     }
 
     async fn watch(&self, since: u64, wait: Duration) -> Result<RootView> {
-        self.inner.watch(since, wait).await
+        match since {
+            0 => self.counted().watch(since, wait).await,
+            _ => self.inner.watch(since, wait).await,
+        }
     }
 
     async fn volumes(&self, ids: &[VolumeId]) -> Result<Vec<Volume>> {
-        self.inner.volumes(ids).await
+        self.counted().volumes(ids).await
     }
 
     async fn all_volumes(&self, after: Option<VolumeId>, limit: usize) -> Result<Vec<Volume>> {
-        self.inner.all_volumes(after, limit).await
+        self.counted().all_volumes(after, limit).await
     }
 
     async fn ledger(&self, limit: usize) -> Result<Vec<LedgerRow>> {
-        self.inner.ledger(limit).await
+        self.counted().ledger(limit).await
     }
 
     async fn ledger_of(&self, query: LedgerQuery) -> Result<Vec<LedgerRow>> {
-        self.inner.ledger_of(query).await
+        self.counted().ledger_of(query).await
     }
 
     async fn heartbeat(&self, beat: Heartbeat) -> Result<HeartbeatReply> {
-        self.inner.heartbeat(beat).await
+        self.counted().heartbeat(beat).await
     }
 
     async fn gateway_beat(&self, beat: GatewayBeat) -> Result<()> {
@@ -217,10 +228,10 @@ impl MetadataClient for Scripted {
     }
 
     async fn drive_reports(&self) -> Result<Vec<DriveReport>> {
-        self.inner.drive_reports().await
+        self.counted().drive_reports().await
     }
 
     async fn groups(&self) -> Result<Vec<GroupStatus>> {
-        self.inner.groups().await
+        self.counted().groups().await
     }
 }
