@@ -144,13 +144,14 @@ async fn admit(admin: &Admin, route: &Route, request: Request) -> Result<Request
     let (parts, mut body) = request.into_parts();
     let authorization = header(&parts, AUTHORIZATION.as_str()).unwrap_or_default();
     let caller = if let Some(signature) = Signature::parse(authorization) {
+        // Read first: refusing with an unread body would close the connection under the retry.
+        let read = timeout(BODY_TIMEOUT, RawBody::from_request(Request::new(body), &())).await;
+        let RawBody(bytes) =
+            read.map_err(|_| AdminError::bad_request("the request body did not arrive in time"))??;
         if !admin.replays.is_fresh(&signature) {
             return Err(Refusal::Stale);
         }
         let credential = credential(admin, route, &parts, &signature.access_key).await?;
-        let read = timeout(BODY_TIMEOUT, RawBody::from_request(Request::new(body), &())).await;
-        let RawBody(bytes) =
-            read.map_err(|_| AdminError::bad_request("the request body did not arrive in time"))??;
         let target = parts
             .uri
             .path_and_query()
@@ -218,7 +219,7 @@ async fn credential(
     }
     let Ok(cache) = admin.documents() else {
         return Err(unauthorized(
-            "the user or password is wrong: only the root credentials work while the process starts",
+            "the user or password is wrong: only the root credentials work during startup",
         ));
     };
     let documents = match timeout(LOOKUP_TIMEOUT, cache.refresh()).await {

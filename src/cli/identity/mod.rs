@@ -47,7 +47,14 @@ async fn post<T: Serialize + DeserializeOwned>(
     body: &impl Serialize,
     render: impl FnOnce(&T) -> String,
 ) -> Result<()> {
-    let value: T = client(args)?.post(path, body).await?;
+    let response = client(args)?.post(path, body).await;
+    let value: T = response.map_err(|error| match error.to_string().contains("no such route") {
+        true => error.context(
+            "the server is too old to manage identities: upgrade every process, then run \
+             `enfilade upgrade finish`",
+        ),
+        false => error,
+    })?;
     print(args, &value, || render(&value))
 }
 
