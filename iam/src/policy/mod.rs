@@ -178,6 +178,15 @@ impl Policy {
         })
     }
 
+    /// Whether a statement allows something to the user or role with this ARN, by name.
+    pub fn grants_to(&self, arn: &str) -> bool {
+        let principal = Principal::Arn(arn.to_owned());
+        let grants = self.statements.iter().filter(|statement| statement.allows);
+        grants
+            .flat_map(|statement| &statement.principals)
+            .any(|principals| principals.items.contains(&principal))
+    }
+
     /// Whether a condition or variable uses a key that starts with `prefix`, in any case.
     pub fn uses_key_prefix(&self, prefix: &str) -> bool {
         let starts = |key: &str| {

@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use enfilade_cluster::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_cluster::api::root::RootRefusal;
+use enfilade_cluster::api::root::{RootRefusal, RootView};
 use enfilade_cluster::env::Env;
-use enfilade_iam::Directory;
+use enfilade_iam::{Directory, Policy, PolicyKind, ROOT_ACCOUNT};
 use serde::Serialize;
 use tokio::time::timeout;
 
@@ -65,6 +65,34 @@ impl Transaction<'_> {
             return Err(AdminError::conflict(format!(
                 "{kind} {name} already exists"
             )));
+        }
+        Ok(())
+    }
+
+    /// Checks that a new user or role of `account` would not inherit what the account's policies
+    /// grant to an earlier one of that name. Grants of other accounts have no effect by themselves.
+    fn check_ungranted(&self, view: &RootView, account: &str, arn: &str) -> Result<(), AdminError> {
+        let grants = |text: &str, kind| Policy::parse(text, kind).is_ok_and(|p| p.grants_to(arn));
+        let conflict = |policy: String| {
+            Err(AdminError::conflict(format!(
+                "{policy} already grants access to {arn}; remove that grant first, or choose \
+                 another name"
+            )))
+        };
+        for role in self.directory.roles().values() {
+            if role.account == account && grants(&role.trust_policy, PolicyKind::Trust) {
+                return conflict(format!("the trust policy of role {}", role.name));
+            }
+        }
+        for bucket in view.buckets.values() {
+            let owner = bucket.owner.strip_prefix("account:");
+            let key = DocumentKey::bucket(bucket.id, "policy");
+            if owner.unwrap_or(ROOT_ACCOUNT) == account
+                && let Some(policy) = self.documents.get(&key)
+                && grants(&String::from_utf8_lossy(&policy.body), PolicyKind::Bucket)
+            {
+                return conflict(format!("the policy of bucket {}", bucket.name));
+            }
         }
         Ok(())
     }

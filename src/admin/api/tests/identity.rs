@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use enfilade_cluster::api::MetadataClient;
+use enfilade_cluster::api::command::Versioning;
 use enfilade_cluster::api::level::Level;
 use enfilade_cluster::api::memory::MemoryMetadata;
-use enfilade_cluster::api::root::BootstrapParams;
+use enfilade_cluster::api::root::{BootstrapParams, RootCommand};
 use enfilade_cluster::env::Env;
 use enfilade_crypto::DataKey;
-use enfilade_placement::{ClusterId, EnclosureId, Profile};
+use enfilade_placement::{ClusterId, EnclosureId, Profile, RequestId};
 use futures::future::join_all;
 use hyper::{HeaderMap, Method, Request, Response};
 use parking_lot::Mutex;
@@ -46,11 +47,8 @@ async fn post(admin: &Arc<Admin>, route: &str, body: Value) -> Received {
 async fn add_user(admin: &Arc<Admin>, name: &str, policy: Option<&str>) -> RootCredentials {
     let key = post(admin, "users", json!({"name": name})).await.json();
     if let Some(policy) = policy {
-        let attached = post(
-            admin,
-            &format!("policies/{policy}/attach"),
-            json!({"user": name}),
-        );
+        let route = format!("policies/{policy}/attach");
+        let attached = post(admin, &route, json!({"user": name}));
         assert_eq!(attached.await.status, 200);
     }
     let field = |name| key[name].as_str().unwrap().to_owned();
@@ -241,25 +239,10 @@ async fn concurrent_edits_lose_nothing_and_keys_stay_unique() {
     assert_eq!(keys.as_array().unwrap().len(), 26);
 }
 
-#[tokio::test]
-async fn a_refused_edit_names_its_cause_and_changes_nothing() {
-    let [admin, _] = processes(Level::SECOND, AdminAccess::default());
-    add_user(&admin, "alice", None).await;
-    let all = r#"{"Statement": {"Effect": "Allow", "Action": "*", "Resource": "*"}}"#;
-    post(&admin, "policies", json!({"name": "p", "document": all})).await;
-    post(&admin, "policies/p/attach", json!({"user": "alice"})).await;
-    let revision = || async {
-        admin
-            .documents()
-            .unwrap()
-            .refresh()
-            .await
-            .unwrap()
-            .revision()
-    };
-    let before = revision().await;
-    let provider = |issuer, jwks: Option<&str>| json!({"name": "i", "issuer": issuer, "audiences": ["a"], "jwks": jwks});
-    for (route, body, cause) in [
+/// Requests that must fail, each with a part of its error.
+fn refused_edits(root: &str, all: &str) -> Vec<(&'static str, Value, &'static str)> {
+    let provider = |url, set: Value| json!({"name":"i","issuer":url,"audiences":["a"],"jwks":set});
+    vec![
         ("users", json!({"name": "alice"}), "already exists"),
         ("users", json!({"name": "a/b"}), "invalid user name"),
         ("users", json!({"name": "root"}), "reserved"),
@@ -273,11 +256,7 @@ async fn a_refused_edit_names_its_cause_and_changes_nothing() {
             json!({"name": "b", "account": "1"}),
             "account 1 does not exist",
         ),
-        (
-            "users",
-            json!({"name": "b", "access_key": admin.credentials.user}),
-            "in use",
-        ),
+        ("users", json!({"name": "b", "access_key": root}), "in use"),
         (
             "users",
             json!({"name": "b", "new_account": true, "secret_key": "x"}),
@@ -316,15 +295,35 @@ async fn a_refused_edit_names_its_cause_and_changes_nothing() {
         ),
         (
             "oidc-providers",
-            provider("http://idp.example", None),
+            provider("http://idp.example", Value::Null),
             "issuer must be",
         ),
         (
             "oidc-providers",
-            provider("https://idp.example", Some("{}")),
+            provider("https://idp.example", json!("{}")),
             "jwks.keys",
         ),
-    ] {
+    ]
+}
+
+#[tokio::test]
+async fn a_refused_edit_names_its_cause_and_changes_nothing() {
+    let [admin, _] = processes(Level::SECOND, AdminAccess::default());
+    add_user(&admin, "alice", None).await;
+    let all = r#"{"Statement": {"Effect": "Allow", "Action": "*", "Resource": "*"}}"#;
+    post(&admin, "policies", json!({"name": "p", "document": all})).await;
+    post(&admin, "policies/p/attach", json!({"user": "alice"})).await;
+    let revision = || async {
+        admin
+            .documents()
+            .unwrap()
+            .refresh()
+            .await
+            .unwrap()
+            .revision()
+    };
+    let before = revision().await;
+    for (route, body, cause) in refused_edits(&admin.credentials.user, all) {
         let error = post(&admin, route, body).await.json()["error"].to_string();
         assert!(error.contains(cause), "{route}: {error}");
     }
@@ -340,4 +339,41 @@ async fn users_need_level_2() {
         .to_string();
     assert!(error.contains("enfilade upgrade finish"), "{error}");
     assert_eq!(as_root(&admin, "GET users", "").await.json(), json!([]));
+}
+
+#[tokio::test]
+async fn a_reused_name_inherits_no_grant() {
+    let [admin, _] = processes(Level::SECOND, AdminAccess::default());
+    let grant = |name: &str, action: &str| {
+        let arn = format!("arn:aws:iam::{}:{name}", enfilade_iam::ROOT_ACCOUNT);
+        json!({"Effect": "Allow", "Principal": {"AWS": arn}, "Action": action})
+    };
+    add_user(&admin, "alice", None).await;
+    let trust = json!({"Statement": [grant("user/alice", "sts:AssumeRole")]});
+    let role = json!({"name": "deploy", "trust_policy": trust.to_string()});
+    assert_eq!(post(&admin, "roles", role.clone()).await.status, 200);
+    let mut statements = ["user/bob", "role/deploy"].map(|name| grant(name, "s3:*"));
+    for statement in &mut statements {
+        statement["Resource"] = json!("arn:aws:s3:::photos/*");
+    }
+    let policy = json!({"Statement": statements}).to_string();
+    let command = RootCommand::CreateBucketWith {
+        name: "photos".to_owned(),
+        owner: format!("account:{}", enfilade_iam::ROOT_ACCOUNT),
+        created_ms: 1,
+        versioning: Versioning::Off,
+        documents: vec![("policy".to_owned(), policy.into())],
+    };
+    let created = admin.metadata().unwrap().root(RequestId::new(1), command);
+    created.await.unwrap().unwrap();
+    for (route, body, status) in [
+        ("users/alice/remove", json!({}), 200),
+        ("users", json!({"name": "alice"}), 409),
+        ("users", json!({"name": "bob"}), 409),
+        ("roles/deploy/remove", json!({}), 200),
+        ("users", json!({"name": "alice"}), 200),
+        ("roles", role, 409),
+    ] {
+        assert_eq!(post(&admin, route, body).await.status, status, "{route}");
+    }
 }
