@@ -28,7 +28,9 @@ async fn of_s3(cluster: &Cluster) {
     );
 
     let policy = good.get_bucket_policy().bucket("refusals").send().await;
-    assert_eq!(refused(policy), answer(501, "NotImplemented"));
+    assert_eq!(refused(policy), answer(404, "NoSuchBucketPolicy"));
+    let metrics = good.list_bucket_metrics_configurations().bucket("refusals");
+    assert_eq!(refused(metrics.send().await), answer(501, "NotImplemented"));
     let long = "k".repeat(1025);
     let body = ByteStream::from_static(b"x");
     let put = good
