@@ -9,7 +9,6 @@ use std::str::FromStr;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use enfilade_cluster::env::Env;
 use enfilade_placement::ClusterId;
-use subtle::ConstantTimeEq as _;
 
 use crate::files::{self, Secrecy};
 
@@ -131,13 +130,6 @@ impl RootCredentials {
         let Self { user, password } = self;
         let text = format!("{USER_VARIABLE}={user}\n{PASSWORD_VARIABLE}={password}\n");
         files::replace(path, text.as_bytes(), Secrecy::Secret)
-    }
-
-    /// Whether `user` and `password` match. Takes constant time for inputs of the same length.
-    pub(crate) fn are(&self, user: &str, password: &str) -> bool {
-        let same_user = self.user.as_bytes().ct_eq(user.as_bytes());
-        let same_password = self.password.as_bytes().ct_eq(password.as_bytes());
-        (same_user & same_password).into()
     }
 }
 
@@ -268,8 +260,6 @@ mod tests {
             RootCredentials::from_file(&path).unwrap(),
             Some(made.clone())
         );
-        assert!(made.are(&made.user, &made.password));
-        assert!(!made.are(&made.user, "wrong") && !made.are("wrong", &made.password));
         assert!(!format!("{made:?}").contains(&made.password));
     }
 
