@@ -27,7 +27,7 @@ pub const TOTAL_MAX: u64 = 64 << 20;
 /// changes to users and keys.
 pub const CLUSTER_RESERVE: u64 = 8 << 20;
 
-/// What a document belongs to.
+/// The scope of a document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Scope {
     /// The cluster.
@@ -39,7 +39,7 @@ pub enum Scope {
 /// Identifies a document.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DocumentKey {
-    /// What it belongs to.
+    /// The scope of the document.
     pub scope: Scope,
     /// Its kind, which determines the format of the body.
     pub kind: String,

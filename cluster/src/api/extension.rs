@@ -25,7 +25,7 @@ pub enum Grantee {
     LogDelivery,
 }
 
-/// What a grant allows.
+/// The access that a grant allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Permission {
     /// `READ`.
@@ -45,7 +45,7 @@ pub enum Permission {
 pub struct Grant {
     /// Its recipient.
     pub grantee: Grantee,
-    /// What it allows.
+    /// The granted access.
     pub permission: Permission,
 }
 

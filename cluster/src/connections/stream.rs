@@ -30,7 +30,7 @@ pub enum Stream {
     Tls(Box<TlsStream<Connection>>),
 }
 
-/// What a request's handler knows about its connection.
+/// The properties of a connection that request handlers see.
 #[derive(Clone)]
 pub struct Origin {
     /// The request activity of the connection.

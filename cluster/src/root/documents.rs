@@ -37,7 +37,7 @@ pub(super) struct DocumentRow {
     pub(super) document: Document,
 }
 
-/// What a document counts towards the total limit, in bytes.
+/// The size that a document counts towards the total limit, in bytes.
 pub(super) fn size(key: &DocumentKey, body: &[u8]) -> u64 {
     (OVERHEAD + key.kind.len() + key.name.len() + body.len()) as u64
 }

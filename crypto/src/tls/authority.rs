@@ -19,7 +19,7 @@ use super::peer::SERVER_NAME;
 /// differences between clocks.
 pub(super) const VALIDITY: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// What precedes the seed in the PKCS#8 form of an Ed25519 key (RFC 8410).
+/// The bytes before the seed in the PKCS#8 form of an Ed25519 key (RFC 8410).
 const PKCS8_PREFIX: [u8; 16] = [
     0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
 ];

@@ -25,7 +25,7 @@ pub enum TlsError {
     Certificate {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The cause.
         cause: String,
     },
     /// A key file is unreadable or malformed, or does not match its certificate.
@@ -33,7 +33,7 @@ pub enum TlsError {
     Key {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The cause.
         cause: String,
     },
     /// The cluster's credential is empty or not printable ASCII.

@@ -32,7 +32,7 @@ const TOKEN: &str = "x-amz-security-token";
 /// Looks up an access key, with the session token if the request has one.
 pub(crate) type Resolver<'a> = &'a dyn Fn(&str, Option<&str>) -> S3Result<Credential>;
 
-/// Who signed a request, and how.
+/// The signer of a request and the signing method.
 #[derive(Clone)]
 pub(crate) struct Signed {
     pub(crate) caller: Caller,
