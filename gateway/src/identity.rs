@@ -31,7 +31,7 @@ const SESSION_CONTEXT: &[u8] = b"session-token";
 /// The holder of an access key.
 #[derive(Clone)]
 pub struct Credential {
-    /// Who acts, once a signature made with `secret_key` has been verified.
+    /// The caller, once a signature made with `secret_key` has been verified.
     pub caller: Caller,
     /// The secret key.
     pub secret_key: Arc<str>,
@@ -85,7 +85,7 @@ pub struct Identities {
     current: RwLock<Option<(u64, Arc<Snapshot>)>>,
 }
 
-/// What is derived from one state of the identity documents.
+/// The data derived from one state of the identity documents.
 struct Snapshot {
     /// The revisions of those documents.
     revisions: Vec<u64>,

@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use crate::policy::Policy;
 use crate::{Context, Decision, ROOT_ACCOUNT, Request, StatementRef};
 
-/// Who makes a request. Cloning is cheap.
+/// The identity that makes a request. Cloning is cheap.
 #[derive(Clone, Debug)]
 pub struct Caller(Arc<Profile>);
 

@@ -29,7 +29,7 @@ pub struct Session {
     pub issued_s: i64,
     /// When it expires, in Unix seconds.
     pub expires_s: i64,
-    /// Who asked for it.
+    /// The identity that requested it.
     pub source: SessionSource,
     /// The role whose permissions it has. Without one, it has those of its source.
     pub role: Option<AssumedRole>,

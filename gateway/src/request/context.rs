@@ -62,7 +62,7 @@ impl RequestContext {
         context.expect("the service adds a context to every request")
     }
 
-    /// Who signed the request; `None` if it is anonymous.
+    /// The signer of the request; `None` if it is anonymous.
     pub(crate) fn caller(&self) -> Option<&Caller> {
         self.signed.as_ref().map(|signed| &signed.caller)
     }

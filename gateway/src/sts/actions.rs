@@ -44,7 +44,7 @@ pub(super) struct StsRequest<'a> {
     pub(super) call: Option<Call>,
 }
 
-/// Who signed a request.
+/// The signer of a request.
 struct Signer {
     caller: Caller,
     /// The long-term credentials that it goes back to.

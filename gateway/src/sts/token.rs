@@ -18,7 +18,7 @@ pub(super) struct UnverifiedToken<'a> {
     pub(super) issuer: String,
 }
 
-/// What a registered issuer asserts about a person or a workload.
+/// The claims of a registered issuer about a person or a workload.
 pub(super) struct VerifiedToken {
     pub(super) subject: String,
     /// The registered client ID for which the token was issued.

@@ -1,4 +1,4 @@
-//! Who may assume a role, and who a session acts as.
+//! Trust decisions for roles, and the identity of a session.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -68,7 +68,7 @@ impl Directory {
         trust.evaluate(Some(&Caller::new(profile)), &request)
     }
 
-    /// Who `session` acts as at `now_s`, with today's policies.
+    /// The identity of `session` at `now_s`, with today's policies.
     pub fn session_caller(&self, session: &Session, now_s: i64) -> Result<Caller, SessionError> {
         if now_s >= session.expires_s {
             return Err(SessionError::Expired);

@@ -24,7 +24,7 @@ use crate::{Caller, Context, Decision, Request, StatementRef};
 /// The largest policy, in bytes. It is S3's limit for bucket policies.
 pub const MAX_POLICY_LEN: usize = 20 * 1024;
 
-/// What a policy is attached to, which determines the fields of its statements.
+/// The kind of a policy, which determines the fields of its statements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PolicyKind {
     /// A user, group, role or session. Statements have resources and no principals.
@@ -41,7 +41,7 @@ pub enum PolicyKind {
 pub struct PolicyError {
     /// The path of the field, such as `Statement[0].Action`, or `policy` for the whole document.
     pub field: String,
-    /// What is wrong with it.
+    /// The cause.
     pub problem: String,
 }
 

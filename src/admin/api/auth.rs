@@ -42,7 +42,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time allowed for the body of a request whose signature has not been verified yet.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the admin port accepts besides signed requests.
+/// The access that the admin port allows besides signed requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::Args)]
 pub(crate) struct AdminAccess {
     /// Refuses HTTP Basic on the admin API, so that requests must be signed.
@@ -66,7 +66,7 @@ impl Default for AdminAccess {
     }
 }
 
-/// What a request asks for.
+/// The access that a request needs.
 enum Route {
     /// A path below `/admin/v1/`.
     Api(String),

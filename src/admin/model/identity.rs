@@ -51,9 +51,9 @@ pub(crate) struct AddUser {
     pub(crate) owner: bool,
     /// Creates an account that the user owns.
     pub(crate) new_account: bool,
-    /// Of the new account; by default, the user's name.
+    /// The new account's display name; by default, the user's name.
     pub(crate) display_name: Option<String>,
-    /// Of the new account.
+    /// The new account's email address.
     pub(crate) email: Option<String>,
 }
 
@@ -110,7 +110,7 @@ pub(crate) struct AddPolicy {
     pub(crate) replace: bool,
 }
 
-/// Who a policy is attached to: `{"user": NAME}`, `{"group": NAME}` or `{"role": NAME}`.
+/// The holder of a policy: `{"user": NAME}`, `{"group": NAME}` or `{"role": NAME}`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Holder {

@@ -38,7 +38,7 @@ const LEAD_TIME: Duration = Duration::from_millis(2500);
 /// The number of enclosures that are contacted at once.
 const CONCURRENCY: usize = 16;
 
-/// What the worker remembers between steps.
+/// The worker's state between steps.
 #[derive(Default)]
 pub(super) struct Progress {
     /// A generated key whose announcement may not have been committed.

@@ -126,7 +126,7 @@ impl Follower {
         }
     }
 
-    /// What this process has to record, now that it has applied `policy`.
+    /// The update that this process has to record, now that it has applied `policy`.
     fn edits(
         &mut self,
         policy: Policy,

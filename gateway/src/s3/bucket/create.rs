@@ -16,7 +16,7 @@ use crate::s3::bucket::{CLASSIC, owner, propose};
 use crate::s3::config::BucketConfig;
 use crate::s3::{Backend, errors, lock};
 
-/// What the headers of a request ask of the new bucket.
+/// The settings that a request's headers give the new bucket.
 struct Options {
     /// `None` for a private bucket.
     grants: Option<Vec<Grant>>,

@@ -77,7 +77,7 @@ pub(crate) async fn object(
     Err(contended())
 }
 
-/// What a `CopyObject` request asks for, apart from its source.
+/// The options of a `CopyObject` request, apart from its source.
 struct CopyRequest<'a> {
     target: Target<'a>,
     /// The properties that the request's headers give.

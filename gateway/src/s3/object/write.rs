@@ -81,7 +81,7 @@ pub(crate) struct Target<'a> {
     pub(crate) key: &'a str,
 }
 
-/// What a new object's record holds besides its bytes and their key.
+/// The fields of a new object's record besides its bytes and their key.
 #[derive(Clone)]
 pub(crate) struct Properties {
     pub(crate) attributes: Attributes,
@@ -103,7 +103,7 @@ impl Properties {
     }
 }
 
-/// What the response says about a committed object.
+/// The response fields of a committed object.
 pub(crate) struct Created {
     pub(crate) etag: String,
     pub(crate) checksum: Option<Checksum>,

@@ -83,7 +83,7 @@ impl Mode {
 /// The key of an encrypted object or upload.
 pub(crate) struct Cipher {
     pub(crate) key: DataKey,
-    /// What the record stores.
+    /// The part that the record stores.
     pub(crate) encryption: Encryption,
 }
 
