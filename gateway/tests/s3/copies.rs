@@ -1,4 +1,4 @@
-//! What a copy inherits, and copies of an object onto itself.
+//! The attributes that a copy inherits, and copies of an object onto itself.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -1,4 +1,4 @@
-//! What is refused when a policy is stored, and how the error names it.
+//! Invalid policies are refused when stored, with an error that names the field.
 
 use enfilade_iam::{Policy, PolicyKind};
 use serde_json::{Value, json};
