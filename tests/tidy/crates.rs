@@ -10,17 +10,25 @@ use serde_json::Value;
 use super::{Finding, licence, root};
 
 /// For each of our packages the ones of ours that it may depend on. The arrows point one way:
-/// placement and crypto <- cluster <- storage-node <- gateway <- enfilade, and iam <- gateway;
-/// nothing depends on chaos.
-const ARROWS: [(&str, &[&str]); 8] = [
+/// placement and crypto <- cluster <- storage-node <- gateway <- enfilade, iam <- gateway, and
+/// crypto <- remote <- gateway; nothing depends on chaos.
+const ARROWS: [(&str, &[&str]); 9] = [
     ("placement", &[]),
     ("crypto", &[]),
     ("iam", &[]),
+    ("remote", &["crypto"]),
     ("cluster", &["placement", "crypto"]),
     ("storage-node", &["placement", "crypto", "cluster"]),
     (
         "gateway",
-        &["placement", "crypto", "iam", "cluster", "storage-node"],
+        &[
+            "placement",
+            "crypto",
+            "iam",
+            "remote",
+            "cluster",
+            "storage-node",
+        ],
     ),
     (
         "",
@@ -28,6 +36,7 @@ const ARROWS: [(&str, &[&str]); 8] = [
             "placement",
             "crypto",
             "iam",
+            "remote",
             "cluster",
             "storage-node",
             "gateway",

@@ -1,0 +1,1 @@
+//! Clients of the systems outside a cluster: tiers, S3 buckets and webhooks.
