@@ -373,6 +373,9 @@ fn sockets(path: &Path, env: &Env) -> Result<(SocketAddr, SocketAddr, SocketAddr
         Some(meta) => meta.listen,
         None => ports::free(1, env)?[0],
     };
+    for address in [kept.admin.listen, node.listen, meta] {
+        ports::reserve(address.port());
+    }
     Ok((kept.admin.listen, node.listen, meta))
 }
 

@@ -3,6 +3,8 @@
 use std::fmt::Debug;
 use std::future::Future;
 use std::net::SocketAddr;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{self as unix, UnixDatagram};
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
@@ -32,6 +34,7 @@ pub(crate) struct Cluster {
     folder: TempDir,
     flags: Vec<String>,
     parent: Option<Child>,
+    reserved: Vec<UnixDatagram>,
     pub(crate) s3: SocketAddr,
     pub(crate) admin: SocketAddr,
 }
@@ -69,6 +72,7 @@ impl Cluster {
             folder,
             flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
             parent: None,
+            reserved: Vec::new(),
             s3: "127.0.0.1:1".parse().unwrap(),
             admin: "127.0.0.1:1".parse().unwrap(),
         };
@@ -132,6 +136,22 @@ impl Cluster {
             .unwrap()
             .unwrap();
         assert!(status.success(), "{status}");
+        self.reserve_ports();
+    }
+
+    /// Takes over the port reservations of `up`, so that the clusters of other tests leave the
+    /// ports alone until this one restarts.
+    fn reserve_ports(&mut self) {
+        let run = std::fs::read(self.data().join("run.json")).unwrap_or_default();
+        let run: Value = serde_json::from_slice(&run).unwrap_or_default();
+        for enclosure in run["enclosures"].as_array().into_iter().flatten() {
+            for field in ["admin", "meta_address", "shard_address"] {
+                let port = enclosure[field].as_str().unwrap().rsplit(':').next();
+                let name = format!("enfilade-port-{}", port.unwrap());
+                let name = unix::SocketAddr::from_abstract_name(name).unwrap();
+                self.reserved.extend(UnixDatagram::bind_addr(&name));
+            }
+        }
     }
 
     /// Kills the process of an enclosure (SIGKILL), and returns when it is gone.
@@ -156,13 +176,14 @@ impl Cluster {
             .collect();
         pids.push(self.parent_pid());
         signal("-KILL", &pids).await;
-        self.parent.take().unwrap().wait().await.unwrap();
+        self.abandon().await;
         until(|| async { !pids.iter().any(|pid| lives(*pid)) }).await;
     }
 
     /// Forgets a parent that was killed.
     pub(crate) async fn abandon(&mut self) {
         self.parent.take().unwrap().wait().await.unwrap();
+        self.reserve_ports();
     }
 
     /// An admin command, and what it printed as JSON.
