@@ -4,6 +4,8 @@
 //! Both clients use them, so their behaviour cannot diverge. The wire format is
 //! [`crate::api::encoding`], which numbers variants by position: append new ones at the end.
 
+mod work;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,6 +31,8 @@ use crate::api::restore::{ExportPart, ExportQuery, FoundQuery, FoundShard};
 use crate::api::roles::{MetaHeartbeat, RoleReport};
 use crate::api::root::{LedgerQuery, LedgerRow, RootEnvelope, RootOutcome};
 use crate::api::watch::{RootUpdate, WatchQuery};
+
+pub use work::{WorkAnswer, WorkCall};
 
 /// A request to one replica.
 #[expect(
@@ -226,6 +230,13 @@ pub enum Call {
         /// The keys, each with a version or an upload.
         entries: Vec<(String, OwnedBy)>,
     },
+    /// Reads a partition's background work.
+    Work {
+        /// The partition.
+        partition: PartitionId,
+        /// The read.
+        call: WorkCall,
+    },
 }
 
 /// The response to a [`Call`].
@@ -295,6 +306,18 @@ pub enum Answer {
     Upload(Option<(UploadRecord, Extensions)>),
     /// The response to [`Call::Owners`].
     Owners(Vec<Option<String>>),
+    /// The response to [`Call::Work`].
+    Work(WorkAnswer),
+}
+
+impl Answer {
+    /// Adds the server's wall time to a response that carries one.
+    pub(crate) const fn at_wall_time(mut self, wall_ms: u64) -> Self {
+        if let Self::Work(WorkAnswer::Status(status)) = &mut self {
+            status.wall_ms = wall_ms;
+        }
+        self
+    }
 }
 
 impl Call {
@@ -315,6 +338,7 @@ impl Call {
             | Self::Dead { partition, .. }
             | Self::Upload { partition, .. }
             | Self::Owners { partition, .. }
+            | Self::Work { partition, .. }
             | Self::Blob { partition, .. } => Some(*partition),
             Self::Garbage(query) => Some(query.partition),
             Self::Time { group } | Self::Export { group, .. } => Some(*group),
@@ -345,7 +369,9 @@ impl Call {
         match self {
             Self::Propose { envelope, .. } => envelope.command.since(),
             Self::Root(envelope) => envelope.command.since(),
-            Self::Documents(_) | Self::Upload { .. } | Self::Owners { .. } => Level::SECOND,
+            Self::Documents(_) | Self::Upload { .. } | Self::Owners { .. } | Self::Work { .. } => {
+                Level::SECOND
+            }
             _ => Level::FIRST,
         }
     }
@@ -393,6 +419,7 @@ impl Call {
             Self::Documents(_) => "documents",
             Self::Upload { .. } => "upload",
             Self::Owners { .. } => "owners",
+            Self::Work { call, .. } => call.name(),
         }
     }
 }

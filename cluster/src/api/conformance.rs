@@ -9,6 +9,7 @@ mod splits;
 mod topology;
 mod uploads;
 mod versions;
+mod work;
 
 use std::sync::Arc;
 
@@ -59,6 +60,7 @@ pub async fn check(subject: &Subject) {
     // Last: others look for what is theirs in the first partition.
     splits::a_bucket_is_one_however_many_partitions_hold_it(subject).await;
     extensions::extensions_survive_a_split(subject).await;
+    work::a_job_continues_in_both_halves_of_a_split(subject).await;
 }
 
 impl Subject {

@@ -38,6 +38,7 @@ pub struct MemoryGroups {
     beats: HeartbeatTable,
     revision: watch::Sender<u64>,
     told: Mutex<ChangeHistory>,
+    env: Env,
 }
 
 /// The only replica.
@@ -63,6 +64,7 @@ impl MemoryMetadata {
             beats: HeartbeatTable::default(),
             revision: watch::Sender::new(0),
             told: Mutex::default(),
+            env: env.clone(),
         };
         let request = RequestId::new(env.random.next_u128());
         let deadline = GroupTime(root::DEADLINE_MS);
@@ -263,7 +265,7 @@ impl Transport for MemoryGroups {
                 })?;
                 Ok(match call {
                     Call::AllVolumes { .. } => self.beats.measured(answer),
-                    _ => answer,
+                    _ => answer.at_wall_time(self.env.clock.wall_ms()),
                 })
             }
         }

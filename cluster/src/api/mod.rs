@@ -25,6 +25,7 @@ pub mod outlook;
 pub mod query;
 pub mod record;
 pub mod replicas;
+pub mod residency;
 pub mod restore;
 pub mod roles;
 pub mod root;
@@ -32,6 +33,7 @@ pub mod space;
 pub mod split;
 pub mod tuning;
 pub mod watch;
+pub mod work;
 
 /// The former name of [`watch`].
 pub use self::watch as news;
@@ -59,6 +61,7 @@ use record::{Blob, UploadRecord, VersionId};
 use restore::{ExportPart, ExportQuery, FoundQuery, FoundShard};
 use roles::RoleReport;
 use root::{LedgerQuery, LedgerRow, RootCommand, RootOutcome, RootView};
+use work::{NoWork, WorkClient};
 
 /// The result of a metadata request.
 pub type Result<T> = std::result::Result<T, MetadataError>;
@@ -145,6 +148,11 @@ pub trait MetadataClient: Send + Sync + 'static {
     /// [`crate::client::documents::DocumentCache`].
     async fn documents(&self, _query: DocumentQuery) -> Result<DocumentPage> {
         Ok(DocumentPage::default())
+    }
+
+    /// The interface of tasks, queues and scans. A client that wraps another must forward it.
+    fn work(&self) -> &dyn WorkClient {
+        &NoWork
     }
 
     /// Whether a bucket has no objects, versions or delete markers. Open uploads do not count.

@@ -28,6 +28,7 @@ use crate::api::record::{Blob, UploadRecord, VersionId};
 use crate::api::restore::{ExportPart, ExportQuery, FoundQuery, FoundShard};
 use crate::api::roles::{MetaHeartbeat, RoleReport};
 use crate::api::root::{LedgerQuery, LedgerRow, RootCommand, RootEnvelope, RootOutcome, RootView};
+use crate::api::work::WorkClient;
 use crate::api::{MetadataClient, Result, upload_from_parts};
 use crate::call::{Answer, Call};
 
@@ -246,7 +247,20 @@ impl<T: Transport> MetadataClient for Client<T> {
         bucket: BucketId,
         entries: Vec<(String, OwnedBy)>,
     ) -> Result<Vec<Option<String>>> {
-        self.find_owners(bucket, &entries).await
+        let request = |partition, entries| Call::Owners {
+            partition,
+            bucket,
+            entries,
+        };
+        let response = |answer| match answer {
+            Answer::Owners(owners) => Some(owners),
+            _ => None,
+        };
+        self.look_up(bucket, &entries, request, response).await
+    }
+
+    fn work(&self) -> &dyn WorkClient {
+        self
     }
 
     async fn documents(&self, query: DocumentQuery) -> Result<DocumentPage> {

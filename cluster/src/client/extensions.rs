@@ -7,7 +7,6 @@ use enfilade_placement::{BucketId, PartitionId};
 use super::retry::{Client, RetryState, Transport, unexpected};
 use crate::api::Result;
 use crate::api::error::MetadataError;
-use crate::api::extension::OwnedBy;
 use crate::api::key::ObjectKey;
 use crate::api::level::{Level, LevelError};
 use crate::api::query::PAGE_MAX;
@@ -40,16 +39,19 @@ impl<T: Transport> Client<T> {
         Err(MetadataError::Invalid(error.to_string()))
     }
 
-    /// Implements [`crate::api::MetadataClient::owners`], with one request per partition and page.
-    pub(super) async fn find_owners(
+    /// Looks up a value for each entry, with one request per partition and page. At level 1 all
+    /// values are the default.
+    pub(super) async fn look_up<E: Clone + Sync, V: Clone + Default + Send>(
         &self,
         bucket: BucketId,
-        entries: &[(String, OwnedBy)],
-    ) -> Result<Vec<Option<String>>> {
+        entries: &[(String, E)],
+        request: impl Fn(PartitionId, Vec<(String, E)>) -> Call + Send,
+        response: impl Fn(Answer) -> Option<Vec<V>> + Send,
+    ) -> Result<Vec<V>> {
         let mut effort = self.effort();
-        let mut owners = vec![None; entries.len()];
+        let mut values = vec![V::default(); entries.len()];
         if entries.is_empty() || self.level(Level::SECOND, &mut effort).await? < Level::SECOND {
-            return Ok(owners);
+            return Ok(values);
         }
         'routes: loop {
             let mut batches: BTreeMap<PartitionId, Vec<usize>> = BTreeMap::new();
@@ -60,27 +62,22 @@ impl<T: Transport> Client<T> {
             }
             for (partition, batch) in batches {
                 for page in batch.chunks(PAGE_MAX as usize) {
-                    let call = Call::Owners {
-                        partition,
-                        bucket,
-                        entries: page.iter().map(|index| entries[*index].clone()).collect(),
-                    };
-                    match self.perform(&call, &mut effort).await {
-                        Ok(Answer::Owners(found)) if found.len() == page.len() => {
-                            for (index, owner) in page.iter().zip(found) {
-                                owners[*index] = owner;
-                            }
-                        }
-                        Ok(_) => return Err(unexpected(&call)),
+                    let asked = page.iter().map(|index| entries[*index].clone()).collect();
+                    let call = request(partition, asked);
+                    let answer = match self.perform(&call, &mut effort).await {
                         Err(MetadataError::StaleRoute(why)) => {
                             self.reroute(&mut effort, why).await?;
                             continue 'routes;
                         }
-                        Err(error) => return Err(error),
+                        answer => answer?,
+                    };
+                    let found = response(answer).filter(|found| found.len() == page.len());
+                    for (index, value) in page.iter().zip(found.ok_or_else(|| unexpected(&call))?) {
+                        values[*index] = value;
                     }
                 }
             }
-            return Ok(owners);
+            return Ok(values);
         }
     }
 }

@@ -6,6 +6,7 @@ mod extensions;
 mod pages;
 mod retry;
 mod route;
+mod work;
 
 pub mod documents;
 pub mod in_process;

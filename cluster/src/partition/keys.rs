@@ -10,6 +10,8 @@ use enfilade_placement::{BlobId, BucketId, PartitionId, RequestId, Stamp, Upload
 
 use crate::api::command::GroupTime;
 use crate::api::key::RowPrefix;
+use crate::api::residency::RemoteId;
+use crate::api::work::{JobId, Queue};
 use crate::typed::{Span, starting_with};
 
 /// `row`: the latest version, in `Latest`.
@@ -115,6 +117,16 @@ pub(super) enum Kind {
     Division = 15,
     /// `row, stamp (8)`: a deleted version retained for in-flight reads.
     Remains = 16,
+    /// `job (8)`: a task. Level 2, like all following kinds.
+    Task = 17,
+    /// Singleton: the last allocated sequence number of the outbox.
+    OutboxSequence = 18,
+    /// `queue (9)`: a queue's length and floor.
+    Queue = 19,
+    /// `queue (9), sequence (8)`: an entry of a queue.
+    Entry = 20,
+    /// `remote (8)`: the counters of its copies, which stay with the parent in a split.
+    Remote = 21,
 }
 
 /// The keys of a group's side rows.
@@ -127,7 +139,6 @@ impl Side {
     }
 
     /// The group.
-    #[cfg(any(test, feature = "test-util"))]
     pub(super) const fn group(self) -> PartitionId {
         self.0
     }
@@ -250,4 +261,45 @@ impl Side {
     pub(super) fn floors(self, volume: VolumeId) -> Span {
         starting_with(self.key(Kind::Floor, &[&volume.get().to_be_bytes()]))
     }
+
+    /// A job's task.
+    pub(super) fn task(self, job: JobId) -> Vec<u8> {
+        self.key(Kind::Task, &[&job.0.to_be_bytes()])
+    }
+
+    /// A queue's length and floor.
+    pub(super) fn queue(self, queue: Queue) -> Vec<u8> {
+        self.key(Kind::Queue, &[&queue_id(queue)])
+    }
+
+    /// An entry of a queue.
+    pub(super) fn entry(self, queue: Queue, sequence: u64) -> Vec<u8> {
+        self.key(Kind::Entry, &[&queue_id(queue), &sequence.to_be_bytes()])
+    }
+
+    /// The entries of a queue with sequence numbers above `floor`.
+    pub(super) fn entries_after(self, queue: Queue, floor: u64) -> Span {
+        let (_, end) = starting_with(self.key(Kind::Entry, &[&queue_id(queue)]));
+        (self.entry(queue, floor.saturating_add(1)), end)
+    }
+
+    /// The counters of a remote.
+    pub(super) fn remote(self, remote: RemoteId) -> Vec<u8> {
+        self.key(Kind::Remote, &[&remote.0.to_be_bytes()])
+    }
+}
+
+/// `kind (1), remote (8)`; the remote is 0 for a queue without one.
+fn queue_id(queue: Queue) -> [u8; 9] {
+    let mut id = [0; 9];
+    id[0] = match queue {
+        Queue::Manifests(_) => 1,
+        Queue::Garbage(_) => 2,
+        Queue::Replication(_) => 3,
+        Queue::Notifications(_) => 4,
+        Queue::Placement => 5,
+        Queue::Recalls => 6,
+    };
+    id[1..].copy_from_slice(&queue.remote().map_or(0, |remote| remote.0).to_be_bytes());
+    id
 }

@@ -8,17 +8,20 @@ mod apply;
 #[cfg(any(test, feature = "test-util"))]
 pub mod check;
 mod content;
+mod copies;
 mod keyed;
 mod keys;
+mod outbox;
 pub mod read;
 pub(crate) mod restored;
 mod state;
+mod tasks;
 #[cfg(test)]
 mod tests;
 mod upload;
 mod validate;
 
-use enfilade_placement::PartitionId;
+use enfilade_placement::{BucketId, PartitionId};
 
 use crate::api::command::{GroupTime, KeyReply, Outcome, PartitionCommand, PartitionEnvelope};
 use crate::api::key::{ObjectKey, RowPrefix};
@@ -102,6 +105,12 @@ pub fn apply(
                 apply::bucket::apply(txn, side, *bucket, settings, *abort_uploads)
             })
         }
+        PartitionCommand::Task { job, op } => {
+            // No bucket has id 0, so a split never copies these results.
+            let validator = Validator::new(side, envelope, RowPrefix::of_bucket(BucketId::new(0)));
+            let act = |txn: &mut Txn<'_>, now| tasks::apply(txn, side, now, *job, op);
+            validator.pass(txn, |_, _| true, act)
+        }
         PartitionCommand::AckGarbage(acks) => {
             apply::ack_garbage::apply(txn, side, acks)?;
             Ok(Ok(KeyReply::Done))
@@ -124,10 +133,7 @@ pub fn apply(
             apply::split::copy(txn, side, *split)?;
             Ok(Ok(KeyReply::Done))
         }
-        PartitionCommand::Split { split } => {
-            let reply = apply::split::split(txn, side, *split)?;
-            Ok(Ok(reply))
-        }
+        PartitionCommand::Split { split } => apply::split::split(txn, side, *split).map(Ok),
     }
 }
 

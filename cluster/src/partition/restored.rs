@@ -10,6 +10,7 @@ use crate::api::key::RowPrefix;
 use crate::api::root::Bucket;
 use crate::partition::keys::{Kind, Side};
 use crate::partition::state::{self, Settings};
+use crate::partition::tasks;
 use crate::rows::{RowWrite, Rows, RowsError, Table};
 use crate::typed;
 
@@ -19,8 +20,8 @@ const STAMPS: u64 = 1 << 44;
 
 /// Transforms a partition row; `None` if it is dropped.
 ///
-/// Drops the keys of buckets deleted during the backup, and any split in progress. Bucket settings
-/// come from the root state instead ([`settings`]).
+/// Drops the keys of buckets deleted during the backup, and any split in progress. Ends all leases.
+/// Bucket settings come from the root state instead ([`settings`]).
 pub(crate) fn row(
     buckets: &BTreeMap<BucketId, Bucket>,
     table: Table,
@@ -43,9 +44,13 @@ pub(crate) fn row(
         let known = key.get(5..).is_some_and(is_known);
         return Ok(known.then_some(value));
     }
-    if is(&[Kind::Stamp]) {
+    if is(&[Kind::Stamp, Kind::OutboxSequence]) {
         let last: u64 = typed::decode(table, key, &value)?;
         return Ok(Some(encode(&last.saturating_add(STAMPS))));
+    }
+    if is(&[Kind::Task]) {
+        let task = tasks::revoked(typed::decode(table, key, &value)?);
+        return Ok(Some(encode(&task)));
     }
     Ok(Some(value))
 }

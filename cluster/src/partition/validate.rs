@@ -58,8 +58,8 @@ impl<'e> Validator<'e> {
         }
         // A single-key command only needs its key to be in range, so a route from before a split
         // still works. A bucket command must reach all of the bucket's partitions.
-        let of_key = matches!(self.envelope.command, PartitionCommand::Key { .. });
-        if !of_key && self.envelope.epoch < epoch {
+        let of_bucket = matches!(self.envelope.command, PartitionCommand::Bucket { .. });
+        if of_bucket && self.envelope.epoch < epoch {
             return Ok(Err(Refusal::StaleRoute(epoch)));
         }
         // A nested transaction, so that a refusal leaves no writes.

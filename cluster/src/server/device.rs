@@ -59,7 +59,10 @@ fn adds(command: &PartitionCommand) -> bool {
         return false;
     };
     match op.base() {
-        KeyOp::Put { .. } | KeyOp::PutPart { .. } | KeyOp::CreateUpload { .. } => true,
+        KeyOp::Put { .. }
+        | KeyOp::PutPart { .. }
+        | KeyOp::CreateUpload { .. }
+        | KeyOp::Import { .. } => true,
         // Locks and ACLs protect data, so they can still be changed.
         KeyOp::Amend { change, .. } => {
             matches!(change, Amendment::Tags(_) | Amendment::Replace { .. })

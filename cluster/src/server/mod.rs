@@ -208,6 +208,10 @@ impl MetadataService {
                 self.check_recovered()?;
                 self.question(call).await
             }
+            Call::Work { .. } => {
+                let answer = self.question(call).await?;
+                Ok(answer.at_wall_time(self.0.env.clock.wall_ms()))
+            }
             call => self.question(call).await,
         }
     }
@@ -430,6 +434,7 @@ const fn is_of_leaders(command: &PartitionCommand) -> bool {
         | PartitionCommand::Split { .. } => true,
         PartitionCommand::Key { .. }
         | PartitionCommand::Bucket { .. }
+        | PartitionCommand::Task { .. }
         | PartitionCommand::AckGarbage(_) => false,
     }
 }
@@ -451,6 +456,7 @@ const fn pages(call: &Call) -> bool {
             | Call::Dead { .. }
             | Call::Documents(_)
             | Call::Owners { .. }
+            | Call::Work { .. }
     )
 }
 

@@ -5,7 +5,7 @@ use enfilade_placement::{BucketId, Epoch, PartitionId};
 use crate::api::error::MetadataError;
 use crate::api::key::{ObjectKey, RowPrefix};
 use crate::api::query::PAGE_MAX;
-use crate::call::{Answer, Call};
+use crate::call::{Answer, Call, WorkAnswer, WorkCall};
 use crate::partition::read::PartitionInfo;
 use crate::rows::{Rows, RowsError};
 use crate::{partition, root};
@@ -86,6 +86,7 @@ pub fn answer(
             };
             Answer::Owners(entries.iter().map(owner).collect::<Result<_, _>>()?)
         }
+        Call::Work { partition, call } => Answer::Work(answer_work(rows, *partition, call)?),
         _ => return Ok(None),
     };
     Ok(Some(answer))
@@ -206,6 +207,47 @@ fn answer_bucket(rows: &dyn Rows, call: &Call) -> Result<Option<Answer>, Metadat
         _ => return Ok(None),
     };
     Ok(Some(answer))
+}
+
+/// Serves the reads of background jobs.
+fn answer_work(
+    rows: &dyn Rows,
+    group: PartitionId,
+    call: &WorkCall,
+) -> Result<WorkAnswer, MetadataError> {
+    // An empty page from a partition that does not exist here would pass for the end of the work.
+    if partition::read::info(rows, group)
+        .map_err(failed)?
+        .is_none()
+    {
+        return Err(absent(group));
+    }
+    let answer = match call {
+        WorkCall::Status => {
+            let status = partition::read::work_status(rows, group).map_err(failed)?;
+            Ok(WorkAnswer::Status(status.ok_or_else(|| absent(group))?))
+        }
+        WorkCall::Outbox {
+            queue,
+            after,
+            limit,
+        } => partition::read::outbox(rows, group, *queue, *after, *limit).map(WorkAnswer::Outbox),
+        WorkCall::Scan(query) => partition::read::scan(rows, group, query).map(WorkAnswer::Scan),
+        WorkCall::Staging { bucket, limit } => {
+            partition::read::staging(rows, group, *bucket, *limit).map(WorkAnswer::Staging)
+        }
+        WorkCall::Classes { bucket, versions } => {
+            check_page(u32::try_from(versions.len()).unwrap_or(u32::MAX))?;
+            let class = |(key, stamp): &(String, _)| {
+                let at = ObjectKey::new(*bucket, key.as_str());
+                check(rows, group, &at)?;
+                partition::read::class(rows, &at, *stamp).map_err(failed)
+            };
+            let classes = versions.iter().map(class).collect::<Result<_, _>>()?;
+            Ok(WorkAnswer::Classes(classes))
+        }
+    };
+    answer.map_err(failed)
 }
 
 /// Converts a storage or decoding failure into a metadata error.

@@ -2,7 +2,7 @@
 //!
 //! First, new expiring side rows are written for both parent and child. Then the existing ones are
 //! copied in bounded batches. Finally the range is transferred atomically. The parent's copies
-//! expire normally. Garbage entries and usage counters stay with the parent.
+//! expire normally. Garbage entries, queue entries and counters stay with the parent.
 
 use std::ops::ControlFlow;
 
@@ -15,6 +15,7 @@ use crate::partition::state::{
     self, Clock, CompletedUpload, CondemnedBlob, Division, Range, RetainedVersion, StoredResult,
     child_copy,
 };
+use crate::partition::{outbox, tasks};
 use crate::rows::{Row, Rows as _, RowsError, Table, Txn};
 use crate::typed;
 
@@ -154,6 +155,8 @@ pub(in crate::partition) fn split(
     typed::store(txn, Table::Side, child.single(Kind::Stamp), &stamp);
     typed::store(txn, Table::Side, child.single(Kind::Sequence), &0u64);
     typed::store(txn, Table::Side, side.single(Kind::Range), &kept);
+    tasks::divide(txn, side, child)?;
+    outbox::divide(txn, side, child)?;
     txn.delete(Table::Side, side.single(Kind::Division));
     let child = division.child;
     Ok(KeyReply::Split { child })

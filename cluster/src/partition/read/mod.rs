@@ -7,8 +7,10 @@ mod fold;
 mod list;
 mod merge;
 mod old;
+mod scan;
 mod uploads;
 mod versions;
+mod work;
 
 use bytes::Bytes;
 use enfilade_placement::{
@@ -32,13 +34,18 @@ use crate::typed;
 
 pub use list::list;
 pub use old::{garbage_numbers, old_garbage};
+pub use scan::scan;
 pub use uploads::uploads;
 pub use versions::versions;
+pub use work::{awaits_time, class, outbox, staging, work_status};
 
 /// Maximum number of rows, live or deleted, that a page visits. A page may end short or empty,
 /// which bounds its latency regardless of earlier deletions. Only slightly above the page size,
 /// because skipping a deleted row takes longer than listing a live one.
 pub const VISITED_MAX: usize = 1_500;
+
+/// A page of whole records or queue entries ends once it has this many bytes.
+pub(super) const PAGE_BYTES_MAX: usize = 1 << 20;
 
 /// A partition's range, epoch and time.
 #[derive(Debug, Clone, PartialEq, Eq)]

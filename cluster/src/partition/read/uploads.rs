@@ -54,7 +54,10 @@ pub fn uploads(
                     "no object key and upload",
                 ));
             };
-            let Some(value) = value else {
+            let open = value.map(|value| UploadRow::decode(row, value));
+            let open = open.transpose()?;
+            let Some(UploadRow { record, .. }) = open.filter(|one| !one.extensions.is_staging())
+            else {
                 last = Some((at.key, Some(upload)));
                 return Ok(typed::go_on_while(true));
             };
@@ -64,7 +67,6 @@ pub fn uploads(
                 from = folding.past_folded(folded);
                 return Ok(typed::go_on_while(false));
             }
-            let record = UploadRow::decode(row, value)?.record;
             last = Some((at.key.clone(), Some(record.id)));
             page.uploads.push(ListedUpload {
                 key: at.key,

@@ -35,6 +35,7 @@ use crate::metrics::metrics;
 use crate::partition;
 use crate::raft::groups::Group;
 use crate::root::{self, DEADLINE_MS};
+use crate::rows::Rows;
 
 /// Maximum interval between the ticks of an idle group.
 const TICK_MAX: Duration = Duration::from_secs(60);
@@ -51,13 +52,15 @@ struct Leadership {
     applied: u64,
     /// Whether the last tick left expired rows unprocessed.
     behind: bool,
+    /// Whether leases or queue entries were waiting for time to pass at the last tick.
+    awaited: bool,
 }
 
 impl Leadership {
     /// Whether a tick is due. A busy group ticks once per `period`.
     fn is_due(&self, now: Duration, applied: u64, period: Duration) -> bool {
         let elapsed = now.saturating_sub(self.told);
-        let idle = applied <= self.applied;
+        let idle = applied <= self.applied && !self.awaited;
         self.behind || (elapsed >= period && (!idle || elapsed >= TICK_MAX))
     }
 }
@@ -117,10 +120,8 @@ pub(super) async fn run(service: MetadataService, state: Arc<Mutex<ControlLoop>>
                 service.0.settings.keeper.garbage_grace,
                 service.0.env.clock.now(),
             );
-            control.short_of_space = service
-                .0
-                .reads
-                .note_space(space::is_short(view), grace, now);
+            let short = space::is_short(view) || service.is_spilling();
+            control.short_of_space = service.0.reads.note_space(short, grace, now);
         }
         let held = |id: &PartitionId| service.0.groups.get(*id).is_some();
         control.leads.retain(|id, _| held(id));
@@ -186,6 +187,7 @@ impl ControlLoop {
                     told: now,
                     applied,
                     behind: false,
+                    awaited: is_awaited(group),
                 },
             );
             if group.id == PartitionId::ROOT {
@@ -298,6 +300,7 @@ impl ControlLoop {
             tracing::debug!(group = %group.id, "failed to commit a clock tick");
         }
         lead.behind = committed && is_behind(group);
+        lead.awaited = is_awaited(group);
         lead.applied = *group.applied().borrow();
     }
 
@@ -576,6 +579,17 @@ fn is_behind(group: &Group) -> bool {
     matches!(info, Ok(Some(info)) if info.behind)
 }
 
+/// Whether a partition must tick like a busy one, so that an abandoned lease expires and a queue
+/// entry becomes due on time.
+fn is_awaited(group: &Group) -> bool {
+    let young_ms = TICK_MAX.as_secs() * 1000;
+    let read = |rows: &dyn Rows| partition::read::awaits_time(rows, group.id, young_ms);
+    matches!(
+        group.with_rows(|rows| read(rows).map_err(read::failed)),
+        Ok(true)
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -604,9 +618,12 @@ mod tests {
             told: Duration::ZERO,
             applied: 7,
             behind: false,
+            awaited: false,
         };
         assert!(!lead.is_due(period / 2, 8, period) && lead.is_due(period, 8, period));
         assert!(!lead.is_due(period, 7, period) && lead.is_due(TICK_MAX, 7, period));
+        lead.awaited = true;
+        assert!(!lead.is_due(period / 2, 7, period) && lead.is_due(period, 7, period));
         lead.behind = true;
         assert!(lead.is_due(period / 20, 7, period));
     }

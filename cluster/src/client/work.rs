@@ -1,0 +1,151 @@
+//! [`WorkClient`] over any transport.
+
+use async_trait::async_trait;
+use enfilade_placement::{BucketId, PartitionId, Stamp};
+use futures::{StreamExt, TryStreamExt, stream};
+
+use super::retry::{Client, RetryState, Transport, unexpected};
+use crate::api::Result;
+use crate::api::command::{Outcome, PartitionCommand};
+use crate::api::error::MetadataError;
+use crate::api::key::RowPrefix;
+use crate::api::level::Level;
+use crate::api::query::ListedUpload;
+use crate::api::work::{
+    ClassAndRestore, JobId, OutboxEntry, Queue, ScanPage, ScanQuery, TASK_STATE_MAX, TaskOp,
+    WorkClient, WorkStatus,
+};
+use crate::call::{Answer, Call, WorkAnswer, WorkCall};
+
+/// Partitions whose status is requested at once.
+const STATUS_REQUESTS_MAX: usize = 8;
+
+/// Sends a [`WorkCall`] and extracts the expected response variant.
+macro_rules! ask {
+    ($client:expr, $partition:expr, $call:expr, $variant:path) => {{
+        let (partition, call, mut effort) = ($partition, $call, $client.effort());
+        $client.reach(partition, &mut effort).await?;
+        let call = Call::Work { partition, call };
+        match $client.perform(&call, &mut effort).await? {
+            Answer::Work($variant(value)) => Ok(value),
+            _ => Err(unexpected(&call)),
+        }
+    }};
+}
+
+impl<T: Transport> Client<T> {
+    /// Checks the cluster's level, and that the partition exists: it may be newer than the cached
+    /// routes.
+    async fn reach(&self, partition: PartitionId, effort: &mut RetryState) -> Result<()> {
+        self.require(Level::SECOND, effort).await?;
+        if self.view(effort).await?.partitions.contains_key(&partition) {
+            return Ok(());
+        }
+        let view = self.refresh(effort).await?;
+        if view.partitions.contains_key(&partition) {
+            return Ok(());
+        }
+        let text = format!("partition {partition} does not exist");
+        Err(MetadataError::Invalid(text))
+    }
+}
+
+/// Whether ranges in key order cover the whole key space.
+fn is_gapless(all: &[WorkStatus]) -> bool {
+    let first = RowPrefix::default();
+    let mut next = Some(&first);
+    for status in all {
+        if next != Some(&status.start) {
+            return false;
+        }
+        next = status.end.as_ref();
+    }
+    next.is_none()
+}
+
+#[async_trait]
+impl<T: Transport> WorkClient for Client<T> {
+    async fn status(&self) -> Result<Vec<WorkStatus>> {
+        let mut effort = self.effort();
+        if self.level(Level::SECOND, &mut effort).await? < Level::SECOND {
+            return Ok(Vec::new());
+        }
+        loop {
+            let view = self.view(&mut effort).await?;
+            let partitions: Vec<PartitionId> = view.partitions.keys().copied().collect();
+            let requests = stream::iter(partitions).map(|id| self.partition_status(id));
+            let responses = requests.buffered(STATUS_REQUESTS_MAX);
+            let mut all: Vec<WorkStatus> = responses.try_collect().await?;
+            all.sort_by(|a, b| a.start.cmp(&b.start));
+            if is_gapless(&all) {
+                return Ok(all);
+            }
+            let why = "a partition is being split".to_owned();
+            self.reroute(&mut effort, why).await?;
+        }
+    }
+
+    async fn partition_status(&self, partition: PartitionId) -> Result<WorkStatus> {
+        ask!(self, partition, WorkCall::Status, WorkAnswer::Status)
+    }
+
+    async fn task(&self, partition: PartitionId, job: JobId, op: TaskOp) -> Result<Outcome> {
+        if let TaskOp::Advance { state, .. } = &op
+            && state.len() > TASK_STATE_MAX
+        {
+            return Err(MetadataError::Invalid(format!(
+                "the state of job {job} has {} bytes; the maximum is {TASK_STATE_MAX}",
+                state.len()
+            )));
+        }
+        let mut effort = self.effort();
+        self.reach(partition, &mut effort).await?;
+        let command = PartitionCommand::Task { job, op };
+        self.propose(partition, command, &mut effort).await
+    }
+
+    async fn outbox(
+        &self,
+        partition: PartitionId,
+        queue: Queue,
+        after: u64,
+        limit: u32,
+    ) -> Result<Vec<OutboxEntry>> {
+        let call = WorkCall::Outbox {
+            queue,
+            after,
+            limit,
+        };
+        ask!(self, partition, call, WorkAnswer::Outbox)
+    }
+
+    async fn scan(&self, partition: PartitionId, query: ScanQuery) -> Result<ScanPage> {
+        ask!(self, partition, WorkCall::Scan(query), WorkAnswer::Scan)
+    }
+
+    async fn staging(
+        &self,
+        partition: PartitionId,
+        bucket: BucketId,
+        limit: u32,
+    ) -> Result<Vec<ListedUpload>> {
+        let call = WorkCall::Staging { bucket, limit };
+        ask!(self, partition, call, WorkAnswer::Staging)
+    }
+
+    async fn classes(
+        &self,
+        bucket: BucketId,
+        versions: Vec<(String, Stamp)>,
+    ) -> Result<Vec<ClassAndRestore>> {
+        let request = |partition, versions| Call::Work {
+            partition,
+            call: WorkCall::Classes { bucket, versions },
+        };
+        let response = |answer| match answer {
+            Answer::Work(WorkAnswer::Classes(classes)) => Some(classes),
+            _ => None,
+        };
+        self.look_up(bucket, &versions, request, response).await
+    }
+}
