@@ -1,1 +1,21 @@
 //! Clients of the systems outside a cluster: tiers, S3 buckets and webhooks.
+//!
+//! The crate knows nothing of the cluster. Every call has a deadline, no error holds credentials,
+//! and ambient cloud credentials are used only with [`Credentials::Ambient`].
+
+mod credentials;
+mod endpoint;
+mod error;
+pub mod s3;
+mod tier;
+mod transport;
+pub mod webhook;
+mod xml;
+
+pub use self::credentials::Credentials;
+pub use self::endpoint::{Endpoint, Location};
+pub use self::error::RemoteError;
+pub use self::tier::{Listed, MARKER, Marker, TierStore};
+
+/// The body of an object. It must not be polled again after an error.
+pub type ByteStream = futures::stream::BoxStream<'static, Result<bytes::Bytes, RemoteError>>;

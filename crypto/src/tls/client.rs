@@ -23,12 +23,31 @@ use super::{TlsError, provider};
 pub fn config(ca_file: Option<&Path>) -> Result<Arc<ClientConfig>, TlsError> {
     let mut roots = RootCertStore::empty();
     let pinned = match ca_file {
-        Some(path) => add_file(path, &mut roots).map_err(|cause| {
+        Some(path) => {
+            let added = Pem::read(path).and_then(|pem| add(&pem, &mut roots));
             let path = path.to_owned();
-            TlsError::Certificate { path, cause }
-        })?,
+            added.map_err(|cause| TlsError::Certificate { path, cause })?
+        }
         None => Vec::new(),
     };
+    trusting(roots, pinned)
+}
+
+/// Like [`config`], with the text of the file.
+///
+/// # Errors
+/// When the text is malformed.
+pub fn config_from_pem(ca_pem: &str) -> Result<Arc<ClientConfig>, TlsError> {
+    let mut roots = RootCertStore::empty();
+    let pinned = add(&Pem::new(ca_pem.as_bytes()), &mut roots)
+        .map_err(|cause| TlsError::Library(format!("the CA file is unusable: {cause}")))?;
+    trusting(roots, pinned)
+}
+
+fn trusting(
+    mut roots: RootCertStore,
+    pinned: Vec<CertificateDer<'static>>,
+) -> Result<Arc<ClientConfig>, TlsError> {
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     let provider = provider();
     let verifier = Verifier {
@@ -45,11 +64,8 @@ pub fn config(ca_file: Option<&Path>) -> Result<Arc<ClientConfig>, TlsError> {
     Ok(Arc::new(config))
 }
 
-fn add_file(
-    path: &Path,
-    roots: &mut RootCertStore,
-) -> Result<Vec<CertificateDer<'static>>, String> {
-    let certificates = Pem::read(path)?.certificates()?;
+fn add(pem: &Pem, roots: &mut RootCertStore) -> Result<Vec<CertificateDer<'static>>, String> {
+    let certificates = pem.certificates()?;
     for (number, certificate) in (1..).zip(&certificates) {
         let added = roots.add(certificate.clone());
         added.map_err(|error| format!("certificate {number} is malformed: {error}"))?;

@@ -25,6 +25,10 @@ impl Pem {
         if bytes.len() as u64 > FILE_BYTES_MAX {
             return Err("it is larger than 4 MiB".to_owned());
         }
+        Ok(Self::new(&bytes))
+    }
+
+    pub(super) fn new(bytes: &[u8]) -> Self {
         let mut text = Zeroizing::new(Vec::with_capacity(bytes.len() + 1));
         for line in bytes.split(|byte| matches!(byte, b'\n' | b'\r')) {
             let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
@@ -33,7 +37,7 @@ impl Pem {
                 text.push(b'\n');
             }
         }
-        Ok(Self(text))
+        Self(text)
     }
 
     /// All certificates; at least one.

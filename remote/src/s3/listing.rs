@@ -1,0 +1,130 @@
+//! Pages of a bucket's objects or versions.
+
+use std::cmp::Reverse;
+
+use percent_encoding::percent_decode_str;
+use serde::{Deserialize, Serialize};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use crate::RemoteError;
+use crate::xml::Element;
+
+/// An object, a version or a delete marker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// The key, without the remote's prefix.
+    pub key: String,
+    /// The version id, which may be `null`; `None` in a listing of objects.
+    pub version: Option<String>,
+    /// Whether this is the newest version of its key.
+    pub latest: bool,
+    /// Whether this is a delete marker.
+    pub marker: bool,
+    /// The length in bytes.
+    pub len: u64,
+    /// The ETag without quotes.
+    pub etag: String,
+    /// The modification time, in milliseconds since the Unix epoch.
+    pub modified_ms: u64,
+    /// The storage class.
+    pub class: String,
+}
+
+/// A position in a listing. It stays valid across restarts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cursor {
+    /// The last key, without the remote's prefix.
+    pub key: String,
+    /// The last version of that key; `None` continues with the next key.
+    pub version: Option<String>,
+}
+
+/// Entries in key order; the versions of a key are ordered from newest to oldest.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Page {
+    /// The entries. A page before the last one may be empty.
+    pub entries: Vec<Entry>,
+    /// The start of the next page; `None` at the end.
+    pub next: Option<Cursor>,
+}
+
+pub(super) fn malformed(field: &str) -> RemoteError {
+    RemoteError::Unavailable(format!("the response has no valid {field}"))
+}
+
+/// A response to ListObjectsV2 or ListObjectVersions.
+pub(super) struct Listing<'a> {
+    pub(super) root: &'a Element,
+    pub(super) prefix: &'a str,
+}
+
+impl Listing<'_> {
+    /// A missing flag is an error: taking it for the end would silently drop objects.
+    pub(super) fn is_truncated(&self) -> Result<bool, RemoteError> {
+        let flag = self.root.get("IsTruncated").map(str::trim);
+        let flag = flag.and_then(|flag| flag.parse().ok());
+        flag.ok_or_else(|| malformed("IsTruncated"))
+    }
+
+    /// Decodes a key, and removes the prefix.
+    pub(super) fn key(&self, parent: &Element, field: &str) -> Result<String, RemoteError> {
+        let mut key = parent.get(field).map(str::to_owned);
+        if self.root.get("EncodingType") == Some("url") {
+            key = key.and_then(|key| {
+                let spaced = key.replace('+', " ");
+                Some(percent_decode_str(&spaced).decode_utf8().ok()?.into_owned())
+            });
+        }
+        let relative = key.as_deref().and_then(|key| key.strip_prefix(self.prefix));
+        relative.map(str::to_owned).ok_or_else(|| malformed(field))
+    }
+
+    /// Some stores send versions and delete markers as two lists. Merging keeps the order of each.
+    pub(super) fn entries(&self) -> Result<Vec<Entry>, RemoteError> {
+        let (mut versions, mut markers) = (Vec::new(), Vec::new());
+        for (position, element) in self.root.children.iter().enumerate() {
+            match element.name.as_str() {
+                "Contents" | "Version" => versions.push((self.entry(element)?, position)),
+                "DeleteMarker" => markers.push((self.entry(element)?, position)),
+                _ => {}
+            }
+        }
+        fn rank((entry, position): &(Entry, usize)) -> (&str, bool, Reverse<u64>, usize) {
+            let age = Reverse(entry.modified_ms);
+            (&entry.key, !entry.latest, age, *position)
+        }
+        let mut markers = markers.into_iter().peekable();
+        let mut merged = Vec::new();
+        for version in versions {
+            while let Some((marker, _)) = markers.next_if(|marker| rank(marker) < rank(&version)) {
+                merged.push(marker);
+            }
+            merged.push(version.0);
+        }
+        merged.extend(markers.map(|(marker, _)| marker));
+        Ok(merged)
+    }
+
+    fn entry(&self, element: &Element) -> Result<Entry, RemoteError> {
+        let field = |name| element.get(name).map(str::trim);
+        let (marker, plain) = (element.name == "DeleteMarker", element.name == "Contents");
+        let modified_ms = field("LastModified")
+            .and_then(|text| OffsetDateTime::parse(text, &Rfc3339).ok())
+            .map(|time| u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or(0));
+        let len = field("Size").and_then(|size| size.parse().ok());
+        let version = field("VersionId").filter(|id| !id.is_empty());
+        Ok(Entry {
+            key: self.key(element, "Key")?,
+            version: (!plain).then(|| version.unwrap_or("null").to_owned()),
+            latest: plain || field("IsLatest") == Some("true"),
+            marker,
+            len: len
+                .or(marker.then_some(0))
+                .ok_or_else(|| malformed("Size"))?,
+            etag: field("ETag").unwrap_or("").trim_matches('"').to_owned(),
+            modified_ms: modified_ms.ok_or_else(|| malformed("LastModified"))?,
+            class: field("StorageClass").unwrap_or("STANDARD").to_owned(),
+        })
+    }
+}

@@ -1,0 +1,371 @@
+//! An S3 client for buckets whose keys others chose.
+//!
+//! object_store normalises paths and cannot list versions. This client sends every key exactly as
+//! given, including `//`, `..` and a trailing `/`, and never uses `aws-chunked` bodies, which some
+//! stores keep with their framing. Requests are retried, so a write may be applied twice.
+
+mod listing;
+mod request;
+
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use http::header::{CONTENT_RANGE, ETAG, IF_MATCH, RANGE};
+use http::{HeaderMap, HeaderValue, Method};
+use object_store::aws::AwsCredentialProvider;
+use quick_xml::escape::escape;
+
+pub use self::listing::{Cursor, Entry, Page};
+use self::listing::{Listing, malformed};
+use self::request::{Request, invalid};
+use crate::endpoint::key_prefix;
+use crate::error::printable;
+use crate::transport::{Transport, exactly};
+use crate::{ByteStream, Credentials, Endpoint, Location, RemoteError};
+
+/// Some stores copy all parts before they complete an upload.
+const COMPLETE_TIMEOUT: Duration = Duration::from_secs(600);
+/// The number of consecutive empty pages after which a listing fails.
+const EMPTY_PAGES_MAX: usize = 10_000;
+
+/// The client of one bucket. Keys are relative to its prefix. Clones share the connections.
+#[derive(Clone)]
+pub struct S3Client {
+    pub(crate) credentials: Option<AwsCredentialProvider>,
+    transport: Transport,
+    location: String,
+    url: String,
+    /// Empty, or with a trailing slash.
+    prefix: String,
+    region: String,
+}
+
+impl S3Client {
+    /// Creates the client, without a request.
+    pub fn open(endpoint: &Endpoint, credentials: &Credentials) -> Result<Self, RemoteError> {
+        endpoint.validate()?;
+        let Location::S3 { bucket, prefix } = &endpoint.location else {
+            let text = "a remote bucket needs an s3:// URL";
+            return Err(RemoteError::Rejected(text.to_owned()));
+        };
+        let transport = Transport::new(endpoint)?;
+        Ok(Self {
+            credentials: credentials.for_s3(endpoint.s3_region(), &transport)?,
+            transport,
+            location: endpoint.location.to_string(),
+            url: endpoint.s3_url(bucket),
+            prefix: key_prefix(prefix),
+            region: endpoint.s3_region().to_owned(),
+        })
+    }
+
+    fn listing(&self, below: &str) -> Request<'_> {
+        Request::bucket(self, "list")
+            .query("encoding-type", "url")
+            .query("prefix", format!("{}{below}", self.prefix).as_str())
+    }
+
+    /// Checks, without a write, that the bucket can be listed.
+    pub async fn probe(&self) -> Result<(), RemoteError> {
+        let request = self
+            .listing("")
+            .query("list-type", "2")
+            .query("max-keys", "1");
+        request.xml(&["ListBucketResult"]).await.map(drop)
+    }
+
+    /// Lists the current objects after the cursor. The folder object of the prefix is left out.
+    pub async fn list(&self, after: Option<&Cursor>) -> Result<Page, RemoteError> {
+        let start = after.map(|cursor| format!("{}{}", self.prefix, cursor.key));
+        let mut token: Option<String> = None;
+        for _ in 0..EMPTY_PAGES_MAX {
+            let request = self.listing("").query("list-type", "2");
+            let request = match &token {
+                Some(token) => request.query("continuation-token", token.as_str()),
+                None => request.query("start-after", start.as_deref()),
+            };
+            let (_, root) = request.xml(&["ListBucketResult"]).await?;
+            let (root, prefix) = (&root, self.prefix.as_str());
+            let listing = Listing { root, prefix };
+            let entries = listing.entries()?;
+            if !listing.is_truncated()? {
+                return page(entries, after, None);
+            }
+            if let Some(last) = entries.last() {
+                let (key, version) = (last.key.clone(), None);
+                return page(entries, after, Some(Cursor { key, version }));
+            }
+            let next = root.get("NextContinuationToken");
+            token = Some(
+                next.ok_or_else(|| malformed("NextContinuationToken"))?
+                    .to_owned(),
+            );
+        }
+        Err(malformed("end"))
+    }
+
+    /// Lists the versions and delete markers after the cursor. A key may span pages.
+    pub async fn list_versions(&self, after: Option<&Cursor>) -> Result<Page, RemoteError> {
+        self.versions_below("", after).await
+    }
+
+    /// Lists the versions and delete markers of one key, newest first.
+    pub async fn versions_of(&self, key: &str) -> Result<Vec<Entry>, RemoteError> {
+        let (mut entries, mut after) = (Vec::new(), None);
+        loop {
+            let page = self.versions_below(key, after.as_ref()).await?;
+            entries.extend(page.entries.into_iter().filter(|entry| entry.key == key));
+            after = page.next.filter(|next| next.key == key);
+            if after.is_none() {
+                return Ok(entries);
+            }
+        }
+    }
+
+    async fn versions_below(
+        &self,
+        below: &str,
+        after: Option<&Cursor>,
+    ) -> Result<Page, RemoteError> {
+        let key = after.map(|cursor| format!("{}{}", self.prefix, cursor.key));
+        let version = after.and_then(|cursor| cursor.version.as_deref());
+        let request = self.listing(below).query("versions", "");
+        let request = request.query("key-marker", key.as_deref());
+        let request = request.query("version-id-marker", version);
+        let names = ["ListVersionsResult", "ListObjectVersionsResult"];
+        let (_, root) = request.xml(&names).await?;
+        let (root, prefix) = (&root, self.prefix.as_str());
+        let listing = Listing { root, prefix };
+        let mut next = None;
+        if listing.is_truncated()? {
+            let version = root.get("NextVersionIdMarker").filter(|id| !id.is_empty());
+            next = Some(Cursor {
+                key: listing.key(root, "NextKeyMarker")?,
+                version: version.map(str::to_owned),
+            });
+        }
+        page(listing.entries()?, after, next)
+    }
+
+    /// Whether versioning is enabled or suspended. A store without versioning gives `false`.
+    pub async fn is_versioned(&self) -> Result<bool, RemoteError> {
+        let request = Request::bucket(self, "read the versioning of").query("versioning", "");
+        match request.xml(&["VersioningConfiguration"]).await {
+            Ok((_, root)) => Ok(matches!(root.get("Status"), Some("Enabled" | "Suspended"))),
+            Err(RemoteError::Rejected(text)) if text.contains("501 Not Implemented") => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the headers of an object.
+    pub async fn head(&self, key: &str, version: Option<&str>) -> Result<HeaderMap, RemoteError> {
+        let request = Request::object(self, Method::HEAD, key);
+        request.query("versionId", version).finish().await
+    }
+
+    /// Reads an object or exactly `range` of it. Another ETag than `if_match`, or a shorter
+    /// object, is [`RemoteError::Changed`], even if the store ignores the condition.
+    pub async fn get(
+        &self,
+        key: &str,
+        version: Option<&str>,
+        range: Option<Range<u64>>,
+        if_match: Option<&str>,
+    ) -> Result<(HeaderMap, ByteStream), RemoteError> {
+        if range.as_ref().is_some_and(Range::is_empty) {
+            let headers = self.head(key, version).await?;
+            return Ok((headers, futures::stream::empty().boxed()));
+        }
+        let value = |text: String| HeaderValue::try_from(text).map_err(|error| invalid(&error));
+        let span = |range: &Range<u64>| format!("{}-{}", range.start, range.end - 1);
+        let if_match = if_match.map(|etag| etag.trim_matches('"'));
+        let mut headers = HeaderMap::new();
+        if let Some(range) = &range {
+            headers.insert(RANGE, value(format!("bytes={}", span(range)))?);
+        }
+        if let Some(etag) = if_match {
+            headers.insert(IF_MATCH, value(format!("\"{etag}\""))?);
+        }
+        let request = Request::object(self, Method::GET, key).query("versionId", version);
+        let (head, body) = request.headers(headers).send().await?.into_parts();
+        let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
+        let changed = |cause: &str| {
+            let subject = format!("cannot GET {}/{}", self.location, printable(key));
+            Err(RemoteError::Changed(format!("{subject}: {cause}")))
+        };
+        let etag = header(ETAG).map(|etag| etag.trim_matches('"'));
+        if if_match.zip(etag).is_some_and(|(want, got)| want != got) {
+            return changed("its ETag has changed");
+        }
+        let Some(range) = range else {
+            return Ok((head.headers, body));
+        };
+        let fits = match header(CONTENT_RANGE) {
+            Some(sent) => sent.starts_with(&format!("bytes {}/", span(&range))),
+            None => range.start == 0,
+        };
+        match fits {
+            true => Ok((head.headers, exactly(body, &range))),
+            false => changed("the response holds another range than requested"),
+        }
+    }
+
+    /// Returns the tags of an object.
+    pub async fn tags(
+        &self,
+        key: &str,
+        version: Option<&str>,
+    ) -> Result<Vec<(String, String)>, RemoteError> {
+        let request = Request::object(self, Method::GET, key).query("tagging", "");
+        let (_, root) = request
+            .query("versionId", version)
+            .xml(&["Tagging"])
+            .await?;
+        let tags = root.all("TagSet").flat_map(|set| set.all("Tag"));
+        tags.map(|tag| {
+            let key = tag.get("Key").ok_or_else(|| malformed("tag key"))?;
+            Ok((key.to_owned(), tag.get("Value").unwrap_or("").to_owned()))
+        })
+        .collect()
+    }
+
+    /// Replaces the tags of an object.
+    pub async fn put_tags(
+        &self,
+        key: &str,
+        version: Option<&str>,
+        tags: &[(String, String)],
+    ) -> Result<(), RemoteError> {
+        if tags.is_empty() {
+            let request = Request::object(self, Method::DELETE, key).query("tagging", "");
+            return request.query("versionId", version).finish().await.map(drop);
+        }
+        let mut body = String::from("<Tagging><TagSet>");
+        for (key, value) in tags {
+            let (key, value) = (escape(key), escape(value));
+            body.push_str(&format!(
+                "<Tag><Key>{key}</Key><Value>{value}</Value></Tag>"
+            ));
+        }
+        body.push_str("</TagSet></Tagging>");
+        let put = self.put_subresource(key, version, "tagging", body, HeaderMap::new());
+        put.await
+    }
+
+    /// Writes an XML subresource of an object, such as `retention` or `legal-hold`.
+    pub async fn put_subresource(
+        &self,
+        key: &str,
+        version: Option<&str>,
+        name: &str,
+        xml: String,
+        headers: HeaderMap,
+    ) -> Result<(), RemoteError> {
+        let request = Request::object(self, Method::PUT, key).query(name, "");
+        let request = request.query("versionId", version).headers(headers);
+        request
+            .body(vec![xml.into()])
+            .await
+            .finish()
+            .await
+            .map(drop)
+    }
+
+    /// Writes an object, which the store checks against its MD5.
+    pub async fn put(
+        &self,
+        key: &str,
+        headers: HeaderMap,
+        body: Vec<Bytes>,
+    ) -> Result<HeaderMap, RemoteError> {
+        let request = Request::object(self, Method::PUT, key).headers(headers);
+        request.body(body).await.finish().await
+    }
+
+    /// Starts a multipart upload, and returns its id.
+    pub async fn create_upload(
+        &self,
+        key: &str,
+        headers: HeaderMap,
+    ) -> Result<String, RemoteError> {
+        let request = Request::object(self, Method::POST, key).query("uploads", "");
+        let names = ["InitiateMultipartUploadResult"];
+        let (_, root) = request.headers(headers).xml(&names).await?;
+        let id = root.get("UploadId").ok_or_else(|| malformed("UploadId"))?;
+        Ok(id.to_owned())
+    }
+
+    /// Writes a part, which the store checks against its MD5. The result holds its `ETag`.
+    pub async fn put_part(
+        &self,
+        key: &str,
+        upload: &str,
+        number: u32,
+        headers: HeaderMap,
+        body: Vec<Bytes>,
+    ) -> Result<HeaderMap, RemoteError> {
+        let request = Request::object(self, Method::PUT, key)
+            .query("partNumber", number.to_string().as_str())
+            .query("uploadId", upload);
+        request.headers(headers).body(body).await.finish().await
+    }
+
+    /// Completes an upload from the ETags of parts 1, 2 and so on. Returns the unquoted ETag.
+    pub async fn complete_upload(
+        &self,
+        key: &str,
+        upload: &str,
+        etags: &[String],
+        headers: HeaderMap,
+    ) -> Result<(HeaderMap, String), RemoteError> {
+        let mut body = String::from("<CompleteMultipartUpload>");
+        for (number, etag) in (1..).zip(etags) {
+            let etag = escape(etag.trim_matches('"'));
+            body.push_str(&format!(
+                "<Part><PartNumber>{number}</PartNumber><ETag>\"{etag}\"</ETag></Part>"
+            ));
+        }
+        body.push_str("</CompleteMultipartUpload>");
+        let request = Request::object(self, Method::POST, key).query("uploadId", upload);
+        let request = request.headers(headers).patience(COMPLETE_TIMEOUT);
+        let request = request.body(vec![body.into()]).await;
+        let (headers, root) = request.xml(&["CompleteMultipartUploadResult"]).await?;
+        let etag = root.get("ETag").unwrap_or("").trim_matches('"');
+        Ok((headers, etag.to_owned()))
+    }
+
+    /// Aborts an upload; one that does not exist is no error.
+    pub async fn abort_upload(&self, key: &str, upload: &str) -> Result<(), RemoteError> {
+        let request = Request::object(self, Method::DELETE, key).query("uploadId", upload);
+        match request.finish().await {
+            Ok(_) | Err(RemoteError::NotFound(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Deletes an object or one of its versions.
+    pub async fn delete(
+        &self,
+        key: &str,
+        version: Option<&str>,
+        headers: HeaderMap,
+    ) -> Result<HeaderMap, RemoteError> {
+        let request = Request::object(self, Method::DELETE, key).query("versionId", version);
+        request.headers(headers).finish().await
+    }
+}
+
+/// Refuses a listing that does not advance, which a caller would follow forever.
+fn page(
+    mut entries: Vec<Entry>,
+    after: Option<&Cursor>,
+    next: Option<Cursor>,
+) -> Result<Page, RemoteError> {
+    if next.is_some() && next.as_ref() == after {
+        return Err(malformed("continuation: the store repeats a page"));
+    }
+    entries.retain(|entry| !entry.key.is_empty());
+    Ok(Page { entries, next })
+}

@@ -1,0 +1,210 @@
+//! Builds, signs and retries one S3 request.
+
+use std::time::{Duration, SystemTime};
+
+use aws_sigv4::http_request::{
+    PayloadChecksumKind, PercentEncodingMode, SignableBody, SignableRequest, SigningSettings,
+    UriPathNormalizationMode, sign,
+};
+use aws_sigv4::sign::v4::SigningParams;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Method, Response};
+use md5::{Digest as _, Md5};
+use object_store::PutPayload;
+use object_store::client::HttpRequest;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use tokio::time::Instant;
+
+use super::S3Client;
+use crate::error::{printable, root_cause};
+use crate::transport::{RESPONSE_MAX, Reply, TIMEOUT, collect, retry_config};
+use crate::xml::Element;
+use crate::{ByteStream, RemoteError};
+
+const QUERY: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
+const PATH: &AsciiSet = &QUERY.remove(b'/');
+
+pub(super) struct Request<'a> {
+    client: &'a S3Client,
+    method: Method,
+    /// The operation and its object, for errors.
+    subject: String,
+    url: String,
+    headers: HeaderMap,
+    body: PutPayload,
+    patience: Duration,
+}
+
+impl<'a> Request<'a> {
+    pub(super) fn bucket(client: &'a S3Client, operation: &str) -> Self {
+        // A bucket that is addressed by its host name needs a path.
+        let has_path = client.url.matches('/').count() > 2;
+        Self {
+            client,
+            method: Method::GET,
+            subject: format!("cannot {operation} {}", client.location),
+            url: format!("{}{}", client.url, if has_path { "" } else { "/" }),
+            headers: HeaderMap::new(),
+            body: PutPayload::new(),
+            patience: TIMEOUT,
+        }
+    }
+
+    pub(super) fn object(client: &'a S3Client, method: Method, key: &str) -> Self {
+        let full = format!("{}{key}", client.prefix);
+        Self {
+            subject: format!("cannot {method} {}/{}", client.location, printable(key)),
+            url: format!("{}/{}", client.url, utf8_percent_encode(&full, PATH)),
+            method,
+            ..Self::bucket(client, "")
+        }
+    }
+
+    /// Adds a parameter, unless its value is `None`.
+    pub(super) fn query<'v>(mut self, name: &str, value: impl Into<Option<&'v str>>) -> Self {
+        if let Some(value) = value.into() {
+            let separator = if self.url.contains('?') { '&' } else { '?' };
+            let value = utf8_percent_encode(value, QUERY);
+            self.url.push_str(&format!("{separator}{name}={value}"));
+        }
+        self
+    }
+
+    pub(super) fn headers(mut self, headers: HeaderMap) -> Self {
+        self.headers.extend(headers);
+        self
+    }
+
+    pub(super) fn patience(self, patience: Duration) -> Self {
+        Self { patience, ..self }
+    }
+
+    /// Sets the body and its `Content-MD5`, which the signature covers and the remote checks.
+    pub(super) async fn body(mut self, body: Vec<Bytes>) -> Self {
+        if !self.headers.contains_key("content-md5") {
+            let mut md5 = Md5::new();
+            for slice in body.iter().flat_map(|piece| piece.chunks(64 << 10)) {
+                md5.update(slice);
+                tokio::task::yield_now().await;
+            }
+            let value = HeaderValue::try_from(STANDARD.encode(md5.finalize()));
+            let value = value.expect("base64 is a valid header value");
+            self.headers.insert("content-md5", value);
+        }
+        self.body = body.into_iter().filter(|piece| !piece.is_empty()).collect();
+        self
+    }
+
+    pub(super) async fn send(&self) -> Result<Response<ByteStream>, RemoteError> {
+        self.retry(|| self.attempt()).await
+    }
+
+    /// Sends the request and returns the headers of the response.
+    pub(super) async fn finish(self) -> Result<HeaderMap, RemoteError> {
+        Ok(self.send().await?.into_parts().0.headers)
+    }
+
+    /// Sends the request and parses a response whose root element has one of the `names`.
+    pub(super) async fn xml(self, names: &[&str]) -> Result<(HeaderMap, Element), RemoteError> {
+        self.retry(|| async {
+            let (head, body) = self.attempt().await?.into_parts();
+            let body = collect(body, RESPONSE_MAX).await;
+            let body = body.map_err(|error| RemoteError::Unavailable(error.to_string()))?;
+            let cause = match Element::parse(body.trim_ascii_start()) {
+                Ok(root) if names.contains(&root.name.as_str()) => return Ok((head.headers, root)),
+                // CompleteMultipartUpload can fail after its status was sent.
+                Ok(root) if root.name == "Error" => printable(&root.error_summary()),
+                Ok(_) => "the response is not from an S3 server; check --endpoint".to_owned(),
+                Err(cause) => format!("{cause}; check --endpoint"),
+            };
+            Err(RemoteError::Unavailable(cause))
+        })
+        .await
+    }
+
+    async fn retry<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, RemoteError>
+    where
+        F: Future<Output = Result<T, RemoteError>>,
+    {
+        let (config, start) = (retry_config(), Instant::now());
+        let mut backoff = config.backoff.init_backoff;
+        let mut result = attempt().await;
+        for _ in 0..config.max_retries {
+            let transient = matches!(result, Err(RemoteError::Unavailable(_)));
+            if !transient || start.elapsed() > config.retry_timeout {
+                break;
+            }
+            tokio::time::sleep(backoff).await;
+            backoff = backoff.mul_f64(config.backoff.base);
+            result = attempt().await;
+        }
+        result.map_err(|error| error.context(&self.subject))
+    }
+
+    async fn attempt(&self) -> Result<Response<ByteStream>, RemoteError> {
+        let mut request = HttpRequest::new(self.body.clone().into());
+        *request.method_mut() = self.method.clone();
+        *request.uri_mut() = self.url.parse().map_err(|error| invalid(&error))?;
+        *request.headers_mut() = self.headers.clone();
+        self.sign(&mut request).await?;
+        match self.client.transport.send(request, self.patience).await? {
+            Reply::Success(response) => Ok(response),
+            // A body that stalled or was corrupted on the way gets the status 400.
+            Reply::Failure(_, text)
+                if matches!(text.split(' ').next(), Some("RequestTimeout" | "BadDigest")) =>
+            {
+                Err(RemoteError::Unavailable(text))
+            }
+            Reply::Failure(status, text) => Err(RemoteError::from_status(status, &text)),
+        }
+    }
+
+    async fn sign(&self, request: &mut HttpRequest) -> Result<(), RemoteError> {
+        let Some(provider) = &self.client.credentials else {
+            return Ok(());
+        };
+        let keys = provider.get_credential().await.map_err(|error| {
+            RemoteError::Unavailable(format!("cannot get credentials: {}", root_cause(&error)))
+        })?;
+        let (id, secret, token) = (&keys.key_id, &keys.secret_key, keys.token.clone());
+        let identity =
+            aws_credential_types::Credentials::new(id, secret, token, None, "remote").into();
+        let mut settings = SigningSettings::default();
+        settings.percent_encoding_mode = PercentEncodingMode::Single;
+        settings.uri_path_normalization_mode = UriPathNormalizationMode::Disabled;
+        settings.payload_checksum_kind = PayloadChecksumKind::XAmzSha256;
+        let params = SigningParams::builder()
+            .identity(&identity)
+            .region(&self.client.region)
+            .name("s3")
+            .time(SystemTime::now())
+            .settings(settings)
+            .build()
+            .map_err(|error| invalid(&error))?;
+        let mut headers = Vec::new();
+        for (name, value) in &self.headers {
+            let value = std::str::from_utf8(value.as_bytes()).map_err(|error| invalid(&error))?;
+            headers.push((name.as_str(), value));
+        }
+        let body = match self.body.content_length() {
+            0 => SignableBody::Bytes(&[]),
+            _ => SignableBody::UnsignedPayload,
+        };
+        let signed =
+            SignableRequest::new(self.method.as_str(), &self.url, headers.into_iter(), body)
+                .and_then(|signable| sign(signable, &params.into()))
+                .map_err(|error| invalid(&error))?;
+        signed.into_parts().0.apply_to_request_http1x(request);
+        Ok(())
+    }
+}
+
+pub(super) fn invalid(error: &(dyn std::error::Error + 'static)) -> RemoteError {
+    RemoteError::Rejected(format!("the request is invalid: {}", root_cause(error)))
+}
