@@ -116,6 +116,11 @@ impl View {
         self.fresh()
     }
 
+    /// The longest time for which a gateway acts on a state that has changed.
+    pub(crate) fn lease(&self) -> Duration {
+        self.shared.settings.lease
+    }
+
     /// Subscribes to changes of the root state.
     pub fn changes(&self) -> watch::Receiver<Arc<RootView>> {
         self.shared.root.subscribe()

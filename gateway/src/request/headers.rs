@@ -104,7 +104,7 @@ const DEFAULTS: [(&str, &str); 4] = [
 
 /// Headers that ask nothing of an operation that does not honor them: with the listed values, or
 /// with any value if none is listed.
-const IGNORED: [(&str, &[&str]); 19] = [
+const IGNORED: [(&str, &[&str]); 20] = [
     (
         "x-amz-acl",
         &["private", "bucket-owner-read", "bucket-owner-full-control"],
@@ -124,6 +124,7 @@ const IGNORED: [(&str, &[&str]); 19] = [
     ("x-amz-sdk-invocation-id", &[]),
     ("x-amz-sdk-request", &[]),
     ("x-amz-security-token", &[]),
+    ("x-amz-skip-destination-validation", &[]),
     ("x-amz-tagging-directive", &[]),
     ("x-amz-te", &[]),
     ("x-amz-user-agent", &[]),

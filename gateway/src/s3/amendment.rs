@@ -34,7 +34,7 @@ pub(super) async fn amend(
     change: impl Fn(&ObjectRecord) -> Amendment + Send + Sync,
 ) -> S3Result<Option<String>> {
     let (bucket, action) = (context.bucket()?, context.operation.action.name(version));
-    let amended = backend.amend(bucket, key, version, |record| {
+    let amended = backend.amend(context, key, version, |record| {
         context.authorize(backend, action, bucket, Some(key), version, Some(record))?;
         Ok(change(record))
     });

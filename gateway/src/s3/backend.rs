@@ -18,9 +18,15 @@ use s3s::{S3ErrorCode, S3Result};
 use crate::identity::Identities;
 use crate::kms::Kms;
 use crate::path::DataPath;
+use crate::remotes::Remotes;
+use crate::replication::replica;
+use crate::request::RequestContext;
 use crate::s3::S3Settings;
 use crate::s3::config::ConfigCache;
 use crate::s3::errors;
+use crate::s3::publish::{Effect, publish};
+use crate::tiering::Transfers;
+use crate::tiering::rules::AccessRecorder;
 use crate::view::View;
 
 /// The most attempts to propose a command while the bucket's settings keep changing.
@@ -44,6 +50,12 @@ pub(crate) struct Backend {
     pub(crate) identities: Arc<Identities>,
     /// The parsed configuration documents of buckets.
     pub(crate) configs: Arc<ConfigCache>,
+    /// The clients of tiers, remote buckets and webhooks.
+    pub(crate) remotes: Arc<Remotes>,
+    /// The memory budget of uploads to tiers, and the bucket descriptions that they have seen.
+    pub(crate) transfers: Arc<Transfers>,
+    /// The access time updates in flight.
+    pub(crate) accesses: Arc<AccessRecorder>,
 }
 
 impl Backend {
@@ -164,11 +176,12 @@ impl Backend {
     /// As [`Self::found`] and [`Self::commit`], and those of `change`.
     pub(crate) async fn amend(
         &self,
-        bucket: &Bucket,
+        context: &RequestContext,
         key: &str,
         version: Option<&str>,
         change: impl Fn(&ObjectRecord) -> S3Result<Amendment> + Send + Sync,
     ) -> S3Result<ObjectRecord> {
+        let bucket = context.bucket()?;
         let at = ObjectKey::new(bucket.id, key);
         for _ in 0..AMENDMENTS_MAX {
             let record = self.found(&at, version).await?.record;
@@ -178,8 +191,9 @@ impl Backend {
                 stamp: record.stamp,
                 revision: record.revision(),
                 at_ms: self.env.clock.wall_ms(),
-                change,
+                change: change.clone(),
             };
+            let op = publish(self, context, key, Effect::Amend(&record, &change), op)?;
             match self.propose(bucket, key, self.request(), op).await? {
                 Ok(_) => return Ok(record),
                 Err(Refusal::StaleVersion) => {}
@@ -275,6 +289,7 @@ fn is_marker(record: &ObjectRecord, named: bool) -> s3s::S3Error {
     if let Ok(version) = http::HeaderValue::try_from(version) {
         headers.insert("x-amz-version-id", version);
     }
+    replica::add_headers(record, &mut headers);
     error.set_headers(headers);
     error
 }

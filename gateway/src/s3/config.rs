@@ -10,6 +10,7 @@ use enfilade_cluster::api::root::{Bucket, RootCommand};
 use parking_lot::RwLock;
 use s3s::S3Result;
 
+use crate::remotes::RemoteKind;
 use crate::s3::{Backend, errors};
 
 /// A configuration that is stored as one document per bucket.
@@ -93,6 +94,28 @@ impl Backend {
     ) -> S3Result<Option<Arc<T>>> {
         self.root().await?;
         self.config(bucket)
+    }
+
+    /// Checks that a new configuration names only registered remotes of one kind.
+    ///
+    /// # Errors
+    /// `InvalidArgument` otherwise.
+    pub(crate) async fn require_remotes(&self, kind: RemoteKind, names: &[&str]) -> S3Result<()> {
+        self.root().await?;
+        let is_usable = |name: &str| {
+            let found = self.remotes.named(name);
+            found.is_some_and(|remote| remote.kind == kind && !remote.removing)
+        };
+        let Some(name) = names.iter().find(|name| !is_usable(name)) else {
+            return Ok(());
+        };
+        let noun = match kind {
+            RemoteKind::Webhook => "webhook",
+            _ => "remote bucket",
+        };
+        Err(errors::invalid_argument(format!(
+            "No {noun} is named {name:?}. An administrator registers one with `enfilade remote add`"
+        )))
     }
 
     /// Stores or replaces a configuration, which this gateway applies at once.

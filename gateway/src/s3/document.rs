@@ -53,6 +53,7 @@ pub(crate) fn stand_in(operation: &str) -> Option<&'static str> {
              </LifecycleConfiguration>"
         }
         "PutObjectLockConfiguration" => "<ObjectLockConfiguration></ObjectLockConfiguration>",
+        "RestoreObject" => "<RestoreRequest></RestoreRequest>",
         "PutObjectRetention" => "<Retention></Retention>",
         "PutObjectLegalHold" => "<LegalHold></LegalHold>",
         "PutBucketOwnershipControls" => {
@@ -64,6 +65,13 @@ pub(crate) fn stand_in(operation: &str) -> Option<&'static str> {
         }
         "PutBucketEncryption" => {
             "<ServerSideEncryptionConfiguration><Rule></Rule></ServerSideEncryptionConfiguration>"
+        }
+        "PutBucketNotificationConfiguration" => {
+            "<NotificationConfiguration></NotificationConfiguration>"
+        }
+        "PutBucketReplication" => {
+            "<ReplicationConfiguration><Role></Role><Rule><Status>Disabled</Status><Destination>\
+             <Bucket></Bucket></Destination></Rule></ReplicationConfiguration>"
         }
         "PutBucketAcl" | "PutObjectAcl" => "",
         _ => return None,

@@ -25,14 +25,9 @@ fixed! {
     accelerate(GetBucketAccelerateConfigurationInput) -> GetBucketAccelerateConfigurationOutput =
         empty();
     logging(GetBucketLoggingInput) -> GetBucketLoggingOutput = empty();
-    notification(GetBucketNotificationConfigurationInput)
-        -> GetBucketNotificationConfigurationOutput = empty();
     request_payment(GetBucketRequestPaymentInput) -> GetBucketRequestPaymentOutput = owner_pays();
-    replication(GetBucketReplicationInput) -> GetBucketReplicationOutput =
-        missing("ReplicationConfigurationNotFoundError", "replication");
     website(GetBucketWebsiteInput) -> GetBucketWebsiteOutput =
         missing("NoSuchWebsiteConfiguration", "website");
-    delete_replication(DeleteBucketReplicationInput) -> DeleteBucketReplicationOutput = empty();
     delete_website(DeleteBucketWebsiteInput) -> DeleteBucketWebsiteOutput = empty();
 }
 

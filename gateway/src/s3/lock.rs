@@ -42,7 +42,7 @@ const DAY_MS: u64 = 86_400_000;
 /// The end of a retention period in milliseconds of Unix time, and whether its mode is compliance.
 type Retention = (u64, bool);
 
-fn mode_name(compliance: bool) -> &'static str {
+pub(crate) fn mode_name(compliance: bool) -> &'static str {
     if compliance { COMPLIANCE } else { GOVERNANCE }
 }
 

@@ -25,8 +25,8 @@ use crate::auth::Action;
 use crate::request::Selector::{CopySource, Query, QueryValue};
 use crate::request::{BodyKind, Flag, Operation, RequestContext, Target, headers};
 use crate::s3::{
-    Backend, acl, bucket, cors, errors, fixed, lifecycle, list, lock, multipart, object, sse,
-    tagging,
+    Backend, acl, bucket, cors, errors, fixed, lifecycle, list, lock, multipart, notification,
+    object, replication, sse, tagging,
 };
 
 /// Generates [`OPERATIONS`] and the `S3` implementation from the same rows.

@@ -167,6 +167,11 @@ fn tag_set(tags: &Tags) -> Vec<Tag> {
     tags.iter().map(tag).collect()
 }
 
+/// Encodes tags as a `Tagging` document.
+pub(crate) fn to_document(tags: &Tags) -> S3Result<Document> {
+    Document::new("Tagging", |xml| xml.list("TagSet", "Tag", &tag_set(tags)))
+}
+
 pub(crate) async fn get_bucket(
     backend: &Backend,
     context: &RequestContext,
@@ -196,9 +201,7 @@ pub(crate) async fn put_bucket(
     if tags.is_empty() {
         backend.delete_config(bucket, kind).await?;
     } else {
-        let set = tag_set(&tags);
-        let document = Document::new("Tagging", |xml| xml.list("TagSet", "Tag", &set))?;
-        backend.put_config(bucket, kind, document.0).await?;
+        backend.put_config(bucket, kind, to_document(&tags)?.0).await?;
     }
     Ok(S3Response::new(PutBucketTaggingOutput {}))
 }

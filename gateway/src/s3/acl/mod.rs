@@ -299,7 +299,7 @@ pub(crate) async fn put_object(
         let owner = owner.to_owned();
         Ok(Amendment::Extension(Extension::Acl(Acl { owner, grants })))
     };
-    let record = backend.amend(bucket, key, version, change).await;
+    let record = backend.amend(context, key, version, change).await;
     let record = record.map_err(|error| context.conceal(backend, bucket, key, error))?;
     Ok(with_version(PutObjectAclOutput::default(), bucket, &record))
 }

@@ -16,7 +16,7 @@ use s3s::{S3Error, S3ErrorCode, S3Response, S3Result};
 use crate::request::RequestContext;
 use crate::s3::checksum::{self, named_checksums, scope_type, set_checksum};
 use crate::s3::multipart::{PARTS_MAX, UploadChecksum, find, upload_id};
-use crate::s3::object::conditions::{Preconditions, strong};
+use crate::s3::object::conditions::strong;
 use crate::s3::object::write::{Target, put_version};
 use crate::s3::sse::{self, CustomerKey};
 use crate::s3::{Backend, errors};
@@ -26,7 +26,7 @@ pub(crate) async fn upload(
     context: &RequestContext,
     input: CompleteMultipartUploadInput,
 ) -> S3Result<S3Response<CompleteMultipartUploadOutput>> {
-    let (headers, bucket) = (&context.extras.headers, context.bucket()?);
+    let bucket = context.bucket()?;
     let target = Target::new(backend, context, bucket, &input.key)?;
     let (at, upload) = (target.at(), upload_id(&input.upload_id)?);
     let named = input.multipart_upload.as_ref();
@@ -46,16 +46,18 @@ pub(crate) async fn upload(
     }
     let named_etag = etag_of_parts(named.iter().map(|part| part.chosen.etag.as_str()))?;
     let modified_ms = backend.env.clock.wall_ms();
-    let op = KeyOp::CompleteUpload {
+    let opened = open.as_ref().map_or(Extensions::none(), |open| &open.1);
+    let mut op = KeyOp::CompleteUpload {
         upload,
         etag: named_etag.clone(),
         parts: named.into_iter().map(|part| part.chosen).collect(),
         checksum: summary.checksum,
         modified_ms,
-        conditions: Preconditions::of(headers)
-            .on_write(backend, &at, None)
-            .await?,
+        conditions: target.conditions(opened).await?,
     };
+    if let Some((record, _)) = &open {
+        op = target.publish(op, &record.attributes.tags, opened)?;
+    }
     let reply = backend
         .commit(bucket, &input.key, backend.request(), op.with(extensions))
         .await?;

@@ -82,13 +82,19 @@ pub(crate) async fn create(
 }
 
 /// An open upload and its extensions; `None` when it does not exist.
+///
+/// # Errors
+/// `NoSuchUpload` for an internal upload, which no client may change.
 async fn find(
     backend: &Backend,
     at: &ObjectKey,
     upload: UploadId,
 ) -> S3Result<Option<(UploadRecord, Extensions)>> {
     let found = backend.metadata.upload(at, upload).await;
-    found.map_err(errors::metadata)
+    match found.map_err(errors::metadata)? {
+        Some((_, extensions)) if extensions.is_staging() => Err(errors::no_such_upload()),
+        found => Ok(found),
+    }
 }
 
 /// An upload is initiated by the account that will own its object.
@@ -156,6 +162,7 @@ pub(crate) async fn abort(
 ) -> S3Result<S3Response<AbortMultipartUploadOutput>> {
     let bucket = context.bucket()?;
     let upload = upload_id(&input.upload_id)?;
+    find(backend, &ObjectKey::new(bucket.id, &input.key), upload).await?;
     let op = KeyOp::AbortUpload { upload };
     backend
         .commit(bucket, &input.key, backend.request(), op)

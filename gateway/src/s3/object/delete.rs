@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use enfilade_cluster::api::command::{Conditions, ETags, KeyOp, KeyReply, Versioning};
+use enfilade_cluster::api::extension::Extension;
 use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::root::Bucket;
 use futures::{StreamExt, stream};
@@ -14,8 +15,10 @@ use s3s::{S3Error, S3ErrorCode, S3Response, S3Result};
 
 use super::conditions::Preconditions;
 use crate::auth::Action;
+use crate::replication::replica;
 use crate::request::RequestContext;
 use crate::s3::backend::{checked_key, version_of, version_text};
+use crate::s3::publish::{Effect, publish};
 use crate::s3::{Backend, errors, lock};
 
 /// The most objects of one multi-delete, as in S3.
@@ -65,7 +68,8 @@ async fn delete(
         Some(version) => lock::delete_bypasses_governance(backend, context, key, version).await?,
         None => false,
     };
-    let op = match named {
+    let origin = replica::of_request(backend, context, key, "s3:ReplicateDelete")?;
+    let mut op = match named {
         Some(version) if bypasses => KeyOp::DeleteBypassingGovernance {
             version,
             conditions,
@@ -77,6 +81,16 @@ async fn delete(
             modified_ms,
         },
     };
+    let effect = Effect::Delete {
+        is_named: named.is_some(),
+        is_replica: origin.is_some(),
+    };
+    if let Some(origin) = origin.filter(|_| named.is_none()) {
+        let at = ObjectKey::new(bucket.id, key);
+        replica::admit(backend, context, &at, &origin).await?;
+        op = op.with([Extension::Replica(origin)].into_iter().collect());
+    }
+    let op = publish(backend, context, key, effect, op)?;
     match backend.commit(bucket, key, backend.request(), op).await? {
         KeyReply::Deleted { marker, .. } => Ok(DeleteOutcome {
             marker: marker.map(|stamp| match version {

@@ -1,7 +1,7 @@
 //! `PutObject`, and the steps that every request that creates an object shares.
 
-use enfilade_cluster::api::command::{KeyOp, KeyReply, NewObject, Versioning};
-use enfilade_cluster::api::extension::{Acl, Encryption, Extension, Extensions};
+use enfilade_cluster::api::command::{Conditions, KeyOp, KeyReply, NewObject, Versioning};
+use enfilade_cluster::api::extension::{Acl, Encryption, Extension, Extensions, ReplicaOrigin};
 use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::record::{Attributes, Checksum, ChecksumAlgorithm};
 use enfilade_cluster::api::root::Bucket;
@@ -14,12 +14,15 @@ use super::attributes;
 use super::conditions::{Preconditions, strong};
 use super::incoming::Destination;
 use crate::object_io::StoredBlob;
+use crate::replication::{self, replica};
 use crate::request::RequestContext;
 use crate::s3::backend::{NULL, checked_key};
 use crate::s3::body::upload_len;
 use crate::s3::checksum::{Claims, scope_type, set_checksum};
+use crate::s3::publish::{Effect, publish};
 use crate::s3::sse::{self, Cipher, Mode};
-use crate::s3::{Backend, acl, lifecycle, lock, tagging};
+use crate::s3::tagging::{self, Tags};
+use crate::s3::{Backend, acl, errors, lifecycle, lock};
 
 pub(crate) async fn put(
     backend: &Backend,
@@ -87,6 +90,8 @@ pub(crate) struct Properties {
     pub(crate) attributes: Attributes,
     /// `None` for a private object of the bucket's owner.
     pub(crate) acl: Option<Acl>,
+    /// Set if another cluster sends the object as a replica.
+    pub(crate) origin: Option<ReplicaOrigin>,
 }
 
 impl Properties {
@@ -95,6 +100,9 @@ impl Properties {
         let mut extensions = Extensions::default();
         if let Some(acl) = &self.acl {
             extensions.set(Extension::Acl(acl.clone()));
+        }
+        if let Some(origin) = &self.origin {
+            extensions.set(Extension::Replica(origin.clone()));
         }
         if let Some(encryption) = encryption {
             extensions.set(Extension::Encryption(encryption.clone()));
@@ -138,12 +146,55 @@ impl<'a> Target<'a> {
     ///
     /// # Errors
     /// When a header is malformed, or the caller may not set it.
-    pub(crate) fn properties(&self, metadata: Option<Metadata>) -> S3Result<Properties> {
+    pub(crate) fn properties(&self, mut metadata: Option<Metadata>) -> S3Result<Properties> {
         let (backend, context) = (self.backend, self.context);
+        let origin = replica::of_request(backend, context, self.key, "s3:ReplicateObject")?;
+        let origin = origin.filter(|_| !context.operation.is_copy());
+        if let (Some(_), Some(metadata)) = (&origin, &mut metadata) {
+            metadata.remove(replication::METADATA);
+        }
         let mut attributes = attributes::of_request(&context.extras.headers, metadata)?;
         attributes.lock = lock::of_request(backend, context, self.bucket, self.key)?;
         let acl = acl::of_new_object(backend, context, self.bucket, self.key)?;
-        Ok(Properties { attributes, acl })
+        Ok(Properties {
+            attributes,
+            acl,
+            origin,
+        })
+    }
+
+    /// The conditions for writing an object with these extensions.
+    ///
+    /// # Errors
+    /// As [`Preconditions::on_write`] and [`replica::admit`].
+    pub(crate) async fn conditions(&self, extensions: &Extensions) -> S3Result<Conditions> {
+        let (backend, context, at) = (self.backend, self.context, self.at());
+        let requested = Preconditions::of(&context.extras.headers);
+        let requested = requested.on_write(backend, &at, None).await?;
+        match extensions.replica() {
+            None => Ok(requested),
+            Some(origin) if requested == Conditions::default() => {
+                replica::admit(backend, context, &at, origin).await
+            }
+            Some(_) => Err(errors::invalid_request(
+                "A replica cannot have preconditions",
+            )),
+        }
+    }
+
+    /// Adds the messages for a new object with these tags and extensions to its command.
+    ///
+    /// # Errors
+    /// As [`publish`].
+    pub(crate) fn publish(
+        &self,
+        op: KeyOp,
+        tags: &Tags,
+        extensions: &Extensions,
+    ) -> S3Result<KeyOp> {
+        let is_replica = extensions.replica().is_some();
+        let effect = Effect::Create { tags, is_replica };
+        publish(self.backend, self.context, self.key, effect, op)
     }
 
     /// How the bytes of the whole object are stored.
@@ -181,6 +232,7 @@ impl<'a> Target<'a> {
         let extensions = properties.extensions(encryption);
         let attributes = properties.attributes;
         let headers = self.headers(encryption, &attributes, stored.len, modified_ms);
+        let tags = attributes.tags.clone();
         let object = NewObject {
             etag: etag.clone(),
             modified_ms,
@@ -189,10 +241,9 @@ impl<'a> Target<'a> {
             blob: stored.blob.clone(),
             inline: stored.inline,
         };
-        let conditions = Preconditions::of(&self.context.extras.headers)
-            .on_write(backend, &destination.owner.at, None)
-            .await?;
-        let op = KeyOp::Put { object, conditions }.with(extensions);
+        let conditions = self.conditions(&extensions).await?;
+        let op = self.publish(KeyOp::Put { object, conditions }, &tags, &extensions)?;
+        let op = op.with(extensions);
         let request = stored.blob.id.into();
         let reply = backend.commit(self.bucket, self.key, request, op).await?;
         backend.path.committed(&stored.blob);

@@ -61,7 +61,7 @@ macro_rules! bucket_rows { ($next:ident) => { $next! {
         action: Action::new("s3:GetBucketNotification"),
         s3s: get_bucket_notification_configuration(GetBucketNotificationConfigurationInput)
             -> GetBucketNotificationConfigurationOutput,
-        handler: fixed::notification,
+        handler: notification::get,
     }
     GetBucketOwnershipControls {
         route: GET Bucket [Query("ownershipControls")],
@@ -90,7 +90,7 @@ macro_rules! bucket_rows { ($next:ident) => { $next! {
         body: Empty,
         action: Action::new("s3:GetReplicationConfiguration"),
         s3s: get_bucket_replication(GetBucketReplicationInput) -> GetBucketReplicationOutput,
-        handler: fixed::replication,
+        handler: replication::get,
     }
     GetBucketRequestPayment {
         route: GET Bucket [Query("requestPayment")],
@@ -223,6 +223,14 @@ macro_rules! bucket_rows { ($next:ident) => { $next! {
             -> PutBucketLifecycleConfigurationOutput,
         handler: lifecycle::put,
     }
+    PutBucketNotificationConfiguration {
+        route: PUT Bucket [Query("notification")],
+        body: Xml,
+        action: Action::new("s3:PutBucketNotification"),
+        s3s: put_bucket_notification_configuration(PutBucketNotificationConfigurationInput)
+            -> PutBucketNotificationConfigurationOutput,
+        handler: notification::put,
+    }
     PutBucketOwnershipControls {
         route: PUT Bucket [Query("ownershipControls")],
         body: Xml,
@@ -237,6 +245,13 @@ macro_rules! bucket_rows { ($next:ident) => { $next! {
         action: Action::new("s3:PutBucketPolicy"),
         s3s: put_bucket_policy(PutBucketPolicyInput) -> PutBucketPolicyOutput,
         handler: bucket::policy::put,
+    }
+    PutBucketReplication {
+        route: PUT Bucket [Query("replication")],
+        body: Xml,
+        action: Action::new("s3:PutReplicationConfiguration"),
+        s3s: put_bucket_replication(PutBucketReplicationInput) -> PutBucketReplicationOutput,
+        handler: replication::put,
     }
     PutBucketTagging {
         route: PUT Bucket [Query("tagging")],
@@ -327,7 +342,7 @@ macro_rules! bucket_rows { ($next:ident) => { $next! {
         action: Action::new("s3:PutReplicationConfiguration"),
         s3s: delete_bucket_replication(DeleteBucketReplicationInput)
             -> DeleteBucketReplicationOutput,
-        handler: fixed::delete_replication,
+        handler: replication::delete,
     }
     DeleteBucketTagging {
         route: DELETE Bucket [Query("tagging")],

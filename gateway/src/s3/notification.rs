@@ -1,0 +1,45 @@
+//! The handlers of a bucket's notification configuration. See [`crate::notification`].
+
+use enfilade_cluster::api::document::DocumentKey;
+use s3s::dto::{
+    GetBucketNotificationConfigurationInput, GetBucketNotificationConfigurationOutput,
+    PutBucketNotificationConfigurationInput, PutBucketNotificationConfigurationOutput,
+};
+use s3s::{S3Response, S3Result};
+
+use crate::notification::Subscriptions;
+use crate::remotes::RemoteKind;
+use crate::request::RequestContext;
+use crate::s3::config::BucketConfig;
+use crate::s3::{Backend, Document};
+
+pub(crate) async fn get(
+    backend: &Backend,
+    context: &RequestContext,
+    _input: GetBucketNotificationConfigurationInput,
+) -> S3Result<S3Response<GetBucketNotificationConfigurationOutput>> {
+    let key = DocumentKey::bucket(context.bucket()?.id, Subscriptions::KIND);
+    backend.root().await?;
+    Ok(match backend.view.documents().get(&key) {
+        Some(stored) => Document(stored.body.clone()).replacing(Default::default()),
+        None => S3Response::new(Default::default()),
+    })
+}
+
+pub(crate) async fn put(
+    backend: &Backend,
+    context: &RequestContext,
+    _input: PutBucketNotificationConfigurationInput,
+) -> S3Result<S3Response<PutBucketNotificationConfigurationOutput>> {
+    let (bucket, body, kind) = (context.bucket()?, &context.extras.body, Subscriptions::KIND);
+    let subscriptions = Subscriptions::of_xml(body)?;
+    let webhooks = subscriptions.webhooks();
+    if !webhooks.is_empty() {
+        backend.require_level_2("Event notification")?;
+        (backend.require_remotes(RemoteKind::Webhook, &webhooks)).await?;
+        backend.put_config(bucket, kind, body.clone()).await?;
+    } else if backend.is_level_2() {
+        backend.delete_config(bucket, kind).await?;
+    }
+    Ok(S3Response::new(Default::default()))
+}

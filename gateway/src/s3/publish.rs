@@ -1,0 +1,115 @@
+//! Attaches outbox messages to a client's write, so that both commit or neither does.
+
+use enfilade_cluster::api::command::{KeyOp, Versioning};
+use enfilade_cluster::api::extension::Amendment;
+use enfilade_cluster::api::record::ObjectRecord;
+use s3s::S3Result;
+
+use crate::replication::{self, Change, replica};
+use crate::request::RequestContext;
+use crate::s3::Backend;
+use crate::s3::tagging::Tags;
+use crate::{notification, tiering};
+
+/// The effect of a client's request on a key.
+#[derive(Clone, Copy)]
+pub(crate) enum Effect<'a> {
+    /// Writes an object with these tags.
+    Create { tags: &'a Tags, is_replica: bool },
+    /// Deletes the key, or the version that the request names.
+    Delete { is_named: bool, is_replica: bool },
+    /// Changes a version in place.
+    Amend(&'a ObjectRecord, &'a Amendment),
+}
+
+/// Wraps `op` with the messages for replication, notifications and tiering rules. For a bucket
+/// without any of these, `op` is unchanged.
+///
+/// # Errors
+/// 500 when a configuration does not parse, because the write would not be replicated.
+pub(crate) fn publish(
+    backend: &Backend,
+    context: &RequestContext,
+    key: &str,
+    effect: Effect<'_>,
+    op: KeyOp,
+) -> S3Result<KeyOp> {
+    let bucket = context.bucket()?;
+    if backend
+        .view
+        .documents()
+        .of_bucket(bucket.id)
+        .next()
+        .is_none()
+    {
+        return Ok(op);
+    }
+    let mut messages = Vec::new();
+    let (event, change) = match effect {
+        Effect::Create { tags, is_replica } => {
+            messages = tiering::rules::messages(backend, bucket, key);
+            let change = (!is_replica).then_some(Change::Object(tags));
+            (Some(creation_event(context)), change)
+        }
+        Effect::Delete {
+            is_named,
+            is_replica,
+        } => {
+            let (event, change) = match (bucket.versioning, is_named) {
+                (Versioning::Off, _) => ("ObjectRemoved:Delete", Change::KeyDeleted),
+                (_, true) => ("ObjectRemoved:Delete", Change::VersionDeleted),
+                (_, false) => ("ObjectRemoved:DeleteMarkerCreated", Change::Marker),
+            };
+            (Some(event), (!is_replica).then_some(change))
+        }
+        Effect::Amend(record, amendment) => {
+            let (event, change) = of_amendment(context, record, amendment);
+            let is_replica = record.extensions().replica().is_some()
+                || replica::of_request(backend, context, key, "s3:ReplicateTags")?.is_some();
+            (event, change.filter(|_| !is_replica))
+        }
+    };
+    if let Some(change) = change {
+        messages.extend(replication::messages(backend, bucket, key, change)?);
+    }
+    if let Some(event) = event {
+        messages.extend(notification::messages(
+            backend,
+            bucket,
+            key,
+            event,
+            Some(context),
+        ));
+    }
+    Ok(op.publishing(messages))
+}
+
+fn creation_event(context: &RequestContext) -> &'static str {
+    match context.operation.name {
+        "PostObject" => "ObjectCreated:Post",
+        "CopyObject" => "ObjectCreated:Copy",
+        "CompleteMultipartUpload" => "ObjectCreated:CompleteMultipartUpload",
+        _ => "ObjectCreated:Put",
+    }
+}
+
+fn of_amendment<'a>(
+    context: &RequestContext,
+    record: &'a ObjectRecord,
+    amendment: &'a Amendment,
+) -> (Option<&'static str>, Option<Change<'a>>) {
+    match amendment {
+        Amendment::Tags(tags) => {
+            let event = match context.operation.method {
+                "DELETE" => "ObjectTagging:Delete",
+                _ => "ObjectTagging:Put",
+            };
+            (Some(event), Some(Change::Attributes(tags)))
+        }
+        Amendment::LegalHold(_) | Amendment::Retention { .. } => {
+            (None, Some(Change::Attributes(&record.attributes.tags)))
+        }
+        Amendment::Extension(_) => (Some("ObjectAcl:Put"), None),
+        _ => (None, None),
+    }
+}

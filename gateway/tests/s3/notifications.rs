@@ -1,0 +1,194 @@
+//! Event notifications, as a webhook receives them.
+
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use enfilade_cluster::api::residency::RemoteId;
+use enfilade_cluster::api::work::Queue;
+use http::{Request, Response};
+use http_body_util::{BodyExt as _, Empty};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use serde_json::Value;
+use tokio::net::TcpListener;
+
+use crate::support::client::{Call, Client, call};
+use crate::support::cluster::Cluster;
+
+const QUEUE: Queue = Queue::Notifications(RemoteId(1));
+
+/// A webhook that responds with `status`, and keeps the records that it accepts.
+struct Webhook {
+    status: AtomicU16,
+    records: Mutex<Vec<Value>>,
+}
+
+impl Webhook {
+    async fn receive(&self, request: Request<Incoming>) -> Response<Empty<Bytes>> {
+        let body = request.into_body().collect().await.unwrap().to_bytes();
+        let status = self.status.load(Ordering::SeqCst);
+        if status == 200 {
+            let document: Value = serde_json::from_slice(&body).unwrap();
+            self.records
+                .lock()
+                .unwrap()
+                .push(document["Records"][0].clone());
+        }
+        Response::builder()
+            .status(status)
+            .body(Empty::new())
+            .unwrap()
+    }
+
+    /// One field of every record.
+    fn all(&self, pointer: &str) -> Vec<String> {
+        let field = |record: &Value| {
+            record
+                .pointer(pointer)
+                .unwrap()
+                .as_str()
+                .unwrap()
+                .to_owned()
+        };
+        self.records.lock().unwrap().iter().map(field).collect()
+    }
+}
+
+/// A cluster with the bucket `bucket` and the webhook `HOOK`.
+async fn start() -> (Cluster, Client, Arc<Webhook>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/events", listener.local_addr().unwrap());
+    let webhook = Arc::new(Webhook {
+        status: AtomicU16::new(200),
+        records: Mutex::default(),
+    });
+    let shared = Arc::clone(&webhook);
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let shared = Arc::clone(&shared);
+            tokio::spawn(async move {
+                let serve = |request| async { Ok::<_, Infallible>(shared.receive(request).await) };
+                let (stream, service) = (TokioIo::new(stream), service_fn(serve));
+                drop(
+                    http1::Builder::new()
+                        .serve_connection(stream, service)
+                        .await,
+                );
+            });
+        }
+    });
+    let cluster = Cluster::start().await;
+    cluster.add_remote(RemoteId(1), "HOOK", &url, None).await;
+    let client = cluster.bucket("bucket").await;
+    (cluster, client, webhook)
+}
+
+fn subscribe(webhook: &str) -> Call {
+    call("PUT", "/bucket")
+        .query("notification", "")
+        .body(format!(
+            "<NotificationConfiguration><QueueConfiguration><Id>all</Id>\
+         <Queue>arn:enfilade:webhook:::{webhook}</Queue><Event>s3:ObjectCreated:*</Event>\
+         <Event>s3:ObjectRemoved:*</Event><Event>s3:ObjectTagging:Delete</Event>\
+         <Filter><S3Key><FilterRule><Name>prefix</Name><Value>in</Value></FilterRule></S3Key>\
+         </Filter></QueueConfiguration></NotificationConfiguration>"
+        ))
+}
+
+#[tokio::test]
+async fn only_committed_changes_are_posted_in_order() {
+    let (cluster, client, webhook) = start().await;
+    client
+        .send(subscribe("OTHER"))
+        .await
+        .refused(400, "InvalidArgument");
+    client.send(subscribe("HOOK")).await.expect(200);
+    let stored = client
+        .send(call("GET", "/bucket").query("notification", ""))
+        .await;
+    assert_eq!(stored.element("Id").unwrap(), "all");
+    let path = "/bucket/in/a b";
+    client.delete(path).await.expect(204);
+    client.put(path, "123").await.expect(200);
+    client
+        .send(call("PUT", path).header("if-none-match", "*"))
+        .await
+        .expect(412);
+    client.put("/bucket/out", "4").await.expect(200);
+    client
+        .send(call("PUT", path).header("x-amz-copy-source", "bucket/out"))
+        .await
+        .expect(200);
+    client
+        .send(call("DELETE", path).query("tagging", ""))
+        .await
+        .expect(204);
+    client.delete(path).await.expect(204);
+    let xml = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    client
+        .send(call("PUT", "/bucket").query("versioning", "").body(xml))
+        .await
+        .expect(200);
+    let marker = client.delete(path).await.expect(204);
+    cluster.drain(QUEUE).await;
+
+    let expected = [
+        "ObjectCreated:Put",
+        "ObjectCreated:Copy",
+        "ObjectTagging:Delete",
+        "ObjectRemoved:Delete",
+        "ObjectRemoved:DeleteMarkerCreated",
+    ];
+    assert_eq!(webhook.all("/eventName"), expected);
+    assert_eq!(webhook.all("/s3/object/key"), ["in/a+b"; 5]);
+    assert!(
+        webhook
+            .all("/s3/object/sequencer")
+            .is_sorted_by(|a, b| a < b)
+    );
+    let records = webhook.records.lock().unwrap();
+    assert_eq!(records[0]["s3"]["object"]["size"], 3);
+    assert_eq!(
+        records[0]["requestParameters"]["sourceIPAddress"],
+        "127.0.0.1"
+    );
+    assert_eq!(
+        records[4]["s3"]["object"]["versionId"],
+        marker.header("x-amz-version-id")
+    );
+}
+
+#[tokio::test]
+async fn events_outlast_an_outage_but_not_a_rejection() {
+    let (cluster, client, webhook) = start().await;
+    client.send(subscribe("HOOK")).await.expect(200);
+    webhook.status.store(400, Ordering::SeqCst);
+    client.put("/bucket/in/rejected", "").await.expect(200);
+    assert_eq!(cluster.drain(QUEUE).await.failed, 1);
+    webhook.status.store(503, Ordering::SeqCst);
+    client.put("/bucket/in/late", "").await.expect(200);
+    cluster.queue_until(QUEUE, |job| job.error.is_some()).await;
+    webhook.status.store(200, Ordering::SeqCst);
+    assert_eq!(cluster.drain(QUEUE).await.failed, 1);
+    assert_eq!(webhook.all("/s3/object/key"), ["in/late"]);
+}
+
+#[tokio::test]
+async fn the_queue_of_a_dead_webhook_empties_after_unsubscribing() {
+    let (cluster, client, webhook) = start().await;
+    client.send(subscribe("HOOK")).await.expect(200);
+    webhook.status.store(503, Ordering::SeqCst);
+    client.put("/bucket/in/1", "").await.expect(200);
+    let clear = call("PUT", "/bucket").query("notification", "");
+    client
+        .send(clear.body("<NotificationConfiguration/>"))
+        .await
+        .expect(200);
+    client.put("/bucket/in/2", "").await.expect(200);
+    let report = cluster.drain(QUEUE).await;
+    assert_eq!(report.failed + report.skipped, 1);
+}
