@@ -17,7 +17,7 @@ use bytes::Bytes;
 use crate::history::{Entry, Outcome, Value};
 use crate::workload::body::Body;
 
-pub(crate) use s3::S3;
+pub(crate) use s3::{S3, Version};
 
 /// The reason why an operation did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]

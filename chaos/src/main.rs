@@ -9,6 +9,7 @@ mod client;
 mod cluster;
 mod history;
 mod scenario;
+mod tier;
 mod volatile;
 mod walk;
 mod workload;

@@ -41,6 +41,8 @@ pub(crate) enum Kind {
     OverLimit,
     /// The ledger does not match the drives.
     Ledger,
+    /// A tier holds objects that nothing references.
+    Garbage,
 }
 
 impl fmt::Display for Kind {
@@ -58,6 +60,7 @@ impl fmt::Display for Kind {
             Kind::FalseStatus => "false status",
             Kind::OverLimit => "over limit",
             Kind::Ledger => "inexact ledger",
+            Kind::Garbage => "remote garbage",
         })
     }
 }

@@ -1,5 +1,7 @@
 //! The store over S3, through the AWS SDK.
 
+mod versions;
+
 use std::future::Future;
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -27,6 +29,7 @@ use super::{Condition, Failure, Store};
 use crate::cluster::Login;
 use crate::history::{Entry, Value};
 use crate::workload::body::{Body, Reading};
+pub(crate) use versions::Version;
 
 /// One bucket of one cluster.
 #[derive(Debug)]
@@ -208,16 +211,10 @@ impl Store for S3 {
 
     async fn get(&self, key: &str) -> Result<Option<Value>, Failure> {
         self.within(async {
-            let Some(mut answer) = self.open(key, None).await? else {
-                return Ok(None);
-            };
-            let etag = answer.e_tag().unwrap_or_default().to_owned();
-            let mut reading = Reading::default();
-            while let Some(piece) = answer.body.next().await {
-                let piece = piece.map_err(|error| Failure::Unknown(chain(&error)))?;
-                reading.take(&piece);
+            match self.open(key, None).await? {
+                Some(answer) => value(answer).await.map(Some),
+                None => Ok(None),
             }
-            Ok(Some(reading.value(&etag)))
         })
         .await
     }
@@ -268,6 +265,16 @@ impl Store for S3 {
         })
         .await
     }
+}
+
+/// Reads the body of a response to its end.
+async fn value(mut answer: GetObjectOutput) -> Result<Value, Failure> {
+    let mut reading = Reading::default();
+    while let Some(piece) = answer.body.next().await {
+        let piece = piece.map_err(|error| Failure::Unknown(chain(&error)))?;
+        reading.take(&piece);
+    }
+    Ok(reading.value(answer.e_tag().unwrap_or_default()))
 }
 
 fn connect(login: &Login, s3: SocketAddr) -> Client {

@@ -209,6 +209,19 @@ listen = "{s3}"
         std::fs::remove_dir_all(&meta).with_context(|| format!("removing {}", meta.display()))
     }
 
+    /// Kills all nodes and deletes their state, metadata and drives. Their logs remain.
+    pub(crate) async fn destroy(&mut self) -> anyhow::Result<()> {
+        for id in self.ids() {
+            self.kill(id).await?;
+            for name in ["state", "meta", "shelf"] {
+                let folder = self.node_folder(id).join(name);
+                let removed = std::fs::remove_dir_all(&folder);
+                removed.with_context(|| format!("removing {}", folder.display()))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Starts a node without waiting for it.
     pub(crate) async fn start(&mut self, id: u32) -> anyhow::Result<()> {
         let at = self.addresses(id);

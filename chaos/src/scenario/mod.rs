@@ -11,6 +11,7 @@ mod power_loss;
 mod production;
 mod rolling_upgrade;
 mod stage;
+mod tiering;
 mod verdict;
 
 use std::path::PathBuf;
@@ -53,6 +54,9 @@ pub(crate) enum Scenario {
     LostMetadata,
     /// Upgrades a cluster of the program `--from` node by node, then runs `upgrade finish`.
     RollingUpgrade,
+    /// Migrates and recalls objects under load, with kills, a split and a faulty tier. Then deletes
+    /// the cluster and recovers it from the tier.
+    Tiering,
 }
 
 impl Scenario {
@@ -67,6 +71,7 @@ impl Scenario {
                 | Scenario::StalledShutdown
                 | Scenario::LostMetadata
                 | Scenario::RollingUpgrade
+                | Scenario::Tiering
         )
     }
 
@@ -85,6 +90,7 @@ impl Scenario {
             Scenario::StalledShutdown => "stalled-shutdown",
             Scenario::LostMetadata => "lost-metadata",
             Scenario::RollingUpgrade => "rolling-upgrade",
+            Scenario::Tiering => "tiering",
         }
     }
 }
@@ -101,7 +107,7 @@ pub(crate) struct Options {
     /// replica holders, a number of random ones, or pairs by id such as `1+4,2+3`.
     #[arg(long, default_value = "1")]
     pub(crate) pairs: Pairs,
-    /// Power loss: number of rounds.
+    /// Power loss and tiering: number of rounds.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rounds: u32,
     /// Power cut: number of cuts, at random moments of load, startup and recovery.
@@ -257,5 +263,6 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<Vec<Verdict>> {
         Scenario::StalledShutdown => Ok(vec![gray::run(options, gray::stall_shutdown).await?]),
         Scenario::LostMetadata => Ok(vec![gray::run(options, gray::lose_metadata).await?]),
         Scenario::RollingUpgrade => Ok(vec![rolling_upgrade::run(options).await?]),
+        Scenario::Tiering => Ok(vec![tiering::run(options).await?]),
     }
 }

@@ -1,0 +1,210 @@
+//! A faulty tier: an S3 server in this process that keeps one bucket in memory.
+//!
+//! A proxy in front of a real server could not corrupt an upload, because the server would refuse
+//! the signature. This server checks neither signatures nor checksums.
+
+mod bucket;
+mod fault;
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use bytes::Bytes;
+use futures::stream::{self, BoxStream, StreamExt};
+use http::request::Parts;
+use http::{Request, Response, StatusCode};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+
+use bucket::Bucket;
+pub(crate) use fault::Fault;
+
+/// The delay of a slow request.
+const SLOW: Duration = Duration::from_millis(700);
+
+type Body = StreamBody<BoxStream<'static, io::Result<Frame<Bytes>>>>;
+
+/// A running tier. Dropping it closes its port and its connections.
+#[derive(Debug)]
+pub(crate) struct Tier {
+    pub(crate) address: SocketAddr,
+    state: Arc<Mutex<State>>,
+    _server: JoinSet<()>,
+}
+
+#[derive(Debug)]
+struct State {
+    bucket: Bucket,
+    /// The current fault, and the share of the applicable requests that it affects.
+    fault: Option<(Fault, f64)>,
+    rng: StdRng,
+    injected: Vec<Fault>,
+    log: File,
+    began: Instant,
+}
+
+impl Tier {
+    /// Starts an empty, healthy tier on a loopback port. It appends each request to `log`.
+    pub(crate) async fn start(seed: u64, log: &Path) -> anyhow::Result<Tier> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        let address = listener.local_addr()?;
+        let state = Arc::new(Mutex::new(State {
+            bucket: Bucket::default(),
+            fault: None,
+            rng: StdRng::seed_from_u64(seed),
+            injected: Vec::new(),
+            log: File::create(log).with_context(|| format!("creating {}", log.display()))?,
+            began: Instant::now(),
+        }));
+        let mut server = JoinSet::new();
+        server.spawn(serve(listener, state.clone()));
+        Ok(Tier {
+            address,
+            state,
+            _server: server,
+        })
+    }
+
+    /// Applies `fault` to a `share` (0 to 1) of the requests that it can affect.
+    pub(crate) fn inject(&self, fault: Fault, share: f64) {
+        self.state.lock().fault = Some((fault, share));
+    }
+
+    /// Ends the fault. Stored corruption remains.
+    pub(crate) fn heal(&self) {
+        self.state.lock().fault = None;
+    }
+
+    /// The number of requests that a fault has affected.
+    pub(crate) fn injected(&self, fault: Fault) -> usize {
+        let state = self.state.lock();
+        state.injected.iter().filter(|seen| **seen == fault).count()
+    }
+
+    /// The names of all stored objects, in order.
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.state.lock().bucket.names()
+    }
+
+    /// The number of uploads and deletions that have been applied.
+    pub(crate) fn changes(&self) -> u64 {
+        self.state.lock().bucket.changes
+    }
+}
+
+async fn serve(listener: TcpListener, state: Arc<Mutex<State>>) {
+    let mut connections = JoinSet::new();
+    loop {
+        while connections.try_join_next().is_some() {}
+        let Ok((socket, _)) = listener.accept().await else {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            continue;
+        };
+        // Without this option the tier is slower, but still correct.
+        let _ = socket.set_nodelay(true);
+        let state = state.clone();
+        let service = service_fn(move |request| handle(state.clone(), request));
+        connections.spawn(http1::Builder::new().serve_connection(TokioIo::new(socket), service));
+    }
+}
+
+/// An error closes the connection without a response.
+async fn handle(
+    state: Arc<Mutex<State>>,
+    request: Request<Incoming>,
+) -> io::Result<Response<Body>> {
+    let (head, body) = request.into_parts();
+    let body = body.collect().await.map_err(io::Error::other)?.to_bytes();
+    let fault = state.lock().choose(&head);
+    if fault == Some(Fault::Slow) {
+        tokio::time::sleep(SLOW).await;
+    }
+    let response = state.lock().respond(&head, body, fault);
+    let (head, mut body) = response.ok_or(io::ErrorKind::ConnectionReset)?.into_parts();
+    let mut end = None;
+    if fault == Some(Fault::BrokenDownload) {
+        body.truncate(body.len() / 2);
+        end = Some(io::ErrorKind::ConnectionReset);
+    }
+    let end = stream::iter(end).then(|kind| async move {
+        // The server sends the first half only while it waits for more.
+        tokio::task::yield_now().await;
+        Err(kind.into())
+    });
+    let frames = stream::iter([Ok(Frame::data(body))]).chain(end);
+    Ok(Response::from_parts(head, StreamBody::new(frames.boxed())))
+}
+
+impl State {
+    fn choose(&mut self, head: &Parts) -> Option<Fault> {
+        let (fault, share) = self.fault?;
+        let affected = fault.applies_to(head) && self.rng.random_bool(share);
+        self.injected.extend(affected.then_some(fault));
+        affected.then_some(fault)
+    }
+
+    fn respond(
+        &mut self,
+        head: &Parts,
+        body: Bytes,
+        fault: Option<Fault>,
+    ) -> Option<Response<Bytes>> {
+        let (time, sent) = (self.began.elapsed().as_secs_f64(), body.len());
+        let response = match fault {
+            Some(Fault::Down) => None,
+            Some(Fault::Throttling) => {
+                Some(bucket::error(StatusCode::SERVICE_UNAVAILABLE, "SlowDown"))
+            }
+            Some(Fault::FalseNotFound) => Some(bucket::error(StatusCode::NOT_FOUND, "NoSuchKey")),
+            Some(Fault::LostUpload) => Some(Bucket::default().respond(head, body)),
+            Some(Fault::LostResponse) => {
+                self.bucket.respond(head, body);
+                None
+            }
+            Some(Fault::CorruptUpload) => {
+                let body = flip(&body, &mut self.rng);
+                Some(self.bucket.respond(head, body))
+            }
+            Some(Fault::CorruptDownload) => {
+                let response = self.bucket.respond(head, body);
+                Some(response.map(|body| flip(&body, &mut self.rng)))
+            }
+            Some(Fault::Slow | Fault::BrokenDownload) | None => {
+                Some(self.bucket.respond(head, body))
+            }
+        };
+        let status = response.as_ref().map_or(0, |sent| sent.status().as_u16());
+        let (method, uri) = (&head.method, &head.uri);
+        let fault = fault.map_or("", Fault::name);
+        let line = format!("{time:.3} {method} {uri} {sent} -> {status} {fault}\n");
+        // The log only helps to explain a failure; the verdict does not depend on it.
+        let _ = self.log.write_all(line.as_bytes());
+        response
+    }
+}
+
+/// Inverts one random bit.
+fn flip(bytes: &[u8], rng: &mut StdRng) -> Bytes {
+    let mut bytes = bytes.to_vec();
+    if !bytes.is_empty() {
+        let at = rng.random_range(0..bytes.len());
+        bytes[at] ^= 1 << rng.random_range(0..8);
+    }
+    bytes.into()
+}
+
+#[cfg(test)]
+mod tests;
