@@ -1,0 +1,235 @@
+//! The jobs that bring versions to their goals.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use enfilade_cluster::api::key::{ObjectKey, RowPrefix};
+use enfilade_cluster::api::record::ObjectRecord;
+use enfilade_cluster::api::residency::{CopyState, Restore};
+use enfilade_cluster::api::root::Bucket;
+use enfilade_cluster::api::work::{Item, OutboxEntry, Queue, ScannedVersion};
+use enfilade_placement::{BucketId, Stamp};
+
+use super::goal::{Calendar, goal, last_use_ms, spill_tier};
+use super::{Policy, Shortage, Watermarks, buckets, policy_of, staging};
+use crate::jobs::{self, Handler, JobError, JobSpec, Shape, TaskContext};
+use crate::s3::config::BucketConfig as _;
+use crate::tiering::{
+    Goal, Local, drop_copies, find_bucket, is_uploading, place, refresh_descriptions, reload,
+};
+
+/// Enforces the rules of all buckets, ends restores, and cleans up after abandoned transfers.
+pub(super) struct StandingPass;
+
+#[async_trait]
+impl Handler for StandingPass {
+    fn shape(&self) -> Shape {
+        Shape::Scan
+    }
+
+    async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
+        let select = |bucket: &Bucket, version: &ScannedVersion| {
+            let (key, record) = (&version.key, &version.record);
+            let is_placed = policy_of(task.backend(), bucket)
+                .is_ok_and(|policy| goal(&policy, key, record, calendar(task)).is_none());
+            let mut pending = record.residency().in_state(CopyState::Pending);
+            (!is_placed || pending.next().is_some()).then_some(())
+        };
+        let visit = |bucket: Bucket, version: ScannedVersion, ()| async move {
+            let ScannedVersion { key, record, .. } = version;
+            drop_abandoned_copies(task, &bucket, &key, &record).await?;
+            if has_own_job(task, &bucket, &key) || has_queued_restore(task, &record).await? {
+                return Ok(());
+            }
+            enforce(task, &bucket, &key, record.stamp, goal).await
+        };
+        task.scan(whole_buckets(task), select, visit).await?;
+        staging::abort_abandoned(task, calendar(task)).await?;
+        if task.locate(&RowPrefix::from_bytes(Vec::new())).is_eq() {
+            refresh_descriptions(task.backend()).await;
+        }
+        Ok(())
+    }
+}
+
+/// Enforces or previews the rules under one prefix.
+pub(super) struct BucketPass {
+    pub(super) bucket: BucketId,
+    pub(super) prefix: String,
+    /// The policy as JSON, for a dry run of rules that are not stored.
+    pub(super) rules: Option<String>,
+    pub(super) dry_run: bool,
+}
+
+#[async_trait]
+impl Handler for BucketPass {
+    fn shape(&self) -> Shape {
+        Shape::Scan
+    }
+
+    async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
+        let Some(bucket) = find_bucket(task.backend(), self.bucket).await? else {
+            return Err(JobError::Failed("the bucket was deleted".to_owned()));
+        };
+        let proposed = self
+            .rules
+            .as_ref()
+            .map(|json| Policy::parse(json.as_bytes()));
+        let proposed = proposed
+            .transpose()
+            .map_err(JobError::Failed)?
+            .map(Arc::new);
+        let select = |bucket: &Bucket, version: &ScannedVersion| {
+            let stored = || policy_of(task.backend(), bucket);
+            let policy = proposed.clone().map_or_else(stored, Ok);
+            policy
+                .map(|policy| goal(&policy, &version.key, &version.record, calendar(task)))
+                .transpose()
+        };
+        let visit = |bucket: Bucket, version: ScannedVersion, found: Result<Goal, _>| async move {
+            found?;
+            if self.dry_run {
+                count(task, version.record.len);
+                return Ok(());
+            }
+            enforce(task, &bucket, &version.key, version.record.stamp, goal).await
+        };
+        let range = vec![(bucket, self.prefix.clone())];
+        task.scan(range, select, visit).await
+    }
+}
+
+/// Migrates the versions that the watermark controller has found to be the coldest.
+pub(super) struct SpillPass;
+
+#[async_trait]
+impl Handler for SpillPass {
+    fn shape(&self) -> Shape {
+        Shape::Scan
+    }
+
+    async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
+        let documents = task.backend().view.documents();
+        let cutoff = Shortage::load(&documents).and_then(|shortage| shortage.colder_than_ms);
+        let (Some(marks), Some(cutoff)) = (Watermarks::load(&documents), cutoff) else {
+            return Ok(());
+        };
+        let decide = |policy: &Policy, key: &str, record: &ObjectRecord, _: Calendar| {
+            let class = spill_tier(marks, policy, key, record)?;
+            (last_use_ms(record) < cutoff).then_some(Goal {
+                copies: Vec::new(),
+                local: Local::Drop { class },
+            })
+        };
+        let select = |bucket: &Bucket, version: &ScannedVersion| {
+            let policy = policy_of(task.backend(), bucket).ok()?;
+            decide(&policy, &version.key, &version.record, calendar(task))
+        };
+        let visit = |bucket: Bucket, version: ScannedVersion, _| async move {
+            enforce(task, &bucket, &version.key, version.record.stamp, decide).await
+        };
+        task.scan(whole_buckets(task), select, visit).await
+    }
+}
+
+/// Enforces the rules on new versions.
+pub(super) struct Placement;
+
+#[async_trait]
+impl Handler for Placement {
+    fn shape(&self) -> Shape {
+        Shape::Drain(Queue::Placement)
+    }
+
+    async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
+        let visit = |entry: OutboxEntry| async move {
+            let Item::Message { version, .. } = entry.item else {
+                return Ok(());
+            };
+            match find_bucket(task.backend(), entry.bucket).await? {
+                Some(bucket) => enforce(task, &bucket, &entry.key, version.stamp, goal).await,
+                None => Ok(()),
+            }
+        };
+        task.drain(Duration::ZERO, visit).await
+    }
+}
+
+fn calendar(task: &TaskContext) -> Calendar {
+    Calendar {
+        now_ms: task.now_ms(),
+        day: jobs::day(&task.backend().view.documents()),
+    }
+}
+
+fn whole_buckets(task: &TaskContext) -> Vec<(Bucket, String)> {
+    let buckets = buckets(task.backend()).into_iter();
+    buckets.map(|bucket| (bucket, String::new())).collect()
+}
+
+/// Whether a submitted job enforces the rules on a key. Its progress then covers all the work.
+fn has_own_job(task: &TaskContext, of: &Bucket, key: &str) -> bool {
+    let jobs = jobs::unfinished(&task.backend().view.documents());
+    jobs.iter().any(|(_, spec)| {
+        matches!(spec, JobSpec::Rules { bucket, prefix, dry_run: false, .. }
+            if *bucket == of.id && key.starts_with(prefix))
+    })
+}
+
+/// Whether the recall queue may still deliver a version's restore. The scan only picks up the
+/// restores that the queue has dropped or failed.
+async fn has_queued_restore(task: &TaskContext, record: &ObjectRecord) -> Result<bool, JobError> {
+    if !matches!(record.residency().restore, Some(Restore::Requested { .. })) {
+        return Ok(false);
+    }
+    let work = task.backend().metadata.work();
+    let status = work.partition_status(task.partition()).await?;
+    let recalls = status.queue(Queue::Recalls);
+    Ok(recalls.is_some_and(|queue| queue.len > 0))
+}
+
+/// Releases the unfinished copies that cancelled or failed jobs have left.
+async fn drop_abandoned_copies(
+    task: &TaskContext,
+    bucket: &Bucket,
+    key: &str,
+    record: &ObjectRecord,
+) -> Result<(), JobError> {
+    for pending in record.residency().in_state(CopyState::Pending) {
+        if !is_uploading(task, record, pending).await {
+            drop_copies(task, bucket, key, record.stamp, |_, copy| copy == pending).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Brings a version to the goal that `decide` derives from its latest record and rules. A scanned
+/// record may be minutes old, and the version may have been read or restored since.
+async fn enforce(
+    task: &TaskContext,
+    bucket: &Bucket,
+    key: &str,
+    stamp: Stamp,
+    decide: impl Fn(&Policy, &str, &ObjectRecord, Calendar) -> Option<Goal> + Send,
+) -> Result<(), JobError> {
+    let at = ObjectKey::new(bucket.id, key);
+    let Some((record, _)) = reload(task.backend(), &at, stamp).await? else {
+        return Ok(());
+    };
+    let (policy, len) = (policy_of(task.backend(), bucket)?, record.len);
+    let Some(goal) = decide(&policy, key, &record, calendar(task)) else {
+        return Ok(());
+    };
+    if place(task, bucket, key, record, &goal).await? {
+        count(task, len);
+    }
+    Ok(())
+}
+
+fn count(task: &TaskContext, len: u64) {
+    task.progress(|progress| {
+        progress.objects += 1;
+        progress.bytes = progress.bytes.saturating_add(len);
+    });
+}

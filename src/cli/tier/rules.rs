@@ -1,0 +1,310 @@
+//! `enfilade tier rule`, `pin`, `unpin` and `watermarks`.
+
+use std::fmt::Write as _;
+
+use anyhow::{Result, bail};
+use clap::{Args, Subcommand};
+use enfilade_placement::units::ByteSize;
+
+use crate::admin::model::tiering::{
+    Change, ChangeRules, Prefix, Rule, Rules, RulesChanged, SetWatermarks, Watermarks,
+};
+use crate::cli::commands::{client, print, say};
+use crate::cli::{AdminArgs, job, parse, render};
+
+/// The subcommands of `tier` that state where data belongs.
+#[derive(Debug, Subcommand)]
+pub(crate) enum RulesCommand {
+    /// Sets, lists and removes the rules that copy and migrate data.
+    #[command(subcommand)]
+    Rule(RuleCommand),
+    /// Keeps a bucket or prefix local, and recalls what has been migrated.
+    Pin(TargetArgs),
+    /// Removes a pin, so that rules and watermarks apply again.
+    Unpin(TargetArgs),
+    /// Shows or sets the fill levels between which the cluster spills its coldest data.
+    Watermarks(WatermarksArgs),
+}
+
+/// Subcommands of `tier rule`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum RuleCommand {
+    /// Sets the rule of a bucket or prefix, replacing its old one. The longest prefix applies.
+    Set(SetArgs),
+    /// Lists rules and pins.
+    List(ListArgs),
+    /// Removes a rule. Existing copies stay where they are.
+    Remove(TargetArgs),
+}
+
+/// The flags of every change to rules and pins.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct TargetArgs {
+    /// Bucket, and the prefix of the keys.
+    #[arg(value_name = "BUCKET[/PREFIX]", value_parser = prefix)]
+    target: Prefix,
+    /// Shows the objects and bytes that would be copied or moved now, and changes nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Waits until the existing objects have been copied or moved.
+    #[arg(long)]
+    wait: bool,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+/// Flags of `tier rule set`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct SetArgs {
+    /// Copies that must exist: `local` and tier names, such as local,AWS,SITE2.
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    copies: Vec<String>,
+    /// Tier to migrate to [default: the first tier in --copies, or the only tier].
+    #[arg(long, value_name = "TIER")]
+    to: Option<String>,
+    /// Migrates objects this long after they were written, such as 30d; 0d migrates at once.
+    #[arg(long, value_name = "DURATION", value_parser = age)]
+    after: Option<u64>,
+    /// Migrates objects that were neither written nor read for this long. Reads are recorded from
+    /// now on.
+    #[arg(long, value_name = "DURATION", value_parser = parse::seconds)]
+    idle: Option<u64>,
+    /// Leaves smaller objects local.
+    #[arg(long, value_name = "SIZE")]
+    min_size: Option<ByteSize>,
+    /// Lets objects spill when the cluster is above its high watermark.
+    #[arg(long)]
+    spill: bool,
+    /// Recalls a migrated object in the background when it is read.
+    #[arg(long)]
+    recall_on_read: bool,
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+/// Flags of `tier rule list`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ListArgs {
+    /// Bucket name [default: all buckets].
+    bucket: Option<String>,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+/// Flags of `tier watermarks`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct WatermarksArgs {
+    /// Fill level of the drives at which spilling starts; at most 90.
+    #[arg(long, value_name = "PERCENT", value_parser = percent, requires = "low")]
+    high: Option<u8>,
+    /// Fill level down to which spilling frees space.
+    #[arg(long, value_name = "PERCENT", value_parser = percent, requires = "high")]
+    low: Option<u8>,
+    /// Lets all buckets spill to this tier [default: only prefixes whose rule has --spill].
+    #[arg(long, value_name = "TIER", requires = "high")]
+    to: Option<String>,
+    /// Shows the objects and bytes that would spill now, and changes nothing.
+    #[arg(long, requires = "high")]
+    dry_run: bool,
+    /// Removes the watermarks.
+    #[arg(long, conflicts_with_all = ["high", "low", "to", "dry_run"])]
+    off: bool,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+/// Runs one of the commands.
+pub(crate) async fn run(command: &RulesCommand) -> Result<()> {
+    match command {
+        RulesCommand::Rule(RuleCommand::Set(args)) => {
+            let rule = |Prefix { bucket, prefix }| Rule {
+                bucket,
+                prefix,
+                copies: args.copies.iter().map(|one| one.trim().into()).collect(),
+                to: args.to.clone(),
+                after_seconds: args.after,
+                idle_seconds: args.idle,
+                min_size: args.min_size.map_or(0, ByteSize::get),
+                spill: args.spill,
+                recall_on_read: args.recall_on_read,
+            };
+            change(&args.target, |target| Change::Set(rule(target))).await
+        }
+        RulesCommand::Rule(RuleCommand::List(args)) => list(args).await,
+        RulesCommand::Rule(RuleCommand::Remove(args)) => change(args, Change::Remove).await,
+        RulesCommand::Pin(args) => change(args, Change::Pin).await,
+        RulesCommand::Unpin(args) => change(args, Change::Unpin).await,
+        RulesCommand::Watermarks(args) => watermarks(args).await,
+    }
+}
+
+async fn change(args: &TargetArgs, change: impl FnOnce(Prefix) -> Change) -> Result<()> {
+    let request = ChangeRules {
+        change: change(args.target.clone()),
+        dry_run: args.dry_run,
+        start_job: args.wait,
+    };
+    let admin = &args.admin;
+    let changed: RulesChanged = client(admin)?.post("tiering/rules", &request).await?;
+    let text = || rules_text(&changed.bucket) + &warnings_text(&changed.warnings);
+    let Some(job) = changed.job.clone() else {
+        return print(admin, &changed, text);
+    };
+    if !admin.json {
+        say(&text())?;
+    }
+    job::follow(admin, job, true).await
+}
+
+async fn list(args: &ListArgs) -> Result<()> {
+    let client = client(&args.admin)?;
+    let mut all: Rules = client.get("tiering/rules").await?;
+    if let Some(name) = &args.bucket {
+        if !client.get::<Vec<String>>("buckets").await?.contains(name) {
+            bail!("bucket {name:?} does not exist");
+        }
+        all.rules.retain(|rule| rule.bucket == *name);
+        all.pins.retain(|pin| pin.bucket == *name);
+    }
+    print(&args.admin, &all, || rules_text(&all))
+}
+
+async fn watermarks(args: &WatermarksArgs) -> Result<()> {
+    let client = client(&args.admin)?;
+    let to = args.to.clone();
+    let request = (args.high.zip(args.low)).map(|(high, low)| SetWatermarks { high, low, to });
+    let marks: Watermarks = match request {
+        Some(request) if args.dry_run => {
+            let job = client.post("tiering/watermarks/preview", &request).await?;
+            return job::follow(&args.admin, job, true).await;
+        }
+        Some(request) => client.post("tiering/watermarks", &request).await?,
+        None if args.off => client.post("tiering/watermarks/remove", &()).await?,
+        None => client.get("tiering/watermarks").await?,
+    };
+    print(&args.admin, &marks, || {
+        let mut rows = vec![vec!["state".to_owned(), marks.state.clone()]];
+        let mut row = |name: &str, value| rows.push(vec![name.to_owned(), value]);
+        if let Some(fill) = marks.fill_percent {
+            row("fill", format!("{fill} %"));
+        }
+        if let Some((high, low)) = marks.high.zip(marks.low) {
+            row("watermarks", format!("high {high} %, low {low} %"));
+            let all = marks.to.as_ref().map(|to| format!("all buckets, to {to}"));
+            row("spills", all.unwrap_or("rules with --spill".to_owned()));
+        }
+        render::table(&rows) + &warnings_text(&marks.warnings)
+    })
+}
+
+fn rules_text(all: &Rules) -> String {
+    let rule = |rule: &Rule| vec![path(&rule.bucket, &rule.prefix), describe(rule)];
+    let pin = |pin: &Prefix| vec![path(&pin.bucket, &pin.prefix), "pinned".to_owned()];
+    let mut rows: Vec<_> = all.rules.iter().map(rule).collect();
+    rows.extend(all.pins.iter().map(pin));
+    if rows.is_empty() {
+        return "no rules or pins\n".to_owned();
+    }
+    rows.sort();
+    rows.insert(0, vec!["PREFIX".to_owned(), "RULE".to_owned()]);
+    render::table(&rows)
+}
+
+fn warnings_text(warnings: &[String]) -> String {
+    warnings.iter().fold(String::new(), |mut text, warning| {
+        let _ = writeln!(text, "warning: {warning}");
+        text
+    })
+}
+
+/// A rule in words.
+pub(crate) fn describe(rule: &Rule) -> String {
+    let mut parts = Vec::new();
+    if !rule.copies.is_empty() {
+        parts.push(format!("keep copies in {}", rule.copies.join(", ")));
+    }
+    let to = rule.to.as_deref().unwrap_or_default();
+    let conditions = [
+        (rule.after_seconds).map(|seconds| format!("{} old", duration(seconds))),
+        (rule.idle_seconds).map(|seconds| format!("idle for {}", duration(seconds))),
+    ];
+    let conditions: Vec<String> = conditions.into_iter().flatten().collect();
+    if !conditions.is_empty() {
+        parts.push(format!("migrate to {to} when {}", conditions.join(" and ")));
+    }
+    if rule.spill {
+        parts.push(format!("spill to {to}"));
+    }
+    if rule.min_size > 0 {
+        let size = ByteSize::bytes(rule.min_size);
+        parts.push(format!("objects below {size} stay"));
+    }
+    if rule.recall_on_read {
+        parts.push("recall on read".to_owned());
+    }
+    parts.join("; ")
+}
+
+/// A duration in the largest unit that divides it.
+fn duration(seconds: u64) -> String {
+    let mut units = [(86_400, "d"), (3600, "h"), (60, "m")].into_iter();
+    let unit = units.find(|(unit, _)| seconds.is_multiple_of(*unit));
+    let (unit, name) = unit.unwrap_or((1, "s"));
+    format!("{}{name}", seconds / unit)
+}
+
+/// `BUCKET/KEY` for a terminal, with control characters escaped.
+pub(crate) fn path(bucket: &str, key: &str) -> String {
+    let mut text = format!("{bucket}/");
+    for c in key.chars() {
+        match c {
+            '\'' | '"' => text.push(c),
+            _ => text.extend(c.escape_debug()),
+        }
+    }
+    text
+}
+
+/// Parses `BUCKET[/PREFIX]`.
+pub(crate) fn prefix(text: &str) -> Result<Prefix, String> {
+    let path = text.strip_prefix("s3://").unwrap_or(text);
+    match path.split_once('/').unwrap_or((path, "")) {
+        ("", _) => Err("the bucket name is missing".to_owned()),
+        (bucket, prefix) => Ok(Prefix {
+            bucket: bucket.to_owned(),
+            prefix: prefix.to_owned(),
+        }),
+    }
+}
+
+/// Parses a duration that may be zero.
+fn age(text: &str) -> Result<u64, String> {
+    match humantime::parse_duration(text) {
+        Ok(time) if time.is_zero() => Ok(0),
+        _ => parse::seconds(text),
+    }
+}
+
+fn percent(text: &str) -> Result<u8, String> {
+    let number = text.trim_end_matches(['%', ' ']).parse().ok();
+    let number = number.filter(|percent| *percent <= 100);
+    number.ok_or_else(|| format!("'{text}' is not a whole percentage from 0 to 100"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_cannot_control_the_terminal() {
+        assert_eq!(path("b", "é's\n\u{1b}[2J"), r"b/é's\n\u{1b}[2J");
+    }
+
+    #[test]
+    fn ages_are_printed_as_they_are_written() {
+        for text in ["0d", "45d", "36h", "90m", "61s"] {
+            assert_eq!(duration(age(text).unwrap()), text);
+        }
+        assert!(age("30").is_err() && age("-1d").is_err() && age("1M").is_err());
+    }
+}
