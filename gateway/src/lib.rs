@@ -6,17 +6,25 @@ mod form;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fuzz;
 pub mod identity;
+pub mod import;
+pub mod jobs;
 pub mod kms;
 pub mod metrics;
+pub mod notification;
 mod object_io;
 pub mod path;
+pub mod remotes;
+pub mod replication;
 mod request;
 mod s3;
 mod service;
 pub mod settings;
 mod sts;
+pub mod tiering;
 pub mod view;
 pub mod volumes;
 
+pub use s3::bucket::owner::account_of as bucket_account;
+pub use s3::lifecycle::transitions_to;
 pub use s3::{BodyTimes, S3Settings};
 pub use service::{Gateway, GatewayError, GatewaySettings};

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use enfilade_cluster::api::root::RootView;
+use enfilade_gateway::tiering::rules::Shortage;
 use enfilade_placement::Profile;
 use prometheus::proto::MetricFamily;
 use tokio::time::timeout;
 
 use crate::admin::api::routes::Admin;
+use crate::admin::api::{jobs, remotes};
 use crate::admin::model;
 use crate::admin::status::gather::{Volumes, gather};
 use crate::admin::status::{self, Facts};
@@ -71,8 +73,9 @@ impl Admin {
             self.facts_with(Volumes::Sums, Sources::Processes),
             backups::summary(&known, &self.transport),
         );
-        let mut status = match facts {
-            Ok(facts) => status::build(&facts, &self.processes()),
+        let reachable = facts.is_ok();
+        let mut status = match &facts {
+            Ok(facts) => status::build(facts, &self.processes()),
             Err(error) => {
                 // A blocked port may be the cause.
                 let (view, processes) = (self.monitor.view(), self.processes());
@@ -87,6 +90,20 @@ impl Admin {
         status.warnings.extend(overdue);
         let keyring = self.custodian.get().map(|keys| keys.warnings());
         status.warnings.extend(keyring.unwrap_or_default());
+        if let Ok(documents) = self.documents() {
+            // Without the metadata service, the last known documents apply.
+            if reachable {
+                drop(timeout(FACTS_TIMEOUT, documents.refresh()).await);
+            }
+            if let Ok(facts) = &facts {
+                let remotes = remotes::warnings(self, facts, &documents.current()).await;
+                status.warnings.extend(remotes);
+            }
+            status.warnings.extend(jobs::warnings(&documents.current()));
+            status
+                .warnings
+                .extend(Shortage::problem(&documents.current()));
+        }
         status.backups = backups;
         if self.exports_status() {
             self.monitor.set_status(Some(status.clone()));
@@ -109,6 +126,7 @@ impl Admin {
         );
         Ok(model::LocalReport {
             unreachable,
+            remote_faults: self.remote_faults(),
             ..report.context("timed out while querying the local drives")?
         })
     }

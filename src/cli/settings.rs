@@ -1,12 +1,15 @@
 //! `enfilade settings`: shows and changes cluster-wide settings.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use enfilade_gateway::jobs::REAL_DAY;
 use enfilade_placement::units::ByteSize;
 
 use super::AdminArgs;
 use super::commands::{client, print, show};
-use super::parse::millionths;
+use super::parse::{millionths, seconds};
 use crate::admin::model::Tuning;
 
 /// Subcommands of `settings`.
@@ -36,6 +39,10 @@ pub(crate) struct SettingsSetArgs {
     /// Maximum move rate per target drive, even when it is idle, in bytes per second.
     #[arg(long, value_name = "SIZE", value_parser = ByteSize::parse_rate)]
     pub(crate) pace_ceiling: Option<ByteSize>,
+    /// Length of a day in lifecycle and tiering rules, for tests; 1d restores it. A shorter day
+    /// deletes data early in every bucket with expiration rules. Object lock is not affected.
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    pub(crate) lifecycle_day: Option<u64>,
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
@@ -51,6 +58,7 @@ pub(crate) async fn run(command: &SettingsCommand) -> Result<()> {
                 repair_rate: args.repair_rate.map(ByteSize::get),
                 pace_floor: args.pace_floor.map(ByteSize::get),
                 pace_ceiling: args.pace_ceiling.map(ByteSize::get),
+                lifecycle_day_seconds: args.lifecycle_day,
             };
             let set: Tuning = client(&args.admin)?.post("settings", &wanted).await?;
             print(&args.admin, &set, || format_settings(&set))
@@ -61,6 +69,7 @@ pub(crate) async fn run(command: &SettingsCommand) -> Result<()> {
 fn format_settings(tuning: &Tuning) -> String {
     let percent = |ppm: Option<u32>| format!("{} %", f64::from(ppm.unwrap_or(0)) / 10_000.0);
     let rate = |bytes: Option<u64>| format!("{}/s", ByteSize::bytes(bytes.unwrap_or(0)));
+    let day = (tuning.lifecycle_day_seconds).map_or(REAL_DAY, Duration::from_secs);
     let lines = [
         ("annual drive failures", percent(tuning.drive_failures_ppm)),
         (
@@ -70,6 +79,7 @@ fn format_settings(tuning: &Tuning) -> String {
         ("repair rate per drive", rate(tuning.repair_rate)),
         ("minimum move rate", rate(tuning.pace_floor)),
         ("maximum move rate", rate(tuning.pace_ceiling)),
+        ("lifecycle day", humantime::format_duration(day).to_string()),
     ];
     lines
         .iter()

@@ -18,7 +18,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::admin::api::routes::Admin;
 use crate::limits::Limits;
-use crate::role::transport::Transport;
 use crate::settings::kms::KmsConfig;
 
 /// A metadata service without a leader after this time lacks a quorum.
@@ -120,7 +119,16 @@ pub(crate) async fn wait_ready(gateway: &Gateway) -> Result<()> {
     Ok(())
 }
 
-/// A running S3 server.
+/// The name of this gateway in the leases of jobs.
+fn name_of(listener: &TcpListener) -> String {
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    match listener.local_addr() {
+        Ok(address) if !address.ip().is_unspecified() => address.to_string(),
+        address => format!("{}:{}", host.trim(), address.map_or(0, |one| one.port())),
+    }
+}
+
+/// A running S3 server, with the jobs of its gateway.
 pub(crate) struct S3Server {
     stop: CancellationToken,
     task: JoinHandle<()>,
@@ -128,12 +136,20 @@ pub(crate) struct S3Server {
 
 impl S3Server {
     /// Starts serving on `listener`, over TLS if the process has a certificate.
-    pub(crate) fn start(gateway: Gateway, listener: TcpListener, transport: &Transport) -> Self {
-        let certificate = transport.certificate();
+    pub(crate) fn start(gateway: Gateway, listener: TcpListener, admin: &Admin) -> Self {
+        if let Ok(address) = listener.local_addr() {
+            let _ = admin.s3.set(address);
+        }
+        let _ = admin.remotes.set(Arc::downgrade(gateway.remotes()));
+        let certificate = admin.transport.certificate();
         let stop = CancellationToken::new();
         let stopped = stop.clone();
+        let jobs = gateway.run_jobs(&name_of(&listener));
         let task = tokio::spawn(async move {
-            let stopped = stopped.cancelled_owned();
+            let stopped = async {
+                stopped.cancelled().await;
+                jobs.stop().await;
+            };
             match certificate {
                 Some(tls) => gateway.serve_tls(listener, tls, stopped).await,
                 None => gateway.serve(listener, stopped).await,

@@ -14,6 +14,10 @@ use super::encoding::{bytes_field, optional_bytes};
 /// The kind of a bucket's object lock configuration. While it exists, versioning stays enabled.
 pub const OBJECT_LOCK: &str = "object-lock";
 
+/// The kind of the cluster document that exists while data spills to tiers. Garbage then has the
+/// short grace period (PROTOCOLS 20).
+pub const SPACE_SHORTAGE: &str = "space-shortage";
+
 /// Maximum size of a body, in bytes.
 pub const BODY_MAX: usize = 256 << 10;
 
@@ -123,6 +127,8 @@ pub enum DocumentQuery {
     Since(u64),
     /// All documents in storage order, starting after a key.
     Scan(Option<DocumentKey>),
+    /// One document. The page is empty if it does not exist.
+    Get(DocumentKey),
 }
 
 /// The response to a [`DocumentQuery`].
@@ -155,6 +161,11 @@ impl Documents {
         self.documents.get(key)
     }
 
+    /// All documents, by key.
+    pub fn iter(&self) -> impl Iterator<Item = (&DocumentKey, &Document)> {
+        self.documents.iter()
+    }
+
     /// The cluster-wide documents of a kind, by name.
     pub fn of_kind<'a>(
         &'a self,
@@ -173,6 +184,19 @@ impl Documents {
             .range(DocumentKey::bucket(id, "")..)
             .take_while(move |(key, _)| key.scope == Scope::Bucket(id))
             .map(|(key, document)| (key.kind.as_str(), document))
+    }
+
+    /// The documents of a kind in all buckets.
+    pub fn of_buckets<'a>(
+        &'a self,
+        kind: &'a str,
+    ) -> impl Iterator<Item = (BucketId, &'a Document)> {
+        self.documents
+            .iter()
+            .filter_map(move |(key, document)| match key.scope {
+                Scope::Bucket(id) if key.kind == kind => Some((id, document)),
+                _ => None,
+            })
     }
 
     /// Applies a page. The result is a consistent snapshot only after the last page of changes.

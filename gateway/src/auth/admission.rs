@@ -12,6 +12,7 @@ use s3s::S3Result;
 
 use crate::auth::decision::{Access, Controls, arn};
 use crate::auth::{Action, Signed, signature_required};
+use crate::jobs::read_only;
 use crate::request::{Extras, Flag, RequestContext, headers};
 use crate::s3::bucket::owner;
 use crate::s3::{Backend, POST_OBJECT, acl, errors};
@@ -61,6 +62,7 @@ impl RequestContext {
         if operation.has(Flag::Conditional) && self.tests_etag() {
             self.authorize_if_match(backend, access)?;
         }
+        read_only::check(&backend.view.documents(), &bucket, operation)?;
         self.admitted = Some(bucket);
         Ok(())
     }

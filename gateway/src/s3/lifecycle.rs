@@ -1,5 +1,7 @@
-//! Lifecycle configurations. They are validated, stored and reported, but not executed.
+//! Lifecycle configurations: their S3 operations, and the job that executes them.
 
+mod action;
+mod job;
 mod parse;
 mod rule;
 #[cfg(test)]
@@ -8,21 +10,29 @@ mod write;
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use enfilade_cluster::api::document::{Documents, Scope};
+use enfilade_cluster::api::residency::RemoteId;
 use enfilade_cluster::api::root::Bucket;
+use enfilade_placement::BucketId;
 use http::{HeaderMap, StatusCode};
 use s3s::dto::{
     DeleteBucketLifecycleInput, DeleteBucketLifecycleOutput, GetBucketLifecycleConfigurationInput,
     GetBucketLifecycleConfigurationOutput, PutBucketLifecycleConfigurationInput,
     PutBucketLifecycleConfigurationOutput, TransitionDefaultMinimumObjectSize,
 };
-use s3s::{S3Response, S3Result};
+use s3s::{S3ErrorCode, S3Response, S3Result};
 
-use self::rule::Rule;
+pub(crate) use self::job::handler;
+use self::rule::{DAY_MS, Rule};
+use crate::remotes::RemoteKind;
 use crate::request::{RequestContext, uri};
 use crate::s3::config::BucketConfig;
 use crate::s3::document::{Element, iso8601};
 use crate::s3::tagging::Tags;
 use crate::s3::{Backend, Document, errors};
+
+/// The kind of the bucket document.
+pub(crate) const KIND: &str = "lifecycle";
 
 const ROOT: &str = "LifecycleConfiguration";
 
@@ -42,7 +52,7 @@ struct Lifecycle {
 }
 
 impl BucketConfig for Lifecycle {
-    const KIND: &'static str = "lifecycle";
+    const KIND: &'static str = KIND;
 
     fn parse(body: &[u8]) -> Result<Self, String> {
         let parsed = Element::parse(body, ROOT).and_then(|root| {
@@ -80,6 +90,17 @@ impl Lifecycle {
         })
     }
 
+    /// The targets of all transitions, with repetitions.
+    fn storage_classes(&self) -> impl Iterator<Item = &str> {
+        self.rules.iter().flat_map(|rule| {
+            let current = rule
+                .transitions
+                .iter()
+                .map(|one| one.storage_class.as_str());
+            current.chain(rule.noncurrent_transitions.iter().map(|one| one.1.as_str()))
+        })
+    }
+
     fn minimum_size_dto(&self) -> Option<TransitionDefaultMinimumObjectSize> {
         Some(TransitionDefaultMinimumObjectSize::from_static(
             self.minimum_size,
@@ -89,13 +110,34 @@ impl Lifecycle {
     fn expiration(&self, key: &str, len: u64, modified_ms: u64, tags: &Tags) -> Option<String> {
         let (at_ms, id) = (self.rules.iter())
             .filter(|rule| rule.enabled && rule.filter.matches(key, len, tags))
-            .filter_map(|rule| Some((rule.expiration.as_ref()?.due?.at_ms(modified_ms), &rule.id)))
+            .filter_map(|rule| Some((rule.expiration.as_ref()?.due?, &rule.id)))
+            .map(|(due, id)| (due.at_ms(modified_ms, DAY_MS), id))
             .min()
             .filter(|(at_ms, _)| *at_ms <= iso8601::MAX_MS)?;
         let date = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(at_ms));
         let id = uri::encode_path(id);
         Some(format!("expiry-date=\"{date}\", rule-id=\"{id}\""))
     }
+}
+
+/// The tier that a storage class names.
+fn tier(backend: &Backend, storage_class: &str) -> Option<RemoteId> {
+    let remote = backend.remotes.named(storage_class)?;
+    (remote.kind == RemoteKind::Tier && !remote.removing).then_some(remote.id)
+}
+
+/// A bucket whose lifecycle rules transition objects to the tier with this name.
+pub fn transitions_to(documents: &Documents, tier: &str) -> Option<BucketId> {
+    documents
+        .iter()
+        .find_map(|(key, document)| match key.scope {
+            Scope::Bucket(bucket) if key.kind == KIND => {
+                let lifecycle = Lifecycle::parse(&document.body).ok()?;
+                let found = lifecycle.storage_classes().any(|class| class == tier);
+                found.then_some(bucket)
+            }
+            _ => None,
+        })
 }
 
 /// The `x-amz-expiration` header of a current version: the earliest date that a rule sets for it.
@@ -144,6 +186,16 @@ pub(crate) async fn put(
         rule.id = format!("{:032x}", backend.env.random.next_u128());
     }
     let (bucket, document) = (context.bucket()?, lifecycle.stored()?);
+    if lifecycle.storage_classes().next().is_some() {
+        backend.root().await?;
+    }
+    if let Some(class) = (lifecycle.storage_classes()).find(|name| tier(backend, name).is_none()) {
+        let text = format!(
+            "The StorageClass {class:?} is not the name of a tier. An administrator adds tiers \
+             with `enfilade tier add`"
+        );
+        return Err(errors::error(S3ErrorCode::InvalidStorageClass, text));
+    }
     backend
         .put_config(bucket, Lifecycle::KIND, document.0)
         .await?;

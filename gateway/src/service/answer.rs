@@ -13,6 +13,7 @@ use http_body::{Body, Frame, SizeHint};
 use s3s::{HttpResponse, StdError};
 use tokio::sync::OwnedSemaphorePermit;
 
+use crate::jobs::ClientRequest;
 use crate::service::alive::LateStatus;
 use crate::service::arriving::BodyProgress;
 use crate::service::metrics::{Metrics, Outcome, RequestSample};
@@ -29,6 +30,8 @@ pub(crate) struct Exchange {
     pub(crate) is_head: bool,
     /// The place of an anonymous request, held until the response has been sent.
     pub(crate) anonymous: Option<OwnedSemaphorePermit>,
+    /// Makes jobs wait.
+    pub(crate) _in_flight: ClientRequest,
 }
 
 impl Exchange {
@@ -147,6 +150,7 @@ mod tests {
             arrival: BodyProgress::default(),
             is_head: false,
             anonymous: None,
+            _in_flight: crate::jobs::Pacer::default().request(),
         };
         exchange.answer(response).into_body()
     }

@@ -18,6 +18,7 @@ use tokio::sync::Semaphore;
 
 use crate::auth::{authenticate, signature_required};
 use crate::form;
+use crate::jobs::Pacer;
 use crate::request::budget::{Budget, Reservation};
 use crate::request::{BodyKind, Head, Hosts, Operation, RequestContext, xml};
 use crate::s3::{Backend, Document, POST_OBJECT, cors, document, errors};
@@ -46,6 +47,7 @@ struct Shared {
     /// One permit for each anonymous request or form upload in flight.
     anonymous_requests: Arc<Semaphore>,
     metrics: Metrics,
+    pacer: Pacer,
 }
 
 /// A request whose head has been decoded.
@@ -65,7 +67,7 @@ enum Route {
 }
 
 impl Layer {
-    pub(crate) fn new(backend: &Backend, metrics: Metrics) -> Self {
+    pub(crate) fn new(backend: &Backend, metrics: Metrics, pacer: Pacer) -> Self {
         let settings = &backend.settings;
         let anonymous_max = settings.connections_max.div_ceil(ANONYMOUS_SHARE);
         Self(Arc::new(Shared {
@@ -77,6 +79,7 @@ impl Layer {
             anonymous_xml_budget: Budget::new(xml::BUDGET / ANONYMOUS_SHARE),
             anonymous_requests: Arc::new(Semaphore::new(anonymous_max)),
             metrics,
+            pacer,
         }))
     }
 
@@ -94,6 +97,7 @@ impl Layer {
             arrival: BodyProgress::default(),
             is_head: request.method() == Method::HEAD,
             anonymous: None,
+            _in_flight: self.0.pacer.request(),
         };
         let expects = request.headers().contains_key(EXPECT) && request.version() < Version::HTTP_2;
         let id = format!("{:016X}", env.random.next_u64());
@@ -319,6 +323,9 @@ fn is_error(response: &HttpResponse) -> bool {
 fn complete(response: &mut HttpResponse, request_id: &str) {
     if let Some(Document(document)) = response.extensions_mut().remove() {
         *response.body_mut() = document.into();
+    }
+    if let Some(status) = response.extensions_mut().remove::<StatusCode>() {
+        *response.status_mut() = status;
     }
     if response.status() == StatusCode::NOT_MODIFIED {
         *response.body_mut() = s3s::Body::empty();

@@ -23,8 +23,10 @@ use enfilade_storage_node::api::Nodes;
 use tokio::net::TcpListener;
 
 use crate::identity::Identities;
+use crate::jobs::{JobMetrics, JobRunner, Pacer};
 use crate::kms::Kms;
 use crate::path::DataPath;
+use crate::remotes::Remotes;
 use crate::s3::{Backend, S3Settings};
 use crate::settings::{PathSettings, ViewSettings};
 use crate::view::View;
@@ -80,6 +82,8 @@ pub struct Gateway {
     layer: Layer,
     backend: Backend,
     metrics: Metrics,
+    job_metrics: JobMetrics,
+    pacer: Pacer,
 }
 
 impl Gateway {
@@ -126,6 +130,13 @@ impl Gateway {
         path.metrics().register(registry)?;
         let (access_key, secret_key) = (s3.access_key.as_str(), s3.secret_key.as_str());
         let identities = Identities::new(access_key, secret_key, kms.keyring().clone());
+        let remotes = Remotes::start(
+            env.clone(),
+            Arc::clone(&view),
+            Arc::clone(&metadata),
+            kms.keyring().clone(),
+            registry,
+        )?;
         let backend = Backend {
             settings: Arc::new(s3),
             env,
@@ -135,18 +146,36 @@ impl Gateway {
             kms,
             identities: Arc::new(identities),
             configs: Arc::default(),
+            remotes,
+            transfers: Arc::default(),
+            accesses: Arc::default(),
         };
-        let layer = Layer::new(&backend, metrics.clone());
+        let pacer = Pacer::default();
+        let layer = Layer::new(&backend, metrics.clone(), pacer.clone());
         Ok(Self {
             layer,
             backend,
             metrics,
+            job_metrics: JobMetrics::new(registry)?,
+            pacer,
         })
+    }
+
+    /// Takes part in the cluster's jobs until the runner is stopped or dropped. `name` identifies
+    /// this gateway in leases. Must be called within a tokio runtime.
+    pub fn run_jobs(&self, name: &str) -> JobRunner {
+        let (metrics, pacer) = (self.job_metrics.clone(), self.pacer.clone());
+        JobRunner::start(self.backend.clone(), metrics, pacer, name)
     }
 
     /// The view of the cluster that requests act on.
     pub fn view(&self) -> &Arc<View> {
         &self.backend.view
+    }
+
+    /// The gateway's clients of the remotes.
+    pub fn remotes(&self) -> &Arc<Remotes> {
+        &self.backend.remotes
     }
 
     /// The data path.

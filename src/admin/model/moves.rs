@@ -189,6 +189,9 @@ pub(crate) struct Tuning {
     /// The maximum move rate per target drive, in bytes per second.
     #[serde(default)]
     pub(crate) pace_ceiling: Option<u64>,
+    /// The length of a day in lifecycle and tiering rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) lifecycle_day_seconds: Option<u64>,
 }
 
 /// The response of the routes that plan or control moves.

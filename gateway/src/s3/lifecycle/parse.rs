@@ -26,15 +26,6 @@ const CONDITIONS: [&str; 4] = [
     "ObjectSizeLessThan",
 ];
 
-const STORAGE_CLASSES: [&str; 6] = [
-    "STANDARD_IA",
-    "ONEZONE_IA",
-    "INTELLIGENT_TIERING",
-    "GLACIER_IR",
-    "GLACIER",
-    "DEEP_ARCHIVE",
-];
-
 /// The rules of a `LifecycleConfiguration` element.
 pub(super) fn rules(root: &Element) -> S3Result<Vec<Rule>> {
     if !(1..=RULES_MAX).contains(&root.all("Rule").count()) {
@@ -99,39 +90,25 @@ fn rule(rule: &Element) -> S3Result<Rule> {
 }
 
 fn filter(rule: &Element) -> S3Result<Filter> {
-    let (form, holder) = match (rule.child("Prefix")?, rule.child("Filter")?) {
-        (Some(_), None) => (FilterForm::Rule, rule),
+    let (holder, and) = match (rule.child("Prefix")?, rule.child("Filter")?) {
+        (Some(_), None) => (rule, None),
         (None, Some(filter)) => {
-            if filter
-                .only(&[&CONDITIONS[..], &["And"]].concat())?
-                .child_count()
-                > 1
-            {
-                return Err(filter.malformed("may have one condition; combine several in And"));
-            }
-            match filter.child("And")? {
-                Some(and) => (FilterForm::And, and.only(&CONDITIONS)?),
-                None => (FilterForm::Filter, filter),
-            }
+            filter.only(&[&CONDITIONS[..], &["And"]].concat())?;
+            (filter, filter.child("And")?)
         }
         _ => return Err(rule.malformed("must have either Filter or Prefix")),
     };
-    let (mut seen, mut tags) = (Tags::new(), Vec::new());
-    for tag in holder.all("Tag") {
-        tagging::add_element(&mut seen, tag, OBJECT_TAGS_MAX)?;
-        tags.push((
-            tag.required("Key")?.string()?,
-            tag.required("Value")?.string()?,
-        ));
-    }
-    let size = |name, min| holder.optional(name, |size| size.integer_in(min..=SIZE_MAX));
-    let filter = Filter {
-        form,
-        prefix: holder.optional("Prefix", Element::string)?,
-        tags,
-        larger_than: size("ObjectSizeGreaterThan", 0)?,
-        smaller_than: size("ObjectSizeLessThan", 1)?,
+    let mut filter = conditions(holder)?;
+    // S3 requires `And` around several conditions. Ceph does not, and means the same.
+    filter.form = match and {
+        _ if rule.child("Prefix")?.is_some() => FilterForm::Rule,
+        None if holder.child_count() <= 1 => FilterForm::Filter,
+        _ => FilterForm::And,
     };
+    if let Some(and) = and {
+        let narrowed = filter.narrow(conditions(and.only(&CONDITIONS)?)?);
+        narrowed.map_err(|problem| holder.error(InvalidRequest, problem))?;
+    }
     if filter
         .prefix
         .as_ref()
@@ -145,6 +122,49 @@ fn filter(rule: &Element) -> S3Result<Filter> {
         return Err(holder.error(InvalidRequest, problem));
     }
     Ok(filter)
+}
+
+/// The conditions directly in an element.
+fn conditions(holder: &Element) -> S3Result<Filter> {
+    let (mut seen, mut tags) = (Tags::new(), Vec::new());
+    for tag in holder.all("Tag") {
+        tagging::add_element(&mut seen, tag, OBJECT_TAGS_MAX)?;
+        tags.push((
+            tag.required("Key")?.string()?,
+            tag.required("Value")?.string()?,
+        ));
+    }
+    let size = |name, min| holder.optional(name, |size| size.integer_in(min..=SIZE_MAX));
+    Ok(Filter {
+        form: FilterForm::And,
+        prefix: holder.optional("Prefix", Element::string)?,
+        tags,
+        larger_than: size("ObjectSizeGreaterThan", 0)?,
+        smaller_than: size("ObjectSizeLessThan", 1)?,
+    })
+}
+
+impl Filter {
+    /// Adds the conditions of another filter.
+    fn narrow(&mut self, other: Self) -> Result<(), &'static str> {
+        if other.prefix().starts_with(self.prefix()) {
+            self.prefix = other.prefix.or(self.prefix.take());
+        } else if !self.prefix().starts_with(other.prefix()) {
+            return Err("has two Prefix elements that exclude each other");
+        }
+        self.tags.extend(other.tags);
+        let keys: BTreeSet<_> = self.tags.iter().map(|(key, _)| key).collect();
+        if keys.len() < self.tags.len() || keys.len() > OBJECT_TAGS_MAX {
+            return Err("has too many Tag elements, or two with the same Key");
+        }
+        self.larger_than = self.larger_than.max(other.larger_than);
+        self.smaller_than = self
+            .smaller_than
+            .into_iter()
+            .chain(other.smaller_than)
+            .min();
+        Ok(())
+    }
 }
 
 fn due(action: &Element, days_min: u64) -> S3Result<Option<Due>> {
@@ -178,7 +198,7 @@ fn transition(action: &Element) -> S3Result<Transition> {
     let due = due(action.only(&["Days", "Date", "StorageClass"])?, 0)?;
     Ok(Transition {
         due: due.ok_or_else(|| action.malformed("must have Days or Date"))?,
-        storage_class: action.required("StorageClass")?.one_of(&STORAGE_CLASSES)?,
+        storage_class: action.required("StorageClass")?.string()?,
     })
 }
 
@@ -192,26 +212,20 @@ fn noncurrent(action: &Element, days_min: u64) -> S3Result<Noncurrent> {
     })
 }
 
-fn noncurrent_transition(action: &Element) -> S3Result<(Noncurrent, &'static str)> {
+fn noncurrent_transition(action: &Element) -> S3Result<(Noncurrent, String)> {
     action.only(&["NoncurrentDays", "NewerNoncurrentVersions", "StorageClass"])?;
-    let class = action.required("StorageClass")?.one_of(&STORAGE_CLASSES)?;
+    let class = action.required("StorageClass")?.string()?;
     Ok((noncurrent(action, 0)?, class))
 }
 
 /// Checks that the rule has actions, and that they suit each other and its filter.
 fn check_actions(rule: &Rule) -> Result<(), &'static str> {
-    let Filter {
-        tags,
-        larger_than,
-        smaller_than,
-        ..
-    } = &rule.filter;
-    let needs_object = !tags.is_empty() || larger_than.is_some() || smaller_than.is_some();
+    let needs_object = rule.filter.needs_object();
     let expiration = rule.expiration.as_ref();
     let removes_markers = expiration.is_some_and(|e| e.expired_delete_marker == Some(true));
-    let classes: Vec<_> = rule.transitions.iter().map(|t| t.storage_class).collect();
-    let older: Vec<_> = rule.noncurrent_transitions.iter().map(|t| t.1).collect();
-    let repeats = |all: &[&str]| all.iter().collect::<BTreeSet<_>>().len() < all.len();
+    let classes: Vec<_> = rule.transitions.iter().map(|t| &t.storage_class).collect();
+    let older: Vec<_> = rule.noncurrent_transitions.iter().map(|t| &t.1).collect();
+    let repeats = |all: &[&String]| all.iter().collect::<BTreeSet<_>>().len() < all.len();
     let kinds = rule.transitions.iter().map(|transition| transition.due);
     let kinds = kinds.chain(expiration.and_then(|expiration| expiration.due));
     let kinds: Vec<_> = kinds.map(|due| discriminant(&due)).collect();
@@ -241,7 +255,7 @@ fn check_order(rule: &Rule) -> Result<(), &'static str> {
         && rule
             .transitions
             .iter()
-            .any(|t| t.due.at_ms(0) >= due.at_ms(0))
+            .any(|t| t.due.at_ms(0, DAY_MS) >= due.at_ms(0, DAY_MS))
     {
         return Err("must have its Expiration after every Transition");
     }

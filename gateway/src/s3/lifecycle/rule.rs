@@ -15,7 +15,7 @@ pub(super) struct Rule {
     pub(super) transitions: Vec<Transition>,
     pub(super) noncurrent_expiration: Option<Noncurrent>,
     /// With the storage class of each.
-    pub(super) noncurrent_transitions: Vec<(Noncurrent, &'static str)>,
+    pub(super) noncurrent_transitions: Vec<(Noncurrent, String)>,
     /// Days after its creation at which an incomplete multipart upload is aborted.
     pub(super) abort_upload_days: Option<u64>,
 }
@@ -61,7 +61,7 @@ pub(super) struct Expiration {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Transition {
     pub(super) due: Due,
-    pub(super) storage_class: &'static str,
+    pub(super) storage_class: String,
 }
 
 /// When an action on a noncurrent version is due.
@@ -74,8 +74,17 @@ pub(super) struct Noncurrent {
 }
 
 impl Filter {
+    pub(super) fn prefix(&self) -> &str {
+        self.prefix.as_deref().unwrap_or_default()
+    }
+
+    /// Whether it tests tags or the size, which delete markers and uploads lack.
+    pub(super) const fn needs_object(&self) -> bool {
+        !self.tags.is_empty() || self.larger_than.is_some() || self.smaller_than.is_some()
+    }
+
     pub(super) fn matches(&self, key: &str, len: u64, tags: &Tags) -> bool {
-        key.starts_with(self.prefix.as_deref().unwrap_or_default())
+        key.starts_with(self.prefix())
             && self.larger_than.is_none_or(|bound| len > bound)
             && self.smaller_than.is_none_or(|bound| len < bound)
             && (self.tags.iter()).all(|(key, value)| tags.get(key) == Some(value))
@@ -83,10 +92,14 @@ impl Filter {
 }
 
 impl Due {
-    /// The time for a version created at `created_ms`. As in S3, days end at the next midnight UTC.
-    pub(super) fn at_ms(self, created_ms: u64) -> u64 {
+    /// The time for a version created at `created_ms`. As in S3, days end at the next midnight UTC,
+    /// unless a day is shortened.
+    pub(super) fn at_ms(self, created_ms: u64, day_ms: u64) -> u64 {
         match self {
-            Self::Days(days) => (created_ms / DAY_MS + days + 1).saturating_mul(DAY_MS),
+            Self::Days(days) if day_ms == DAY_MS => {
+                (created_ms / DAY_MS + days + 1).saturating_mul(DAY_MS)
+            }
+            Self::Days(days) => created_ms.saturating_add(days * day_ms),
             Self::Date(ms) => ms,
         }
     }

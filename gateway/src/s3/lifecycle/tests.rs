@@ -69,8 +69,8 @@ fn invalid_filters_are_refused_by_name() {
         ),
         (&format!("<Prefix/>{TAG}"), "Rule/Tag is unknown"),
         (
-            &format!("<Filter><Prefix/>{TAG}</Filter>"),
-            "combine several in And",
+            "<Filter><Prefix>a</Prefix><And><Prefix>b</Prefix></And></Filter>",
+            "exclude each other",
         ),
         (
             &format!("<Filter><And>{TAG}{TAG}</And></Filter>"),
@@ -104,7 +104,6 @@ fn invalid_actions_are_refused_by_name() {
         (expire(marker), "ExpiredObjectDeleteMarker with a tag"),
         (expire("<AllVersions/>"), "AllVersions is unknown"),
         (cool(""), "Transition must have Days or Date"),
-        (cool(day).replace("GLACIER", "TAPE"), "StorageClass must be"),
         (cool(day) + &cool(day), "same StorageClass"),
         (cool(date) + EXPIRE, "may not mix"),
         (cool(day) + EXPIRE, "Expiration after every Transition"),
@@ -139,4 +138,24 @@ fn the_earliest_enabled_matching_rule_sets_the_expiration() {
         header("log/a", 6).unwrap(),
         "expiry-date=\"Thu, 17 Jan 2030 00:00:00 GMT\", rule-id=\"%22%C3%A9\""
     );
+}
+
+#[test]
+fn conditions_outside_and_narrow_the_filter() {
+    let stored = |filter: &str| {
+        let rule = format!("<ID>a</ID><Filter>{filter}</Filter>{ENABLED}{EXPIRE}");
+        parse(&[&rule]).unwrap().stored().unwrap().0
+    };
+    let expected = stored(&format!("<And><Prefix>a/</Prefix>{TAG}</And>"));
+    assert_eq!(stored(&format!("<Prefix>a/</Prefix>{TAG}")), expected);
+    let nested = format!("<Prefix>a/</Prefix><And><Prefix>a</Prefix>{TAG}</And>");
+    assert_eq!(stored(&nested), expected);
+}
+
+#[test]
+fn days_end_at_midnight_unless_they_are_shortened() {
+    let noon = 10 * DAY_MS + DAY_MS / 2;
+    assert_eq!(rule::Due::Days(2).at_ms(noon, DAY_MS), 13 * DAY_MS);
+    assert_eq!(rule::Due::Days(2).at_ms(noon, 10_000), noon + 20_000);
+    assert_eq!(rule::Due::Date(DAY_MS).at_ms(noon, 10_000), DAY_MS);
 }

@@ -27,7 +27,7 @@ fn rule(xml: &mut Xml<'_>, rule: &Rule) -> SerResult {
     for transition in &rule.transitions {
         xml.element("Transition", |xml| {
             due(xml, transition.due)?;
-            xml.content("StorageClass", transition.storage_class)
+            xml.content("StorageClass", transition.storage_class.as_str())
         })?;
     }
     if let Some(expiration) = &rule.expiration {
@@ -43,7 +43,7 @@ fn rule(xml: &mut Xml<'_>, rule: &Rule) -> SerResult {
     for (after, storage_class) in &rule.noncurrent_transitions {
         xml.element("NoncurrentVersionTransition", |xml| {
             noncurrent(xml, after)?;
-            xml.content("StorageClass", *storage_class)
+            xml.content("StorageClass", storage_class.as_str())
         })?;
     }
     if let Some(after) = &rule.noncurrent_expiration {

@@ -1,0 +1,346 @@
+//! The documents of jobs, and the changes that operators and runners make to them.
+
+use enfilade_cluster::api::MetadataClient;
+use enfilade_cluster::api::document::{Document, DocumentEdit, DocumentKey, Documents};
+use enfilade_cluster::api::root::{RootCommand, RootOutcome, RootRefusal};
+use enfilade_cluster::api::work::{JobId, Queue, TaskOp, WorkStatus};
+use enfilade_cluster::env::Env;
+use enfilade_placement::RequestId;
+use serde::{Deserialize, Serialize};
+
+use super::spec::SUBMITTED_END;
+use super::state::TaskState;
+use super::{JobError, JobSpec, Progress, WATERMARKS};
+use crate::remotes::{self, RemoteKind};
+use crate::s3::lifecycle;
+use crate::tiering::rules;
+
+/// The kind of a job's document. Its name is the id in hex.
+const KIND: &str = "job";
+
+/// The state of a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum JobState {
+    /// Gateways claim its tasks.
+    Running,
+    /// An operator has paused it.
+    Paused,
+    /// All its tasks have completed. Single objects may have failed.
+    Done,
+    /// A task met an error that a retry does not fix.
+    Failed,
+    /// An operator has cancelled it.
+    Cancelled,
+}
+
+impl JobState {
+    /// Whether the job will never run again.
+    pub const fn has_ended(self) -> bool {
+        !matches!(self, Self::Running | Self::Paused)
+    }
+
+    /// The name in listings.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Running => "running",
+            Self::Paused => "paused",
+            Self::Done => "done",
+            Self::Failed => "failed",
+            Self::Cancelled => "cancelled",
+        }
+    }
+}
+
+/// The body of a job's document. A standing job has one only while it is paused.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct JobRecord {
+    pub(super) spec: JobSpec,
+    pub(super) state: JobState,
+    /// Unix time; 0 for a standing job.
+    pub(super) created_ms: u64,
+    pub(super) ended_ms: Option<u64>,
+    /// The totals, once the job has ended.
+    pub(super) progress: Progress,
+    /// The cause of [`JobState::Failed`].
+    pub(super) error: Option<String>,
+}
+
+/// A job, stored or implied by rules and remotes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Job {
+    pub(super) id: JobId,
+    /// The revision of its document; 0 if it has none.
+    pub(super) revision: u64,
+    /// For a standing scan, the newest revision among the documents that it executes.
+    pub(super) rules: u64,
+    pub(super) record: JobRecord,
+}
+
+impl Job {
+    pub(super) fn new(id: JobId, spec: JobSpec, created_ms: u64) -> Self {
+        let record = JobRecord {
+            spec,
+            state: JobState::Running,
+            created_ms,
+            ended_ms: None,
+            progress: Progress::default(),
+            error: None,
+        };
+        Self {
+            id,
+            revision: 0,
+            rules: 0,
+            record,
+        }
+    }
+
+    /// `None` for a job of a later release, which is left to the gateways that know it.
+    fn parse(name: &str, document: &Document) -> Option<Self> {
+        Some(Self {
+            id: JobId(u64::from_str_radix(name, 16).ok()?),
+            revision: document.revision,
+            rules: 0,
+            record: serde_json::from_slice(&document.body).ok()?,
+        })
+    }
+
+    pub(super) const fn is_standing(&self) -> bool {
+        self.id.0 >= 1 << 56
+    }
+
+    /// The id of the task that ends the job.
+    pub(super) const fn closing_id(&self) -> JobId {
+        JobId(self.id.0 | SUBMITTED_END)
+    }
+
+    /// The edit that stores the job, unless its document has changed.
+    fn put(&self) -> DocumentEdit {
+        let body = serde_json::to_vec(&self.record).expect("a job has only strings and numbers");
+        DocumentEdit::put(key(self.id), body).expecting(self.revision)
+    }
+
+    /// The edit that deletes the job's document, unless it has changed.
+    pub(super) fn delete(&self) -> DocumentEdit {
+        DocumentEdit::delete(key(self.id)).expecting(self.revision)
+    }
+
+    /// The edit that ends the job.
+    pub(super) fn end(
+        &self,
+        state: JobState,
+        error: Option<String>,
+        partitions: &[WorkStatus],
+        now_ms: u64,
+    ) -> DocumentEdit {
+        let mut job = self.clone();
+        job.record.progress = totals(self.id, partitions);
+        (job.record.state, job.record.error) = (state, error);
+        job.record.ended_ms = Some(now_ms);
+        job.put()
+    }
+}
+
+pub(super) fn key(id: JobId) -> DocumentKey {
+    DocumentKey::cluster(KIND, &format!("{:012x}", id.0))
+}
+
+/// The sum of a job's tasks.
+pub(super) fn totals(id: JobId, partitions: &[WorkStatus]) -> Progress {
+    let mut total = Progress::default();
+    let tasks = partitions.iter().flat_map(|partition| &partition.tasks);
+    for task in tasks.filter(|task| task.job == id) {
+        total.add(&TaskState::of(task).progress);
+    }
+    total
+}
+
+/// The jobs that have a document.
+pub(super) fn stored(documents: &Documents) -> impl Iterator<Item = Job> {
+    let all = documents.of_kind(KIND);
+    all.filter_map(|(name, document)| Job::parse(name, document))
+}
+
+/// The submitted jobs that are running or paused.
+pub fn unfinished(documents: &Documents) -> Vec<(JobId, JobSpec)> {
+    let all = stored(documents).filter(|job| !job.is_standing() && !job.record.state.has_ended());
+    all.map(|job| (job.id, job.record.spec)).collect()
+}
+
+/// All jobs: the standing ones, then the submitted ones from the oldest.
+pub(super) fn all(documents: &Documents) -> Vec<Job> {
+    let (paused, mut submitted): (Vec<_>, Vec<_>) = stored(documents).partition(Job::is_standing);
+    submitted.sort_by_key(|job| (job.record.created_ms, job.id.0));
+    let imports = submitted
+        .iter()
+        .any(|job| job.record.spec.kind() == "import");
+    let mut jobs = Vec::new();
+    for (spec, rules) in standing(documents, imports) {
+        if let Some(id) = spec.standing_id() {
+            let stored = paused.iter().find(|job| job.id == id).cloned();
+            let job = stored.unwrap_or_else(|| Job::new(id, spec, 0));
+            jobs.push(Job { rules, ..job });
+        }
+    }
+    // A pause outlasts the rules, so that it stays visible and applies to new ones.
+    for job in paused {
+        if jobs.iter().all(|other| other.id != job.id) && job.record.spec.remote().is_none() {
+            jobs.push(job);
+        }
+    }
+    jobs.extend(submitted);
+    jobs
+}
+
+/// The standing jobs that may have work, each with the revision of its rules.
+fn standing(documents: &Documents, imports: bool) -> Vec<(JobSpec, u64)> {
+    let newest = |kind: &str| {
+        let all = documents.iter().filter(|(key, _)| key.kind == kind);
+        all.map(|(_, document)| document.revision).max()
+    };
+    let remotes = remotes::all(documents);
+    let mut jobs = Vec::new();
+    jobs.extend(newest(lifecycle::KIND).map(|rules| (JobSpec::Lifecycle, rules)));
+    if imports || remotes.iter().any(|one| one.kind == RemoteKind::Tier) {
+        jobs.push((JobSpec::Tiering, newest(rules::KIND).unwrap_or(0)));
+    }
+    jobs.extend(newest(WATERMARKS).map(|rules| (JobSpec::Watermarks, rules)));
+    jobs.extend(rules::spill_revision(documents).map(|revision| (JobSpec::Spill, revision)));
+    let mut queues = Vec::new();
+    if remotes.iter().any(|one| one.kind != RemoteKind::Webhook) {
+        queues.extend([Queue::Placement, Queue::Recalls]);
+    }
+    for remote in remotes {
+        let id = remote.id;
+        match remote.kind {
+            RemoteKind::Tier => queues.extend([Queue::Manifests(id), Queue::Garbage(id)]),
+            RemoteKind::Bucket => queues.push(Queue::Replication(id)),
+            RemoteKind::Webhook => queues.push(Queue::Notifications(id)),
+        }
+    }
+    jobs.extend(queues.into_iter().map(|queue| (JobSpec::Queue(queue), 0)));
+    jobs
+}
+
+pub(super) async fn edit(
+    metadata: &dyn MetadataClient,
+    env: &Env,
+    edits: Vec<DocumentEdit>,
+) -> Result<RootOutcome, JobError> {
+    let request = RequestId::new(env.random.next_u128());
+    let expected = None;
+    let command = RootCommand::EditDocuments { edits, expected };
+    Ok(metadata.root(request, command).await?)
+}
+
+/// Stores a new job, which the gateways start within a second.
+///
+/// # Errors
+/// `Failed` for a standing job, or when the root group refuses the document. After `Retry`, the job
+/// may exist.
+pub async fn submit(
+    metadata: &dyn MetadataClient,
+    env: &Env,
+    spec: JobSpec,
+) -> Result<JobId, JobError> {
+    submit_with(metadata, env, spec, Vec::new()).await
+}
+
+/// Like [`submit`], atomically with other edits. A conditional edit makes it happen at most once.
+///
+/// # Errors
+/// As for [`submit`].
+pub async fn submit_with(
+    metadata: &dyn MetadataClient,
+    env: &Env,
+    spec: JobSpec,
+    mut edits: Vec<DocumentEdit>,
+) -> Result<JobId, JobError> {
+    let kind = spec.kind();
+    let failed = |cause| JobError::Failed(format!("cannot submit the {kind} job: {cause}"));
+    if spec.standing_id().is_some() {
+        return Err(failed("it starts by itself".to_owned()));
+    }
+    // Random, because a counter would repeat ids after a restore.
+    let id = JobId(env.random.next_u64() % SUBMITTED_END);
+    edits.push(Job::new(id, spec, env.clock.wall_ms()).put());
+    let outcome = edit(metadata, env, edits).await?;
+    outcome.map_err(|refusal| failed(refusal.to_string()))?;
+    Ok(id)
+}
+
+/// An operator's change to a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Control {
+    /// Stops its tasks at their cursors.
+    Pause,
+    /// Continues after a pause.
+    Resume,
+    /// Ends it. Completed work is not undone.
+    Cancel,
+}
+
+/// Pauses, resumes or cancels a job. Repeating a change succeeds.
+///
+/// # Errors
+/// `Failed` when the job's state does not allow the change; `Retry` when `documents` is stale.
+pub async fn control(
+    metadata: &dyn MetadataClient,
+    env: &Env,
+    documents: &Documents,
+    id: JobId,
+    change: Control,
+) -> Result<(), JobError> {
+    let failed = |text: &str| Err(JobError::Failed(text.to_owned()));
+    let Some(mut job) = all(documents).into_iter().find(|job| job.id == id) else {
+        return failed("the job does not exist");
+    };
+    let mut partitions = Vec::new();
+    let change = match (change, job.record.state) {
+        (Control::Pause, JobState::Paused)
+        | (Control::Resume, JobState::Running)
+        | (Control::Cancel, JobState::Cancelled) => return Ok(()),
+        (_, state) if state.has_ended() => {
+            return failed(&format!("the job has already ended: {}", state.name()));
+        }
+        (Control::Cancel, _) if job.is_standing() => {
+            return failed("a standing job cannot be cancelled: pause it, or remove its rules");
+        }
+        (Control::Cancel, _) => {
+            partitions = metadata.work().status().await?;
+            job.end(JobState::Cancelled, None, &partitions, env.clock.wall_ms())
+        }
+        (Control::Resume, _) if job.is_standing() => job.delete(),
+        (Control::Resume, _) => {
+            job.record.state = JobState::Running;
+            job.put()
+        }
+        (Control::Pause, _) => {
+            job.record.state = JobState::Paused;
+            job.put()
+        }
+    };
+    match edit(metadata, env, vec![change]).await? {
+        Ok(_) => close(metadata, id, &partitions).await,
+        Err(RootRefusal::StaleDocument) => Err(JobError::Retry(
+            "the job changed during the request; retry".to_owned(),
+        )),
+        Err(refusal) => failed(&refusal.to_string()),
+    }
+}
+
+/// Marks a job's task as done in every partition, which refuses its further writes there.
+pub(super) async fn close(
+    metadata: &dyn MetadataClient,
+    id: JobId,
+    partitions: &[WorkStatus],
+) -> Result<(), JobError> {
+    for status in partitions {
+        if !status.tasks.iter().any(|task| task.job == id && task.done) {
+            let closed = metadata.work().task(status.partition, id, TaskOp::Close);
+            let closed = closed.await?;
+            closed.map_err(|refusal| JobError::Retry(refusal.to_string()))?;
+        }
+    }
+    Ok(())
+}

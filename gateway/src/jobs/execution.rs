@@ -1,0 +1,229 @@
+//! Runs one task: claims it, renews its lease, and records how it ended.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use enfilade_cluster::api::work::TaskOp;
+use futures::FutureExt as _;
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use super::catalog::{self, Job};
+use super::runner::Shared;
+use super::schedule::{self, Claim};
+use super::state::{TaskState, printable};
+use super::task::{LEASE, Lease, Position};
+use super::{Handler, JobError, JobState, Progress, Shape, TaskContext, kinds};
+
+/// The interval at which a changed cursor or progress is stored, which renews the lease.
+const RENEWAL: Duration = Duration::from_secs(1);
+
+/// The interval of renewals without a change.
+const RENEWAL_IDLE: Duration = Duration::from_secs(3);
+
+/// A task stops this long after sending its last successful renewal. Its lease lasts at least one
+/// tick of partition time (5 s), and other gateways wait another 5 s before they claim the task.
+const UNCONFIRMED_MAX: Duration = Duration::from_secs(10);
+
+/// Claims and runs a task until it ends or `stop` is cancelled. Returns whether it is done.
+pub(super) async fn run(
+    shared: Arc<Shared>,
+    job: Job,
+    claim: Claim,
+    stop: CancellationToken,
+) -> bool {
+    let (kind, partition) = (job.record.spec.kind(), claim.partition);
+    let Some(handler) = kinds::handler(&job.record.spec) else {
+        return false;
+    };
+    let attempt = async {
+        let claimed = shared.backend.env.clock.now();
+        let task = acquire(&shared, job, handler.shape(), claim).await?;
+        let ended = CancellationToken::new();
+        let work = async {
+            let work = AssertUnwindSafe(perform(&task, &*handler)).catch_unwind();
+            let result = stop.run_until_cancelled(work).await;
+            ended.cancel();
+            let panicked = || JobError::Retry("the task panicked; report this as a bug".to_owned());
+            let result = result.ok_or(JobError::Interrupted)?;
+            result.map_err(|_| panicked())?
+        };
+        let (result, ()) = tokio::join!(work, renew(&task, claimed, &ended, &stop));
+        release(&task, result).await
+    };
+    attempt.await.unwrap_or_else(|error| {
+        tracing::debug!(kind, %partition, %error, "failed to claim or release a task");
+        false
+    })
+}
+
+async fn acquire(
+    shared: &Arc<Shared>,
+    job: Job,
+    shape: Shape,
+    claim: Claim,
+) -> Result<TaskContext, JobError> {
+    let (work, fence) = (shared.backend.metadata.work(), claim.fence + 1);
+    let op = TaskOp::Claim {
+        holder: shared.holder.clone(),
+        lease_ms: LEASE.as_millis() as u64,
+        fence: claim.fence,
+        restart: claim.restart,
+    };
+    let outcome = work.task(claim.partition, claim.id, op).await?;
+    outcome.map_err(|_| JobError::Interrupted)?;
+    // The previous holder may have advanced since the runner read the task.
+    let status = work.partition_status(claim.partition).await?;
+    let row = status.task(claim.id).filter(|row| row.fence == fence);
+    let row = row.ok_or(JobError::Interrupted)?;
+    let (mut cursor, mut state) = (row.cursor.clone(), TaskState::of(row));
+    let known_rules = state.rules;
+    if claim.restart {
+        // The objects and bytes of a standing job add up over its passes.
+        cursor = None;
+        state = TaskState {
+            progress: Progress {
+                objects: state.progress.objects,
+                bytes: state.progress.bytes,
+                ..Progress::default()
+            },
+            ..TaskState::default()
+        };
+    }
+    if cursor.is_none() {
+        (state.began_ms, state.rules) = (status.wall_ms, job.rules);
+    }
+    Ok(TaskContext {
+        shared: Arc::clone(shared),
+        job,
+        row: claim.id,
+        shape,
+        partition: claim.partition,
+        range: (status.start, status.end),
+        fence,
+        known_rules,
+        position: Mutex::new(Position { cursor, state }),
+        storing: tokio::sync::Mutex::default(),
+    })
+}
+
+async fn perform(task: &TaskContext, handler: &dyn Handler) -> Result<(), JobError> {
+    match task.row == task.job.id {
+        true => handler.run(task).await,
+        false => end_job(task, handler).await,
+    }
+}
+
+/// Closes the tasks of a job that is complete or has failed, and stores its result.
+async fn end_job(task: &TaskContext, handler: &dyn Handler) -> Result<(), JobError> {
+    let (backend, id) = (task.backend(), task.job.id);
+    let metadata = &*backend.metadata;
+    let current = async || {
+        backend.view.refresh().await?;
+        let documents = backend.view.documents();
+        let job = catalog::stored(&documents).find(|job| job.id == id);
+        let job = job.filter(|job| job.record.state == JobState::Running);
+        job.ok_or(JobError::Interrupted)
+    };
+    let partitions = metadata.work().status().await?;
+    // Read second, because cancelling a job also marks its tasks as done.
+    current().await?;
+    let mut failure = schedule::failure(id, &partitions);
+    if failure.is_none() && !schedule::is_complete(id, task.shape, &partitions) {
+        return Err(JobError::Interrupted);
+    }
+    catalog::close(metadata, id, &partitions).await?;
+    if failure.is_none() {
+        match handler.finish(backend).await {
+            Err(JobError::Failed(cause)) => failure = Some(printable(&cause)),
+            result => result?,
+        }
+    }
+    let state = match failure {
+        Some(_) => JobState::Failed,
+        None => JobState::Done,
+    };
+    let job = current().await?;
+    let (name, kind) = (catalog::key(id).name, job.record.spec.kind());
+    let edit = job.end(state, failure.clone(), &partitions, task.now_ms());
+    let outcome = catalog::edit(metadata, &backend.env, vec![edit]).await?;
+    outcome.map_err(|refusal| JobError::Retry(refusal.to_string()))?;
+    tracing::info!(
+        job = name,
+        kind,
+        state = state.name(),
+        ?failure,
+        "a job has ended"
+    );
+    backend.view.refresh().await?;
+    Ok(())
+}
+
+/// Renews the lease until the work has `ended`. Cancels `stop` when the lease may be lost.
+async fn renew(
+    task: &TaskContext,
+    mut confirmed: Duration,
+    ended: &CancellationToken,
+    stop: &CancellationToken,
+) {
+    let clock = &task.backend().env.clock;
+    let mut stored = None;
+    while ended
+        .run_until_cancelled(clock.sleep(RENEWAL))
+        .await
+        .is_some()
+    {
+        let (sent, position) = (clock.now(), Some(task.position.lock().clone()));
+        if position == stored && sent < confirmed + RENEWAL_IDLE {
+            continue;
+        }
+        let left = (confirmed + UNCONFIRMED_MAX).saturating_sub(sent);
+        let result = tokio::select! {
+            result = task.store(Lease::Renew, None) => result,
+            () = clock.sleep(left) => Err(JobError::Interrupted),
+        };
+        match result {
+            Ok(()) => (confirmed, stored) = (sent, position),
+            Err(JobError::Retry(_)) if !left.is_zero() => {}
+            Err(_) => return stop.cancel(),
+        }
+    }
+}
+
+/// Stores the result of the work and gives up the lease. Returns whether the task is done.
+async fn release(task: &TaskContext, result: Result<(), JobError>) -> Result<bool, JobError> {
+    let is_drain = matches!(task.shape, Shape::Drain(_));
+    let kind = task.job.record.spec.kind();
+    if let Err(JobError::Retry(cause) | JobError::Failed(cause)) = &result {
+        tracing::warn!(kind, partition = %task.partition, ?cause, "a task of a job failed");
+        let retries = &task.shared.metrics.retries;
+        retries.with_label_values(&[kind]).inc();
+    }
+    let done = {
+        let state = &mut task.position.lock().state;
+        state.released = task.fence;
+        match result {
+            Ok(()) => {
+                state.clear_error();
+                // A task that is done refuses the job's writes, and a queue never ends.
+                !is_drain
+            }
+            Err(JobError::Interrupted) => false,
+            Err(JobError::Failed(cause)) if !is_drain => {
+                state.error = Some(printable(&cause));
+                true
+            }
+            Err(JobError::Retry(cause) | JobError::Failed(cause)) => {
+                state.back_off(&cause, task.now_ms());
+                false
+            }
+        }
+    };
+    let lease = if done {
+        Lease::Complete
+    } else {
+        Lease::Release
+    };
+    task.store(lease, None).await.map(|()| done)
+}

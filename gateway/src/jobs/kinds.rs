@@ -1,0 +1,23 @@
+//! The table of handlers.
+
+use super::{Handler, JobSpec};
+use crate::s3::lifecycle;
+use crate::{import, notification, replication, tiering};
+
+type Lookup = fn(&JobSpec) -> Option<Box<dyn Handler>>;
+
+const LOOKUPS: [Lookup; 8] = [
+    lifecycle::handler,
+    tiering::handler,
+    tiering::rules::handler,
+    tiering::audit::handler,
+    tiering::recover::handler,
+    import::handler,
+    replication::handler,
+    notification::handler,
+];
+
+/// The handler of a job.
+pub(super) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
+    LOOKUPS.iter().find_map(|lookup| lookup(spec))
+}

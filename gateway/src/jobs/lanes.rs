@@ -1,0 +1,78 @@
+//! Runs the items of a page concurrently, in order within each key.
+
+use std::collections::VecDeque;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+
+use super::JobError;
+
+/// The most keys that one task works on at once.
+const LANES_MAX: usize = 16;
+
+/// Runs `step` on every item. A lane holds the items of one key, each with its index in the page,
+/// and lanes are ordered by their first index. After each step, `reached` receives the index of the
+/// first unfinished item, or `len`. After an error, steps in flight finish and no more begin.
+pub(super) async fn run<T, F: Future<Output = Result<(), JobError>>>(
+    lanes: Vec<VecDeque<(usize, T)>>,
+    len: usize,
+    step: impl Fn(T) -> F,
+    mut reached: impl FnMut(usize),
+) -> Result<(), JobError> {
+    let mut pending = vec![false; len];
+    for (index, _) in lanes.iter().flatten() {
+        pending[*index] = true;
+    }
+    let begin = |mut lane: VecDeque<(usize, T)>| {
+        let (index, item) = lane.pop_front()?;
+        let work = step(item);
+        Some(async move { (work.await, index, lane) })
+    };
+    let (mut lanes, mut running) = (lanes.into_iter(), FuturesUnordered::new());
+    let (mut first, mut result) = (0, Ok(()));
+    loop {
+        first += pending[first..].iter().take_while(|one| !**one).count();
+        reached(first);
+        while result.is_ok()
+            && running.len() < LANES_MAX
+            && let Some(lane) = lanes.next()
+        {
+            running.extend(begin(lane));
+        }
+        match running.next().await {
+            None => return result,
+            Some((Ok(()), index, lane)) => {
+                pending[index] = false;
+                if result.is_ok() {
+                    running.extend(begin(lane));
+                }
+            }
+            Some((Err(JobError::Interrupted), ..)) => return Err(JobError::Interrupted),
+            Some((error, ..)) => result = result.and(error),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_position_never_passes_a_failed_item_and_its_key_stops() {
+        let lanes = [vec![0, 2, 5], vec![1], vec![4]];
+        let lanes = lanes.map(|lane| lane.into_iter().map(|index| (index, index)).collect());
+        let (visited, mut position) = (Mutex::new(Vec::new()), 0);
+        let step = |index| {
+            visited.lock().push(index);
+            std::future::ready(match index {
+                2 => Err(JobError::Retry("down".to_owned())),
+                _ => Ok(()),
+            })
+        };
+        let result = run(lanes.into(), 6, step, |index| position = index).await;
+        assert_eq!(result, Err(JobError::Retry("down".to_owned())));
+        assert_eq!((position, visited.into_inner()), (2, vec![0, 1, 4, 2]));
+    }
+}

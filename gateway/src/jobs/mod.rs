@@ -1,0 +1,98 @@
+//! Background jobs: leased, resumable work that all gateways share.
+//!
+//! A job is a document of the root group. It runs as *tasks*, which are rows of the partitions with
+//! a lease, a fence and a cursor. Every gateway has a [`JobRunner`] that claims the tasks that are
+//! due. A [`Handler`] supplies the work of one kind of job, and must be idempotent: after a crash,
+//! another gateway repeats everything since the last saved cursor.
+
+mod catalog;
+mod drain;
+mod error;
+mod execution;
+mod kinds;
+mod lanes;
+mod metrics;
+mod pace;
+pub(crate) mod read_only;
+mod report;
+mod runner;
+mod scan;
+mod schedule;
+mod spec;
+mod state;
+mod task;
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use enfilade_cluster::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_cluster::api::work::Queue;
+
+pub use self::catalog::{Control, JobState, control, submit, submit_with, unfinished};
+pub use self::error::JobError;
+pub(crate) use self::metrics::JobMetrics;
+pub(crate) use self::pace::{ClientRequest, Pacer};
+pub use self::report::{Backlog, JobReport, TaskReport, id_of, paused, report, reports};
+pub use self::runner::JobRunner;
+pub use self::spec::{JobSpec, MoveAction};
+pub use self::state::Progress;
+pub(crate) use self::task::TaskContext;
+use crate::s3::Backend;
+
+/// The kind of the bucket document that refuses S3 writes while an import or a recovery lists.
+pub const READ_ONLY: &str = "read-only";
+
+/// The kind of the cluster document that holds the watermarks.
+pub const WATERMARKS: &str = "watermarks";
+
+/// The default and the maximum of [`day`].
+pub const REAL_DAY: Duration = Duration::from_secs(86_400);
+
+/// The kind of the cluster document that holds a shortened day, in decimal seconds.
+const DAY: &str = "lifecycle-day";
+
+/// The length of a day in lifecycle and tiering rules. Object lock never uses it.
+pub fn day(documents: &Documents) -> Duration {
+    let document = documents.get(&DocumentKey::cluster(DAY, ""));
+    let seconds = document.and_then(|one| std::str::from_utf8(&one.body).ok()?.parse().ok());
+    let day = seconds.map(Duration::from_secs);
+    day.filter(|day| !day.is_zero())
+        .map_or(REAL_DAY, |day| day.min(REAL_DAY))
+}
+
+/// The edit that sets [`day`]; `None` unless `day` is from one second to [`REAL_DAY`].
+pub fn set_day(day: Duration) -> Option<DocumentEdit> {
+    let key = DocumentKey::cluster(DAY, "");
+    match day.as_secs() {
+        _ if day == REAL_DAY => Some(DocumentEdit::delete(key)),
+        seconds @ 1.. if day < REAL_DAY => Some(DocumentEdit::put(key, seconds.to_string())),
+        _ => None,
+    }
+}
+
+/// How a job divides into tasks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Shape {
+    /// One task per partition.
+    Scan,
+    /// One task, in the first partition.
+    Single,
+    /// One task for each partition whose queue has entries that are due.
+    Drain(Queue),
+}
+
+/// The work of one kind of job.
+#[async_trait]
+pub(crate) trait Handler: Send + Sync {
+    /// How the job divides into tasks.
+    fn shape(&self) -> Shape;
+
+    /// Runs one task. `Ok` means that the task is done, or that a queue has nothing due. The
+    /// future is dropped when the lease is lost or the job is paused.
+    async fn run(&self, task: &TaskContext) -> Result<(), JobError>;
+
+    /// Runs at least once, under a lease, after all tasks have succeeded and were closed.
+    async fn finish(&self, _backend: &Backend) -> Result<(), JobError> {
+        Ok(())
+    }
+}

@@ -1,0 +1,87 @@
+//! Gives client requests priority over jobs.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use enfilade_cluster::env::Clock;
+
+/// Jobs always run in the first [`SHARE_MS`] of each period. Periods follow the wall clock, so that
+/// all gateways leave the drives to clients at the same time.
+const PERIOD_MS: u64 = 1000;
+const SHARE_MS: u64 = 250;
+
+/// The interval at which a waiting job looks for a moment without requests.
+const POLL_MS: u64 = 20;
+
+/// Counts the client requests in flight on a gateway.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Pacer(Arc<AtomicUsize>);
+
+/// A client request, in flight until it is dropped.
+#[derive(Debug)]
+pub(crate) struct ClientRequest(Pacer);
+
+impl Pacer {
+    pub(crate) fn request(&self) -> ClientRequest {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        ClientRequest(self.clone())
+    }
+
+    /// Waits until no request is in flight or the jobs' share begins. Returns the time waited.
+    pub(super) async fn wait(&self, clock: &dyn Clock) -> Duration {
+        let mut waited = 0;
+        while self.0.load(Ordering::Relaxed) > 0 && waited < PERIOD_MS - SHARE_MS {
+            let phase = clock.wall_ms() % PERIOD_MS;
+            if phase < SHARE_MS {
+                break;
+            }
+            let step = POLL_MS.min(PERIOD_MS - phase);
+            clock.sleep(Duration::from_millis(step)).await;
+            waited += step;
+        }
+        Duration::from_millis(waited)
+    }
+}
+
+impl Drop for ClientRequest {
+    fn drop(&mut self) {
+        self.0.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicU64;
+
+    use super::*;
+
+    struct SteppedClock(AtomicU64);
+
+    #[async_trait::async_trait]
+    impl Clock for SteppedClock {
+        fn now(&self) -> Duration {
+            Duration::from_millis(self.wall_ms())
+        }
+
+        fn wall_ms(&self) -> u64 {
+            self.0.load(Ordering::Relaxed)
+        }
+
+        async fn sleep(&self, time: Duration) {
+            self.0.fetch_add(time.as_millis() as u64, Ordering::Relaxed);
+        }
+    }
+
+    #[tokio::test]
+    async fn jobs_wait_for_clients_outside_their_share() {
+        let (pacer, clock) = (Pacer::default(), SteppedClock(AtomicU64::new(7400)));
+        assert_eq!(pacer.wait(&clock).await, Duration::ZERO);
+        let request = pacer.request();
+        assert_eq!(pacer.wait(&clock).await, Duration::from_millis(600));
+        assert_eq!(pacer.wait(&clock).await, Duration::ZERO);
+        clock.sleep(Duration::from_millis(SHARE_MS)).await;
+        drop(request);
+        assert_eq!(pacer.wait(&clock).await, Duration::ZERO);
+    }
+}

@@ -1,0 +1,256 @@
+//! Descriptions of jobs for operators.
+
+use enfilade_cluster::api::MetadataClient;
+use enfilade_cluster::api::document::Documents;
+use enfilade_cluster::api::error::MetadataError;
+use enfilade_cluster::api::root::RootView;
+use enfilade_cluster::api::work::{JobId, Queue, WorkStatus};
+use serde::{Deserialize, Serialize};
+
+use super::catalog::{self, Job};
+use super::state::{TaskState, printable};
+use super::{JobSpec, JobState, Shape, kinds, schedule};
+use crate::remotes;
+
+/// The state and progress of a job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobReport {
+    /// Twelve hex digits, or the name of a standing job, such as `garbage-COLD`.
+    pub id: String,
+    /// Its kind, such as `migrate`.
+    pub kind: String,
+    /// The bucket, prefix and remote that it works on.
+    pub subject: String,
+    /// Its state.
+    pub state: JobState,
+    /// Whether it exists as long as its rules or its remote, instead of ending.
+    pub standing: bool,
+    /// Whether it only reports what it would do.
+    pub dry_run: bool,
+    /// The Unix time of its submission.
+    pub created_ms: Option<u64>,
+    /// The Unix time of its end.
+    pub ended_ms: Option<u64>,
+    /// Versions or queue entries examined.
+    pub scanned: u64,
+    /// An upper estimate of the final value of `scanned`, if one is known.
+    pub total: Option<u64>,
+    /// Objects acted on.
+    pub objects: u64,
+    /// The size of those objects.
+    pub bytes: u64,
+    /// Objects that the job had to leave.
+    pub skipped: u64,
+    /// Objects on which the job failed.
+    pub failed: u64,
+    /// The first findings or errors.
+    pub notes: Vec<String>,
+    /// The cause of its failure, or of a task's retries.
+    pub error: Option<String>,
+    /// The queue that it delivers.
+    pub backlog: Option<Backlog>,
+    /// Its tasks, until it has ended.
+    pub tasks: Vec<TaskReport>,
+}
+
+/// The part of a job in one partition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskReport {
+    /// The partition.
+    pub partition: u32,
+    /// `waiting`, `running`, `retrying` or `done`.
+    pub state: String,
+    /// The gateway that runs it.
+    pub holder: Option<String>,
+    /// Versions or queue entries examined.
+    pub scanned: u64,
+    /// The cause of its last failed attempt.
+    pub error: Option<String>,
+}
+
+/// The entries of a queue in all partitions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Backlog {
+    /// The number of entries.
+    pub entries: u64,
+    /// The age of the oldest.
+    pub oldest_seconds: u64,
+    /// Entries dropped because the queue was full.
+    pub dropped: u64,
+}
+
+impl Backlog {
+    pub(super) fn of(queue: Queue, partitions: &[WorkStatus]) -> Self {
+        let mut backlog = Self::default();
+        for partition in partitions {
+            if let Some(status) = partition.queue(queue) {
+                let since = status.head.map_or(partition.now, |(_, since)| since);
+                let age = partition.now.0.saturating_sub(since.0) / 1000;
+                backlog.entries += status.len;
+                backlog.dropped += status.dropped;
+                backlog.oldest_seconds = backlog.oldest_seconds.max(age);
+            }
+        }
+        backlog
+    }
+}
+
+/// The id by which operators know a job.
+fn name(job: &Job, documents: &Documents) -> String {
+    let spec = &job.record.spec;
+    if !job.is_standing() {
+        return catalog::key(job.id).name;
+    }
+    match spec.remote().and_then(|id| remotes::by_id(documents, id)) {
+        Some(remote) => format!("{}-{}", spec.kind(), remote.name),
+        None => spec.kind().to_owned(),
+    }
+}
+
+/// Looks up a job by its [`JobReport::id`].
+pub fn id_of(documents: &Documents, text: &str) -> Option<JobId> {
+    let mut all = catalog::all(documents).into_iter();
+    Some(all.find(|job| name(job, documents) == text)?.id)
+}
+
+/// The ids of the jobs that are paused.
+pub fn paused(documents: &Documents) -> Vec<String> {
+    let all = catalog::all(documents).into_iter();
+    let paused = all.filter(|job| job.record.state == JobState::Paused);
+    paused.map(|job| name(&job, documents)).collect()
+}
+
+/// Describes all jobs: the standing ones, then the submitted ones from the oldest.
+///
+/// # Errors
+/// When a partition does not respond.
+pub async fn reports(
+    metadata: &dyn MetadataClient,
+    root: &RootView,
+    documents: &Documents,
+) -> Result<Vec<JobReport>, MetadataError> {
+    describe_all(metadata, root, documents, &catalog::all(documents)).await
+}
+
+/// Describes one job; `None` if it does not exist.
+///
+/// # Errors
+/// When a partition does not respond.
+pub async fn report(
+    metadata: &dyn MetadataClient,
+    root: &RootView,
+    documents: &Documents,
+    id: JobId,
+) -> Result<Option<JobReport>, MetadataError> {
+    let mut jobs = catalog::all(documents);
+    jobs.retain(|job| job.id == id);
+    Ok(describe_all(metadata, root, documents, &jobs).await?.pop())
+}
+
+async fn describe_all(
+    metadata: &dyn MetadataClient,
+    root: &RootView,
+    documents: &Documents,
+    jobs: &[Job],
+) -> Result<Vec<JobReport>, MetadataError> {
+    let partitions = match jobs.iter().all(|job| job.record.state.has_ended()) {
+        true => Vec::new(),
+        false => metadata.work().status().await?,
+    };
+    let mut reports = Vec::new();
+    for job in jobs {
+        let mut report = describe(job, root, documents, &partitions);
+        if !report.standing && !report.state.has_ended() {
+            report.total = total(metadata, root, &job.record.spec).await?;
+        }
+        reports.push(report);
+    }
+    Ok(reports)
+}
+
+/// The number of versions in the buckets that a job scans.
+async fn total(
+    metadata: &dyn MetadataClient,
+    root: &RootView,
+    spec: &JobSpec,
+) -> Result<Option<u64>, MetadataError> {
+    if kinds::handler(spec).is_none_or(|handler| handler.shape() != Shape::Scan) {
+        return Ok(None);
+    }
+    let exists = |id: &_| root.buckets.values().any(|bucket| bucket.id == *id);
+    let Some(bucket) = spec.bucket().filter(exists) else {
+        return Ok(None);
+    };
+    let usage = metadata.usage(bucket).await?;
+    Ok(u64::try_from(usage.objects + usage.older + usage.markers).ok())
+}
+
+fn describe(
+    job: &Job,
+    root: &RootView,
+    documents: &Documents,
+    partitions: &[WorkStatus],
+) -> JobReport {
+    let (record, spec) = (&job.record, &job.record.spec);
+    let (progress, tasks) = match record.state.has_ended() {
+        true => (record.progress.clone(), Vec::new()),
+        false => (catalog::totals(job.id, partitions), tasks(job, partitions)),
+    };
+    let closing = partitions.first();
+    let closing = closing.and_then(|first| first.task(job.closing_id()));
+    let closing = closing.filter(|_| !job.is_standing() && !record.state.has_ended());
+    let error = (record.error.clone())
+        .or_else(|| tasks.iter().find_map(|task| task.error.clone()))
+        .or_else(|| TaskState::of(closing?).error);
+    JobReport {
+        id: name(job, documents),
+        kind: spec.kind().to_owned(),
+        subject: printable(&spec.subject(root, documents)),
+        state: record.state,
+        standing: job.is_standing(),
+        dry_run: spec.is_dry_run(),
+        created_ms: (!job.is_standing()).then_some(record.created_ms),
+        ended_ms: record.ended_ms,
+        scanned: progress.scanned,
+        total: None,
+        objects: progress.objects,
+        bytes: progress.bytes,
+        skipped: progress.skipped,
+        failed: progress.failed,
+        notes: progress.notes,
+        error,
+        backlog: match spec {
+            JobSpec::Queue(queue) => Some(Backlog::of(*queue, partitions)),
+            _ => None,
+        },
+        tasks,
+    }
+}
+
+fn tasks(job: &Job, partitions: &[WorkStatus]) -> Vec<TaskReport> {
+    let shape = kinds::handler(&job.record.spec).map_or(Shape::Scan, |handler| handler.shape());
+    let describe = |partition: &WorkStatus| {
+        let task = partition.task(job.id);
+        let state = task.map(TaskState::of).unwrap_or_default();
+        let held = task.filter(|task| task.is_leased(partition.now));
+        let is_done = match shape {
+            Shape::Drain(queue) => partition.queue(queue).is_none_or(|q| q.len == 0),
+            Shape::Scan | Shape::Single => task.is_some_and(|task| task.done),
+        };
+        let name = match held {
+            Some(_) => "running",
+            None if is_done => "done",
+            None if state.error.is_some() => "retrying",
+            None => "waiting",
+        };
+        TaskReport {
+            partition: partition.partition.get(),
+            state: name.to_owned(),
+            holder: held.map(|task| task.holder.clone()),
+            scanned: state.progress.scanned,
+            error: state.error,
+        }
+    };
+    let partitions = schedule::partitions_of(shape, partitions);
+    partitions.iter().map(describe).collect()
+}

@@ -1,0 +1,337 @@
+//! The worker of a gateway that finds due tasks and runs them.
+
+use std::collections::HashMap;
+use std::mem::take;
+use std::sync::Arc;
+use std::time::Duration;
+
+use enfilade_cluster::api::document::Documents;
+use enfilade_cluster::api::work::{JobId, TaskOp, WorkStatus};
+use enfilade_cluster::workers::Supervisor;
+use tokio::task::{self, JoinSet};
+use tokio_util::sync::CancellationToken;
+
+use super::catalog::{self, Job};
+use super::schedule::{self, Claim, Timing};
+use super::spec::SUBMITTED_END;
+use super::{JobError, JobMetrics, JobSpec, JobState, Pacer, Shape, drain, execution, kinds};
+use crate::s3::Backend;
+
+/// The interval between two looks at the partitions, and its growth with each of them.
+const POLL: Duration = Duration::from_millis(250);
+const POLL_PER_PARTITION: Duration = Duration::from_millis(20);
+
+/// The interval while only standing scans exist, unless their period is shorter.
+const POLL_IDLE: Duration = Duration::from_secs(10);
+
+/// The most tasks of one job on one gateway.
+const JOB_TASKS_MAX: usize = 2;
+
+/// The most tasks of submitted jobs on one gateway. Standing jobs do not count, so a long scan
+/// delays no queue.
+const SUBMITTED_TASKS_MAX: usize = 4;
+
+/// The time between seeing an expired lease and claiming its task. The first tick of an idle
+/// partition can end a new lease at once, and a holder that is alive renews it within this time.
+const TAKEOVER_DELAY: Duration = Duration::from_secs(5);
+
+/// The rows of an ended job refuse the writes of a stalled gateway for this long.
+const ROWS_KEPT_MS: u64 = 10 * 60 * 1000;
+
+/// Ended jobs are listed for a week, up to this number.
+const ENDED_MAX: usize = 200;
+const ENDED_KEPT_MS: u64 = 7 * 86_400_000;
+
+/// The time that tasks get to release their leases at shutdown.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Runs jobs on a gateway. Dropping it abandons its leases, as a crash does.
+pub struct JobRunner {
+    workers: Supervisor,
+}
+
+/// The parts of a gateway that tasks use.
+pub(super) struct Shared {
+    pub(super) backend: Backend,
+    pub(super) metrics: JobMetrics,
+    pub(super) pacer: Pacer,
+    /// The name of this gateway in leases.
+    pub(super) holder: String,
+}
+
+impl JobRunner {
+    pub(crate) fn start(backend: Backend, metrics: JobMetrics, pacer: Pacer, holder: &str) -> Self {
+        let stop = CancellationToken::new();
+        let workers = Supervisor::new(Arc::clone(&backend.env.clock), stop.clone());
+        let shared = Arc::new(Shared {
+            backend,
+            metrics,
+            pacer,
+            holder: holder.to_owned(),
+        });
+        workers.spawn("jobs", move || {
+            let dispatcher = Dispatcher {
+                shared: Arc::clone(&shared),
+                documents: Arc::default(),
+                jobs: Vec::new(),
+                tasks: JoinSet::new(),
+                slots: HashMap::new(),
+                expired: HashMap::new(),
+                stop: stop.clone(),
+            };
+            dispatcher.run()
+        });
+        Self { workers }
+    }
+
+    /// Stops all tasks and releases their leases, so that other gateways continue at once.
+    pub async fn stop(self) {
+        self.workers.shutdown().await;
+    }
+}
+
+/// A task that this gateway runs.
+struct Slot {
+    job: JobId,
+    claim: Claim,
+    /// Whether it counts towards [`SUBMITTED_TASKS_MAX`].
+    limited: bool,
+    stop: CancellationToken,
+    gauge: prometheus::IntGauge,
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.gauge.dec();
+    }
+}
+
+struct Dispatcher {
+    shared: Arc<Shared>,
+    /// The snapshot that `jobs` was derived from.
+    documents: Arc<Documents>,
+    jobs: Vec<Job>,
+    tasks: JoinSet<bool>,
+    slots: HashMap<task::Id, Slot>,
+    /// The time at which each expired lease was first seen.
+    expired: HashMap<Claim, Duration>,
+    stop: CancellationToken,
+}
+
+impl Dispatcher {
+    async fn run(mut self) {
+        let (stop, shared) = (self.stop.clone(), Arc::clone(&self.shared));
+        let work = async {
+            loop {
+                let interval = self.round().await.unwrap_or_else(|error| {
+                    tracing::debug!(%error, "failed to look for due tasks; retrying");
+                    Some(POLL * 4)
+                });
+                self.wait(interval).await;
+            }
+        };
+        stop.run_until_cancelled(work).await;
+        tokio::select! {
+            () = async { while self.tasks.join_next().await.is_some() {} } => {}
+            () = shared.backend.env.clock.sleep(RELEASE_TIMEOUT) => {}
+        }
+    }
+
+    /// Waits until the documents change, a task is done, or `interval` has passed.
+    async fn wait(&mut self, interval: Option<Duration>) {
+        let Backend { env, view, .. } = &self.shared.backend;
+        let (mut changes, known) = (view.changes(), self.documents.revision());
+        let was_recovering = changes.borrow().is_recovering();
+        // The jitter lets different gateways be the first to see a due task.
+        let jitter = 0.75 + (env.random.next_u64() % 512) as f64 / 1024.0;
+        let timer = async {
+            match interval {
+                Some(interval) => env.clock.sleep(interval.mul_f64(jitter)).await,
+                None => std::future::pending().await,
+            }
+        };
+        let mut timer = std::pin::pin!(timer);
+        while view.documents().revision() == known && view.root().is_recovering() == was_recovering
+        {
+            tokio::select! {
+                () = &mut timer => return,
+                Ok(()) = changes.changed() => {}
+                Some(ended) = self.tasks.join_next_with_id() => {
+                    let (id, done) = ended.unwrap_or_else(|error| (error.id(), false));
+                    self.slots.remove(&id);
+                    if done {
+                        return;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Starts the due tasks. Returns the time until the next round; `None` without any work.
+    async fn round(&mut self) -> Result<Option<Duration>, JobError> {
+        let shared = Arc::clone(&self.shared);
+        let Backend { view, env, .. } = &shared.backend;
+        while let Some(ended) = self.tasks.try_join_next_with_id() {
+            self.slots
+                .remove(&ended.map_or_else(|error| error.id(), |(id, _)| id));
+        }
+        let suspended = view.wait_fresh().await?.is_recovering();
+        let documents = view.documents();
+        if documents.revision() != self.documents.revision() {
+            self.jobs = catalog::all(&documents);
+            self.documents = documents;
+            shared.metrics.forget_queues();
+        }
+        for slot in self.slots.values() {
+            let runs = |job: &Job| job.id == slot.job && job.record.state == JobState::Running;
+            if suspended || !self.jobs.iter().any(runs) {
+                slot.stop.cancel();
+            }
+        }
+        if suspended {
+            return Ok(Some(POLL * 4));
+        }
+        let now_ms = env.clock.wall_ms();
+        let interval = self
+            .jobs
+            .iter()
+            .filter_map(|job| self.interval(job, now_ms));
+        let Some(interval) = interval.min() else {
+            self.purge(now_ms).await?;
+            return Ok((!self.jobs.is_empty()).then_some(POLL_IDLE * 360));
+        };
+        let partitions = shared.backend.metadata.work().status().await?;
+        (shared.metrics).observe(&self.jobs, &self.documents, &partitions);
+        self.start_due(&partitions);
+        self.remove_rows(&partitions, now_ms).await?;
+        self.purge(now_ms).await?;
+        let interval = if self.expired.is_empty() {
+            interval
+        } else {
+            POLL
+        };
+        Ok(Some(
+            interval + POLL_PER_PARTITION * partitions.len() as u32,
+        ))
+    }
+
+    /// The interval at which a job needs a look at the partitions.
+    fn interval(&self, job: &Job, now_ms: u64) -> Option<Duration> {
+        match (&job.record.spec, job.record.ended_ms) {
+            (_, Some(ended)) => (now_ms < ended + 2 * ROWS_KEPT_MS).then_some(POLL_IDLE * 6),
+            (JobSpec::Queue(_), _) => Some(POLL),
+            _ if job.record.state == JobState::Paused => None,
+            (spec, _) if job.is_standing() => {
+                let period = schedule::period(spec, super::day(&self.documents));
+                Some((period / 2).min(POLL_IDLE))
+            }
+            _ => Some(POLL),
+        }
+    }
+
+    fn start_due(&mut self, partitions: &[WorkStatus]) {
+        let day = super::day(&self.documents);
+        let (now, seen) = (self.shared.backend.env.clock.now(), take(&mut self.expired));
+        let running = self.jobs.iter();
+        for job in running.filter(|job| job.record.state == JobState::Running) {
+            let Some(shape) = kinds::handler(&job.record.spec).map(|one| one.shape()) else {
+                continue;
+            };
+            let min_age = match shape {
+                Shape::Drain(queue) => drain::min_age(queue, &self.documents),
+                Shape::Scan | Shape::Single => None,
+            };
+            let min_age = min_age.unwrap_or(Duration::MAX);
+            let mut claims = schedule::due(job, shape, Timing { day, min_age }, partitions);
+            // In random order, gateways rarely compete for a task and no partition starves.
+            claims.sort_by_cached_key(|_| self.shared.backend.env.random.next_u64());
+            for claim in claims {
+                if claim.expired.is_some() {
+                    let since = seen.get(&claim).copied().unwrap_or(now);
+                    self.expired.insert(claim, since);
+                    if now < since + TAKEOVER_DELAY {
+                        continue;
+                    }
+                }
+                let limited = !job.is_standing() && claim.id == job.id;
+                if !has_room(&self.slots, job.id, claim, limited) {
+                    continue;
+                }
+                let (shared, stop) = (Arc::clone(&self.shared), self.stop.child_token());
+                let gauge = (shared.metrics.tasks).with_label_values(&[job.record.spec.kind()]);
+                gauge.inc();
+                shared.metrics.expose(job.record.spec.kind());
+                let work = execution::run(shared, job.clone(), claim, stop.clone());
+                let slot = Slot {
+                    job: job.id,
+                    claim,
+                    limited,
+                    stop,
+                    gauge,
+                };
+                self.slots.insert(self.tasks.spawn(work).id(), slot);
+            }
+        }
+    }
+
+    /// Removes the rows of jobs that ended long ago or no longer exist.
+    async fn remove_rows(&self, partitions: &[WorkStatus], now_ms: u64) -> Result<(), JobError> {
+        let backend = &self.shared.backend;
+        let is_obsolete = |row: JobId| {
+            let standing = row.0 >> 56 != 0;
+            let id = JobId(if standing {
+                row.0
+            } else {
+                row.0 % SUBMITTED_END
+            });
+            match self.jobs.iter().find(|job| job.id == id) {
+                Some(job) => (job.record.ended_ms).is_some_and(|at| at + ROWS_KEPT_MS < now_ms),
+                // Only the queues of a removed remote never return.
+                None if standing => row.0 << 8 != 0,
+                None => self.documents.get(&catalog::key(id)).is_none(),
+            }
+        };
+        let mut obsolete = Vec::new();
+        for status in partitions {
+            let rows = status.tasks.iter().filter(|task| is_obsolete(task.job));
+            obsolete.extend(rows.map(|task| (status.partition, task.job)));
+        }
+        if obsolete.is_empty() {
+            return Ok(());
+        }
+        // A row may belong to a job that is newer than this gateway's documents.
+        backend.view.refresh().await?;
+        if backend.view.documents().revision() == self.documents.revision() {
+            for (partition, id) in obsolete.into_iter().take(16) {
+                let removed = backend.metadata.work().task(partition, id, TaskOp::Remove);
+                drop(removed.await?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the documents of old jobs.
+    async fn purge(&self, now_ms: u64) -> Result<(), JobError> {
+        let ended = self.jobs.iter();
+        let mut ended: Vec<_> = ended
+            .filter_map(|j| Some((j.record.ended_ms?, j)))
+            .collect();
+        ended.sort_by_key(|(at, _)| *at);
+        let expired = ended.partition_point(|(at, _)| at + ENDED_KEPT_MS < now_ms);
+        let count = expired.max(ended.len().saturating_sub(ENDED_MAX)).min(16);
+        if count > 0 {
+            let edits = ended[..count].iter().map(|(_, job)| job.delete()).collect();
+            let Backend { metadata, env, .. } = &self.shared.backend;
+            // A refusal means that another gateway was first.
+            drop(catalog::edit(&**metadata, env, edits).await?);
+        }
+        Ok(())
+    }
+}
+
+fn has_room(slots: &HashMap<task::Id, Slot>, job: JobId, claim: Claim, limited: bool) -> bool {
+    let count = |test: &dyn Fn(&Slot) -> bool| slots.values().filter(|slot| test(slot)).count();
+    count(&|slot| (slot.claim.id, slot.claim.partition) == (claim.id, claim.partition)) == 0
+        && count(&|slot| slot.job == job) < JOB_TASKS_MAX
+        && (!limited || count(&|slot| slot.limited) < SUBMITTED_TASKS_MAX)
+}

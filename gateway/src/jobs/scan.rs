@@ -1,0 +1,128 @@
+//! Visits the versions of a partition from a task's cursor.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use enfilade_cluster::api::root::Bucket;
+use enfilade_cluster::api::work::{ScanCursor, ScanPage, ScanQuery, ScannedVersion};
+
+use super::{JobError, TaskContext, lanes};
+
+/// The most versions of one page. A task holds one page in memory.
+const PAGE: u32 = 1000;
+
+impl TaskContext {
+    /// Visits the versions under the prefixes, from the durable cursor on. `select` is the cheap
+    /// filter. `visit` runs concurrently for different keys, and from the newest version of a key.
+    ///
+    /// A visit that returns `Failed` is counted and passed. So is `Retry` in a standing job, whose
+    /// next pass repeats it.
+    ///
+    /// # Errors
+    /// The first other error. The cursor is then just before that version.
+    pub(crate) async fn scan<T: Send, F: Future<Output = Result<(), JobError>> + Send>(
+        &self,
+        mut buckets: Vec<(Bucket, String)>,
+        select: impl Fn(&Bucket, &ScannedVersion) -> Option<T> + Send + Sync,
+        visit: impl Fn(Bucket, ScannedVersion, T) -> F + Send + Sync,
+    ) -> Result<(), JobError> {
+        buckets.retain(|(bucket, _)| self.covers(bucket));
+        buckets.sort_by(|a, b| (a.0.id, &a.1).cmp(&(b.0.id, &b.1)));
+        buckets.dedup_by(|inner, outer| inner.0.id == outer.0.id && inner.1.starts_with(&outer.1));
+        for (bucket, prefix) in &buckets {
+            let cursor = self.position.lock().cursor.clone();
+            let mut after = match cursor {
+                Some(at) if at.bucket == bucket.id && at.key.starts_with(prefix) => Some(at),
+                Some(at) if (at.bucket, &at.key) > (bucket.id, prefix) => continue,
+                _ => None,
+            };
+            loop {
+                self.pace(0).await;
+                let query = ScanQuery {
+                    bucket: bucket.id,
+                    prefix: prefix.clone(),
+                    after,
+                    limit: PAGE,
+                };
+                let work = self.backend().metadata.work();
+                let ScanPage { versions, next } = work.scan(self.partition, query).await?;
+                self.visit_page(bucket, versions, &select, &visit).await?;
+                let Some(next) = next else {
+                    break;
+                };
+                self.advance(next.clone());
+                after = Some(next);
+                // An in-process client may never yield, and the lease is renewed on this task.
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(())
+    }
+
+    fn advance(&self, cursor: ScanCursor) {
+        let mut position = self.position.lock();
+        if position.cursor.as_ref() != Some(&cursor) {
+            position.cursor = Some(cursor);
+            position.state.clear_error();
+        }
+    }
+
+    async fn visit_page<T: Send, F: Future<Output = Result<(), JobError>> + Send>(
+        &self,
+        bucket: &Bucket,
+        versions: Vec<ScannedVersion>,
+        select: &(impl Fn(&Bucket, &ScannedVersion) -> Option<T> + Send + Sync),
+        visit: &(impl Fn(Bucket, ScannedVersion, T) -> F + Send + Sync),
+    ) -> Result<(), JobError> {
+        let len = versions.len();
+        // The position before each selected version, by index.
+        let mut cursors = BTreeMap::new();
+        let mut choices = Vec::with_capacity(len);
+        for (index, version) in versions.iter().enumerate() {
+            let choice = select(bucket, version);
+            if choice.is_some() && index > 0 {
+                cursors.insert(index, versions[index - 1].cursor(bucket.id));
+            }
+            choices.push(choice);
+        }
+        cursors.extend(versions.last().map(|last| (len, last.cursor(bucket.id))));
+        let mut keys: Vec<VecDeque<(usize, (ScannedVersion, T))>> = Vec::new();
+        for (index, (version, choice)) in versions.into_iter().zip(choices).enumerate() {
+            let Some(choice) = choice else {
+                continue;
+            };
+            let lane = keys
+                .last_mut()
+                .filter(|lane| lane[0].1.0.key == version.key);
+            match lane {
+                Some(lane) => lane.push_back((index, (version, choice))),
+                None => keys.push(VecDeque::from([(index, (version, choice))])),
+            }
+        }
+        let step = |(version, choice): (ScannedVersion, T)| {
+            let key = version.key.clone();
+            let work = visit(bucket.clone(), version, choice);
+            async move {
+                let object = || format!("{}/{key}", bucket.name);
+                match work.await {
+                    Err(JobError::Retry(cause)) if !self.job.is_standing() => {
+                        Err(JobError::Retry(format!("{}: {cause}", object())))
+                    }
+                    Err(JobError::Retry(cause) | JobError::Failed(cause)) => {
+                        self.count_failure(&object(), &cause);
+                        Ok(())
+                    }
+                    result => result,
+                }
+            }
+        };
+        let mut counted = 0;
+        let reached = |index: usize| {
+            if let Some(cursor) = cursors.remove(&index) {
+                self.advance(cursor);
+                self.progress(|progress| progress.scanned += (index - counted) as u64);
+                counted = index;
+            }
+        };
+        lanes::run(keys, len, step, reached).await
+    }
+}

@@ -1,0 +1,142 @@
+//! Decides which tasks are due. Pure.
+
+use std::time::Duration;
+
+use enfilade_cluster::api::command::GroupTime;
+use enfilade_cluster::api::work::{JobId, Queue, WorkStatus};
+use enfilade_placement::PartitionId;
+
+use super::catalog::Job;
+use super::state::{BACKOFF_MAX, TaskState};
+use super::{JobSpec, Shape};
+
+/// The number of passes of a standing scan per day.
+const PASSES_PER_DAY: u32 = 24;
+
+/// The shortest interval between passes.
+const PERIOD_MIN: Duration = Duration::from_millis(500);
+
+/// The longest interval between checks of the watermarks.
+const WATERMARKS_PERIOD: Duration = Duration::from_secs(5);
+
+/// A task to claim.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Claim {
+    pub(super) partition: PartitionId,
+    /// The job's id, or its [`Job::closing_id`].
+    pub(super) id: JobId,
+    /// The fence as it was read.
+    pub(super) fence: u64,
+    /// Whether a standing scan begins its next pass.
+    pub(super) restart: bool,
+    /// The end of a lease that its holder has not given up.
+    pub(super) expired: Option<GroupTime>,
+}
+
+/// The settings that the decision depends on.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Timing {
+    /// The length of a day.
+    pub(super) day: Duration,
+    /// The age at which the entries of the job's queue are due.
+    pub(super) min_age: Duration,
+}
+
+/// The partitions in which a job has tasks.
+pub(super) fn partitions_of(shape: Shape, partitions: &[WorkStatus]) -> &[WorkStatus] {
+    match shape {
+        Shape::Single => &partitions[..partitions.len().min(1)],
+        Shape::Scan | Shape::Drain(_) => partitions,
+    }
+}
+
+/// The interval between the passes of a standing scan.
+pub(super) fn period(spec: &JobSpec, day: Duration) -> Duration {
+    let period = (day / PASSES_PER_DAY).max(PERIOD_MIN);
+    match spec {
+        JobSpec::Watermarks => period.min(WATERMARKS_PERIOD),
+        // A pass follows each decision of the watermarks.
+        JobSpec::Spill => Duration::MAX,
+        _ => period,
+    }
+}
+
+/// The error with which a task has failed its job.
+pub(super) fn failure(id: JobId, partitions: &[WorkStatus]) -> Option<String> {
+    let tasks = partitions.iter().filter_map(|one| one.task(id));
+    let mut done = tasks.filter(|task| task.done);
+    done.find_map(|task| TaskState::of(task).error)
+}
+
+/// Whether all tasks of a job are done.
+pub(super) fn is_complete(id: JobId, shape: Shape, partitions: &[WorkStatus]) -> bool {
+    let mut own = partitions_of(shape, partitions).iter();
+    own.all(|one| one.task(id).is_some_and(|task| task.done))
+}
+
+/// The tasks of a running job that nobody holds and that have work.
+pub(super) fn due(job: &Job, shape: Shape, timing: Timing, all: &[WorkStatus]) -> Vec<Claim> {
+    if !job.is_standing() && (is_complete(job.id, shape, all) || failure(job.id, all).is_some()) {
+        let claim = all.first().and_then(|first| free(first, job.closing_id()));
+        return claim.into_iter().collect();
+    }
+    let is_due = |partition: &WorkStatus| match (shape, partition.task(job.id)) {
+        (Shape::Drain(queue), _) => has_due_entry(queue, timing.min_age, partition, all),
+        (_, Some(task)) if task.done => {
+            let (state, period) = (TaskState::of(task), period(&job.record.spec, timing.day));
+            // The difference also covers a pass that began before the clock was set back.
+            let elapsed = Duration::from_millis(partition.wall_ms.abs_diff(state.began_ms));
+            job.is_standing() && (state.rules < job.rules || elapsed >= period)
+        }
+        _ => true,
+    };
+    let due = partitions_of(shape, all).iter().filter(|one| is_due(one));
+    due.filter_map(|one| free(one, job.id)).collect()
+}
+
+/// A claim for a task, unless it is leased or backing off.
+fn free(partition: &WorkStatus, id: JobId) -> Option<Claim> {
+    let task = partition.task(id);
+    let is_busy = task.is_some_and(|task| {
+        let wait = (TaskState::of(task).retry_at_ms).saturating_sub(partition.wall_ms);
+        // A longer wait is the error of a clock.
+        task.is_leased(partition.now) || (1..=2 * BACKOFF_MAX.as_millis()).contains(&wait.into())
+    });
+    (!is_busy).then(|| Claim {
+        partition: partition.partition,
+        id,
+        fence: task.map_or(0, |task| task.fence),
+        restart: task.is_some_and(|task| task.done),
+        expired: task
+            .filter(|task| !task.done && TaskState::of(task).released != task.fence)
+            .map(|task| task.lease_until),
+    })
+}
+
+fn has_due_entry(queue: Queue, age: Duration, partition: &WorkStatus, all: &[WorkStatus]) -> bool {
+    let Some(status) = partition.queue(queue) else {
+        return false;
+    };
+    let is_due = |(_, since): (u64, _)| is_entry_due(queue, since, age, partition);
+    status.head.is_some_and(is_due) && !status.waits(all)
+}
+
+/// Whether an entry is old enough. Garbage also waits for the manifest changes queued with it or
+/// before it, so that a deleted copy has its tombstone before it loses its data.
+pub(super) fn is_entry_due(
+    queue: Queue,
+    since: GroupTime,
+    min_age: Duration,
+    partition: &WorkStatus,
+) -> bool {
+    let manifests = match queue {
+        Queue::Garbage(remote) => partition.queue(Queue::Manifests(remote)),
+        _ => None,
+    };
+    let pending = manifests.and_then(|status| status.head);
+    Duration::from_millis(partition.now.0.saturating_sub(since.0)) >= min_age
+        && pending.is_none_or(|(_, oldest)| since < oldest)
+}
+
+#[cfg(test)]
+mod tests;

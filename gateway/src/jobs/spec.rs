@@ -1,0 +1,233 @@
+//! The kinds of jobs and their parameters.
+
+use enfilade_cluster::api::document::Documents;
+use enfilade_cluster::api::residency::RemoteId;
+use enfilade_cluster::api::root::RootView;
+use enfilade_cluster::api::work::{JobId, Queue};
+use enfilade_placement::BucketId;
+use serde::{Deserialize, Serialize};
+
+use crate::remotes;
+
+/// The ids of submitted jobs are below this bound.
+pub(super) const SUBMITTED_END: u64 = 1 << 48;
+
+/// The definition of a job. It is stored as JSON, so names never change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum JobSpec {
+    /// Moves the versions under a prefix to or from a tier.
+    Move {
+        /// The bucket.
+        bucket: BucketId,
+        /// The prefix of the keys.
+        prefix: String,
+        /// The direction.
+        action: MoveAction,
+        /// The target of a premigration or migration.
+        tier: Option<RemoteId>,
+        /// Selects only versions last modified and read before this Unix time.
+        colder_than_ms: Option<u64>,
+        /// Whether a recall also deletes the copies on tiers.
+        drop_remote: bool,
+        /// Counts objects and bytes, and changes nothing.
+        dry_run: bool,
+    },
+    /// Applies tiering rules to a bucket once.
+    Rules {
+        /// The bucket.
+        bucket: BucketId,
+        /// The prefix of the keys.
+        prefix: String,
+        /// Rules as JSON, for a dry run to use instead of the stored ones.
+        rules: Option<String>,
+        /// Counts objects and bytes, and changes nothing.
+        dry_run: bool,
+    },
+    /// Checks the copies on a tier against their records.
+    Audit {
+        /// The tier.
+        tier: RemoteId,
+        /// Whether to read the data, or only lengths and manifests.
+        deep: bool,
+        /// Whether to replace damaged copies.
+        repair: bool,
+    },
+    /// Finds objects on a tier that no record references.
+    Sweep {
+        /// The tier.
+        tier: RemoteId,
+        /// Whether to delete them.
+        repair: bool,
+    },
+    /// Recreates buckets and records from the manifests on a tier.
+    Recover {
+        /// The tier.
+        tier: RemoteId,
+        /// Counts objects and bytes, and changes nothing.
+        dry_run: bool,
+    },
+    /// Lists a remote bucket into a local one.
+    Import {
+        /// The local bucket; `None` in a dry run.
+        bucket: Option<BucketId>,
+        /// The remote bucket.
+        source: RemoteId,
+        /// Counts objects and bytes, and changes nothing.
+        dry_run: bool,
+    },
+    /// Queues a bucket's existing versions for replication.
+    Backfill {
+        /// The bucket.
+        bucket: BucketId,
+        /// Whether to include versions that are marked as replicated.
+        recheck: bool,
+        /// Counts objects and bytes, and changes nothing.
+        dry_run: bool,
+    },
+    /// Counts the data that watermarks would migrate, and changes nothing.
+    SpillPreview {
+        /// The high watermark, in percent.
+        high: u8,
+        /// The low watermark, in percent.
+        low: u8,
+        /// The default target.
+        tier: Option<RemoteId>,
+    },
+    /// Standing: executes lifecycle rules.
+    Lifecycle,
+    /// Standing: executes tiering rules, and ends restores.
+    Tiering,
+    /// Standing: compares the used space with the watermarks.
+    Watermarks,
+    /// Standing: migrates the coldest data while the cluster is above its watermarks.
+    Spill,
+    /// Standing: delivers the entries of a queue.
+    Queue(Queue),
+}
+
+/// The direction of a [`JobSpec::Move`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MoveAction {
+    /// Adds a copy on a tier.
+    Premigrate,
+    /// Adds a copy on a tier, then frees the local data.
+    Migrate,
+    /// Stores the data locally again.
+    Recall,
+}
+
+impl JobSpec {
+    /// The fixed id of a standing job; `None` for a job that is submitted and ends.
+    pub const fn standing_id(&self) -> Option<JobId> {
+        let (kind, remote) = match self {
+            Self::Lifecycle => (1, 0),
+            Self::Tiering => (2, 0),
+            Self::Watermarks => (3, 0),
+            Self::Queue(Queue::Placement) => (4, 0),
+            Self::Queue(Queue::Recalls) => (5, 0),
+            Self::Queue(Queue::Manifests(remote)) => (6, remote.0),
+            Self::Queue(Queue::Garbage(remote)) => (7, remote.0),
+            Self::Queue(Queue::Replication(remote)) => (8, remote.0),
+            Self::Queue(Queue::Notifications(remote)) => (9, remote.0),
+            Self::Spill => (10, 0),
+            _ => return None,
+        };
+        // Remote ids are random, so 56 of their bits tell them apart.
+        Some(JobId(kind << 56 | remote & ((1 << 56) - 1)))
+    }
+
+    /// The kind of the job, as a metric label and in listings.
+    pub const fn kind(&self) -> &'static str {
+        match self {
+            Self::Move { action, .. } => match action {
+                MoveAction::Premigrate => "premigrate",
+                MoveAction::Migrate => "migrate",
+                MoveAction::Recall => "recall",
+            },
+            Self::Rules { .. } => "rules",
+            Self::Audit { .. } => "audit",
+            Self::Sweep { .. } => "sweep",
+            Self::Recover { .. } => "recover",
+            Self::Import { .. } => "import",
+            Self::Backfill { .. } => "backfill",
+            Self::Lifecycle => "lifecycle",
+            Self::Tiering => "tiering",
+            Self::Watermarks => "watermarks",
+            Self::Spill | Self::SpillPreview { .. } => "spill",
+            Self::Queue(Queue::Placement) => "placement",
+            Self::Queue(Queue::Recalls) => "recalls",
+            Self::Queue(Queue::Manifests(_)) => "manifests",
+            Self::Queue(Queue::Garbage(_)) => "garbage",
+            Self::Queue(Queue::Replication(_)) => "replication",
+            Self::Queue(Queue::Notifications(_)) => "notifications",
+        }
+    }
+
+    /// Whether the job only reports what it would do.
+    pub const fn is_dry_run(&self) -> bool {
+        matches!(
+            self,
+            Self::Move { dry_run: true, .. }
+                | Self::Rules { dry_run: true, .. }
+                | Self::Recover { dry_run: true, .. }
+                | Self::Import { dry_run: true, .. }
+                | Self::Backfill { dry_run: true, .. }
+                | Self::SpillPreview { .. }
+        )
+    }
+
+    /// The bucket to which the job is limited.
+    pub const fn bucket(&self) -> Option<BucketId> {
+        match self {
+            Self::Move { bucket, .. }
+            | Self::Rules { bucket, .. }
+            | Self::Backfill { bucket, .. } => Some(*bucket),
+            Self::Import { bucket, .. } => *bucket,
+            _ => None,
+        }
+    }
+
+    /// The remote that the job names.
+    pub const fn remote(&self) -> Option<RemoteId> {
+        match self {
+            Self::Move { tier, .. } | Self::SpillPreview { tier, .. } => *tier,
+            Self::Audit { tier: remote, .. }
+            | Self::Sweep { tier: remote, .. }
+            | Self::Recover { tier: remote, .. }
+            | Self::Import { source: remote, .. }
+            | Self::Queue(
+                Queue::Manifests(remote)
+                | Queue::Garbage(remote)
+                | Queue::Replication(remote)
+                | Queue::Notifications(remote),
+            ) => Some(*remote),
+            _ => None,
+        }
+    }
+
+    /// The bucket, prefix and remote of the job, by name.
+    pub(super) fn subject(&self, root: &RootView, documents: &Documents) -> String {
+        let local = self.bucket().map(|id| {
+            let bucket = root.buckets.values().find(|bucket| bucket.id == id);
+            let name = bucket.map_or("(deleted bucket)", |bucket| &bucket.name);
+            match self {
+                Self::Move { prefix, .. } | Self::Rules { prefix, .. } if !prefix.is_empty() => {
+                    format!("{name}/{prefix}")
+                }
+                _ => name.to_owned(),
+            }
+        });
+        let remote = self.remote().map(|id| {
+            remotes::by_id(documents, id).map_or_else(|| id.to_string(), |remote| remote.name)
+        });
+        match (local, remote) {
+            (Some(local), Some(remote)) if matches!(self.kind(), "import" | "recall") => {
+                format!("{local} from {remote}")
+            }
+            (Some(local), Some(remote)) => format!("{local} to {remote}"),
+            (local, remote) => local.or(remote).unwrap_or_default(),
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! The progress of a task, as stored in its row.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use bytes::Bytes;
+use enfilade_cluster::api::work::Task;
+use serde::{Deserialize, Serialize};
+
+/// With [`TEXT_MAX`], keeps a state below the row's limit of 32 KiB: JSON at most doubles the 21
+/// texts to 14,700 bytes, and the largest checkpoint takes 16,384 in hex.
+const NOTES_MAX: usize = 20;
+
+/// The longest note or error, in bytes.
+const TEXT_MAX: usize = 350;
+
+/// The largest checkpoint, in bytes.
+pub(super) const CHECKPOINT_MAX: usize = 8 << 10;
+
+/// The delay after a task's first failure. It doubles with each failure without progress.
+const BACKOFF_MIN: Duration = Duration::from_millis(500);
+
+/// The longest delay between the attempts of a task.
+pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(30);
+
+/// The counters of a task or a job. Work that is repeated after a crash may be counted twice.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Progress {
+    /// Versions or queue entries examined.
+    pub scanned: u64,
+    /// Objects that the job acted on, or would act on in a dry run.
+    pub objects: u64,
+    /// The size of those objects.
+    pub bytes: u64,
+    /// Objects that the job had to leave, such as locked or pinned ones.
+    pub skipped: u64,
+    /// Objects on which the job failed.
+    pub failed: u64,
+    /// The first 20 findings or errors.
+    pub notes: Vec<String>,
+}
+
+impl Progress {
+    /// Adds a note, unless it is a repetition or there are 20 already.
+    pub fn note(&mut self, text: impl Display) {
+        if self.notes.len() < NOTES_MAX {
+            let text = printable(&text.to_string());
+            if !self.notes.contains(&text) {
+                self.notes.push(text);
+            }
+        }
+    }
+
+    /// Adds the counters and notes of another task.
+    pub(super) fn add(&mut self, other: &Self) {
+        self.scanned += other.scanned;
+        self.objects += other.objects;
+        self.bytes += other.bytes;
+        self.skipped += other.skipped;
+        self.failed += other.failed;
+        for note in &other.notes {
+            self.note(note);
+        }
+    }
+}
+
+/// Escapes control characters, and cuts the middle out of a long text: the cause is at its end.
+pub(super) fn printable(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character.is_control() {
+            true => escaped.extend(character.escape_default()),
+            false => escaped.push(character),
+        }
+    }
+    if escaped.len() > TEXT_MAX {
+        let start = escaped.floor_char_boundary(TEXT_MAX / 2 - 3);
+        let end = escaped.ceil_char_boundary(escaped.len() - TEXT_MAX / 2);
+        escaped.replace_range(start..end, "...");
+    }
+    escaped
+}
+
+/// The content of [`Task::state`], as JSON.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct TaskState {
+    pub(super) progress: Progress,
+    /// The handler's checkpoint, in hex.
+    pub(super) checkpoint: String,
+    /// The cause of the last failed attempt. In a task that is done, the failure was final.
+    pub(super) error: Option<String>,
+    /// Consecutive failed attempts without progress.
+    pub(super) retries: u32,
+    /// The Unix time before which the task is not claimed again.
+    pub(super) retry_at_ms: u64,
+    /// The Unix time at which a standing job began its pass.
+    pub(super) began_ms: u64,
+    /// The revision of the rules when that pass began.
+    pub(super) rules: u64,
+    /// The fence of the last holder that gave up its lease.
+    pub(super) released: u64,
+}
+
+impl TaskState {
+    /// The state of a task. It is empty in a new task and in the child of a split.
+    pub(super) fn of(task: &Task) -> Self {
+        serde_json::from_slice(&task.state).unwrap_or_default()
+    }
+
+    pub(super) fn encode(&self) -> Bytes {
+        // Handlers may push notes directly.
+        let mut bounded = Self {
+            progress: Progress::default(),
+            ..self.clone()
+        };
+        bounded.progress.add(&self.progress);
+        let json = serde_json::to_vec(&bounded);
+        json.expect("the state has only strings and numbers").into()
+    }
+
+    /// Records progress, which ends the backoff.
+    pub(super) fn clear_error(&mut self) {
+        (self.error, self.retries, self.retry_at_ms) = (None, 0, 0);
+    }
+
+    /// Records a failed attempt, and schedules the next one.
+    pub(super) fn back_off(&mut self, cause: &str, now_ms: u64) {
+        let delay = (BACKOFF_MIN * (1 << self.retries.min(16))).min(BACKOFF_MAX);
+        self.error = Some(printable(cause));
+        self.retries = self.retries.saturating_add(1);
+        self.retry_at_ms = now_ms + delay.as_millis() as u64;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_largest_state_fits_its_row() {
+        let mut state = TaskState {
+            checkpoint: hex::encode([0; CHECKPOINT_MAX]),
+            ..TaskState::default()
+        };
+        let long = |n| format!("{n}{}", "\"".repeat(5000));
+        state.progress.notes = (0..100).map(long).collect();
+        state.back_off(&long(0), u64::MAX / 2);
+        assert!(state.encode().len() <= 32 << 10);
+    }
+
+    #[test]
+    fn a_note_is_printable_and_keeps_its_cause() {
+        assert_eq!(printable("a\u{1b}[2J\n"), "a\\u{1b}[2J\\n");
+        let note = printable(&format!("{}: the cause", "é".repeat(900)));
+        assert!(note.len() <= TEXT_MAX && note.ends_with(": the cause"));
+        assert_eq!(printable(&note), note);
+    }
+}

@@ -1,0 +1,284 @@
+//! A claimed task, as its handler sees it.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use enfilade_cluster::api::command::{KeyOp, Outcome, Refusal, WriteRequest};
+use enfilade_cluster::api::key::RowPrefix;
+use enfilade_cluster::api::root::{Bucket, RootView};
+use enfilade_cluster::api::work::{JobId, Queue, ScanCursor, TaskOp};
+use enfilade_placement::{PartitionId, RequestId};
+use parking_lot::Mutex;
+
+use super::catalog::Job;
+use super::runner::Shared;
+use super::state::{CHECKPOINT_MAX, TaskState};
+use super::{JobError, JobSpec, Progress, Shape};
+use crate::s3::Backend;
+
+/// The duration of a lease, in partition time.
+pub(super) const LEASE: Duration = Duration::from_secs(10);
+
+/// The most attempts of a write while the bucket's settings keep changing.
+const REVISIONS_MAX: usize = 5;
+
+/// The largest difference between the clocks of a gateway and a partition's leader at which
+/// versions still expire.
+const SKEW_MAX: Duration = Duration::from_secs(60);
+
+/// The part of a task that [`TaskContext::store`] makes durable.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Position {
+    pub(super) cursor: Option<ScanCursor>,
+    pub(super) state: TaskState,
+}
+
+/// The effect of [`TaskContext::store`] on the lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lease {
+    Renew,
+    Release,
+    /// Releases it, and marks the task as done.
+    Complete,
+}
+
+/// A task that this gateway holds under a lease.
+pub(crate) struct TaskContext {
+    pub(super) shared: Arc<Shared>,
+    pub(super) job: Job,
+    /// The id of the task's row.
+    pub(super) row: JobId,
+    pub(super) shape: Shape,
+    pub(super) partition: PartitionId,
+    /// The partition's range. A split changes it, but also ends the lease.
+    pub(super) range: (RowPrefix, Option<RowPrefix>),
+    pub(super) fence: u64,
+    /// The revision of the rules when the task last began a pass.
+    pub(super) known_rules: u64,
+    pub(super) position: Mutex<Position>,
+    /// Orders the updates of the row.
+    pub(super) storing: tokio::sync::Mutex<()>,
+}
+
+impl TaskContext {
+    pub(crate) fn backend(&self) -> &Backend {
+        &self.shared.backend
+    }
+
+    pub(crate) const fn partition(&self) -> PartitionId {
+        self.partition
+    }
+
+    pub(crate) const fn id(&self) -> JobId {
+        self.job.id
+    }
+
+    /// This gateway's Unix time.
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.backend().env.clock.wall_ms()
+    }
+
+    /// A Unix time that has passed for both this gateway and the partition's leader.
+    ///
+    /// # Errors
+    /// `Retry` when their clocks disagree, because one of them would expire data early.
+    pub(crate) async fn agreed_ms(&self) -> Result<u64, JobError> {
+        let work = self.backend().metadata.work();
+        let theirs = work.partition_status(self.partition).await?.wall_ms;
+        let ours = self.now_ms();
+        match Duration::from_millis(ours.abs_diff(theirs)) {
+            skew if skew <= SKEW_MAX => Ok(ours.min(theirs)),
+            skew => Err(JobError::Retry(format!(
+                "the clocks of {} and of the leader of partition {} differ by {} s; synchronise \
+                 them",
+                self.shared.holder,
+                self.partition,
+                skew.as_secs()
+            ))),
+        }
+    }
+
+    /// Whether a document of rules has changed since the previous pass of this standing task.
+    pub(crate) const fn is_new(&self, revision: u64) -> bool {
+        revision > self.known_rules
+    }
+
+    /// Whether the task's partition holds keys of the bucket.
+    pub(crate) fn covers(&self, bucket: &Bucket) -> bool {
+        let (first, (start, end)) = (RowPrefix::of_bucket(bucket.id), &self.range);
+        let after = first.after();
+        end.as_ref().is_none_or(|end| first < *end)
+            && after.is_none_or(|after| start.as_bytes() < after.as_slice())
+    }
+
+    /// Whether a row lies before, within or after the task's partition.
+    pub(crate) fn locate(&self, row: &RowPrefix) -> Ordering {
+        match &self.range {
+            (start, _) if row < start => Ordering::Less,
+            (_, Some(end)) if row >= end => Ordering::Greater,
+            _ => Ordering::Equal,
+        }
+    }
+
+    /// A key that precedes the bucket's keys in the task's partition, as the marker of a listing.
+    pub(crate) fn key_before(&self, bucket: &Bucket) -> Option<String> {
+        let (_, mut key) = self.range.0.parts().filter(|(id, _)| *id == bucket.id)?;
+        // A boundary may end within a character.
+        key.truncate(key.find(char::REPLACEMENT_CHARACTER).unwrap_or(key.len()));
+        key.pop();
+        Some(key).filter(|key| !key.is_empty())
+    }
+
+    /// Proposes a command under the task's fence and the bucket's current revision. `request` is
+    /// the blob's id if the command references one. A deleted bucket is [`Refusal::BucketFenced`].
+    ///
+    /// # Errors
+    /// `Interrupted` when the lease is lost; `Retry` when the outcome is unknown.
+    pub(crate) async fn write(
+        &self,
+        bucket: &Bucket,
+        key: &str,
+        mut request: Option<RequestId>,
+        op: KeyOp,
+    ) -> Result<Outcome, JobError> {
+        let backend = self.backend();
+        let op = KeyOp::Fenced {
+            job: self.job.id,
+            // Only a scan stays within the partition that holds its lease.
+            fence: (self.shape == Shape::Scan).then_some(self.fence),
+            op: Box::new(op),
+        };
+        let current = |root: &RootView| {
+            let found = root.buckets.get(&bucket.name);
+            let found = found.filter(|found| found.id == bucket.id);
+            found.map(|found| (found.revision, found.deleting))
+        };
+        let mut known = current(&backend.view.root());
+        for _ in 0..REVISIONS_MAX {
+            if known.is_none_or(|(_, deleting)| deleting) {
+                known = current(&*backend.view.refresh().await?);
+            }
+            let revision = match known {
+                None => return Ok(Err(Refusal::BucketFenced)),
+                // The deletion fails unless the bucket is empty.
+                Some((_, true)) => break,
+                Some((revision, false)) => revision,
+            };
+            let command = WriteRequest {
+                request: request.take().unwrap_or_else(|| backend.request()),
+                bucket: bucket.id,
+                revision,
+                key: key.to_owned(),
+                op: op.clone(),
+            };
+            match backend.metadata.write(command).await? {
+                Err(Refusal::LeaseLost) => return Err(JobError::Interrupted),
+                Err(Refusal::StaleRevision(_) | Refusal::BucketFenced) => known = None,
+                Err(refusal @ (Refusal::Expired | Refusal::StaleRoute(_))) => {
+                    return Err(JobError::Retry(refusal.to_string()));
+                }
+                outcome => return Ok(outcome),
+            }
+        }
+        let name = &bucket.name;
+        Err(JobError::Retry(format!(
+            "bucket {name} is being changed or deleted"
+        )))
+    }
+
+    /// The last value passed to [`Self::save`], by any holder of the task.
+    pub(crate) fn checkpoint(&self) -> Bytes {
+        let decoded = hex::decode(&self.position.lock().state.checkpoint);
+        decoded.unwrap_or_default().into()
+    }
+
+    /// Durably stores a checkpoint of at most 8 KiB, with the progress.
+    ///
+    /// # Errors
+    /// `Interrupted` when the lease is lost.
+    pub(crate) async fn save(&self, checkpoint: Bytes) -> Result<(), JobError> {
+        if checkpoint.len() > CHECKPOINT_MAX {
+            let text = format!("a checkpoint of {} bytes is too large", checkpoint.len());
+            return Err(JobError::Failed(text));
+        }
+        {
+            let (state, checkpoint) = (&mut self.position.lock().state, hex::encode(checkpoint));
+            if state.checkpoint != checkpoint {
+                state.checkpoint = checkpoint;
+                state.clear_error();
+            }
+        }
+        self.store(Lease::Renew, None).await
+    }
+
+    /// Changes the task's counters. They become durable with the next renewal of the lease.
+    pub(crate) fn progress(&self, change: impl FnOnce(&mut Progress)) {
+        let progress = &mut self.position.lock().state.progress;
+        let before = [progress.scanned, progress.objects, progress.failed];
+        change(progress);
+        let after = [progress.scanned, progress.objects, progress.failed];
+        let (metrics, spec) = (&self.shared.metrics, &self.job.record.spec);
+        let counters = [&metrics.scanned, &metrics.objects, &metrics.failures];
+        for (index, counter) in counters.into_iter().enumerate() {
+            if after[index] > before[index] && !spec.is_dry_run() {
+                let counter = counter.with_label_values(&[spec.kind()]);
+                counter.inc_by(after[index] - before[index]);
+            }
+        }
+    }
+
+    /// Waits behind client requests. Call it before each step, with the bytes that it transfers.
+    pub(crate) async fn pace(&self, bytes: u64) {
+        let Shared { pacer, metrics, .. } = &*self.shared;
+        // A spill that waited for writers would let them fill the cluster.
+        if self.job.record.spec != JobSpec::Spill {
+            let waited = pacer.wait(&*self.backend().env.clock).await;
+            metrics.paced.inc_by(waited.as_secs_f64());
+        }
+        if bytes > 0 {
+            let kind = [self.job.record.spec.kind()];
+            metrics.bytes.with_label_values(&kind).inc_by(bytes);
+        }
+    }
+
+    /// Counts and notes an object on which the job failed.
+    pub(crate) fn count_failure(&self, object: &str, cause: &str) {
+        let kind = self.job.record.spec.kind();
+        tracing::warn!(kind, ?object, ?cause, "a job failed on an object");
+        self.progress(|progress| {
+            progress.failed += 1;
+            progress.note(format_args!("{object}: {cause}"));
+        });
+    }
+
+    /// Stores the cursor and the progress, and removes a queue's entries up to a sequence number.
+    pub(super) async fn store(
+        &self,
+        lease: Lease,
+        ack: Option<(Queue, u64)>,
+    ) -> Result<(), JobError> {
+        let _storing = self.storing.lock().await;
+        let op = {
+            let position = self.position.lock();
+            TaskOp::Advance {
+                fence: self.fence,
+                lease_ms: match lease {
+                    Lease::Renew => LEASE.as_millis() as u64,
+                    Lease::Release | Lease::Complete => 0,
+                },
+                cursor: position.cursor.clone(),
+                state: position.state.encode(),
+                done: lease == Lease::Complete,
+                ack,
+            }
+        };
+        let work = self.backend().metadata.work();
+        match work.task(self.partition, self.row, op).await? {
+            Ok(_) => Ok(()),
+            Err(Refusal::LeaseLost) => Err(JobError::Interrupted),
+            Err(refusal) => Err(JobError::Retry(refusal.to_string())),
+        }
+    }
+}
