@@ -11,6 +11,7 @@ mod memory;
 mod os;
 mod role;
 mod settings;
+mod share;
 mod shell;
 mod signals;
 mod telemetry;
@@ -62,11 +63,17 @@ async fn dispatch(command: Command) -> Result<()> {
         Command::Volume(command) => cli::volume::run(&command).await,
         Command::Rebalance(command) => cli::rebalance::run(&command).await,
         Command::Plan(command) => cli::plan::run(&command).await,
+        Command::Object(command) => cli::object::run(&command).await,
+        Command::Job(command) => cli::job::run(&command).await,
         Command::Settings(command) => cli::settings::run(&command).await,
         Command::Partition(command) => cli::partition::run(&command).await,
         Command::Upgrade(command) => cli::upgrade::run(&command).await,
         Command::Meta(command) => cli::meta::run(&command).await,
         Command::Bucket(command) => cli::bucket::run(&command).await,
+        Command::Replication(command) => cli::replication::run(command).await,
+        Command::Tier(command) => cli::tier::run(command).await,
+        Command::Remote(command) => cli::remote::run(&command).await,
+        Command::Share(command) => cli::share::run(command).await,
         Command::User(command) => cli::identity::user::run(command).await,
         Command::Group(command) => cli::identity::group::run(command).await,
         Command::Key(command) => cli::identity::key::run(command).await,

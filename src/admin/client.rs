@@ -42,6 +42,8 @@ const CA_VARIABLE: &str = "ENFILADE_CA_CERT";
 /// An authenticated client of one admin API endpoint.
 pub(crate) struct AdminClient {
     base: String,
+    /// The certificates that an https client trusts besides those of the system.
+    ca_file: Option<PathBuf>,
     authentication: Authentication,
     /// Whether the connection uses TLS or stays on this machine.
     confidential: bool,
@@ -111,10 +113,21 @@ impl AdminClient {
         };
         Ok(Self {
             base: url.trim_end_matches('/').to_owned(),
+            ca_file: ca_file.map(Path::to_owned),
             authentication: Authentication::Signed(signer),
             confidential: https || is_loopback(&uri),
             pool,
         })
+    }
+
+    /// The URL of the admin API.
+    pub(crate) fn url(&self) -> &str {
+        &self.base
+    }
+
+    /// The file with additional trusted certificates, if any.
+    pub(crate) fn ca_file(&self) -> Option<&Path> {
+        self.ca_file.as_deref()
     }
 
     /// Creates a short-lived client for the internal routes of the process at `host:port`. It uses
@@ -132,6 +145,7 @@ impl AdminClient {
         Ok(Self {
             confidential: is_loopback(&parse_url(&base)?) || protocol == Protocol::Tls,
             base,
+            ca_file: None,
             authentication: Authentication::Token(transport.clone()),
             pool: Pool::Direct(Client::builder(TokioExecutor::new()).build(connector)),
         })

@@ -383,7 +383,7 @@ impl Process {
         nodes.follow(gateway.view().changes(), &self.admin.transport);
         // No effect if the `node` role has already set them.
         let _ = self.admin.nodes.set(nodes);
-        self.s3 = Some(S3Server::start(gateway, socket, &self.admin.transport));
+        self.s3 = Some(S3Server::start(gateway, socket, &self.admin));
         Ok(())
     }
 

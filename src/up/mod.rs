@@ -168,7 +168,7 @@ async fn start(startup: &Startup, prepared: PreparedFolder) -> Result<RunningClu
         let shape = one.shape();
         (Backend::One(one), gateway, shape)
     };
-    let s3 = S3Server::start(gateway, s3, &startup.admin.transport);
+    let s3 = S3Server::start(gateway, s3, &startup.admin);
     // Cannot fail: this is the only `set`.
     let _ = startup.admin.ready.set(());
     let banner = Banner {

@@ -21,8 +21,10 @@ pub(super) fn routes() -> Routes {
     Routes::new()
         .route("/buckets", get(list))
         .route("/buckets/{name}", post(set))
+        .route("/buckets/{name}/access", get(access))
         .route("/buckets/{name}/usage", get(usage))
         .route("/buckets/{name}/extents", post(list_extents))
+        .route("/buckets/{name}/import", post(super::import::start))
 }
 
 async fn list(cluster: Cluster) -> Reply<Vec<String>> {
@@ -44,6 +46,16 @@ async fn set(
     };
     let (name, etag) = (bucket.name, bucket.etag);
     Ok(Json(model::BucketSettings { name, etag }))
+}
+
+async fn access(Param(name): Param<String>, cluster: Cluster) -> Reply<model::BucketAccess> {
+    let view = timeout(FACTS_TIMEOUT, cluster.view()).await??;
+    let bucket = view.buckets.get(&name).ok_or_else(|| no_bucket(&name))?;
+    Ok(Json(model::BucketAccess {
+        account: enfilade_gateway::bucket_account(bucket).to_owned(),
+        s3: cluster.admin.s3.get().copied(),
+        tls: cluster.admin.transport.certificate().is_some(),
+    }))
 }
 
 async fn usage(Param(name): Param<String>, cluster: Cluster) -> Reply<model::BucketUsage> {
@@ -82,5 +94,9 @@ async fn list_extents(
 /// Resolves a bucket name, or fails with 404.
 pub(super) fn bucket_id(view: &RootView, name: &str) -> Result<BucketId, AdminError> {
     let id = view.buckets.get(name).map(|bucket| bucket.id);
-    id.ok_or_else(|| AdminError::not_found(format!("bucket {name} does not exist")))
+    id.ok_or_else(|| no_bucket(name))
+}
+
+fn no_bucket(name: &str) -> AdminError {
+    AdminError::not_found(format!("bucket {name} does not exist"))
 }

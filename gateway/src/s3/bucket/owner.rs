@@ -12,7 +12,7 @@ use crate::s3::Backend;
 const ACCOUNT_PREFIX: &str = "account:";
 
 /// The ID of the account that owns a bucket.
-pub(crate) fn account_of(bucket: &Bucket) -> &str {
+pub fn account_of(bucket: &Bucket) -> &str {
     let account = bucket.owner.strip_prefix(ACCOUNT_PREFIX);
     // A root access key of version 1 may start with the prefix too.
     let is_id =
@@ -21,7 +21,7 @@ pub(crate) fn account_of(bucket: &Bucket) -> &str {
 }
 
 /// The stored owner of a new bucket at level 2.
-pub(super) fn stored(account: &str) -> String {
+pub(crate) fn stored(account: &str) -> String {
     format!("{ACCOUNT_PREFIX}{account}")
 }
 
