@@ -15,8 +15,10 @@ use super::garbage::GarbageAck;
 use super::key::RowPrefix;
 use super::level::Level;
 use super::record::{
-    Attributes, Blob, Checksum, ChecksumAlgorithm, ChecksumScope, Extent, PartRecord, VersionId,
+    Attributes, Blob, Checksum, ChecksumAlgorithm, ChecksumScope, Extent, ObjectRecord, PartRecord,
+    VersionId,
 };
+use super::work::{JobId, Message, TaskOp};
 
 /// Partition time in milliseconds: the monotonic time accumulated by the group's leaders (PROTOCOLS
 /// 3). Not a wall clock.
@@ -55,10 +57,6 @@ pub struct PartitionEnvelope {
 }
 
 /// A command of a partition.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "nearly all commands are of the largest kind"
-)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PartitionCommand {
     /// A single-key operation.
@@ -117,6 +115,13 @@ pub enum PartitionCommand {
         /// The split.
         split: IntentId,
     },
+    /// Changes this partition's task of a background job.
+    Task {
+        /// The job.
+        job: JobId,
+        /// The change.
+        op: TaskOp,
+    },
 }
 
 impl PartitionCommand {
@@ -124,6 +129,7 @@ impl PartitionCommand {
     pub const fn since(&self) -> Level {
         match self {
             Self::Key { op, .. } => op.since(),
+            Self::Task { .. } => Level::SECOND,
             _ => Level::FIRST,
         }
     }
@@ -243,8 +249,8 @@ pub enum KeyOp {
         /// The blob.
         blob: BlobId,
     },
-    /// A `Put`, `CreateUpload` or `CompleteUpload` with extensions. Those of a completion are
-    /// merged over the upload's.
+    /// A `Put`, `CreateUpload`, `CompleteUpload` or `Delete` of a key with extensions. Those of a
+    /// completion are merged over the upload's. Those of a deletion go to its marker, if any.
     Extended {
         /// The operation.
         op: Box<KeyOp>,
@@ -272,6 +278,75 @@ pub enum KeyOp {
         /// Wall time of the gateway, in milliseconds of Unix time.
         modified_ms: u64,
     },
+    /// Deletes a version on behalf of a lifecycle rule, if it is unchanged, still in its position,
+    /// and not awaiting replication.
+    Expire {
+        /// The version.
+        stamp: Stamp,
+        /// The revision of the version that the proposer read.
+        revision: u64,
+        /// Wall time of the gateway, in milliseconds of Unix time.
+        at_ms: u64,
+        /// The position that made the rule apply.
+        position: Position,
+    },
+    /// Creates a version without local bytes, keeping its ETag, time and parts.
+    Import {
+        /// The version; see [`ObjectRecord::into_remote`].
+        record: Box<ObjectRecord>,
+        /// Its place among the key's versions.
+        placement: ImportAs,
+    },
+    /// An operation of a background job, which is refused once the job's lease has moved on.
+    Fenced {
+        /// The job.
+        job: JobId,
+        /// The fence of the job's task in the key's partition. `None` requires that task to be
+        /// unfinished.
+        fence: Option<u64>,
+        /// The operation; not itself `Fenced`.
+        op: Box<KeyOp>,
+    },
+    /// An operation that queues messages in the outbox if it writes, amends or deletes a version.
+    Publish {
+        /// The operation; neither `Fenced` nor `Publish`.
+        op: Box<KeyOp>,
+        /// The messages.
+        messages: Vec<Message>,
+    },
+}
+
+/// The position of an expiring version among the versions of its key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Position {
+    /// The current object. It expires as by a DELETE without a version id.
+    Current,
+    /// A noncurrent object or delete marker.
+    Noncurrent {
+        /// The minimum number of newer noncurrent versions, including delete markers.
+        newer: u32,
+        /// The latest modification time of the next newer version, in milliseconds of Unix time.
+        /// A version that has been current again since the scan must not expire.
+        superseded_by_ms: u64,
+    },
+    /// A delete marker that is the key's only version.
+    LoneMarker,
+}
+
+/// The place of an imported version among the versions of its key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum ImportAs {
+    /// The version gets a new stamp, as in a PUT. Nothing changes if a version of the key has the
+    /// same source copy, ETag and length.
+    Newest,
+    /// The version keeps its stamp, so a key's versions can be imported repeatedly and in any
+    /// order. An existing version gains the copies, and the newest `null` version wins. A conflict
+    /// with data that the cluster wrote itself is refused as a failed precondition.
+    Original {
+        /// Whether the version was current. If the newest imported version was not, a placeholder
+        /// delete marker covers it.
+        current: bool,
+    },
 }
 
 impl KeyOp {
@@ -284,6 +359,15 @@ impl KeyOp {
                 extensions.merge(&added);
                 Self::Extended { op, extensions }
             }
+            Self::Fenced { job, fence, op } => Self::Fenced {
+                job,
+                fence,
+                op: Box::new(op.with(added)),
+            },
+            Self::Publish { op, messages } => Self::Publish {
+                op: Box::new(op.with(added)),
+                messages,
+            },
             op => Self::Extended {
                 op: Box::new(op),
                 extensions: added,
@@ -291,10 +375,33 @@ impl KeyOp {
         }
     }
 
-    /// The operation without its extensions.
+    /// Adds messages. Without any, the operation is unchanged and thus valid at level 1.
+    #[must_use]
+    pub fn publishing(self, added: Vec<Message>) -> Self {
+        match self {
+            op if added.is_empty() => op,
+            Self::Fenced { job, fence, op } => Self::Fenced {
+                job,
+                fence,
+                op: Box::new(op.publishing(added)),
+            },
+            Self::Publish { op, mut messages } => {
+                messages.extend(added);
+                Self::Publish { op, messages }
+            }
+            op => Self::Publish {
+                op: Box::new(op),
+                messages: added,
+            },
+        }
+    }
+
+    /// The operation without its fence, messages and extensions.
     pub fn base(&self) -> &Self {
         match self {
-            Self::Extended { op, .. } => op,
+            Self::Extended { op, .. } | Self::Fenced { op, .. } | Self::Publish { op, .. } => {
+                op.base()
+            }
             op => op,
         }
     }
@@ -309,9 +416,13 @@ impl KeyOp {
             | Self::CompleteUpload { .. }
             | Self::AbortUpload { .. }
             | Self::Condemn { .. } => Level::FIRST,
-            Self::Extended { .. } | Self::Amend { .. } | Self::DeleteBypassingGovernance { .. } => {
-                Level::SECOND
-            }
+            Self::Extended { .. }
+            | Self::Amend { .. }
+            | Self::DeleteBypassingGovernance { .. }
+            | Self::Expire { .. }
+            | Self::Import { .. }
+            | Self::Fenced { .. }
+            | Self::Publish { .. } => Level::SECOND,
         }
     }
 }
@@ -425,8 +536,17 @@ pub enum Refusal {
     /// The version was amended, replaced or deleted since it was read: read it again.
     #[error("the version has changed")]
     StaleVersion,
-    /// The operation takes no extensions, or would add or remove the encryption of existing data: a
-    /// bug in the proposer (500).
+    /// The operation takes no extensions, would add or remove the encryption of existing data, or
+    /// does not fit the version's residency: a bug in the proposer (500).
     #[error("the extensions do not fit the operation or the stored data")]
     InvalidExtension,
+    /// The task was claimed by another worker, split, closed or removed: stop working on it.
+    #[error("the lease of the job's task was lost")]
+    LeaseLost,
+    /// The change would remove the last copy, or a required one: make a verified copy first.
+    #[error("the version would lose its last copy or a required copy")]
+    LastCopy,
+    /// The version cannot expire until it has been replicated.
+    #[error("the version is awaiting replication")]
+    ReplicationPending,
 }

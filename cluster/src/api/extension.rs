@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::command::Conditions;
 use super::record::{Attributes, Content};
+pub use super::residency::NewContent;
+use super::residency::{RemoteId, ReplicationState, Residency, Restore};
 
 /// The recipient of a grant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,6 +95,17 @@ pub struct PartChecksum {
     pub value: Vec<u8>,
 }
 
+/// The version that a replica was made from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaOrigin {
+    /// The id of the source cluster.
+    pub cluster: String,
+    /// The version id in the source cluster.
+    pub version: String,
+    /// The modification time in the source cluster, in milliseconds of Unix time.
+    pub modified_ms: u64,
+}
+
 /// An optional property of a version or an upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Extension {
@@ -102,6 +115,13 @@ pub enum Extension {
     Encryption(Encryption),
     /// The checksums of its parts, in order.
     PartChecksums(Vec<PartChecksum>),
+    /// Marks an internal upload that stages recalled blobs. Listings omit it, and it cannot be
+    /// completed.
+    Staging,
+    /// Marks a replica, and names its origin.
+    Replica(ReplicaOrigin),
+    /// Marks a delete marker that stands in for newer versions that a recovery did not find.
+    Placeholder,
 }
 
 impl Extension {
@@ -111,6 +131,9 @@ impl Extension {
             Self::Acl(_) => 0,
             Self::Encryption(_) => 1,
             Self::PartChecksums(_) => 2,
+            Self::Staging => 3,
+            Self::Replica(_) => 4,
+            Self::Placeholder => 5,
         }
     }
 }
@@ -169,6 +192,24 @@ impl Extensions {
         })
     }
 
+    /// Whether these are the extensions of a staging upload.
+    pub fn is_staging(&self) -> bool {
+        self.0.contains(&Extension::Staging)
+    }
+
+    /// Whether these are the extensions of a placeholder.
+    pub fn is_placeholder(&self) -> bool {
+        self.0.contains(&Extension::Placeholder)
+    }
+
+    /// The origin of a replica.
+    pub fn replica(&self) -> Option<&ReplicaOrigin> {
+        self.0.iter().find_map(|extension| match extension {
+            Extension::Replica(origin) => Some(origin),
+            _ => None,
+        })
+    }
+
     /// The number of client bytes in one blob of `stored` bytes.
     pub fn client_len(&self, stored: u64) -> u64 {
         match self.encryption() {
@@ -202,9 +243,11 @@ pub struct ExtendedContent {
     pub extensions: Extensions,
     /// Its blobs; never [`Content::Extended`].
     pub content: Content,
+    /// Its remote copies and replication state.
+    pub residency: Residency,
 }
 
-/// A change to an existing version that leaves its data untouched.
+/// A change to an existing version. The bytes that clients read stay the same.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Amendment {
     /// Replaces the tags.
@@ -230,6 +273,62 @@ pub enum Amendment {
         extensions: Extensions,
         /// Conditions on the key.
         conditions: Conditions,
+    },
+    /// Announces an upload to a tier. An earlier pending copy on that tier is released.
+    BeginCopy {
+        /// The tier.
+        remote: RemoteId,
+        /// The name of the copy.
+        name: String,
+    },
+    /// Marks a pending copy as verified, and releases the damaged copies on its tier.
+    ConfirmCopy {
+        /// The name of the copy.
+        name: String,
+        /// Whether its manifest describes the version as current. A mismatch is refused as stale.
+        current: bool,
+    },
+    /// Marks a confirmed copy as damaged, or as verified again.
+    MarkCopy {
+        /// The name of the copy.
+        name: String,
+        /// Whether it is damaged.
+        damaged: bool,
+    },
+    /// Releases a copy. Unless it is pending, local bytes or a verified copy must remain.
+    DropCopy {
+        /// The remote that holds it.
+        remote: RemoteId,
+        /// The name of the copy.
+        name: String,
+        /// The tiers that must not lose their last verified copy.
+        keep: Vec<RemoteId>,
+    },
+    /// Releases the local bytes, if there are any, and ends a temporary restore.
+    DropLocal {
+        /// The tier that becomes the storage class. It must hold a verified copy.
+        class: RemoteId,
+        /// Further tiers that must hold a verified copy.
+        keep: Vec<RemoteId>,
+    },
+    /// Gives a version without local bytes a new generation of content.
+    Attach {
+        /// The stored bytes. Their total length must be that of the version.
+        content: NewContent,
+        /// The end of a temporary restore, in milliseconds of Unix time. `None` recalls the version
+        /// permanently.
+        until_ms: Option<u64>,
+    },
+    /// Sets the restore state. With local bytes, `None` makes a temporary restore permanent.
+    Restore(Option<Restore>),
+    /// Records a read at the time of the amendment.
+    Accessed,
+    /// Sets or removes a replication state. Delete markers accept it too.
+    Replication {
+        /// The destination.
+        remote: RemoteId,
+        /// The new state.
+        state: Option<ReplicationState>,
     },
 }
 

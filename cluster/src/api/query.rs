@@ -152,9 +152,10 @@ pub struct Usage {
 impl std::ops::AddAssign for Usage {
     fn add_assign(&mut self, more: Self) {
         self.objects += more.objects;
-        self.bytes += more.bytes;
+        // Imported sizes are claims of other systems, and an overflow must not stop a replica.
+        self.bytes = self.bytes.wrapping_add(more.bytes);
         self.older += more.older;
-        self.older_bytes += more.older_bytes;
+        self.older_bytes = self.older_bytes.wrapping_add(more.older_bytes);
         self.markers += more.markers;
         self.uploads += more.uploads;
         self.parts += more.parts;

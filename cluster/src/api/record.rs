@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use enfilade_crypto::frame;
 use enfilade_placement::{BlobId, Profile, Stamp, UploadId, VolumeId};
 use serde::{Deserialize, Serialize};
 
 use super::extension::{ExtendedContent, Extensions};
+use super::residency::Residency;
 
 /// Maximum number of blobs and extents inside a record. Larger content goes to separate rows.
 pub const CONTENT_IN_RECORD_MAX: usize = 64;
@@ -70,8 +72,10 @@ pub enum Content {
         /// How many blobs.
         blobs: u32,
     },
-    /// Either of the above, with extensions. Requires level 2.
+    /// Any other variant, with extensions. Requires level 2.
     Extended(Box<ExtendedContent>),
+    /// No local bytes: the data is in the version's remote copies. Requires level 2.
+    Remote,
 }
 
 impl Content {
@@ -87,6 +91,7 @@ impl Content {
     pub fn in_record(&self) -> Option<&[Blob]> {
         match self.stored() {
             Self::Blobs(blobs) => Some(blobs),
+            Self::Remote => Some(&[]),
             _ => None,
         }
     }
@@ -97,18 +102,32 @@ impl Content {
             Self::Blobs(blobs) => blobs.len(),
             Self::Rows { blobs } => *blobs as usize,
             Self::Extended(extended) => extended.content.blob_count(),
+            Self::Remote => 0,
         }
     }
 
-    /// Replaces the revision and extensions. Without either, the encoding is that of level 1.
+    /// Replaces the revision and extensions, and removes the residency.
     pub(crate) fn extended(self, revision: u64, extensions: Extensions) -> Self {
+        self.resident(revision, extensions, Residency::default())
+    }
+
+    /// Replaces the revision, extensions and residency. Without any, the encoding is that of level
+    /// 1.
+    pub(crate) fn resident(
+        self,
+        revision: u64,
+        extensions: Extensions,
+        residency: Residency,
+    ) -> Self {
+        let plain = revision == 0 && extensions.is_empty() && residency == *Residency::none();
         match self {
-            Self::Extended(old) => old.content.extended(revision, extensions),
-            content if revision == 0 && extensions.is_empty() => content,
+            Self::Extended(old) => old.content.resident(revision, extensions, residency),
+            content if plain => content,
             content => Self::Extended(Box::new(ExtendedContent {
                 revision,
                 extensions,
                 content,
+                residency,
             })),
         }
     }
@@ -237,6 +256,57 @@ impl ObjectRecord {
             Content::Extended(extended) => extended.revision,
             _ => 0,
         }
+    }
+
+    /// Its remote copies and replication state.
+    pub fn residency(&self) -> &Residency {
+        match &self.content {
+            Content::Extended(extended) => &extended.residency,
+            _ => Residency::none(),
+        }
+    }
+
+    /// Whether the cluster holds its bytes.
+    pub fn is_local(&self) -> bool {
+        !matches!(self.content.stored(), Content::Remote)
+    }
+
+    /// The stamp that keys its content rows, for [`super::MetadataClient::blobs`].
+    pub fn content_stamp(&self) -> Stamp {
+        self.residency().generation.unwrap_or(self.stamp)
+    }
+
+    /// The stored length of each part, which includes the frames of encrypted data. An object that
+    /// was not uploaded in parts has one entry.
+    pub fn stored_parts(&self) -> Vec<u64> {
+        self.stored_lengths().collect()
+    }
+
+    /// The number of stored bytes, in the cluster or in each remote copy.
+    pub fn stored_len(&self) -> u64 {
+        self.stored_lengths().fold(0, u64::saturating_add)
+    }
+
+    fn stored_lengths(&self) -> impl Iterator<Item = u64> {
+        let encrypted = self.extensions().encryption().is_some();
+        let whole = self.parts.is_empty().then_some(self.len);
+        let parts = self.parts.iter().copied().chain(whole);
+        parts.map(move |len| match encrypted {
+            true => frame::stored_len(len),
+            false => len,
+        })
+    }
+
+    /// Turns the record into one without local bytes, for [`super::command::KeyOp::Import`]. A
+    /// delete marker keeps its empty content.
+    #[must_use]
+    pub fn into_remote(self, extensions: Extensions, residency: Residency) -> Self {
+        let content = match self.kind {
+            VersionKind::Object => Content::Remote,
+            VersionKind::DeleteMarker => Content::Blobs(Vec::new()),
+        };
+        let content = content.resident(0, extensions, residency);
+        Self { content, ..self }
     }
 }
 

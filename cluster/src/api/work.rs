@@ -192,9 +192,10 @@ pub struct RemoteUsage {
 impl std::ops::AddAssign for RemoteUsage {
     fn add_assign(&mut self, more: Self) {
         self.copies += more.copies;
-        self.bytes += more.bytes;
+        // Imported sizes are claims of other systems, and an overflow must not stop a replica.
+        self.bytes = self.bytes.wrapping_add(more.bytes);
         self.migrated += more.migrated;
-        self.migrated_bytes += more.migrated_bytes;
+        self.migrated_bytes = self.migrated_bytes.wrapping_add(more.migrated_bytes);
         self.damaged += more.damaged;
         self.sources += more.sources;
     }

@@ -67,9 +67,13 @@ const fn op_name(op: &KeyOp) -> &'static str {
         KeyOp::CompleteUpload { .. } => "complete-upload",
         KeyOp::AbortUpload { .. } => "abort-upload",
         KeyOp::Condemn { .. } => "condemn",
-        KeyOp::Extended { .. } | KeyOp::Amend { .. } | KeyOp::DeleteBypassingGovernance { .. } => {
-            "level-2"
-        }
+        KeyOp::Extended { .. }
+        | KeyOp::Amend { .. }
+        | KeyOp::DeleteBypassingGovernance { .. }
+        | KeyOp::Expire { .. }
+        | KeyOp::Import { .. }
+        | KeyOp::Fenced { .. }
+        | KeyOp::Publish { .. } => "level-2",
     }
 }
 
@@ -151,7 +155,11 @@ const fn refusal_name(refusal: &Refusal) -> &'static str {
         Refusal::BucketFenced => "bucket-fenced",
         Refusal::StaleRevision(_) => "stale-revision",
         Refusal::StaleRoute(_) => "stale-route",
-        Refusal::StaleVersion | Refusal::InvalidExtension => "level-2",
+        Refusal::StaleVersion
+        | Refusal::InvalidExtension
+        | Refusal::LeaseLost
+        | Refusal::LastCopy
+        | Refusal::ReplicationPending => "level-2",
     }
 }
 
@@ -165,6 +173,7 @@ const fn command_name(command: &PartitionCommand) -> &'static str {
         PartitionCommand::Split { .. } => "split",
         PartitionCommand::AckGarbage(_) => "ack-garbage",
         PartitionCommand::Tick { .. } => "tick",
+        PartitionCommand::Task { .. } => "level-2",
     }
 }
 

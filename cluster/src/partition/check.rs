@@ -8,8 +8,9 @@ use crate::api::command::{GroupTime, Versioning};
 use crate::api::key::RowPrefix;
 use crate::api::query::Usage;
 use crate::api::record::{
-    Blob, CONTENT_IN_RECORD_MAX, Content, ObjectRecord, PartRecord, Place, VersionKind,
+    Blob, CONTENT_IN_RECORD_MAX, ObjectRecord, PartRecord, Place, VersionKind,
 };
+use crate::api::residency::{COPIES_MAX, CopyState, Restore};
 use crate::partition::apply::ack_garbage::bit;
 use crate::partition::keys::{self, Kind, Side};
 use crate::partition::read;
@@ -259,18 +260,15 @@ impl<'r> Check<'r> {
     /// The blobs of one version.
     fn content(&mut self, row: &RowPrefix, record: &ObjectRecord) -> Result<(), RowsError> {
         let stamp = record.stamp;
-        let span = keys::all_content(row, stamp);
+        self.residency(row, record);
+        // The rows of a migrated version's former content may be retained, like a deleted one's.
+        if !record.is_local() || record.content.in_record() == Some(&[]) {
+            return Ok(());
+        }
+        let span = keys::all_content(row, record.content_stamp());
         self.contents.insert(span.0.clone());
         let chunks = typed::collect::<Vec<Blob>>(self.rows, Table::Content, &span, usize::MAX)?;
-        let (mut offset, mut count) = (0u64, 0usize);
-        let mut len = 0;
-        if let Content::Extended(extended) = &record.content {
-            let canonical = extended.content.clone();
-            let canonical = canonical.extended(extended.revision, extended.extensions.clone());
-            self.expect(canonical == record.content, || {
-                format!("{row:?}: {stamp} has nested or needless extensions")
-            });
-        }
+        let (mut offset, mut len, mut count) = (0u64, 0u64, 0usize);
         let in_record = match record.content.in_record() {
             Some(blobs) => vec![(keys::content(row, stamp, 0), blobs.to_vec())],
             None => Vec::new(),
@@ -296,17 +294,62 @@ impl<'r> Check<'r> {
                 count += 1;
             }
         }
-        self.expect(len == record.len, || {
+        // Recalled blobs need not end where the parts do.
+        let right = match record.residency().generation {
+            Some(_) => offset == record.stored_len(),
+            None => len == record.len,
+        };
+        self.expect(right, || {
             format!("{row:?}: {stamp} has {len} bytes, not {}", record.len)
         });
         self.expect(record.content.blob_count() == count, || {
             format!("{row:?}: {stamp} has {count} blobs")
         });
-        let parts: u64 = record.parts.iter().sum();
-        self.expect(record.parts.is_empty() || parts == record.len, || {
-            format!("{row:?}: the parts of {stamp} are {parts} bytes")
-        });
         Ok(())
+    }
+
+    /// A version's data exists somewhere, and its residency is consistent.
+    fn residency(&mut self, row: &RowPrefix, record: &ObjectRecord) {
+        let (stamp, residency, local) = (record.stamp, record.residency(), record.is_local());
+        let (revision, extensions) = (record.revision(), record.extensions().clone());
+        let canonical = record.content.clone();
+        let canonical = canonical.resident(revision, extensions, residency.clone());
+        let copies = || residency.copies.iter();
+        let readable = match local {
+            true => record.content.blob_count() > 0 || record.stored_len() == 0,
+            false => copies().any(|copy| copy.state != CopyState::Pending),
+        };
+        let on_class = |class| copies().any(|one| one.remote == class && one.state.is_confirmed());
+        let restored = matches!(residency.restore, Some(Restore::Until(_)));
+        let generation = residency.generation.map(Stamp::get);
+        let parts: u64 = record.parts.iter().sum();
+        let rules = [
+            (
+                canonical == record.content,
+                "has nested or needless extensions",
+            ),
+            (
+                record.parts.is_empty() || parts == record.len,
+                "has parts of another length",
+            ),
+            (readable, "has no data"),
+            (residency.copies.len() <= COPIES_MAX, "has too many copies"),
+            (
+                residency.class.is_none_or(on_class),
+                "has no copy in its class",
+            ),
+            (
+                !restored || (local && residency.class.is_some()),
+                "has a false restore",
+            ),
+            (
+                generation.is_none_or(|one| local && one <= self.stamp),
+                "has a false generation",
+            ),
+        ];
+        for (holds, text) in rules {
+            self.expect(holds, || format!("{row:?}: {stamp} {text}"));
+        }
     }
 
     fn reference(&mut self, row: &RowPrefix, blob: &Blob, owner: Owner) {

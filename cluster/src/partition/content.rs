@@ -50,7 +50,7 @@ pub(super) fn all(
     if let Some(blobs) = record.content.in_record() {
         return Ok(blobs.to_vec());
     }
-    let span = keys::all_content(row, record.stamp);
+    let span = keys::all_content(row, record.content_stamp());
     let chunks = typed::collect::<Vec<Blob>>(rows, Table::Content, &span, usize::MAX)?;
     Ok(chunks.into_iter().flat_map(|(_, blobs)| blobs).collect())
 }
@@ -108,8 +108,8 @@ pub(super) fn find(
     let blobs = match record.content.in_record() {
         Some(blobs) => blobs.to_vec(),
         None => {
-            let (first, _) = keys::all_content(row, record.stamp);
-            let mut to = keys::content(row, record.stamp, offset);
+            let (first, _) = keys::all_content(row, record.content_stamp());
+            let mut to = keys::content(row, record.content_stamp(), offset);
             to.push(0);
             match rows.last(Table::Content, &first, &to)? {
                 Some((key, value)) => typed::decode(Table::Content, &key, &value)?,

@@ -1,5 +1,7 @@
 //! The rows of one key, as read and modified by a command.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use enfilade_placement::{BucketId, Stamp, VolumeId};
 
@@ -8,9 +10,11 @@ use crate::api::extension::Extensions;
 use crate::api::key::RowPrefix;
 use crate::api::query::Usage;
 use crate::api::record::{Blob, ObjectRecord, PartRecord, Place, VersionKind};
+use crate::api::residency::RemoteId;
+use crate::api::work::{RemoteUsage, VersionSummary};
 use crate::partition::keys::{self, Kind, Side};
 use crate::partition::state::{self, CondemnedBlob, Garbage, Owner, RetainedVersion, Settings};
-use crate::partition::{READS_MAX_MS, content};
+use crate::partition::{READS_MAX_MS, content, outbox};
 use crate::rows::{Rows, RowsError, Table, Txn};
 use crate::typed;
 
@@ -28,6 +32,10 @@ pub(super) struct KeyRows<'t, 'a> {
     pub(super) now: GroupTime,
     /// The change in the bucket's usage; written by [`KeyRows::count`].
     pub(super) usage: Usage,
+    /// The change in the usage of remotes; also written by [`KeyRows::count`].
+    pub(super) remotes: BTreeMap<RemoteId, RemoteUsage>,
+    /// The version that the operation wrote, amended or deleted, for the messages that it publishes.
+    pub(super) subject: Option<VersionSummary>,
 }
 
 impl<'t, 'a> KeyRows<'t, 'a> {
@@ -46,11 +54,18 @@ impl<'t, 'a> KeyRows<'t, 'a> {
             settings,
             now,
             usage: Usage::default(),
+            remotes: BTreeMap::new(),
+            subject: None,
         }
     }
 
-    /// Adds the accumulated change to the bucket's usage. Call once, at the end.
+    /// Adds the accumulated change to the usage of the bucket and of remotes. Call once, at the end.
     pub(super) fn count(self, bucket: BucketId) -> Result<(), RowsError> {
+        for (remote, change) in self.remotes {
+            if change != RemoteUsage::default() {
+                outbox::count_remote(self.txn, self.side, remote, change)?;
+            }
+        }
         if self.usage == Usage::default() {
             return Ok(());
         }
@@ -84,8 +99,46 @@ impl<'t, 'a> KeyRows<'t, 'a> {
         older_null(self.txn, &self.row)
     }
 
-    /// Writes a version other than the current object.
-    fn put_older(&mut self, record: &ObjectRecord) {
+    /// Records that the operation wrote or amended this version.
+    pub(super) fn wrote(&mut self, record: &ObjectRecord) {
+        self.subject = Some(summary(record, false));
+    }
+
+    /// Records that the operation deleted this version permanently.
+    pub(super) fn deleted(&mut self, record: &ObjectRecord) {
+        self.subject = Some(summary(record, true));
+    }
+
+    /// Replaces a version's row, in `Latest` or in `Versions`. Releases the copies that `new` no
+    /// longer lists, and queues the manifests that it makes stale.
+    pub(super) fn rewrite(
+        &mut self,
+        old: &ObjectRecord,
+        new: &ObjectRecord,
+        in_latest: bool,
+    ) -> Result<(), RowsError> {
+        self.tally(old, in_latest, -1);
+        match in_latest {
+            true => self.put_latest(new),
+            false => self.put_older(new),
+        }
+        let kept = &new.residency().copies;
+        for copy in &old.residency().copies {
+            if !kept.iter().any(|other| other.is_same(copy)) {
+                self.release_copy(copy)?;
+            }
+        }
+        let described_alike = old.attributes == new.attributes
+            && old.extensions() == new.extensions()
+            && old.modified_ms == new.modified_ms;
+        if !described_alike {
+            self.outdate_manifests(new)?;
+        }
+        Ok(())
+    }
+
+    /// Writes a delete marker, or a version other than the current object.
+    pub(super) fn put_older(&mut self, record: &ObjectRecord) {
         self.tally(record, false, 1);
         if record.null_version {
             typed::store(self.txn, Table::Nulls, keys::null(&self.row), &record.stamp);
@@ -106,6 +159,7 @@ impl<'t, 'a> KeyRows<'t, 'a> {
 
     /// Counts a version as added (1) or removed (-1).
     fn tally(&mut self, record: &ObjectRecord, current: bool, times: i64) {
+        self.tally_copies(record, times);
         let bytes = signed(record.len) * times;
         if record.kind == VersionKind::DeleteMarker {
             self.usage.markers += times;
@@ -130,10 +184,11 @@ impl<'t, 'a> KeyRows<'t, 'a> {
     }
 
     /// Makes the current object a noncurrent version.
-    pub(super) fn shelve(&mut self, latest: &ObjectRecord) {
+    pub(super) fn shelve(&mut self, latest: &ObjectRecord) -> Result<(), RowsError> {
         self.tally(latest, true, -1);
         self.txn.delete(Table::Latest, keys::latest(&self.row));
         self.put_older(latest);
+        self.outdate_manifests(latest)
     }
 
     /// Writes the current version.
@@ -142,21 +197,18 @@ impl<'t, 'a> KeyRows<'t, 'a> {
         typed::store(self.txn, Table::Latest, keys::latest(&self.row), record);
     }
 
-    /// Writes a delete marker as the current version; `Latest` must be empty.
-    pub(super) fn put_marker(&mut self, marker: &ObjectRecord) {
-        self.put_older(marker);
-    }
-
-    /// Removes the current version and its content.
+    /// Removes the current version, its content and its remote copies.
     pub(super) fn remove_latest(&mut self, record: &ObjectRecord) -> Result<(), RowsError> {
         self.tally(record, true, -1);
         self.txn.delete(Table::Latest, keys::latest(&self.row));
+        self.release_copies(record)?;
         self.remove_content(record)
     }
 
-    /// Removes an older version or a marker, and its content.
+    /// Removes an older version or a marker, its content and its remote copies.
     pub(super) fn remove_older(&mut self, record: &ObjectRecord) -> Result<(), RowsError> {
         self.take_older(record);
+        self.release_copies(record)?;
         self.remove_content(record)
     }
 
@@ -179,13 +231,14 @@ impl<'t, 'a> KeyRows<'t, 'a> {
         {
             self.take_older(&record);
             self.put_latest(&record);
+            self.outdate_manifests(&record)?;
         }
         Ok(())
     }
 
-    /// Releases a deleted version's blobs. Rows that in-flight reads may still request are retained
+    /// Releases a version's local blobs. Rows that in-flight reads may still request are retained
     /// for a while: content rows, and inline data that is not returned with the record.
-    fn remove_content(&mut self, record: &ObjectRecord) -> Result<(), RowsError> {
+    pub(super) fn remove_content(&mut self, record: &ObjectRecord) -> Result<(), RowsError> {
         let blobs = content::all(self.txn, &self.row, record)?;
         let (several, mut inline) = (blobs.len() > 1, Vec::new());
         for blob in &blobs {
@@ -198,7 +251,7 @@ impl<'t, 'a> KeyRows<'t, 'a> {
             return Ok(());
         }
         let until = GroupTime(self.now.0.saturating_add(READS_MAX_MS));
-        let key = self.side.remains(&self.row, record.stamp);
+        let key = self.side.remains(&self.row, record.content_stamp());
         state::store_until(
             self.txn,
             self.side,
@@ -294,8 +347,19 @@ pub(super) fn older_null(
         .ok_or_else(|| typed::broken(Table::Nulls, &key, "the version does not exist"))
 }
 
+fn summary(record: &ObjectRecord, removed: bool) -> VersionSummary {
+    VersionSummary {
+        stamp: record.stamp,
+        null_version: record.null_version,
+        kind: record.kind,
+        len: record.len,
+        etag: record.etag.clone(),
+        removed,
+    }
+}
+
 /// Saturates, but real lengths are far below the limit.
-fn signed(len: u64) -> i64 {
+pub(super) fn signed(len: u64) -> i64 {
     i64::try_from(len).unwrap_or(i64::MAX)
 }
 

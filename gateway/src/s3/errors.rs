@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use s3s::{S3Error, S3ErrorCode};
 
 use crate::kms::KmsError;
-use crate::path::types::{BodyError, ReadError, STORAGE_FULL, WriteError};
+use crate::path::types::{BodyError, ReadError, SPILLING, STORAGE_FULL, TierError, WriteError};
 use crate::view::StaleView;
 
 /// The `Retry-After` value of a 503 response, in seconds.
@@ -119,6 +119,9 @@ pub(crate) fn refusal(cause: Refusal) -> S3Error {
         | Refusal::BucketFenced
         | Refusal::StaleRevision(_)
         | Refusal::StaleVersion
+        | Refusal::LeaseLost
+        | Refusal::LastCopy
+        | Refusal::ReplicationPending
         | Refusal::StaleRoute(_) => unavailable(text),
         Refusal::InvalidExtension => internal("the metadata service rejected an extension", text),
         Refusal::BlobReferenced => {
@@ -167,6 +170,7 @@ pub(crate) fn write(cause: WriteError) -> S3Error {
             StatusCode::INSUFFICIENT_STORAGE,
             text,
         ),
+        WriteError::NoVolume(text) if text == SPILLING => error(S3ErrorCode::SlowDown, text),
         WriteError::NoVolume(text) => {
             tracing::debug!(text, "write failed: no volume is available");
             unavailable("Too few healthy drives are accepting writes. Retry the request")
@@ -189,6 +193,18 @@ pub(crate) fn read(cause: ReadError) -> S3Error {
             // Members may return, so the loss is not known to be permanent.
             tracing::warn!(%cause, "failed to read an object: too few fragments are available");
             unavailable("Too few of the object's fragments are available. Retry the request")
+        }
+        // The cause names endpoints and paths, which only administrators may see. It is logged.
+        ReadError::Tier(TierError::Unavailable(_)) => {
+            tracing::warn!(%cause, "failed to read an object: its remote store is unavailable");
+            unavailable("The object's data is on a tier or remote that is unavailable. Retry later")
+        }
+        ReadError::Tier(TierError::Damaged(_)) => {
+            tracing::warn!(%cause, "failed to read an object: its remote copy is damaged");
+            unavailable(
+                "The object's copy on its tier or remote is missing or damaged. Retry later, or ask \
+                 an administrator to audit the tier",
+            )
         }
         ReadError::Undecryptable(_) => internal("an encrypted object failed authentication", cause),
         ReadError::Mismatch(_) => internal("an object does not match its checksum", cause),

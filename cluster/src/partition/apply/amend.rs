@@ -1,18 +1,17 @@
-//! Changes a version's metadata in place, by compare-and-set on its revision.
+//! Changes a version in place, by compare-and-set on its revision.
 
 use enfilade_placement::Stamp;
 
 use crate::api::command::{KeyReply, Outcome, Refusal, Versioning};
 use crate::api::extension::{Amendment, Extensions};
 use crate::api::record::{Lock, ObjectRecord, VersionKind};
+use crate::api::residency::{CopyState, RemoteCopy, Residency};
 use crate::partition::keyed::KeyRows;
-use crate::partition::keys;
-use crate::rows::{RowsError, Table};
-use crate::typed;
+use crate::rows::RowsError;
 
+use super::residency::{self as moves, attach, drop_local};
 use super::{fails, locked};
 
-/// Blobs, lengths and usage are unchanged, so only the record's row is rewritten.
 pub(super) fn apply(
     rows: &mut KeyRows<'_, '_>,
     (stamp, revision): (Stamp, u64),
@@ -20,35 +19,60 @@ pub(super) fn apply(
     change: &Amendment,
 ) -> Result<Outcome, RowsError> {
     let latest = rows.latest()?.filter(|latest| latest.stamp == stamp);
-    let replaceable = latest.is_some() && rows.settings.versioning == Versioning::Off;
-    let (table, key, found) = match latest {
-        Some(latest) => (Table::Latest, keys::latest(&rows.row), Some(latest)),
-        None => {
-            let key = keys::version(&rows.row, stamp);
-            (Table::Versions, key, rows.older(stamp)?)
-        }
+    let in_latest = latest.is_some();
+    let found = match latest {
+        Some(latest) => Some(latest),
+        None => rows.older(stamp)?,
     };
-    let Some(mut record) = found.filter(|record| record.revision() == revision) else {
+    let Some(old) = found.filter(|record| record.revision() == revision) else {
         return Ok(Err(Refusal::StaleVersion));
     };
-    if record.kind == VersionKind::DeleteMarker {
+    let for_markers = matches!(
+        change,
+        Amendment::Replication { .. } | Amendment::DropCopy { .. }
+    );
+    if old.kind == VersionKind::DeleteMarker && !for_markers {
         return Ok(Err(Refusal::NoSuchKey));
     }
-    if matches!(change, Amendment::Replace { .. }) && !replaceable {
+    let in_position = match change {
+        Amendment::Replace { .. } => in_latest && rows.settings.versioning == Versioning::Off,
+        Amendment::ConfirmCopy { current, .. } => *current == in_latest,
+        _ => true,
+    };
+    if !in_position {
         return Ok(Err(Refusal::StaleVersion));
     }
-    let extensions = match amend(&mut record, at_ms, change) {
-        Ok(extensions) if extensions.same_framing(record.extensions()) => extensions,
+    let (mut new, mut residency) = (old.clone(), old.residency().clone());
+    let extensions = match amend(&mut new, &mut residency, at_ms, change) {
+        Ok(set) if set.same_framing(old.extensions()) && !set.is_staging() => set,
         Ok(_) => return Ok(Err(Refusal::InvalidExtension)),
         Err(refusal) => return Ok(Err(refusal)),
     };
-    record.content = record.content.extended(revision + 1, extensions);
-    typed::store(rows.txn, table, key, &record);
+    let content = match change {
+        Amendment::DropLocal { class, keep } => {
+            drop_local(rows, &mut residency, &old, *class, keep)?
+        }
+        Amendment::Attach { content, until_ms } => {
+            attach(rows, &mut residency, &old, content, *until_ms)?
+        }
+        _ => Ok(new.content),
+    };
+    new.content = match content {
+        Ok(content) => content.resident(revision + 1, extensions, residency),
+        Err(refusal) => return Ok(Err(refusal)),
+    };
+    rows.rewrite(&old, &new, in_latest)?;
+    rows.wrote(&new);
     Ok(Ok(KeyReply::Done))
 }
 
-/// Changes the record's own fields and returns its new extensions.
-fn amend(record: &mut ObjectRecord, at_ms: u64, change: &Amendment) -> Result<Extensions, Refusal> {
+/// Changes the record's own fields and its residency, and returns its new extensions.
+fn amend(
+    record: &mut ObjectRecord,
+    residency: &mut Residency,
+    at_ms: u64,
+    change: &Amendment,
+) -> Result<Extensions, Refusal> {
     let mut result = record.extensions().clone();
     match change {
         Amendment::Tags(tags) => record.attributes.tags.clone_from(tags),
@@ -79,6 +103,27 @@ fn amend(record: &mut ObjectRecord, at_ms: u64, change: &Amendment) -> Result<Ex
             record.modified_ms = at_ms;
             result.clone_from(extensions);
         }
+        Amendment::BeginCopy { remote, name } => {
+            let copy = RemoteCopy {
+                remote: *remote,
+                name: name.clone(),
+                state: CopyState::Pending,
+                since_ms: at_ms,
+            };
+            moves::begin_copy(residency, copy)?;
+        }
+        Amendment::ConfirmCopy { name, .. } => moves::confirm_copy(residency, name, at_ms)?,
+        Amendment::MarkCopy { name, damaged } => {
+            moves::mark_copy(residency, name, *damaged, at_ms)?;
+        }
+        Amendment::DropCopy { remote, name, keep } => {
+            moves::drop_copy(residency, record, (*remote, name), keep)?;
+        }
+        Amendment::Restore(restore) => moves::restore(residency, record, *restore)?,
+        Amendment::Accessed => residency.accessed_ms = residency.accessed_ms.max(at_ms),
+        Amendment::Replication { remote, state } => residency.set_replication(*remote, *state),
+        // The caller applies these, because they change other rows too.
+        Amendment::DropLocal { .. } | Amendment::Attach { .. } => {}
     }
     Ok(result)
 }

@@ -48,6 +48,9 @@ pub(super) fn apply(
         let completed = typed::load::<CompletedUpload>(rows.txn, Table::Side, &key)?;
         return Ok(completed.map_or(Err(Refusal::NoSuchUpload), |done| Ok(done.reply)));
     };
+    if upload.extensions.is_staging() {
+        return Ok(Err(Refusal::NoSuchUpload));
+    }
     if complete.extensions.encryption().is_some() && upload.extensions.encryption().is_none() {
         return Ok(Err(Refusal::InvalidExtension));
     }
@@ -122,7 +125,7 @@ fn write(
         parts.push(part);
     }
     let content = content::store(rows.txn, &rows.row, stamp, blobs);
-    rows.put_latest(&ObjectRecord {
+    let record = ObjectRecord {
         stamp,
         kind: VersionKind::Object,
         null_version: rows.settings.versioning != Versioning::Enabled,
@@ -133,7 +136,9 @@ fn write(
         checksum: complete.checksum.cloned(),
         parts,
         content: content.extended(0, upload.extensions),
-    });
+    };
+    rows.put_latest(&record);
+    rows.wrote(&record);
     let reply = KeyReply::Completed {
         stamp,
         versioned: rows.settings.versioning == Versioning::Enabled,

@@ -1,6 +1,9 @@
 //! Deletes the object of a key, or one version of it.
 
+use enfilade_placement::Stamp;
+
 use crate::api::command::{Conditions, KeyReply, Outcome, Refusal, Versioning};
+use crate::api::extension::Extensions;
 use crate::api::record::{Attributes, Content, ObjectRecord, VersionId, VersionKind};
 use crate::partition::keyed::KeyRows;
 use crate::rows::RowsError;
@@ -9,11 +12,12 @@ use super::put::make_room;
 use super::{fails, locked};
 
 /// Deletes the current object, permanently or with a delete marker, depending on the versioning
-/// mode.
+/// mode. A new marker gets the extensions.
 pub(super) fn key(
     rows: &mut KeyRows<'_, '_>,
     conditions: &Conditions,
     modified_ms: u64,
+    extensions: &Extensions,
 ) -> Result<Outcome, RowsError> {
     let latest = rows.latest()?;
     if let Some(refusal) = fails(conditions, latest.as_ref()) {
@@ -24,24 +28,37 @@ pub(super) fn key(
     }
     let existed = latest.is_some();
     if rows.settings.versioning == Versioning::Off {
+        if let Some(latest) = &latest {
+            rows.deleted(latest);
+        }
         let marker = None;
         return Ok(Ok(KeyReply::Deleted { marker, existed }));
     }
     let stamp = rows.next_stamp()?;
-    rows.put_marker(&ObjectRecord {
+    let record = ObjectRecord {
+        null_version: rows.settings.versioning == Versioning::Suspended,
+        ..marker(stamp, modified_ms, extensions.clone())
+    };
+    rows.put_older(&record);
+    rows.wrote(&record);
+    let marker = Some(stamp);
+    Ok(Ok(KeyReply::Deleted { marker, existed }))
+}
+
+/// A delete marker that is not the `null` version.
+pub(super) fn marker(stamp: Stamp, modified_ms: u64, extensions: Extensions) -> ObjectRecord {
+    ObjectRecord {
         stamp,
         kind: VersionKind::DeleteMarker,
-        null_version: rows.settings.versioning == Versioning::Suspended,
+        null_version: false,
         len: 0,
         etag: String::new(),
         modified_ms,
         attributes: Attributes::default(),
         checksum: None,
         parts: Vec::new(),
-        content: Content::Blobs(Vec::new()),
-    });
-    let marker = Some(stamp);
-    Ok(Ok(KeyReply::Deleted { marker, existed }))
+        content: Content::Blobs(Vec::new()).extended(0, extensions),
+    }
 }
 
 /// Permanently deletes one version. If it was current, the next older one takes its place.
@@ -79,6 +96,7 @@ pub(super) fn version(
     } else {
         rows.remove_older(&record)?;
     }
+    rows.deleted(&record);
     if newest {
         rows.promote(record.stamp)?;
     }

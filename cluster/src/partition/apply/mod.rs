@@ -8,8 +8,12 @@ pub(super) mod complete_upload;
 pub(super) mod condemn;
 pub(super) mod create_upload;
 pub(super) mod delete;
+mod expire;
+mod import;
+mod publish;
 pub(super) mod put;
 pub(super) mod put_part;
+mod residency;
 pub(super) mod split;
 pub(super) mod tick;
 
@@ -17,20 +21,37 @@ use crate::api::command::{Conditions, ETags, KeyOp, Outcome, Refusal};
 use crate::api::extension::Extensions;
 use crate::api::record::{ObjectRecord, UploadRecord};
 use crate::partition::keyed::KeyRows;
+use crate::partition::tasks;
 use crate::rows::RowsError;
 
 /// Dispatches a single-key operation. After a refusal the caller discards all writes.
 pub(super) fn key(rows: &mut KeyRows<'_, '_>, op: &KeyOp) -> Result<Outcome, RowsError> {
-    match op {
-        KeyOp::Extended { op, extensions } => write(rows, op, extensions),
-        KeyOp::Put { .. } | KeyOp::CreateUpload { .. } | KeyOp::CompleteUpload { .. } => {
-            write(rows, op, Extensions::none())
+    let op = match op {
+        KeyOp::Fenced { job, fence, .. } if !tasks::holds(rows.txn, rows.side, *job, *fence)? => {
+            return Ok(Err(Refusal::LeaseLost));
         }
-        KeyOp::Delete {
-            version: None,
-            conditions,
-            modified_ms,
-        } => delete::key(rows, conditions, *modified_ms),
+        KeyOp::Fenced { op, .. } => op,
+        op => op,
+    };
+    let KeyOp::Publish { op, messages } = op else {
+        return change(rows, op);
+    };
+    let outcome = change(rows, op)?;
+    if outcome.is_ok() {
+        publish::apply(rows, messages)?;
+    }
+    Ok(outcome)
+}
+
+/// Dispatches an operation without its fence and messages.
+fn change(rows: &mut KeyRows<'_, '_>, op: &KeyOp) -> Result<Outcome, RowsError> {
+    match op {
+        KeyOp::Fenced { .. } | KeyOp::Publish { .. } => Ok(Err(Refusal::InvalidExtension)),
+        KeyOp::Extended { op, extensions } => write(rows, op, extensions),
+        KeyOp::Put { .. }
+        | KeyOp::CreateUpload { .. }
+        | KeyOp::CompleteUpload { .. }
+        | KeyOp::Delete { version: None, .. } => write(rows, op, Extensions::none()),
         KeyOp::Delete {
             version: Some(version),
             conditions,
@@ -54,6 +75,13 @@ pub(super) fn key(rows: &mut KeyRows<'_, '_>, op: &KeyOp) -> Result<Outcome, Row
             at_ms,
             change,
         } => amend::apply(rows, (*stamp, *revision), *at_ms, change),
+        KeyOp::Expire {
+            stamp,
+            revision,
+            at_ms,
+            position,
+        } => expire::apply(rows, (*stamp, *revision), *at_ms, *position),
+        KeyOp::Import { record, placement } => import::apply(rows, record, *placement),
     }
 }
 
@@ -63,7 +91,17 @@ fn write(
     op: &KeyOp,
     extensions: &Extensions,
 ) -> Result<Outcome, RowsError> {
+    if extensions.is_staging() && !matches!(op, KeyOp::CreateUpload { .. }) {
+        return Ok(Err(Refusal::InvalidExtension));
+    }
     match op {
+        KeyOp::Delete {
+            version: None,
+            conditions,
+            modified_ms,
+        } if extensions.encryption().is_none() => {
+            delete::key(rows, conditions, *modified_ms, extensions)
+        }
         KeyOp::Put { object, conditions } => put::apply(rows, object, conditions, extensions),
         KeyOp::CreateUpload {
             upload,

@@ -30,7 +30,7 @@ pub(super) fn apply(
     let owner = Owner::Record { stamp, offset: 0 };
     rows.reference(&object.blob, &object.inline, owner);
     let content = content::store(rows.txn, &rows.row, stamp, vec![object.blob.clone()]);
-    rows.put_latest(&ObjectRecord {
+    let record = ObjectRecord {
         stamp,
         kind: VersionKind::Object,
         null_version: rows.settings.versioning != Versioning::Enabled,
@@ -41,7 +41,9 @@ pub(super) fn apply(
         checksum: object.checksum.clone(),
         parts: Vec::new(),
         content: content.extended(0, extensions.clone()),
-    });
+    };
+    rows.put_latest(&record);
+    rows.wrote(&record);
     let versioned = rows.settings.versioning == Versioning::Enabled;
     Ok(Ok(KeyReply::Put { stamp, versioned }))
 }
@@ -62,7 +64,7 @@ pub(super) fn make_room(
             rows.remove_latest(latest)?;
             return Ok(Ok(()));
         }
-        Some(latest) => rows.shelve(latest),
+        Some(latest) => rows.shelve(latest)?,
         None => {}
     }
     if replaces && let Some(null) = rows.older_null()? {

@@ -1,5 +1,6 @@
 //! The state machine against its invariants, and against a simple model of what S3 promises.
 
+mod background;
 mod door;
 mod extensions;
 mod garbage;
@@ -10,5 +11,8 @@ mod model;
 mod multipart;
 mod pages;
 mod random;
+mod residency;
+mod scan;
 mod splits;
 mod versions;
+mod work;

@@ -1,0 +1,189 @@
+//! Amendments that move a version's data between the cluster and its remote copies.
+//!
+//! These functions change the record only. The caller compares it with the old one, and releases
+//! the copies that it no longer lists.
+
+use enfilade_placement::UploadId;
+
+use crate::api::command::Refusal;
+use crate::api::record::{Blob, Content, ObjectRecord, PartRecord};
+use crate::api::residency::{
+    COPIES_MAX, CopyState, NewContent, RemoteCopy, RemoteId, Residency, Restore,
+};
+use crate::partition::keyed::KeyRows;
+use crate::partition::state::Owner;
+use crate::partition::upload::UploadRow;
+use crate::partition::{content, keys};
+use crate::rows::{RowsError, Table};
+use crate::typed;
+
+use super::abort_upload::remove_upload;
+
+pub(super) fn begin_copy(residency: &mut Residency, new: RemoteCopy) -> Result<(), Refusal> {
+    let copies = &mut residency.copies;
+    let taken = copies.iter().any(|copy| copy.name == new.name);
+    copies.retain(|copy| copy.remote != new.remote || copy.state != CopyState::Pending);
+    if taken || new.name.is_empty() || copies.len() >= COPIES_MAX {
+        return Err(Refusal::InvalidExtension);
+    }
+    copies.push(new);
+    Ok(())
+}
+
+pub(super) fn confirm_copy(
+    residency: &mut Residency,
+    name: &str,
+    at_ms: u64,
+) -> Result<(), Refusal> {
+    let mut copies = residency.copies.iter_mut();
+    let copy = copies.find(|copy| copy.name == name && copy.state == CopyState::Pending);
+    let copy = copy.ok_or(Refusal::StaleVersion)?;
+    (copy.state, copy.since_ms) = (CopyState::Verified, at_ms);
+    let remote = copy.remote;
+    let replaced = |copy: &RemoteCopy| copy.remote == remote && copy.state == CopyState::Damaged;
+    residency.copies.retain(|copy| !replaced(copy));
+    Ok(())
+}
+
+pub(super) fn mark_copy(
+    residency: &mut Residency,
+    name: &str,
+    damaged: bool,
+    at_ms: u64,
+) -> Result<(), Refusal> {
+    let mut copies = residency.copies.iter_mut();
+    let copy = copies.find(|copy| copy.name == name && copy.state.is_confirmed());
+    let copy = copy.ok_or(Refusal::StaleVersion)?;
+    let state = match damaged {
+        true => CopyState::Damaged,
+        false => CopyState::Verified,
+    };
+    if copy.state != state {
+        (copy.state, copy.since_ms) = (state, at_ms);
+    }
+    Ok(())
+}
+
+/// If the storage class loses its last copy, the class becomes that of the remaining data.
+pub(super) fn drop_copy(
+    residency: &mut Residency,
+    record: &ObjectRecord,
+    (remote, name): (RemoteId, &str),
+    keep: &[RemoteId],
+) -> Result<(), Refusal> {
+    let mut copies = residency.copies.iter();
+    let index = copies.position(|copy| copy.remote == remote && copy.name == name);
+    let dropped = residency.copies.remove(index.ok_or(Refusal::StaleVersion)?);
+    if dropped.state == CopyState::Pending {
+        return Ok(());
+    }
+    let mut verified = residency.in_state(CopyState::Verified);
+    let other = verified.next().map(|copy| copy.remote);
+    drop(verified);
+    let required = dropped.state == CopyState::Verified && keep.contains(&remote);
+    if (other.is_none() && !record.is_local())
+        || (required && residency.verified_on(remote).is_none())
+    {
+        return Err(Refusal::LastCopy);
+    }
+    let remains = |copy: &RemoteCopy| copy.remote == remote && copy.state.is_confirmed();
+    if residency.class == Some(remote) && !residency.copies.iter().any(remains) {
+        match record.is_local() {
+            true => (residency.class, residency.restore) = (None, None),
+            false => residency.class = other,
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn restore(
+    residency: &mut Residency,
+    record: &ObjectRecord,
+    restore: Option<Restore>,
+) -> Result<(), Refusal> {
+    match (record.is_local(), restore) {
+        (true, None) => residency.class = None,
+        (true, Some(_)) if residency.class.is_none() => return Err(Refusal::InvalidExtension),
+        (false, Some(Restore::Until(_))) => return Err(Refusal::InvalidExtension),
+        _ => {}
+    }
+    residency.restore = restore;
+    Ok(())
+}
+
+/// Releases the local bytes of `old`, and returns the new content.
+pub(super) fn drop_local(
+    rows: &mut KeyRows<'_, '_>,
+    residency: &mut Residency,
+    old: &ObjectRecord,
+    class: RemoteId,
+    keep: &[RemoteId],
+) -> Result<Result<Content, Refusal>, RowsError> {
+    let mut needed = keep.iter().chain([&class]);
+    if needed.any(|remote| residency.verified_on(*remote).is_none()) {
+        return Ok(Err(Refusal::LastCopy));
+    }
+    rows.remove_content(old)?;
+    (residency.class, residency.restore) = (Some(class), None);
+    residency.generation = None;
+    Ok(Ok(Content::Remote))
+}
+
+/// References recalled blobs, and returns the new content. The content gets a new generation,
+/// because the rows of an earlier one may still be retained for reads and will then expire.
+pub(super) fn attach(
+    rows: &mut KeyRows<'_, '_>,
+    residency: &mut Residency,
+    old: &ObjectRecord,
+    new: &NewContent,
+    until_ms: Option<u64>,
+) -> Result<Result<Content, Refusal>, RowsError> {
+    if old.is_local() {
+        return Ok(Err(Refusal::InvalidExtension));
+    }
+    let stamp = old.stamp;
+    let blobs = match new {
+        NewContent::Blob { blob, inline } => {
+            if let Some(refusal) = rows.refuses(blob)? {
+                return Ok(Err(refusal));
+            }
+            rows.reference(blob, inline, Owner::Record { stamp, offset: 0 });
+            vec![blob.clone()]
+        }
+        NewContent::Staged(upload) => match take_staged(rows, *upload)? {
+            Some(blobs) => blobs,
+            None => return Ok(Err(Refusal::NoSuchUpload)),
+        },
+    };
+    let mut offset = 0u64;
+    for blob in &blobs {
+        rows.hand_over(blob, Owner::Record { stamp, offset });
+        offset = offset.saturating_add(blob.len);
+    }
+    if offset != old.stored_len() {
+        return Ok(Err(Refusal::InvalidExtension));
+    }
+    let generation = rows.next_stamp()?;
+    residency.generation = Some(generation);
+    residency.class = residency.class.filter(|_| until_ms.is_some());
+    residency.restore = residency.class.and(until_ms).map(Restore::Until);
+    Ok(Ok(content::store(rows.txn, &rows.row, generation, blobs)))
+}
+
+/// Removes a staging upload and returns its blobs, which are still referenced.
+fn take_staged(
+    rows: &mut KeyRows<'_, '_>,
+    upload: UploadId,
+) -> Result<Option<Vec<Blob>>, RowsError> {
+    let row = UploadRow::load(rows.txn, &keys::upload(&rows.row, upload))?;
+    let Some(row) = row.filter(|row| row.extensions.is_staging()) else {
+        return Ok(None);
+    };
+    let span = keys::all_parts(&rows.row, upload);
+    let parts = typed::collect::<PartRecord>(rows.txn, Table::Parts, &span, usize::MAX)?;
+    for (_, part) in &parts {
+        rows.tally_part(part, &row.extensions, -1);
+    }
+    remove_upload(rows, upload)?;
+    Ok(Some(parts.into_iter().map(|(_, part)| part.blob).collect()))
+}
