@@ -21,7 +21,13 @@ pub(crate) enum KeyringCommand {
     /// Writes all master keys, unencrypted, to a file that only its owner can read.
     Export(FileArgs),
     /// Adds the master keys in an exported file to the cluster.
-    Import(FileArgs),
+    Import {
+        #[command(flatten)]
+        args: FileArgs,
+        /// Accepts the keys of another cluster, to read objects that are recovered from its tier.
+        #[arg(long)]
+        other_cluster: bool,
+    },
 }
 
 /// Flags of `keyring export` and `keyring import`.
@@ -60,10 +66,17 @@ pub(crate) async fn run(command: &KeyringCommand) -> Result<()> {
             })
         }
         KeyringCommand::Export(FileArgs { file, admin }) => export(file, admin).await,
-        KeyringCommand::Import(FileArgs { file, admin }) => {
+        KeyringCommand::Import {
+            args: FileArgs { file, admin },
+            other_cluster,
+        } => {
             refuse_plaintext(admin)?;
             let keys = read(file)?.with_context(|| format!("{} does not exist", file.display()))?;
-            let status: KeyringStatus = client(admin)?.post("keyring/import", &keys).await?;
+            let route = match other_cluster {
+                true => "keyring/adopt",
+                false => "keyring/import",
+            };
+            let status: KeyringStatus = client(admin)?.post(route, &keys).await?;
             print(admin, &status, || format_status(&status))
         }
     }

@@ -22,6 +22,7 @@ pub(super) fn routes() -> Routes {
         .route("/keyring/rotate", post(rotate))
         .route("/keyring/export", post(export))
         .route("/keyring/import", post(import))
+        .route("/keyring/adopt", post(adopt))
         .route("/keyring/exchange", post(exchange))
         .route("/kms/keys", get(list_keys).post(create_key))
 }
@@ -63,6 +64,10 @@ async fn export(client: Option<Extension<Client>>, Keys(keys): Keys) -> Reply<Ke
 
 async fn import(Keys(keys): Keys, RawBody(text): RawBody) -> Reply<KeyringStatus> {
     Ok(Json(keys.import(&text).await?))
+}
+
+async fn adopt(Keys(keys): Keys, RawBody(text): RawBody) -> Reply<KeyringStatus> {
+    Ok(Json(keys.adopt(&text).await?))
 }
 
 async fn exchange(

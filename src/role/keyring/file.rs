@@ -79,6 +79,17 @@ impl KeyFile {
         self.keys.iter().map(|key| key.id).collect()
     }
 
+    /// Whether the file was exported from this cluster.
+    pub(crate) fn belongs_to(&self, cluster: ClusterId) -> bool {
+        self.cluster == cluster.to_string()
+    }
+
+    /// Makes the keys those of `cluster`, whichever cluster exported them.
+    pub(crate) fn adopted_by(self, cluster: ClusterId) -> Self {
+        let cluster = cluster.to_string();
+        Self { cluster, ..self }
+    }
+
     /// Returns the keys, each verified against its id.
     ///
     /// # Errors
@@ -90,7 +101,7 @@ impl KeyFile {
             self.version
         );
         ensure!(
-            self.cluster == cluster.to_string(),
+            self.belongs_to(cluster),
             "cluster: the keys belong to another cluster; this is cluster {cluster}"
         );
         let keys = self.keys.iter().enumerate();
@@ -168,10 +179,7 @@ fn read(path: &Path, bytes: &[u8], cluster: ClusterId) -> Result<(Keys, bool)> {
         Ok(file) => match file.verify(cluster) {
             Ok(keys) => return Ok((keys, true)),
             Err(error) => {
-                let ours = file
-                    .keys
-                    .iter()
-                    .filter(|_| file.cluster == cluster.to_string());
+                let ours = file.keys.iter().filter(|_| file.belongs_to(cluster));
                 (error, ours.filter_map(|key| key.verify().ok()).collect())
             }
         },

@@ -93,7 +93,22 @@ impl Custodian {
 
     /// Adds the keys of a backup to every enclosure. It removes none.
     pub(crate) async fn import(&self, text: &[u8]) -> Result<KeyringStatus> {
-        let keys = self.decode(text)?;
+        if KeyFile::parse(text).is_ok_and(|file| !file.belongs_to(self.cluster)) {
+            return Err(KeyringError::Invalid(anyhow!(
+                "invalid keyring: cluster: the keys belong to another cluster; to read its objects \
+                 after `enfilade tier recover`, add --other-cluster"
+            )));
+        }
+        self.add(self.decode(text)?).await
+    }
+
+    /// As [`Self::import`], for a backup of any cluster.
+    pub(crate) async fn adopt(&self, text: &[u8]) -> Result<KeyringStatus> {
+        let file = KeyFile::parse(text).map(|file| file.adopted_by(self.cluster));
+        self.add(self.verify(file)?).await
+    }
+
+    async fn add(&self, keys: Keys) -> Result<KeyringStatus> {
         if keys.is_empty() {
             return Err(KeyringError::Invalid(anyhow!(
                 "invalid keyring: keys: the list is empty"
@@ -156,7 +171,11 @@ impl Custodian {
     }
 
     fn decode(&self, text: &[u8]) -> Result<Keys> {
-        let keys = KeyFile::parse(text).and_then(|file| file.verify(self.cluster));
+        self.verify(KeyFile::parse(text))
+    }
+
+    fn verify(&self, file: anyhow::Result<KeyFile>) -> Result<Keys> {
+        let keys = file.and_then(|file| file.verify(self.cluster));
         keys.map_err(|error| KeyringError::Invalid(error.context("invalid keyring")))
     }
 

@@ -1,14 +1,16 @@
 //! A gateway on port 0 over the in-memory twins.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::document::{DocumentEdit, DocumentKey};
 use enfilade_cluster::api::level::Level;
 use enfilade_cluster::api::memory::MemoryMetadata;
 use enfilade_cluster::api::root::{Addresses, Birth, RootCommand};
+use enfilade_cluster::api::work::JobId;
 use enfilade_cluster::env::Env;
 use enfilade_crypto::keyring::Keyring;
+use enfilade_gateway::jobs::{self, JobReport, JobRunner, JobSpec};
 use enfilade_gateway::kms::Kms;
 use enfilade_gateway::{Gateway, GatewaySettings};
 use enfilade_iam::{AccessKey, Account, ROOT_ACCOUNT, User, directory, secret_context};
@@ -35,6 +37,7 @@ pub(crate) struct Cluster {
     client: Client,
     stop: Option<oneshot::Sender<()>>,
     server: Option<JoinHandle<()>>,
+    runner: Mutex<Option<JobRunner>>,
 }
 
 impl Cluster {
@@ -53,9 +56,22 @@ impl Cluster {
         Self::at(Level::FIRST, |_| {}).await
     }
 
+    /// An empty cluster with another id and the same keyring.
+    pub(crate) async fn successor(&self) -> Self {
+        let identity = (ClusterId::new(2), self.keyring.clone());
+        Self::create(identity, Level::NEWEST, |_| {}).await
+    }
+
     async fn at(level: Level, change: impl FnOnce(&mut GatewaySettings)) -> Self {
+        Self::create((ClusterId::new(1), Keyring::ephemeral()), level, change).await
+    }
+
+    async fn create(
+        (cluster, keyring): (ClusterId, Keyring),
+        level: Level,
+        change: impl FnOnce(&mut GatewaySettings),
+    ) -> Self {
         let env = Env::real();
-        let cluster = ClusterId::new(1);
         let profile: Profile = "4+2".parse().unwrap();
         let birth = Birth {
             cluster,
@@ -77,7 +93,6 @@ impl Cluster {
         change(&mut settings);
         let registry = prometheus::Registry::new();
         let (own, theirs) = (metadata.clone(), nodes.clone());
-        let keyring = Keyring::ephemeral();
         let kms = Kms::embedded(keyring.clone());
         let gateway = Gateway::with_keys(settings, env, own, theirs, &registry, kms).unwrap();
         gateway.view().refresh().await.unwrap();
@@ -97,6 +112,7 @@ impl Cluster {
             client,
             stop: Some(stop),
             server: Some(server),
+            runner: Mutex::default(),
         }
     }
 
@@ -190,6 +206,44 @@ impl Cluster {
         let mut client = self.client();
         (client.signer.access_key, client.signer.secret_key) = (id, secret);
         client
+    }
+
+    /// Lets the gateway run jobs, unless it does already. Partition time stands still unless the
+    /// test advances it.
+    pub(crate) fn run_jobs(&self) {
+        let mut runner = self.runner.lock().unwrap();
+        runner.get_or_insert_with(|| self.gateway.run_jobs("test"));
+    }
+
+    /// Stops the jobs as a crash does, without releasing their leases.
+    pub(crate) fn kill_jobs(&self) {
+        drop(self.runner.lock().unwrap().take());
+    }
+
+    /// Submits a job, runs it, and returns its report once it has ended.
+    pub(crate) async fn job(&self, spec: JobSpec) -> JobReport {
+        let id = jobs::submit(&*self.metadata, &Env::real(), spec).await;
+        let id = id.unwrap();
+        self.run_jobs();
+        self.job_until(id, |job| job.state.has_ended()).await
+    }
+
+    /// Waits until a job's report meets a condition.
+    pub(crate) async fn job_until(
+        &self,
+        id: JobId,
+        test: impl Fn(&JobReport) -> bool,
+    ) -> JobReport {
+        let mut last = None;
+        let is_met = super::eventually(async || {
+            self.refresh().await;
+            let (root, documents) = (self.gateway.view().root(), self.gateway.view().documents());
+            let report = jobs::report(&*self.metadata, &root, &documents, id).await;
+            last = report.unwrap();
+            last.as_ref().is_some_and(&test)
+        });
+        assert!(is_met.await, "timed out waiting for a job: {last:#?}");
+        last.unwrap()
     }
 
     /// Stops the server; done when it has ended.

@@ -1,0 +1,205 @@
+//! Finds the objects on a tier that no record references, and deletes those that are garbage.
+//!
+//! A whole copy that another cluster or an earlier incarnation wrote may be the only copy of a
+//! version that the metadata lacks. Unless it has a tombstone, it is reported and never deleted.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use enfilade_cluster::api::key::ObjectKey;
+use enfilade_cluster::api::residency::RemoteId;
+use enfilade_placement::Stamp;
+use enfilade_remote::TierStore;
+
+use super::TierError;
+use super::format::{self, Component};
+use super::inventory::{self, Descriptions, ListedCopy, Releases, Verdict, insist};
+use super::manifest::{BucketDescription, Manifest};
+use crate::jobs::{Handler, JobError, Shape, TaskContext};
+
+pub(super) struct Sweep {
+    pub(super) tier: RemoteId,
+    pub(super) repair: bool,
+}
+
+#[async_trait]
+impl Handler for Sweep {
+    fn shape(&self) -> Shape {
+        Shape::Single
+    }
+
+    async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
+        let backend = task.backend();
+        backend.view.refresh().await?;
+        let store = backend.remotes.tier(self.tier).await?;
+        store.expected_marker().await?;
+        let pass = Pass {
+            job: self,
+            task,
+            descriptions: Descriptions::load(&store).await?,
+            store: &store,
+            releases: Releases::new(self.tier),
+        };
+        inventory::walk(task, &store, |copy| pass.visit(copy)).await
+    }
+}
+
+/// The version that a copy was written for.
+struct Subject {
+    /// The name of the bucket's description.
+    description: String,
+    key: String,
+    stamp: Stamp,
+}
+
+/// One run of a sweep's task.
+struct Pass<'a> {
+    job: &'a Sweep,
+    task: &'a TaskContext,
+    store: &'a TierStore,
+    descriptions: Descriptions,
+    releases: Releases,
+}
+
+impl Pass<'_> {
+    async fn visit(&self, copy: ListedCopy) -> Result<Verdict, JobError> {
+        let backend = self.task.backend();
+        let keep_ms = backend
+            .remotes
+            .get(self.job.tier)
+            .map(|tier| tier.keep_deleted_ms);
+        let age_ms = self.task.now_ms().saturating_sub(copy.modified_ms);
+        let is_old = keep_ms.is_some_and(|keep_ms| age_ms >= keep_ms);
+        if !copy.is_complete() && !is_old {
+            return Ok(Verdict::Passed);
+        }
+        let subject = match self.identify(&copy).await {
+            Ok(subject) => subject,
+            // Garbage collection has removed it since the listing.
+            Err(TierError::Damaged(_)) if self.has_vanished(&copy).await? => {
+                return Ok(Verdict::Passed);
+            }
+            Err(error) => return Err(error.into()),
+        };
+        if let Some(subject) = &subject
+            && self.is_referenced(subject, &copy).await?
+        {
+            return Ok(Verdict::Passed);
+        }
+        match subject.filter(|_| copy.is_complete()) {
+            Some(subject) => self.stray(&copy, &subject).await,
+            None => self.garbage(&copy).await,
+        }
+    }
+
+    /// `None` for a tombstone that is all that remains of a copy.
+    async fn identify(&self, copy: &ListedCopy) -> Result<Option<Subject>, TierError> {
+        if copy.has_manifest {
+            match insist(|| Manifest::read(self.store, &copy.name)).await {
+                Err(TierError::Damaged(_)) if copy.chunk.is_some() => {}
+                result => {
+                    let Manifest {
+                        bucket, key, stamp, ..
+                    } = result?;
+                    let description = bucket;
+                    return Ok(Some(Subject {
+                        description,
+                        key,
+                        stamp,
+                    }));
+                }
+            }
+        }
+        let Some(chunk) = &copy.chunk else {
+            return Ok(None);
+        };
+        let trailer = insist(|| format::read_trailer(self.store, chunk)).await?;
+        Ok(Some(Subject {
+            description: BucketDescription::name_of(copy.id.cluster, trailer.bucket),
+            key: trailer.key,
+            stamp: trailer.stamp,
+        }))
+    }
+
+    async fn has_vanished(&self, copy: &ListedCopy) -> Result<bool, JobError> {
+        let chunk = copy
+            .chunk
+            .as_ref()
+            .and_then(|it| Component::parse(&it.name));
+        let witness = chunk.map_or(Component::Manifest, |(_, component)| component);
+        Ok(!inventory::exists(self.store, &copy.name, witness).await?)
+    }
+
+    /// Before a foreign copy can be deleted, every bucket is asked: a recovered version keeps its
+    /// key and stamp, but the description that led to its bucket may be lost.
+    async fn is_referenced(&self, subject: &Subject, copy: &ListedCopy) -> Result<bool, JobError> {
+        let backend = self.task.backend();
+        let is_in = |bucket| {
+            let at = ObjectKey::new(bucket, subject.key.as_str());
+            async move { inventory::is_referenced(backend, &at, subject.stamp, &copy.name).await }
+        };
+        let root = backend.view.root();
+        let likely = self.descriptions.bucket(&root, &subject.description);
+        if let Some(bucket) = likely
+            && is_in(bucket.id).await?
+        {
+            return Ok(true);
+        }
+        let root = backend.view.refresh().await?;
+        let anywhere = !copy.is_ours(&root) && !copy.is_complete();
+        for bucket in root.buckets.values() {
+            let own = BucketDescription::name_of(root.cluster, bucket.id) == subject.description;
+            if (own || anywhere) && is_in(bucket.id).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Handles an unreferenced copy that a recovery would import. The time of its release is
+    /// unknown, so a repair only writes its tombstone, and a later one deletes it.
+    async fn stray(&self, copy: &ListedCopy, subject: &Subject) -> Result<Verdict, JobError> {
+        let (backend, key) = (self.task.backend(), &subject.key);
+        if self.releases.explain(backend, self.store, copy).await? {
+            return Ok(Verdict::Passed);
+        }
+        if !copy.is_ours(&backend.view.root()) {
+            return Err(JobError::Failed(format!(
+                "it holds {key:?}, which this cluster has no record of; run `enfilade tier recover`"
+            )));
+        }
+        if !self.job.repair {
+            return Err(JobError::Failed(format!(
+                "it holds a deleted version of {key:?} but has no tombstone; run with --repair"
+            )));
+        }
+        let store = backend.remotes.owned_tier(self.job.tier).await?;
+        store
+            .put(&Component::Tombstone.object(&copy.name), vec![Bytes::new()])
+            .await?;
+        Ok(Verdict::Counted(copy.bytes))
+    }
+
+    /// Handles an old unreferenced copy that has a tombstone, or was never completed.
+    async fn garbage(&self, copy: &ListedCopy) -> Result<Verdict, JobError> {
+        // A listing may have missed the manifest.
+        if !copy.has_tombstone && inventory::has_manifest(self.store, &copy.name).await? {
+            return Ok(Verdict::Skipped);
+        }
+        let is_whole = !copy.has_tombstone && copy.chunks >= copy.id.chunks;
+        if is_whole && !copy.is_ours(&self.task.backend().view.root()) {
+            let note = format!("kept copy {}: it lacks only its manifest", copy.name);
+            self.task.progress(|progress| progress.note(note));
+            return Ok(Verdict::Skipped);
+        }
+        if self.job.repair {
+            let store = self
+                .task
+                .backend()
+                .remotes
+                .owned_tier(self.job.tier)
+                .await?;
+            format::delete_copy(&store, &copy.name).await?;
+        }
+        Ok(Verdict::Counted(copy.bytes))
+    }
+}

@@ -1,0 +1,199 @@
+//! Recovery of a new cluster from the tiers of a lost one.
+
+use std::fs;
+
+use enfilade_cluster::api::residency::RemoteId;
+use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate};
+use enfilade_gateway::jobs::{JobReport, JobSpec};
+use enfilade_gateway::remotes::{self, Remote};
+
+use super::audit::{age, file, finished, sweep};
+use super::fixture::{COLD, DEEP, Fixture, Options, flip_byte};
+use super::write_all_kinds;
+use crate::support::client::{Client, call};
+use crate::support::cluster::Cluster;
+
+/// Stops the fixture's jobs, and starts an empty cluster that has its tiers and its keyring.
+async fn successor(fixture: &Fixture, claims: bool) -> Cluster {
+    fixture.settle().await;
+    fixture.cluster.kill_jobs();
+    let cluster = fixture.cluster.successor().await;
+    let owner = if claims { &cluster } else { &fixture.cluster };
+    let owner = remotes::owner_of(&owner.gateway.view().root());
+    for (id, name) in [(COLD, "COLD"), (DEEP, "DEEP")] {
+        let tier = Remote::folder(id, name, fixture.root(id), owner.clone()).await;
+        let body = String::from_utf8(tier.encode()).unwrap();
+        cluster.put_document(remotes::DOCUMENT, name, body).await;
+    }
+    cluster
+}
+
+async fn recover(cluster: &Cluster, tier: RemoteId) -> JobReport {
+    let dry_run = false;
+    finished(cluster, JobSpec::Recover { tier, dry_run }).await
+}
+
+async fn identities(client: &Client) -> [Vec<String>; 6] {
+    let listing = client
+        .send(call("GET", "/data").query("versions", ""))
+        .await;
+    [
+        "Key",
+        "VersionId",
+        "IsLatest",
+        "ETag",
+        "LastModified",
+        "Size",
+    ]
+    .map(|it| listing.elements(it))
+}
+
+async fn enable_versioning(client: &Client) {
+    let body = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    let request = call("PUT", "/data").query("versioning", "").body(body);
+    client.send(request).await.expect(200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_kind_of_version_is_recovered_with_its_identity() {
+    let fixture = Fixture::start().await;
+    let (old, objects) = (&fixture.client, write_all_kinds(&fixture).await);
+    old.put("/data/versions", "null").await;
+    old.put("/data/deleted", "gone").await;
+    fixture.run(Migrate, COLD).await;
+    old.delete("/data/deleted").await.expect(204);
+    enable_versioning(old).await;
+    old.put("/data/versions", "first").await;
+    old.put("/data/versions", "second").await;
+    fixture.run(Premigrate, COLD).await;
+    let before = identities(old).await;
+
+    let cluster = successor(&fixture, false).await;
+    let (client, files) = (cluster.client(), fixture.files(COLD, ""));
+    let (tier, dry_run, count) = (COLD, true, objects.len() as u64 + 3);
+    assert_eq!(
+        finished(&cluster, JobSpec::Recover { tier, dry_run })
+            .await
+            .objects,
+        count
+    );
+    client.head("/data").await.expect(404);
+    let report = recover(&cluster, COLD).await;
+    assert_eq!(
+        (report.objects, report.failed, report.notes),
+        (count, 0, Vec::new())
+    );
+    assert_eq!(identities(&client).await, before);
+    for (path, mode, body) in &objects {
+        assert!(mode.get(&client, path).await.body == body, "{path}");
+    }
+    assert_eq!(fixture.files(COLD, "").len(), files.len());
+    let (deep, repair) = (true, false);
+    let audit = finished(&cluster, JobSpec::Audit { tier, deep, repair }).await;
+    assert_eq!((audit.objects, audit.failed), (count, 0), "{audit:#?}");
+    assert_eq!(sweep(&cluster, false).await.failed, 0);
+    client.put("/data/versions", "third").await.expect(200);
+    assert_eq!(client.get("/data/versions").await.text(), "third");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_version_whose_successor_is_lost_does_not_become_current() {
+    let fixture = Fixture::start().await;
+    enable_versioning(&fixture.client).await;
+    let put = fixture.client.put("/data/key", "old").await;
+    fixture.run(Migrate, COLD).await;
+    fixture.client.delete("/data/key").await.expect(204);
+    let cluster = successor(&fixture, false).await;
+    recover(&cluster, COLD).await;
+    cluster.client().get("/data/key").await.expect(404);
+    let version = call("GET", "/data/key").query("versionId", put.header("x-amz-version-id"));
+    assert_eq!(cluster.client().send(version).await.text(), "old");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_later_recovery_adds_copies_and_undoes_no_change() {
+    let fixture = Fixture::start().await;
+    for key in ["both", "deleted", "overwritten"] {
+        fixture.client.put(&format!("/data/{key}"), key).await;
+    }
+    fixture.run(Migrate, COLD).await;
+    fixture.client.put("/data/both-not", "deep").await;
+    let options = Options {
+        prefix: "both",
+        ..Options::default()
+    };
+    fixture.run_with(Premigrate, DEEP, options).await;
+    let cluster = successor(&fixture, false).await;
+    let client = cluster.client();
+    recover(&cluster, COLD).await;
+    client.delete("/data/deleted").await.expect(204);
+    client.put("/data/overwritten", "new").await.expect(200);
+    assert_eq!(recover(&cluster, COLD).await.objects, 0);
+    assert_eq!(recover(&cluster, DEEP).await.objects, 2);
+    client.get("/data/deleted").await.expect(404);
+    assert_eq!(client.get("/data/overwritten").await.text(), "new");
+    assert_eq!(client.get("/data/both-not").await.text(), "deep");
+    let read = async || assert_eq!(client.get("/data/both").await.text(), "both");
+    fixture.unmounted(COLD, read).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damage_is_reported_and_the_rest_is_recovered() {
+    let fixture = Fixture::start().await;
+    for key in ["intact", "corrupt", "hollow", "bare"] {
+        fixture.client.put(&format!("/data/{key}"), key).await;
+    }
+    fixture.run(Migrate, COLD).await;
+    let cluster = successor(&fixture, false).await;
+    flip_byte(&file(&fixture, "corrupt", "json").await, 100);
+    fs::remove_file(file(&fixture, "hollow", "0").await).unwrap();
+    fs::remove_file(file(&fixture, "bare", "json").await).unwrap();
+    fs::remove_dir_all(fixture.root(COLD).join("buckets")).unwrap();
+    let report = recover(&cluster, COLD).await;
+    assert_eq!(
+        (report.objects, report.failed, report.skipped),
+        (1, 2, 1),
+        "{report:#?}"
+    );
+    let client = cluster.client();
+    let bucket = client.get("/").await.element("Name").unwrap();
+    assert!(bucket.starts_with("recovered-"), "{bucket}");
+    assert_eq!(
+        client.get(&format!("/{bucket}/intact")).await.text(),
+        "intact"
+    );
+    client.get(&format!("/{bucket}/hollow")).await.expect(503);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unrecovered_copies_survive_a_name_conflict_and_a_sweep() {
+    let fixture = Fixture::start().await;
+    fixture.client.put("/data/key", "only copy").await;
+    fixture.run(Migrate, COLD).await;
+    let cluster = successor(&fixture, true).await;
+    let client = cluster.bucket("data").await;
+    fixture.files(COLD, "").iter().for_each(|file| age(file));
+    let conflict = recover(&cluster, COLD).await;
+    assert!(
+        conflict.failed == 1 && conflict.notes[0].contains("another bucket"),
+        "{conflict:#?}"
+    );
+    let report = sweep(&cluster, true).await;
+    assert!(
+        report.failed == 1 && report.notes[0].contains("tier recover"),
+        "{report:#?}"
+    );
+
+    let manifest = file(&fixture, "key", "json").await;
+    let aside = manifest.with_extension("aside");
+    fs::rename(&manifest, &aside).unwrap();
+    assert_eq!(sweep(&cluster, true).await.skipped, 1);
+    fs::rename(&aside, &manifest).unwrap();
+
+    client.delete("/data").await.expect(204);
+    assert_eq!(recover(&cluster, COLD).await.objects, 1);
+    fs::remove_file(file(&fixture, "key", "json").await).unwrap();
+    fs::remove_dir_all(fixture.root(COLD).join("buckets")).unwrap();
+    assert_eq!(sweep(&cluster, true).await.objects, 0);
+    assert_eq!(client.get("/data/key").await.text(), "only copy");
+}
