@@ -6,6 +6,7 @@
 
 use anyhow::Result;
 use enfilade_gateway::path::{SEALING_MEMORY, SHARED_CHUNKS, SLOW_UPLOAD_MEMORY};
+use enfilade_gateway::tiering::UPLOAD_MEMORY;
 use enfilade_placement::units::ByteSize;
 use enfilade_storage_node::drive::{READ_MEMORY_KEPT, READ_RINGS, WRITE_MEMORY};
 use enfilade_storage_node::engine::RECENT_MEMORY;
@@ -172,6 +173,7 @@ fn gateway_parts(limits: &Limits, clients: u64) -> Vec<Part> {
         part("bodies being written", path.write_budget, "write_budget"),
         part("slow uploads", SLOW_UPLOAD_MEMORY, "fixed"),
         part("bodies being encrypted", SEALING_MEMORY, "fixed"),
+        part("uploads to tiers", UPLOAD_MEMORY as u64, "fixed"),
         part("bodies being read", path.read_budget, "read_budget"),
         part(
             "responses being sent",

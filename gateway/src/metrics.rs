@@ -15,6 +15,9 @@ pub struct PathMetrics {
     pub(crate) hedges: IntCounter,
     pub(crate) faults: IntCounter,
     pub(crate) mismatches: IntCounter,
+    pub(crate) tier_written_bytes: IntCounter,
+    pub(crate) tier_read_bytes: IntCounter,
+    pub(crate) tier_damaged_reads: IntCounter,
     pub(crate) write_budget: IntGauge,
     pub(crate) read_budget: IntGauge,
     pub(crate) member_read: Histogram,
@@ -60,6 +63,18 @@ impl PathMetrics {
                 "enfilade_gateway_blob_mismatches_total",
                 "Full blob reads that did not match the CRC-64 in their record.",
             ),
+            tier_written_bytes: counter(
+                "enfilade_gateway_tier_written_bytes_total",
+                "Bytes of chunks written to tiers and verified.",
+            ),
+            tier_read_bytes: counter(
+                "enfilade_gateway_tier_read_bytes_total",
+                "Verified bytes read from tiers, for clients and jobs.",
+            ),
+            tier_damaged_reads: counter(
+                "enfilade_gateway_tier_damaged_reads_total",
+                "Reads that found a copy on a tier missing, truncated or altered.",
+            ),
             write_budget: gauge(
                 "enfilade_gateway_write_budget_bytes",
                 "Memory budget held by in-flight uploads, in bytes.",
@@ -80,7 +95,7 @@ impl PathMetrics {
     /// # Errors
     /// When the registry already has metrics with these names.
     pub fn register(&self, registry: &Registry) -> prometheus::Result<()> {
-        let all: [Box<dyn Collector>; 12] = [
+        let all: [Box<dyn Collector>; 15] = [
             Box::new(self.written_bytes.clone()),
             Box::new(self.read_bytes.clone()),
             Box::new(self.appended_bytes.clone()),
@@ -90,6 +105,9 @@ impl PathMetrics {
             Box::new(self.hedges.clone()),
             Box::new(self.faults.clone()),
             Box::new(self.mismatches.clone()),
+            Box::new(self.tier_written_bytes.clone()),
+            Box::new(self.tier_read_bytes.clone()),
+            Box::new(self.tier_damaged_reads.clone()),
             Box::new(self.write_budget.clone()),
             Box::new(self.read_budget.clone()),
             Box::new(self.member_read.clone()),

@@ -1,7 +1,7 @@
 //! Reads and writes the bytes of objects as clients see them. Independent of S3.
 //!
 //! Every handler reaches the data path through [`read`] and [`write`], which hide whether the bytes
-//! are stored as they are or as encrypted frames.
+//! are stored as they are or as encrypted frames, and whether they are local or on a tier.
 
 mod layout;
 mod opening;
@@ -20,6 +20,8 @@ use enfilade_crypto::frame::{Opener, Sealer, plain_len};
 use self::layout::FrameRange;
 use crate::path::DataPath;
 use crate::path::types::{BodyDigests, ReadError, ReadStream, WriteBody, WriteError, Written};
+use crate::s3::Backend;
+use crate::tiering;
 
 /// A blob that is durable but not yet referenced by a record.
 pub(crate) struct StoredBlob {
@@ -75,15 +77,26 @@ pub(crate) async fn write(
     })
 }
 
-/// Opens `range` of an object. `key` is its data key if it is encrypted; then only the frames that
-/// overlap the range are fetched.
+/// Opens `range` of an object, whether its bytes are local or remote. `key` is its data key if it
+/// is encrypted; then only the frames that overlap the range are fetched.
 ///
 /// # Errors
-/// As [`DataPath::read`].
+/// As [`DataPath::read`], and [`ReadError::Tier`].
 pub(crate) async fn read(
-    path: &DataPath,
+    backend: &Backend,
     at: ObjectKey,
-    mut found: FetchedObject,
+    found: FetchedObject,
+    key: Option<DataKey>,
+    range: Range<u64>,
+) -> Result<ReadStream, ReadError> {
+    let stored = |found, range| tiering::read_stored(backend, &at, found, range);
+    read_from(stored, found, key, range).await
+}
+
+/// As [`read`], with `stored` as the source of the stored bytes.
+async fn read_from<F: Future<Output = Result<ReadStream, ReadError>>>(
+    stored: impl FnOnce(FetchedObject, Range<u64>) -> F,
+    found: FetchedObject,
     key: Option<DataKey>,
     range: Range<u64>,
 ) -> Result<ReadStream, ReadError> {
@@ -92,13 +105,13 @@ pub(crate) async fn read(
         found.record.extensions().encryption().is_some()
     );
     let Some(key) = key else {
-        return path.read(at, found.into(), range).await;
+        return stored(found, range).await;
     };
-    let mut parts = std::mem::take(&mut found.record.parts);
+    let mut parts = found.record.parts.clone();
     if parts.is_empty() {
         parts.push(found.record.len);
     }
-    let (stored, frames) = FrameRange::covering(parts, range);
-    let stored = path.read(at, found.into(), stored).await?;
+    let (range, frames) = FrameRange::covering(parts, range);
+    let stored = stored(found, range).await?;
     Box::pin(opening::decrypt(stored, frames, Opener::new(key))).await
 }

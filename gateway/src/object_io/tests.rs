@@ -44,7 +44,8 @@ impl Fixture {
 
     async fn open(&self, blobs: &[Blob], range: Range<u64>) -> Result<ReadStream, ReadError> {
         let (at, key) = (self.cluster.key("key"), Some(self.key.clone()));
-        read(&self.cluster.path, at, object(blobs), key, range).await
+        let stored = |found: FetchedObject, range| self.cluster.path.read(at, found.into(), range);
+        read_from(stored, object(blobs), key, range).await
     }
 
     async fn read(&self, blobs: &[Blob], range: Range<u64>) -> Result<Vec<u8>, ReadError> {
@@ -67,6 +68,7 @@ fn object(blobs: &[Blob]) -> FetchedObject {
         revision: 0,
         extensions: [encryption].into_iter().collect(),
         content: Content::Blobs(blobs.to_vec()),
+        residency: enfilade_cluster::api::residency::Residency::default(),
     };
     let record = ObjectRecord {
         stamp: Stamp::new(1),

@@ -86,6 +86,10 @@ pub const STORAGE_FULL: &str = "The storage is full. Delete objects or add drive
     when the drives are less than 90 % full. Deleted data is freed within about a minute; see \
     `enfilade status`.";
 
+/// The cause in [`WriteError::NoVolume`] when the cluster is full but still spilling (S3: 503).
+pub(crate) const SPILLING: &str = "The storage is full, and cold data is being moved to a tier. \
+    Retry the request; if this persists, see `enfilade job list` and `enfilade tier list`.";
+
 /// The location of an object's bytes, taken from its record.
 #[derive(Debug, Clone)]
 pub struct ReadContent {
@@ -143,4 +147,18 @@ pub enum ReadError {
     /// A frame of an encrypted object is truncated, altered or out of place.
     #[error("failed to decrypt the object: {0}")]
     Undecryptable(#[from] enfilade_crypto::frame::FrameError),
+    /// No remote copy of the object could be read.
+    #[error(transparent)]
+    Tier(#[from] TierError),
+}
+
+/// The reason that a remote copy could not be read or written (S3: 503).
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum TierError {
+    /// The remote is down, overloaded or refuses the request. The copy may be intact.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The remote responds, but the copy is missing, truncated or altered.
+    #[error("{0}")]
+    Damaged(String),
 }

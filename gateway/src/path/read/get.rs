@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
 use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::record::VersionKind;
 use enfilade_placement::BlobId;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -241,7 +240,7 @@ impl Reader {
         };
         let (at, stamp) = self.pieces.object();
         match self.inner.metadata.object(at, Some(stamp.into())).await {
-            Ok(Some(found)) if found.record.kind == VersionKind::Object => {
+            Ok(Some(found)) if self.pieces.are_referenced_by(&found.record) => {
                 tracing::error!(%error, key = %at, "failed to read an object");
                 error
             }

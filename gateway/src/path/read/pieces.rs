@@ -7,7 +7,7 @@ use std::sync::Arc;
 use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::query::BlobAt;
-use enfilade_cluster::api::record::{Blob, Place};
+use enfilade_cluster::api::record::{Blob, Content, ObjectRecord, Place, VersionKind};
 use enfilade_placement::{BlobId, Stamp};
 
 use super::plan::{Group, Striped};
@@ -84,6 +84,8 @@ pub(crate) struct Pieces {
     metadata: Arc<dyn MetadataClient>,
     at: ObjectKey,
     stamp: Stamp,
+    /// The stamp of the content rows, which a recall changes.
+    generation: Stamp,
     /// The remaining range of the object.
     range: Range<u64>,
     blobs: VecDeque<BlobAt>,
@@ -124,10 +126,15 @@ impl Pieces {
             Some(blobs) => (blobs.iter().map(place).collect(), false),
             None => (VecDeque::new(), true),
         };
+        let generation = match &content.content {
+            Content::Extended(extended) => extended.residency.generation,
+            _ => None,
+        };
         Self {
             metadata,
             at,
             stamp: content.stamp,
+            generation: generation.unwrap_or(content.stamp),
             range,
             blobs,
             rows,
@@ -139,6 +146,13 @@ impl Pieces {
     /// The object and version that is read.
     pub(crate) fn object(&self) -> (&ObjectKey, Stamp) {
         (&self.at, self.stamp)
+    }
+
+    /// Whether the version's latest record still references the blobs that are read.
+    pub(super) fn are_referenced_by(&self, record: &ObjectRecord) -> bool {
+        record.kind == VersionKind::Object
+            && record.is_local()
+            && record.content_stamp() == self.generation
     }
 
     /// Makes `piece` the next one again.
@@ -183,7 +197,7 @@ impl Pieces {
     async fn next_blob(&mut self) -> Result<Option<BlobAt>, ReadError> {
         if self.blobs.is_empty() && self.rows {
             let (at, from) = (&self.at, self.range.start);
-            let page = self.metadata.blobs(at, self.stamp, from, PAGE).await;
+            let page = self.metadata.blobs(at, self.generation, from, PAGE).await;
             self.blobs = page.map_err(ReadError::Metadata)?.into();
             self.rows = !self.blobs.is_empty();
         }

@@ -10,7 +10,7 @@ use enfilade_cluster::api::query::{ListEntry, ListQuery, ListedObject, PAGE_MAX}
 use enfilade_cluster::api::root::Bucket;
 use s3s::dto::{
     ChecksumAlgorithm, CommonPrefix, ListObjectsInput, ListObjectsOutput, ListObjectsV2Input,
-    ListObjectsV2Output, Object, ObjectStorageClass, Owner,
+    ListObjectsV2Output, Object, Owner,
 };
 use s3s::{S3Response, S3Result};
 
@@ -19,6 +19,7 @@ use crate::request::RequestContext;
 use crate::s3::checksum;
 use crate::s3::object::attributes::signed;
 use crate::s3::object::conditions::{strong, timestamp};
+use crate::s3::object::restore::{ListedClass, listed_classes};
 use crate::s3::{Backend, acl, errors};
 
 /// The entries of one response, and the position where the next begins.
@@ -103,16 +104,17 @@ async fn owners(backend: &Backend, bucket: &Bucket, entries: &[ListEntry]) -> S3
 }
 
 /// Splits the entries into S3's lists of objects and common prefixes.
-fn to_dto(
+async fn to_dto(
+    backend: &Backend,
+    bucket: &Bucket,
     entries: Vec<ListEntry>,
     encoding: Encoding,
     owners: Vec<Owner>,
-) -> (Vec<Object>, Vec<CommonPrefix>) {
-    let mut owners = owners.into_iter();
+) -> S3Result<(Vec<Object>, Vec<CommonPrefix>)> {
     let (mut objects, mut prefixes) = (Vec::new(), Vec::new());
     for entry in entries {
         match entry {
-            ListEntry::Object(listed) => objects.push(object_dto(listed, encoding, owners.next())),
+            ListEntry::Object(listed) => objects.push(listed),
             ListEntry::Prefix(prefix) => {
                 prefixes.push(CommonPrefix {
                     prefix: Some(encoding.write(&prefix)),
@@ -120,10 +122,20 @@ fn to_dto(
             }
         }
     }
-    (objects, prefixes)
+    let versions = objects.iter().map(|it| (it.key.as_str(), it.stamp));
+    let classes = listed_classes(backend, bucket, versions.collect()).await?;
+    let mut owners = owners.into_iter();
+    let objects = objects.into_iter().zip(classes);
+    let objects = objects.map(|(listed, class)| object_dto(listed, encoding, owners.next(), class));
+    Ok((objects.collect(), prefixes))
 }
 
-pub(crate) fn object_dto(listed: ListedObject, encoding: Encoding, owner: Option<Owner>) -> Object {
+fn object_dto(
+    listed: ListedObject,
+    encoding: Encoding,
+    owner: Option<Owner>,
+    class: ListedClass,
+) -> Object {
     let algorithm = listed
         .checksum
         .map(|(algorithm, _)| checksum::name(algorithm));
@@ -136,11 +148,9 @@ pub(crate) fn object_dto(listed: ListedObject, encoding: Encoding, owner: Option
         key: Some(encoding.write(&listed.key)),
         last_modified: Some(timestamp(listed.modified_ms)),
         owner,
-        restore_status: None,
+        restore_status: class.restore,
         size: Some(signed(listed.len)),
-        storage_class: Some(ObjectStorageClass::from_static(
-            ObjectStorageClass::STANDARD,
-        )),
+        storage_class: Some(class.name.into()),
     }
 }
 
@@ -162,7 +172,7 @@ pub(crate) async fn objects(
     };
     let Listing { entries, next, .. } = gather(backend, bucket, query, false).await?;
     let owners = owners(backend, bucket, &entries).await?;
-    let (contents, prefixes) = to_dto(entries, encoding, owners);
+    let (contents, prefixes) = to_dto(backend, bucket, entries, encoding, owners).await?;
     Ok(S3Response::new(ListObjectsOutput {
         name: Some(input.bucket),
         prefix: Some(encoding.write(&prefix)),
@@ -209,7 +219,7 @@ pub(crate) async fn objects_v2(
         Some(true) => owners(backend, bucket, &entries).await?,
         _ => Vec::new(),
     };
-    let (contents, prefixes) = to_dto(entries, encoding, owners);
+    let (contents, prefixes) = to_dto(backend, bucket, entries, encoding, owners).await?;
     Ok(S3Response::new(ListObjectsV2Output {
         name: Some(input.bucket),
         prefix: Some(encoding.write(&prefix)),

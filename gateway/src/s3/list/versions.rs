@@ -8,7 +8,7 @@ use enfilade_cluster::api::root::Bucket;
 use enfilade_placement::Stamp;
 use s3s::dto::{
     CommonPrefix, DeleteMarkerEntry, ListObjectVersionsInput, ListObjectVersionsOutput,
-    ObjectVersion, ObjectVersionStorageClass, Owner,
+    ObjectVersion, Owner,
 };
 use s3s::xml::SerializeContent;
 use s3s::{S3Response, S3Result};
@@ -18,6 +18,7 @@ use crate::request::RequestContext;
 use crate::s3::backend::{NULL, version_text};
 use crate::s3::list::{FILL_TIME, limit, object_dto, some};
 use crate::s3::object::conditions::timestamp;
+use crate::s3::object::restore::{ListedClass, listed_classes};
 use crate::s3::{Backend, Document, acl, errors};
 
 /// Where a listing begins: after a key, or after a version of it.
@@ -86,9 +87,15 @@ async fn gather(
     Ok(gathered)
 }
 
-fn version_dto(listed: ListedVersion, encoding: Encoding, owner: Owner) -> ObjectVersion {
+fn version_dto(
+    listed: ListedVersion,
+    encoding: Encoding,
+    owner: Owner,
+    class: ListedClass,
+) -> ObjectVersion {
     let version = version_text(listed.null_version, listed.object.stamp);
-    let object = object_dto(listed.object, encoding, Some(owner));
+    let storage_class = Some(class.name.clone().into());
+    let object = object_dto(listed.object, encoding, Some(owner), class);
     ObjectVersion {
         checksum_algorithm: object.checksum_algorithm,
         checksum_type: object.checksum_type,
@@ -97,11 +104,9 @@ fn version_dto(listed: ListedVersion, encoding: Encoding, owner: Owner) -> Objec
         key: object.key,
         last_modified: object.last_modified,
         owner: object.owner,
-        restore_status: None,
+        restore_status: object.restore_status,
         size: object.size,
-        storage_class: Some(ObjectVersionStorageClass::from_static(
-            ObjectVersionStorageClass::STANDARD,
-        )),
+        storage_class,
         version_id: Some(version),
     }
 }
@@ -136,6 +141,9 @@ pub(crate) async fn list(
     let objects = page.versions.iter().map(|listed| &listed.object);
     let entries = objects.map(|object| (object.key.clone(), OwnedBy::Version(object.stamp)));
     let owners = acl::owners(backend, bucket, entries.collect()).await?;
+    let objects = page.versions.iter().map(|listed| &listed.object);
+    let versions = objects.map(|object| (object.key.as_str(), object.stamp));
+    let classes = listed_classes(backend, bucket, versions.collect()).await?;
     let prefixes = page.prefixes.iter().map(|prefix| CommonPrefix {
         prefix: Some(encoding.write(prefix)),
     });
@@ -162,10 +170,10 @@ pub(crate) async fn list(
         summary.serialize_content(xml)?;
         page.versions
             .into_iter()
-            .zip(owners)
-            .try_for_each(|(listed, owner)| match listed.kind {
+            .zip(owners.into_iter().zip(classes))
+            .try_for_each(|(listed, (owner, class))| match listed.kind {
                 VersionKind::Object => {
-                    xml.content("Version", &version_dto(listed, encoding, owner))
+                    xml.content("Version", &version_dto(listed, encoding, owner, class))
                 }
                 VersionKind::DeleteMarker => {
                     xml.content("DeleteMarker", &marker_dto(listed, encoding, owner))

@@ -156,7 +156,7 @@ pub(crate) fn head(output: GetObjectOutput) -> HeadObjectOutput {
     }
 }
 
-/// The only storage class.
+/// The storage class of new objects.
 pub(crate) fn standard() -> StorageClass {
     StorageClass::from_static(StorageClass::STANDARD)
 }

@@ -7,7 +7,7 @@
 mod source;
 
 use enfilade_cluster::api::command::{KeyOp, Refusal, Versioning};
-use enfilade_cluster::api::extension::{Amendment, Extension, KeySource};
+use enfilade_cluster::api::extension::{Amendment, Extension, Extensions, KeySource};
 use enfilade_cluster::api::record::{ChecksumAlgorithm, ChecksumScope, ObjectRecord};
 use http::HeaderMap;
 use s3s::dto::{
@@ -192,12 +192,16 @@ impl<'a> CopyRequest<'a> {
         let stored = record.checksum.as_ref();
         let stored = stored.map(|checksum| (checksum.algorithm, checksum.scope));
         let wanted = self.algorithm.map(|name| (name, ChecksumScope::FullObject));
+        // A copy to STANDARD is how S3 clients bring a migrated object back for good.
+        let headers = &self.target.context.extras.headers;
+        let names_class = headers.contains_key("x-amz-storage-class");
         // Not `bucket`: versioning may have been enabled since an earlier attempt.
         let root = backend.view.root();
         let current = root.buckets.get(&bucket.name);
         backend.is_level_2()
             && current.is_some_and(|bucket| bucket.versioning == Versioning::Off)
             && (wanted.is_none() || wanted == stored)
+            && !(names_class && record.residency().class.is_some())
     }
 
     /// Replaces the properties of `record`; `None` if it was overwritten or amended meanwhile.
@@ -223,6 +227,7 @@ impl<'a> CopyRequest<'a> {
             version_id: None,
             headers: target.headers(encryption, &attributes, record.len, at_ms),
         };
+        let tags = attributes.tags.clone();
         let op = KeyOp::Amend {
             stamp: record.stamp,
             revision: record.revision(),
@@ -233,6 +238,7 @@ impl<'a> CopyRequest<'a> {
                 conditions,
             },
         };
+        let op = target.publish(op, &tags, Extensions::none())?;
         let outcome = backend.propose(target.bucket, target.key, backend.request(), op);
         match outcome.await? {
             Ok(_) => Ok(Some(created)),

@@ -14,12 +14,15 @@ use super::attributes::{self, part_checksum, signed};
 use super::conditions::{self, Preconditions, Verdict, timestamp};
 use super::range::{self, Selection, select};
 use super::response_body::outgoing;
+use super::restore;
 use super::write::add_expiration;
 use crate::object_io;
+use crate::replication::replica;
 use crate::request::RequestContext;
 use crate::s3::backend::response_version_id;
 use crate::s3::sse::{self, Cipher, CustomerKey};
 use crate::s3::{Backend, errors, lifecycle, lock, tagging};
+use crate::tiering;
 
 pub(crate) async fn get(
     backend: &Backend,
@@ -33,7 +36,8 @@ pub(crate) async fn get(
     let key = cipher.map(|cipher| cipher.key);
     let len = selection.bytes.end - selection.bytes.start;
     let at = ObjectKey::new(context.bucket()?.id, &input.key);
-    let bytes = object_io::read(&backend.path, at, read.found, key, selection.bytes).await;
+    tiering::rules::on_read(backend, context.bucket()?, &input.key, &read.found.record);
+    let bytes = object_io::read(backend, at, read.found, key, selection.bytes).await;
     let (bytes, untaken) = (bytes.map_err(errors::read)?, backend.settings.body.untaken);
     response.output.body = Some(outgoing(bytes, len, &backend.env, untaken));
     Ok(response)
@@ -110,14 +114,16 @@ impl<'a> Read<'a> {
         Ok((selection, S3Response::with_headers(output, headers)))
     }
 
-    /// Adds the headers for encryption, tags, object lock and expiration.
+    /// Adds the headers for encryption, tags, storage class, object lock and expiration.
     fn add_features(&self, headers: &mut HeaderMap) -> S3Result<()> {
         let (backend, context, key) = (self.backend, self.context, self.key);
         let (bucket, record) = (context.bucket()?, &self.found.record);
         let encryption = record.extensions().encryption();
         sse::add_headers(encryption, &context.extras.headers, headers);
         tagging::add_headers(backend, context, bucket, key, record, headers);
+        replica::add_headers(record, headers);
         lock::add_headers(backend, context, bucket, key, record, headers);
+        restore::add_headers(backend, record, headers);
         if !self.named {
             let (len, modified, tags) = (record.len, record.modified_ms, &record.attributes.tags);
             let expiration = lifecycle::expiration(backend, bucket, key, len, modified, tags);

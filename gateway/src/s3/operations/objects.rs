@@ -171,6 +171,15 @@ macro_rules! with_object_rows { ($($rows:tt)*) => { operations! {
             -> CompleteMultipartUploadOutput,
         handler: multipart::complete::upload,
     }
+    RestoreObject {
+        route: POST Object [Query("restore")],
+        parameters: ["versionId"],
+        body: Xml,
+        action: Action::new("s3:RestoreObject"),
+        flags: [ObjectAccess],
+        s3s: restore_object(RestoreObjectInput) -> RestoreObjectOutput,
+        handler: object::restore,
+    }
     DeleteObjectTagging {
         route: DELETE Object [Query("tagging")],
         parameters: ["versionId"],

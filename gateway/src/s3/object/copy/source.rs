@@ -124,7 +124,7 @@ impl<'a> Source<'a> {
         let encryption = self.record().extensions().encryption();
         let cipher = Cipher::unlock(backend, encryption, self.customer.as_ref()).await?;
         let (at, key) = (self.at(), cipher.map(|cipher| cipher.key));
-        let bytes = object_io::read(&backend.path, at, self.found, key, range).await;
+        let bytes = object_io::read(backend, at, self.found, key, range).await;
         let bytes = bytes.map_err(errors::read)?;
         destination.relay(backend, bytes, len).await
     }

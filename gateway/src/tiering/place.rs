@@ -1,0 +1,402 @@
+//! Brings one version to a goal, one compare-and-set at a time.
+//!
+//! Every step is chosen from the latest record, so a placement can be interrupted anywhere and can
+//! run beside clients and other jobs.
+
+use enfilade_cluster::api::command::{KeyOp, Outcome, Refusal};
+use enfilade_cluster::api::extension::Amendment;
+use enfilade_cluster::api::key::ObjectKey;
+use enfilade_cluster::api::record::{ObjectRecord, VersionKind};
+use enfilade_cluster::api::residency::{CopyState, RemoteCopy, RemoteId, Restore};
+use enfilade_cluster::api::root::Bucket;
+use enfilade_cluster::api::work::Message;
+use enfilade_placement::{RequestId, Stamp};
+use enfilade_remote::RemoteError;
+use futures::TryStreamExt;
+
+use super::format::{self, Component};
+use super::recall::recall;
+use super::rules::{self, Requirement};
+use super::upload::upload;
+use super::{TierError, contended, copy_in, fetch, read_copy, reload, sync_manifest};
+use crate::jobs::{self, JobError, TaskContext};
+use crate::path::types::ReadError;
+use crate::s3::Backend;
+
+/// The most steps for one version: one for each of its 16 copies, and attempts that lose a race.
+const STEPS_MAX: usize = 48;
+
+/// The places where a version's bytes should be.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Goal {
+    /// Tiers that must have a verified copy. A damaged one is replaced.
+    pub(crate) copies: Vec<RemoteId>,
+    pub(crate) local: Local,
+}
+
+/// The goal for a version's local data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Local {
+    Unchanged,
+    /// Migrate to the tier `class`. The copy on the tier of an earlier migration is released.
+    Drop {
+        class: RemoteId,
+    },
+    /// Keep local data until this time, or for good.
+    Recall {
+        until_ms: Option<u64>,
+    },
+}
+
+impl Goal {
+    /// The goal of a `RestoreObject` request. Zero days is a permanent recall.
+    pub(crate) fn restore(backend: &Backend, days: u32) -> Self {
+        Self {
+            copies: Vec::new(),
+            local: Local::Recall {
+                until_ms: Self::restore_end(backend, days),
+            },
+        }
+    }
+
+    /// The end of a restore for `days` that completes now.
+    pub(crate) fn restore_end(backend: &Backend, days: u32) -> Option<u64> {
+        let time = jobs::day(&backend.view.documents()).saturating_mul(days);
+        let time = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        (days > 0).then(|| backend.env.clock.wall_ms().saturating_add(time))
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Step {
+    Upload(RemoteId),
+    DropLocal(RemoteId),
+    Recall(Option<u64>),
+    /// Changes how long local data stays.
+    Keep(Option<Restore>),
+    Done,
+}
+
+/// The next step towards the goal.
+fn next_step(record: &ObjectRecord, goal: &Goal, required: &Requirement) -> Step {
+    let residency = record.residency();
+    let lacks = |tier: &RemoteId| copy_in(record, *tier, CopyState::Verified).is_none();
+    let step = match goal.local {
+        // First, so that further copies are made from local data.
+        Local::Recall { until_ms } if !record.is_local() => return Step::Recall(until_ms),
+        Local::Recall { until_ms } if residency.class.is_some() => {
+            match (until_ms, residency.restore) {
+                (Some(wanted), Some(Restore::Until(end))) if end >= wanted => Step::Done,
+                _ => Step::Keep(until_ms.map(Restore::Until)),
+            }
+        }
+        Local::Drop { class } if !required.local => {
+            let moves = record.is_local() || residency.class != Some(class);
+            let mut needed = required.copies.iter().copied().chain([class]);
+            match needed.find(lacks) {
+                Some(tier) => Step::Upload(tier),
+                None if moves => Step::DropLocal(class),
+                None => Step::Done,
+            }
+        }
+        _ => Step::Done,
+    };
+    goal.copies
+        .iter()
+        .copied()
+        .find(lacks)
+        .map_or(step, Step::Upload)
+}
+
+/// Brings a version to the goal, as far as the bucket's rules allow: pinned data and required
+/// copies are never dropped. Returns whether anything changed; `false` for a deleted version.
+///
+/// # Errors
+/// `Retry` when a tier or the cluster is unavailable; `Failed` when no intact copy can be read.
+pub(crate) async fn place(
+    task: &TaskContext,
+    bucket: &Bucket,
+    key: &str,
+    record: ObjectRecord,
+    goal: &Goal,
+) -> Result<bool, JobError> {
+    place_publishing(task, bucket, key, record, goal, Vec::new()).await
+}
+
+/// Like [`place`], and publishes `on_migration` with the command that changes the storage class.
+pub(crate) async fn place_publishing(
+    task: &TaskContext,
+    bucket: &Bucket,
+    key: &str,
+    record: ObjectRecord,
+    goal: &Goal,
+    on_migration: Vec<Message>,
+) -> Result<bool, JobError> {
+    if record.kind != VersionKind::Object {
+        return Ok(false);
+    }
+    let mut version = Version::new(task, bucket, key, record.stamp);
+    version.on_migration = on_migration;
+    // Boxed, because scans hold many of these futures.
+    match Box::pin(version.place(goal, record.residency().restore)).await {
+        Err(JobError::Failed(_)) if version.reload().await?.is_none() => Ok(false),
+        result => result,
+    }
+}
+
+/// Releases the copies of a version that `select` chooses, except those that a rule requires and
+/// the last one. Returns whether any was released.
+pub(crate) async fn drop_copies(
+    task: &TaskContext,
+    bucket: &Bucket,
+    key: &str,
+    stamp: Stamp,
+    select: impl Fn(&ObjectRecord, &RemoteCopy) -> bool + Send + Sync,
+) -> Result<bool, JobError> {
+    Version::new(task, bucket, key, stamp)
+        .drop_copies(select)
+        .await
+}
+
+/// Reads the local data of a version in full, before it becomes the only copy.
+pub(super) async fn check_local(
+    task: &TaskContext,
+    at: &ObjectKey,
+    stamp: Stamp,
+) -> Result<(), JobError> {
+    let found = fetch(task.backend(), at, stamp).await?;
+    let Some((found, _)) = found.filter(|(found, _)| found.record.is_local()) else {
+        return Ok(());
+    };
+    let len = found.record.stored_len();
+    task.pace(len).await;
+    let bytes = task.backend().path.read(at.clone(), found.into(), 0..len);
+    let mut bytes = bytes.await.map_err(read_failed)?;
+    while bytes.try_next().await.map_err(read_failed)?.is_some() {}
+    Ok(())
+}
+
+/// A version that a task works on.
+pub(super) struct Version<'a> {
+    pub(super) task: &'a TaskContext,
+    pub(super) bucket: &'a Bucket,
+    pub(super) at: ObjectKey,
+    pub(super) stamp: Stamp,
+    on_migration: Vec<Message>,
+}
+
+impl<'a> Version<'a> {
+    fn new(task: &'a TaskContext, bucket: &'a Bucket, key: &str, stamp: Stamp) -> Self {
+        Self {
+            task,
+            bucket,
+            at: ObjectKey::new(bucket.id, key),
+            stamp,
+            on_migration: Vec::new(),
+        }
+    }
+
+    /// `restore` is the state from which the goal was chosen. A client that has restored the
+    /// version since keeps its local data.
+    async fn place(&self, goal: &Goal, restore: Option<Restore>) -> Result<bool, JobError> {
+        let backend = self.task.backend();
+        // The tiers whose copies this call has read in full, and the tier that the version left.
+        let (mut checked, mut left, mut changed) = (Vec::new(), None, false);
+        for _ in 0..STEPS_MAX {
+            let Some((found, _)) = fetch(backend, &self.at, self.stamp).await? else {
+                return Ok(false);
+            };
+            let (record, required) = (&found.record, self.requirement()?);
+            changed |= match next_step(record, goal, &required) {
+                Step::Upload(tier) => {
+                    let written = upload(self, found, tier).await?;
+                    checked.extend(written.then_some(tier));
+                    written
+                }
+                Step::DropLocal(_)
+                    if record.is_local() && record.residency().restore != restore =>
+                {
+                    return Ok(changed);
+                }
+                Step::DropLocal(class) if !checked.contains(&class) => {
+                    let intact = self.check_copy(record, class).await?;
+                    checked.extend(intact.then_some(class));
+                    false
+                }
+                Step::DropLocal(class) => {
+                    let old = record.residency().class;
+                    left = old.filter(|old| *old != class && !goal.copies.contains(old));
+                    let keep = required.copies;
+                    self.amend(record, Amendment::DropLocal { class, keep })
+                        .await?
+                }
+                Step::Recall(until_ms) => recall(self, found, until_ms).await?,
+                Step::Keep(restore) => self.amend(record, Amendment::Restore(restore)).await?,
+                Step::Done => {
+                    let superseded = |record: &_, copy: &_| is_superseded(record, copy, left);
+                    let mut copies = record.residency().copies.iter();
+                    let any = copies.any(|copy| superseded(record, copy));
+                    return Ok((any && self.drop_copies(superseded).await?) || changed);
+                }
+            };
+        }
+        Err(contended(&self.at.key))
+    }
+
+    /// Reads an existing copy in full before the version comes to depend on it, and brings its
+    /// manifest up to date. A damaged copy is marked, so that the next step replaces it.
+    async fn check_copy(&self, record: &ObjectRecord, tier: RemoteId) -> Result<bool, JobError> {
+        let Some(copy) = copy_in(record, tier, CopyState::Verified) else {
+            return Ok(false);
+        };
+        let (backend, len) = (self.task.backend(), record.stored_len());
+        let store = backend.remotes.owned_tier(tier).await?;
+        let read = async {
+            for index in 0..format::chunk_count(len) {
+                let range = format::chunk_range(len, index);
+                self.task.pace(range.end - range.start).await;
+                let mut blocks = read_copy(backend, &self.at, record, copy, range).await?;
+                while blocks.try_next().await?.is_some() {}
+            }
+            // After a metadata restore, a record may name a copy that was released since.
+            match store.head(&Component::Tombstone.object(&copy.name)).await {
+                Err(RemoteError::NotFound(_)) => Ok(()),
+                Err(error) => Err(ReadError::Tier(error.into())),
+                Ok(_) => Err(TierError::Damaged("the copy has a tombstone".to_owned()).into()),
+            }
+        };
+        match read.await {
+            Ok(()) => sync_manifest(backend, tier, &self.at, self.stamp)
+                .await
+                .map(|_| true),
+            Err(ReadError::Tier(TierError::Damaged(_))) => {
+                let (name, damaged) = (copy.name.clone(), true);
+                self.amend(record, Amendment::MarkCopy { name, damaged })
+                    .await?;
+                Ok(false)
+            }
+            Err(error) => Err(read_failed(error)),
+        }
+    }
+
+    pub(super) async fn drop_copies(
+        &self,
+        select: impl Fn(&ObjectRecord, &RemoteCopy) -> bool + Send + Sync,
+    ) -> Result<bool, JobError> {
+        let mut changed = false;
+        for _ in 0..STEPS_MAX {
+            let Some((record, _)) = self.reload().await? else {
+                return Ok(changed);
+            };
+            let is_required = |copy: &RemoteCopy| -> Result<bool, JobError> {
+                let counts = matches!(copy.state, CopyState::Verified | CopyState::Damaged);
+                Ok(counts && self.requirement()?.copies.contains(&copy.remote))
+            };
+            let mut chosen = None;
+            for copy in &record.residency().copies {
+                if select(&record, copy) && !is_required(copy)? {
+                    chosen = Some((copy.remote, copy.name.clone()));
+                }
+            }
+            let Some((remote, name)) = chosen else {
+                return Ok(changed);
+            };
+            let keep = Vec::new();
+            let op = self.amendment(&record, Amendment::DropCopy { remote, name, keep });
+            match self.write(None, op).await? {
+                Ok(_) => changed = true,
+                Err(Refusal::StaleVersion) => {}
+                Err(Refusal::LastCopy) => return Ok(changed),
+                Err(refusal) => return Err(refused(refusal)),
+            }
+        }
+        Err(contended(&self.at.key))
+    }
+
+    fn requirement(&self) -> Result<Requirement, JobError> {
+        rules::requirement(self.task.backend(), self.bucket, &self.at.key)
+    }
+
+    pub(super) async fn reload(&self) -> Result<Option<(ObjectRecord, bool)>, JobError> {
+        Ok(reload(self.task.backend(), &self.at, self.stamp).await?)
+    }
+
+    /// As [`Self::reload`], but `None` unless the copy `name` is still pending.
+    pub(super) async fn while_pending(
+        &self,
+        tier: RemoteId,
+        name: &str,
+    ) -> Result<Option<(ObjectRecord, bool)>, JobError> {
+        Ok(self.reload().await?.filter(|(record, _)| {
+            copy_in(record, tier, CopyState::Pending).is_some_and(|copy| copy.name == name)
+        }))
+    }
+
+    /// Applies a change to the very `record`. `false` if the version has changed since.
+    pub(super) async fn amend(
+        &self,
+        record: &ObjectRecord,
+        change: Amendment,
+    ) -> Result<bool, JobError> {
+        match self.write(None, self.amendment(record, change)).await? {
+            Ok(_) => Ok(true),
+            Err(Refusal::StaleVersion) => Ok(false),
+            Err(refusal) => Err(refused(refusal)),
+        }
+    }
+
+    pub(super) fn amendment(&self, record: &ObjectRecord, change: Amendment) -> KeyOp {
+        let messages = match change {
+            Amendment::DropLocal { .. } => self.on_migration.clone(),
+            _ => Vec::new(),
+        };
+        let op = KeyOp::Amend {
+            stamp: self.stamp,
+            revision: record.revision(),
+            at_ms: self.task.now_ms(),
+            change,
+        };
+        op.publishing(messages)
+    }
+
+    pub(super) async fn write(
+        &self,
+        request: Option<RequestId>,
+        op: KeyOp,
+    ) -> Result<Outcome, JobError> {
+        self.task
+            .write(self.bucket, &self.at.key, request, op)
+            .await
+    }
+}
+
+/// Whether a copy is on the tier that the version has `left`, or in an adopted bucket that the
+/// version no longer depends on.
+fn is_superseded(record: &ObjectRecord, copy: &RemoteCopy, left: Option<RemoteId>) -> bool {
+    let residency = record.residency();
+    match copy.state {
+        CopyState::Source => record.is_local() || residency.class.is_some(),
+        CopyState::Pending => false,
+        _ => left == Some(copy.remote) && residency.class != left,
+    }
+}
+
+pub(super) fn read_failed(error: ReadError) -> JobError {
+    match error {
+        ReadError::Tier(error) => error.into(),
+        ReadError::Metadata(error) => error.into(),
+        ReadError::Gone(_) | ReadError::Busy => JobError::Retry(error.to_string()),
+        // One unreadable version must not hold up the others.
+        ReadError::Lost { .. } | ReadError::Mismatch(_) | ReadError::Undecryptable(_) => {
+            JobError::Failed(error.to_string())
+        }
+    }
+}
+
+pub(super) fn refused(refusal: Refusal) -> JobError {
+    let text = format!("failed to update the version: {refusal}");
+    match refusal {
+        Refusal::InvalidExtension | Refusal::LastCopy => JobError::Failed(text),
+        _ => JobError::Retry(text),
+    }
+}

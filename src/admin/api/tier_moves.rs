@@ -1,0 +1,78 @@
+//! Premigration, migration and recall on request.
+
+use axum::routing::post;
+use enfilade_cluster::api::document::Documents;
+use enfilade_cluster::api::key::KEY_LEN_MAX;
+use enfilade_gateway::jobs::{JobSpec, MoveAction};
+use enfilade_gateway::remotes::{self, Remote, RemoteKind};
+
+use super::buckets::bucket_id;
+use super::error::{AdminError, Reply};
+use super::extract::{Cluster, Json};
+use super::routes::Routes;
+use crate::admin::model::jobs::Job;
+use crate::admin::model::tier_moves::TierMoveRequest;
+
+pub(super) fn routes() -> Routes {
+    Routes::new().route("/tier-moves", post(start))
+}
+
+async fn start(cluster: Cluster, Json(request): Json<TierMoveRequest>) -> Reply<Job> {
+    cluster.require_level_2("tiering").await?;
+    let is_recall = request.action == MoveAction::Recall;
+    if request.drop_remote && !is_recall {
+        return Err(AdminError::bad_request(
+            "only a recall can drop remote copies",
+        ));
+    }
+    if request.prefix.len() > KEY_LEN_MAX {
+        let text = format!("the prefix is longer than {KEY_LEN_MAX} bytes");
+        return Err(AdminError::bad_request(text));
+    }
+    let (view, documents) = (cluster.view().await?, cluster.documents().await?);
+    let bucket = bucket_id(&view, &request.bucket)?;
+    let tier = match request.tier.as_deref() {
+        None if is_recall => None,
+        name => Some(find_tier(&documents, name)?),
+    };
+    if let Some(Remote { name, owner, .. }) = tier.as_ref().filter(|_| !is_recall)
+        && *owner != remotes::owner_of(&view)
+    {
+        return Err(AdminError::conflict(format!(
+            "tier {name} is read-only, because it belongs to {owner}; take it over with `enfilade \
+             tier claim {name}`"
+        )));
+    }
+    let spec = JobSpec::Move {
+        bucket,
+        prefix: request.prefix,
+        action: request.action,
+        tier: tier.map(|tier| tier.id),
+        colder_than_ms: None,
+        drop_remote: request.drop_remote,
+        dry_run: request.dry_run,
+    };
+    Ok(Json(super::jobs::start(&cluster, spec).await?))
+}
+
+/// The tier with this name, or the only one.
+pub(super) fn find_tier(documents: &Documents, name: Option<&str>) -> Result<Remote, AdminError> {
+    let mut tiers = remotes::all(documents);
+    tiers.retain(|tier| tier.kind == RemoteKind::Tier && !tier.removing);
+    let names: Vec<_> = tiers.iter().map(|tier| tier.name.as_str()).collect();
+    let names = names.join(", ");
+    match (name, &tiers[..]) {
+        (_, []) => Err(AdminError::not_found(
+            "the cluster has no tier; add one with `enfilade tier add`",
+        )),
+        (None, [only]) => Ok(only.clone()),
+        (None, _) => Err(AdminError::bad_request(format!(
+            "the cluster has several tiers; choose one of {names} with --to"
+        ))),
+        (Some(name), _) => {
+            let found = tiers.into_iter().find(|tier| tier.name == name);
+            let text = format!("there is no tier {name:?}; the tiers are {names}");
+            found.ok_or_else(|| AdminError::not_found(text))
+        }
+    }
+}

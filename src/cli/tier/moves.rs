@@ -1,0 +1,91 @@
+//! `enfilade tier premigrate`, `migrate` and `recall`.
+
+use anyhow::{Result, bail};
+use clap::Args;
+use enfilade_gateway::jobs::MoveAction;
+
+use crate::admin::model::tier_moves::TierMoveRequest;
+use crate::cli::commands::client;
+use crate::cli::{AdminArgs, job};
+
+/// Flags of `tier premigrate` and `tier migrate`.
+#[derive(Debug, Args)]
+pub(crate) struct MigrateArgs {
+    /// The tier; optional if there is only one.
+    #[arg(long, value_name = "TIER")]
+    to: Option<String>,
+    #[command(flatten)]
+    selection: Selection,
+}
+
+/// Flags of `tier recall`.
+#[derive(Debug, Args)]
+pub(crate) struct RecallArgs {
+    /// Only versions that have a copy on this tier [default: any].
+    #[arg(long, value_name = "TIER", alias = "to")]
+    from: Option<String>,
+    /// Also delete the copies on the tier, unless a rule requires them.
+    #[arg(long)]
+    drop_remote: bool,
+    #[command(flatten)]
+    selection: Selection,
+}
+
+#[derive(Debug, Args)]
+struct Selection {
+    /// The objects to move, with all their versions.
+    #[arg(value_name = "BUCKET[/PREFIX]")]
+    objects: String,
+    /// Wait for the job, and fail if an object could not be moved.
+    #[arg(long)]
+    wait: bool,
+    /// Only count the objects and bytes that would move.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+/// Runs `enfilade tier premigrate`.
+pub(super) async fn premigrate(args: MigrateArgs) -> Result<()> {
+    let request = args.selection.request(MoveAction::Premigrate, args.to)?;
+    args.selection.start(&request).await
+}
+
+/// Runs `enfilade tier migrate`.
+pub(super) async fn migrate(args: MigrateArgs) -> Result<()> {
+    let request = args.selection.request(MoveAction::Migrate, args.to)?;
+    args.selection.start(&request).await
+}
+
+/// Runs `enfilade tier recall`.
+pub(super) async fn recall(args: RecallArgs) -> Result<()> {
+    let request = TierMoveRequest {
+        drop_remote: args.drop_remote,
+        ..args.selection.request(MoveAction::Recall, args.from)?
+    };
+    args.selection.start(&request).await
+}
+
+impl Selection {
+    fn request(&self, action: MoveAction, tier: Option<String>) -> Result<TierMoveRequest> {
+        let objects = self.objects.strip_prefix("s3://").unwrap_or(&self.objects);
+        let (bucket, prefix) = objects.split_once('/').unwrap_or((objects, ""));
+        if bucket.is_empty() {
+            bail!("{:?} names no bucket; use BUCKET[/PREFIX]", self.objects);
+        }
+        Ok(TierMoveRequest {
+            action,
+            bucket: bucket.to_owned(),
+            prefix: prefix.to_owned(),
+            tier,
+            drop_remote: false,
+            dry_run: self.dry_run,
+        })
+    }
+
+    async fn start(&self, request: &TierMoveRequest) -> Result<()> {
+        let started = client(&self.admin)?.post("tier-moves", request).await?;
+        job::follow(&self.admin, started, self.wait).await
+    }
+}

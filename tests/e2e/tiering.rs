@@ -1,0 +1,99 @@
+//! The move commands, with a folder as the tier.
+
+use std::fs;
+use std::path::Path;
+
+use aws_sdk_s3::primitives::ByteStream;
+
+use crate::cluster::{Cluster, bytes, files_in, until};
+
+/// Larger than a chunk on the tier.
+const LEN: usize = 20 << 20;
+
+fn objects_on(tier: &Path) -> usize {
+    let folders = fs::read_dir(tier.join("objects")).unwrap();
+    folders
+        .map(|folder| files_in(&folder.unwrap().path()))
+        .sum()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn objects_move_to_a_folder_and_back_across_a_restart() {
+    let (mut cluster, tier) = (Cluster::start(&[]).await, tempfile::tempdir().unwrap());
+    let client = cluster.client();
+    client.create_bucket().bucket("data").send().await.unwrap();
+    let objects = [
+        ("old/large", bytes(1, LEN)),
+        ("old/é //..", bytes(2, 9)),
+        ("new", bytes(3, 9)),
+    ];
+    for (key, body) in &objects {
+        let put = client.put_object().bucket("data").key(*key);
+        put.body(ByteStream::from(body.clone()))
+            .send()
+            .await
+            .unwrap();
+    }
+    let refusal = async |arguments: &[&str]| cluster.admin(arguments).await.unwrap_err();
+    assert!(
+        refusal(&["tier", "migrate", "data"])
+            .await
+            .contains("tier add")
+    );
+    let add = [
+        "tier",
+        "add",
+        "COLD",
+        tier.path().to_str().unwrap(),
+        "--keep-deleted",
+        "1s",
+    ];
+    cluster.admin(&add).await.unwrap();
+    assert!(
+        refusal(&["tier", "migrate", "absent"])
+            .await
+            .contains("does not exist")
+    );
+    assert!(
+        refusal(&["tier", "migrate", "data", "--to", "WARM"])
+            .await
+            .contains("COLD")
+    );
+
+    for (command, flag) in [
+        ("migrate", "--dry-run"),
+        ("premigrate", "--wait"),
+        ("migrate", "--wait"),
+    ] {
+        let job = cluster
+            .admin(&["tier", command, "data/old/", flag])
+            .await
+            .unwrap();
+        assert_eq!(
+            (&job["objects"], &job["bytes"]),
+            (&2.into(), &(LEN + 9).into())
+        );
+    }
+    assert_eq!(objects_on(tier.path()), 5, "three chunks and two manifests");
+    cluster.stop().await;
+    cluster.up().await;
+    let check = async |class: Option<&str>| {
+        for (key, body) in &objects {
+            let get = cluster.client().get_object().bucket("data").key(*key);
+            let read = get.send().await.unwrap();
+            let found = read.storage_class().map(|class| class.as_str());
+            assert_eq!(found, class.filter(|_| key.starts_with("old/")), "{key}");
+            assert!(
+                read.body.collect().await.unwrap().to_vec() == *body,
+                "{key}"
+            );
+        }
+    };
+    check(Some("COLD")).await;
+
+    let recall = ["tier", "recall", "data", "--drop-remote", "--wait"];
+    assert_eq!(cluster.admin(&recall).await.unwrap()["objects"], 2);
+    until(|| async { objects_on(tier.path()) == 0 }).await;
+    check(None).await;
+    cluster.stop().await;
+}
