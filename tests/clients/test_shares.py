@@ -1,5 +1,7 @@
 """`enfilade share` with real Samba, s3fs and rclone, and with smbclient and libnfs as clients."""
 
+import ctypes
+import ctypes.util
 import json
 import os
 import random
@@ -58,7 +60,25 @@ def smbclient(port, bucket, script):
 
 
 def nfs_url(port, path):
-    return f"nfs://127.0.0.1/{path}?nfsport={port}&mountport={port}"
+    return f"nfs://127.0.0.1/{path}?nfsport={port}&mountport={port}&auto-traverse-mounts=0"
+
+
+def nfs_read(port, name, limit):
+    """Reads a file. nfs-cat would mount a nested file's folder, but rclone has only one export."""
+    if "/" not in name:
+        command = ["nfs-cat", nfs_url(port, f"/{name}")]
+        return subprocess.check_output(command, timeout=cluster.TIMEOUT)
+    libnfs = ctypes.CDLL(ctypes.util.find_library("nfs"))
+    libnfs.nfs_init_context.restype = ctypes.c_void_p
+    nfs, file = ctypes.c_void_p(libnfs.nfs_init_context()), ctypes.c_void_p()
+    libnfs.nfs_parse_url_dir(nfs, nfs_url(port, "").encode())
+    assert libnfs.nfs_mount(nfs, b"127.0.0.1", b"/") == 0
+    assert libnfs.nfs_open(nfs, f"/{name}".encode(), os.O_RDONLY, ctypes.byref(file)) == 0
+    buffer = ctypes.create_string_buffer(limit)
+    length = libnfs.nfs_read(nfs, file, ctypes.c_uint64(limit), buffer)
+    libnfs.nfs_close(nfs, file)
+    libnfs.nfs_destroy_context(nfs)
+    return buffer.raw[: max(length, 0)]
 
 
 def files(tree):
@@ -93,7 +113,7 @@ def test_a_tree_written_over_smb_is_migrated_and_reads_back_over_smb_and_nfs(tmp
     for name in ("cluster", "cold", "back"):
         (tmp_path / name).mkdir()
     expected = files(tree)
-    with cluster.start(tmp_path / "cluster") as server:
+    with cluster.start(tmp_path / "cluster", "--drive-capacity", "128MiB") as server:
         s3 = server.client("s3")
         s3.create_bucket(Bucket="nas")
         empty = used_bytes(server)
@@ -105,7 +125,7 @@ def test_a_tree_written_over_smb_is_migrated_and_reads_back_over_smb_and_nfs(tmp
         written = used_bytes(server) - empty
         assert written > 96 << 20
 
-        server.admin("settings", "set", "lifecycle_day", "1s")
+        server.admin("settings", "set", "--lifecycle-day", "1s")
         server.admin("tier", "add", "COLD", str(tmp_path / "cold"))
         server.admin("tier", "rule", "set", "nas", "--to", "COLD", "--after", "1d")
 
@@ -114,6 +134,8 @@ def test_a_tree_written_over_smb_is_migrated_and_reads_back_over_smb_and_nfs(tmp
             return all(one["StorageClass"] == "COLD" for one in listed if one["Size"])
 
         cluster.wait_for(migrated)
+        # Nothing is left to spill, but a high fill shortens the grace period of ten minutes.
+        server.admin("tier", "watermarks", "--high", "2", "--low", "1")
         cluster.wait_for(lambda: used_bytes(server) - empty < written / 4)
 
         # The shares are new, so nothing can come from their caches.
@@ -124,8 +146,7 @@ def test_a_tree_written_over_smb_is_migrated_and_reads_back_over_smb_and_nfs(tmp
             listing = cluster.run("nfs-ls", "-R", nfs_url(port, ""))
             for name, content in expected.items():
                 assert name in listing
-                command = ["nfs-cat", nfs_url(port, f"/{name}")]
-                assert subprocess.check_output(command, timeout=cluster.TIMEOUT) == content, name
+                assert nfs_read(port, name, len(content) + 1) == content, name
             attempt("nfs-cp", str(tree / "empty"), nfs_url(port, "/new"))
         assert migrated()
 
