@@ -8,9 +8,11 @@ mod backup;
 mod commands;
 mod level2;
 mod records;
+mod residency;
 mod root;
 mod rows;
 mod samples;
+mod work;
 
 use std::collections::BTreeSet;
 use std::fmt::{Debug, Write};
