@@ -91,9 +91,17 @@ async fn objects_move_to_a_folder_and_back_across_a_restart() {
     };
     check(Some("COLD")).await;
 
+    // This download waits in its first chunk while the copy disappears.
+    let get = cluster
+        .client()
+        .get_object()
+        .bucket("data")
+        .key(objects[0].0);
+    let download = get.send().await.unwrap();
     let recall = ["tier", "recall", "data", "--drop-remote", "--wait"];
     assert_eq!(cluster.admin(&recall).await.unwrap()["objects"], 2);
     until(|| async { objects_on(tier.path()) == 0 }).await;
+    assert!(download.body.collect().await.unwrap().to_vec() == objects[0].1);
     check(None).await;
     cluster.stop().await;
 }

@@ -202,8 +202,8 @@ pub(crate) fn read(cause: ReadError) -> S3Error {
         ReadError::Tier(TierError::Damaged(_)) => {
             tracing::warn!(%cause, "failed to read an object: its remote copy is damaged");
             unavailable(
-                "The object's copy on its tier or remote is missing or damaged. Retry later, or ask \
-                 an administrator to audit the tier",
+                "The object's copy on its tier or remote is missing or damaged. Retry later, or \
+                 ask an administrator to audit the tier",
             )
         }
         ReadError::Undecryptable(_) => internal("an encrypted object failed authentication", cause),

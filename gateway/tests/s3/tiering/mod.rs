@@ -84,7 +84,7 @@ async fn every_kind_of_object_reads_the_same_after_each_move() {
         "one copy each"
     );
     let second = call("GET", "/data/parts-9").query("partNumber", "2");
-    assert!(client.send(second).await.body == noise(4 * PART + 50, 9)[2 * PART + 3..]);
+    assert!(client.send(second).await.body == noise(4 * PART + 50, 9)[2 * PART + 3..4 * PART + 6]);
     let copy = Mode::S3.source(call("PUT", "/data/copy"), "/data/parts-9");
     client.send(copy).await.expect(200);
     let copy = client.get("/data/copy").await;
