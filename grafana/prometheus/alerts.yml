@@ -16,6 +16,18 @@ groups:
             failures the cluster tolerates.
           runbook_url: docs/operations/alerts.md#enfiladeprocessdown
 
+      - alert: EnfiladeJobFailing
+        expr: >-
+          sum by (job, kind) (increase(enfilade_gateway_job_retries_total[10m])) > 0
+          or sum by (job, kind) (increase(enfilade_gateway_job_failures_total[70m])) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.kind }} jobs are failing"
+          description: Run enfilade job list, and enfilade job show for the cause.
+          runbook_url: docs/operations/alerts.md#enfiladejobfailing
+
       - alert: EnfiladeWorkerUnhealthy
         expr: >-
           enfilade_cluster_worker_up == 0
@@ -172,6 +184,58 @@ groups:
             Clients received correct data, decoded from parity. Check `enfilade drive list`; a drive
             may be failing.
           runbook_url: docs/operations/alerts.md#enfiladecorruptfragments
+
+      - alert: EnfiladeRemoteDown
+        expr: enfilade_remote_up == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the remote {{ $labels.remote }}"
+          description: >-
+            `enfilade tier list` or `enfilade remote list` shows the error.
+          runbook_url: docs/operations/alerts.md#enfiladeremotedown
+
+      - alert: EnfiladeRemoteErrors
+        expr: increase(enfilade_remote_errors_total[10m]) > 10 and enfilade_remote_up == 1
+        labels:
+          severity: warning
+        annotations:
+          summary: "the remote {{ $labels.remote }} fails intermittently for {{ $labels.instance }}"
+          description: >-
+            It is slow, throttling or returning wrong bytes. The gateway's log has the errors.
+          runbook_url: docs/operations/alerts.md#enfiladeremoteerrors
+
+      - alert: EnfiladeTierDamaged
+        expr: max by (job, remote) (enfilade_remote_damaged_copies) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "tier {{ $labels.remote }} has missing or changed copies"
+          description: >-
+            Run `enfilade tier audit TIER --repair`.
+          runbook_url: docs/operations/alerts.md#enfiladetierdamaged
+
+      - alert: EnfiladeTierReadOnly
+        expr: min by (job, remote) (enfilade_remote_owned) == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "tier {{ $labels.remote }} belongs to another cluster or incarnation"
+          description: >-
+            Nothing is migrated to it or deleted from it. See `enfilade tier claim --help`.
+          runbook_url: docs/operations/alerts.md#enfiladetierreadonly
+
+      - alert: EnfiladeTierReadDamaged
+        expr: increase(enfilade_gateway_tier_damaged_reads_total[10m]) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} found a copy on a tier missing or altered"
+          description: >-
+            The gateway's log names the tier and the key. Run `enfilade tier audit TIER --repair`.
+          runbook_url: docs/operations/alerts.md#enfiladetierreaddamaged
 
       - alert: EnfiladeBlobMismatch
         expr: increase(enfilade_gateway_blob_mismatches_total[10m]) > 0
@@ -357,6 +421,42 @@ groups:
           description: >-
             Delete objects or add drives. `enfilade status` shows the reclaimable space.
           runbook_url: docs/operations/alerts.md#enfiladeclusterfull
+
+      - alert: EnfiladeDeliveryBacklog
+        expr: >-
+          max by (job, queue, remote)
+          (enfilade_gateway_queue_oldest_seconds{queue=~"replication|notifications"}) > 900
+        labels:
+          severity: warning
+        annotations:
+          summary: "The {{ $labels.queue }} queue of {{ $labels.remote }} is more than 15 minutes behind"
+          description: >-
+            `enfilade job list` shows the backlog and its cause.
+          runbook_url: docs/operations/alerts.md#enfiladedeliverybacklog
+
+      - alert: EnfiladeDeliveryFailures
+        expr: >-
+          sum by (job, kind)
+          (increase(enfilade_gateway_job_failures_total{kind=~"replication|notifications"}[1h])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Some {{ $labels.kind }} deliveries failed and are not retried"
+          description: >-
+            `enfilade job show` names the first objects and the causes.
+          runbook_url: docs/operations/alerts.md#enfiladedeliveryfailures
+
+      - alert: EnfiladeDeliveryOverflow
+        expr: >-
+          max by (job, queue, remote)
+          (enfilade_gateway_queue_dropped_entries{queue=~"replication|notifications"}) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The {{ $labels.queue }} queue of {{ $labels.remote }} is full and drops entries"
+          description: >-
+            Restore the remote. Dropped events and permanent deletes are not repeated.
+          runbook_url: docs/operations/alerts.md#enfiladedeliveryoverflow
 
       - alert: EnfiladeWrongBlob
         expr: max by (job) (enfilade_admin_wrong_blobs) > 0

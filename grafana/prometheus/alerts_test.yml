@@ -258,6 +258,63 @@ tests:
         alertname: EnfiladeClusterFull
         exp_alerts: []
 
+  - name: EnfiladeDeliveryBacklog fires and clears
+    interval: 1m
+    input_series:
+      - series: 'enfilade_gateway_queue_oldest_seconds{job="enfilade",queue="replication",remote="DR"}'
+        values: "1000x10 0x5"
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: EnfiladeDeliveryBacklog
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade, queue: replication, remote: DR}
+            exp_annotations:
+              summary: "The replication queue of DR is more than 15 minutes behind"
+              description: >-
+                `enfilade job list` shows the backlog and its cause.
+              runbook_url: docs/operations/alerts.md#enfiladedeliverybacklog
+      - eval_time: 12m
+        alertname: EnfiladeDeliveryBacklog
+        exp_alerts: []
+
+  - name: EnfiladeDeliveryFailures fires and clears
+    interval: 1m
+    input_series:
+      - series: 'enfilade_gateway_job_failures_total{job="enfilade",kind="replication"}'
+        values: "0x4 2x80"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: EnfiladeDeliveryFailures
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade, kind: replication}
+            exp_annotations:
+              summary: "Some replication deliveries failed and are not retried"
+              description: >-
+                `enfilade job show` names the first objects and the causes.
+              runbook_url: docs/operations/alerts.md#enfiladedeliveryfailures
+      - eval_time: 75m
+        alertname: EnfiladeDeliveryFailures
+        exp_alerts: []
+
+  - name: EnfiladeDeliveryOverflow fires and clears
+    interval: 1m
+    input_series:
+      - series: 'enfilade_gateway_queue_dropped_entries{job="enfilade",queue="replication",remote="DR"}'
+        values: "5x10 0x5"
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: EnfiladeDeliveryOverflow
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade, queue: replication, remote: DR}
+            exp_annotations:
+              summary: "The replication queue of DR is full and drops entries"
+              description: >-
+                Restore the remote. Dropped events and permanent deletes are not repeated.
+              runbook_url: docs/operations/alerts.md#enfiladedeliveryoverflow
+      - eval_time: 12m
+        alertname: EnfiladeDeliveryOverflow
+        exp_alerts: []
+
   - name: EnfiladeWrongBlob fires and clears
     interval: 1m
     input_series:
@@ -302,6 +359,24 @@ tests:
       - eval_time: 42m
         alertname: EnfiladeMetadataBackupOld
         exp_alerts: []
+
+  - name: EnfiladeJobFailing fires for repeated retries, but not for one
+    interval: 1m
+    input_series:
+      - series: 'enfilade_gateway_job_retries_total{job="enfilade", instance="n", kind="migrate"}'
+        values: "0 1x29 2+2x30"
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: EnfiladeJobFailing
+        exp_alerts: []
+      - eval_time: 50m
+        alertname: EnfiladeJobFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade, kind: migrate}
+            exp_annotations:
+              summary: "migrate jobs are failing"
+              description: Run enfilade job list, and enfilade job show for the cause.
+              runbook_url: docs/operations/alerts.md#enfiladejobfailing
 
   - name: EnfiladeWorkerUnhealthy fires after a panic and clears
     interval: 1m
@@ -367,3 +442,81 @@ tests:
               description: >-
                 Start an enclosure that holds the keys, or run `enfilade keyring import`.
               runbook_url: docs/operations/alerts.md#enfiladekeymissing
+
+  - name: EnfiladeRemoteDown fires only while its condition holds
+    interval: 1m
+    input_series:
+      - series: 'enfilade_remote_up{job="enfilade", instance="n", remote="COLD"}'
+        values: "1 0x5"
+    alert_rule_test:
+      - eval_time: 0m
+        alertname: EnfiladeRemoteDown
+        exp_alerts: []
+      - eval_time: 5m
+        alertname: EnfiladeRemoteDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: enfilade, instance: n, remote: COLD}
+            exp_annotations:
+              summary: "n cannot use the remote COLD"
+              description: >-
+                `enfilade tier list` or `enfilade remote list` shows the error.
+              runbook_url: docs/operations/alerts.md#enfiladeremotedown
+
+  - name: EnfiladeRemoteErrors fires only while its condition holds
+    interval: 1m
+    input_series:
+      - series: 'enfilade_remote_errors_total{job="enfilade", instance="n", remote="COLD"}'
+        values: "0+5x5"
+      - series: 'enfilade_remote_up{job="enfilade", instance="n", remote="COLD"}'
+        values: "1x5"
+    alert_rule_test:
+      - eval_time: 0m
+        alertname: EnfiladeRemoteErrors
+        exp_alerts: []
+      - eval_time: 5m
+        alertname: EnfiladeRemoteErrors
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade, instance: n, remote: COLD}
+            exp_annotations:
+              summary: "the remote COLD fails intermittently for n"
+              description: >-
+                It is slow, throttling or returning wrong bytes. The gateway's log has the errors.
+              runbook_url: docs/operations/alerts.md#enfiladeremoteerrors
+
+  - name: EnfiladeTierDamaged fires only while its condition holds
+    interval: 1m
+    input_series:
+      - series: 'enfilade_remote_damaged_copies{job="enfilade", instance="n", remote="COLD"}'
+        values: "0 1x5"
+    alert_rule_test:
+      - eval_time: 0m
+        alertname: EnfiladeTierDamaged
+        exp_alerts: []
+      - eval_time: 5m
+        alertname: EnfiladeTierDamaged
+        exp_alerts:
+          - exp_labels: {severity: critical, job: enfilade, remote: COLD}
+            exp_annotations:
+              summary: "tier COLD has missing or changed copies"
+              description: >-
+                Run `enfilade tier audit TIER --repair`.
+              runbook_url: docs/operations/alerts.md#enfiladetierdamaged
+
+  - name: EnfiladeTierReadOnly fires only while its condition holds
+    interval: 1m
+    input_series:
+      - series: 'enfilade_remote_owned{job="enfilade", instance="n", remote="COLD"}'
+        values: "1 0x5"
+    alert_rule_test:
+      - eval_time: 0m
+        alertname: EnfiladeTierReadOnly
+        exp_alerts: []
+      - eval_time: 5m
+        alertname: EnfiladeTierReadOnly
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade, remote: COLD}
+            exp_annotations:
+              summary: "tier COLD belongs to another cluster or incarnation"
+              description: >-
+                Nothing is migrated to it or deleted from it. See `enfilade tier claim --help`.
+              runbook_url: docs/operations/alerts.md#enfiladetierreadonly

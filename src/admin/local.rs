@@ -60,7 +60,7 @@ impl LocalDrives {
                 machine: machine(),
                 enclosures,
                 drives,
-                unreachable: Vec::new(),
+                ..LocalReport::default()
             },
             Err(_) => LocalReport::default(),
         }

@@ -29,9 +29,9 @@ use crate::role::transport::PEER_USER;
 const INTERNAL_ROUTES: [&str; 3] = ["local", "backups", "keyring/exchange"];
 
 /// The resources whose GET routes reveal no secret. All others need `admin:Write`.
-const READABLE: &str = "accounts backups buckets drives enclosures groups keyring keys kms ledger \
-                        moves oidc-providers policies restore roles settings status tls topology \
-                        upgrade user-groups users volumes";
+const READABLE: &str = "accounts backups buckets drives enclosures groups jobs keyring keys kms \
+                        ledger moves oidc-providers policies replication restore roles settings \
+                        status tiering tiers tls topology upgrade user-groups users volumes";
 
 /// The resources whose POST routes change nothing.
 const QUERIES: [&str; 2] = ["explain", "plan"];

@@ -1,5 +1,7 @@
 //! Space, and what one process reports about its own machine.
 
+use std::collections::BTreeMap;
+
 use enfilade_placement::DriveId;
 use serde::{Deserialize, Serialize};
 
@@ -59,6 +61,9 @@ pub(crate) struct LocalReport {
     pub(crate) drives: Vec<LocalDrive>,
     /// The probed ports that did not accept a connection.
     pub(crate) unreachable: Vec<UnreachablePort>,
+    /// The last error of each remote that is failing for the process's gateway, by name.
+    #[serde(default)]
+    pub(crate) remote_faults: BTreeMap<String, String>,
 }
 
 /// A drive that a process serves.

@@ -34,6 +34,8 @@ pub(crate) struct Inspection {
     pub(crate) served: BTreeMap<EnclosureId, BTreeSet<DriveId>>,
     /// The ports that do not accept connections, each listed once.
     pub(crate) unreachable: Vec<UnreachablePort>,
+    /// An error of each remote that is failing for some gateway, by name.
+    pub(crate) remote_faults: BTreeMap<String, String>,
 }
 
 impl Inspection {
@@ -61,6 +63,10 @@ impl Inspection {
         }
         if !report.machine.is_empty() {
             self.machines.insert(id, report.machine.clone());
+        }
+        for (name, fault) in &report.remote_faults {
+            let fault = format!("{fault} (on enclosure {id})");
+            self.remote_faults.entry(name.clone()).or_insert(fault);
         }
         let served = self.served.entry(id).or_default();
         for drive in report.drives.iter().filter(|d| d.enclosure == id.get()) {
@@ -127,6 +133,7 @@ impl Inspector {
         let mut last = self.last.lock();
         forget_removed(&mut last, &view.topology);
         (last.served, last.unreachable) = (BTreeMap::new(), unreachable);
+        last.remote_faults.clear();
         // A node on loopback is on this machine, even if it is too busy or too old to say so.
         for one in remote.iter().filter(|one| is_loopback(&one.shard_address)) {
             last.machines.entry(one.id).or_insert_with(local::machine);

@@ -33,7 +33,7 @@ pub(crate) struct NameArgs {
 }
 
 /// The path of one item of `collection`.
-fn item(collection: &str, name: &str) -> String {
+pub(super) fn item(collection: &str, name: &str) -> String {
     format!(
         "{collection}/{}",
         utf8_percent_encode(name, NON_ALPHANUMERIC)
@@ -99,7 +99,7 @@ fn document(text: &str) -> String {
 }
 
 /// Reads a text file, or standard input for `-`.
-fn read_text(path: &Path) -> Result<String> {
+pub(super) fn read_text(path: &Path) -> Result<String> {
     let read = || {
         let source: Box<dyn std::io::Read> = match path.to_str() {
             Some("-") => Box::new(std::io::stdin()),

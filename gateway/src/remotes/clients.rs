@@ -1,0 +1,314 @@
+//! A gateway's clients of the remotes, and their health.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use enfilade_cluster::api::MetadataClient;
+use enfilade_cluster::api::document::Documents;
+use enfilade_cluster::api::residency::RemoteId;
+use enfilade_cluster::env::{self, Env};
+use enfilade_cluster::workers::Supervisor;
+use enfilade_crypto::Keyring;
+use enfilade_remote::s3::S3Client;
+use enfilade_remote::webhook::Webhook;
+use enfilade_remote::{RemoteError, TierStore};
+use parking_lot::Mutex;
+use prometheus::Registry;
+use tokio::sync::OnceCell;
+use tokio_util::sync::CancellationToken;
+
+use super::metrics::RemoteMetrics;
+use super::{Remote, RemoteKind, owner_of};
+use crate::view::View;
+
+/// The time between checks of each tier. A check is one small read.
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+/// The time for which a marker's owner is trusted. A former owner stops writing after it.
+const OWNER_LEASE: Duration = Duration::from_secs(2);
+
+/// The remotes as this gateway sees them.
+pub struct Remotes {
+    env: Env,
+    view: Arc<View>,
+    metadata: Arc<dyn MetadataClient>,
+    keyring: Keyring,
+    metrics: RemoteMetrics,
+    cache: Mutex<Cache>,
+    workers: Supervisor,
+}
+
+#[derive(Default)]
+struct Cache {
+    /// The snapshot that the entries were parsed from.
+    documents: Weak<Documents>,
+    entries: BTreeMap<RemoteId, Arc<Entry>>,
+}
+
+/// The state of one remote. It is replaced when the remote's document changes.
+struct Entry {
+    remote: Arc<Remote>,
+    client: OnceCell<Client>,
+    /// The marker's owner, and the start of the read that found it.
+    owner: Mutex<Option<(String, Duration)>>,
+    fault: Mutex<Option<String>>,
+}
+
+#[derive(Clone)]
+enum Client {
+    Tier(TierStore),
+    Bucket(S3Client),
+    Webhook(Webhook),
+}
+
+impl Remotes {
+    /// Starts a worker that checks the remotes until the result is dropped.
+    pub(crate) fn start(
+        env: Env,
+        view: Arc<View>,
+        metadata: Arc<dyn MetadataClient>,
+        keyring: Keyring,
+        registry: &Registry,
+    ) -> prometheus::Result<Arc<Self>> {
+        let clock = Arc::clone(&env.clock);
+        let remotes = Arc::new(Self {
+            metrics: RemoteMetrics::new(registry)?,
+            cache: Mutex::default(),
+            workers: Supervisor::new(Arc::clone(&clock), CancellationToken::new()),
+            env,
+            view,
+            metadata,
+            keyring,
+        });
+        let weak = Arc::downgrade(&remotes);
+        remotes.workers.spawn("gateway_remotes", move || {
+            let (weak, clock) = (weak.clone(), Arc::clone(&clock));
+            async move {
+                loop {
+                    clock.sleep(PROBE_INTERVAL).await;
+                    match weak.upgrade() {
+                        Some(remotes) => remotes.check_all().await,
+                        None => return,
+                    }
+                }
+            }
+        });
+        Ok(remotes)
+    }
+
+    /// The remotes whose last operation failed, by name, with the error.
+    pub fn faults(&self) -> BTreeMap<String, String> {
+        let fault = |one: &Arc<Entry>| Some((one.remote.name.clone(), one.fault.lock().clone()?));
+        self.with_entries(|entries| entries.values().filter_map(fault).collect())
+    }
+
+    /// Looks up a remote in the cached documents.
+    pub(crate) fn get(&self, id: RemoteId) -> Option<Arc<Remote>> {
+        self.cached(id).map(|entry| Arc::clone(&entry.remote))
+    }
+
+    /// Looks up a remote by its exact name.
+    pub(crate) fn named(&self, name: &str) -> Option<Arc<Remote>> {
+        self.all().into_iter().find(|remote| remote.name == name)
+    }
+
+    /// All remotes, by id.
+    pub(crate) fn all(&self) -> Vec<Arc<Remote>> {
+        let remote = |entry: &Arc<Entry>| Arc::clone(&entry.remote);
+        self.with_entries(|entries| entries.values().map(remote).collect())
+    }
+
+    /// The client of a tier, for reads.
+    pub(crate) async fn tier(&self, id: RemoteId) -> Result<TierStore, RemoteError> {
+        match self.client(id).await? {
+            (_, Client::Tier(store)) => Ok(store),
+            (entry, _) => Err(wrong_kind(&entry.remote, RemoteKind::Tier)),
+        }
+    }
+
+    /// The client of a tier, for writes and deletes. Both the document and the marker must name
+    /// this cluster and incarnation.
+    ///
+    /// Call it after committing the intent of a copy: either the call then sees the tier's removal,
+    /// or the removal sees the copy.
+    pub(crate) async fn owned_tier(&self, id: RemoteId) -> Result<TierStore, RemoteError> {
+        let root = self.view.wait_fresh().await;
+        let root = root.map_err(|error| RemoteError::Unavailable(error.to_string()))?;
+        let (entry, store) = match self.client(id).await? {
+            (entry, Client::Tier(store)) => (entry, store),
+            (entry, _) => return Err(wrong_kind(&entry.remote, RemoteKind::Tier)),
+        };
+        let (name, us) = (&entry.remote.name, owner_of(&root));
+        if entry.remote.removing {
+            let text = format!("tier {name} is being removed");
+            return Err(RemoteError::Unavailable(text));
+        }
+        let now = self.env.clock.now();
+        let known = entry.owner.lock().clone();
+        let owner = match known {
+            _ if entry.remote.owner != us => entry.remote.owner.clone(),
+            Some((owner, at)) if now.saturating_sub(at) < OWNER_LEASE => owner,
+            _ => self.read_owner(&entry, &store).await.inspect_err(|error| {
+                self.report(id, Err(&error.to_string()));
+            })?,
+        };
+        if owner != us {
+            return Err(RemoteError::Denied(format!(
+                "tier {name} is read-only: it belongs to {owner}, and this cluster is {us}; take \
+                 it over with `enfilade tier claim {name}`"
+            )));
+        }
+        Ok(store)
+    }
+
+    /// The client of a remote bucket.
+    pub(crate) async fn bucket(&self, id: RemoteId) -> Result<S3Client, RemoteError> {
+        match self.client(id).await? {
+            (_, Client::Bucket(client)) => Ok(client),
+            (entry, _) => Err(wrong_kind(&entry.remote, RemoteKind::Bucket)),
+        }
+    }
+
+    /// The client of a webhook.
+    pub(crate) async fn webhook(&self, id: RemoteId) -> Result<Webhook, RemoteError> {
+        match self.client(id).await? {
+            (_, Client::Webhook(client)) => Ok(client),
+            (entry, _) => Err(wrong_kind(&entry.remote, RemoteKind::Webhook)),
+        }
+    }
+
+    /// Records the outcome of an operation for the metrics and `status`. Only changes are logged.
+    pub(crate) fn report(&self, id: RemoteId, outcome: Result<(), &str>) {
+        let Some(entry) = self.cached(id) else {
+            return;
+        };
+        let (remote, metrics) = (entry.remote.name.as_str(), &self.metrics);
+        let mut fault = entry.fault.lock();
+        match (outcome, fault.is_some()) {
+            (Err(error), false) => tracing::warn!(remote, error, "a remote failed"),
+            (Ok(()), true) => tracing::info!(remote, "a remote works again"),
+            _ => {}
+        }
+        *fault = outcome.err().map(str::to_owned);
+        let (up, errors) = (&metrics.up, &metrics.errors);
+        up.with_label_values(&[remote]).set(outcome.is_ok().into());
+        errors
+            .with_label_values(&[remote])
+            .inc_by(outcome.is_err().into());
+    }
+
+    fn cached(&self, id: RemoteId) -> Option<Arc<Entry>> {
+        self.with_entries(|entries| entries.get(&id).cloned())
+    }
+
+    fn with_entries<T>(&self, read: impl FnOnce(&BTreeMap<RemoteId, Arc<Entry>>) -> T) -> T {
+        let mut cache = self.cache.lock();
+        let documents = self.view.documents();
+        if !std::ptr::eq(cache.documents.as_ptr(), Arc::as_ptr(&documents)) {
+            let mut old = std::mem::take(&mut cache.entries);
+            for remote in super::all(&documents) {
+                let id = remote.id;
+                let unchanged = old.get(&id).is_some_and(|entry| *entry.remote == remote);
+                let kept = unchanged.then(|| old.remove(&id)).flatten();
+                let entry = kept.unwrap_or_else(|| {
+                    Arc::new(Entry {
+                        remote: Arc::new(remote),
+                        client: OnceCell::new(),
+                        owner: Mutex::default(),
+                        fault: Mutex::default(),
+                    })
+                });
+                cache.entries.insert(id, entry);
+            }
+            for entry in old.values() {
+                self.metrics.forget(&entry.remote.name);
+            }
+            cache.documents = Arc::downgrade(&documents);
+        }
+        read(&cache.entries)
+    }
+
+    async fn client(&self, id: RemoteId) -> Result<(Arc<Entry>, Client), RemoteError> {
+        // A record can name a remote that was added after the last refresh.
+        if self.cached(id).is_none() {
+            let refreshed = self.view.refresh().await;
+            refreshed.map_err(|error| RemoteError::Unavailable(error.to_string()))?;
+        }
+        let unknown = || RemoteError::Unavailable(format!("remote {id} is not registered"));
+        let entry = self.cached(id).ok_or_else(unknown)?;
+        let client = entry.client.get_or_try_init(|| async {
+            let (remote, keyring) = (Arc::clone(&entry.remote), self.keyring.clone());
+            // Opening reads the system's certificates.
+            let opened = env::spawn_blocking(move || open(&remote, &keyring)).await;
+            opened.map_err(|error| RemoteError::Unavailable(error.to_string()))?
+        });
+        let client = client.await.cloned();
+        let client = client.inspect_err(|error| self.report(id, Err(&error.to_string())))?;
+        Ok((entry, client))
+    }
+
+    async fn read_owner(&self, entry: &Entry, store: &TierStore) -> Result<String, RemoteError> {
+        let start = self.env.clock.now();
+        let owner = store.expected_marker().await?.owner;
+        *entry.owner.lock() = Some((owner.clone(), start));
+        Ok(owner)
+    }
+
+    pub(super) async fn check_all(&self) {
+        let remotes = self.all();
+        let tiers = || remotes.iter().filter(|one| one.kind == RemoteKind::Tier);
+        if tiers().next().is_some()
+            && let Ok(partitions) = self.metadata.work().status().await
+        {
+            let (usage, metrics) = (super::usage(&partitions), &self.metrics);
+            for tier in tiers() {
+                let usage = usage.get(&tier.id).copied().unwrap_or_default();
+                let name = [tier.name.as_str()];
+                metrics.bytes.with_label_values(&name).set(usage.bytes);
+                metrics.damaged.with_label_values(&name).set(usage.damaged);
+            }
+        }
+        futures::future::join_all(remotes.iter().map(|remote| self.check(remote))).await;
+    }
+
+    /// Checks a tier, or a bucket that has failed. A webhook cannot be checked without an event.
+    async fn check(&self, remote: &Remote) {
+        // A counter must exist before its first error, or Prometheus computes no increase.
+        let name = [remote.name.as_str()];
+        self.metrics.errors.with_label_values(&name).inc_by(0);
+        let outcome = match self.client(remote.id).await {
+            Ok((entry, Client::Tier(store))) => {
+                self.read_owner(&entry, &store).await.map(|owner| {
+                    let us = owner_of(&self.view.root());
+                    let owned = owner == us && remote.owner == us;
+                    self.metrics
+                        .owned
+                        .with_label_values(&name)
+                        .set(owned.into());
+                })
+            }
+            Ok((entry, Client::Bucket(client))) if entry.fault.lock().is_some() => {
+                client.probe().await
+            }
+            _ => return,
+        };
+        match outcome {
+            Ok(()) => self.report(remote.id, Ok(())),
+            Err(error) => self.report(remote.id, Err(&error.to_string())),
+        }
+    }
+}
+
+fn open(remote: &Remote, keyring: &Keyring) -> Result<Client, RemoteError> {
+    let (endpoint, credentials) = (&remote.endpoint, || remote.credentials(keyring));
+    Ok(match remote.kind {
+        RemoteKind::Tier => Client::Tier(remote.open_tier(keyring)?),
+        RemoteKind::Bucket => Client::Bucket(S3Client::open(endpoint, &credentials()?)?),
+        RemoteKind::Webhook => Client::Webhook(Webhook::open(endpoint, &credentials()?)?),
+    })
+}
+
+fn wrong_kind(remote: &Remote, wanted: RemoteKind) -> RemoteError {
+    let Remote { name, kind, .. } = remote;
+    RemoteError::Rejected(format!("{name} is a {kind}, not a {wanted}"))
+}

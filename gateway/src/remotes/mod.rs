@@ -1,0 +1,223 @@
+//! The registry of remotes: the tiers, buckets and webhooks that administrators have added.
+//!
+//! Each remote is a cluster document. Versions and queues refer to it by id, and bucket
+//! configurations by name, so bucket owners never choose an address or see credentials.
+
+mod clients;
+mod metrics;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use enfilade_cluster::api::document::{DocumentKey, Documents};
+use enfilade_cluster::api::residency::RemoteId;
+use enfilade_cluster::api::root::RootView;
+use enfilade_cluster::api::work::{RemoteUsage, WorkStatus};
+use enfilade_crypto::Keyring;
+use enfilade_remote::{Credentials, Endpoint, RemoteError, TierStore};
+use serde::{Deserialize, Serialize};
+
+pub use self::clients::Remotes;
+
+/// The kind of a remote's document. The document has the remote's name.
+pub const DOCUMENT: &str = "remote";
+
+/// The default time for which a tier keeps deleted copies. It exceeds the longest read (24 hours)
+/// and the age of the oldest scheduled metadata backup (3 hours by default).
+pub const KEEP_DELETED_DEFAULT: Duration = Duration::from_secs(48 * 3600);
+
+/// The use of a remote.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RemoteKind {
+    /// It holds copies of versions, in Enfilade's format.
+    Tier,
+    /// An S3 bucket, as the target of replication or the source of an import.
+    Bucket,
+    /// It receives event notifications.
+    Webhook,
+}
+
+impl fmt::Display for RemoteKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Tier => "tier",
+            Self::Bucket => "bucket",
+            Self::Webhook => "webhook",
+        })
+    }
+}
+
+/// Credentials as they are stored.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum StoredCredentials {
+    #[default]
+    None,
+    Ambient,
+    /// JSON, sealed by the keyring, in hexadecimal.
+    Sealed(String),
+}
+
+/// A registered remote.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Remote {
+    /// The id, which is random and never reused.
+    pub id: RemoteId,
+    /// The name. A tier's name is also its storage class.
+    pub name: String,
+    /// Its use.
+    pub kind: RemoteKind,
+    /// Its address.
+    pub endpoint: Endpoint,
+    /// The time for which a tier keeps a copy that no version refers to.
+    pub keep_deleted_ms: u64,
+    /// The owner in a tier's marker when the tier was added or claimed; see [`owner_of`].
+    pub owner: String,
+    /// Set during removal. No new copy or reference may then be made.
+    pub removing: bool,
+    /// The identity in a tier's marker.
+    pub marker: u64,
+    credentials: StoredCredentials,
+}
+
+impl Remote {
+    /// A remote without credentials, marker or owner.
+    pub fn new(id: RemoteId, name: &str, kind: RemoteKind, endpoint: Endpoint) -> Self {
+        Self {
+            id,
+            name: name.to_owned(),
+            kind,
+            endpoint,
+            keep_deleted_ms: KEEP_DELETED_DEFAULT.as_secs() * 1000,
+            owner: String::new(),
+            removing: false,
+            marker: 0,
+            credentials: StoredCredentials::None,
+        }
+    }
+
+    /// A folder tier of `owner`, with a new marker.
+    #[cfg(any(test, feature = "test-util"))]
+    pub async fn folder(
+        id: RemoteId,
+        name: &str,
+        path: impl AsRef<std::path::Path>,
+        owner: impl Into<String>,
+    ) -> Self {
+        let location = enfilade_remote::Location::Folder(path.as_ref().to_owned());
+        let mut remote = Self::new(id, name, RemoteKind::Tier, location.into());
+        (remote.marker, remote.owner) = (id.0, owner.into());
+        let marker = enfilade_remote::Marker {
+            tier: remote.marker,
+            owner: remote.owner.clone(),
+        };
+        let store = remote.open_tier(&Keyring::default());
+        let store = store.expect("the test's path is absolute");
+        let written = store.set_marker(&marker).await;
+        written.expect("the test's folder is writable");
+        remote
+    }
+
+    /// The key of its document.
+    pub fn key(&self) -> DocumentKey {
+        DocumentKey::cluster(DOCUMENT, &self.name)
+    }
+
+    /// The body of its document.
+    pub fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("a location is parsed from UTF-8 text")
+    }
+
+    /// Stores the credentials, with secrets sealed for this remote alone.
+    pub fn set_credentials(
+        &mut self,
+        keyring: &Keyring,
+        credentials: &Credentials,
+    ) -> Result<(), RemoteError> {
+        self.credentials = match credentials {
+            Credentials::None => StoredCredentials::None,
+            Credentials::Ambient => StoredCredentials::Ambient,
+            Credentials::Keys { .. } | Credentials::Secret(_) => {
+                let json = serde_json::to_vec(credentials).expect("strings serialize");
+                let sealed = keyring.seal(&self.context(), &json).map_err(|error| {
+                    RemoteError::Unavailable(format!("cannot store the credentials: {error}"))
+                })?;
+                StoredCredentials::Sealed(hex::encode(sealed))
+            }
+        };
+        Ok(())
+    }
+
+    /// Decrypts the credentials.
+    pub fn credentials(&self, keyring: &Keyring) -> Result<Credentials, RemoteError> {
+        let sealed = match &self.credentials {
+            StoredCredentials::None => return Ok(Credentials::None),
+            StoredCredentials::Ambient => return Ok(Credentials::Ambient),
+            StoredCredentials::Sealed(sealed) => hex::decode(sealed).unwrap_or_default(),
+        };
+        let json = keyring.open(&self.context(), &sealed);
+        let credentials = json.map_err(|error| error.to_string()).and_then(|json| {
+            serde_json::from_slice(&json).map_err(|_| "their format is unknown".to_owned())
+        });
+        credentials.map_err(|cause| {
+            let name = &self.name;
+            RemoteError::Unavailable(format!("cannot read the credentials of {name}: {cause}"))
+        })
+    }
+
+    /// The source of its credentials: `none`, `ambient` or `stored`.
+    pub fn credential_source(&self) -> &'static str {
+        match self.credentials {
+            StoredCredentials::None => "none",
+            StoredCredentials::Ambient => "ambient",
+            StoredCredentials::Sealed(_) => "stored",
+        }
+    }
+
+    /// Creates a client for a tier that expects its marker.
+    pub fn open_tier(&self, keyring: &Keyring) -> Result<TierStore, RemoteError> {
+        Ok(TierStore::open(&self.endpoint, &self.credentials(keyring)?)?.expecting(self.marker))
+    }
+
+    fn context(&self) -> Vec<u8> {
+        format!("remote/{}", self.id).into_bytes()
+    }
+}
+
+/// All remotes, by name.
+pub fn all(documents: &Documents) -> Vec<Remote> {
+    let stored = documents.of_kind(DOCUMENT);
+    stored
+        .filter_map(|(_, document)| serde_json::from_slice(&document.body).ok())
+        .collect()
+}
+
+/// Looks up a remote by its exact name.
+pub fn by_name(documents: &Documents, name: &str) -> Option<Remote> {
+    let document = documents.get(&DocumentKey::cluster(DOCUMENT, name))?;
+    serde_json::from_slice(&document.body).ok()
+}
+
+/// Looks up a remote by its id.
+pub fn by_id(documents: &Documents, id: RemoteId) -> Option<Remote> {
+    all(documents).into_iter().find(|remote| remote.id == id)
+}
+
+/// The name of this cluster as the owner of a tier. A restore changes it, because the restored
+/// metadata does not know the copies that were made after its backup.
+pub fn owner_of(root: &RootView) -> String {
+    format!("{}/{}", root.cluster, root.incarnation)
+}
+
+/// Sums the counters of all partitions.
+pub fn usage(partitions: &[WorkStatus]) -> BTreeMap<RemoteId, RemoteUsage> {
+    let mut sums = BTreeMap::<RemoteId, RemoteUsage>::new();
+    for (id, usage) in partitions.iter().flat_map(|status| &status.remotes) {
+        *sums.entry(*id).or_default() += *usage;
+    }
+    sums
+}

@@ -1,0 +1,350 @@
+//! Adds, updates and claims remotes. Nothing is stored until the remote has passed its probe.
+
+use std::path::Path;
+
+use enfilade_cluster::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_cluster::api::key::ObjectKey;
+use enfilade_cluster::api::residency::RemoteId;
+use enfilade_cluster::api::root::{RootRefusal, RootView};
+use enfilade_cluster::env::Env;
+use enfilade_gateway::remotes::{self, Remote, RemoteKind, owner_of};
+use enfilade_remote::s3::S3Client;
+use enfilade_remote::webhook::Webhook;
+use enfilade_remote::{Credentials, Location, Marker, RemoteError, TierStore};
+use futures::TryStreamExt as _;
+
+use super::{Collection, find, report, store};
+use crate::admin::api::error::{AdminError, Reply};
+use crate::admin::api::extract::{Cluster, Json, Param};
+use crate::admin::model::remotes::{ClaimRequest, RemoteJson, RemoteSettings};
+
+/// Each remote has up to two queues in every partition, and a connection pool in every gateway.
+const REMOTES_MAX: usize = 256;
+const KEEP_DELETED_MAX_S: u64 = 3650 * 86_400;
+/// The owner of a place that holds copies but has lost its marker.
+const UNKNOWN_OWNER: &str = "an unknown cluster";
+/// The kind of an empty document that every addition rewrites, so that two concurrent ones cannot
+/// register the same place.
+const GUARD: &str = "remote-guard";
+
+pub(super) async fn add(
+    of: Collection,
+    cluster: Cluster,
+    settings: RemoteSettings,
+) -> Reply<RemoteJson> {
+    let (Some(name), Some(url)) = (&settings.name, &settings.url) else {
+        return Err(AdminError::bad_request("name and url are required"));
+    };
+    let noun = of.noun();
+    check_name(of, name)?;
+    cluster.require_level_2(&format!("a {noun}")).await?;
+    let failed = |error: RemoteError| refusal(error.context(format!("cannot add {noun} {name}")));
+    let location: Location = url.parse().map_err(failed)?;
+    let kind = match (of, &location) {
+        (Collection::Tiers, _) => RemoteKind::Tier,
+        (Collection::Others, Location::Webhook(_)) => RemoteKind::Webhook,
+        (Collection::Others, _) => RemoteKind::Bucket,
+    };
+    let id = RemoteId(Env::real().random.next_u128() as u64);
+    let mut remote = Remote::new(id, name, kind, location.into());
+    apply(&cluster, &mut remote, &settings).map_err(failed)?;
+    check_unique(&*cluster.documents().await?, &remote)?;
+    let credentials = settings.credentials.clone().unwrap_or_default();
+    match kind {
+        RemoteKind::Tier => {
+            let root = cluster.view().await?;
+            let marker = adopt(&cluster, &root, &remote, &credentials).await;
+            let marker = marker.map_err(failed)?;
+            (remote.marker, remote.owner) = (marker.tier, marker.owner);
+        }
+        _ => probe(&cluster, &remote).await.map_err(failed)?,
+    }
+    insert(&cluster, &remote).await?;
+    report::one(&cluster, &remote).await
+}
+
+/// Stores a new remote. It repeats its checks whenever another addition commits first.
+async fn insert(cluster: &Cluster, remote: &Remote) -> Result<(), AdminError> {
+    let (guard, env) = (DocumentKey::cluster(GUARD, ""), Env::real());
+    for _ in 0..REMOTES_MAX {
+        let documents = cluster.documents().await?;
+        check_unique(&documents, remote)?;
+        let revision = documents.get(&guard).map_or(0, |guard| guard.revision);
+        let edits = vec![
+            DocumentEdit::put(guard.clone(), Vec::new()).expecting(revision),
+            DocumentEdit::put(remote.key(), remote.encode()).expecting(0),
+        ];
+        match cluster.admin.documents()?.edit(&env, edits, None).await? {
+            Ok(_) => return Ok(()),
+            Err(RootRefusal::StaleDocument) => {}
+            Err(refusal) => return Err(refusal.into()),
+        }
+    }
+    Err(AdminError::unavailable(
+        "the remotes keep changing; retry shortly",
+    ))
+}
+
+pub(super) async fn update(
+    of: Collection,
+    cluster: Cluster,
+    name: String,
+    settings: RemoteSettings,
+) -> Reply<RemoteJson> {
+    let (old, revision) = find(&*cluster.documents().await?, of, &name)?;
+    if settings.name.as_ref().is_some_and(|new| *new != name) {
+        return Err(AdminError::bad_request("a remote cannot be renamed"));
+    }
+    let context = format!("cannot update {} {name}", of.noun());
+    let failed = |error: RemoteError| refusal(error.context(&context));
+    let mut remote = old.clone();
+    remote.removing = false;
+    apply(&cluster, &mut remote, &settings).map_err(failed)?;
+    if remote.endpoint != old.endpoint || settings.credentials.is_some() {
+        probe(&cluster, &remote).await.map_err(failed)?;
+    }
+    store(&cluster, &remote, revision).await?;
+    report::one(&cluster, &remote).await
+}
+
+/// Makes this cluster and incarnation the owner of a tier.
+pub(super) async fn claim(
+    Param(name): Param<String>,
+    cluster: Cluster,
+    Json(request): Json<ClaimRequest>,
+) -> Reply<RemoteJson> {
+    let (mut remote, revision) = find(&*cluster.documents().await?, Collection::Tiers, &name)?;
+    let root = cluster.view().await?;
+    if root.is_recovering() {
+        return Err(AdminError::conflict(format!(
+            "cannot claim tier {name} during recovery; run `enfilade meta restore finish` first"
+        )));
+    }
+    remote.owner = owner_of(&root);
+    let claim = async {
+        let tier = remote.open_tier(&cluster.admin.keyring)?;
+        if !request.restore_marker || tier.marker().await?.is_some() {
+            tier.expected_marker().await?;
+            tier.probe(Env::real().random.next_u128()).await?;
+        } else {
+            let credentials = remote.credentials(&cluster.admin.keyring)?;
+            if !holds_copies(&TierStore::open(&remote.endpoint, &credentials)?).await? {
+                let text = "the place holds no copies, so it may be an empty mount point or \
+                            another bucket; the marker was not written";
+                return Err(RemoteError::Rejected(text.to_owned()));
+            }
+        }
+        let (identity, owner) = (remote.marker, remote.owner.clone());
+        let marker = Marker {
+            tier: identity,
+            owner,
+        };
+        tier.set_marker(&marker).await
+    };
+    let failed = |error: RemoteError| refusal(error.context(format!("cannot claim tier {name}")));
+    claim.await.map_err(failed)?;
+    store(&cluster, &remote, revision).await?;
+    tracing::info!(tier = name, "claimed a tier");
+    report::one(&cluster, &remote).await
+}
+
+/// A failed probe is the request's fault, not the cluster's, so it is never a 5xx.
+fn refusal(error: RemoteError) -> AdminError {
+    match error {
+        RemoteError::Rejected(_) => AdminError::bad_request(error),
+        RemoteError::Denied(_) => AdminError::conflict(format!(
+            "{error}; check the credentials and their permissions"
+        )),
+        _ => AdminError::conflict(error),
+    }
+}
+
+/// Names appear in headers, ARNs and comma-separated lists.
+fn check_name(of: Collection, name: &str) -> Result<(), AdminError> {
+    let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
+    let starts_well = name.starts_with(|c: char| c.is_ascii_alphanumeric());
+    if !starts_well || name.len() > 63 || !name.chars().all(allowed) {
+        return Err(AdminError::bad_request(
+            "a name has 1 to 63 letters, digits and ._-, and starts with a letter or digit",
+        ));
+    }
+    let reserved = ["local", "standard", "reduced_redundancy"];
+    if of == Collection::Tiers && reserved.contains(&name.to_ascii_lowercase().as_str()) {
+        return Err(AdminError::bad_request(format!(
+            "the name {name} stands for the cluster's own drives; choose another"
+        )));
+    }
+    Ok(())
+}
+
+fn check_unique(documents: &Documents, new: &Remote) -> Result<(), AdminError> {
+    let all = remotes::all(documents);
+    let namesake = all
+        .iter()
+        .find(|old| old.name.eq_ignore_ascii_case(&new.name));
+    if let Some(Remote { name, kind, .. }) = namesake {
+        let command = Collection::of(*kind).noun();
+        return Err(AdminError::conflict(format!(
+            "{kind} {name} already exists; choose another name, or use `enfilade {command} update`"
+        )));
+    }
+    let is_tier = |remote: &Remote| remote.kind == RemoteKind::Tier && remote.marker != 0;
+    if let Some(old) = all
+        .iter()
+        .find(|old| is_tier(old) && old.marker == new.marker)
+    {
+        return Err(AdminError::conflict(format!(
+            "{} is already tier {}; give each tier its own prefix or folder",
+            new.endpoint.location, old.name
+        )));
+    }
+    let overlaps = |old: &&Remote| is_within(old, new) || is_within(new, old);
+    if let Some(Remote { name, kind, .. }) = all.iter().find(overlaps) {
+        return Err(AdminError::conflict(format!(
+            "{} overlaps the folders of {kind} {name}; give each its own prefix or folder",
+            new.endpoint.location
+        )));
+    }
+    match all.len() < REMOTES_MAX {
+        true => Ok(()),
+        false => Err(AdminError::conflict(format!(
+            "the cluster has {REMOTES_MAX} remotes; remove one first"
+        ))),
+    }
+}
+
+/// Whether `inner` is in one of the folders that the tier `outer` fills and sweeps.
+fn is_within(inner: &Remote, outer: &Remote) -> bool {
+    let server = |remote: &Remote| {
+        let url = remote.endpoint.endpoint.as_deref().unwrap_or("");
+        url.trim_end_matches('/').to_ascii_lowercase()
+    };
+    let (place, root) = (&inner.endpoint.location, &outer.endpoint.location);
+    let holds = |folder| format!("{place}/").starts_with(&format!("{root}/{folder}/"));
+    outer.kind == RemoteKind::Tier
+        && server(inner) == server(outer)
+        && ["objects", "buckets", "probes"].into_iter().any(holds)
+}
+
+fn apply(cluster: &Cluster, remote: &mut Remote, new: &RemoteSettings) -> Result<(), RemoteError> {
+    let endpoint = &mut remote.endpoint;
+    if let Some(url) = &new.url {
+        endpoint.location = url.parse()?;
+    }
+    for (field, value) in [
+        (&mut endpoint.endpoint, &new.endpoint),
+        (&mut endpoint.region, &new.region),
+        (&mut endpoint.ca_pem, &new.ca_pem),
+    ] {
+        if let Some(value) = value {
+            *field = (!value.is_empty()).then(|| value.clone());
+        }
+    }
+    endpoint.validate()?;
+    if let Some(seconds) = new.keep_deleted_seconds {
+        if remote.kind != RemoteKind::Tier || !(1..=KEEP_DELETED_MAX_S).contains(&seconds) {
+            let text = "--keep-deleted applies to tiers, and must be from 1 second to 10 years";
+            return Err(RemoteError::Rejected(text.to_owned()));
+        }
+        remote.keep_deleted_ms = seconds * 1000;
+    }
+    match &new.credentials {
+        Some(credentials) => remote.set_credentials(&cluster.admin.keyring, credentials),
+        None => Ok(()),
+    }
+}
+
+/// Checks the settings of a remote that has its identity. Only an owned tier is written to.
+async fn probe(cluster: &Cluster, remote: &Remote) -> Result<(), RemoteError> {
+    let (keyring, endpoint) = (&cluster.admin.keyring, &remote.endpoint);
+    let credentials = remote.credentials(keyring)?;
+    match remote.kind {
+        RemoteKind::Tier => {
+            let tier = remote.open_tier(keyring)?;
+            let root = cluster.view().await;
+            let root = root.map_err(|_| metadata_unavailable())?;
+            match tier.expected_marker().await?.owner == owner_of(&root) {
+                true => tier.probe(Env::real().random.next_u128()).await,
+                false => holds_copies(&tier).await.map(drop),
+            }
+        }
+        RemoteKind::Bucket => S3Client::open(endpoint, &credentials)?.probe().await,
+        RemoteKind::Webhook => Webhook::open(endpoint, &credentials).map(drop),
+    }
+}
+
+fn metadata_unavailable() -> RemoteError {
+    RemoteError::Unavailable("the metadata service is unavailable; retry shortly".to_owned())
+}
+
+/// Probes a new tier, and returns its marker. An unmarked place gets one.
+async fn adopt(
+    cluster: &Cluster,
+    root: &RootView,
+    remote: &Remote,
+    credentials: &Credentials,
+) -> Result<Marker, RemoteError> {
+    let (location, random) = (&remote.endpoint.location, Env::real().random);
+    let tier = TierStore::open(&remote.endpoint, credentials)?;
+    if let Location::Folder(path) = location {
+        check_parent(path).await?;
+    }
+    let (marker, us) = (tier.marker().await?, owner_of(root));
+    let used = holds_copies(&tier).await?;
+    if marker.as_ref().is_none_or(|marker| marker.owner == us) {
+        tier.probe(random.next_u128()).await?;
+        check_outside(cluster, root, location, &tier).await?;
+    }
+    if let Some(marker) = marker {
+        return Ok(marker);
+    }
+    let marker = Marker {
+        tier: (random.next_u128() as u64).max(1),
+        owner: if used { UNKNOWN_OWNER.to_owned() } else { us },
+    };
+    tier.set_marker(&marker).await.map(|()| marker)
+}
+
+/// Only the last folder is created: a longer missing path suggests a missing mount.
+async fn check_parent(path: &Path) -> Result<(), RemoteError> {
+    let parent = path.parent().unwrap_or(path);
+    let cause = match tokio::fs::metadata(parent).await {
+        Ok(_) => return Ok(()),
+        Err(error) => error,
+    };
+    Err(RemoteError::Rejected(format!(
+        "cannot use the folder {} on the server: {cause}; mount or create it",
+        parent.display()
+    )))
+}
+
+/// Refuses a bucket of this cluster, which would hold no second copy and free no space.
+async fn check_outside(
+    cluster: &Cluster,
+    root: &RootView,
+    location: &Location,
+    tier: &TierStore,
+) -> Result<(), RemoteError> {
+    let Location::S3 { bucket, prefix } = location else {
+        return Ok(());
+    };
+    let Some(ours) = root.buckets.get(bucket) else {
+        return Ok(());
+    };
+    let name = format!("probes/{:032x}", Env::real().random.next_u128());
+    let key = format!("{prefix}/{name}");
+    let at = ObjectKey::new(ours.id, key.trim_start_matches('/'));
+    tier.put(&name, Vec::new()).await?;
+    let found = cluster.metadata.object(&at, None).await;
+    tier.delete(&name).await?;
+    match found.map_err(|_| metadata_unavailable())? {
+        None => Ok(()),
+        Some(_) => Err(RemoteError::Rejected(format!(
+            "{location} is a bucket of this cluster; a tier must be outside it"
+        ))),
+    }
+}
+
+async fn holds_copies(tier: &TierStore) -> Result<bool, RemoteError> {
+    Ok(tier.list("objects", None).try_next().await?.is_some())
+}

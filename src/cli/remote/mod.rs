@@ -1,0 +1,274 @@
+//! `enfilade remote`, and the commands that `enfilade tier` shares with it.
+
+mod access;
+mod credentials;
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use clap::{Args, Subcommand};
+use enfilade_gateway::remotes::RemoteKind;
+use enfilade_placement::units::ByteSize;
+use enfilade_remote::Credentials;
+use serde_json::Value;
+
+pub(crate) use self::access::AccessArgs;
+use super::commands::{client, print, show};
+use super::identity::item;
+use super::{AdminArgs, render};
+use crate::admin::client::AdminClient;
+use crate::admin::model::keyring::is_exposed;
+use crate::admin::model::remotes::{RemoteJson, RemoteSettings, RemoteState, RemoveRequest};
+
+/// Subcommands of `remote`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum RemoteCommand {
+    /// Registers an S3 bucket for replication or import, or a webhook for notifications.
+    Add(AddArgs),
+    /// Lists the remote buckets and webhooks.
+    List(AdminArgs),
+    /// Shows a remote bucket or webhook.
+    Show(NameArgs),
+    /// Changes the address or credentials of a remote.
+    Update(UpdateArgs),
+    /// Removes a remote that nothing refers to.
+    Remove(RemoveArgs),
+}
+
+/// Flags of `remote add` and `tier add`.
+#[derive(Debug, Args)]
+pub(crate) struct AddArgs {
+    /// The name by which rules and bucket configurations refer to it.
+    name: String,
+    /// For a tier: s3://BUCKET[/PREFIX], gs://BUCKET[/PREFIX], az://CONTAINER[/PREFIX] or the path
+    /// of a folder. For a remote: s3://BUCKET[/PREFIX] or the http(s) URL of a webhook.
+    url: String,
+    #[command(flatten)]
+    access: AccessArgs,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+/// Flags of the commands that take only the name of a remote.
+#[derive(Debug, Args)]
+pub(crate) struct NameArgs {
+    /// The name.
+    pub(super) name: String,
+    #[command(flatten)]
+    pub(super) admin: AdminArgs,
+}
+
+/// Flags of `remote update` and `tier update`.
+#[derive(Debug, Args)]
+pub(crate) struct UpdateArgs {
+    #[command(flatten)]
+    target: NameArgs,
+    /// The new URL. A tier's objects and marker must be there already.
+    #[arg(long, value_name = "URL")]
+    url: Option<String>,
+    #[command(flatten)]
+    access: AccessArgs,
+}
+
+/// Flags of `remote remove` and `tier remove`.
+#[derive(Debug, Args)]
+pub(crate) struct RemoveArgs {
+    #[command(flatten)]
+    target: NameArgs,
+    /// Drops undelivered messages, or leaves deleted copies on a tier.
+    #[arg(long)]
+    discard_queue: bool,
+}
+
+/// Runs `enfilade remote`.
+pub(crate) async fn run(command: &RemoteCommand) -> Result<()> {
+    const PATH: &str = "remotes";
+    match command {
+        RemoteCommand::Add(args) => add(PATH, args, None).await,
+        RemoteCommand::List(args) => show(args, PATH, |all: &Vec<_>| format_remotes(all)).await,
+        RemoteCommand::Show(args) => describe(PATH, args).await,
+        RemoteCommand::Update(args) => update(PATH, args, None).await,
+        RemoteCommand::Remove(args) => remove(PATH, args).await,
+    }
+}
+
+/// Registers a remote bucket, unless it has this name and address already.
+pub(crate) async fn register(
+    client: &AdminClient,
+    name: &str,
+    url: &str,
+    access: &AccessArgs,
+) -> Result<RemoteJson> {
+    let location = access::location(url)?;
+    let all: Vec<RemoteJson> = client.get("remotes").await?;
+    let is_same = |old: &RemoteJson| {
+        old.name == name && old.url == location.to_string() && old.endpoint == access.endpoint
+    };
+    match all.iter().any(is_same) {
+        true => send(client, &item("remotes", name), &access.settings(&location)?).await,
+        false => send(client, "remotes", &access.new_settings(name, url)?).await,
+    }
+}
+
+async fn send(client: &AdminClient, path: &str, settings: &RemoteSettings) -> Result<RemoteJson> {
+    use Credentials::{Keys, Secret};
+    if matches!(settings.credentials, Some(Keys { .. } | Secret(_))) {
+        ensure!(
+            !client.url().parse().is_ok_and(|uri| is_exposed(&uri)),
+            "credentials are not sent over plain HTTP; use an https:// admin URL, or run this \
+             command on a node with its loopback address"
+        );
+    }
+    client.post(path, settings).await
+}
+
+pub(super) async fn add(path: &str, args: &AddArgs, keep_deleted: Option<u64>) -> Result<()> {
+    let mut settings = args.access.new_settings(&args.name, &args.url)?;
+    settings.keep_deleted_seconds = keep_deleted;
+    let remote = send(&client(&args.admin)?, path, &settings).await?;
+    print(&args.admin, &remote, || format_change(&remote, "added"))
+}
+
+pub(super) async fn describe(path: &str, args: &NameArgs) -> Result<()> {
+    show(&args.admin, &item(path, &args.name), format_details).await
+}
+
+pub(super) async fn update(path: &str, args: &UpdateArgs, keep_deleted: Option<u64>) -> Result<()> {
+    let NameArgs { name, admin } = &args.target;
+    let (client, path) = (client(admin)?, item(path, name));
+    let old: RemoteJson = client.get(&path).await?;
+    let location = access::location(args.url.as_ref().unwrap_or(&old.url))?;
+    let settings = RemoteSettings {
+        url: args.url.as_ref().map(|_| location.to_string()),
+        keep_deleted_seconds: keep_deleted,
+        ..args.access.settings(&location)?
+    };
+    let changes = settings != RemoteSettings::default() || old.state == RemoteState::Removing;
+    ensure!(
+        changes,
+        "cannot update {name}: no change was given; see --help"
+    );
+    let remote = send(&client, &path, &settings).await?;
+    print(admin, &remote, || format_change(&remote, "updated"))
+}
+
+pub(super) async fn remove(path: &str, args: &RemoveArgs) -> Result<()> {
+    let NameArgs { name, admin } = &args.target;
+    let request = RemoveRequest {
+        discard_queue: args.discard_queue,
+    };
+    let path = format!("{}/remove", item(path, name));
+    let removed: Value = client(admin)?.post(&path, &request).await?;
+    print(admin, &removed, || format!("{name} removed\n"))
+}
+
+pub(super) fn format_change(remote: &RemoteJson, verb: &str) -> String {
+    let RemoteJson {
+        kind, name, url, ..
+    } = remote;
+    format!("{kind} {name} {verb}: {url}\n{}", format_problem(remote))
+}
+
+/// One line about a remote that is down or read-only; otherwise empty.
+fn format_problem(remote: &RemoteJson) -> String {
+    let name = &remote.name;
+    match (&remote.error, &remote.owner) {
+        (Some(error), _) => format!("{name} is down: {error}\n"),
+        (None, Some(owner)) if remote.state == RemoteState::ReadOnly => format!(
+            "{name} is read-only, because it belongs to {owner}. If that cluster is gone, run \
+             `enfilade tier recover {name}`, then `enfilade tier claim {name}`\n"
+        ),
+        _ => String::new(),
+    }
+}
+
+fn format_state(remote: &RemoteJson) -> String {
+    let state = match remote.state {
+        RemoteState::Up => "up",
+        RemoteState::ReadOnly => "read-only",
+        RemoteState::Down => "down",
+        RemoteState::Removing => "removing",
+        RemoteState::Unchecked => "unchecked",
+    };
+    state.to_owned()
+}
+
+fn format_list<const N: usize>(
+    all: &[RemoteJson],
+    noun: &str,
+    header: [&str; N],
+    row: impl Fn(&RemoteJson) -> [String; N],
+) -> String {
+    if all.is_empty() {
+        return format!("no {noun}s; add one with `enfilade {noun} add`\n");
+    }
+    let rows = std::iter::once(header.map(str::to_owned)).chain(all.iter().map(row));
+    let table = render::table(&rows.map(Vec::from).collect::<Vec<_>>());
+    table + &all.iter().map(format_problem).collect::<String>()
+}
+
+fn format_remotes(all: &[RemoteJson]) -> String {
+    let header = ["NAME", "KIND", "STATE", "QUEUED", "URL"];
+    format_list(all, "remote", header, |one| {
+        [
+            one.name.clone(),
+            one.kind.to_string(),
+            format_state(one),
+            one.queued.to_string(),
+            one.url.clone(),
+        ]
+    })
+}
+
+pub(super) fn format_tiers(all: &[RemoteJson]) -> String {
+    let header = [
+        "NAME", "STATE", "COPIES", "SIZE", "MIGRATED", "DAMAGED", "URL",
+    ];
+    format_list(all, "tier", header, |one| {
+        [
+            one.name.clone(),
+            format_state(one),
+            one.copies.to_string(),
+            ByteSize::bytes(one.bytes).to_string(),
+            one.migrated.to_string(),
+            one.damaged.to_string(),
+            one.url.clone(),
+        ]
+    })
+}
+
+fn format_details(remote: &RemoteJson) -> String {
+    let is_tier = remote.kind == RemoteKind::Tier;
+    let amount = |count: u64, bytes: u64| format!("{count} ({})", ByteSize::bytes(bytes));
+    let duration = |seconds| humantime::format_duration(Duration::from_secs(seconds)).to_string();
+    let has_copies = is_tier || remote.copies > 0;
+    let rows = [
+        ("name", Some(remote.name.clone())),
+        ("kind", Some(remote.kind.to_string())),
+        ("state", Some(format_state(remote))),
+        ("url", Some(remote.url.clone())),
+        ("endpoint", remote.endpoint.clone()),
+        ("region", remote.region.clone()),
+        ("credentials", Some(remote.credentials.clone())),
+        ("owner", remote.owner.clone()),
+        ("keep deleted", remote.keep_deleted_seconds.map(duration)),
+        (
+            "copies",
+            has_copies.then(|| amount(remote.copies, remote.bytes)),
+        ),
+        (
+            "migrated",
+            is_tier.then(|| amount(remote.migrated, remote.migrated_bytes)),
+        ),
+        ("damaged", is_tier.then(|| remote.damaged.to_string())),
+        ("queued", Some(remote.queued.to_string())),
+    ];
+    let mut text = String::new();
+    for (label, value) in rows {
+        if let Some(value) = value {
+            let _ = writeln!(text, "{label:<14}{value}");
+        }
+    }
+    text + &format_problem(remote)
+}

@@ -1,0 +1,106 @@
+//! `enfilade tier`: tiers, and the data on them.
+
+mod audit;
+mod moves;
+pub(crate) mod rules;
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+
+use super::commands::{client, print, show};
+use super::identity::item;
+use super::remote::{self, AddArgs, NameArgs, RemoveArgs, UpdateArgs};
+use super::{AdminArgs, parse};
+use crate::admin::model::remotes::{ClaimRequest, RemoteJson};
+
+const PATH: &str = "tiers";
+
+/// Subcommands of `tier`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum TierCommand {
+    /// Adds a tier after testing a write, a read and a delete. Its name is its S3 storage class.
+    Add {
+        #[command(flatten)]
+        args: AddArgs,
+        #[command(flatten)]
+        retention: RetentionArgs,
+    },
+    /// Lists the tiers with their state and usage.
+    List(AdminArgs),
+    /// Shows a tier.
+    Show(NameArgs),
+    /// Changes the address, credentials or retention of a tier.
+    Update {
+        #[command(flatten)]
+        args: UpdateArgs,
+        #[command(flatten)]
+        retention: RetentionArgs,
+    },
+    /// Removes a tier that holds no copies and that no rule uses.
+    Remove(RemoveArgs),
+    /// Makes this cluster the only one that writes to a tier and deletes from it.
+    ///
+    /// Use it after a metadata restore or `tier recover`. If the former owner still runs, it can
+    /// then only read, and this cluster may delete copies that it needs.
+    Claim {
+        #[command(flatten)]
+        target: NameArgs,
+        /// Writes the tier's marker again, if it was deleted and the copies are still there.
+        #[arg(long)]
+        restore_marker: bool,
+    },
+    /// Copies objects to a tier, and keeps their local data.
+    Premigrate(moves::MigrateArgs),
+    /// Copies objects to a tier, and frees their local data.
+    Migrate(moves::MigrateArgs),
+    /// Brings migrated objects back to the cluster's drives.
+    Recall(moves::RecallArgs),
+    /// Finds missing, changed and unreferenced copies on a tier. Exits with 1 on findings.
+    Audit(audit::AuditArgs),
+    /// Recreates the buckets and objects that a tier describes, without writing to it.
+    Recover(audit::RecoverArgs),
+    #[command(flatten)]
+    Rules(rules::RulesCommand),
+}
+
+/// The flag of `tier add` and `tier update` that remotes lack.
+#[derive(Debug, Args)]
+pub(crate) struct RetentionArgs {
+    /// Time for which the copies of deleted objects stay on the tier. It must exceed the age of
+    /// any metadata backup that may be restored [default: 2d].
+    #[arg(long, value_name = "TIME", value_parser = parse::seconds)]
+    keep_deleted: Option<u64>,
+}
+
+/// Runs `enfilade tier`.
+pub(crate) async fn run(command: TierCommand) -> Result<()> {
+    match command {
+        TierCommand::Add { args, retention } => {
+            remote::add(PATH, &args, retention.keep_deleted).await
+        }
+        TierCommand::List(args) => {
+            show(&args, PATH, |all: &Vec<_>| remote::format_tiers(all)).await
+        }
+        TierCommand::Show(args) => remote::describe(PATH, &args).await,
+        TierCommand::Update { args, retention } => {
+            remote::update(PATH, &args, retention.keep_deleted).await
+        }
+        TierCommand::Remove(args) => remote::remove(PATH, &args).await,
+        TierCommand::Claim {
+            target,
+            restore_marker,
+        } => claim(&target, &ClaimRequest { restore_marker }).await,
+        TierCommand::Premigrate(args) => moves::premigrate(args).await,
+        TierCommand::Migrate(args) => moves::migrate(args).await,
+        TierCommand::Recall(args) => moves::recall(args).await,
+        TierCommand::Audit(args) => audit::audit(args).await,
+        TierCommand::Recover(args) => audit::recover(args).await,
+        TierCommand::Rules(command) => rules::run(&command).await,
+    }
+}
+
+async fn claim(NameArgs { name, admin }: &NameArgs, request: &ClaimRequest) -> Result<()> {
+    let path = format!("{}/claim", item(PATH, name));
+    let tier: RemoteJson = client(admin)?.post(&path, request).await?;
+    print(admin, &tier, || remote::format_change(&tier, "claimed"))
+}
