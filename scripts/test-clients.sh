@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
-# Installs real S3 clients and Vault, and runs tests/clients against clusters of the given program.
+# Installs real S3 clients, Vault, MinIO and Azurite, and runs tests/clients against clusters of the
+# given program.
 #
 #   scripts/test-clients.sh ENFILADE [PYTEST ARGUMENTS]
 #
-# AWS, MC, RCLONE, RESTIC and VAULT name existing programs to use instead of the pinned ones:
-# MC=/path/to/mc
+# AWS, AZURITE, MC, MINIO, RCLONE, RESTIC and VAULT name existing programs to use instead of the
+# pinned ones: MC=/path/to/mc. E2E names the executable of tests/e2e.rs, if it is built already.
 set -euo pipefail
 # shellcheck source=scripts/tools.sh
 source "$(dirname "${BASH_SOURCE[0]}")/tools.sh"
@@ -30,6 +31,17 @@ END
   export "$variable=$folder/bin/$program"
 }
 
+# install_azurite VERSION: exports the path of Azurite's blob server in AZURITE, after installing it
+# from npm, unless the variable is already set.
+install_azurite() {
+  local folder=$tools/azurite-$1
+  [ -z "${AZURITE:-}" ] || return 0
+  export AZURITE=$folder/node_modules/.bin/azurite-blob
+  [ ! -x "$AZURITE" ] || return 0
+  command -v npm >/dev/null || "$root/scripts/setup.sh" --packages npm
+  npm install --prefix "$folder" --ignore-scripts --no-audit --no-fund --loglevel=error "azurite@$1"
+}
+
 ENFILADE=$(realpath -e "${1:?usage: scripts/test-clients.sh ENFILADE [PYTEST ARGUMENTS]}")
 shift
 
@@ -38,7 +50,14 @@ conda_program MC mc minio-client 2025.08.13.08.35.41
 conda_program RCLONE rclone rclone 1.73.3
 conda_program RESTIC restic restic 0.18.1
 conda_program VAULT vault vault 2.0.1
+conda_program MINIO minio minio-server 2025.01.20.14.49.07
+install_azurite 3.35.0
 command -v openssl >/dev/null || "$root/scripts/setup.sh" --packages openssl
+packages=()
+for pair in smbd:samba smbclient:smbclient s3fs:s3fs fusermount3:fuse3 nfs-cat:libnfs-utils; do
+  PATH=$PATH:/usr/sbin command -v "${pair%:*}" >/dev/null || packages+=("${pair#*:}")
+done
+[ "${#packages[@]}" -eq 0 ] || "$root/scripts/setup.sh" --packages "${packages[@]}"
 python_environment clients "$root/tests/clients/requirements.txt"
 
 export ENFILADE PYTHONDONTWRITEBYTECODE=1

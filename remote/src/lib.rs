@@ -6,7 +6,11 @@
 mod credentials;
 mod endpoint;
 mod error;
+#[cfg(any(test, feature = "test-util"))]
+pub mod mock;
 pub mod s3;
+#[cfg(test)]
+mod tests;
 mod tier;
 mod transport;
 pub mod webhook;

@@ -106,9 +106,12 @@ impl Transport {
             Ok(Err(error)) => root_cause(&error),
             Err(_) => format!("timed out after {} s", limit.as_secs()),
         };
-        let hint = match cause.contains("UnknownIssuer") {
-            true => "; give its certificate authority with --ca-file",
-            false => "",
+        let hint = if cause.contains("UnknownIssuer") {
+            "; give its certificate authority with --ca-file"
+        } else if cause.contains("InvalidContentType") {
+            "; the server may not use TLS, so try http://"
+        } else {
+            ""
         };
         Err(RemoteError::Unavailable(format!(
             "no response from {host}: {cause}{hint}"
