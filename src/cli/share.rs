@@ -223,9 +223,9 @@ fn banner(share: &Share, folder: &Path) -> String {
             share.smb_user,
             quote(share::password_file(folder))
         ),
-        Protocol::Nfs => format!(
-            "  Mount     mount -t nfs -o vers=3,tcp,nolock,port={port},mountport={port} {ip}:/ DIR\n"
-        ),
+        Protocol::Nfs => {
+            format!("  mount -t nfs -o vers=3,tcp,nolock,port={port},mountport={port} {ip}:/ DIR\n")
+        }
     };
     format!("The {mode} share of bucket {bucket} is ready.\n{usage}")
 }

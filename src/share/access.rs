@@ -134,8 +134,9 @@ fn policy(bucket: &str, writable: bool) -> Value {
         ]);
     }
     let arn = format!("arn:aws:s3:::{bucket}");
+    let resources = [format!("{arn}/*"), arn];
     json!({
         "Version": "2012-10-17",
-        "Statement": [{"Effect": "Allow", "Action": actions, "Resource": [&arn, format!("{arn}/*")]}],
+        "Statement": [{"Effect": "Allow", "Action": actions, "Resource": resources}],
     })
 }

@@ -98,7 +98,9 @@ impl Servers {
             }
         });
         tokio::select! {
-            ready = ready => ready.with_context(|| format!("{name} did not start; see its log above")),
+            ready = ready => {
+                ready.with_context(|| format!("{name} did not start; see its log above"))
+            }
             ended = self.wait() => {
                 ended?;
                 bail!("the share was stopped while {name} was starting")
