@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::query::{ListQuery, PAGE_MAX, VersionsQuery};
+use enfilade_cluster::api::work::ScanQuery;
 use enfilade_cluster::bench::{Filling, fill, key};
 use enfilade_cluster::settings::Settings;
 use enfilade_placement::BucketId;
@@ -101,6 +102,7 @@ pub(super) async fn run(args: &BenchMetaArgs) -> Result<()> {
         report.add(&format!("a tenth of the keys {what}: soon after"), again);
     }
     report.add("versions, a page", lister.versions(&marked).await?);
+    report.add("a job's scan of all keys", lister.scan(&large).await?);
     cluster.stop().await;
     match args.json {
         true => println!("{}", serde_json::to_string_pretty(&report)?),
@@ -214,6 +216,31 @@ impl Lister<'_> {
             }
             (query.after, query.inside) = (page.next, page.inside);
         }
+    }
+
+    /// Reads all records of a bucket, as a lifecycle pass does.
+    async fn scan(&self, bucket: &Filling) -> Result<PageTimings> {
+        let (work, mut taken) = (self.client.work(), PageTimings::default());
+        for status in work.status().await? {
+            let mut query = ScanQuery {
+                bucket: bucket.bucket,
+                prefix: String::new(),
+                after: None,
+                limit: PAGE_MAX,
+            };
+            loop {
+                let begin = Instant::now();
+                let page = work.scan(status.partition, query.clone()).await?;
+                taken.entries += page.versions.len();
+                drop(page.versions);
+                taken.times.push(begin.elapsed());
+                query.after = page.next;
+                if query.after.is_none() {
+                    break;
+                }
+            }
+        }
+        Ok(taken)
     }
 
     /// Lists pages of versions from random positions.
