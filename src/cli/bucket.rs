@@ -1,5 +1,7 @@
 //! `enfilade bucket`: settings, usage and extents of buckets.
 
+mod import;
+
 use std::fmt::Write as _;
 
 use anyhow::Result;
@@ -20,6 +22,8 @@ pub(crate) enum BucketCommand {
     Du(BucketDuArgs),
     /// Lists the blobs of a bucket with their stripes and volumes.
     Extents(BucketExtentsArgs),
+    /// Adopts an existing S3 bucket: lists it, then copies its data in the background.
+    Import(Box<import::ImportArgs>),
 }
 
 /// Flags of `bucket extents`.
@@ -67,6 +71,7 @@ pub(crate) async fn run(command: &BucketCommand) -> Result<()> {
         BucketCommand::Set(args) => set(args).await,
         BucketCommand::Du(args) => du(args).await,
         BucketCommand::Extents(args) => list_extents(args).await,
+        BucketCommand::Import(args) => import::run(args).await,
     }
 }
 

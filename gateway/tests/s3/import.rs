@@ -1,0 +1,186 @@
+//! Imports from a second gateway.
+
+use std::time::Duration;
+
+use enfilade_cluster::api::residency::RemoteId;
+use enfilade_cluster::api::work::JobId;
+use enfilade_cluster::client::documents::DocumentCache;
+use enfilade_cluster::env::Env;
+use enfilade_gateway::import::{self, ImportOptions};
+use enfilade_gateway::jobs::{self, JobError, JobReport, JobState};
+
+use crate::support::client::{Client, call};
+use crate::support::cluster::Cluster;
+
+const SOURCE: RemoteId = RemoteId(1);
+const VERSIONING: &str =
+    "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+
+/// A cluster that imports into `new`, and one with the bucket `old`.
+struct Sites {
+    here: Cluster,
+    there: Cluster,
+    new: Client,
+    old: Client,
+}
+
+impl Sites {
+    async fn start(url: &str, is_versioned: bool) -> Self {
+        let (here, there) = (Cluster::start().await, Cluster::start().await);
+        let (new, old) = (here.client(), there.bucket("old").await);
+        if is_versioned {
+            let enable = call("PUT", "/old").query("versioning", "");
+            old.send(enable.body(VERSIONING)).await.expect(200);
+        }
+        let sites = Self {
+            here,
+            there,
+            new,
+            old,
+        };
+        let reader = sites.allow_reads_except("none").await;
+        let here = &sites.here;
+        here.add_remote(SOURCE, "OLD", url, Some(&reader)).await;
+        sites
+    }
+
+    /// The import's user can only read, so any write to the source would fail.
+    async fn allow_reads_except(&self, key: &str) -> Client {
+        let policy = format!(
+            r#"{{"Version":"2012-10-17","Statement":[
+            {{"Effect":"Allow","Action":["s3:Get*","s3:List*"],"Resource":"*"}},
+            {{"Effect":"Deny","Action":"s3:*","Resource":"arn:aws:s3:::old/{key}"}}]}}"#
+        );
+        self.there.user("reader", Some(&policy)).await
+    }
+
+    async fn submit(&self, skip_unreadable: bool) -> Result<JobId, JobError> {
+        let options = ImportOptions {
+            source: SOURCE,
+            skip_unreadable,
+        };
+        let metadata = &self.here.metadata;
+        let documents = DocumentCache::new(metadata.clone());
+        import::start(&**metadata, &Env::real(), &documents, "new", options).await
+    }
+
+    async fn ended(&self, id: JobId) -> JobReport {
+        self.here.run_jobs();
+        self.here.job_until(id, |job| job.state.has_ended()).await
+    }
+
+    async fn list(&self, skip_unreadable: bool) -> JobReport {
+        self.ended(self.submit(skip_unreadable).await.unwrap())
+            .await
+    }
+
+    async fn await_copy(&self) {
+        for (id, _) in jobs::unfinished(&self.here.gateway.view().documents()) {
+            let job = self.ended(id).await;
+            assert_eq!((job.state, job.failed), (JobState::Done, 0), "{job:?}");
+        }
+    }
+
+    async fn version_count(&self, key: &str) -> usize {
+        let list = call("GET", "/new").query("versions", "");
+        let listed = self.new.send(list.query("prefix", key)).await.expect(200);
+        listed.elements("VersionId").len()
+    }
+}
+
+#[tokio::test]
+async fn a_prefix_is_imported_once_and_is_writable_and_independent_afterwards() {
+    let sites = Sites::start("s3://old/2024", false).await;
+    for (key, body) in [("2024/a", "first"), ("2024/empty", ""), ("2025/b", "no")] {
+        let path = format!("/old/{key}");
+        sites.old.put(&path, body).await.expect(200);
+    }
+    let id = sites.submit(false).await.unwrap();
+    assert_eq!(sites.submit(false).await, Ok(id));
+    sites.here.refresh().await;
+    let early = sites.new.put("/new/a", "early").await;
+    early.refused(409, "InvalidBucketState");
+    let job = sites.ended(id).await;
+    assert_eq!((job.state, job.objects, job.bytes), (JobState::Done, 2, 5));
+    assert!(matches!(
+        sites.submit(false).await,
+        Err(JobError::Failed(_))
+    ));
+    sites.new.put("/new/b", "written").await.expect(200);
+    sites.await_copy().await;
+    sites.old.delete("/old/2024/a").await.expect(204);
+    assert_eq!(sites.new.get("/new/a").await.expect(200).text(), "first");
+    assert_eq!(sites.new.get("/new/empty").await.expect(200).text(), "");
+}
+
+#[tokio::test]
+async fn an_unreadable_key_keeps_the_bucket_read_only_until_a_repeat_succeeds() {
+    let sites = Sites::start("s3://old", true).await;
+    for body in ["1", "2"] {
+        sites.old.put("/old/open", body).await.expect(200);
+        sites.old.put("/old/secret", body).await.expect(200);
+    }
+    sites.allow_reads_except("secret").await;
+    let job = sites.list(false).await;
+    assert_eq!(
+        (job.state, job.objects, job.failed),
+        (JobState::Failed, 2, 2)
+    );
+    assert!(job.notes[0].starts_with("secret: "), "{job:?}");
+    let early = sites.new.put("/new/secret", "early").await;
+    early.refused(409, "InvalidBucketState");
+    sites.allow_reads_except("none").await;
+    assert_eq!(sites.list(false).await.state, JobState::Done);
+    for key in ["open", "secret"] {
+        assert_eq!(sites.version_count(key).await, 2);
+        assert_eq!(sites.new.get(&format!("/new/{key}")).await.text(), "2");
+    }
+}
+
+#[tokio::test]
+async fn a_changed_source_gives_503_and_unreadable_keys_can_be_skipped() {
+    let sites = Sites::start("s3://old", false).await;
+    for key in ["changed", "deleted", "kept", "secret"] {
+        sites.old.put(&format!("/old/{key}"), key).await.expect(200);
+    }
+    sites.allow_reads_except("secret").await;
+    // After a failed listing, the records exist and nothing is copied.
+    assert_eq!(sites.list(false).await.state, JobState::Failed);
+    sites.old.put("/old/changed", "CHANGED").await.expect(200);
+    sites.old.delete("/old/deleted").await.expect(204);
+    for path in ["/new/changed", "/new/deleted"] {
+        sites.new.head(path).await.expect(200);
+        sites.new.get(path).await.expect(503);
+    }
+    let range = call("GET", "/new/kept").header("range", "bytes=1-2");
+    assert_eq!(sites.new.send(range).await.expect(206).text(), "ep");
+    let job = sites.list(true).await;
+    assert_eq!((job.state, job.skipped), (JobState::Done, 1));
+    assert_eq!(sites.new.get("/new/changed").await.text(), "CHANGED");
+    sites.new.get("/new/secret").await.refused(404, "NoSuchKey");
+}
+
+#[tokio::test]
+async fn a_crash_during_the_listing_neither_loses_nor_repeats_a_version() {
+    let sites = Sites::start("s3://old", true).await;
+    // Three versions each, so that a key spans the first two pages of 1,000.
+    for body in ["1", "2", "3"] {
+        for key in 0..400 {
+            let path = format!("/old/{key:03}");
+            sites.old.put(&path, body).await.expect(200);
+        }
+    }
+    let id = sites.submit(false).await.unwrap();
+    sites.here.run_jobs();
+    sites.here.job_until(id, |job| job.scanned > 0).await;
+    sites.here.kill_jobs();
+    sites.here.metadata.inner.advance(Duration::from_secs(60));
+    let job = sites.ended(id).await;
+    assert_eq!((job.state, job.objects), (JobState::Done, 1200));
+    for (prefix, count) in [("0", 300), ("1", 300), ("2", 300), ("3", 300)] {
+        assert_eq!(sites.version_count(prefix).await, count);
+    }
+    for key in ["000", "333", "334", "399"] {
+        assert_eq!(sites.new.get(&format!("/new/{key}")).await.text(), "3");
+    }
+}

@@ -1,0 +1,47 @@
+//! Adoption of an existing S3 bucket.
+
+use enfilade_cluster::env::Env;
+use enfilade_gateway::import::{self, ImportOptions};
+use enfilade_gateway::jobs::{JobError, JobSpec};
+use enfilade_gateway::remotes::{self, RemoteKind};
+
+use super::error::{AdminError, Reply};
+use super::extract::{Cluster, Json, Param};
+use super::jobs;
+use crate::admin::model::import::ImportRequest;
+use crate::admin::model::jobs::Job;
+
+pub(super) async fn start(
+    Param(name): Param<String>,
+    cluster: Cluster,
+    Json(request): Json<ImportRequest>,
+) -> Reply<Job> {
+    cluster.require_level_2("importing a bucket").await?;
+    import::check_bucket_name(&name).map_err(AdminError::bad_request)?;
+    let from = &request.from;
+    let remote = remotes::by_name(&*cluster.documents().await?, from);
+    let remote = remote.filter(|remote| remote.kind == RemoteKind::Bucket && !remote.removing);
+    let Some(source) = remote.map(|remote| remote.id) else {
+        return Err(AdminError::not_found(format!(
+            "there is no remote bucket {from:?}; see `enfilade remote list`"
+        )));
+    };
+    if request.dry_run {
+        let spec = JobSpec::Import {
+            bucket: None,
+            source,
+            dry_run: true,
+        };
+        return Ok(Json(jobs::start(&cluster, spec).await?));
+    }
+    if cluster.view().await?.is_recovering() {
+        return Err(JobError::Interrupted.into());
+    }
+    let options = ImportOptions {
+        source,
+        skip_unreadable: request.skip_unreadable,
+    };
+    let (metadata, documents) = (&*cluster.metadata, cluster.admin.documents()?);
+    let id = import::start(metadata, &Env::real(), documents, &name, options).await?;
+    Ok(Json(jobs::describe(&cluster, id).await?))
+}

@@ -1,0 +1,17 @@
+//! The request that imports a bucket.
+
+use serde::{Deserialize, Serialize};
+
+/// The body of `POST buckets/{name}/import`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ImportRequest {
+    /// The name of a registered remote bucket.
+    pub(crate) from: String,
+    /// Counts the source's objects and bytes, and creates nothing.
+    #[serde(default)]
+    pub(crate) dry_run: bool,
+    /// Finishes without the versions that cannot be read.
+    #[serde(default)]
+    pub(crate) skip_unreadable: bool,
+}
