@@ -19,6 +19,10 @@ mod faults;
 mod growth;
 #[path = "e2e/health.rs"]
 mod health;
+#[path = "e2e/jobs.rs"]
+mod jobs;
+#[path = "e2e/import.rs"]
+mod import;
 #[path = "e2e/kept.rs"]
 mod kept;
 #[path = "e2e/keys.rs"]
@@ -37,16 +41,28 @@ mod objects;
 mod refusals;
 #[path = "e2e/released.rs"]
 mod released;
+#[path = "e2e/remotes.rs"]
+mod remotes;
 #[path = "e2e/replicas.rs"]
 mod replicas;
+#[path = "e2e/replication.rs"]
+mod replication;
 #[path = "e2e/restore.rs"]
 mod restore;
 #[path = "e2e/rot.rs"]
 mod rot;
+#[path = "e2e/rules.rs"]
+mod rules;
 #[path = "e2e/splits.rs"]
 mod splits;
 #[path = "e2e/starts.rs"]
 mod starts;
+#[path = "e2e/tier_recovery.rs"]
+mod tier_recovery;
+#[path = "e2e/tier_conformance.rs"]
+mod tier_conformance;
+#[path = "e2e/tiering.rs"]
+mod tiering;
 #[path = "e2e/tls.rs"]
 mod tls;
 #[path = "e2e/users.rs"]

@@ -64,6 +64,8 @@ async fn a_backlog_survives_crashes_and_a_backfill_adds_older_objects() {
     };
     assert!(destination().await["backlog"].as_u64() >= Some(1));
     there.up().await;
+    let moved = format!("remote update DR --endpoint http://{}", there.s3);
+    eventually(|| admin(&here, &moved)).await;
     until(|| async { destination().await["backlog"] == 0 }).await;
     let dry_run = admin(&here, "replication backfill photos --dry-run").await;
     assert_eq!(dry_run.unwrap()["objects"], 1);

@@ -140,7 +140,8 @@ mod tests {
         let document = event.document("here", "a/b c+%2F\"é", 255, &version);
         let document: serde_json::Value = serde_json::from_slice(&document).unwrap();
         let object = json!({
-            "key": "a/b+c%2B%252F%22%C3%A9", "sequencer": "00000000000000FF", "size": 3, "eTag": "e",
+            "key": "a/b+c%2B%252F%22%C3%A9", "sequencer": "00000000000000FF",
+            "size": 3, "eTag": "e",
         });
         assert_eq!(document["Records"][0]["s3"]["object"], object);
         assert_eq!(

@@ -132,7 +132,7 @@ impl Drainer {
         let status = work.partition_status(task.partition()).await?;
         let count = status.queue(queue).map_or(0, |queue| queue.dropped);
         if count > 0 {
-            tracing::error!(webhook = %self.0, count, "events were lost because the queue was full");
+            tracing::error!(webhook = %self.0, count, "a full queue dropped events");
             task.progress(|progress| {
                 progress.failed += count;
                 progress.note(format!(

@@ -47,6 +47,13 @@ pub struct Rule {
     pub(crate) kms_key: Option<String>,
 }
 
+impl Rule {
+    /// Whether the rule has only the options that [`Rules::edit`] writes.
+    pub fn is_plain(&self) -> bool {
+        self.tags.is_empty() && self.storage_class.is_none() && self.kms_key.is_none()
+    }
+}
+
 /// The replication configuration of a bucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rules(pub Vec<Rule>);

@@ -223,7 +223,7 @@ impl Backend {
             Some(found) if found.record.kind == VersionKind::Object => Ok(found),
             Some(marker) => Err(is_marker(&marker.record, version.is_some())),
             None if version.is_some() => Err(no_such_version()),
-            None => Err(errors::no_such_key()),
+            None => Err(absent_key()),
         }
     }
 
@@ -276,15 +276,7 @@ fn is_marker(record: &ObjectRecord, named: bool) -> s3s::S3Error {
         ),
         false => errors::no_such_key(),
     };
-    let mut headers = HeaderMap::new();
-    headers.insert(
-        http::header::CONTENT_TYPE,
-        http::HeaderValue::from_static("application/xml"),
-    );
-    headers.insert(
-        "x-amz-delete-marker",
-        http::HeaderValue::from_static("true"),
-    );
+    let mut headers = marker_headers("true");
     let version = version_text(record.null_version, record.stamp);
     if let Ok(version) = http::HeaderValue::try_from(version) {
         headers.insert("x-amz-version-id", version);
@@ -292,6 +284,23 @@ fn is_marker(record: &ObjectRecord, named: bool) -> s3s::S3Error {
     replica::add_headers(record, &mut headers);
     error.set_headers(headers);
     error
+}
+
+/// The error for reading a key without any version. As in Ceph, it says that no marker exists.
+fn absent_key() -> s3s::S3Error {
+    let mut error = errors::no_such_key();
+    error.set_headers(marker_headers("false"));
+    error
+}
+
+/// The headers of an error. They replace those that s3s would send.
+fn marker_headers(is_marker: &'static str) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    let xml = http::HeaderValue::from_static("application/xml");
+    headers.insert(http::header::CONTENT_TYPE, xml);
+    let is_marker = http::HeaderValue::from_static(is_marker);
+    headers.insert("x-amz-delete-marker", is_marker);
+    headers
 }
 
 fn no_such_version() -> s3s::S3Error {

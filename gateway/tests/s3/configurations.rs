@@ -156,7 +156,7 @@ async fn lifecycle_rules_get_ids_and_announce_expirations() {
 }
 
 #[tokio::test]
-async fn unsupported_sub_resources_read_as_never_set() {
+async fn sub_resources_read_as_never_set() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
     for (resource, status, text) in [
@@ -169,7 +169,9 @@ async fn unsupported_sub_resources_read_as_never_set() {
     ] {
         let answer = client.send(on("GET", resource)).await.expect(status);
         assert!(answer.text().contains(text), "{}", answer.text());
-        client.send(on("PUT", resource)).await.expect(501);
+        if !["notification", "replication"].contains(&resource) {
+            client.send(on("PUT", resource)).await.expect(501);
+        }
         let elsewhere = call("GET", "/missing").query(resource, "");
         client.send(elsewhere).await.refused(404, "NoSuchBucket");
     }

@@ -330,6 +330,32 @@ async fn tags_change_on_the_same_version() {
 }
 
 #[tokio::test]
+async fn a_lock_is_strengthened_but_never_weakened() {
+    let (here, there) = sites([true, true]).await;
+    let enabled = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>\
+                   </ObjectLockConfiguration>";
+    for site in [&here, &there] {
+        site.ok(site.call("PUT", "").query("object-lock", "").body(enabled))
+            .await;
+    }
+    here.replicate(DELETES).await;
+    let version = here.put("k", "1").await;
+    here.drain().await;
+    for status in ["ON", "OFF"] {
+        let xml = format!("<LegalHold><Status>{status}</Status></LegalHold>");
+        here.ok(here.call("PUT", "k").query("legal-hold", "").body(xml))
+            .await;
+        here.drain().await;
+        let replica = there.client.head("/there/k").await;
+        assert_eq!(replica.header("x-amz-object-lock-legal-hold"), "ON");
+    }
+    here.ok(here.call("DELETE", "k").query("versionId", &version))
+        .await;
+    assert_eq!(here.drain().await.failed, 1);
+    assert_eq!(there.history("k").await, ["1"]);
+}
+
+#[tokio::test]
 async fn a_backfill_keeps_the_order_of_versions_and_the_newest_current() {
     let (here, there) = sites([true, true]).await;
     for key in ["hidden", "late", "plain"] {

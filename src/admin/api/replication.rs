@@ -99,12 +99,14 @@ fn destination(remote: String, report: JobReport) -> Destination {
 async fn set(
     Param(name): Param<String>,
     cluster: Cluster,
-    Json(request): Json<SetReplication>,
+    Json(mut request): Json<SetReplication>,
 ) -> Reply<ReplicationStatus> {
     cluster.require_level_2("replication").await?;
     let bucket = bucket_id(&cluster.view().await?, &name)?;
     let documents = cluster.documents().await?;
     let mut rules = Rules(Vec::new());
+    request.remotes.sort_unstable();
+    request.remotes.dedup();
     for remote in &request.remotes {
         let found = remotes::by_name(&documents, remote);
         if !found.is_some_and(|found| found.kind == RemoteKind::Bucket && !found.removing) {
@@ -119,8 +121,9 @@ async fn set(
         rule.permanent_deletes = request.permanent_deletes;
         rules.0.push(rule);
     }
-    let is_kept =
-        |old: &Rule| old.prefix == request.prefix && request.remotes.contains(&old.remote);
+    let is_kept = |old: &Rule| {
+        old.is_plain() && old.prefix == request.prefix && request.remotes.contains(&old.remote)
+    };
     let loses_rules = match Rules::stored(&documents, bucket) {
         Ok(stored) => stored.is_some_and(|stored| !stored.0.iter().all(is_kept)),
         Err(_) => true,
