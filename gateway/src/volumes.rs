@@ -18,10 +18,15 @@ use enfilade_placement::{DriveId, Generation, Profile, RequestId, Volume, Volume
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
+use crate::tiering::rules::expects_space;
 use crate::view::View;
 
 /// The cache lifetime and the timeout of the check for a full cluster.
 const FULL_CACHE: Duration = Duration::from_secs(1);
+
+/// How long a write waits for spilling to free space. The first space is free after about 40 s,
+/// and most clients time out after 60 s.
+const SPACE_WAIT: Duration = Duration::from_secs(50);
 
 /// The classification of a failed append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,17 +93,24 @@ impl Volumes {
     }
 
     /// Selects an open volume of a profile whose members all appear healthy, waiting up to `wait`.
-    /// Returns `None` on timeout, and immediately when the cluster is full.
+    /// Returns `None` on timeout, and when the cluster [stays full](Self::stays_full).
     pub async fn choose(&self, profile: Profile, wait: Duration) -> Option<Arc<Volume>> {
         let mut changes = self.view.changes();
-        let until = self.env.clock.now() + wait;
+        let mut until = self.env.clock.now() + wait;
+        let mut was_full = false;
         loop {
             let root = Arc::clone(&changes.borrow_and_update());
             if let Some(volume) = self.pick(&root, profile) {
                 return Some(Arc::new(volume.clone()));
             }
-            if self.env.clock.now() >= until || self.is_full().await {
+            if self.env.clock.now() >= until {
                 return None;
+            }
+            if self.is_full().await {
+                if was_full || self.stays_full().await {
+                    return None;
+                }
+                (was_full, until) = (true, self.env.clock.now() + wait);
             }
             // All volumes may be excluded, so retry when the first exclusion ends. Drives also fill
             // up without a change of the view.
@@ -127,6 +139,18 @@ impl Volumes {
             *cached = (full, self.env.clock.now() + FULL_CACHE);
         }
         cached.0
+    }
+
+    /// Like [`Self::is_full`], but first waits for space if spilling is going to free some.
+    pub(crate) async fn stays_full(&self) -> bool {
+        let until = self.env.clock.now() + SPACE_WAIT;
+        while self.is_full().await {
+            if self.env.clock.now() >= until || !expects_space(&self.view.documents()) {
+                return true;
+            }
+            self.env.clock.sleep(FULL_CACHE / 4).await;
+        }
+        false
     }
 
     /// Whether a volume is still open at the same epoch and has not failed recently.

@@ -64,6 +64,10 @@ pub fn page(rows: &dyn Rows, query: &DocumentQuery) -> Result<DocumentPage, Rows
     match query {
         DocumentQuery::Since(since) => changes(rows, *since, &mut page)?,
         DocumentQuery::Scan(after) => scan(rows, after.as_ref(), &mut page)?,
+        DocumentQuery::Get(key) => {
+            let found = get(rows, key)?.map(|document| (key.clone(), Some(document)));
+            page.entries.extend(found);
+        }
     }
     Ok(page)
 }

@@ -23,16 +23,20 @@ use crate::digest::crc::Crcs;
 use crate::path::Inner;
 use crate::path::budget::{CONTENDED_PATIENCE, Lease};
 use crate::path::shape::Shape;
-use crate::path::types::{BodyError, STORAGE_FULL, WriteBody, WriteError, Written};
+use crate::path::types::{BodyError, SPILLING, STORAGE_FULL, WriteBody, WriteError, Written};
 use crate::settings::PathSettings;
+use crate::tiering::rules::expects_space;
 
 /// Writes a body; see [`super::DataPath::write`].
 pub(crate) async fn write(inner: Arc<Inner>, body: WriteBody) -> Result<Written, WriteError> {
-    let full = || WriteError::NoVolume(STORAGE_FULL.to_owned());
+    let full = || match expects_space(&inner.view.documents()) {
+        true => WriteError::NoVolume(SPILLING.to_owned()),
+        false => WriteError::NoVolume(STORAGE_FULL.to_owned()),
+    };
     // Checked before the body is read, so that a client that waits for `100 Continue` sends none.
     let accepted = inner.settings.inline_limit + 1..=body.len_max;
     let needs_volume = body.len.is_some_and(|len| accepted.contains(&len));
-    if needs_volume && inner.volumes.is_full().await {
+    if needs_volume && inner.volumes.stays_full().await {
         return Err(full());
     }
     match write_blob(Arc::clone(&inner), body).await {
