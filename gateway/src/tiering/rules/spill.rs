@@ -3,6 +3,7 @@
 //! Each round derives the cutoff from the live records. Data that has spilled already drops out of
 //! both the excess and the candidates, so rounds need no memory, and may overlap with the moves.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -29,6 +30,22 @@ const GARBAGE_LAG_MAX: Duration = Duration::from_secs(15 * 60);
 /// keep writing would never let it get there exactly.
 const TOLERANCE_DIVISOR: u64 = 200;
 
+/// The number of rounds over which [`OtherUsage`] takes its minimum: at least 14 seconds.
+const SAMPLES_MAX: usize = 8;
+
+/// Filters [`Fill::other`]. Nodes measure a drive's total usage only every 5 seconds, so log space
+/// that they have just freed looks like other usage, and would make too much data spill.
+#[derive(Default)]
+struct OtherUsage(VecDeque<u64>);
+
+impl OtherUsage {
+    fn filter(&mut self, sample: u64) -> u64 {
+        self.0.push_front(sample);
+        self.0.truncate(SAMPLES_MAX);
+        self.0.iter().copied().fold(sample, u64::min)
+    }
+}
+
 /// Watches the fill level, and runs rounds for as long as space is short.
 pub(super) struct Controller;
 
@@ -41,18 +58,19 @@ impl Handler for Controller {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let backend = task.backend();
         let clock = &backend.env.clock;
-        let mut high_since = clock.now();
+        let (mut high_since, mut other) = (clock.now(), OtherUsage::default());
         loop {
             let (began, documents) = (clock.now(), backend.view.documents());
             let Some(marks) = Watermarks::load(&documents) else {
                 return Ok(());
             };
-            let Some(pressure) = Pressure::measure(backend, marks).await? else {
+            let Some(mut pressure) = Pressure::measure(backend, marks).await? else {
                 return Ok(());
             };
             if !pressure.is_high && Shortage::load(&documents).is_none() {
                 return Ok(());
             }
+            pressure.fill.other = other.filter(pressure.fill.other);
             let mut survey = Survey::take(task, marks).await?;
             if !pressure.is_high {
                 high_since = began;
@@ -216,6 +234,15 @@ mod tests {
     #[test]
     fn garbage_that_awaits_collection_makes_nothing_more_spill() {
         assert_eq!(decide(9400, 0, 60), Some(Shortage::default()));
+    }
+
+    #[test]
+    fn other_usage_counts_only_if_it_lasts() {
+        let mut other = OtherUsage::default();
+        let filtered = [7, 900, 900, 7].map(|sample| other.filter(sample));
+        assert_eq!(filtered, [7; 4]);
+        let lasting = [900; SAMPLES_MAX].map(|sample| other.filter(sample));
+        assert_eq!(lasting.last(), Some(&900));
     }
 
     #[test]
