@@ -34,7 +34,7 @@ pub(super) struct KeyRows<'t, 'a> {
     pub(super) usage: Usage,
     /// The change in the usage of remotes; also written by [`KeyRows::count`].
     pub(super) remotes: BTreeMap<RemoteId, RemoteUsage>,
-    /// The version that the operation wrote, amended or deleted, for the messages that it publishes.
+    /// The version that the operation wrote, amended or deleted, for its messages.
     pub(super) subject: Option<VersionSummary>,
 }
 
@@ -59,7 +59,7 @@ impl<'t, 'a> KeyRows<'t, 'a> {
         }
     }
 
-    /// Adds the accumulated change to the usage of the bucket and of remotes. Call once, at the end.
+    /// Adds the accumulated changes to the usage of the bucket and remotes. Call once, at the end.
     pub(super) fn count(self, bucket: BucketId) -> Result<(), RowsError> {
         for (remote, change) in self.remotes {
             if change != RemoteUsage::default() {

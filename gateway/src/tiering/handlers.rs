@@ -12,6 +12,7 @@ use enfilade_cluster::api::work::{Item, OutboxEntry, Queue, ScannedVersion};
 use enfilade_placement::BucketId;
 
 use super::format::{Component, delete_copy};
+use super::inventory::outlives_release;
 use super::place::check_local;
 use super::upload::put_verified;
 use super::{Goal, Local, copy_in, drop_copies, find_bucket, place, reload, rules, sync_manifest};
@@ -161,6 +162,8 @@ impl Manifests {
                 let at = ObjectKey::new(entry.bucket, entry.key);
                 sync_manifest(backend, self.0, &at, stamp).await?;
             }
+            Item::Released { name, confirmed }
+                if outlives_release(&backend.view.root(), &name, confirmed) => {}
             Item::Released { name, confirmed } => {
                 let store = backend.remotes.owned_tier(self.0).await?;
                 let tombstone = Component::Tombstone.object(&name);
@@ -209,7 +212,9 @@ impl Handler for Garbage {
         let unknown = || JobError::Retry(format!("tier {} is not registered", self.0));
         let keep = remotes.get(self.0).ok_or_else(unknown)?.keep_deleted_ms;
         let visit = |entry: OutboxEntry| async move {
-            if let Item::Released { name, .. } = entry.item {
+            if let Item::Released { name, confirmed } = entry.item
+                && !outlives_release(&task.backend().view.root(), &name, confirmed)
+            {
                 delete_copy(&remotes.owned_tier(self.0).await?, &name).await?;
                 task.progress(|progress| progress.objects += 1);
             }

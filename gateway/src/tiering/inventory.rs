@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
 use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::residency::RemoteId;
+use enfilade_cluster::api::residency::{CopyState, RemoteId};
 use enfilade_cluster::api::root::{Bucket, RootView};
 use enfilade_cluster::api::work::{Item, Queue};
 use enfilade_placement::{PartitionId, Stamp};
@@ -206,18 +206,26 @@ pub(super) async fn exists(
     }
 }
 
-/// Whether a version of the bucket lists the copy, in any state.
-pub(super) async fn is_referenced(
+/// The state in which a version lists the copy; `None` if it does not.
+pub(super) async fn reference(
     backend: &Backend,
     at: &ObjectKey,
     stamp: Stamp,
     name: &str,
-) -> Result<bool, JobError> {
+) -> Result<Option<CopyState>, JobError> {
     let found = backend.metadata.object(at, Some(stamp.into())).await?;
-    Ok(found.is_some_and(|found| {
+    Ok(found.and_then(|found| {
         let mut copies = found.record.residency().copies.iter();
-        copies.any(|copy| copy.name == name)
+        Some(copies.find(|copy| copy.name == name)?.state)
     }))
+}
+
+/// Whether a release must leave the copy on the tier. A copy that is pending in restored metadata
+/// may have been confirmed after the backup, and then become the version's only data.
+pub(super) fn outlives_release(root: &RootView, name: &str, confirmed: bool) -> bool {
+    let is_inherited =
+        |id: CopyName| (id.cluster, id.incarnation) != (root.cluster, root.incarnation);
+    !confirmed && CopyName::parse(name).is_some_and(is_inherited)
 }
 
 /// The bucket descriptions on a tier. A recovery changes a bucket's id, so a bucket is identified
@@ -307,7 +315,7 @@ impl Releases {
     /// Reads the entries that were queued since the last call.
     pub(super) async fn refresh(&self, backend: &Backend) -> Result<(), JobError> {
         let work = backend.metadata.work();
-        let partitions = work.status().await?;
+        let (partitions, root) = (work.status().await?, backend.view.root());
         let (cursors, names) = &mut *self.state.lock().await;
         for status in partitions
             .iter()
@@ -321,7 +329,11 @@ impl Releases {
                 let Some(last) = entries.last() else { break };
                 *after = last.sequence;
                 names.extend(entries.iter().filter_map(|entry| match &entry.item {
-                    Item::Released { name, .. } => Some(CopyName::parse(name)?.random),
+                    Item::Released { name, confirmed }
+                        if !outlives_release(&root, name, *confirmed) =>
+                    {
+                        Some(CopyName::parse(name)?.random)
+                    }
                     _ => None,
                 }));
                 if names.len() > RELEASES_MAX {

@@ -138,10 +138,9 @@ impl Recovery<'_> {
             return Ok(false);
         };
         let at = ObjectKey::new(bucket.id, manifest.key.as_str());
-        Ok(
-            inventory::is_referenced(backend, &at, manifest.stamp, &copy.name).await?
-                || self.releases.explain(backend, self.store, copy).await?,
-        )
+        let state = inventory::reference(backend, &at, manifest.stamp, &copy.name).await?;
+        Ok(state.is_some_and(CopyState::is_confirmed)
+            || self.releases.explain(backend, self.store, copy).await?)
     }
 
     /// Returns the name of the bucket that would receive the version.

@@ -135,12 +135,12 @@ impl Pass<'_> {
         let backend = self.task.backend();
         let is_in = |bucket| {
             let at = ObjectKey::new(bucket, subject.key.as_str());
-            async move { inventory::is_referenced(backend, &at, subject.stamp, &copy.name).await }
+            async move { inventory::reference(backend, &at, subject.stamp, &copy.name).await }
         };
         let root = backend.view.root();
         let likely = self.descriptions.bucket(&root, &subject.description);
         if let Some(bucket) = likely
-            && is_in(bucket.id).await?
+            && is_in(bucket.id).await?.is_some()
         {
             return Ok(true);
         }
@@ -148,7 +148,7 @@ impl Pass<'_> {
         let anywhere = !copy.is_ours(&root) && !copy.is_complete();
         for bucket in root.buckets.values() {
             let own = BucketDescription::name_of(root.cluster, bucket.id) == subject.description;
-            if (own || anywhere) && is_in(bucket.id).await? {
+            if (own || anywhere) && is_in(bucket.id).await?.is_some() {
                 return Ok(true);
             }
         }

@@ -195,7 +195,7 @@ const fn placeholder_stamp(covered: &ObjectRecord) -> Stamp {
     Stamp::new(covered.stamp.get() + 1)
 }
 
-/// Adds the copies of `record` to the same version. The version is current if either import says so.
+/// Adds the copies of `record` to the same version. It is current if either import says so.
 fn merge(
     rows: &mut KeyRows<'_, '_>,
     existing: &ObjectRecord,
@@ -204,8 +204,15 @@ fn merge(
 ) -> Result<Result<(), Refusal>, RowsError> {
     let mut residency = existing.residency().clone();
     for copy in &record.residency().copies {
-        if !residency.copies.iter().any(|other| other.is_same(copy)) {
-            residency.copies.push(copy.clone());
+        match residency
+            .copies
+            .iter_mut()
+            .find(|other| other.is_same(copy))
+        {
+            // Restored metadata may predate the confirmation.
+            Some(known) if known.state == CopyState::Pending => known.clone_from(copy),
+            Some(_) => {}
+            None => residency.copies.push(copy.clone()),
         }
     }
     if !has_same_data(existing, record) || residency.copies.len() > COPIES_MAX {

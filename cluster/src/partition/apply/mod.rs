@@ -99,7 +99,7 @@ fn write(
             version: None,
             conditions,
             modified_ms,
-        } if extensions.encryption().is_none() => {
+        } if extensions.encryption().is_none() && extensions.acl().is_none() => {
             delete::key(rows, conditions, *modified_ms, extensions)
         }
         KeyOp::Put { object, conditions } => put::apply(rows, object, conditions, extensions),

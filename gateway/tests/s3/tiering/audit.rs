@@ -25,6 +25,16 @@ pub(super) async fn finished(cluster: &Cluster, spec: JobSpec) -> JobReport {
     job
 }
 
+/// Waits until the manifests on the tiers are up to date.
+pub(super) async fn settle(cluster: &Cluster) {
+    let is_settled = async || {
+        let partitions = cluster.metadata.work().status().await.unwrap();
+        let mut queues = partitions.iter().flat_map(|status| &status.queues);
+        !queues.any(|status| matches!(status.queue, Queue::Manifests(_)))
+    };
+    until("the manifests are written", is_settled).await;
+}
+
 async fn audit(fixture: &Fixture, deep: bool, repair: bool) -> JobReport {
     let tier = COLD;
     finished(&fixture.cluster, JobSpec::Audit { tier, deep, repair }).await
@@ -80,7 +90,7 @@ async fn an_audit_finds_and_repairs_every_kind_of_damage() {
     let tags = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
     let tagging = call("PUT", "/data/stale").query("tagging", "").body(tags);
     fixture.client.send(tagging).await.expect(200);
-    fixture.settle().await;
+    settle(&fixture.cluster).await;
     fs::write(&stale, earlier).unwrap();
     flip_byte(&file(&fixture, "flipped", "0").await, LEN / 2);
     fs::remove_file(file(&fixture, "missing", "0").await).unwrap();
@@ -222,17 +232,5 @@ async fn a_sweep_deletes_only_old_unreferenced_objects() {
     assert!(!saved[0].1.exists() && young.exists() && foreign.exists());
     for key in ["live", "bare"] {
         assert!(fixture.client.get(&format!("/data/{key}")).await.body == noise(LEN, 1));
-    }
-}
-
-impl Fixture {
-    /// Waits until the manifests on the tiers are up to date.
-    pub(super) async fn settle(&self) {
-        let is_settled = async || {
-            let partitions = self.cluster.metadata.work().status().await.unwrap();
-            let mut queues = partitions.iter().flat_map(|status| &status.queues);
-            !queues.any(|status| matches!(status.queue, Queue::Manifests(_)))
-        };
-        until("the manifests are written", is_settled).await;
     }
 }

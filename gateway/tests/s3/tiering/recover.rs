@@ -2,12 +2,16 @@
 
 use std::fs;
 
+use enfilade_cluster::api::MetadataClient;
+use enfilade_cluster::api::command::{KeyOp, WriteRequest};
+use enfilade_cluster::api::extension::Amendment;
 use enfilade_cluster::api::residency::RemoteId;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate};
 use enfilade_gateway::jobs::{JobReport, JobSpec};
 use enfilade_gateway::remotes::{self, Remote};
+use enfilade_placement::RequestId;
 
-use super::audit::{age, file, finished, sweep};
+use super::audit::{age, file, finished, settle, sweep};
 use super::fixture::{COLD, DEEP, Fixture, Options, flip_byte};
 use super::write_all_kinds;
 use crate::support::client::{Client, call};
@@ -15,7 +19,7 @@ use crate::support::cluster::Cluster;
 
 /// Stops the fixture's jobs, and starts an empty cluster that has its tiers and its keyring.
 async fn successor(fixture: &Fixture, claims: bool) -> Cluster {
-    fixture.settle().await;
+    settle(&fixture.cluster).await;
     fixture.cluster.kill_jobs();
     let cluster = fixture.cluster.successor().await;
     let owner = if claims { &cluster } else { &fixture.cluster };
@@ -196,4 +200,48 @@ async fn unrecovered_copies_survive_a_name_conflict_and_a_sweep() {
     fs::remove_dir_all(fixture.root(COLD).join("buckets")).unwrap();
     assert_eq!(sweep(&cluster, true).await.objects, 0);
     assert_eq!(client.get("/data/key").await.text(), "only copy");
+}
+
+/// Restored metadata may hold an intent whose upload was confirmed after the backup.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_inherited_intent_never_costs_its_copy() {
+    let fixture = Fixture::start().await;
+    fixture.client.put("/data/key", "bytes").await;
+    fixture.run(Premigrate, COLD).await;
+    let record = fixture.record("key").await;
+    fixture.run(Premigrate, DEEP).await;
+    let cluster = successor(&fixture, true).await;
+    recover(&cluster, DEEP).await;
+    cluster.kill_jobs();
+    let (remote, name) = (COLD, || record.residency().copies[0].name.clone());
+    let begin = || Amendment::BeginCopy {
+        remote,
+        name: name(),
+    };
+    let abandon = Amendment::DropCopy {
+        remote,
+        name: name(),
+        keep: Vec::new(),
+    };
+    let bucket = cluster.gateway.view().root().buckets["data"].clone();
+    for (revision, change) in (0..).zip([begin(), abandon, begin()]) {
+        let request = WriteRequest {
+            request: RequestId::new(revision.into()),
+            bucket: bucket.id,
+            revision: bucket.revision,
+            key: "key".to_owned(),
+            op: KeyOp::Amend {
+                stamp: record.stamp,
+                revision,
+                at_ms: 0,
+                change,
+            },
+        };
+        cluster.metadata.write(request).await.unwrap().unwrap();
+    }
+    cluster.run_jobs();
+    settle(&cluster).await;
+    assert_eq!(recover(&cluster, COLD).await.objects, 1);
+    let read = async || assert_eq!(cluster.client().get("/data/key").await.text(), "bytes");
+    fixture.unmounted(DEEP, read).await;
 }
