@@ -21,6 +21,7 @@ use enfilade_cluster::api::query::{
 };
 use enfilade_cluster::api::record::{Blob, UploadRecord, VersionId};
 use enfilade_cluster::api::root::{LedgerQuery, LedgerRow, RootCommand, RootOutcome, RootView};
+use enfilade_cluster::api::work::WorkClient;
 use enfilade_cluster::api::{MetadataClient, Result};
 use enfilade_placement::{
     BlobId, BucketId, PartitionId, RequestId, Stamp, UploadId, Volume, VolumeId,
@@ -89,6 +90,10 @@ impl Scripted {
 
 #[async_trait]
 impl MetadataClient for Scripted {
+    fn work(&self) -> &dyn WorkClient {
+        self.inner.work()
+    }
+
     async fn write(&self, request: WriteRequest) -> Result<Outcome> {
         self.requests.lock().unwrap().push(request.clone());
         let turn = self.turns.lock().unwrap().pop_front();
