@@ -1,6 +1,7 @@
 //! The router, and the state that its handlers share.
 
-use std::sync::{Arc, OnceLock};
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock, Weak};
 
 use axum::Router;
 use axum::middleware::from_fn_with_state;
@@ -9,14 +10,15 @@ use enfilade_cluster::client::documents::DocumentCache;
 use enfilade_cluster::env::Env;
 use enfilade_crypto::Keyring;
 use enfilade_gateway::identity::Identities;
+use enfilade_gateway::remotes::Remotes;
 use enfilade_storage_node::api::Nodes;
 use prometheus::Registry;
 
 use super::auth::AdminAccess;
 use super::error::AdminError;
 use super::{
-    auth, buckets, chains, cluster, drives, enclosures, groups, health, identity, keyring, moves,
-    plans, recovery, settings, upgrade, volumes,
+    auth, buckets, chains, cluster, drives, enclosures, groups, health, identity, jobs, keyring,
+    moves, objects, plans, recovery, remotes, replication, settings, tier_rules, upgrade, volumes,
 };
 use crate::admin::local::LocalDrives;
 use crate::admin::monitor::Monitor;
@@ -51,6 +53,10 @@ pub(crate) struct Admin {
     pub(crate) enclosures: OnceLock<Arc<dyn Enclosures>>,
     /// Set if this process can bootstrap a cluster.
     pub(crate) birth: OnceLock<Arc<dyn Bootstrapper>>,
+    /// The listen address of this process's gateway.
+    pub(crate) s3: OnceLock<std::net::SocketAddr>,
+    /// The remotes as this process's gateway sees them.
+    pub(crate) remotes: OnceLock<Weak<Remotes>>,
     /// Set when startup is complete.
     pub(crate) ready: OnceLock<()>,
     /// The drives that this process serves.
@@ -101,6 +107,8 @@ impl Admin {
             nodes: OnceLock::new(),
             enclosures: OnceLock::new(),
             birth: OnceLock::new(),
+            s3: OnceLock::new(),
+            remotes: OnceLock::new(),
             ready: OnceLock::new(),
         })
     }
@@ -122,6 +130,12 @@ impl Admin {
         Ok(self
             .documents
             .get_or_init(|| DocumentCache::new(Arc::clone(metadata))))
+    }
+
+    /// The last error of each remote that is failing for this process's gateway, by name.
+    pub(crate) fn remote_faults(&self) -> BTreeMap<String, String> {
+        let remotes = self.remotes.get().and_then(Weak::upgrade);
+        remotes.map(|remotes| remotes.faults()).unwrap_or_default()
     }
 
     /// The enclosure processes that this process supervises.
@@ -151,11 +165,18 @@ pub(crate) fn router(admin: Arc<Admin>) -> Router {
         .merge(enclosures::routes())
         .merge(groups::routes())
         .merge(identity::routes())
+        .merge(jobs::routes())
         .merge(keyring::routes())
         .merge(moves::routes())
+        .merge(objects::routes())
         .merge(plans::routes())
         .merge(recovery::routes())
+        .merge(remotes::routes())
+        .merge(replication::routes())
         .merge(settings::routes())
+        .merge(super::tier_audit::routes())
+        .merge(super::tier_moves::routes())
+        .merge(tier_rules::routes())
         .merge(upgrade::routes())
         .merge(volumes::routes());
     health::routes()
