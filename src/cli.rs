@@ -9,16 +9,22 @@ pub(crate) mod commands;
 pub(crate) mod drive;
 pub(crate) mod enclosure;
 pub(crate) mod identity;
+pub(crate) mod job;
 pub(crate) mod keyring;
 pub(crate) mod maintenance;
 pub(crate) mod meta;
+pub(crate) mod object;
 pub(crate) mod parse;
 pub(crate) mod partition;
 pub(crate) mod plan;
 pub(crate) mod rebalance;
+pub(crate) mod remote;
 pub(crate) mod render;
+pub(crate) mod replication;
 pub(crate) mod settings;
+pub(crate) mod share;
 pub(crate) mod status;
+pub(crate) mod tier;
 pub(crate) mod upgrade;
 pub(crate) mod volume;
 
@@ -78,6 +84,9 @@ pub(crate) enum Command {
     /// Shows the data movement that a change would cause, without applying it.
     #[command(subcommand)]
     Plan(plan::PlanCommand),
+    /// Lists, pauses, resumes and cancels background jobs.
+    #[command(subcommand)]
+    Job(job::JobCommand),
     /// Shows or changes cluster-wide settings.
     #[command(subcommand)]
     Settings(settings::SettingsCommand),
@@ -96,6 +105,21 @@ pub(crate) enum Command {
     /// Shows the usage and extents of buckets, and changes their settings.
     #[command(subcommand)]
     Bucket(bucket::BucketCommand),
+    /// Replicates buckets to other S3 endpoints.
+    #[command(subcommand)]
+    Replication(replication::ReplicationCommand),
+    /// Manages tiers, and moves data to and from them.
+    #[command(subcommand)]
+    Tier(tier::TierCommand),
+    /// Manages the remote buckets and webhooks of replication, import and notifications.
+    #[command(subcommand)]
+    Remote(remote::RemoteCommand),
+    /// Shares a bucket over SMB or NFS.
+    #[command(subcommand)]
+    Share(share::ShareCommand),
+    /// Shows where the copies of an object are.
+    #[command(subcommand)]
+    Object(object::ObjectCommand),
     /// Adds, lists, disables and removes users.
     #[command(subcommand)]
     User(identity::user::UserCommand),

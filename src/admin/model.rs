@@ -3,11 +3,18 @@
 
 pub(crate) mod extents;
 pub(crate) mod identity;
+pub(crate) mod import;
+pub(crate) mod jobs;
 pub(crate) mod keyring;
 mod local;
 mod moves;
 pub(crate) mod recovery;
+pub(crate) mod remotes;
+pub(crate) mod replication;
+pub(crate) mod tiering;
 mod roles;
+pub(crate) mod tier_audit;
+pub(crate) mod tier_moves;
 
 use std::collections::BTreeMap;
 
@@ -417,6 +424,17 @@ pub(crate) struct BucketSettings {
     /// The ETag algorithm for new objects: `md5` or `fast`.
     #[serde(with = "etag_kind")]
     pub(crate) etag: EtagKind,
+}
+
+/// `GET /admin/v1/buckets/NAME/access`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct BucketAccess {
+    /// The account that owns the bucket.
+    pub(crate) account: String,
+    /// The listen address of this process's gateway, if it runs one.
+    pub(crate) s3: Option<std::net::SocketAddr>,
+    /// Whether that gateway uses TLS.
+    pub(crate) tls: bool,
 }
 
 /// `GET /admin/v1/buckets/NAME/usage`.
