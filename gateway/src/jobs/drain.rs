@@ -120,6 +120,6 @@ impl TaskContext {
                 }
             }
         };
-        lanes::run(keys, len, step, |index| *delivered = index).await
+        lanes::run(keys, len, &self.stop, step, |index| *delivered = index).await
     }
 }

@@ -14,7 +14,7 @@ use super::runner::Shared;
 use super::schedule::{self, Claim};
 use super::state::{TaskState, printable};
 use super::task::{LEASE, Lease, Position};
-use super::{Handler, JobError, JobState, Progress, Shape, TaskContext, kinds};
+use super::{Handler, JobError, JobState, Shape, TaskContext, kinds};
 
 /// The interval at which a changed cursor or progress is stored, which renews the lease.
 const RENEWAL: Duration = Duration::from_secs(1);
@@ -25,6 +25,10 @@ const RENEWAL_IDLE: Duration = Duration::from_secs(3);
 /// A task stops this long after sending its last successful renewal. Its lease lasts at least one
 /// tick of partition time (5 s), and other gateways wait another 5 s before they claim the task.
 const UNCONFIRMED_MAX: Duration = Duration::from_secs(10);
+
+/// The time that steps in flight get to finish after a pause or at shutdown, so that their work is
+/// counted and need not be repeated.
+const WIND_DOWN: Duration = Duration::from_secs(1);
 
 /// Claims and runs a task until it ends or `stop` is cancelled. Returns whether it is done.
 pub(super) async fn run(
@@ -39,17 +43,26 @@ pub(super) async fn run(
     };
     let attempt = async {
         let claimed = shared.backend.env.clock.now();
-        let task = acquire(&shared, job, handler.shape(), claim).await?;
+        let task = acquire(&shared, job, handler.shape(), claim, stop).await?;
         let ended = CancellationToken::new();
         let work = async {
             let work = AssertUnwindSafe(perform(&task, &*handler)).catch_unwind();
-            let result = stop.run_until_cancelled(work).await;
+            let stopped = async {
+                task.stop.cancelled().await;
+                shared.backend.env.clock.sleep(WIND_DOWN).await;
+            };
+            let result = tokio::select! {
+                biased;
+                () = ended.cancelled() => None,
+                result = work => Some(result),
+                () = stopped => None,
+            };
             ended.cancel();
             let panicked = || JobError::Retry("the task panicked; report this as a bug".to_owned());
             let result = result.ok_or(JobError::Interrupted)?;
             result.map_err(|_| panicked())?
         };
-        let (result, ()) = tokio::join!(work, renew(&task, claimed, &ended, &stop));
+        let (result, ()) = tokio::join!(work, renew(&task, claimed, &ended));
         release(&task, result).await
     };
     attempt.await.unwrap_or_else(|error| {
@@ -63,8 +76,17 @@ async fn acquire(
     job: Job,
     shape: Shape,
     claim: Claim,
+    stop: CancellationToken,
 ) -> Result<TaskContext, JobError> {
     let (work, fence) = (shared.backend.metadata.work(), claim.fence + 1);
+    // A restart erases the state of the previous pass.
+    let previous = match claim.restart {
+        true => {
+            let status = work.partition_status(claim.partition).await?;
+            status.task(claim.id).map(TaskState::of)
+        }
+        false => None,
+    };
     let op = TaskOp::Claim {
         holder: shared.holder.clone(),
         lease_ms: LEASE.as_millis() as u64,
@@ -77,19 +99,11 @@ async fn acquire(
     let status = work.partition_status(claim.partition).await?;
     let row = status.task(claim.id).filter(|row| row.fence == fence);
     let row = row.ok_or(JobError::Interrupted)?;
-    let (mut cursor, mut state) = (row.cursor.clone(), TaskState::of(row));
-    let known_rules = state.rules;
-    if claim.restart {
+    let (cursor, mut state) = (row.cursor.clone(), TaskState::of(row));
+    let known_rules = previous.as_ref().unwrap_or(&state).rules;
+    if let Some(TaskState { progress, .. }) = previous {
         // The objects and bytes of a standing job add up over its passes.
-        cursor = None;
-        state = TaskState {
-            progress: Progress {
-                objects: state.progress.objects,
-                bytes: state.progress.bytes,
-                ..Progress::default()
-            },
-            ..TaskState::default()
-        };
+        (state.progress.objects, state.progress.bytes) = (progress.objects, progress.bytes);
     }
     if cursor.is_none() {
         (state.began_ms, state.rules) = (status.wall_ms, job.rules);
@@ -103,6 +117,7 @@ async fn acquire(
         range: (status.start, status.end),
         fence,
         known_rules,
+        stop,
         position: Mutex::new(Position { cursor, state }),
         storing: tokio::sync::Mutex::default(),
     })
@@ -160,13 +175,8 @@ async fn end_job(task: &TaskContext, handler: &dyn Handler) -> Result<(), JobErr
     Ok(())
 }
 
-/// Renews the lease until the work has `ended`. Cancels `stop` when the lease may be lost.
-async fn renew(
-    task: &TaskContext,
-    mut confirmed: Duration,
-    ended: &CancellationToken,
-    stop: &CancellationToken,
-) {
+/// Renews the lease until the work has `ended`. Ends the work when the lease may be lost.
+async fn renew(task: &TaskContext, mut confirmed: Duration, ended: &CancellationToken) {
     let clock = &task.backend().env.clock;
     let mut stored = None;
     while ended
@@ -186,7 +196,7 @@ async fn renew(
         match result {
             Ok(()) => (confirmed, stored) = (sent, position),
             Err(JobError::Retry(_)) if !left.is_zero() => {}
-            Err(_) => return stop.cancel(),
+            Err(_) => return ended.cancel(),
         }
     }
 }

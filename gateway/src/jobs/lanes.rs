@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use tokio_util::sync::CancellationToken;
 
 use super::JobError;
 
@@ -12,10 +13,12 @@ const LANES_MAX: usize = 16;
 
 /// Runs `step` on every item. A lane holds the items of one key, each with its index in the page,
 /// and lanes are ordered by their first index. After each step, `reached` receives the index of the
-/// first unfinished item, or `len`. After an error, steps in flight finish and no more begin.
+/// first unfinished item, or `len`. After an error or `stop`, steps in flight finish and no more
+/// begin.
 pub(super) async fn run<T, F: Future<Output = Result<(), JobError>>>(
     lanes: Vec<VecDeque<(usize, T)>>,
     len: usize,
+    stop: &CancellationToken,
     step: impl Fn(T) -> F,
     mut reached: impl FnMut(usize),
 ) -> Result<(), JobError> {
@@ -33,6 +36,9 @@ pub(super) async fn run<T, F: Future<Output = Result<(), JobError>>>(
     loop {
         first += pending[first..].iter().take_while(|one| !**one).count();
         reached(first);
+        if stop.is_cancelled() {
+            result = result.and(Err(JobError::Interrupted));
+        }
         while result.is_ok()
             && running.len() < LANES_MAX
             && let Some(lane) = lanes.next()
@@ -71,8 +77,21 @@ mod tests {
                 _ => Ok(()),
             })
         };
-        let result = run(lanes.into(), 6, step, |index| position = index).await;
+        let stop = CancellationToken::new();
+        let result = run(lanes.into(), 6, &stop, step, |index| position = index).await;
         assert_eq!(result, Err(JobError::Retry("down".to_owned())));
         assert_eq!((position, visited.into_inner()), (2, vec![0, 1, 4, 2]));
+    }
+
+    #[tokio::test]
+    async fn a_stop_lets_the_steps_in_flight_finish() {
+        let lanes = (0..40).map(|index| VecDeque::from([(index, ())]));
+        let (stop, mut position) = (CancellationToken::new(), 0);
+        let step = |()| async {
+            stop.cancel();
+            Ok(())
+        };
+        let result = run(lanes.collect(), 40, &stop, step, |index| position = index).await;
+        assert_eq!((result, position), (Err(JobError::Interrupted), LANES_MAX));
     }
 }

@@ -123,6 +123,6 @@ impl TaskContext {
                 counted = index;
             }
         };
-        lanes::run(keys, len, step, reached).await
+        lanes::run(keys, len, &self.stop, step, reached).await
     }
 }

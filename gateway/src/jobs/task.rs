@@ -11,6 +11,7 @@ use enfilade_cluster::api::root::{Bucket, RootView};
 use enfilade_cluster::api::work::{JobId, Queue, ScanCursor, TaskOp};
 use enfilade_placement::{PartitionId, RequestId};
 use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
 
 use super::catalog::Job;
 use super::runner::Shared;
@@ -57,6 +58,8 @@ pub(crate) struct TaskContext {
     pub(super) fence: u64,
     /// The revision of the rules when the task last began a pass.
     pub(super) known_rules: u64,
+    /// Cancelled when no further step should begin.
+    pub(super) stop: CancellationToken,
     pub(super) position: Mutex<Position>,
     /// Orders the updates of the row.
     pub(super) storing: tokio::sync::Mutex<()>,
