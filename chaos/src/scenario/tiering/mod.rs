@@ -101,21 +101,21 @@ impl Run {
     /// No load overwrites these objects, so a copy that was not verified is certain to be read.
     async fn migrate_to_a_corrupting_tier(&mut self) -> anyhow::Result<bool> {
         self.audit("before the first migration").await?;
-        for fault in [Fault::CorruptUpload, Fault::LostUpload] {
+        let faults = [Fault::CorruptUpload, Fault::LostUpload];
+        for (bucket, fault) in NAMES.into_iter().zip(faults.into_iter().cycle()) {
+            let (operator, before) = (self.operator(1), self.tier.injected(fault));
             self.inject(fault, 0.3);
-            let began = Instant::now();
-            for bucket in NAMES {
-                let command = ["tier", "migrate", bucket];
-                self.operator(1).ask.text(&command).await?;
-            }
-            let options = &self.stage.options;
-            let (hold, patience) = (options.hold() / 2, options.patience());
-            let hit = async || match self.tier.injected(fault) > 0 && began.elapsed() > hold {
-                true => Ok(()),
-                false if self.operator(1).moves().await? == 0 => Ok(()),
-                false => Err(anyhow!("the migration uploads nothing")),
-            };
-            until(patience, hit).await?;
+            operator.ask.text(&["tier", "migrate", bucket]).await?;
+            // The job need not end while the tier is faulty.
+            until(self.stage.options.patience(), async || {
+                let enough = self.tier.injected(fault) >= before + 10;
+                ensure!(
+                    enough || operator.moves().await? == 0,
+                    "the migration stalls"
+                );
+                Ok(())
+            })
+            .await?;
         }
         self.heal();
         self.operator(1).migrate_all().await?;

@@ -33,6 +33,9 @@ const MOVES: [&[&str]; 7] = [
 /// The moves that run at a time. They may work on the same objects in opposite directions.
 const CONCURRENT: usize = 4;
 
+/// The most unfinished moves.
+const CONCURRENT_MAX: usize = 16;
+
 /// Runs admin commands on one node.
 pub(super) struct Operator {
     pub(super) ask: Ask,
@@ -88,9 +91,11 @@ impl Operator {
         Ok(())
     }
 
-    /// Starts random moves until enough of them are running.
+    /// Starts random moves until enough of them are running. Starts one more if the others may all
+    /// be waiting for a backoff or for the lease of a dead node.
     pub(super) async fn start_moves(&self, rng: &mut StdRng) -> anyhow::Result<()> {
-        for _ in self.moves().await?..CONCURRENT {
+        let running = self.moves().await?;
+        for _ in running..CONCURRENT.max(running + 1).min(CONCURRENT_MAX) {
             let bucket = NAMES.choose(rng).context("a bucket")?;
             let prefix = ["", "/w", "/shared/"].choose(rng).context("a prefix")?;
             let (action, target) = (MOVES.choose(rng), format!("{bucket}{prefix}"));

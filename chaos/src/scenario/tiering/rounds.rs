@@ -1,7 +1,7 @@
 //! The rounds of load, moves, kills and tier faults.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use rand::Rng;
@@ -61,11 +61,9 @@ impl Run {
         let survivor = self.stage.cluster.others(victim)[0];
         let buckets = Buckets::at(&self.stage.s3, self.stage.cluster.addresses(survivor).s3);
         for (step, fault) in faults.into_iter().enumerate() {
+            let before = self.tier.injected(fault);
             self.inject(fault, if fault == Fault::Down { 1.0 } else { 0.2 });
-            // A command may fail during an election; the next step starts more moves.
-            if let Err(error) = self.operator(survivor).start_moves(&mut self.rng).await {
-                self.stage.say(&format!("no move started: {error:#}"));
-            }
+            self.start_moves(survivor).await;
             match step {
                 1 if round == 1 => self.split(survivor).await?,
                 3 => self.kill(&[victim]).await?,
@@ -75,11 +73,31 @@ impl Run {
                 }
                 _ => {}
             }
-            let hold = tokio::time::sleep(self.stage.options.hold() / 4);
-            tokio::join!(hold, self.catalog.prune(&buckets, &mut self.rng));
+            // A fault that has affected no request has tested nothing.
+            let began = Instant::now();
+            loop {
+                let hold = tokio::time::sleep(self.stage.options.hold() / 4);
+                tokio::join!(hold, self.catalog.prune(&buckets, &mut self.rng));
+                if self.tier.injected(fault) > before {
+                    break;
+                }
+                let (name, patience) = (fault.name(), self.stage.options.patience());
+                ensure!(
+                    began.elapsed() < patience,
+                    "no request met the fault: {name}"
+                );
+                self.start_moves(survivor).await;
+            }
         }
         let patience = self.stage.options.patience();
         self.stage.cluster.await_ready(victim, patience).await
+    }
+
+    /// A command may fail during an election; the next call starts more moves.
+    async fn start_moves(&mut self, node: u32) {
+        if let Err(error) = self.operator(node).start_moves(&mut self.rng).await {
+            self.stage.say(&format!("no move started: {error:#}"));
+        }
     }
 
     async fn split(&self, node: u32) -> anyhow::Result<()> {
@@ -118,7 +136,7 @@ impl Run {
 
     /// Kills all nodes while they move data, and starts them again.
     async fn power_loss(&mut self) -> anyhow::Result<()> {
-        self.operator(1).start_moves(&mut self.rng).await?;
+        self.start_moves(1).await;
         let nodes = self.stage.cluster.ids();
         self.kill(&nodes).await?;
         for node in &nodes {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use futures::{StreamExt, stream};
 use rand::Rng;
 use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
 
 use super::buckets::{Buckets, is_versioned};
 use crate::check::{Finding, Kind, register};
@@ -14,6 +15,12 @@ use crate::history::{Operation, Value};
 
 /// Versions that are read at a time.
 const READERS: usize = 16;
+
+/// The prefixes under which noncurrent versions are deleted.
+const PRUNED: [&str; 4] = ["shared/", "once/", "w00/", "w01/"];
+
+/// The most versions that are deleted at a time.
+const PRUNED_MAX: usize = 16;
 
 /// The versions that the scenario has seen and deleted.
 #[derive(Debug, Default)]
@@ -29,17 +36,21 @@ fn name(version: &Version) -> (String, String) {
 }
 
 impl Catalog {
-    /// Permanently deletes about a third of the noncurrent versions, which changes no key's value.
+    /// Permanently deletes a few noncurrent versions, which changes no key's value.
     pub(super) async fn prune(&mut self, buckets: &Buckets, rng: &mut StdRng) {
-        for (version, _) in buckets.versions("").await.unwrap_or_default() {
+        let prefix = PRUNED[rng.random_range(0..PRUNED.len())];
+        let listed = buckets.versions(prefix).await.unwrap_or_default();
+        let mut older = Vec::new();
+        for (version, _) in listed {
             self.first.entry(name(&version)).or_insert(version.clone());
-            if !version.current && rng.random_ratio(1, 3) {
-                self.deleted.entry(name(&version)).or_insert(false);
-                match buckets.of(&version.key).delete_version(&version).await {
-                    Ok(()) => self.deleted.insert(name(&version), true),
-                    Err(_) => return,
-                };
-            }
+            older.extend((!version.current).then_some(version));
+        }
+        let deletes = older.choose_multiple(rng, PRUNED_MAX).map(async |version| {
+            let deleted = buckets.of(&version.key).delete_version(version).await;
+            (name(version), deleted.is_ok())
+        });
+        for (name, acked) in futures::future::join_all(deletes).await {
+            *self.deleted.entry(name).or_default() |= acked;
         }
     }
 
