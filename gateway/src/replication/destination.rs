@@ -27,6 +27,15 @@ const TRANSIENT: [&str; 7] = [
     "InvalidToken",
 ];
 
+/// Whether a refusal is one of [`TRANSIENT`]. The key, which precedes the status in the text, is
+/// ignored: otherwise the name of one object could hold up the queue for good.
+fn is_transient(text: &str) -> bool {
+    let is_status = |word: &str| word.len() == 3 && word.parse::<u16>().is_ok();
+    let mut tails = text.rmatch_indices(": ").map(|(at, _)| &text[at + 2..]);
+    let response = tails.find(|tail| tail.split(' ').next().is_some_and(is_status));
+    response.is_some_and(|response| TRANSIENT.iter().any(|one| response.contains(one)))
+}
+
 /// An object version at the destination.
 #[derive(Clone)]
 pub(super) struct Replica {
@@ -89,9 +98,7 @@ impl<'a> Destination<'a> {
                 remotes.report(self.remote, Ok(()));
                 Ok(value)
             }
-            Err(RemoteError::Rejected(text)) if !TRANSIENT.iter().any(|one| text.contains(one)) => {
-                Err(JobError::Failed(text))
-            }
+            Err(RemoteError::Rejected(text)) if !is_transient(&text) => Err(JobError::Failed(text)),
             Err(RemoteError::Changed(text)) => Err(JobError::Retry(text)),
             Err(error) => {
                 remotes.report(self.remote, Err(&error.to_string()));
@@ -217,4 +224,23 @@ pub(super) fn marks(origin: &ReplicaOrigin, reorders: bool) -> HeaderMap {
         headers.insert(origin::REORDER, HeaderValue::from_static("true"));
     }
     headers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_response_makes_a_refusal_transient() {
+        for (key, response, expected) in [
+            ("a", "400 Bad Request: ExpiredToken (It expired)", true),
+            ("a", "301 Moved Permanently: use another region", true),
+            ("BadDigest", "400 Bad Request", false),
+            ("a: 301 Moved", "400 Bad Request: InvalidTag (No)", false),
+            ("BadDigest", "the request is invalid", false),
+        ] {
+            let text = format!("cannot PUT s3://bucket/{key}: {response}");
+            assert_eq!(is_transient(&text), expected, "{text}");
+        }
+    }
 }
