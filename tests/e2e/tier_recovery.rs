@@ -32,7 +32,7 @@ async fn a_new_cluster_recovers_from_the_tier_and_the_keyring() {
         .await
         .unwrap();
     assert_eq!(
-        old.admin(&["tier", "audit", "COLD"]).await.unwrap()["copies"]["objects"],
+        old.admin(&["tier", "audit"]).await.unwrap()["copies"]["objects"],
         2
     );
     old.admin(&["keyring", "export", keys]).await.unwrap();
@@ -46,6 +46,7 @@ async fn a_new_cluster_recovers_from_the_tier_and_the_keyring() {
             .await
             .contains("tier add")
     );
+    assert!(refusal(&["tier", "recover"]).await.contains("tier add"));
     new.admin(&["tier", "add", "COLD", tier]).await.unwrap();
     assert!(
         refusal(&["tier", "audit", "COLD"])
@@ -57,7 +58,7 @@ async fn a_new_cluster_recovers_from_the_tier_and_the_keyring() {
             .await
             .contains("tier claim")
     );
-    let job = new.admin(&["tier", "recover", "COLD"]).await.unwrap();
+    let job = new.admin(&["tier", "recover"]).await.unwrap();
     assert_eq!(job["objects"], 2);
     assert!(
         job["notes"][0]

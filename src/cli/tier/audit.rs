@@ -8,6 +8,7 @@ use clap::builder::NonEmptyStringValueParser;
 use enfilade_gateway::jobs::JobState;
 use enfilade_placement::units::ByteSize;
 
+use crate::admin::model::remotes::RemoteJson;
 use crate::admin::model::tier_audit::{Audit, AuditRequest, RecoverRequest};
 use crate::cli::commands::{client, print};
 use crate::cli::identity::item;
@@ -38,9 +39,9 @@ pub(crate) struct RecoverArgs {
 
 #[derive(Debug, Args)]
 struct Target {
-    /// The tier.
+    /// The tier; optional if there is only one.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
-    tier: String,
+    tier: Option<String>,
     /// Wait for the result. This is the default.
     #[arg(long, conflicts_with = "no_wait")]
     wait: bool,
@@ -52,15 +53,33 @@ struct Target {
 }
 
 impl Target {
-    fn route(&self, action: &str) -> String {
-        format!("{}/{action}", item(super::PATH, &self.tier))
+    /// The tier that was named, or the only one.
+    async fn name(&self) -> Result<String> {
+        if let Some(name) = &self.tier {
+            return Ok(name.clone());
+        }
+        let tiers: Vec<RemoteJson> = client(&self.admin)?.get(super::PATH).await?;
+        let names: Vec<&str> = tiers.iter().map(|tier| tier.name.as_str()).collect();
+        match names[..] {
+            [] => bail!("the cluster has no tier; add one with `enfilade tier add`"),
+            [only] => Ok(only.to_owned()),
+            _ => bail!(
+                "the cluster has several tiers; name one of {}",
+                names.join(", ")
+            ),
+        }
     }
+}
+
+fn route(tier: &str, action: &str) -> String {
+    format!("{}/{action}", item(super::PATH, tier))
 }
 
 /// Runs `enfilade tier recover`.
 pub(super) async fn recover(RecoverArgs { dry_run, target }: RecoverArgs) -> Result<()> {
-    let (route, request) = (target.route("recover"), RecoverRequest { dry_run });
-    let started = client(&target.admin)?.post(&route, &request).await?;
+    let tier = target.name().await?;
+    let (path, request) = (route(&tier, "recover"), RecoverRequest { dry_run });
+    let started = client(&target.admin)?.post(&path, &request).await?;
     job::follow(&target.admin, started, !target.no_wait).await
 }
 
@@ -73,8 +92,9 @@ pub(super) async fn audit(
     }: AuditArgs,
 ) -> Result<()> {
     let (admin, request) = (&target.admin, AuditRequest { quick, repair });
+    let tier = target.name().await?;
     let started: Audit = client(admin)?
-        .post(&target.route("audit"), &request)
+        .post(&route(&tier, "audit"), &request)
         .await?;
     if target.no_wait {
         let (copies, unreferenced) = (&started.copies.id, &started.unreferenced.id);
@@ -98,10 +118,7 @@ pub(super) async fn audit(
             ),
         }
     }
-    let (tier, findings) = (
-        &target.tier,
-        audit.copies.failed + audit.unreferenced.failed,
-    );
+    let findings = audit.copies.failed + audit.unreferenced.failed;
     let advice = match repair || audit.copies.failed == 0 {
         true => "",
         false => "; run it again with --repair",

@@ -185,7 +185,8 @@ fn check_unique(documents: &Documents, new: &Remote) -> Result<(), AdminError> {
     if let Some(Remote { name, kind, .. }) = namesake {
         let command = Collection::of(*kind).noun();
         return Err(AdminError::conflict(format!(
-            "{kind} {name} already exists; choose another name, or use `enfilade {command} update`"
+            "{command} {name} already exists; choose another name, or use `enfilade {command} \
+             update`"
         )));
     }
     let is_tier = |remote: &Remote| remote.kind == RemoteKind::Tier && remote.marker != 0;
