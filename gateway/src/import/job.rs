@@ -98,7 +98,6 @@ impl Handler for ImportJob {
             prefix: String::new(),
             action: MoveAction::Recall,
             tier: Some(self.source),
-            colder_than_ms: None,
             drop_remote: false,
             dry_run: false,
         };

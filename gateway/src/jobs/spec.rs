@@ -26,8 +26,6 @@ pub enum JobSpec {
         action: MoveAction,
         /// The target of a premigration or migration.
         tier: Option<RemoteId>,
-        /// Selects only versions last modified and read before this Unix time.
-        colder_than_ms: Option<u64>,
         /// Whether a recall also deletes the copies on tiers.
         drop_remote: bool,
         /// Counts objects and bytes, and changes nothing.

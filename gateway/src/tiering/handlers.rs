@@ -26,7 +26,6 @@ pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
             prefix,
             action,
             tier,
-            colder_than_ms,
             dry_run,
             drop_remote,
         } => Some(Box::new(Move {
@@ -34,7 +33,6 @@ pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
             prefix,
             action,
             tier,
-            colder_than_ms,
             dry_run,
             drop_remote,
         })),
@@ -51,7 +49,6 @@ struct Move {
     prefix: String,
     action: MoveAction,
     tier: Option<RemoteId>,
-    colder_than_ms: Option<u64>,
     dry_run: bool,
     drop_remote: bool,
 }
@@ -70,9 +67,7 @@ impl Move {
     fn has_work(&self, record: &ObjectRecord) -> bool {
         let residency = record.residency();
         let copied = |tier| copy_in(record, tier, CopyState::Verified).is_some();
-        let used_ms = record.modified_ms.max(residency.accessed_ms);
-        let is_cold = |limit| record.is_local() && used_ms < limit;
-        if record.kind != VersionKind::Object || !self.colder_than_ms.is_none_or(is_cold) {
+        if record.kind != VersionKind::Object {
             return false;
         }
         match self.action {

@@ -63,7 +63,6 @@ async fn submitted(dry_run: bool) -> (Cluster, JobId, TempDir) {
         prefix: String::new(),
         action: MoveAction::Migrate,
         tier: Some(TIER),
-        colder_than_ms: None,
         drop_remote: false,
         dry_run,
     };

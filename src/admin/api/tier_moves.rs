@@ -48,7 +48,6 @@ async fn start(cluster: Cluster, Json(request): Json<TierMoveRequest>) -> Reply<
         prefix: request.prefix,
         action: request.action,
         tier: tier.map(|tier| tier.id),
-        colder_than_ms: None,
         drop_remote: request.drop_remote,
         dry_run: request.dry_run,
     };

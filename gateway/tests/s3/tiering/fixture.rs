@@ -101,7 +101,6 @@ impl Fixture {
             prefix: options.prefix.to_owned(),
             action,
             tier: Some(tier),
-            colder_than_ms: None,
             drop_remote: options.drop_remote,
             dry_run: options.dry_run,
         }
