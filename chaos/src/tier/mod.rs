@@ -84,7 +84,7 @@ impl Tier {
     }
 
     /// Ends the fault. Stored corruption remains.
-    pub(crate) fn heal(&self) {
+    pub(crate) fn stop_faults(&self) {
         self.state.lock().fault = None;
     }
 

@@ -57,7 +57,7 @@ async fn each_fault_has_its_effect() {
     ] {
         tier.inject(fault, 1.0);
         let (acked, read) = (put(&s3, fault.name()).await, is_intact(&s3, "old").await);
-        tier.heal();
+        tier.stop_faults();
         let stored = is_intact(&s3, fault.name()).await;
         assert_eq!((acked, stored, read), expected, "{fault:?}");
         assert!(tier.injected(fault) > 0 && is_intact(&s3, "old").await);

@@ -117,7 +117,7 @@ impl Run {
             })
             .await?;
         }
-        self.heal();
+        self.stop_faults();
         self.operator(1).migrate_all().await?;
         self.audit("after the first migration").await
     }
@@ -164,7 +164,7 @@ impl Run {
             let finding = Finding::new(Kind::FalseStatus, format!("{error:#}"));
             self.stage.found(vec![finding]);
         }
-        self.heal();
+        self.stop_faults();
         self.audit("after the outage").await
     }
 
@@ -238,8 +238,8 @@ impl Run {
         self.stage.fault(&format!("tier: {name} ({percent:.0} %)"));
     }
 
-    fn heal(&self) {
-        self.tier.heal();
+    fn stop_faults(&self) {
+        self.tier.stop_faults();
         self.stage.fault("tier: healthy");
     }
 }

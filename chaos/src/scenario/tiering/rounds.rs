@@ -26,7 +26,7 @@ impl Run {
         for round in 1..=self.stage.options.rounds {
             let load = self.load(round);
             let survived = self.round(round).await;
-            self.heal();
+            self.stop_faults();
             self.windows.extend(load.stop().await);
             survived?;
             if round == self.stage.options.rounds {
