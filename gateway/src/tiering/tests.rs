@@ -210,3 +210,10 @@ async fn altered_swapped_truncated_and_missing_blocks_are_damage() {
     let read = tier.read(data.len(), 0..1).await;
     assert!(matches!(read, Err(TierError::Damaged(_))), "{read:?}");
 }
+
+#[test]
+fn large_uploads_that_share_a_slow_link_are_not_presumed_dead() {
+    // Two tasks with 16 uploads each, on 10 Mbit/s.
+    let (len, uploads, link_bytes_per_ms) = (10_u64 << 30, 32, 1250);
+    assert!(super::upload::time_limit_ms(len) > len * uploads / link_bytes_per_ms);
+}

@@ -30,8 +30,17 @@ const ATTEMPTS: u32 = 4;
 /// How often a job looks at the upload of another job that it waits for.
 const POLL: Duration = Duration::from_millis(250);
 
-/// An upload is presumed dead after this time, plus a millisecond for each KiB.
+/// An upload is presumed dead after this time, plus the time of its bytes at the lowest rate.
 const UPLOAD_TIME_MS: u64 = 60_000;
+
+/// The lowest rate of one upload, about 16 kB/s. Dozens share a link, and a slower one would be
+/// condemned and restarted for ever.
+const BYTES_PER_MS_MIN: u64 = 16;
+
+/// The time after which an upload of `len` bytes is presumed dead although its job still runs.
+pub(super) const fn time_limit_ms(len: u64) -> u64 {
+    UPLOAD_TIME_MS + len / BYTES_PER_MS_MIN
+}
 
 /// Writes an object and compares it with what the tier returns.
 pub(super) async fn put_verified(
@@ -90,7 +99,7 @@ pub(crate) async fn is_uploading(
     let Some(job) = job.filter(|job| *job != task.id()) else {
         return false;
     };
-    if task.now_ms().saturating_sub(copy.since_ms) > UPLOAD_TIME_MS + (record.len >> 10) {
+    if task.now_ms().saturating_sub(copy.since_ms) > time_limit_ms(record.len) {
         return false;
     }
     let work = task.backend().metadata.work();
