@@ -14,7 +14,7 @@ use enfilade_cluster::api::record::ObjectRecord;
 use enfilade_cluster::api::residency::RemoteId;
 use enfilade_cluster::api::root::Bucket;
 use enfilade_cluster::api::work::ScannedVersion;
-use enfilade_placement::BucketId;
+use enfilade_placement::{BucketId, Stamp};
 use parking_lot::Mutex;
 
 use super::action::Calendar;
@@ -175,6 +175,10 @@ impl Pass<'_> {
         position: Position,
     ) -> Result<bool, JobError> {
         let (task, record, at_ms) = (self.task, &version.record, self.now_ms());
+        if self.has_lost_successor(bucket, version).await? {
+            task.progress(|progress| progress.skipped += 1);
+            return Ok(true);
+        }
         let marks = position == Position::Current && bucket.versioning != Versioning::Off;
         let lock = &record.attributes.lock;
         let is_locked = lock.legal_hold || lock.retain_until.is_some_and(|(end, _)| end > at_ms);
@@ -205,6 +209,23 @@ impl Pass<'_> {
             Err(refusal) => return Err(JobError::Failed(format!("cannot expire: {refusal}"))),
         }
         Ok(false)
+    }
+
+    /// Whether a recovery has covered the version with a placeholder. The placeholder has the next
+    /// stamp and the version's own time, so it does not tell when the version became noncurrent.
+    async fn has_lost_successor(
+        &self,
+        bucket: &Bucket,
+        version: &ScannedVersion,
+    ) -> Result<bool, JobError> {
+        if version.superseded_ms != Some(version.record.modified_ms) {
+            return Ok(false);
+        }
+        let at = ObjectKey::new(bucket.id, version.key.as_str());
+        let next = Stamp::new(version.record.stamp.get() + 1);
+        let metadata = &self.task.backend().metadata;
+        let found = metadata.object(&at, Some(next.into())).await?;
+        Ok(found.is_some_and(|found| found.record.extensions().is_placeholder()))
     }
 
     async fn transition(

@@ -1,13 +1,15 @@
 //! Recovery of a new cluster from the tiers of a lost one.
 
 use std::fs;
+use std::time::Duration;
 
 use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::command::{KeyOp, WriteRequest};
 use enfilade_cluster::api::extension::Amendment;
 use enfilade_cluster::api::residency::RemoteId;
+use enfilade_cluster::api::root::RootCommand;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate};
-use enfilade_gateway::jobs::{JobReport, JobSpec};
+use enfilade_gateway::jobs::{self, JobReport, JobSpec};
 use enfilade_gateway::remotes::{self, Remote};
 use enfilade_placement::RequestId;
 
@@ -101,7 +103,7 @@ async fn every_kind_of_version_is_recovered_with_its_identity() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_version_whose_successor_is_lost_does_not_become_current() {
+async fn a_version_whose_successor_is_lost_neither_becomes_current_nor_expires() {
     let fixture = Fixture::start().await;
     enable_versioning(&fixture.client).await;
     let put = fixture.client.put("/data/key", "old").await;
@@ -110,6 +112,18 @@ async fn a_version_whose_successor_is_lost_does_not_become_current() {
     let cluster = successor(&fixture, false).await;
     recover(&cluster, COLD).await;
     cluster.client().get("/data/key").await.expect(404);
+
+    let rules = "<LifecycleConfiguration><Rule><Filter></Filter><Status>Enabled</Status>\
+                 <NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays>\
+                 </NoncurrentVersionExpiration></Rule></LifecycleConfiguration>";
+    let rules = call("PUT", "/data").query("lifecycle", "").body(rules);
+    cluster.client().send(rules).await.expect(200);
+    let edits = vec![jobs::set_day(Duration::from_secs(1)).unwrap()];
+    let expected = None;
+    (cluster.apply(RootCommand::EditDocuments { edits, expected })).await;
+    let lifecycle = JobSpec::Lifecycle.standing_id().unwrap();
+    let has_decided = |job: &JobReport| job.skipped + job.objects > 0;
+    assert_eq!(cluster.job_until(lifecycle, has_decided).await.objects, 0);
     let version = call("GET", "/data/key").query("versionId", put.header("x-amz-version-id"));
     assert_eq!(cluster.client().send(version).await.text(), "old");
 }
