@@ -75,6 +75,9 @@ async fn an_unmounted_folder_is_down_and_stays_untouched() {
     }
     std::fs::rename(&away, &root).unwrap();
     assert_eq!(tier.get_bytes("objects/a", 1).await.unwrap(), "a");
+    std::fs::remove_file(root.join(crate::MARKER)).unwrap();
+    let read = tier.get("objects/a", None).await.map(drop);
+    assert!(matches!(read, Err(Unavailable(_))), "{read:?}");
 }
 
 #[tokio::test]

@@ -14,6 +14,7 @@ use super::TierError;
 use super::format::{self, Component};
 use super::inventory::{self, Descriptions, ListedCopy, Releases, Verdict, insist};
 use super::manifest::{BucketDescription, Manifest};
+use super::upload::put_verified;
 use crate::jobs::{Handler, JobError, Shape, TaskContext};
 
 pub(super) struct Sweep {
@@ -173,9 +174,8 @@ impl Pass<'_> {
             )));
         }
         let store = backend.remotes.owned_tier(self.job.tier).await?;
-        store
-            .put(&Component::Tombstone.object(&copy.name), vec![Bytes::new()])
-            .await?;
+        let tombstone = Component::Tombstone.object(&copy.name);
+        put_verified(&store, &tombstone, Bytes::new()).await?;
         Ok(Verdict::Counted(copy.bytes))
     }
 

@@ -102,7 +102,8 @@ impl TierStore {
     /// Makes the tier unavailable, instead of empty, unless its marker has this identity.
     ///
     /// The marker is checked before any call reports a missing object and at the end of a listing.
-    /// A folder, which can be unmounted at any time, is also checked around each change.
+    /// A folder, which can be unmounted at any time, is also checked around each change, and before
+    /// [`Self::get`].
     #[must_use]
     pub fn expecting(mut self, tier: u64) -> Self {
         self.expected = Some(tier);
@@ -135,9 +136,11 @@ impl TierStore {
         name: &str,
         range: Option<Range<u64>>,
     ) -> Result<ByteStream, RemoteError> {
-        let body = self
-            .finish("read", name, self.read(name, range).await)
-            .await?;
+        let read = async {
+            self.check_mount().await?;
+            self.read(name, range).await
+        };
+        let body = self.finish("read", name, read.await).await?;
         let subject = self.subject("read", name);
         Ok(body.map_err(move |error| error.context(&subject)).boxed())
     }
