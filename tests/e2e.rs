@@ -19,10 +19,10 @@ mod faults;
 mod growth;
 #[path = "e2e/health.rs"]
 mod health;
-#[path = "e2e/jobs.rs"]
-mod jobs;
 #[path = "e2e/import.rs"]
 mod import;
+#[path = "e2e/jobs.rs"]
+mod jobs;
 #[path = "e2e/kept.rs"]
 mod kept;
 #[path = "e2e/keys.rs"]
@@ -57,10 +57,10 @@ mod rules;
 mod splits;
 #[path = "e2e/starts.rs"]
 mod starts;
-#[path = "e2e/tier_recovery.rs"]
-mod tier_recovery;
 #[path = "e2e/tier_conformance.rs"]
 mod tier_conformance;
+#[path = "e2e/tier_recovery.rs"]
+mod tier_recovery;
 #[path = "e2e/tiering.rs"]
 mod tiering;
 #[path = "e2e/tls.rs"]

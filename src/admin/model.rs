@@ -11,10 +11,10 @@ mod moves;
 pub(crate) mod recovery;
 pub(crate) mod remotes;
 pub(crate) mod replication;
-pub(crate) mod tiering;
 mod roles;
 pub(crate) mod tier_audit;
 pub(crate) mod tier_moves;
+pub(crate) mod tiering;
 
 use std::collections::BTreeMap;
 

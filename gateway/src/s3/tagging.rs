@@ -201,7 +201,9 @@ pub(crate) async fn put_bucket(
     if tags.is_empty() {
         backend.delete_config(bucket, kind).await?;
     } else {
-        backend.put_config(bucket, kind, to_document(&tags)?.0).await?;
+        backend
+            .put_config(bucket, kind, to_document(&tags)?.0)
+            .await?;
     }
     Ok(S3Response::new(PutBucketTaggingOutput {}))
 }
