@@ -181,6 +181,10 @@ async fn a_replica_that_lost_what_it_acked_does_not_vote_before_it_has_it_again(
         settings.raft.heartbeat = Duration::from_millis(1500);
         settings.raft.election_min = Duration::from_secs(4);
         settings.raft.election_max = Duration::from_secs(5);
+        // A snapshot would replace the lost entries unnoticed, and only the leader that got the
+        // acknowledgements can notice their loss.
+        settings.raft.snapshot_entries = 1_000_000;
+        settings.keeper.leaders = Duration::from_secs(3600);
     })
     .await;
     let client = cluster.client();
