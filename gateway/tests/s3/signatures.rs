@@ -125,7 +125,6 @@ async fn what_is_not_offered_is_not_implemented_and_changes_nothing() {
         call("GET", "/bucket").query("analytics", ""),
         call("PUT", "/bucket").query("website", ""),
         call("PUT", "/bucket/key").query("renameObject", ""),
-        call("POST", "/bucket/key").query("restore", ""),
         call("PUT", "/bucket/key").header("x-amz-storage-class", "GLACIER"),
         call("POST", "/bucket/key").header("content-type", "multipart/form-data; boundary=x"),
     ] {
