@@ -22,6 +22,7 @@ use crate::api::garbage::{GarbageEntry, GarbageQuery};
 use crate::api::heartbeat::{DriveReport, GatewayHeartbeat, Heartbeat, HeartbeatReply};
 use crate::api::key::{ObjectKey, RowPrefix};
 use crate::api::level::Level;
+use crate::api::pending::{PendingAnswer, PendingCall};
 use crate::api::query::{
     BlobAt, FetchedObject, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
     UploadsQuery, Usage, VersionsPage, VersionsQuery,
@@ -237,6 +238,8 @@ pub enum Call {
         /// The read.
         call: WorkCall,
     },
+    /// Reports or reads hints about the work that waits in partitions.
+    Pending(PendingCall),
 }
 
 /// The response to a [`Call`].
@@ -308,6 +311,8 @@ pub enum Answer {
     Owners(Vec<Option<String>>),
     /// The response to [`Call::Work`].
     Work(WorkAnswer),
+    /// The response to [`Call::Pending`].
+    Pending(PendingAnswer),
 }
 
 impl Answer {
@@ -353,6 +358,7 @@ impl Call {
             | Self::GatewayBeat(_)
             | Self::MetaBeat(_)
             | Self::Roles
+            | Self::Pending(_)
             | Self::FoundShards(_)
             | Self::Documents(_)
             | Self::DriveReports => Some(PartitionId::ROOT),
@@ -372,6 +378,7 @@ impl Call {
             Self::Documents(_) | Self::Upload { .. } | Self::Owners { .. } | Self::Work { .. } => {
                 Level::SECOND
             }
+            Self::Pending(_) => Level::SECOND,
             _ => Level::FIRST,
         }
     }
@@ -420,6 +427,7 @@ impl Call {
             Self::Upload { .. } => "upload",
             Self::Owners { .. } => "owners",
             Self::Work { call, .. } => call.name(),
+            Self::Pending(call) => call.name(),
         }
     }
 }

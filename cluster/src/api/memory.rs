@@ -15,6 +15,7 @@ use super::command::{GroupTime, PartitionCommand, PartitionEnvelope};
 use super::error::MetadataError;
 use super::heartbeat::HeartbeatReply;
 use super::level::Level;
+use super::pending::{PendingAnswer, PendingCall, PendingReport};
 use super::query::{GroupStatus, Usage};
 use super::root::{BootstrapParams, RootCommand, RootEnvelope};
 use super::split::Split;
@@ -28,6 +29,7 @@ use crate::root::watch::ChangeHistory;
 use crate::rows::{MemoryRows, Rows, RowsError, Txn};
 use crate::server::read::{self, ReadSettings};
 use crate::server::reports::heartbeats::HeartbeatTable;
+use crate::server::reports::pending::{self, PendingTable};
 
 /// A client of the in-memory metadata service.
 pub type MemoryMetadata = Client<MemoryGroups>;
@@ -200,6 +202,29 @@ impl MemoryGroups {
         Ok(Answer::News(told.news(&view, query.have, view.time)))
     }
 
+    /// Serves a request as a root leader that has just heard from every partition.
+    fn pending(&self, call: &PendingCall) -> std::result::Result<PendingAnswer, RowsError> {
+        let rows = self.rows.lock();
+        let (view, grace) = (
+            root::read::view(&*rows)?,
+            Duration::from_millis(GARBAGE_GRACE_MS),
+        );
+        let mut reports = Vec::new();
+        for &partition in view.partitions.keys() {
+            reports.push(PendingReport {
+                partition,
+                garbage: pending::due_volumes(&*rows, partition, grace)?,
+                // Time jumps only in this service, so a caller's clock cannot predict it.
+                queues: pending::queues_hash(&*rows, partition)? ^ view.time.0,
+            });
+        }
+        let table = PendingTable::default();
+        let answer = |call| table.answer(call, &view, (1, Duration::ZERO), Duration::MAX);
+        let reports = PendingCall::Report(reports);
+        answer(&reports);
+        Ok(answer(call))
+    }
+
     fn groups(&self) -> Result<Vec<GroupStatus>> {
         let rows = self.rows.lock();
         let view = root::read::view(&*rows).map_err(read::failed)?;
@@ -251,6 +276,10 @@ impl Transport for MemoryGroups {
             Call::MetaBeat(_) => Ok(Answer::MetaBeat(())),
             // There are no processes.
             Call::Roles => Ok(Answer::Roles(Vec::new())),
+            Call::Pending(call) => self
+                .pending(call)
+                .map(Answer::Pending)
+                .map_err(read::failed),
             Call::DriveReports => Ok(Answer::DriveReports(self.beats.drives(Duration::ZERO))),
             Call::Groups => self.groups().map(Answer::Groups),
             Call::Middle { .. } => Ok(Answer::Middle(None)),

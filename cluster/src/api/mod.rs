@@ -22,6 +22,7 @@ pub mod level;
 pub mod memory;
 pub mod moves;
 pub mod outlook;
+pub mod pending;
 pub mod query;
 pub mod record;
 pub mod replicas;
@@ -29,6 +30,7 @@ pub mod residency;
 pub mod restore;
 pub mod roles;
 pub mod root;
+pub mod snapshots;
 pub mod space;
 pub mod split;
 pub mod tuning;
@@ -38,6 +40,7 @@ pub mod work;
 /// The former name of [`watch`].
 pub use self::watch as news;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -53,6 +56,7 @@ use extension::{Extensions, OwnedBy};
 use garbage::{GarbageAck, GarbageEntry, GarbageQuery};
 use heartbeat::{DriveReport, GatewayHeartbeat, Heartbeat, HeartbeatReply};
 use key::{ObjectKey, RowPrefix};
+use pending::DueGarbage;
 use query::{
     BlobAt, FetchedObject, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
     UploadsQuery, Usage, VersionsPage, VersionsQuery,
@@ -161,6 +165,12 @@ pub trait MetadataClient: Send + Sync + 'static {
     /// Returns the dead blobs that a member's node has yet to drop (PROTOCOLS 20).
     async fn garbage(&self, query: GarbageQuery) -> Result<Vec<GarbageEntry>>;
 
+    /// Returns the partitions and volumes for which [`Self::garbage`] may return entries, as of a
+    /// few seconds ago. `None` if that is unknown, as at level 1: every partition must be asked.
+    async fn due_garbage(&self) -> Result<Option<DueGarbage>> {
+        Ok(None)
+    }
+
     /// Returns a split point that divides a partition into halves of about equal size. `None` if
     /// the partition has fewer than two keys or the point is unknown.
     async fn middle(&self, _partition: PartitionId) -> Result<Option<RowPrefix>> {
@@ -177,6 +187,12 @@ pub trait MetadataClient: Send + Sync + 'static {
     /// Waits until the root state is newer than revision `since` or `wait` elapses, and returns it.
     /// The view omits sealed volumes; fetch those by id.
     async fn watch(&self, since: u64, wait: Duration) -> Result<RootView>;
+
+    /// Like [`Self::watch`], but shares the client's cached view instead of copying it. The view's
+    /// time may be that of its last change. Drop the view soon, so that its memory can be reused.
+    async fn watch_shared(&self, since: u64, wait: Duration) -> Result<Arc<RootView>> {
+        self.watch(since, wait).await.map(Arc::new)
+    }
 
     /// Returns volumes by id, in any state, including [placeholders for retired
     /// ones](Volume::retired). Ids that never existed are omitted.

@@ -415,6 +415,12 @@ pub trait WorkClient: Send + Sync + 'static {
     /// split, but each is read at its own point in time.
     async fn status(&self) -> Result<Vec<WorkStatus>>;
 
+    /// Returns a hash that changes within about a second after a queue or the set of partitions
+    /// does, at the cost of one request. `None` if it is unknown.
+    async fn queues_hash(&self) -> Result<Option<u64>> {
+        Ok(None)
+    }
+
     /// Returns the status of one partition.
     async fn partition_status(&self, partition: PartitionId) -> Result<WorkStatus>;
 

@@ -20,6 +20,7 @@ use crate::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
 use crate::api::heartbeat::{DriveReport, GatewayHeartbeat, Heartbeat, HeartbeatReply};
 use crate::api::key::{ObjectKey, RowPrefix};
 use crate::api::level::Level;
+use crate::api::pending::{DueGarbage, PendingAnswer, PendingCall};
 use crate::api::query::{
     BlobAt, FetchedObject, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
     UploadsQuery, Usage, VersionsPage, VersionsQuery,
@@ -305,6 +306,13 @@ impl<T: Transport> MetadataClient for Client<T> {
             self.perform(&call, &mut self.effort()).await?,
             Answer::Garbage
         )
+    }
+
+    async fn due_garbage(&self) -> Result<Option<DueGarbage>> {
+        Ok(match self.pending(PendingCall::Garbage).await? {
+            Some(PendingAnswer::Garbage(due)) => Some(due),
+            _ => None,
+        })
     }
 
     async fn middle(&self, partition: PartitionId) -> Result<Option<RowPrefix>> {

@@ -4,6 +4,7 @@ mod bucket;
 mod calls;
 mod extensions;
 mod pages;
+mod pending;
 mod retry;
 mod route;
 mod work;

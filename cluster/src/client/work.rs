@@ -10,6 +10,7 @@ use crate::api::command::{Outcome, PartitionCommand};
 use crate::api::error::MetadataError;
 use crate::api::key::RowPrefix;
 use crate::api::level::Level;
+use crate::api::pending::{PendingAnswer, PendingCall};
 use crate::api::query::ListedUpload;
 use crate::api::work::{
     ClassAndRestore, JobId, OutboxEntry, Queue, ScanPage, ScanQuery, TASK_STATE_MAX, TaskOp,
@@ -83,6 +84,13 @@ impl<T: Transport> WorkClient for Client<T> {
             let why = "a partition is being split".to_owned();
             self.reroute(&mut effort, why).await?;
         }
+    }
+
+    async fn queues_hash(&self) -> Result<Option<u64>> {
+        Ok(match self.pending(PendingCall::Queues).await? {
+            Some(PendingAnswer::Queues(hash)) => hash,
+            _ => None,
+        })
     }
 
     async fn partition_status(&self, partition: PartitionId) -> Result<WorkStatus> {

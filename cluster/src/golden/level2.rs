@@ -14,6 +14,7 @@ use crate::api::extension::{
 };
 use crate::api::key::ObjectKey;
 use crate::api::level::Level;
+use crate::api::pending::{DueVolumes, PendingAnswer, PendingCall, PendingReport};
 use crate::api::record::{Attributes, Blob, Layout, PartRecord, VersionId};
 use crate::api::root::{BootstrapParams, RootCommand, RootEnvelope, RootOutcome, RootRefusal};
 use crate::call::{Answer, Call};
@@ -196,6 +197,27 @@ fn requests_keep_their_encoding() {
     let answer = Answer::Owners(vec![Some("owner".to_owned()), None]);
     lines.add("owners-answer", &answer);
     lines.compare("level2-requests.txt");
+}
+
+#[test]
+fn hints_keep_their_encoding() {
+    let mut lines = Lines::default();
+    let report = PendingReport {
+        partition: GROUP,
+        garbage: DueVolumes::Only(vec![enfilade_placement::VolumeId::new(300)]),
+        queues: 5,
+    };
+    let due = PendingAnswer::Garbage(vec![(GROUP, DueVolumes::Any)]);
+    for (call, answer) in [
+        (PendingCall::Report(vec![report]), PendingAnswer::Report),
+        (PendingCall::Garbage, due),
+        (PendingCall::Queues, PendingAnswer::Queues(Some(5))),
+    ] {
+        let name = call.name();
+        lines.add(name, &Call::Pending(call));
+        lines.add(&format!("{name}-answer"), &Answer::Pending(answer));
+    }
+    lines.compare("level2-pending.txt");
 }
 
 /// Leaves an amended encrypted object and an open encrypted upload. The object's length pins the

@@ -10,6 +10,7 @@ mod control;
 mod device;
 mod exports;
 pub mod grpc;
+mod memo;
 pub mod read;
 mod replicas;
 pub(crate) mod reports;
@@ -51,6 +52,7 @@ use crate::workers::Supervisor;
 use self::admission::AdmissionLimit;
 use self::replicas::rebalance::Weights;
 use self::reports::heartbeats::HeartbeatTable;
+use self::reports::pending::PendingTable;
 use self::reports::reachability::Probes;
 use self::reports::read_watermarks::ReadWatermarks;
 use self::reports::roles::RoleTracker;
@@ -74,6 +76,7 @@ pub(crate) struct Inner {
     peers: Arc<Peers>,
     groups: Arc<Groups>,
     beats: HeartbeatTable,
+    pending: PendingTable,
     probes: Probes,
     reads: ReadWatermarks,
     roles: RoleTracker,
@@ -194,6 +197,7 @@ impl MetadataService {
             Call::Heartbeat(beat) => self.heartbeat(beat, newest).map(Answer::Heartbeat),
             Call::GatewayBeat(beat) => self.gateway_beat(beat, newest).map(Answer::GatewayBeat),
             Call::MetaBeat(beat) => self.meta_beat(beat, newest).map(Answer::MetaBeat),
+            Call::Pending(call) => self.pending(call).map(Answer::Pending),
             Call::Roles => self.role_reports().map(Answer::Roles),
             Call::DriveReports => self.drive_reports().map(Answer::DriveReports),
             Call::AllVolumes { .. } => {

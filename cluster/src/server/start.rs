@@ -16,6 +16,7 @@ use super::exports::Exports;
 use super::replicas::rebalance::Weights;
 use super::replicas::rebuild;
 use super::reports::heartbeats::HeartbeatTable;
+use super::reports::pending::PendingTable;
 use super::reports::reachability::Probes;
 use super::reports::read_watermarks::ReadWatermarks;
 use super::reports::roles::RoleTracker;
@@ -198,6 +199,7 @@ impl MetadataService {
             peers,
             groups,
             beats: HeartbeatTable::default(),
+            pending: PendingTable::default(),
             probes: Probes::default(),
             reads: ReadWatermarks::default(),
             roles: RoleTracker::default(),
@@ -233,6 +235,7 @@ impl MetadataService {
         self.supervise("meta_root_watch", Self::follow);
         self.supervise("meta_reachability", Self::watch_reachability);
         self.supervise("meta_heartbeat", Self::tell_roles);
+        self.supervise("meta_pending_report", Self::report_pending);
         if let Some((database, device)) = rocks {
             let monitor = Arc::new(Mutex::new(DeviceMonitor::new(device, database)));
             self.supervise("meta_device", move |service| {

@@ -14,6 +14,7 @@ use crate::api::heartbeat::{
     DriveHeartbeat, Heartbeat, SampleSummary, ScrubSummary, ShardHeartbeat,
 };
 use crate::api::key::ObjectKey;
+use crate::api::pending::{DueGarbage, DueVolumes};
 use crate::api::record::{Extent, Layout, Place};
 use crate::api::root::{
     Addresses, LedgerQuery, LedgerRange, LedgerRow, RootCommand, RootRefusal, RootReply, RootView,
@@ -267,6 +268,8 @@ pub(super) async fn dead_blobs_are_garbage_until_all_members_acked(subject: &Sub
     assert_eq!(subject.client.blob(&at, blob).await.unwrap(), None);
     (subject.pass_grace)();
     let partition = PartitionId::new(1);
+    let due = vec![(partition, DueVolumes::Only(vec![volume.id]))];
+    await_hint(subject, due).await;
     for member in 0..3u8 {
         let shards = vec![(volume.id, member)];
         let query = GarbageQuery {
@@ -297,6 +300,19 @@ pub(super) async fn dead_blobs_are_garbage_until_all_members_acked(subject: &Sub
             .await
             .unwrap();
         assert!(subject.client.garbage(query).await.unwrap().is_empty());
+    }
+    await_hint(subject, Vec::new()).await;
+}
+
+/// Waits until the root leader names exactly this garbage. Level 1 has no hints.
+async fn await_hint(subject: &Subject, expected: DueGarbage) {
+    let end = subject.env.clock.now() + Duration::from_secs(240);
+    while let Some(due) = subject.client.due_garbage().await.unwrap() {
+        if due == expected {
+            return;
+        }
+        assert!(subject.env.clock.now() < end, "{due:?}, not {expected:?}");
+        subject.env.clock.sleep(Duration::from_millis(20)).await;
     }
 }
 

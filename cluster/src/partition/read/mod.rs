@@ -37,7 +37,7 @@ pub use old::{garbage_numbers, old_garbage};
 pub use scan::scan;
 pub use uploads::uploads;
 pub use versions::versions;
-pub use work::{awaits_time, class, outbox, staging, work_status};
+pub use work::{awaits_time, class, outbox, queues, staging, work_status};
 
 /// Maximum number of rows, live or deleted, that a page visits. A page may end short or empty,
 /// which bounds its latency regardless of earlier deletions. Only slightly above the page size,

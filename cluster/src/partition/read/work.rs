@@ -5,7 +5,7 @@ use enfilade_placement::{BucketId, PartitionId, Stamp};
 use crate::api::key::{ObjectKey, RowPrefix};
 use crate::api::query::{ListedUpload, PAGE_MAX};
 use crate::api::record::ObjectRecord;
-use crate::api::work::{ClassAndRestore, OutboxEntry, Queue, WorkStatus};
+use crate::api::work::{ClassAndRestore, OutboxEntry, Queue, QueueStatus, WorkStatus};
 use crate::partition::keys::{self, Side};
 use crate::partition::upload::UploadRow;
 use crate::partition::{content, outbox, state, tasks};
@@ -31,6 +31,14 @@ pub fn work_status(rows: &dyn Rows, group: PartitionId) -> Result<Option<WorkSta
         queues: outbox::queues(rows, side)?,
         remotes: outbox::remotes(rows, side)?,
     }))
+}
+
+/// The queues that have entries or dropped some.
+///
+/// # Errors
+/// When rows cannot be read or decoded.
+pub fn queues(rows: &dyn Rows, group: PartitionId) -> Result<Vec<QueueStatus>, RowsError> {
+    outbox::queues(rows, Side::new(group))
 }
 
 /// Whether a worker depends on the partition's time: a task is leased, or a queue's oldest entry is

@@ -3,6 +3,7 @@
 
 pub(super) mod attachments;
 pub(crate) mod heartbeats;
+pub(crate) mod pending;
 pub(super) mod reachability;
 pub(super) mod read_watermarks;
 pub(super) mod roles;
