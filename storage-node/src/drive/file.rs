@@ -13,6 +13,7 @@ use std::sync::Arc;
 use enfilade_placement::DriveId;
 use parking_lot::Mutex;
 
+pub(super) use self::next::PREFETCHED_BYTES_MAX;
 use self::open::OpenFile;
 use super::{Drive, DriveFile, FileSystemId, Open, Result, Space, direct, sys};
 use crate::drive::superblock::{self, Superblock, SuperblockError};

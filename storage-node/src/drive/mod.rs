@@ -5,10 +5,8 @@
 //! run on blocking threads.
 
 mod ahead;
-mod buffer;
 mod direct;
 pub mod file;
-mod huge;
 mod lenient;
 #[cfg(any(test, feature = "test-util"))]
 pub mod memory;
@@ -17,7 +15,7 @@ pub mod superblock;
 mod sys;
 
 pub(crate) use self::ahead::ReadAhead;
-pub(crate) use self::buffer::room_for;
+pub(crate) use self::direct::{STAGED_BYTES_MAX, staged_len};
 pub(crate) use self::lenient::LenientFile;
 pub use self::ring::ReadGuard;
 
@@ -28,6 +26,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use rustix::io::Errno;
+
+use crate::pool::{self, BLOCK};
 
 /// An error from a drive operation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -107,14 +107,22 @@ pub enum Open {
     New,
 }
 
-/// Size of the process-wide read buffer pool, in bytes.
-pub const READ_MEMORY_KEPT: usize = buffer::KEPT_BYTES_MAX;
+/// The former name of [`pool::IDLE_LIMIT`].
+pub const READ_MEMORY_KEPT: usize = pool::IDLE_LIMIT;
+
+/// Maximum size of the data that the process has read ahead of any request, in bytes.
+pub const READ_AHEAD_MEMORY: usize = file::PREFETCHED_BYTES_MAX;
 
 /// Maximum number of io_uring descriptors in the process.
 pub const READ_RINGS: usize = ring::RINGS_MAX;
 
-/// Size of each committer's write staging buffer, in bytes.
-pub const WRITE_MEMORY: usize = direct::PIECE_MAX;
+/// Maximum size of each committer's write staging buffers, in bytes.
+pub const WRITE_MEMORY: usize = 2 * 1024 * 1024;
+
+/// Returns the buffer size that a read of `len` bytes needs at any alignment.
+pub(crate) fn room_for(len: usize) -> usize {
+    (len + BLOCK - 1).next_multiple_of(BLOCK)
+}
 
 /// Whether a read uses the page cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -34,7 +34,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-use super::buffer::Buffer;
+use crate::pool::Buffer;
 
 /// Maximum number of threads with their own rings. Further threads share them.
 const THREADS_MAX: usize = 16;
@@ -212,17 +212,15 @@ impl Ring {
         self.table.lock()
     }
 
-    /// Queues a read of `len` bytes. Returns `None` if the buffer is too small or the ring is full.
+    /// Queues a read of `len` bytes. Returns `None` if the ring is full.
     fn begin(
         &self,
         file: &Arc<File>,
         (offset, len): (u64, usize),
-        (mut buffer, hold): (Buffer, ReadGuard),
+        hold: ReadGuard,
     ) -> Option<usize> {
         let count = u32::try_from(len).ok()?;
-        if buffer.bytes().len() < len {
-            return None;
-        }
+        let mut buffer = Buffer::for_overwrite(len);
         let address = buffer.address();
         let mut table = self.table();
         let key = table.free.pop().or_else(|| {
@@ -412,19 +410,17 @@ pub(super) fn read(
     part: Range<usize>,
     hold: &ReadGuard,
 ) -> Option<PendingRead> {
-    let buffer = |len| Some((Buffer::take(len), Arc::clone(hold)));
     let alone = if place.1 <= ALONE_BYTES_MAX {
         ring_alone(place.1)
     } else {
         None
     };
-    begin(alone, file, place, part, buffer)
+    begin(alone, file, place, part, Arc::clone(hold))
 }
 
-/// Like [`read`], but prefetches into a pooled buffer. `None` if the pool is exhausted.
+/// Like [`read`], but for a caller that may claim the result later.
 pub(super) fn read_for_later(file: &Arc<File>, place: (u64, usize)) -> Option<PendingRead> {
-    let buffer = |len| Some((Buffer::take_kept(len)?, Arc::new(()) as ReadGuard));
-    begin(None, file, place, 0..0, buffer)
+    begin(None, file, place, 0..0, Arc::new(()))
 }
 
 fn begin(
@@ -432,13 +428,13 @@ fn begin(
     file: &Arc<File>,
     place: (u64, usize),
     part: Range<usize>,
-    buffer: impl FnOnce(usize) -> Option<(Buffer, ReadGuard)>,
+    hold: ReadGuard,
 ) -> Option<PendingRead> {
     let ring = match alone {
         Some(alone) => alone,
         None => ring(RingKind::Many).filter(|ring| ring.watch())?,
     };
-    let key = ring.begin(file, place, buffer(place.1)?)?;
+    let key = ring.begin(file, place, hold)?;
     let reading = PendingRead {
         ring,
         key: Some(key),
@@ -471,9 +467,9 @@ impl PendingRead {
 
     fn outcome(&self, buffer: Buffer, result: i32) -> Outcome {
         match usize::try_from(result) {
-            Ok(read) if read >= self.part.end => buffer
-                .share(self.part.clone())
-                .map_or(Outcome::Failed, Outcome::Read),
+            Ok(read) if read >= self.part.end => {
+                Outcome::Read(buffer.freeze().slice(self.part.clone()))
+            }
             Err(_) if result == -Errno::INVAL.raw_os_error() => Outcome::Refused,
             _ => Outcome::Failed,
         }

@@ -1,8 +1,8 @@
 //! Prefetching for sequential direct reads, which get no kernel read-ahead.
 //!
-//! No request accounts for this memory, so it comes only from the buffer pool, and prefetching
-//! stops when the pool is exhausted. Prefetched data may predate a later write: readers must verify
-//! checksums and read again on a mismatch.
+//! No request accounts for this memory, so the number and size of prefetches are limited.
+//! Prefetched data may predate a later write: readers must verify checksums and read again on a
+//! mismatch.
 
 use std::fs::File;
 use std::sync::Arc;
@@ -14,8 +14,14 @@ use crate::drive::ReadGuard;
 use crate::drive::direct::DIRECT_ALIGN;
 use crate::drive::ring::{self, PendingRead};
 
-/// Process-wide limit on unclaimed prefetches: a third of the buffer pool.
+/// Process-wide limit on unclaimed prefetches.
 const NEXT_MAX: usize = 8;
+
+/// Maximum size of a prefetch: 1 MiB with record headers and alignment.
+const NEXT_BYTES_MAX: usize = 1056 * 1024;
+
+/// Maximum size of all unclaimed prefetches.
+pub(in crate::drive) const PREFETCHED_BYTES_MAX: usize = NEXT_MAX * NEXT_BYTES_MAX;
 
 /// An unclaimed prefetch may be evicted after this many newer attempts. With immediate eviction,
 /// more readers than slots would waste every prefetch.
@@ -72,11 +78,11 @@ pub(super) fn take(
     Some(next.reading.wanted(part, hold))
 }
 
-/// Starts prefetching a range, rounded to whole blocks, if a slot and memory are available.
+/// Starts prefetching a range, rounded to whole blocks, if it is small enough and a slot is free.
 pub(super) fn begin(file: FileKey, direct: &Arc<File>, offset: u64, len: u64) {
     let start = offset / DIRECT_ALIGN * DIRECT_ALIGN;
     let end = offset.saturating_add(len).next_multiple_of(DIRECT_ALIGN);
-    let Ok(len) = usize::try_from(end - start) else {
+    let Ok(len @ ..=NEXT_BYTES_MAX) = usize::try_from(end - start) else {
         return;
     };
     let mut table = NEXT.lock();
@@ -102,7 +108,11 @@ pub(super) fn begin(file: FileKey, direct: &Arc<File>, offset: u64, len: u64) {
         len,
         reading,
     };
-    NEXT.lock().reads.push(next);
+    let mut table = NEXT.lock();
+    // Another thread may have taken the slot meanwhile.
+    if table.reads.len() < NEXT_MAX {
+        table.reads.push(next);
+    }
 }
 
 /// Discards the prefetches of a closed file.

@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::Bytes;
 
 use super::next::{self, FileKey};
-use crate::drive::buffer::{BLOCK, Buffer};
 use crate::drive::direct::{self, DIRECT_ALIGN};
 use crate::drive::ring::{self, Outcome, PendingRead};
 use crate::drive::{DriveError, DriveFile, QueuedRead, ReadGuard, ReadMode, Result, sys};
+use crate::pool::{BLOCK, Buffer};
 
 /// Block-aligned writes of at least this size use direct I/O. Smaller ones gain little, and
 /// buffering lets small writes to several logs be written back together at the sync.
@@ -81,11 +81,11 @@ impl OpenFile {
         let skip = offset % DIRECT_ALIGN;
         let start = usize::try_from(skip).ok()?;
         let end = start.checked_add(len)?;
-        let mut buffer = Buffer::take(end.next_multiple_of(BLOCK));
+        let mut buffer = Buffer::for_overwrite(end.next_multiple_of(BLOCK));
         let mut filled = 0;
         while filled < end {
             let at = offset - skip + filled as u64;
-            match direct.read_at(&mut buffer.bytes_mut()[filled..], at) {
+            match direct.read_at(&mut buffer[filled..], at) {
                 Ok(0) => break,
                 Ok(count) => filled += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -100,7 +100,7 @@ impl OpenFile {
                 break;
             }
         }
-        (filled >= end).then(|| buffer.share(start..end))?
+        (filled >= end).then(|| buffer.freeze().slice(start..end))
     }
 
     /// Returns the direct I/O handle if `way` asks for it and the file supports it.
@@ -192,9 +192,10 @@ impl DriveFile for OpenFile {
             return Ok(bytes);
         }
         self.read_ahead(offset, len);
-        let mut buffer = Buffer::take(len);
-        let read = self.read_at(offset, &mut buffer.bytes_mut()[..len])?;
-        Ok(buffer.share(0..read).unwrap_or_default())
+        let mut buffer = Buffer::for_overwrite(len);
+        let read = self.read_at(offset, &mut buffer)?;
+        buffer.truncate(read);
+        Ok(buffer.freeze())
     }
 
     fn read_queued(

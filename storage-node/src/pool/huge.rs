@@ -17,8 +17,8 @@ pub(super) struct HugePages {
     len: usize,
 }
 
-// SAFETY: the mapping is exclusively owned plain memory. Access follows the borrow rules, except
-// through `address`, whose callers are responsible for their own accesses.
+// SAFETY: the mapping is exclusively owned plain memory. The callers of `address` are responsible
+// for their own accesses.
 #[expect(unsafe_code, reason = "the pointer is to an owned mapping")]
 unsafe impl Send for HugePages {}
 // SAFETY: as above.
@@ -55,10 +55,13 @@ impl HugePages {
         Some(Self { start, len })
     }
 
-    pub(super) fn bytes_mut(&mut self) -> &mut [u8] {
-        // SAFETY: `len` bytes are mapped and initialized for the lifetime of `self`, which is
-        // borrowed mutably.
-        unsafe { std::slice::from_raw_parts_mut(self.start.as_ptr(), self.len) }
+    /// Returns the memory of the huge page at `start` to the kernel. The page then reads as zeros.
+    ///
+    /// # Safety
+    /// The page must be part of a live mapping, and nothing may refer to its content.
+    pub(super) unsafe fn discard(start: NonNull<u8>) {
+        // SAFETY: the caller guarantees that the page is mapped and unused.
+        let _ = unsafe { mm::madvise(start.as_ptr().cast(), HUGE_PAGE, Advice::LinuxDontNeed) };
     }
 
     /// Returns the address at `offset`, clamped to the end of the mapping, for sub-allocators.
@@ -73,28 +76,5 @@ impl Drop for HugePages {
     fn drop(&mut self) {
         // SAFETY: `new` mapped this range, and no borrow of it remains.
         let _ = unsafe { mm::munmap(self.start.as_ptr().cast(), self.len) };
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn huge_pages_are_aligned_zeroed_and_all_their_own() {
-        let mut pages: Vec<HugePages> = [1, 3, 2]
-            .into_iter()
-            .map(|count| HugePages::new(count).unwrap())
-            .collect();
-        for (some, fill) in pages.iter_mut().zip(1..) {
-            assert!(some.address(0).addr().get().is_multiple_of(HUGE_PAGE));
-            assert!(some.bytes_mut().len().is_multiple_of(HUGE_PAGE));
-            assert!(some.bytes_mut().iter().all(|byte| *byte == 0));
-            some.bytes_mut().fill(fill);
-        }
-        for (some, fill) in pages.iter_mut().zip(1..) {
-            assert!(some.bytes_mut().iter().all(|byte| *byte == fill));
-        }
-        assert!(HugePages::new(0).is_none());
     }
 }
