@@ -1,15 +1,20 @@
 //! The status of the local replicas, for operators and metrics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use enfilade_placement::{EnclosureId, Epoch, PartitionId};
 
 use super::MetadataService;
 use crate::api::query::{GroupStatus, Usage};
+use crate::api::root::RootView;
 use crate::metrics::metrics;
 use crate::partition;
 use crate::raft::database::DatabaseGuard;
 use crate::raft::groups::Group;
+
+/// The pause after an update of the usage gauges, per bucket. It bounds their cost to a constant.
+const USAGE_PAUSE: Duration = Duration::from_millis(2);
 
 fn enclosure(id: u64) -> Option<EnclosureId> {
     u32::try_from(id).ok().map(EnclosureId::new)
@@ -75,36 +80,6 @@ impl MetadataService {
         sum
     }
 
-    /// Updates the per-bucket usage gauges from the partitions that this replica leads.
-    fn gauge_buckets(&self) {
-        let Ok(view) = self.local_view() else { return };
-        let names: BTreeMap<_, _> = view.buckets.values().map(|b| (b.id, &b.name)).collect();
-        let mut sums: BTreeMap<&str, Usage> = BTreeMap::new();
-        for group in self.0.groups.all() {
-            if group.id == PartitionId::ROOT || !group.leads() {
-                continue;
-            }
-            let usages = group.with_rows(|rows| {
-                partition::read::usages(rows, group.id).map_err(super::read::failed)
-            });
-            for (bucket, usage) in usages.unwrap_or_default() {
-                if let Some(name) = names.get(&bucket) {
-                    *sums.entry(name).or_default() += usage;
-                }
-            }
-        }
-        // Drop the series of deleted buckets and of partitions now led elsewhere.
-        metrics().bucket_objects.reset();
-        metrics().bucket_bytes.reset();
-        for (name, usage) in sums {
-            let bytes = usage.bytes + usage.older_bytes + usage.part_bytes;
-            let label = [name];
-            let objects = metrics().bucket_objects.with_label_values(&label);
-            objects.set(usage.objects);
-            metrics().bucket_bytes.with_label_values(&label).set(bytes);
-        }
-    }
-
     /// Updates the gauges.
     pub(super) fn gauge(&self) {
         let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
@@ -144,7 +119,6 @@ impl MetadataService {
             Some(root) if root.leads() => metrics().lead_root(),
             _ => metrics().follow_root(),
         }
-        self.gauge_buckets();
         let held = self.0.rocks.as_ref().and_then(|rocks| rocks.hold().ok());
         if let Some(Ok(rocks)) = held.as_ref().map(DatabaseGuard::rocks) {
             let [memtables, cache, tables] = rocks.sizes();
@@ -152,5 +126,88 @@ impl MetadataService {
             metrics().block_cache_bytes.set(signed(cache));
             metrics().table_bytes.set(signed(tables));
         }
+    }
+}
+
+/// The per-bucket usage gauges of the partitions that this process leads.
+#[derive(Default)]
+pub(super) struct UsageGauges {
+    /// The root revision and the partitions' applied indices that the gauges show.
+    shown: Option<(u64, Vec<(PartitionId, u64)>)>,
+    next: Duration,
+}
+
+impl UsageGauges {
+    /// Updates the gauges if their inputs have changed.
+    pub(super) fn update(
+        &mut self,
+        service: &MetadataService,
+        view: &RootView,
+        led: &BTreeSet<PartitionId>,
+    ) {
+        let led = led.iter().filter(|id| **id != PartitionId::ROOT);
+        let groups: Vec<_> = led.filter_map(|id| service.group(*id).ok()).collect();
+        let applied = groups.iter().map(|one| (one.id, *one.applied().borrow()));
+        let basis = (view.revision, applied.collect());
+        if !self.is_due(basis, view.buckets.len(), service.0.env.clock.now()) {
+            return;
+        }
+        let mut sums: BTreeMap<_, Usage> = BTreeMap::new();
+        for group in groups {
+            let usages = group.with_rows(|rows| {
+                partition::read::usages(rows, group.id).map_err(super::read::failed)
+            });
+            for (bucket, usage) in usages.unwrap_or_default() {
+                *sums.entry(bucket).or_default() += usage;
+            }
+        }
+        // Drop the series of deleted buckets and of partitions now led elsewhere.
+        metrics().bucket_objects.reset();
+        metrics().bucket_bytes.reset();
+        for bucket in view.buckets.values() {
+            let Some(usage) = sums.get(&bucket.id) else {
+                continue;
+            };
+            let bytes = usage.bytes + usage.older_bytes + usage.part_bytes;
+            let label = [bucket.name.as_str()];
+            let objects = metrics().bucket_objects.with_label_values(&label);
+            objects.set(usage.objects);
+            metrics().bucket_bytes.with_label_values(&label).set(bytes);
+        }
+    }
+
+    /// Returns whether to update the gauges now, and if so records that they show `basis`.
+    fn is_due(
+        &mut self,
+        basis: (u64, Vec<(PartitionId, u64)>),
+        buckets: usize,
+        now: Duration,
+    ) -> bool {
+        if now < self.next || self.shown.as_ref() == Some(&basis) {
+            return false;
+        }
+        self.shown = Some(basis);
+        self.next = now + USAGE_PAUSE * u32::try_from(buckets).unwrap_or(u32::MAX);
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn usage_is_read_only_after_a_change_and_at_a_bounded_rate_of_buckets() {
+        // The updates in a minute of control loop rounds.
+        let updates = |buckets, busy: bool| {
+            let mut gauges = UsageGauges::default();
+            let due = |round: &u64| {
+                let basis = (1, vec![(PartitionId::new(1), round * u64::from(busy))]);
+                gauges.is_due(basis, buckets, Duration::from_millis(round * 500))
+            };
+            (0..120).filter(due).count()
+        };
+        assert_eq!([updates(50, false), updates(5000, false)], [1, 1]);
+        assert_eq!([updates(50, true), updates(5000, true)], [120, 6]);
     }
 }

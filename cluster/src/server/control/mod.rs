@@ -1,8 +1,10 @@
 //! The control loop: the periodic duties of group leaders, in one loop per process. It advances
 //! group time and manages membership, enclosures, drives, volumes and interrupted bucket changes.
 
+mod buckets;
 pub(super) mod garbage;
 pub(super) mod mover;
+mod openings;
 pub(super) mod planner;
 pub(super) mod volumes;
 
@@ -12,25 +14,27 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_placement::liveness::{Change, Observations, judge};
-use enfilade_placement::{BucketId, EnclosureId, EnclosureState, PartitionId, RequestId};
+use enfilade_placement::{EnclosureId, EnclosureState, PartitionId, RequestId};
 
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 
+use self::buckets::BucketChanges;
 use self::garbage::GarbagePurger;
 use self::mover::{MoveContext, MoveScheduler, PAGE, Pages};
 use self::volumes::VolumeController;
 use super::MetadataService;
+use super::memo::Memo;
 use super::read;
 use super::replicas::rebalance::ReplicaBalancer;
 use super::reports::heartbeats::SilenceTracker;
 use super::splits::policy::SplitPolicy;
+use super::status::UsageGauges;
 use crate::api::command::{GroupTime, PartitionCommand, PartitionEnvelope};
 use crate::api::encoding::encode;
 use crate::api::error::MetadataError;
-use crate::api::root::{Bucket, RootCommand, RootEnvelope, RootView};
+use crate::api::root::{RootCommand, RootEnvelope, RootView};
 use crate::api::space;
-use crate::client::in_process;
 use crate::metrics::metrics;
 use crate::partition;
 use crate::raft::groups::Group;
@@ -74,9 +78,7 @@ pub(super) struct ControlLoop {
     met: SilenceTracker,
     /// Enclosures that the mass-failure brake keeps from being marked out.
     braked: BTreeSet<EnclosureId>,
-    /// For each bucket with a pending deletion or versioning change: its revision and when it was
-    /// first seen.
-    deletions: BTreeMap<BucketId, (u64, Duration)>,
+    buckets: BucketChanges,
     /// Membership changes in flight.
     changes: BTreeMap<PartitionId, JoinHandle<Option<()>>>,
     /// The running deletion of removed local replicas.
@@ -90,6 +92,17 @@ pub(super) struct ControlLoop {
     growth: SplitPolicy,
     garbage: GarbagePurger,
     evenness: ReplicaBalancer,
+    usage: UsageGauges,
+    derived: Derived,
+}
+
+/// Results that take a pass over the root view, by its revision. An idle loop reuses them.
+#[derive(Default)]
+struct Derived {
+    short_of_space: Memo<u64, bool>,
+    replica_changes: Memo<u64, Vec<RootCommand>>,
+    /// Also depends on the groups that this process leads.
+    transfers: Memo<(u64, BTreeSet<PartitionId>), Vec<(PartitionId, EnclosureId)>>,
 }
 
 /// Runs the control loop until the service stops.
@@ -120,7 +133,9 @@ pub(super) async fn run(service: MetadataService, state: Arc<Mutex<ControlLoop>>
                 service.0.settings.keeper.garbage_grace,
                 service.0.env.clock.now(),
             );
-            let short = space::is_short(view) || service.is_spilling();
+            let short = &mut control.derived.short_of_space;
+            let short =
+                *short.get(view.revision, || space::is_short(view)) || service.is_spilling();
             control.short_of_space = service.0.reads.note_space(short, grace, now);
         }
         let held = |id: &PartitionId| service.0.groups.get(*id).is_some();
@@ -141,6 +156,7 @@ pub(super) async fn run(service: MetadataService, state: Arc<Mutex<ControlLoop>>
             control.clear_leftovers(&service, view);
             control.even_leaders(&service, view).await;
             let led = control.leads.keys().copied().collect();
+            control.usage.update(&service, view, &led);
             control.growth.keep(&service, view, &led);
             control.garbage.keep(&service, led);
         }
@@ -194,7 +210,7 @@ impl ControlLoop {
                 service.0.beats.clear();
                 self.volumes = VolumeController::default();
                 self.moves = MoveScheduler::default();
-                self.deletions.clear();
+                self.buckets = BucketChanges::default();
                 self.replicas_leave = None;
                 self.evenness = ReplicaBalancer::default();
             }
@@ -228,8 +244,10 @@ impl ControlLoop {
         if now.saturating_sub(self.gave_away) < pause {
             return;
         }
-        let led = self.leads.keys().copied().collect();
-        for (group, to) in super::replicas::leaders::next(view, service.0.replica, &led) {
+        let led: BTreeSet<_> = self.leads.keys().copied().collect();
+        let next = || super::replicas::leaders::next(view, service.0.replica, &led);
+        let key = (view.revision, led.clone());
+        for (group, to) in self.derived.transfers.get(key, next).clone() {
             let lead = self.leads.get(&group);
             let settled = lead.is_some_and(|lead| now.saturating_sub(lead.since) >= pause * 3);
             let Ok(group) = service.group(group) else {
@@ -340,7 +358,12 @@ impl ControlLoop {
             }
             let changes = i64::try_from(view.replicas.changes.len()).unwrap_or(i64::MAX);
             metrics().replica_changes.set(changes);
-            let changes = super::replicas::plan(view);
+            let plan = || super::replicas::plan(view);
+            let changes = self
+                .derived
+                .replica_changes
+                .get(view.revision, plan)
+                .clone();
             for command in changes.into_iter().chain(service.note_room(view)) {
                 service.keep(command).await;
             }
@@ -348,7 +371,7 @@ impl ControlLoop {
             self.keep_moves(service, now).await;
         }
         if !recovers {
-            self.resume_changes(service, view, now);
+            self.buckets.keep(service, view, now);
         }
     }
 
@@ -466,49 +489,6 @@ impl ControlLoop {
             });
         }
         commands
-    }
-
-    /// Resumes bucket changes that their clients left unfinished (PROTOCOLS 6).
-    fn resume_changes(&mut self, service: &MetadataService, view: &RootView, now: Duration) {
-        let changing = |bucket: &&Bucket| bucket.deleting || bucket.pending.is_some();
-        let changing = view.buckets.values().filter(changing);
-        let changing: BTreeMap<_, _> = changing.map(|bucket| (bucket.id, bucket)).collect();
-        self.deletions.retain(|id, (revision, _)| {
-            changing
-                .get(id)
-                .is_some_and(|bucket| bucket.revision == *revision)
-        });
-        for bucket in changing.into_values() {
-            let (_, since) = self
-                .deletions
-                .entry(bucket.id)
-                .or_insert((bucket.revision, now));
-            if now.saturating_sub(*since) < service.0.settings.keeper.deletion_max {
-                continue;
-            }
-            // Wait a full timeout before the next attempt.
-            *since = now;
-            let (client, bucket) = (in_process::client(service), bucket.clone());
-            let stop = service.0.stop.clone();
-            service.0.tasks.spawn(async move {
-                let resume = async {
-                    match bucket.deleting {
-                        true => client.resume_deletion(&bucket).await,
-                        false => client.resume_versioning(&bucket).await,
-                    }
-                };
-                match stop.run_until_cancelled(resume).await {
-                    Some(Ok(outcome)) => {
-                        tracing::info!(bucket = bucket.name, ?outcome, "resumed a bucket change");
-                    }
-                    Some(Err(error)) => {
-                        tracing::warn!(bucket = bucket.name, %error,
-                            "failed to resume a bucket change; will retry");
-                    }
-                    None => {}
-                }
-            });
-        }
     }
 }
 

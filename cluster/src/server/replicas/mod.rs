@@ -110,6 +110,9 @@ fn placed(view: &RootView, group: PartitionId) -> BTreeSet<EnclosureId> {
 /// Excludes enclosures whose replicas have nowhere else to go.
 pub(super) fn left(view: &RootView) -> BTreeSet<EnclosureId> {
     let leaving = leaving(view);
+    if leaving.is_empty() {
+        return leaving;
+    }
     let planned = plan(view);
     let begun = view.replicas.changes.values();
     let begun = begun.map(|change| (&change.from, &change.to));
@@ -177,7 +180,7 @@ impl MetadataService {
     /// Uses a fresh root view, because the local one may predate a replica's return.
     pub(super) async fn clear_leftovers(&self) {
         let (own, client) = (self.0.replica, in_process::client(self));
-        let view = match client.watch(0, Duration::ZERO).await {
+        let view = match client.watch_shared(0, Duration::ZERO).await {
             Ok(view) => view,
             Err(error) => {
                 tracing::debug!(%error, "failed to look up removed replicas; will retry");
