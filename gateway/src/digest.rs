@@ -5,10 +5,13 @@
 
 pub mod bench;
 pub mod crc;
+pub(crate) mod crc64;
 pub mod kernel;
 pub mod lanes;
 pub mod md5;
+pub(crate) mod sha;
 
+use aws_lc_rs::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
 use enfilade_cluster::api::record::ChecksumAlgorithm;
 use sha1::Sha1;
 use sha2::{Digest as _, Sha256};
@@ -26,18 +29,21 @@ pub struct Digests {
 
 /// An incremental SHA digest.
 pub enum Sha {
-    /// SHA-1.
+    /// SHA-1 by the sha1 crate.
     Sha1(Box<Sha1>),
-    /// SHA-256.
+    /// SHA-256 by the sha2 crate.
     Sha256(Box<Sha256>),
+    /// Either algorithm by AWS-LC, which is faster on CPUs without SHA instructions.
+    AwsLc(Box<Context>),
 }
 
 impl Sha {
     /// Starts a digest for an algorithm; `None` for CRCs.
     pub fn of(algorithm: ChecksumAlgorithm) -> Option<Self> {
+        let start = |algorithm| Some(Self::AwsLc(Box::new(Context::new(algorithm))));
         match algorithm {
-            ChecksumAlgorithm::Sha1 => Some(Self::Sha1(Box::default())),
-            ChecksumAlgorithm::Sha256 => Some(Self::Sha256(Box::default())),
+            ChecksumAlgorithm::Sha1 => start(&SHA1_FOR_LEGACY_USE_ONLY),
+            ChecksumAlgorithm::Sha256 => start(&SHA256),
             ChecksumAlgorithm::Crc32 | ChecksumAlgorithm::Crc32c | ChecksumAlgorithm::Crc64Nvme => {
                 None
             }
@@ -49,6 +55,7 @@ impl Sha {
         match self {
             Self::Sha1(digest) => digest.update(bytes),
             Self::Sha256(digest) => digest.update(bytes),
+            Self::AwsLc(digest) => digest.update(bytes),
         }
     }
 
@@ -57,6 +64,7 @@ impl Sha {
         match self {
             Self::Sha1(digest) => digest.finalize().to_vec(),
             Self::Sha256(digest) => digest.finalize().to_vec(),
+            Self::AwsLc(digest) => digest.finish().as_ref().to_vec(),
         }
     }
 }

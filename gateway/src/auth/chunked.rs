@@ -6,10 +6,11 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use s3s::{S3Error, S3ErrorCode, S3Result};
-use sha2::{Digest, Sha256};
+use sha2::Digest as _;
 
 use crate::auth::Trailers;
 use crate::auth::v4::Signer;
+use crate::digest::sha::Sha256;
 use crate::s3::errors;
 
 /// The longest signed chunk, and so the most bytes that pass before a signature is checked. SDKs
@@ -44,7 +45,7 @@ impl Chain {
     }
 
     fn end_chunk(&mut self) -> S3Result<()> {
-        let hash = hex::encode(self.hasher.finalize_reset());
+        let hash = hex::encode(std::mem::replace(&mut self.hasher, Sha256::new()).finish());
         let lines = format!("{}\n{EMPTY_SHA256}\n{hash}", self.previous);
         if !self.signer.verifies("-PAYLOAD", &lines, &self.claimed) {
             return Err(mismatch("a chunk"));
@@ -54,7 +55,7 @@ impl Chain {
     }
 
     fn verify_trailers(&self, canonical: &str, signature: &str) -> S3Result<()> {
-        let hash = hex::encode(Sha256::digest(canonical));
+        let hash = hex::encode(sha2::Sha256::digest(canonical));
         let lines = format!("{}\n{hash}", self.previous);
         match self.signer.verifies("-TRAILER", &lines, signature) {
             true => Ok(()),

@@ -9,10 +9,10 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
 use s3s::{S3ErrorCode, S3Result};
-use sha2::{Digest, Sha256};
 
 use crate::auth::chunked::{Chain, Chunks};
 use crate::auth::v4::Signer;
+use crate::digest::sha::Sha256;
 use crate::request::Head;
 use crate::s3::errors;
 
@@ -134,7 +134,7 @@ impl Payload {
                     hasher,
                     mismatch,
                 } = *hashed;
-                if hasher.finalize()[..] == expected {
+                if hasher.finish() == expected {
                     return Ok(());
                 }
                 let text = "The provided 'x-amz-content-sha256' header does not match what was \

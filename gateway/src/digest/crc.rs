@@ -7,6 +7,8 @@
 use crc_fast::{CrcAlgorithm, Digest};
 use enfilade_cluster::api::record::ChecksumAlgorithm;
 
+use super::crc64::Crc64;
+
 /// A combinable CRC algorithm. All are reflected, with all-ones initial and final XOR values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Crc {
@@ -135,7 +137,7 @@ pub struct Crcs {
 
 /// Computes the CRCs of a piece incrementally.
 pub struct CrcDigester {
-    crc64: Digest,
+    crc64: Crc64,
     asked: Option<(Crc, Digest)>,
     len: u64,
 }
@@ -145,7 +147,7 @@ impl CrcDigester {
     pub fn new(asked: Option<Crc>) -> Self {
         let asked = asked.filter(|crc| *crc != Crc::Crc64Nvme);
         Self {
-            crc64: Crc::Crc64Nvme.begin(),
+            crc64: Crc64::default(),
             asked: asked.map(|crc| (crc, crc.begin())),
             len: 0,
         }
@@ -163,7 +165,7 @@ impl CrcDigester {
     /// The CRCs of the piece.
     pub fn finish(self) -> Crcs {
         Crcs {
-            crc64: self.crc64.finalize(),
+            crc64: self.crc64.value(),
             asked: self.asked.map(|(crc, digest)| (crc, digest.finalize())),
             len: self.len,
         }

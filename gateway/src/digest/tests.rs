@@ -24,6 +24,16 @@ fn sha_of_the_nine_digits_is_the_published_one() {
     assert!(Sha::of(ChecksumAlgorithm::Crc32).is_none());
 }
 
+#[test]
+fn sha256_of_a_body_in_pieces_is_that_of_the_sha2_crate() {
+    let body = bench::noise(100_001);
+    for len in [0, 55, 64, 100_001] {
+        let mut sha = sha::Sha256::new();
+        body[..len].chunks(999).for_each(|piece| sha.update(piece));
+        assert_eq!(sha.finish()[..], Sha256::digest(&body[..len])[..]);
+    }
+}
+
 /// The check values of the catalogue of CRCs.
 #[test]
 fn crcs_of_the_nine_digits_are_the_published_ones() {
