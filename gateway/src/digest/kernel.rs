@@ -38,12 +38,14 @@ pub enum Kernel {
     Avx2,
     /// Two rows of 16 lanes (x86-64 with AVX-512F and AVX2, which takes up to 8 streams).
     Avx512,
+    /// Two streams interleaved in general-purpose registers (any CPU).
+    Pair,
 }
 
 impl Kernel {
     /// The kernels that this CPU supports, with the fastest for many streams last.
     pub fn available() -> Vec<Self> {
-        let all = [Self::Single, Self::Avx2, Self::Avx512];
+        let all = [Self::Single, Self::Pair, Self::Avx2, Self::Avx512];
         all.into_iter().filter(|kernel| kernel.runs()).collect()
     }
 
@@ -56,6 +58,7 @@ impl Kernel {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Single => "single",
+            Self::Pair => "pair",
             Self::Avx2 => "avx2",
             Self::Avx512 => "avx512",
         }
@@ -65,6 +68,7 @@ impl Kernel {
     pub const fn lanes(self) -> usize {
         match self {
             Self::Single => 1,
+            Self::Pair => 2,
             Self::Avx2 | Self::Avx512 => 2 * self.row(),
         }
     }
@@ -73,6 +77,7 @@ impl Kernel {
     pub const fn row(self) -> usize {
         match self {
             Self::Single => 1,
+            Self::Pair => 2,
             Self::Avx2 => 8,
             Self::Avx512 => 16,
         }
@@ -81,7 +86,7 @@ impl Kernel {
     #[cfg(target_arch = "x86_64")]
     fn runs(self) -> bool {
         match self {
-            Self::Single => true,
+            Self::Single | Self::Pair => true,
             Self::Avx2 => is_x86_feature_detected!("avx2"),
             Self::Avx512 => is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("avx2"),
         }
@@ -89,7 +94,7 @@ impl Kernel {
 
     #[cfg(not(target_arch = "x86_64"))]
     fn runs(self) -> bool {
-        self == Self::Single
+        matches!(self, Self::Single | Self::Pair)
     }
 
     /// Compresses the blocks of every lane into its state.
@@ -105,7 +110,9 @@ impl Kernel {
         match self {
             // A single stream is faster without vectors.
             _ if lanes.len() == 1 => single(lanes),
-            Self::Single => single(lanes),
+            // So are two streams.
+            _ if lanes.len() == 2 => pair(lanes, count),
+            Self::Single | Self::Pair => single(lanes),
             #[cfg(target_arch = "x86_64")]
             Self::Avx2 if lanes.len() <= 8 => {
                 // SAFETY: the CPU has AVX2; at most 8 lanes, of `count` blocks each.
@@ -147,11 +154,9 @@ fn single(lanes: &mut [Lane<'_>]) {
 }
 
 /// The constants of RFC 1321: the integer part of 2^32 x |sin(i + 1)|.
-#[cfg(target_arch = "x86_64")]
 const K: [u32; 64] = md5_simd::K;
 
 /// Calls `$step!(a b c d, function, index of the step, word of the block, rotation)` for all steps.
-#[cfg(target_arch = "x86_64")]
 macro_rules! all_steps {
     ($step:ident, $a:ident $b:ident $c:ident $d:ident) => {
         all_steps!(@four $step $a $b $c $d f 0: 0 7, 1 12, 2 17, 3 22);
@@ -179,6 +184,59 @@ macro_rules! all_steps {
         $step!($c $d $a $b, $f, $k + 2, $m2, $r2);
         $step!($b $c $d $a, $f, $k + 3, $m3, $r3);
     };
+}
+
+/// Compresses `count` blocks of two lanes. Each step of MD5 waits for the one before it, so the
+/// steps of a second stream run on execution units that would be idle.
+fn pair(lanes: &mut [Lane<'_>], count: usize) {
+    // Each function adds its result to `$sum`. `$x` is the result of the previous step, so it
+    // enters as late as possible.
+    macro_rules! f {
+        ($sum:expr, $x:expr, $y:expr, $z:expr) => {
+            $sum.wrapping_add($z ^ ($x & ($y ^ $z)))
+        };
+    }
+    macro_rules! g {
+        ($sum:expr, $x:expr, $y:expr, $z:expr) => {
+            $sum.wrapping_add($y & !$z).wrapping_add($x & $z)
+        };
+    }
+    macro_rules! h {
+        ($sum:expr, $x:expr, $y:expr, $z:expr) => {
+            $sum.wrapping_add($x ^ ($y ^ $z))
+        };
+    }
+    macro_rules! i {
+        ($sum:expr, $x:expr, $y:expr, $z:expr) => {
+            $sum.wrapping_add($y ^ ($x | !$z))
+        };
+    }
+    let [one, two] = lanes else {
+        return single(lanes);
+    };
+    let mut state = [*one.words, *two.words];
+    for blocks in one.blocks[..count].iter().zip(two.blocks) {
+        let block = [blocks.0.as_chunks::<4>().0, blocks.1.as_chunks::<4>().0];
+        let [mut a, mut b, mut c, mut d] =
+            std::array::from_fn(|word| [state[0][word], state[1][word]]);
+        macro_rules! step {
+            ($a:ident $b:ident $c:ident $d:ident, $f:ident, $k:expr, $m:literal, $r:literal) => {
+                for lane in 0..2 {
+                    let word = u32::from_le_bytes(block[lane][$m]);
+                    let sum = $a[lane].wrapping_add(word).wrapping_add(K[$k]);
+                    let sum = $f!(sum, $b[lane], $c[lane], $d[lane]);
+                    $a[lane] = $b[lane].wrapping_add(sum.rotate_left($r));
+                }
+            };
+        }
+        all_steps!(step, a b c d);
+        for (lane, words) in state.iter_mut().enumerate() {
+            for (word, new) in words.iter_mut().zip([a[lane], b[lane], c[lane], d[lane]]) {
+                *word = word.wrapping_add(new);
+            }
+        }
+    }
+    [*one.words, *two.words] = state;
 }
 
 /// The states of a row of lanes, one vector per word. Unused lanes repeat the last one.
