@@ -1,13 +1,13 @@
 //! The process-wide MD5 scheduler: a few threads hash pieces of all bodies in parallel lanes.
 //!
-//! Each body queues a few pieces at a time, in order. A thread takes the next piece of one body per
-//! lane, hashes for a bounded time, and moves those bodies to the end of the queue. Scheduling is
-//! therefore round-robin, and a dropped body leaves at the next turn.
+//! Each body queues its pieces in order, up to a limit in bytes. A thread takes the next piece of
+//! one body per lane, hashes for a bounded time, and moves those bodies to the end of the queue.
+//! Scheduling is therefore round-robin, and a dropped body leaves at the next turn.
 //!
-//! Empty lanes cost as much as full ones, so a thread starts when a row is full or every open body
-//! has queued a piece. It starts immediately for an urgent body (one with a growing backlog, or
-//! whose result is awaited), and never waits longer than [`LINGER`]. A single body is hashed
-//! immediately, on its own core.
+//! `schedule` decides when a turn starts. A body is urgent when its result is awaited, its queue is
+//! nearly full, or no turn has started for [`LINGER`].
+
+mod schedule;
 
 use std::collections::{HashMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -18,17 +18,16 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::Notify;
 
+use self::schedule::Load;
 use super::kernel::{BLOCK, Kernel, Lane};
 use super::md5::Md5;
 
-/// The most pieces that a body may queue before it blocks.
-const PIECES_MAX: usize = 4;
+/// The bytes that a body may queue, unless [`Md5Stream::limit_backlog`] sets another limit.
+const BACKLOG: usize = 1 << 20;
 
-/// A body with this many queued pieces is urgent, so that it does not reach [`PIECES_MAX`].
-const PIECES_URGENT: usize = 2;
-
-/// The longest that a piece waits for a row to fill.
-const LINGER: Duration = Duration::from_millis(2);
+/// The longest that the threads wait for lanes to fill. No request waits that long, because an
+/// awaited body is urgent; the limit releases the memory of bodies whose clients have stalled.
+const LINGER: Duration = Duration::from_millis(500);
 
 /// Blocks of one turn: about 60 us.
 const TURN_BLOCKS: usize = 512;
@@ -73,6 +72,9 @@ type Compress = Box<dyn Fn(&mut [Lane<'_>]) + Send + Sync>;
 
 struct Shared {
     kernel: Kernel,
+    threads: usize,
+    /// [`LINGER`], except in tests.
+    linger: Duration,
     compress: Compress,
     state: Mutex<State>,
     work: Condvar,
@@ -86,8 +88,10 @@ struct State {
     ready: VecDeque<u64>,
     /// The number of bodies being hashed by a thread.
     taken: usize,
-    /// The number of bodies that should not wait for a row to fill.
+    /// The number of bodies that must not wait for lanes to fill.
     urgent: usize,
+    /// The number of bodies that have queued a piece since they last settled.
+    active: usize,
     counts: LaneCounts,
     closed: bool,
 }
@@ -96,9 +100,15 @@ struct Body {
     /// `None` while a thread is hashing the body.
     md5: Option<Md5>,
     pieces: VecDeque<Piece>,
+    /// The total length of `pieces`.
+    backlog: usize,
+    /// The backlog at which the next piece has to wait.
+    backlog_max: usize,
     changed: Arc<Notify>,
-    /// Whether a caller is waiting for the queue to drain.
-    awaited: bool,
+    /// Whether it stays urgent until its queue is empty.
+    draining: bool,
+    /// Whether it is counted in [`State::active`].
+    active: bool,
     /// Whether it is counted in [`State::urgent`].
     urgent: bool,
     lost: bool,
@@ -128,11 +138,8 @@ impl Lanes {
         LANES.get_or_init(|| {
             let kernel = Kernel::best();
             let cores = std::thread::available_parallelism().map_or(1, usize::from);
-            // One thread with vector lanes keeps up with the ingest of eight cores.
-            let threads = match kernel {
-                Kernel::Single => cores,
-                Kernel::Avx2 | Kernel::Avx512 => cores.div_ceil(8),
-            };
+            // The other cores receive and encode the bodies; see `schedule`.
+            let threads = cores.div_ceil(2);
             tracing::debug!(kernel = kernel.name(), threads, "starting MD5 threads");
             Self::new(kernel, threads)
         })
@@ -141,18 +148,20 @@ impl Lanes {
     /// Creates separate lanes with `threads` threads, which exit when this is dropped.
     pub fn new(kernel: Kernel, threads: usize) -> Self {
         let compress = move |lanes: &mut [Lane<'_>]| kernel.compress(lanes);
-        Self::with(kernel, Box::new(compress), threads)
+        Self::with(kernel, Box::new(compress), threads, LINGER)
     }
 
-    fn with(kernel: Kernel, compress: Compress, threads: usize) -> Self {
+    fn with(kernel: Kernel, compress: Compress, threads: usize, linger: Duration) -> Self {
         let shared = Arc::new(Shared {
             kernel,
+            threads: threads.max(1),
+            linger,
             compress,
             state: Mutex::default(),
             work: Condvar::new(),
         });
         let mut started = 0;
-        for number in 0..threads.max(1) {
+        for number in 0..shared.threads {
             let thread = std::thread::Builder::new().name(format!("md5-{number}"));
             let of_thread = Arc::clone(&shared);
             match thread.spawn(move || of_thread.serve()) {
@@ -174,8 +183,11 @@ impl Lanes {
         let body = Body {
             md5: Some(md5),
             pieces: VecDeque::new(),
+            backlog: 0,
+            backlog_max: BACKLOG,
             changed: Arc::clone(&changed),
-            awaited: false,
+            draining: false,
+            active: false,
             urgent: false,
             lost: false,
         };
@@ -201,6 +213,14 @@ impl Drop for Lanes {
 }
 
 impl Md5Stream {
+    /// Sets the bytes that may be queued. A longer queue lets the body wait for others to fill the
+    /// lanes, and keeps the thread of a lone body busy.
+    pub fn limit_backlog(&mut self, bytes: usize) {
+        if let Some(body) = self.shared.state.lock().bodies.get_mut(&self.id) {
+            body.backlog_max = bytes.max(1);
+        }
+    }
+
     /// Queues the next bytes, keeping `held` alive until they are hashed. Waits while the queue is
     /// full.
     ///
@@ -210,19 +230,23 @@ impl Md5Stream {
         if bytes.is_empty() {
             return Ok(());
         }
-        self.wait_for(false, |body| body.pieces.len() < PIECES_MAX)
+        self.wait_for(false, |body| body.backlog < body.backlog_max)
             .await?;
         let mut state = self.shared.state.lock();
         let begins = state.ready.is_empty();
         let body = state.bodies.get_mut(&self.id).ok_or(DigestError)?;
         let idle = body.md5.is_some() && body.pieces.is_empty();
+        body.backlog += bytes.len();
         body.pieces.push_back(Piece { bytes, at: 0, held });
+        if !std::mem::replace(&mut body.active, true) {
+            state.active += 1;
+        }
         if idle {
             state.ready.push_back(self.id);
         }
         state.weigh(self.id);
         // The first ready body wakes a thread, which starts the linger timeout.
-        let wake = begins || state.is_due(self.shared.kernel);
+        let wake = begins || self.shared.due(&state) > 0;
         drop(state);
         if wake {
             self.shared.work.notify_one();
@@ -230,13 +254,21 @@ impl Md5Stream {
         Ok(())
     }
 
-    /// Waits until all queued bytes are hashed and released.
+    /// Waits until all queued bytes are hashed and released. Other bodies do not wait for this one
+    /// to fill a lane until it queues bytes again.
     ///
     /// # Errors
     /// When the lanes were shut down or hashing failed.
     pub async fn settle(&mut self) -> Result<(), DigestError> {
         self.wait_for(true, |body| body.pieces.is_empty() && body.md5.is_some())
-            .await
+            .await?;
+        let mut state = self.shared.state.lock();
+        let body = state.bodies.get_mut(&self.id).ok_or(DigestError)?;
+        if std::mem::take(&mut body.active) {
+            state.active -= 1;
+        }
+        self.shared.wake_if_due(&state);
+        Ok(())
     }
 
     /// Returns the MD5 of all bytes.
@@ -255,10 +287,10 @@ impl Md5Stream {
         Ok(md5.flatten().ok_or(DigestError)?.finish())
     }
 
-    /// Waits until the body satisfies `wanted`.
+    /// Waits until the body satisfies `wanted`. With `drain`, its whole queue becomes urgent.
     async fn wait_for(
         &mut self,
-        urgent: bool,
+        drain: bool,
         wanted: impl Fn(&Body) -> bool,
     ) -> Result<(), DigestError> {
         loop {
@@ -269,15 +301,12 @@ impl Md5Stream {
                 if body.lost || closed {
                     return Err(DigestError);
                 }
-                let done = wanted(body);
-                body.awaited = urgent && !done;
-                state.weigh(self.id);
-                if done {
+                if wanted(body) {
                     return Ok(());
                 }
-                if state.is_due(self.shared.kernel) {
-                    self.shared.work.notify_one();
-                }
+                body.draining |= drain;
+                state.weigh(self.id);
+                self.shared.wake_if_due(&state);
             }
             self.changed.notified().await;
         }
@@ -288,11 +317,13 @@ impl Drop for Md5Stream {
     fn drop(&mut self) {
         let mut state = self.shared.state.lock();
         let body = state.bodies.remove(&self.id);
-        if body.as_ref().is_some_and(|body| body.urgent) {
-            state.urgent -= 1;
+        if let Some(body) = &body {
+            state.urgent -= usize::from(body.urgent);
+            state.active -= usize::from(body.active);
         }
         let id = self.id;
         state.ready.retain(|ready| *ready != id);
+        self.shared.wake_if_due(&state);
         drop(state);
         // Drop the pieces outside the lock.
         drop(body);
@@ -305,7 +336,8 @@ impl State {
         let Some(body) = self.bodies.get_mut(&id) else {
             return;
         };
-        let urgent = body.awaited && !body.pieces.is_empty() || body.pieces.len() >= PIECES_URGENT;
+        body.draining &= !body.pieces.is_empty();
+        let urgent = body.draining || body.backlog >= body.backlog_max - body.backlog_max / 4;
         match (std::mem::replace(&mut body.urgent, urgent), urgent) {
             (false, true) => self.urgent += 1,
             (true, false) => self.urgent -= 1,
@@ -313,19 +345,35 @@ impl State {
         }
     }
 
-    /// Whether a thread should begin now.
-    fn is_due(&self, kernel: Kernel) -> bool {
-        let ready = self.ready.len();
-        if ready == 0 || kernel == Kernel::Single || ready >= kernel.row() {
-            return ready > 0;
+    /// Makes the whole queue of every ready body urgent.
+    fn drain_ready(&mut self) {
+        for id in self.ready.clone() {
+            if let Some(body) = self.bodies.get_mut(&id) {
+                body.draining = true;
+            }
+            self.weigh(id);
         }
-        // Waiting for a busy thread to fill its row beats starting a second, half-empty row.
-        let others = self.bodies.len().saturating_sub(self.taken);
-        self.taken == 0 && (self.urgent > 0 || ready >= others)
     }
 }
 
 impl Shared {
+    /// The number of bodies that a free thread takes now.
+    fn due(&self, state: &State) -> usize {
+        let load = Load {
+            active: state.active,
+            ready: state.ready.len(),
+            taken: state.taken,
+            urgent: state.urgent,
+        };
+        load.due(self.kernel, self.threads)
+    }
+
+    fn wake_if_due(&self, state: &State) {
+        if self.due(state) > 0 {
+            self.work.notify_one();
+        }
+    }
+
     fn close(&self) {
         let mut state = self.state.lock();
         state.closed = true;
@@ -338,35 +386,28 @@ impl Shared {
     /// Hashes until the lanes are closed.
     fn serve(&self) {
         let mut jobs: Vec<Job> = Vec::with_capacity(self.kernel.lanes());
-        let mut done: Vec<Piece> = Vec::new();
         while self.take(&mut jobs) {
             let row_blocks = self.run(&mut jobs);
-            self.give_back(&mut jobs, &mut done, row_blocks);
-            // Releasing leases wakes other tasks, so do it outside the lock.
-            done.clear();
+            self.give_back(&mut jobs, row_blocks);
         }
     }
 
     /// Waits for bodies that are due, and takes the next pieces of some; false when closed.
     fn take(&self, jobs: &mut Vec<Job>) -> bool {
         let mut state = self.state.lock();
-        let mut lingered = false;
-        while !state.is_due(self.kernel) {
-            // Only one thread at a time runs an incomplete row.
-            if lingered && !state.ready.is_empty() && state.taken == 0 {
-                break;
-            }
+        while self.due(&state) == 0 {
             if state.closed {
                 return false;
             }
-            lingered = if state.ready.is_empty() || state.taken > 0 {
+            // A busy thread starts the timeout itself after its turn.
+            if state.ready.is_empty() || state.taken > 0 {
                 self.work.wait(&mut state);
-                false
-            } else {
-                self.work.wait_for(&mut state, LINGER).timed_out()
-            };
+            } else if self.work.wait_for(&mut state, self.linger).timed_out() {
+                state.drain_ready();
+            }
         }
-        while jobs.len() < self.kernel.lanes()
+        let due = self.due(&state);
+        while jobs.len() < due
             && let Some(id) = state.ready.pop_front()
         {
             let Some(body) = state.bodies.get_mut(&id) else {
@@ -384,9 +425,7 @@ impl Shared {
         }
         state.taken += jobs.len();
         // There may be enough for another thread.
-        if state.is_due(self.kernel) {
-            self.work.notify_one();
-        }
+        self.wake_if_due(&state);
         true
     }
 
@@ -446,14 +485,15 @@ impl Shared {
         (self.compress)(&mut lanes);
     }
 
-    /// Puts bodies back, those with more pieces at the end of the queue.
-    fn give_back(&self, jobs: &mut Vec<Job>, done: &mut Vec<Piece>, row_blocks: u64) {
+    /// Puts bodies back, those with more pieces at the end of the queue. Hashed pieces are dropped
+    /// under the lock, so that a body that has settled holds nothing.
+    fn give_back(&self, jobs: &mut Vec<Job>, row_blocks: u64) {
         let mut state = self.state.lock();
         state.taken -= jobs.len();
         state.counts.row_blocks += row_blocks;
         for job in jobs.drain(..) {
             let at = job.piece.at;
-            done.push(job.piece);
+            drop(job.piece);
             let State {
                 bodies,
                 ready,
@@ -465,17 +505,19 @@ impl Shared {
             };
             body.md5 = Some(job.md5);
             body.lost |= job.lost;
-            let whole = done.len();
+            let queued = body.pieces.len();
             if body.lost {
-                done.extend(body.pieces.drain(..));
+                body.backlog = 0;
+                body.pieces.clear();
             } else if let Some(first) = body.pieces.front_mut() {
                 counts.bytes += (at - first.at) as u64;
                 first.at = at;
                 if at == first.bytes.len() {
-                    done.extend(body.pieces.pop_front());
+                    body.backlog -= at;
+                    body.pieces.pop_front();
                 }
             }
-            if done.len() > whole {
+            if body.pieces.len() < queued {
                 body.changed.notify_one();
             }
             if !body.pieces.is_empty() {

@@ -8,6 +8,9 @@ use proptest::prelude::*;
 
 use super::*;
 
+/// The pieces that fill a queue in the tests of its limit.
+const PIECES_MAX: usize = 4;
+
 fn noise(len: usize, seed: usize) -> Bytes {
     let byte = |at: usize| (at.wrapping_mul(31) ^ at >> 7 ^ seed.wrapping_mul(73)) as u8;
     (0..len).map(byte).collect()
@@ -78,6 +81,7 @@ proptest! {
             }
             let state = lanes.shared.state.lock();
             prop_assert_eq!((state.bodies.len(), state.ready.len(), state.urgent), (0, 0, 0));
+            prop_assert_eq!(state.active, 0);
         }
     }
 }
@@ -100,6 +104,98 @@ fn many_bodies_share_rows_and_a_lone_one_waits_for_none() {
     );
 }
 
+/// Lanes with one thread that never stops waiting for them to fill.
+fn patient_lanes() -> Lanes {
+    let compress = |lanes: &mut [Lane<'_>]| Kernel::best().compress(lanes);
+    let linger = Duration::from_secs(3600);
+    Lanes::with(Kernel::best(), Box::new(compress), 1, linger)
+}
+
+/// Opens a stream that counts as active and has nothing queued.
+async fn active_stream(lanes: &Lanes) -> Md5Stream {
+    let mut stream = lanes.open(Md5::default());
+    stream.limit_backlog(16 << 20);
+    stream.push(noise(BLOCK, 0), None).await.unwrap();
+    let drained = stream.wait_for(true, |body| body.pieces.is_empty());
+    drained.await.unwrap();
+    stream
+}
+
+async fn until_hashed(lanes: &Lanes, bytes: usize) {
+    crate::path::tests::until(|| lanes.counts().bytes == bytes as u64).await;
+}
+
+#[tokio::test]
+async fn bodies_that_arrive_one_after_the_other_share_rows() {
+    let lanes = patient_lanes();
+    let mut streams = Vec::new();
+    for _ in 0..Kernel::best().row() {
+        streams.push(active_stream(&lanes).await);
+    }
+    let (before, piece) = (lanes.counts(), noise(256 << 10, 1));
+    for stream in &mut streams {
+        for _ in 0..8 {
+            stream.push(piece.clone(), None).await.unwrap();
+        }
+        // Gives the thread the opportunity to start too early.
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    let expected = reference(&[noise(BLOCK, 0).to_vec(), piece.repeat(8)].concat());
+    for digest in join_all(streams.into_iter().map(Md5Stream::finish)).await {
+        assert_eq!(digest, Ok(expected));
+    }
+    // One row starts at three quarters of the bodies, and another takes the rest.
+    let blocks = lanes.counts().row_blocks - before.row_blocks;
+    assert!(blocks <= (2 * 8 * piece.len() / BLOCK) as u64, "{blocks}");
+}
+
+#[tokio::test]
+async fn a_body_is_hashed_unasked_once_the_others_have_settled_or_left() {
+    let lanes = patient_lanes();
+    let mut paused = active_stream(&lanes).await;
+    let mut stream = active_stream(&lanes).await;
+    stream.push(noise(10 * BLOCK, 1), None).await.unwrap();
+    paused.settle().await.unwrap();
+    until_hashed(&lanes, 12 * BLOCK).await;
+
+    let gone = active_stream(&lanes).await;
+    stream.push(noise(10 * BLOCK, 1), None).await.unwrap();
+    drop(gone);
+    until_hashed(&lanes, 23 * BLOCK).await;
+}
+
+#[tokio::test]
+async fn a_full_queue_does_not_wait_for_other_bodies() {
+    let lanes = patient_lanes();
+    let _idle = active_stream(&lanes).await;
+    let pieces = vec![noise(BACKLOG / 4, 1); 12];
+    assert_eq!(hash(&lanes, &pieces).await, Ok(reference(&pieces.concat())));
+}
+
+#[tokio::test]
+async fn the_queue_of_a_stalled_body_is_hashed_in_the_end() {
+    let lanes = Lanes::new(Kernel::best(), 1);
+    let _idle = active_stream(&lanes).await;
+    let mut stalled = active_stream(&lanes).await;
+    let piece = noise(1 << 20, 1);
+    stalled.push(piece, None).await.unwrap();
+    until_hashed(&lanes, 2 * BLOCK + (1 << 20)).await;
+}
+
+#[test]
+fn a_lone_body_per_thread_is_hashed_in_parallel() {
+    let both = Arc::new(std::sync::Barrier::new(2));
+    let compress = move |lanes: &mut [Lane<'_>]| {
+        both.wait();
+        Kernel::best().compress(lanes);
+    };
+    let lanes = Lanes::with(Kernel::best(), Box::new(compress), 2, LINGER);
+    let body = [noise(10 * BLOCK, 1)];
+    let digests = runtime().block_on(join_all([hash(&lanes, &body), hash(&lanes, &body)]));
+    assert_eq!(digests, [Ok(reference(&body[0])); 2]);
+    assert_eq!(lanes.counts().row_blocks, 20);
+}
+
 /// Something that is held until a piece is hashed or given up.
 struct Counted(Arc<AtomicUsize>);
 
@@ -117,10 +213,11 @@ fn a_body_waits_when_too_many_of_its_pieces_do_and_holds_nothing_when_it_is_gone
         let _ = hold.lock().recv();
         Kernel::Single.compress(lanes);
     };
-    let lanes = Lanes::with(Kernel::Single, Box::new(compress), 1);
+    let lanes = Lanes::with(Kernel::Single, Box::new(compress), 1, LINGER);
     let gone = Arc::new(AtomicUsize::new(0));
     runtime().block_on(async {
         let mut stream = lanes.open(Md5::default());
+        stream.limit_backlog(PIECES_MAX * 100);
         let held = || -> PieceGuard { Some(Arc::new(Counted(Arc::clone(&gone)))) };
         for _ in 0..PIECES_MAX {
             stream.push(noise(100, 1), held()).await.unwrap();
@@ -147,6 +244,7 @@ fn a_short_body_does_not_wait_for_the_end_of_long_ones() {
     let lanes = Lanes::new(Kernel::Single, 1);
     runtime().block_on(async {
         let mut long = lanes.open(Md5::default());
+        long.limit_backlog(PIECES_MAX * (8 << 20));
         for _ in 0..PIECES_MAX {
             long.push(noise(8 << 20, 1), None).await.unwrap();
         }
@@ -168,7 +266,7 @@ fn a_panic_loses_one_body_and_no_other() {
             "poison"
         );
     };
-    let lanes = Lanes::with(Kernel::best(), Box::new(compress), 1);
+    let lanes = Lanes::with(Kernel::best(), Box::new(compress), 1, LINGER);
     let poison = vec![noise(6400, 9), Bytes::from(vec![0xee; 6400])];
     let mut bodies: Vec<Vec<Bytes>> = (0..10).map(|at| vec![noise(6400, at); 3]).collect();
     bodies.insert(4, poison);
