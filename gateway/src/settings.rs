@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use enfilade_placement::Profile;
 
+use crate::path::SHARED_CHUNKS;
+
 /// Settings of the data path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PathSettings {
@@ -18,7 +20,7 @@ pub struct PathSettings {
     pub small_spared: u64,
     /// Bytes of fragments in one append to one member: one log record and one sync's worth.
     pub run_bytes: u64,
-    /// The most concurrent appends of one body.
+    /// The most runs of one body that are being filled or appended.
     pub runs_in_flight: usize,
     /// The memory budget of all in-flight uploads, in bytes (PROTOCOLS 16).
     pub write_budget: u64,
@@ -43,7 +45,7 @@ pub struct PathSettings {
     pub read_deadline: Duration,
     /// The most fragment bytes requested from one member at once.
     pub read_bytes: u64,
-    /// Groups of stripes of one read that are fetched ahead of the client.
+    /// The most groups of stripes of one read that are fetched ahead of the client.
     pub groups_ahead: usize,
     /// The interval between read watermark reports to the root leader (PROTOCOLS 20).
     pub reads_told: Duration,
@@ -63,7 +65,7 @@ impl Default for PathSettings {
             small_limit: 64 << 10,
             small_spared: 16 << 10,
             run_bytes: MIB,
-            runs_in_flight: 2,
+            runs_in_flight: 6,
             // 256 MiB per process, of which reads get a quarter, and Raft and repair an eighth.
             write_budget: 160 * MIB,
             read_budget: 64 * MIB,
@@ -76,7 +78,7 @@ impl Default for PathSettings {
             shun_time: Duration::from_secs(5),
             read_deadline: Duration::from_secs(10),
             read_bytes: MIB / 2,
-            groups_ahead: 2,
+            groups_ahead: 4,
             reads_told: Duration::from_secs(5),
             hedge_start: Duration::from_millis(300),
             hedge_min: Duration::from_millis(100),
@@ -86,6 +88,13 @@ impl Default for PathSettings {
 }
 
 impl PathSettings {
+    /// The memory, in addition to the read budget, of buffers that downloads have handed to their
+    /// connections without a copy.
+    pub fn sending_memory(&self) -> u64 {
+        let least = self.read_bytes.saturating_mul(SHARED_CHUNKS as u64);
+        least.max(self.read_budget / 2)
+    }
+
     /// The largest non-inline body that is stored in one data fragment (PROTOCOLS 17). The
     /// shortened code stores `m (k-1) / k` extra bytes per byte and uses `k - 1` fewer drives.
     pub(crate) fn small_limit_of(&self, profile: Profile) -> u64 {

@@ -5,6 +5,8 @@ mod memory;
 mod missing;
 mod objects;
 mod owners;
+mod pacing;
+mod pipeline;
 mod random;
 mod speed;
 pub(crate) mod switched;

@@ -38,6 +38,8 @@ pub(crate) struct DigestChain {
     asked: Option<ChecksumAlgorithm>,
     crcs: Crcs,
     md5: Option<Md5Chain>,
+    /// The limit for the MD5 backlog, until it is passed on with the next piece.
+    backlog: Option<usize>,
     sha: Option<ShaChain>,
 }
 
@@ -62,8 +64,14 @@ impl DigestChain {
             asked: wanted.asked,
             crcs: wanted.crcs().finish(),
             md5: wanted.md5.then(|| Md5Chain::Here(Box::default())),
+            backlog: None,
             sha: sha.map(|sha| ShaChain::new(sha, compute)),
         }
+    }
+
+    /// Sets the bytes that may wait for MD5.
+    pub(super) fn limit_backlog(&mut self, bytes: u64) {
+        self.backlog = usize::try_from(bytes).ok();
     }
 
     /// Queues the next bytes for every digest except the CRCs. Waits only when the backlog is full.
@@ -75,15 +83,19 @@ impl DigestChain {
         bytes: Bytes,
         lease: Option<Arc<Lease>>,
     ) -> Result<(), WriteError> {
-        if let Some(sha) = &mut self.sha {
-            sha.push((bytes.clone(), lease.clone())).await?;
-        }
+        // MD5 is the slowest digest, so it gets the bytes first.
         match &mut self.md5 {
             None => {}
             Some(Md5Chain::Here(md5)) if bytes.len() <= HERE_MAX => md5.update(&bytes),
-            Some(chain) => chain.post(bytes, lease).await?,
+            Some(chain) => {
+                let piece = (bytes.clone(), lease.clone());
+                chain.post(piece, self.backlog.take()).await?;
+            }
         }
-        Ok(())
+        match &mut self.sha {
+            Some(sha) => sha.push((bytes, lease)).await,
+            None => Ok(()),
+        }
     }
 
     /// Appends the CRCs of the next piece.
@@ -133,13 +145,20 @@ impl DigestChain {
 
 impl Md5Chain {
     /// Posts bytes to the lanes.
-    async fn post(&mut self, bytes: Bytes, lease: Option<Arc<Lease>>) -> Result<(), WriteError> {
+    async fn post(
+        &mut self,
+        (bytes, lease): Piece,
+        backlog: Option<usize>,
+    ) -> Result<(), WriteError> {
         if let Self::Here(md5) = self {
             *self = Self::Lanes(Lanes::shared().open(std::mem::take(md5)));
         }
         match self {
             Self::Here(md5) => md5.update(&bytes),
             Self::Lanes(stream) => {
+                if let Some(backlog) = backlog {
+                    stream.limit_backlog(backlog);
+                }
                 let held = lease.map(|lease| lease as Arc<dyn Send + Sync>);
                 let posted = stream.push(bytes, held).await;
                 posted.map_err(|_| ended_early())?;

@@ -3,6 +3,7 @@
 pub(super) mod append;
 pub(super) mod digests;
 pub(super) mod marks;
+mod pace;
 pub(super) mod put;
 pub(super) mod run;
 pub(super) mod sealing;

@@ -1,31 +1,36 @@
 //! Streams a body into a blob, stored inline or in volumes.
 //!
-//! Memory is leased for a whole run before its bytes are read, or for one stripe when the budget is
-//! low. A slow body releases its lease and is buffered stripe by stripe under a separate budget
-//! (PROTOCOLS 16). Encoding and digests run on other threads, in parallel with each other and with
-//! the reading of the next stripe.
+//! Memory is leased for a whole run before its bytes are read; `pace` derives the length and number
+//! of runs from the body's share of the budget. A slow body releases its lease and is buffered
+//! stripe by stripe under a separate budget (PROTOCOLS 16). A stripe is encoded where it was
+//! filled, while it is in that core's cache, unless it is large. MD5 and SHA run on other threads.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use enfilade_cluster::api::record::{Blob, Layout, Place};
 use enfilade_placement::{BlobId, Profile, VolumeId};
-use enfilade_storage_node::api::append::APPEND_BYTES_MAX;
 use enfilade_storage_node::erasure::{Codec, ErasureError};
+use enfilade_storage_node::pool::Buffer;
 use tokio::task::JoinHandle;
 
 use super::digests::{DigestChain, DigestSelection};
-use super::run::{Run, Stripe, pad};
+use super::pace::Pace;
+use super::run::{Padded, Run, Stripe};
 use super::source::{FillOutcome, Source};
 use super::window::{Window, ended_early};
 use crate::digest::crc::Crcs;
 use crate::path::Inner;
-use crate::path::budget::{CONTENDED_PATIENCE, Lease};
+use crate::path::budget::{CONTENDED_PATIENCE, Lease, Share};
 use crate::path::shape::Shape;
 use crate::path::types::{BodyError, SPILLING, STORAGE_FULL, WriteBody, WriteError, Written};
 use crate::settings::PathSettings;
 use crate::tiering::rules::expects_space;
+
+/// A stripe whose fragments total at most this many bytes is encoded by the body's own task. That
+/// takes a few hundred microseconds at most, and saves two thread handoffs and the cache misses.
+const ENCODE_HERE_MAX: usize = 1 << 20;
 
 /// Writes a body; see [`super::DataPath::write`].
 pub(crate) async fn write(inner: Arc<Inner>, body: WriteBody) -> Result<Written, WriteError> {
@@ -73,7 +78,8 @@ async fn write_blob(inner: Arc<Inner>, body: WriteBody) -> Result<Written, Write
         until,
         inline_limit,
         next_stripe: 0,
-        partial: BytesMut::new(),
+        partial: Buffer::default(),
+        share: None,
         slow: false,
     };
     let mut window = Window::new(inner, body.owner, profile);
@@ -104,7 +110,9 @@ struct Assembler {
     inline_limit: u64,
     next_stripe: u32,
     /// The stripe that is being filled.
-    partial: BytesMut,
+    partial: Buffer,
+    /// Absent while the body is slow, and for a body of one stripe.
+    share: Option<Share>,
     /// Whether the body is too slow to be read under a lease of the write budget.
     slow: bool,
 }
@@ -122,11 +130,21 @@ enum AssemblyStep {
 
 /// A run that is being assembled.
 struct OpenRun {
-    lease: Arc<Lease>,
-    /// The number of stripes that the lease covers.
+    /// Covers the run, except for the data of its closed stripes.
+    lease: Lease,
+    /// The most stripes of the run.
     capacity: usize,
     volume: Option<VolumeId>,
-    stripes: Vec<JoinHandle<Result<(Stripe, Crcs), ErasureError>>>,
+    stripes: Vec<Encoding>,
+}
+
+/// A stripe and the CRCs of its data.
+type Encoded = Result<(Stripe, Crcs), ErasureError>;
+
+/// The encoding of a closed stripe.
+enum Encoding {
+    Done(Encoded),
+    Running(JoinHandle<Encoded>),
 }
 
 impl Assembler {
@@ -141,7 +159,7 @@ impl Assembler {
         let (lease, capacity) = self.lease(window).await?;
         let stripes = Vec::with_capacity(capacity);
         let mut open = OpenRun {
-            lease: Arc::new(lease),
+            lease,
             capacity,
             volume: None,
             stripes,
@@ -162,7 +180,7 @@ impl Assembler {
                     return Err(took_too_long());
                 }
                 if clock.now() >= slow_at || self.inner.write_budget.is_contended() {
-                    self.slow_down(&open).await?;
+                    self.slow_down().await?;
                     break;
                 }
                 continue;
@@ -191,23 +209,20 @@ impl Assembler {
         usize::try_from(want).expect("a stripe is at most 100 MiB")
     }
 
-    /// Leases memory for the next run: the rest of the body up to a full run, or one stripe when
-    /// the budget is low. Waits only while this body holds no lease.
+    /// Leases memory for the next run, which is halved until it fits into the budget. Waits for
+    /// budget only while this body holds no lease.
     async fn lease(&mut self, window: &mut Window) -> Result<(Lease, usize), WriteError> {
+        let wanted = self.admit_run(window).await?;
         let budget = &self.inner.write_budget;
         let stripe = self.stripe_bytes();
-        let stripes = if self.slow { 1 } else { self.stripes_wanted() };
         let one = self
             .source
             .left()
             .map_or(stripe, |left| self.bytes_for(left));
-        let all = if stripes == 1 {
-            one
-        } else {
-            stripe * stripes as u64
-        };
-        let lease = budget.lease_ample(all).map(|lease| (lease, stripes));
-        let lease = lease.or_else(|| budget.lease_now(one).map(|lease| (lease, 1)));
+        let lease = std::iter::successors(Some(wanted), |stripes| Some(stripes / 2))
+            .take_while(|stripes| *stripes > 1)
+            .find_map(|stripes| Some((budget.lease_ample(stripe * stripes as u64)?, stripes)))
+            .or_else(|| budget.lease_now(one).map(|lease| (lease, 1)));
         if let Some((lease, stripes)) = lease {
             self.reserve();
             return Ok((lease, stripes));
@@ -223,20 +238,25 @@ impl Assembler {
         Ok((lease, 1))
     }
 
-    /// The preferred number of stripes in the next run.
-    fn stripes_wanted(&self) -> usize {
-        let unit = u64::from(self.profile.unit());
-        let settings = self.settings();
-        let by_member = settings.run_bytes.min(APPEND_BYTES_MAX as u64) / unit;
-        let by_budget = settings.write_budget / 8 / self.stripe_bytes();
+    /// Waits until the body's share has room for another run, and returns its most stripes.
+    async fn admit_run(&mut self, window: &mut Window) -> Result<usize, WriteError> {
         let by_body = match self.source.left() {
             Some(left) => left.div_ceil(self.profile.stripe_len()),
             // The body may be small, so read only its first stripe.
             None if self.next_stripe == 0 => 1,
             None => u64::MAX,
         };
-        let stripes = by_member.min(by_budget).min(by_body).max(1);
-        usize::try_from(stripes).expect("at most 4 MiB / 4 KiB")
+        if self.slow || (by_body <= 1 && self.next_stripe == 0) {
+            return Ok(1);
+        }
+        let inner = &self.inner;
+        let share = self.share.get_or_insert_with(|| inner.write_budget.share());
+        let drives = inner.view.root().topology.drives.len();
+        let pace = Pace::new(&inner.settings, self.profile, share.bytes(), drives);
+        self.digests.limit_backlog(pace.backlog);
+        window.make_room(pace.runs).await?;
+        let stripes = pace.stripes.min(by_body).max(1);
+        Ok(usize::try_from(stripes).expect("at most 4 MiB / 4 KiB"))
     }
 
     /// Bytes of all fragments of a full stripe.
@@ -275,8 +295,9 @@ impl Assembler {
         let len = self.profile.stripe_len();
         let data = self.source.left().map_or(len, |left| len.min(left));
         let padded = u64::from(self.profile.unit_for(data)) * self.profile.k() as u64;
-        self.partial
-            .reserve(usize::try_from(padded.max(data)).expect("at most 100 MiB"));
+        debug_assert!(self.partial.is_empty());
+        let capacity = usize::try_from(padded.max(data)).expect("at most 100 MiB");
+        self.partial = Buffer::with_capacity(capacity);
     }
 
     fn shape(&self, layout: Layout) -> Shape {
@@ -289,15 +310,13 @@ impl Assembler {
 
     /// Ends a run that takes too long. Its complete stripes will be appended, and the incomplete
     /// one moves from the write budget to the slow budget.
-    async fn slow_down(&mut self, open: &OpenRun) -> Result<(), WriteError> {
+    async fn slow_down(&mut self) -> Result<(), WriteError> {
         self.slow = true;
+        self.share = None;
         let partial = std::mem::take(&mut self.partial);
         let budget = (&self.inner.slow_budget, self.inner.settings.run_fill_time);
         let clock = &*self.inner.env.clock;
-        self.source.put_back(&partial, budget, clock).await?;
-        open.lease
-            .shrink_to(self.stripe_bytes() * open.stripes.len() as u64);
-        Ok(())
+        self.source.put_back(&partial, budget, clock).await
     }
 
     /// Waits, without any write budget, until the next stripe of a slow body has arrived.
@@ -323,10 +342,11 @@ impl Assembler {
         let inline = self.next_stripe == 0
             && self.source.is_ended()
             && self.partial.len() as u64 <= self.inline_limit;
-        inline.then(|| std::mem::take(&mut self.partial).freeze())
+        // The record outlives the request, so it must not keep a buffer of the pool.
+        inline.then(|| Bytes::copy_from_slice(&std::mem::take(&mut self.partial)))
     }
 
-    /// Starts encoding the filled stripe.
+    /// Encodes the filled stripe, or starts to, and queues it for the digests.
     async fn close_stripe(
         &mut self,
         open: &mut OpenRun,
@@ -347,8 +367,9 @@ impl Assembler {
         open.volume = Some(volume);
         let data = std::mem::take(&mut self.partial);
         let len = data.len();
-        let padded = pad(shape, data);
-        let bytes = padded.0.slice(..len);
+        let padded = Padded::new(shape, data, &open.lease);
+        let (bytes, lease) = (padded.bytes.slice(..len), padded.lease.clone());
+        let here = padded.bytes.len() / shape.needed() * shape.stored().count() <= ENCODE_HERE_MAX;
         let (codec, number) = (self.codec.clone(), self.next_stripe);
         let too_long = WriteError::TooLong(u64::from(u32::MAX) * self.profile.stripe_len());
         self.next_stripe = number.checked_add(1).ok_or(too_long)?;
@@ -359,10 +380,11 @@ impl Assembler {
             crcs.update(&of_crcs);
             Ok((stripe, crcs.finish()))
         };
-        open.stripes.push(self.inner.coding.run(encode).await);
-        self.digests
-            .push(bytes, Some(Arc::clone(&open.lease)))
-            .await?;
+        open.stripes.push(match here {
+            true => Encoding::Done(encode()),
+            false => Encoding::Running(self.inner.coding.run(encode).await),
+        });
+        self.digests.push(bytes, lease).await?;
         if open.stripes.len() < open.capacity && !self.source.is_ended() {
             self.reserve();
         }
@@ -379,18 +401,24 @@ impl Assembler {
         };
         let mut stripes = Vec::with_capacity(open.stripes.len());
         for stripe in open.stripes {
-            let stripe = stripe.await.map_err(|_| ended_early())?;
+            let stripe = match stripe {
+                Encoding::Done(stripe) => stripe,
+                Encoding::Running(job) => job.await.map_err(|_| ended_early())?,
+            };
             let (stripe, crcs) = stripe.map_err(|error| refused(&error))?;
             self.digests.add_crcs(&crcs);
             stripes.push(stripe);
         }
         let shape = self.shape(self.layout.unwrap_or(Layout::Full));
-        Ok(AssemblyStep::Run(Run {
+        let run = Run {
             shape,
             volume,
             stripes,
-            lease: open.lease,
-        }))
+            lease: Arc::new(open.lease),
+        };
+        let parity = self.profile.m() as u64 * run.member_bytes();
+        run.lease.shrink_to(parity);
+        Ok(AssemblyStep::Run(run))
     }
 
     /// Waits for all runs and digests.
@@ -401,6 +429,7 @@ impl Assembler {
             self.digests.add_crcs(&crcs.finish());
             self.digests.push(inline.clone(), None).await?;
         }
+        // MD5 is awaited last: until then it may wait for other bodies to fill its lanes.
         window.settle().await?;
         let digests = self.digests.finish().await?;
         let place = match self.layout {

@@ -2,25 +2,33 @@
 
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use enfilade_cluster::api::record::Layout;
 use enfilade_placement::VolumeId;
 use enfilade_storage_node::api::append::FragmentHeader;
 use enfilade_storage_node::erasure::checksum::fragment_checksums;
 use enfilade_storage_node::erasure::{Codec, ErasureError};
+use enfilade_storage_node::pool::Buffer;
 
 use crate::path::budget::Lease;
 use crate::path::shape::Shape;
 
-/// One stripe, encoded. Its data is the body's bytes as they were copied out of the stream, padded
-/// with zeros; fragments are slices of it and of the parity.
+/// The body's bytes of one stripe, padded with zeros to whole fragments.
+#[derive(Clone)]
+pub(super) struct Padded {
+    pub(super) bytes: Bytes,
+    /// Bytes of each fragment.
+    unit: u32,
+    /// Covers `bytes`. The digests hold it too, until they have hashed them.
+    pub(super) lease: Option<Arc<Lease>>,
+}
+
+/// One stripe, encoded. Its fragments are slices of the data and of the parity.
 #[derive(Clone)]
 pub(crate) struct Stripe {
     /// Its number within the blob.
     pub(crate) number: u32,
-    /// Bytes of each fragment.
-    unit: u32,
-    data: Bytes,
+    data: Padded,
     parity: Bytes,
     /// For each member that stores a fragment, in order: its checksums.
     headers: Vec<FragmentHeader>,
@@ -34,46 +42,51 @@ pub(crate) struct Run {
     pub(crate) volume: VolumeId,
     /// The stripes; at least one.
     pub(crate) stripes: Vec<Stripe>,
-    /// The run's share of the memory budget. The digests hold it too, until they have hashed the
-    /// bytes.
+    /// Covers the parity of the stripes.
     pub(crate) lease: Arc<Lease>,
 }
 
-/// The bytes of a stripe, padded with zeros to whole fragments, and the length of a fragment.
-pub(super) fn pad(shape: Shape, mut data: BytesMut) -> (Bytes, u32) {
-    let unit = shape.unit_for(data.len() as u64);
-    data.resize(shape.needed() * unit as usize, 0);
-    (data.freeze(), unit)
+impl Padded {
+    /// Pads `data`, and takes its part out of the lease of its run.
+    pub(super) fn new(shape: Shape, mut data: Buffer, run: &Lease) -> Self {
+        let unit = shape.unit_for(data.len() as u64);
+        data.resize(shape.needed() * unit as usize, 0);
+        Self {
+            lease: run.split(data.len() as u64).map(Arc::new),
+            bytes: data.freeze(),
+            unit,
+        }
+    }
 }
 
 impl Stripe {
     /// Encodes padded data, and computes the checksums in the same pass (PROTOCOLS 18).
     ///
     /// # Errors
-    /// Never for data returned by [`pad`].
-    pub(crate) fn encode(
+    /// Never for data that was padded for `shape`.
+    pub(super) fn encode(
         codec: &Codec,
         shape: Shape,
         volume: VolumeId,
         number: u32,
-        (data, unit): (Bytes, u32),
+        data: Padded,
     ) -> Result<Self, ErasureError> {
-        let len = unit as usize;
-        let mut parity = BytesMut::zeroed(shape.profile.m() * len);
+        let len = data.unit as usize;
+        // The codec sets every byte of its outputs.
+        let mut parity = Buffer::for_overwrite(shape.profile.m() * len);
         let mut outputs: Vec<&mut [u8]> = parity.chunks_mut(len).collect();
         match shape.layout {
             Layout::Full => {
-                let fragments: Vec<&[u8]> = data.chunks(len).collect();
+                let fragments: Vec<&[u8]> = data.bytes.chunks(len).collect();
                 codec.encode(&fragments, &mut outputs)?;
             }
             Layout::Shortened => {
-                codec.encode_shortened(shape.short_index(), &data, &mut outputs)?;
+                codec.encode_shortened(shape.short_index(), &data.bytes, &mut outputs)?;
             }
         }
         let parity = parity.freeze();
         let mut stripe = Self {
             number,
-            unit,
             data,
             parity,
             headers: Vec::new(),
@@ -84,17 +97,17 @@ impl Stripe {
 
     /// The fragments that members store, in order of their members.
     fn fragments(&self) -> impl Iterator<Item = Bytes> + '_ {
-        let unit = self.unit as usize;
+        let unit = self.data.unit as usize;
         let cut = move |bytes: &Bytes| {
             let bytes = bytes.clone();
             (0..bytes.len() / unit).map(move |index| bytes.slice(index * unit..(index + 1) * unit))
         };
-        cut(&self.data).chain(cut(&self.parity))
+        cut(&self.data.bytes).chain(cut(&self.parity))
     }
 
     fn checksums(&self, shape: Shape, volume: VolumeId) -> Vec<FragmentHeader> {
         let header = |(member, fragment): (usize, Bytes)| FragmentHeader {
-            len: self.unit,
+            len: self.data.unit,
             checksums: {
                 let seed = shape.seed(volume, self.number, member);
                 fragment_checksums(seed, &fragment).collect()
@@ -133,7 +146,7 @@ impl Run {
     pub(super) fn member_bytes(&self) -> u64 {
         self.stripes
             .iter()
-            .map(|stripe| u64::from(stripe.unit))
+            .map(|stripe| u64::from(stripe.data.unit))
             .sum()
     }
 

@@ -15,18 +15,21 @@ use bytes::{Bytes, BytesMut};
 use crc_fast::Digest;
 use enfilade_cluster::api::record::ChecksumAlgorithm;
 use enfilade_crypto::frame::{PLAIN_LEN, Sealer, stored_len};
+use enfilade_storage_node::pool::Buffer;
 use futures::{StreamExt, stream};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::digests::{DigestChain, DigestSelection};
+use super::pace::BACKLOG_MAX;
 use super::put::{self, took_too_long};
 use super::source::{FillOutcome, Source};
 use super::window::ended_early;
 use crate::digest::Digests;
 use crate::digest::crc::Crc;
+use crate::digest::crc64::Crc64;
 use crate::path::Inner;
-use crate::path::budget::{CONTENDED_PATIENCE, Lease, guarded};
+use crate::path::budget::{CONTENDED_PATIENCE, Lease, Share, guarded};
 use crate::path::types::{BodyDigests, WriteBody, WriteError, Written};
 
 const FRAME: usize = PLAIN_LEN as usize;
@@ -50,8 +53,9 @@ pub(crate) async fn write(
         source: Source::new(body.body, body.len, body.len_max)?,
         asked: body.digest,
         crc: crc.map(|crc| (crc, crc.begin())),
-        crc64: crc64.then(|| Crc::Crc64Nvme.begin()),
+        crc64: crc64.then(Crc64::default),
         digests: DigestChain::new(wanted, inner.digesting.clone()),
+        share: None,
         until: inner.env.clock.now() + inner.settings.body_time_max,
         inner: Arc::clone(&inner),
     };
@@ -84,9 +88,11 @@ struct SealingStage {
     asked: Option<ChecksumAlgorithm>,
     /// Set if `asked` is a CRC.
     crc: Option<(Crc, Digest)>,
-    crc64: Option<Digest>,
+    crc64: Option<Crc64>,
     /// For MD5 and SHA.
     digests: DigestChain,
+    /// Absent while the body is slow.
+    share: Option<Share>,
     /// The deadline for the whole body.
     until: Duration,
 }
@@ -119,7 +125,7 @@ impl SealingStage {
         let crc = self.crc.map(|(kind, crc)| kind.to_bytes(crc.finalize()));
         Ok(BodyDigests {
             md5,
-            crc64: self.crc64.map(|crc| crc.finalize()),
+            crc64: self.crc64.map(Crc64::value),
             asked: asked.or(self.asked.zip(crc)),
         })
     }
@@ -130,25 +136,28 @@ impl SealingStage {
         let want = self.source.left().map_or(batch, |left| left.min(batch)) as usize;
         let lease = self.lease(cost(want)).await?;
         let clock = &*self.inner.env.clock;
-        let mut plain = BytesMut::with_capacity(want);
+        let mut plain = Buffer::with_capacity(want);
         let slow_at = clock.now() + CONTENDED_PATIENCE;
-        if self.source.fill(&mut plain, want, clock, slow_at).await? == FillOutcome::Slow {
-            let want = plain.len().max(1).next_multiple_of(FRAME).min(want);
-            let received = std::mem::replace(&mut plain, BytesMut::with_capacity(want));
-            plain.extend_from_slice(&received);
-            drop(received);
-            lease.shrink_to(cost(want));
-            self.digests.settle().await?;
-            if self
-                .source
-                .fill(&mut plain, want, clock, self.until)
-                .await?
-                == FillOutcome::Slow
-            {
-                return Err(took_too_long());
-            }
+        if self.source.fill(&mut plain, want, clock, slow_at).await? != FillOutcome::Slow {
+            let budget = &self.inner.sealing_budget;
+            let share = self.share.get_or_insert_with(|| budget.share());
+            // The lease of a batch is twice its length.
+            let backlog = (share.bytes() / 2).min(BACKLOG_MAX);
+            self.digests.limit_backlog(backlog);
+            return Ok((plain.freeze(), Arc::new(lease)));
         }
-        Ok((plain.freeze(), Arc::new(lease)))
+        self.share = None;
+        let want = plain.len().max(1).next_multiple_of(FRAME).min(want);
+        let mut frames = BytesMut::with_capacity(want);
+        frames.extend_from_slice(&plain);
+        drop(plain);
+        lease.shrink_to(cost(want));
+        self.digests.settle().await?;
+        let filled = self.source.fill(&mut frames, want, clock, self.until);
+        if filled.await? == FillOutcome::Slow {
+            return Err(took_too_long());
+        }
+        Ok((frames.freeze(), Arc::new(lease)))
     }
 
     /// Waits for budget only after the digests have released this body's earlier batches.

@@ -1,10 +1,12 @@
 //! The body of a write, cut into stripes as it arrives.
 
 use std::collections::VecDeque;
+use std::ops::Deref;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use enfilade_cluster::env::Clock;
+use enfilade_storage_node::pool::Buffer;
 use futures::StreamExt;
 
 use crate::path::budget::{Budget, guarded};
@@ -25,6 +27,24 @@ pub(crate) struct Source {
     len_max: u64,
     received: u64,
     ended: bool,
+}
+
+/// A buffer that takes the bytes of a body. Slow bodies use the heap, because their buffers would
+/// keep the pool from reusing its pages.
+pub(super) trait Sink: Deref<Target = [u8]> {
+    fn append(&mut self, bytes: &[u8]);
+}
+
+impl Sink for Buffer {
+    fn append(&mut self, bytes: &[u8]) {
+        self.extend_from_slice(bytes);
+    }
+}
+
+impl Sink for BytesMut {
+    fn append(&mut self, bytes: &[u8]) {
+        self.extend_from_slice(bytes);
+    }
 }
 
 /// Why [`Source::fill`] returned.
@@ -84,7 +104,7 @@ impl Source {
     /// When the body is interrupted, differs from its declared length or exceeds the limit.
     pub(super) async fn fill(
         &mut self,
-        into: &mut BytesMut,
+        into: &mut impl Sink,
         want: usize,
         clock: &dyn Clock,
         until: Duration,
@@ -92,7 +112,7 @@ impl Source {
         while into.len() < want
             && let Some(mut block) = self.buffered.pop_front()
         {
-            into.extend_from_slice(&block.split_to(block.len().min(want - into.len())));
+            into.append(&block.split_to(block.len().min(want - into.len())));
             if !block.is_empty() {
                 self.buffered.push_front(block);
             }
@@ -151,7 +171,7 @@ impl Source {
     /// As [`Source::fill`], for the bytes that follow the buffered ones.
     async fn receive(
         &mut self,
-        into: &mut BytesMut,
+        into: &mut impl Sink,
         want: usize,
         clock: &dyn Clock,
         until: Duration,
@@ -159,7 +179,9 @@ impl Source {
         loop {
             let room = want.saturating_sub(into.len());
             let piece = self.rest.split_to(room.min(self.rest.len()));
-            into.extend_from_slice(&piece);
+            into.append(&piece);
+            // The connection reuses its read buffer only if no piece of it is left.
+            drop(piece);
             if into.len() >= want {
                 return Ok(FillOutcome::Full);
             }

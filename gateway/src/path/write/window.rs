@@ -1,9 +1,10 @@
 //! The in-flight appends of one body, and the extents of those that completed.
 //!
-//! Runs complete in order. When one fails, it and all later runs move to another volume, so no
-//! stripe is acknowledged with fewer fragments than its profile requires (promise P3). Every run
-//! carries the owner: a later run may be the only one that reaches a member, and data without an
-//! owner can never be condemned (PROTOCOLS 19).
+//! Runs complete in order, and then release their memory without waiting for the body. When one
+//! fails, it and all later runs move to another volume, so no stripe is acknowledged with fewer
+//! fragments than its profile requires (promise P3). Every run carries the owner: a later run may
+//! be the only one that reaches a member, and data without an owner can never be condemned
+//! (PROTOCOLS 19).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use enfilade_cluster::api::record::Extent;
 use enfilade_placement::{Profile, Volume};
 use enfilade_storage_node::api::Owner;
+use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::append::{AppendFailure, append_run};
@@ -29,14 +31,62 @@ pub(crate) struct Window {
     profile: Profile,
     /// The volume for the next run.
     target: Option<Arc<Volume>>,
-    runs: VecDeque<PendingAppend>,
-    extents: Vec<Extent>,
+    /// The appends whose results have not been examined, in the order of their runs.
+    appends: VecDeque<PendingAppend>,
+    progress: Arc<Mutex<Progress>>,
 }
 
 struct PendingAppend {
-    run: Arc<Run>,
     volume: Arc<Volume>,
     append: AbortOnDropHandle<Result<(), AppendFailure>>,
+}
+
+/// The runs of a body, as the append tasks complete them.
+#[derive(Default)]
+struct Progress {
+    /// The first run that is not acknowledged, and all runs after it.
+    incomplete: VecDeque<Attempt>,
+    /// The number of attempts so far.
+    attempts: u64,
+    /// The extents of the runs before `incomplete`.
+    extents: Vec<Extent>,
+}
+
+/// One append of a run.
+struct Attempt {
+    number: u64,
+    run: Arc<Run>,
+    acked: bool,
+}
+
+impl Progress {
+    /// Adds the next run, and returns the number of its attempt.
+    fn begin(&mut self, run: Arc<Run>) -> u64 {
+        self.attempts += 1;
+        self.incomplete.push_back(Attempt {
+            number: self.attempts,
+            run,
+            acked: false,
+        });
+        self.attempts
+    }
+
+    /// Records an acknowledgement, unless the attempt was abandoned, and drops the complete runs.
+    fn acknowledge(&mut self, number: u64) {
+        for attempt in &mut self.incomplete {
+            attempt.acked |= attempt.number == number;
+        }
+        while let Some(Attempt { run, .. }) = self.incomplete.pop_front_if(|first| first.acked) {
+            match self.extents.last_mut() {
+                Some(extent) if extent.volume == run.volume => extent.stripes += run.count(),
+                _ => self.extents.push(Extent {
+                    volume: run.volume,
+                    first_stripe: run.first_stripe(),
+                    stripes: run.count(),
+                }),
+            }
+        }
+    }
 }
 
 impl Window {
@@ -46,8 +96,8 @@ impl Window {
             owner,
             profile,
             target: None,
-            runs: VecDeque::new(),
-            extents: Vec::new(),
+            appends: VecDeque::new(),
+            progress: Arc::default(),
         }
     }
 
@@ -77,14 +127,24 @@ impl Window {
         Ok(volume)
     }
 
-    /// Starts appending a run, after waiting for a free slot in the window.
+    /// Waits until fewer than `runs` runs are in flight, and moves those that have failed.
     ///
     /// # Errors
-    /// When no volume accepts an earlier run.
-    pub(crate) async fn push(&mut self, run: Run) -> Result<(), WriteError> {
-        while self.runs.len() >= self.inner.settings.runs_in_flight.max(1) {
+    /// When no volume accepts one of them.
+    pub(super) async fn make_room(&mut self, runs: usize) -> Result<(), WriteError> {
+        while let Some(first) = self.appends.front()
+            && (self.appends.len() >= runs || first.append.is_finished())
+        {
             self.settle_first().await?;
         }
+        Ok(())
+    }
+
+    /// Starts appending a run.
+    ///
+    /// # Errors
+    /// When no volume becomes available in time.
+    pub(crate) async fn push(&mut self, run: Run) -> Result<(), WriteError> {
         let volume = self.target().await?;
         self.submit(Arc::new(run), volume).await
     }
@@ -94,15 +154,12 @@ impl Window {
     /// # Errors
     /// When no volume accepts one of them.
     pub(super) async fn settle(&mut self) -> Result<(), WriteError> {
-        while !self.runs.is_empty() {
-            self.settle_first().await?;
-        }
-        Ok(())
+        self.make_room(1).await
     }
 
     /// The extents of all acknowledged runs.
     pub(super) fn into_extents(self) -> Vec<Extent> {
-        self.extents
+        std::mem::take(&mut self.progress.lock().extents)
     }
 
     async fn submit(&mut self, run: Arc<Run>, volume: Arc<Volume>) -> Result<(), WriteError> {
@@ -113,15 +170,16 @@ impl Window {
             let reseed = self.inner.coding.run(move || run.for_volume(id)).await;
             Arc::new(reseed.await.map_err(|_| ended_early())?)
         };
-        let owner = self.owner.clone();
-        let (inner, task_run, task_volume) = (&self.inner, Arc::clone(&run), Arc::clone(&volume));
-        let append = append_run(Arc::clone(inner), task_run, task_volume, owner);
-        let append = AbortOnDropHandle::new(tokio::spawn(append));
-        self.runs.push_back(PendingAppend {
-            run,
-            volume,
-            append,
-        });
+        let progress = Arc::clone(&self.progress);
+        let attempt = progress.lock().begin(Arc::clone(&run));
+        let (inner, owner) = (Arc::clone(&self.inner), self.owner.clone());
+        let append = append_run(inner, run, Arc::clone(&volume), owner);
+        let append = AbortOnDropHandle::new(tokio::spawn(async move {
+            append.await?;
+            progress.lock().acknowledge(attempt);
+            Ok(())
+        }));
+        self.appends.push_back(PendingAppend { volume, append });
         Ok(())
     }
 
@@ -133,14 +191,11 @@ impl Window {
         let (mut busy, mut attempts) = (false, 0);
         while attempts < ATTEMPTS_MIN || (!busy && self.inner.env.clock.now() < deadline) {
             attempts += 1;
-            let Some(first) = self.runs.pop_front() else {
+            let Some(first) = self.appends.pop_front() else {
                 return Ok(());
             };
             match first.append.await.map_err(|_| ended_early())? {
-                Ok(()) => {
-                    self.acked(&first.run, &first.volume);
-                    return Ok(());
-                }
+                Ok(()) => return Ok(()),
                 Err(failure) => {
                     busy = failure.fault() == Fault::Overloaded;
                     let volume = first.volume.id;
@@ -149,7 +204,7 @@ impl Window {
                     self.inner
                         .volumes
                         .failed(&first.volume, failure.drive, failure.fault());
-                    self.move_on(first.run).await?;
+                    self.move_on().await?;
                 }
             }
         }
@@ -161,29 +216,16 @@ impl Window {
         )))
     }
 
-    /// Appends a run that failed, and all after it, to another volume.
-    async fn move_on(&mut self, failed: Arc<Run>) -> Result<(), WriteError> {
-        let later = std::mem::take(&mut self.runs)
-            .into_iter()
-            .map(|in_flight| in_flight.run);
-        let runs: Vec<Arc<Run>> = std::iter::once(failed).chain(later).collect();
+    /// Appends the run that failed, and all after it, to another volume.
+    async fn move_on(&mut self) -> Result<(), WriteError> {
+        self.appends.clear();
+        let abandoned = std::mem::take(&mut self.progress.lock().incomplete);
         self.target = None;
         let volume = self.target().await?;
-        for run in runs {
-            self.submit(run, Arc::clone(&volume)).await?;
+        for attempt in abandoned {
+            self.submit(attempt.run, Arc::clone(&volume)).await?;
         }
         Ok(())
-    }
-
-    fn acked(&mut self, run: &Run, volume: &Volume) {
-        match self.extents.last_mut() {
-            Some(extent) if extent.volume == volume.id => extent.stripes += run.count(),
-            _ => self.extents.push(Extent {
-                volume: volume.id,
-                first_stripe: run.first_stripe(),
-                stripes: run.count(),
-            }),
-        }
     }
 }
 

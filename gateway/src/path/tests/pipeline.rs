@@ -1,0 +1,168 @@
+//! How many runs a body keeps in flight, how long they are, and when they release their memory.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use enfilade_cluster::api::record::Place;
+use enfilade_placement::EnclosureId;
+use enfilade_storage_node::api::append::{AppendAck, AppendRequest};
+use enfilade_storage_node::api::error::ShardError;
+use enfilade_storage_node::api::read::{
+    FragmentRead, InventoryPage, InventoryRequest, ReadRequest,
+};
+use enfilade_storage_node::api::{Nodes, ShardClient};
+use futures::{StreamExt, future, stream};
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use super::{Cluster, content, noise, pieces, profile, until};
+use crate::path::DataPath;
+use crate::settings::PathSettings;
+
+/// The data of a stripe, and all its fragments.
+const DATA: usize = 4 * 4096;
+const STRIPE: u64 = 6 * 4096;
+
+/// Holds back the first run of every blob at member 0.
+#[derive(Default)]
+struct Gate {
+    open: CancellationToken,
+    /// Whether the next run that was held back fails.
+    fail: AtomicBool,
+    /// The first stripe and the length of each append that reached member 0.
+    appends: Mutex<Vec<(u32, usize)>>,
+}
+
+struct Gated<T: ?Sized>(Arc<T>, Arc<Gate>);
+
+impl Nodes for Gated<dyn Nodes> {
+    fn node(&self, enclosure: EnclosureId) -> Option<Arc<dyn ShardClient>> {
+        let node = self.0.node(enclosure)?;
+        Some(Arc::new(Gated(node, Arc::clone(&self.1))))
+    }
+}
+
+#[async_trait]
+impl ShardClient for Gated<dyn ShardClient> {
+    async fn append(&self, request: AppendRequest) -> Result<AppendAck, ShardError> {
+        let first = request.header.first_stripe;
+        if request.header.at.member == 0 {
+            self.1.appends.lock().push((first, request.fragments.len()));
+            if first == 0 {
+                self.1.open.cancelled().await;
+                if self.1.fail.swap(false, Ordering::SeqCst) {
+                    return Err(ShardError::NotOpen(request.header.at.volume));
+                }
+            }
+        }
+        self.0.append(request).await
+    }
+
+    async fn read(&self, request: ReadRequest) -> Result<Vec<FragmentRead>, ShardError> {
+        self.0.read(request).await
+    }
+
+    async fn inventory(&self, request: InventoryRequest) -> Result<InventoryPage, ShardError> {
+        self.0.inventory(request).await
+    }
+}
+
+/// A cluster with runs of up to 8 stripes, in which nothing times out.
+async fn gated(write_budget: u64) -> (Cluster, Arc<Gate>) {
+    let mut cluster = Cluster::start(profile("4+2"), 6, |_| {}).await;
+    let never = Duration::from_secs(3600);
+    let settings = PathSettings {
+        write_budget,
+        run_bytes: 8 * 4096,
+        run_fill_time: never,
+        append_deadline: never,
+        append_deadline_min: never,
+        ..PathSettings::default()
+    };
+    let gate = Arc::new(Gate::default());
+    let nodes: Arc<dyn Nodes> = cluster.nodes.clone();
+    let nodes = Arc::new(Gated(nodes, Arc::clone(&gate)));
+    let (env, view) = (cluster.env.clone(), Arc::clone(&cluster.view));
+    cluster.path = DataPath::new(settings, env, cluster.metadata.clone(), nodes, view);
+    (cluster, gate)
+}
+
+#[tokio::test]
+async fn a_lone_body_fills_its_pipeline_and_moves_all_of_it_when_the_first_run_fails() {
+    let (cluster, gate) = gated(1000 * STRIPE).await;
+    let depth = PathSettings::default().runs_in_flight;
+    assert!(depth > 2);
+    let bytes = noise((depth + 2) * 8 * DATA, 1);
+    let release = async {
+        until(|| gate.appends.lock().len() == depth).await;
+        let held = cluster.path.inner.write_budget.used();
+        assert_eq!(held, depth as u64 * 8 * STRIPE);
+        gate.fail.store(true, Ordering::SeqCst);
+        gate.open.cancel();
+    };
+    let (written, ()) = tokio::join!(cluster.write(&bytes, 50_000), release);
+    let written = written.unwrap();
+    let Place::Striped { extents, .. } = &written.blob.place else {
+        panic!("inline")
+    };
+    assert_eq!(extents.len(), 1);
+    assert_eq!(gate.appends.lock().len(), 2 * depth + 2);
+    let read = cluster.read(&content(&written), 0..u64::MAX).await;
+    assert!(read.unwrap() == bytes);
+}
+
+#[tokio::test]
+async fn acknowledged_runs_release_their_memory_while_the_body_waits_for_its_client() {
+    let (cluster, gate) = gated(1000 * STRIPE).await;
+    gate.open.cancel();
+    let (bytes, resume) = (noise(3 * 8 * DATA, 1), CancellationToken::new());
+    let (sent, rest) = bytes.split_at(2 * 8 * DATA);
+    let resumed = resume.clone().cancelled_owned();
+    let pause = stream::once(async move {
+        resumed.await;
+        Ok(Bytes::new())
+    });
+    let body = pieces(sent, 50_000).chain(pause);
+    let mut body = cluster.body("key", body.chain(pieces(rest, 50_000)).boxed());
+    body.len = Some(bytes.len() as u64);
+    let budget = &cluster.path.inner.write_budget;
+    let watch = async {
+        until(|| gate.appends.lock().len() == 2 && budget.used() == 8 * STRIPE).await;
+        resume.cancel();
+    };
+    let (written, ()) = tokio::join!(cluster.path.write(body), watch);
+    assert_eq!(budget.used(), 0);
+    let read = cluster.read(&content(&written.unwrap()), 0..u64::MAX).await;
+    assert!(read.unwrap() == bytes);
+}
+
+#[tokio::test]
+async fn runs_shrink_to_the_share_of_a_body_instead_of_one_stripe() {
+    // Sixteen bodies divide 96 stripes; fifteen of them hold no memory.
+    let (cluster, gate) = gated(128 * STRIPE).await;
+    gate.open.cancel();
+    let budget = &cluster.path.inner.write_budget;
+    let _others: Vec<_> = (0..15).map(|_| budget.share()).collect();
+    let bytes = noise(24 * DATA, 1);
+    cluster.write(&bytes, 50_000).await.unwrap();
+    assert_eq!(*gate.appends.lock(), [(0, 6), (6, 6), (12, 6), (18, 6)]);
+}
+
+#[tokio::test]
+async fn a_run_that_does_not_fit_is_halved() {
+    let (cluster, gate) = gated(128 * STRIPE).await;
+    let budget = &cluster.path.inner.write_budget;
+    let taken = budget.lease_now(91 * STRIPE).unwrap();
+    let bytes = noise(24 * DATA, 1);
+    let release = async {
+        until(|| !gate.appends.lock().is_empty()).await;
+        drop(taken);
+        gate.open.cancel();
+    };
+    let (written, ()) = future::join(cluster.write(&bytes, 50_000), release).await;
+    written.unwrap();
+    assert_eq!(gate.appends.lock()[0], (0, 4));
+}
