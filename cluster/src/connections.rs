@@ -2,7 +2,8 @@
 //!
 //! When a port is full, new connections wait in the listen backlog and idle connections are closed
 //! to make room for them. A connection with an authenticated request in flight is closed only as a
-//! last resort, when its client has stopped reading.
+//! last resort, when its client has stopped reading. If no connection is idle for long enough, a
+//! server can close one between two requests instead; see [`Activity::gives_way`].
 
 mod connection;
 mod stream;
@@ -11,6 +12,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
@@ -55,6 +57,8 @@ pub struct Acceptor {
 struct Table {
     entries: Mutex<Entries>,
     closed: Notify,
+    /// Whether a new connection waits for a slot that no eviction will free.
+    slot_wanted: Arc<AtomicBool>,
 }
 
 #[derive(Default)]
@@ -115,7 +119,8 @@ impl Acceptor {
             stream = admit => stream,
             never = self.enforce_timeout() => match never {},
         };
-        let activity = Activity::new(Arc::clone(&self.clock));
+        let slot_wanted = Arc::clone(&self.table.slot_wanted);
+        let activity = Activity::new(Arc::clone(&self.clock), slot_wanted);
         let mut entries = self.table.entries.lock();
         let id = entries.next_id;
         entries.next_id += 1;
@@ -171,9 +176,11 @@ impl Acceptor {
         loop {
             let limit = descriptors::port_limit(self.port).min(self.max);
             if self.table.entries.lock().open.len() < limit {
+                self.table.slot_wanted.store(false, Ordering::Relaxed);
                 return;
             }
-            self.evict_one(limit);
+            let wanted = !self.evict_one(limit);
+            self.table.slot_wanted.store(wanted, Ordering::Relaxed);
             tokio::select! {
                 () = self.table.closed.notified() => {}
                 () = self.clock.sleep(EVICTION_INTERVAL) => {}
@@ -181,15 +188,18 @@ impl Acceptor {
         }
     }
 
-    fn evict_one(&self, limit: usize) {
+    /// Returns whether evictions free a slot, now or soon.
+    fn evict_one(&self, limit: usize) -> bool {
         let (entries, now) = (self.table.entries.lock(), self.clock.now());
         let idle = entries.open.values().filter_map(|activity| {
             let (kind, since) = activity.idle()?;
             Some((kind, now.saturating_sub(since), activity))
         });
-        if let Some(victim) = choose_victim(idle.collect(), limit) {
-            victim.evict();
-        }
+        let idle: Vec<_> = idle.collect();
+        let anonymous = idle.iter().filter(|entry| entry.0 == Idle::Anonymous);
+        let flooded = is_flood(anonymous.count(), limit);
+        let victim = choose_victim(idle, limit);
+        victim.inspect(|victim| victim.evict()).is_some() || flooded
     }
 
     async fn enforce_timeout(&self) -> std::convert::Infallible {
@@ -211,6 +221,12 @@ impl Acceptor {
     }
 }
 
+/// Whether enough anonymous connections will soon be old enough to evict, so that authenticated
+/// ones are spared.
+const fn is_flood(anonymous: usize, limit: usize) -> bool {
+    anonymous > limit / 4
+}
+
 /// Chooses which idle connection to close, given the kind and duration of each one's idleness.
 ///
 /// Within a kind the choice is the median. The newer half has not had time to send a request. The
@@ -230,8 +246,7 @@ fn choose_victim<T>(mut idle: Vec<(Idle, Duration, T)>, limit: usize) -> Option<
         if idle[first + count / 2].1 >= grace {
             return Some(idle.swap_remove(first + count / 2).2);
         }
-        // Enough connections of this kind will soon be old enough: spare the other kinds.
-        if kind == Idle::Anonymous && count > limit / 4 {
+        if kind == Idle::Anonymous && is_flood(count, limit) {
             return None;
         }
         // Active keep-alive clients keep the median idle time below the grace period indefinitely.

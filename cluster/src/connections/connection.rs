@@ -38,6 +38,8 @@ pub struct Activity(Arc<Shared>);
 struct Shared {
     clock: Arc<dyn Clock>,
     accepted: Duration,
+    /// Shared by the connections of a port.
+    slot_wanted: Arc<AtomicBool>,
     state: Mutex<State>,
 }
 
@@ -61,7 +63,7 @@ enum Direction {
 }
 
 impl Activity {
-    pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
+    pub(super) fn new(clock: Arc<dyn Clock>, slot_wanted: Arc<AtomicBool>) -> Self {
         let accepted = clock.now();
         let state = Mutex::new(State {
             last_active: accepted,
@@ -70,6 +72,7 @@ impl Activity {
         Self(Arc::new(Shared {
             clock,
             accepted,
+            slot_wanted,
             state,
         }))
     }
@@ -84,6 +87,13 @@ impl Activity {
             activity: self.clone(),
             protected: AtomicBool::new(false),
         }))
+    }
+
+    /// Whether the server must close this connection after its current response, so that a waiting
+    /// one gets its slot. Each request for a slot is granted by one connection.
+    pub fn gives_way(&self) -> bool {
+        let wanted = &self.0.slot_wanted;
+        wanted.load(Ordering::Relaxed) && wanted.swap(false, Ordering::Relaxed)
     }
 
     /// Why the connection is idle, and since when. `None` if it is busy or about to close.

@@ -8,14 +8,16 @@ use crate::env::Env;
 
 const LONG: Duration = Duration::from_secs(600);
 
-/// Echoes bytes. `a` authenticates, and `b` also begins a request that never ends.
+/// Echoes bytes. `a` authenticates, and `b` also begins a request that never ends. `g` closes the
+/// connection if it must give way.
 async fn echo(mut connection: Connection, _watcher: Watcher) {
     let mut in_flight = Vec::new();
     while let Ok(byte) = connection.read_u8().await {
         let call = connection.activity().begin();
         call.authenticated();
         in_flight.extend((byte == b'b').then_some(call));
-        if connection.write_u8(byte).await.is_err() {
+        let gives_way = byte == b'g' && connection.activity().gives_way();
+        if gives_way || connection.write_u8(byte).await.is_err() {
             break;
         }
     }
@@ -83,6 +85,29 @@ async fn a_surplus_connection_waits_for_a_busy_one() {
     assert!(is_served(&mut busy, b'a').await);
     drop(busy);
     assert!(served.await);
+}
+
+#[tokio::test]
+async fn a_busy_connection_gives_way_only_while_another_waits() {
+    let server = Server::start(1, LONG).await;
+    let mut busy = server.client(b'b').await;
+    assert!(is_served(&mut busy, b'g').await);
+    let mut surplus = server.connect().await;
+    while is_served(&mut busy, b'g').await {}
+    assert!(is_served(&mut surplus, b'g').await);
+}
+
+#[tokio::test]
+async fn a_busy_connection_does_not_give_way_to_silent_ones() {
+    let server = Server::start(8, LONG).await;
+    let (mut busy, mut silent) = (server.client(b'b').await, Vec::new());
+    for _ in 0..20 {
+        silent.push(server.connect().await);
+    }
+    tokio::select! {
+        _ = server.client(b'a') => {}
+        () = async { while is_served(&mut busy, b'g').await {} } => panic!("it gave way"),
+    }
 }
 
 #[tokio::test]
