@@ -1,6 +1,9 @@
 //! The client for a node in another process, using HTTP/1.1 over pooled connections.
 //!
+//! The calling task does all I/O of its call, so a call advances only while it is polled.
 //! Received data is verified against its checksums again (PROTOCOLS 18).
+
+mod idle;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -11,18 +14,18 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use enfilade_cluster::api::root::RootView;
 use enfilade_cluster::descriptors;
-use enfilade_crypto::tls::connector::PeerConnector;
+use enfilade_crypto::tls::connector::{PeerConnector, PeerStream};
 use enfilade_crypto::tls::peer::{PeerTls, Protocol};
 use enfilade_placement::EnclosureId;
-use http::header::AUTHORIZATION;
-use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
-use hyper::body::Incoming;
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
-use parking_lot::Mutex;
+use http::{HeaderValue, StatusCode, Uri};
+use hyper_util::rt::TokioIo;
+use parking_lot::RwLock;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Semaphore, watch};
+use tower::ServiceExt as _;
 
+use self::idle::IdleList;
+use super::in_process::InProcess;
 use crate::api::append::{AppendAck, AppendRequest};
 use crate::api::error::ShardError;
 use crate::api::read::{
@@ -31,66 +34,38 @@ use crate::api::read::{
 use crate::api::{Nodes, ShardClient};
 use crate::engine::Blocks;
 use crate::erasure::checksum::{FragmentSeed, verify_blocks};
+use crate::server::StorageNode;
 use crate::settings::Settings;
 use crate::wire::{
-    APPEND, BodyError, BodyReader, Chunks, HEAD_MAX, INVENTORY, PROBE, PortProbe, READ, RangeHead,
-    head,
+    APPEND, Channel, HEAD_MAX, INVENTORY, PROBE, PortProbe, READ, RangeHead, WireError, head,
 };
-
-/// The size and idle timeout of the connection pool for one node.
-const IDLE_MAX: usize = 64;
-const IDLE_TIME: Duration = Duration::from_secs(60);
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-type Reply = BodyReader<Incoming>;
+/// How often a request is sent if the node closes the connection instead of responding. A full port
+/// closes idle connections at any time, and every call is idempotent.
+const ATTEMPTS: usize = 3;
 
 /// The credential is not a valid HTTP header value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the cluster credential must be printable ASCII")]
 pub struct CredentialError;
 
-/// The connection pool and credential shared by all node clients. Clones share the pool.
+/// The credential and the timeouts shared by all node clients.
 #[derive(Clone)]
 pub struct Transport {
-    pools: Arc<Pools>,
+    security: Security,
+    connect_timeout: Duration,
     append_deadline: Duration,
     read_deadline: Duration,
 }
 
-type Pool = Client<PeerConnector, Chunks>;
-
-/// The connections to all nodes, and the source of the credential.
-enum Pools {
-    Fixed(Box<Pool>, HeaderValue),
-    /// One pool for each protocol, so that a change of mode applies to the next request.
-    Peers(Box<[Pool; 3]>, PeerTls),
-}
-
-impl Pools {
-    /// The pool and the `Authorization` header for the next request.
-    fn current(&self) -> (&Pool, HeaderValue) {
-        match self {
-            Self::Fixed(pool, credential) => (pool, credential.clone()),
-            Self::Peers(pools, tls) => {
-                let [plaintext, secure, either] = &**pools;
-                let pool = match tls.protocol() {
-                    Protocol::Plaintext => plaintext,
-                    Protocol::Tls => secure,
-                    Protocol::TlsIfSupported => either,
-                };
-                (pool, tls.authorization())
-            }
-        }
-    }
-}
-
-fn pool(connector: PeerConnector) -> Pool {
-    Client::builder(TokioExecutor::new())
-        .pool_max_idle_per_host(IDLE_MAX)
-        .pool_idle_timeout(IDLE_TIME)
-        .pool_timer(TokioTimer::new())
-        .build(connector)
+/// The source of the credential and the protocol.
+#[derive(Clone)]
+enum Security {
+    /// Plaintext, with this `Authorization` header.
+    Fixed(HeaderValue),
+    Peers(PeerTls),
 }
 
 impl Transport {
@@ -103,31 +78,45 @@ impl Transport {
             .parse()
             .map_err(|_| CredentialError)?;
         value.set_sensitive(true);
-        let pool = Box::new(pool(PeerConnector::plaintext(settings.connect_timeout)));
-        Ok(Self::of(Pools::Fixed(pool, value), settings))
+        Ok(Self::of(Security::Fixed(value), settings))
     }
 
     /// Creates a transport that follows the credential and the mode of `tls`.
     pub fn with_tls(tls: &PeerTls, settings: &Settings) -> Self {
-        let pools = [Protocol::Plaintext, Protocol::Tls, Protocol::TlsIfSupported]
-            .map(|protocol| pool(PeerConnector::new(tls, protocol, settings.connect_timeout)));
-        Self::of(Pools::Peers(Box::new(pools), tls.clone()), settings)
+        Self::of(Security::Peers(tls.clone()), settings)
     }
 
-    fn of(pools: Pools, settings: &Settings) -> Self {
+    fn of(security: Security, settings: &Settings) -> Self {
         Self {
-            pools: Arc::new(pools),
+            security,
+            connect_timeout: settings.connect_timeout,
             append_deadline: settings.append_deadline,
             read_deadline: settings.read_deadline,
         }
     }
 
-    /// A client of the node that listens at `host:port`.
+    /// The protocol and the `Authorization` header for the next request.
+    fn current(&self) -> (Protocol, HeaderValue) {
+        match &self.security {
+            Security::Fixed(credential) => (Protocol::Plaintext, credential.clone()),
+            Security::Peers(tls) => (tls.protocol(), tls.authorization()),
+        }
+    }
+
+    fn connector(&self, protocol: Protocol) -> PeerConnector {
+        match &self.security {
+            Security::Fixed(_) => PeerConnector::plaintext(self.connect_timeout),
+            Security::Peers(tls) => PeerConnector::new(tls, protocol, self.connect_timeout),
+        }
+    }
+
+    /// A client of the node that listens at `host:port`, with its own pool of connections.
     pub fn node(&self, address: &str) -> RemoteNode {
         RemoteNode {
             transport: self.clone(),
             address: address.to_owned(),
             in_flight: Semaphore::new(descriptors::peer_limit()),
+            idle: Arc::default(),
         }
     }
 }
@@ -138,14 +127,28 @@ pub struct RemoteNode {
     address: String,
     /// Each request in flight needs a connection, and so a descriptor.
     in_flight: Semaphore,
+    idle: Arc<IdleList<Box<Link>>>,
+}
+
+/// A connection to a node.
+struct Link {
+    channel: Channel<TokioIo<PeerStream>>,
+    protocol: Protocol,
+}
+
+/// A response whose body is still to be read. Dropping it closes the connection.
+struct Reply {
+    link: Box<Link>,
+    status: StatusCode,
+    reusable: bool,
 }
 
 impl RemoteNode {
     /// Sends a probe to the node's data port. Returns whether its release supports probes.
     pub(crate) async fn probe(&self, probe: PortProbe) -> Result<bool, ShardError> {
-        let sent = self.post(PROBE, Chunks::new([head(&probe)]));
-        let response = self.within(PROBE_TIMEOUT, sent).await?;
-        Ok(response.status() != StatusCode::NOT_FOUND)
+        let body = [head(&probe)];
+        let reply = self.within(PROBE_TIMEOUT, self.post(PROBE, &body)).await?;
+        Ok(reply.status != StatusCode::NOT_FOUND)
     }
 
     fn unreachable(&self, what: &dyn std::fmt::Display) -> ShardError {
@@ -174,90 +177,122 @@ impl RemoteNode {
         self.within(deadline, call).await
     }
 
-    async fn post(
-        &self,
-        path: &'static str,
-        body: Chunks,
-    ) -> Result<Response<Incoming>, ShardError> {
+    async fn connect(&self, protocol: Protocol) -> Result<Box<Link>, ShardError> {
         let uri = Uri::builder()
             .scheme("http")
             .authority(self.address.as_str());
-        let uri = uri
-            .path_and_query(path)
-            .build()
-            .map_err(|error| self.unreachable(&error))?;
-        let mut request = Request::new(body);
-        *request.method_mut() = Method::POST;
-        *request.uri_mut() = uri;
-        let (pool, credential) = self.transport.pools.current();
-        request.headers_mut().insert(AUTHORIZATION, credential);
-        if path == PROBE {
-            // A firewall may block only new connections, so every probe opens one.
-            let close = HeaderValue::from_static("close");
-            request
-                .headers_mut()
-                .insert(http::header::CONNECTION, close);
-        }
-        let sent = pool.request(request).await;
-        sent.map_err(|error| self.unreachable(&describe(&error)))
+        let uri = uri.path_and_query("/").build();
+        let uri = uri.map_err(|error| self.unreachable(&error))?;
+        let stream = self.transport.connector(protocol).oneshot(uri).await;
+        let stream = stream.map_err(|error| self.unreachable(&describe(&*error)))?;
+        let channel = Channel::new(TokioIo::new(stream));
+        Ok(Box::new(Link { channel, protocol }))
     }
 
-    /// Sends a request and returns a reader for the response body.
-    async fn send(&self, path: &'static str, body: Chunks) -> Result<Reply, ShardError> {
-        let response = self.post(path, body).await?;
-        let status = response.status();
-        let mut reply = BodyReader::new(response.into_body());
+    /// Takes the most recently used connection that is still open and speaks `protocol`.
+    fn reuse(&self, protocol: Protocol) -> Option<Box<Link>> {
+        loop {
+            let mut link = self.idle.pop()?;
+            if link.protocol == protocol && link.channel.is_quiet() {
+                return Some(link);
+            }
+        }
+    }
+
+    /// Keeps the connection of a response that was read to its end.
+    fn release(&self, reply: Reply) {
+        if reply.reusable && reply.link.channel.unread() == 0 {
+            self.idle.push(reply.link);
+        }
+    }
+
+    async fn post(&self, path: &str, body: &[Bytes]) -> Result<Reply, ShardError> {
+        let (protocol, credential) = self.transport.current();
+        // A firewall may block only new connections, so every probe opens one.
+        let closes = path == PROBE;
+        let mut pooled = if closes { None } else { self.reuse(protocol) };
+        let mut attempts = 0;
+        loop {
+            let mut link = match pooled.take() {
+                Some(link) => link,
+                None => self.connect(protocol).await?,
+            };
+            attempts += 1;
+            let (channel, target) = (&mut link.channel, (self.address.as_str(), path));
+            let sent = channel.send_request(target, credential.as_bytes(), body, closes);
+            // A node that rejects the credential may respond and close before it has read the body.
+            let sent = sent.await.is_ok();
+            let response = channel.receive().await;
+            match response.and_then(|response| Ok((response.status()?, response.closes))) {
+                Ok((status, closes)) => {
+                    return Ok(Reply {
+                        link,
+                        status,
+                        reusable: sent && !closes,
+                    });
+                }
+                Err(WireError::Closed(_)) if attempts < ATTEMPTS => {}
+                Err(error) => return Err(self.unreachable(&error)),
+            }
+        }
+    }
+
+    /// Sends a request, and returns the response unless it is an error.
+    async fn send(&self, path: &str, body: &[Bytes]) -> Result<Reply, ShardError> {
+        let mut reply = self.post(path, body).await?;
+        let status = reply.status;
         if status == StatusCode::OK {
             return Ok(reply);
         }
-        match reply.head::<ShardError>(HEAD_MAX).await {
-            Ok(error) => Err(error),
-            Err(_) => Err(self.unreachable(&format_args!("status {status}"))),
-        }
+        let error = reply.link.channel.head::<ShardError>(HEAD_MAX).await;
+        let error = error.map_err(|_| self.unreachable(&format_args!("status {status}")))?;
+        self.release(reply);
+        Err(error)
     }
 
-    async fn call<T: DeserializeOwned>(
-        &self,
-        path: &'static str,
-        body: Chunks,
-    ) -> Result<T, ShardError> {
+    async fn call<T: DeserializeOwned>(&self, path: &str, body: &[Bytes]) -> Result<T, ShardError> {
         let mut reply = self.send(path, body).await?;
-        reply
-            .head(HEAD_MAX)
-            .await
-            .map_err(|error| self.unreachable(&error))
+        let value = reply.link.channel.head(HEAD_MAX).await;
+        let value = value.map_err(|error| self.unreachable(&error))?;
+        self.release(reply);
+        Ok(value)
     }
 
     async fn read_once(&self, request: &ReadRequest) -> Result<Vec<ReceivedRange>, ShardError> {
-        let mut reply = self.send(READ, Chunks::new([head(request)])).await?;
-        let broken = |error: BodyError| self.unreachable(&error);
-        let heads: Vec<RangeHead> = reply.head(HEAD_MAX).await.map_err(broken)?;
+        let mut reply = self.send(READ, &[head(request)]).await?;
+        let broken = |error: WireError| self.unreachable(&error);
+        let heads: Vec<RangeHead> = reply.link.channel.head(HEAD_MAX).await.map_err(broken)?;
         if heads.len() != request.ranges.len() {
             return Err(self.unreachable(&"the response has the wrong number of ranges"));
         }
-        let mut arrived = Vec::with_capacity(heads.len());
-        for (head, range) in heads.into_iter().zip(&request.ranges) {
-            arrived.push(match head {
-                Err(fault) => ReceivedRange::Fault(fault),
-                Ok(head) => {
-                    // Block alignment adds less than two blocks to a range.
-                    if u64::from(head.len) > u64::from(range.len) + 2 * 4096 {
-                        return Err(self.unreachable(&"the response is longer than requested"));
-                    }
-                    let bytes = reply.take(head.len as usize).await.map_err(broken)?;
-                    let blocks = Blocks {
-                        first: head.first,
-                        bytes,
-                        checksums: head.checksums,
-                    };
-                    match verified(request, range, blocks) {
-                        Some(bytes) => ReceivedRange::Bytes(bytes),
-                        None => ReceivedRange::Mismatch,
-                    }
-                }
-            });
+        let mut total = 0;
+        for (head, range) in heads.iter().zip(&request.ranges) {
+            let len = head.as_ref().map_or(0, |head| head.len);
+            // Block alignment adds less than two blocks to a range.
+            if u64::from(len) > u64::from(range.len) + 2 * 4096 {
+                return Err(self.unreachable(&"the response is longer than requested"));
+            }
+            total += len as usize;
         }
-        Ok(arrived)
+        let mut payload = reply.link.channel.take(total).await.map_err(broken)?;
+        self.release(reply);
+        let receive = |(head, range): (RangeHead, &FragmentRange)| match head {
+            Err(fault) => ReceivedRange::Fault(fault),
+            Ok(head) => {
+                let blocks = Blocks {
+                    first: head.first,
+                    bytes: payload.split_to(head.len as usize),
+                    checksums: head.checksums,
+                };
+                verified(request, range, blocks)
+                    .map_or(ReceivedRange::Mismatch, ReceivedRange::Bytes)
+            }
+        };
+        Ok(heads
+            .into_iter()
+            .zip(&request.ranges)
+            .map(receive)
+            .collect())
     }
 
     async fn read_verified(&self, request: ReadRequest) -> Result<Vec<FragmentRead>, ShardError> {
@@ -308,7 +343,7 @@ fn verified(request: &ReadRequest, range: &FragmentRange, blocks: Blocks) -> Opt
     blocks.cut(range)
 }
 
-/// Formats an error with its source chain, which hyper omits.
+/// Formats an error with its source chain, which its message omits.
 fn describe(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
@@ -322,12 +357,10 @@ fn describe(error: &dyn std::error::Error) -> String {
 #[async_trait]
 impl ShardClient for RemoteNode {
     async fn append(&self, request: AppendRequest) -> Result<AppendAck, ShardError> {
-        let chunks = std::iter::once(head(&request.header)).chain(request.fragments);
-        self.in_turn(
-            self.transport.append_deadline,
-            self.call(APPEND, Chunks::new(chunks)),
-        )
-        .await
+        let body = std::iter::once(head(&request.header)).chain(request.fragments);
+        let body: Vec<Bytes> = body.collect();
+        self.in_turn(self.transport.append_deadline, self.call(APPEND, &body))
+            .await
     }
 
     async fn read(&self, request: ReadRequest) -> Result<Vec<FragmentRead>, ShardError> {
@@ -336,8 +369,8 @@ impl ShardClient for RemoteNode {
     }
 
     async fn inventory(&self, request: InventoryRequest) -> Result<InventoryPage, ShardError> {
-        let body = Chunks::new([head(&request)]);
-        self.in_turn(self.transport.read_deadline, self.call(INVENTORY, body))
+        let body = [head(&request)];
+        self.in_turn(self.transport.read_deadline, self.call(INVENTORY, &body))
             .await
     }
 }
@@ -346,7 +379,8 @@ impl ShardClient for RemoteNode {
 pub struct RemoteNodes {
     transport: Transport,
     view: watch::Receiver<Arc<RootView>>,
-    clients: Mutex<BTreeMap<EnclosureId, (String, Arc<RemoteNode>)>>,
+    clients: RwLock<BTreeMap<EnclosureId, Arc<RemoteNode>>>,
+    own: Option<(EnclosureId, Arc<dyn ShardClient>)>,
 }
 
 impl RemoteNodes {
@@ -355,31 +389,42 @@ impl RemoteNodes {
         Self {
             transport,
             view,
-            clients: Mutex::default(),
+            clients: RwLock::default(),
+            own: None,
+        }
+    }
+
+    /// Calls `node`, which runs in this process, directly instead of through its data port. The
+    /// node checks the cluster, the incarnation and the drive's generation either way.
+    #[must_use]
+    pub fn with_own(self, node: &Arc<StorageNode>) -> Self {
+        let client = Arc::new(InProcess::new(Arc::clone(node)));
+        Self {
+            own: Some((node.identity().enclosure, client)),
+            ..self
         }
     }
 }
 
 impl Nodes for RemoteNodes {
     fn node(&self, enclosure: EnclosureId) -> Option<Arc<dyn ShardClient>> {
-        let address = {
-            let view = self.view.borrow();
-            view.topology
-                .enclosures
-                .get(&enclosure)?
-                .shard_address
-                .clone()
-        };
+        let view = self.view.borrow();
+        let address = &view.topology.enclosures.get(&enclosure)?.shard_address;
         if address.is_empty() {
             return None;
         }
-        let mut clients = self.clients.lock();
-        let (known, client) = clients
-            .entry(enclosure)
-            .or_insert_with(|| (address.clone(), Arc::new(self.transport.node(&address))));
-        if *known != address {
-            *client = Arc::new(self.transport.node(&address));
-            *known = address;
+        if let Some((_, own)) = self.own.as_ref().filter(|(id, _)| *id == enclosure) {
+            return Some(Arc::clone(own));
+        }
+        let known = self.clients.read().get(&enclosure).cloned();
+        if let Some(client) = known.filter(|client| client.address == *address) {
+            return Some(client);
+        }
+        let create = || Arc::new(self.transport.node(address));
+        let mut clients = self.clients.write();
+        let client = clients.entry(enclosure).or_insert_with(create);
+        if client.address != *address {
+            *client = create();
         }
         Some(Arc::clone(client) as Arc<dyn ShardClient>)
     }

@@ -1,5 +1,7 @@
 //! All clients keep to the one contract; what only the wire can do is tested here too.
 
+mod connections;
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,27 +1,21 @@
 //! The shard service over HTTP/1.1: a thin adapter over [`StorageNode`].
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_cluster::connections::{Acceptor, Call, Connection, Stream};
+use enfilade_cluster::connections::{Acceptor, Connection, Stream};
 use enfilade_cluster::descriptors::Port;
-use enfilade_cluster::env::Clock;
 use enfilade_crypto::tls::peer::{PeerTls, Rejection};
-use http::header::AUTHORIZATION;
-use http::{Method, Request, Response, StatusCode};
-use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use http::StatusCode;
 use hyper_util::server::graceful::Watcher;
 use serde::Serialize;
 use subtle::ConstantTimeEq;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::StorageNode;
@@ -29,9 +23,10 @@ use crate::api::append::{APPEND_BYTES_MAX, AppendHeader};
 use crate::api::error::ShardError;
 use crate::api::read::{FragmentFault, InventoryRequest, ReadRequest};
 use crate::engine::Blocks;
+use crate::host::Lease;
 use crate::wire::{
-    APPEND, BlocksHead, BodyError, BodyReader, Chunks, INVENTORY, PROBE, READ, REQUEST_HEAD_MAX,
-    RangeHead, SendingGuard, head, status,
+    APPEND, BlocksHead, Channel, INVENTORY, PROBE, Preamble, READ, REQUEST_HEAD_MAX, RangeHead,
+    WireError, head, status,
 };
 
 /// Timeout for receiving and handling a request. The client's own deadline is shorter.
@@ -45,8 +40,10 @@ const ANSWER_DEADLINE: Duration = Duration::from_secs(60);
 const DRAIN_DEADLINE: Duration = Duration::from_secs(5);
 /// Concurrent connections; further ones wait to be accepted.
 const CONNECTIONS_MAX: usize = 1024;
-/// The most that is buffered of a request before its credential is checked.
-const HEADER_BYTES_MAX: usize = 16 << 10;
+/// The most that is read of a rejected request, so that its client receives the response.
+const DISCARD_MAX: usize = 2 * APPEND_BYTES_MAX;
+/// How long a closing connection waits for the rest of a rejected request.
+const LINGER: Duration = Duration::from_secs(1);
 
 /// A running server.
 pub struct HttpServer {
@@ -65,8 +62,18 @@ impl HttpServer {
         node: Arc<StorageNode>,
         credential: &str,
     ) -> std::io::Result<Self> {
+        Self::start_limited(listener, node, credential, CONNECTIONS_MAX)
+    }
+
+    /// Like [`HttpServer::start`], with at most `connections` open at a time.
+    pub(crate) fn start_limited(
+        listener: TcpListener,
+        node: Arc<StorageNode>,
+        credential: &str,
+        connections: usize,
+    ) -> std::io::Result<Self> {
         let expected = format!("Bearer {credential}").into();
-        Self::start_with(listener, node, Admission::Fixed(expected))
+        Self::start_with(listener, node, Admission::Fixed(expected), connections)
     }
 
     /// Like [`HttpServer::start`], but accepts mutual TLS and follows the credentials and the mode
@@ -79,19 +86,24 @@ impl HttpServer {
         node: Arc<StorageNode>,
         tls: PeerTls,
     ) -> std::io::Result<Self> {
-        Self::start_with(listener, node, Admission::Peers(tls))
+        Self::start_with(listener, node, Admission::Peers(tls), CONNECTIONS_MAX)
     }
 
     fn start_with(
         listener: TcpListener,
         node: Arc<StorageNode>,
         admission: Admission,
+        connections: usize,
     ) -> std::io::Result<Self> {
         let address = listener.local_addr()?;
         let stop = CancellationToken::new();
         let clock = Arc::clone(&node.host().env.clock);
-        let acceptor = Acceptor::new(listener, Port::Shard, CONNECTIONS_MAX, IDLE_DEADLINE, clock);
-        let service = Service { node, admission };
+        let acceptor = Acceptor::new(listener, Port::Shard, connections, IDLE_DEADLINE, clock);
+        let service = Service {
+            node,
+            admission,
+            stop: stop.clone(),
+        };
         let handler = move |connection, watcher| serve(connection, watcher, service.clone());
         let stopped = stop.clone().cancelled_owned();
         let task = tokio::spawn(acceptor.serve(stopped, DRAIN_DEADLINE, handler));
@@ -119,6 +131,7 @@ impl HttpServer {
 struct Service {
     node: Arc<StorageNode>,
     admission: Admission,
+    stop: CancellationToken,
 }
 
 /// Decides which requests are served.
@@ -146,127 +159,167 @@ impl Admission {
     }
 }
 
-/// Serves one connection.
-async fn serve(connection: Connection, watcher: Watcher, service: Service) {
-    let Some(connection) = Stream::accept_peer(connection, service.admission.tls()).await else {
+/// Serves one connection. Shutdown waits until `_watcher` is dropped.
+async fn serve(connection: Connection, _watcher: Watcher, service: Service) {
+    let Some(stream) = Stream::accept_peer(connection, service.admission.tls()).await else {
         return;
     };
-    let (origin, sending) = (connection.origin(), ResponseTimer::default());
-    let (activity, certified) = (origin.activity, origin.certified);
-    let (clock, watched) = (Arc::clone(&service.node.host().env.clock), sending.clone());
-    let handler = service_fn(move |request| {
-        let (service, sending, call) = (service.clone(), sending.clone(), activity.begin());
-        async move {
-            let answer = service.answer(request, &call, certified).await;
-            let now = service.node.host().env.clock.now();
-            Ok::<_, Infallible>(answer.map(|chunks| chunks.watched(sending.begin(now))))
-        }
-    });
-    let connection = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(IDLE_DEADLINE)
-        .max_header_size(HEADER_BYTES_MAX)
-        .serve_connection(TokioIo::new(connection), handler);
-    tokio::select! {
-        ended = watcher.watch(connection) => if let Err(error) = ended {
-            tracing::debug!(%error, "shard connection failed");
-        },
-        () = watched.stalled(clock.as_ref()) => {
-            tracing::warn!("timed out sending a shard response; closing the connection");
+    if let Err(error) = service.serve_calls(stream).await {
+        tracing::debug!(%error, "shard connection failed");
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Route {
+    Append,
+    Read,
+    Inventory,
+    Probe,
+    /// An authenticated request that gets only this status.
+    Unknown(StatusCode),
+}
+
+impl Route {
+    fn of(request: &Preamble<'_>) -> Self {
+        match request.start {
+            ["POST", APPEND] => Self::Append,
+            ["POST", READ] => Self::Read,
+            ["POST", INVENTORY] => Self::Inventory,
+            ["POST", PROBE] => Self::Probe,
+            ["POST", _] => Self::Unknown(StatusCode::NOT_FOUND),
+            _ => Self::Unknown(StatusCode::METHOD_NOT_ALLOWED),
         }
     }
 }
 
-/// When the connection's current response started, in clock milliseconds plus 1; 0 if none is being
-/// sent.
-#[derive(Clone, Default)]
-struct ResponseTimer(Arc<AtomicU64>);
+struct Response {
+    status: StatusCode,
+    body: Vec<Bytes>,
+    /// The memory lease, held until the body is sent.
+    _lease: Option<Lease>,
+}
 
-impl ResponseTimer {
-    fn begin(&self, now: Duration) -> SendingGuard {
-        let now = u64::try_from(now.as_millis()).unwrap_or(u64::MAX - 1);
-        self.0.store(now + 1, Ordering::Relaxed);
-        SendingGuard(Arc::clone(&self.0))
+impl Response {
+    const fn plain(status: StatusCode) -> Self {
+        Self {
+            status,
+            body: Vec::new(),
+            _lease: None,
+        }
     }
 
-    /// Returns once a response has exceeded its deadline.
-    async fn stalled(&self, clock: &dyn Clock) {
-        loop {
-            clock.sleep(ANSWER_DEADLINE / 6).await;
-            if let Some(begun) = self.0.load(Ordering::Relaxed).checked_sub(1)
-                && clock.now().saturating_sub(Duration::from_millis(begun)) > ANSWER_DEADLINE
-            {
-                return;
-            }
+    fn whole<T: Serialize>(value: &T) -> Self {
+        Self {
+            body: vec![head(value)],
+            ..Self::plain(StatusCode::OK)
+        }
+    }
+
+    fn refusal(error: &ShardError) -> Self {
+        Self {
+            status: status(error),
+            ..Self::whole(error)
         }
     }
 }
 
 impl Service {
-    async fn answer(
-        &self,
-        request: Request<Incoming>,
-        call: &Call,
-        certified: bool,
-    ) -> Response<Chunks> {
-        let given = request
-            .headers()
-            .get(AUTHORIZATION)
-            .map_or(&[][..], http::HeaderValue::as_bytes);
-        if let Err(rejection) = self.admission.check(given, certified) {
-            return refusal(&ShardError::Forbidden(rejection.to_string()));
+    /// Serves the calls of one connection in turn, until either side closes it.
+    async fn serve_calls(&self, stream: Stream) -> Result<(), WireError> {
+        let origin = stream.origin();
+        let mut channel = Channel::new(stream);
+        // A child token has its own lock, which other connections do not contend for.
+        let stop = self.stop.child_token();
+        let mut stopped = pin!(stop.cancelled());
+        loop {
+            let received = tokio::select! {
+                biased;
+                received = timeout(IDLE_DEADLINE, channel.receive()) => received,
+                () = &mut stopped => return Ok(()),
+            };
+            let call = origin.activity.begin();
+            let admitted = match received {
+                Err(_) | Ok(Err(WireError::Closed(_))) => return Ok(()),
+                Ok(Err(error @ WireError::Io(_))) => return Err(error),
+                Ok(Err(WireError::Oversized)) => {
+                    Err(Response::plain(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE))
+                }
+                Ok(Err(WireError::Malformed(_))) => Err(Response::plain(StatusCode::BAD_REQUEST)),
+                Ok(Ok(request)) => self
+                    .admission
+                    .check(request.authorization, origin.certified)
+                    .map(|()| (Route::of(&request), request.closes))
+                    .map_err(|why| Response::refusal(&ShardError::Forbidden(why.to_string()))),
+            };
+            let (response, closes, unread) = match admitted {
+                Ok((route, closes)) => {
+                    call.authenticated();
+                    let response = self.answer(route, &mut channel).await;
+                    (response, closes, channel.unread() > 0)
+                }
+                Err(response) => (response, true, true),
+            };
+            let closes = closes || unread || stop.is_cancelled() || origin.activity.gives_way();
+            let sent = channel.send_response(response.status, &response.body, closes);
+            let Ok(sent) = timeout(ANSWER_DEADLINE, sent).await else {
+                tracing::warn!("timed out sending a shard response; closing the connection");
+                return Ok(());
+            };
+            sent?;
+            drop((response, call));
+            if closes {
+                let discard = if unread { DISCARD_MAX } else { 0 };
+                let _ = timeout(LINGER, channel.close(discard)).await;
+                return Ok(());
+            }
         }
-        call.authenticated();
-        if request.method() != Method::POST {
-            return plain(StatusCode::METHOD_NOT_ALLOWED);
-        }
-        let path = request.uri().path().to_owned();
-        let mut body = BodyReader::new(request.into_body());
+    }
+
+    async fn answer(&self, route: Route, channel: &mut Channel<Stream>) -> Response {
         let call = async {
-            match path.as_str() {
-                APPEND => self.append(&mut body).await,
-                READ => self.read(&mut body).await,
-                INVENTORY => self.inventory(&mut body).await,
-                PROBE => self.probe(&mut body).await,
-                _ => Ok(plain(StatusCode::NOT_FOUND)),
+            match route {
+                Route::Append => self.append(channel).await,
+                Route::Read => self.read(channel).await,
+                Route::Inventory => self.inventory(channel).await,
+                Route::Probe => self.probe(channel).await,
+                Route::Unknown(status) => Ok(Response::plain(status)),
             }
         };
-        match tokio::time::timeout(REQUEST_DEADLINE, call).await {
-            Ok(Ok(answer)) => answer,
+        match timeout(REQUEST_DEADLINE, call).await {
+            Ok(Ok(response)) => response,
             Ok(Err(error)) => {
-                let discard = body.discard(2 * APPEND_BYTES_MAX);
-                let _ = tokio::time::timeout(REQUEST_DEADLINE, discard).await;
-                refusal(&error)
+                // The connection stays usable if the rest of the request is read.
+                let _ = timeout(REQUEST_DEADLINE, channel.discard(DISCARD_MAX)).await;
+                Response::refusal(&error)
             }
-            Err(_) => refusal(&ShardError::Unreachable("the request timed out".to_owned())),
+            Err(_) => {
+                Response::refusal(&ShardError::Unreachable("the request timed out".to_owned()))
+            }
         }
     }
 
-    async fn append(
-        &self,
-        body: &mut BodyReader<Incoming>,
-    ) -> Result<Response<Chunks>, ShardError> {
-        let header: AppendHeader = body.head(REQUEST_HEAD_MAX).await.map_err(malformed)?;
+    async fn append(&self, channel: &mut Channel<Stream>) -> Result<Response, ShardError> {
+        let header: AppendHeader = channel.head(REQUEST_HEAD_MAX).await.map_err(malformed)?;
         // Reject the request or lease its memory before reading any payload.
         let admitted = self.node.admit(header).await?;
-        let lens = admitted
-            .header()
-            .fragments
-            .iter()
-            .map(|fragment| fragment.len as usize);
-        let lens: Vec<usize> = lens.collect();
-        let mut fragments = Vec::with_capacity(lens.len());
-        for len in lens {
-            fragments.push(body.take(len).await.map_err(malformed)?);
-        }
-        Ok(whole(&admitted.commit(fragments).await?))
+        let header = admitted.header();
+        let mut payload = channel
+            .take(header.payload_len())
+            .await
+            .map_err(malformed)?;
+        let lens = header.fragments.iter().map(|fragment| fragment.len);
+        let fragments = lens.map(|len| payload.split_to(len as usize)).collect();
+        let ack = channel.while_open(admitted.commit(fragments)).await;
+        Ok(Response::whole(&ack.map_err(malformed)??))
     }
 
-    async fn read(&self, body: &mut BodyReader<Incoming>) -> Result<Response<Chunks>, ShardError> {
-        let request: ReadRequest = body.head(REQUEST_HEAD_MAX).await.map_err(malformed)?;
-        let (answers, lease) = self.node.read_blocks(&request).await?;
+    async fn read(&self, channel: &mut Channel<Stream>) -> Result<Response, ShardError> {
+        let request: ReadRequest = channel.head(REQUEST_HEAD_MAX).await.map_err(malformed)?;
+        let read = channel.while_open(self.node.read_blocks(&request)).await;
+        let (answers, lease) = read.map_err(malformed)??;
         let mut heads: Vec<RangeHead> = Vec::with_capacity(answers.len());
-        let mut chunks = vec![Bytes::new()];
+        let mut body = Vec::with_capacity(1 + answers.len());
+        body.push(Bytes::new());
         for answer in answers {
             heads.push(answer.and_then(|blocks| {
                 let Blocks {
@@ -275,7 +328,7 @@ impl Service {
                     checksums,
                 } = blocks;
                 let len = u32::try_from(bytes.len()).map_err(|_| FragmentFault::Missing)?;
-                chunks.push(bytes);
+                body.push(bytes);
                 Ok(BlocksHead {
                     first,
                     len,
@@ -283,42 +336,28 @@ impl Service {
                 })
             }));
         }
-        chunks[0] = head(&heads);
-        Ok(Response::new(Chunks::new(chunks).with(lease)))
+        body[0] = head(&heads);
+        Ok(Response {
+            status: StatusCode::OK,
+            body,
+            _lease: Some(lease),
+        })
     }
 
-    async fn inventory(
-        &self,
-        body: &mut BodyReader<Incoming>,
-    ) -> Result<Response<Chunks>, ShardError> {
-        let request: InventoryRequest = body.head(REQUEST_HEAD_MAX).await.map_err(malformed)?;
-        Ok(whole(&self.node.inventory(request).await?))
+    async fn inventory(&self, channel: &mut Channel<Stream>) -> Result<Response, ShardError> {
+        let request: InventoryRequest = channel.head(REQUEST_HEAD_MAX).await.map_err(malformed)?;
+        let page = channel.while_open(self.node.inventory(request)).await;
+        Ok(Response::whole(&page.map_err(malformed)??))
     }
 
-    async fn probe(&self, body: &mut BodyReader<Incoming>) -> Result<Response<Chunks>, ShardError> {
-        let probe = body.head(REQUEST_HEAD_MAX).await.map_err(malformed)?;
+    async fn probe(&self, channel: &mut Channel<Stream>) -> Result<Response, ShardError> {
+        let probe = channel.head(REQUEST_HEAD_MAX).await.map_err(malformed)?;
         self.node.note_probe(probe);
-        Ok(plain(StatusCode::NO_CONTENT))
+        Ok(Response::plain(StatusCode::NO_CONTENT))
     }
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for map_err")]
-fn malformed(error: BodyError) -> ShardError {
+fn malformed(error: WireError) -> ShardError {
     ShardError::Invalid(error.to_string())
-}
-
-fn whole<T: Serialize>(value: &T) -> Response<Chunks> {
-    Response::new(Chunks::new([head(value)]))
-}
-
-fn plain(status: StatusCode) -> Response<Chunks> {
-    let mut response = Response::new(Chunks::new([]));
-    *response.status_mut() = status;
-    response
-}
-
-fn refusal(error: &ShardError) -> Response<Chunks> {
-    let mut response = whole(error);
-    *response.status_mut() = status(error);
-    response
 }

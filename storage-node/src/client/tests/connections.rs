@@ -1,0 +1,190 @@
+//! The life of connections: reuse, retries, full ports, TLS, and peers of level 1.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
+use enfilade_crypto::tls::peer::{Mode, PeerTls};
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::Incoming;
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+
+use super::*;
+use crate::api::read::InventoryRequest;
+
+/// Relays calls through hyper's server and client, which are the two ends of the wire at level 1.
+#[derive(Default)]
+struct Relay {
+    connections: AtomicUsize,
+    requests: AtomicUsize,
+    /// How many further responses are lost, along with their connections.
+    losses: AtomicUsize,
+}
+
+impl Relay {
+    async fn start(to: SocketAddr) -> (Arc<Self>, Arc<dyn ShardClient>) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let relay = Arc::new(Self::default());
+        tokio::spawn(Arc::clone(&relay).serve(listener, to));
+        let transport = Transport::new(CREDENTIAL, &patient()).unwrap();
+        (relay, Arc::new(transport.node(&address)))
+    }
+
+    async fn serve(self: Arc<Self>, listener: TcpListener, to: SocketAddr) {
+        let client = Client::builder(TokioExecutor::new()).build_http::<Full<Bytes>>();
+        while let Ok((stream, _)) = listener.accept().await {
+            stream.set_nodelay(true).unwrap();
+            self.connections.fetch_add(1, SeqCst);
+            let (relay, client) = (Arc::clone(&self), client.clone());
+            let forward = hyper::service::service_fn(move |request: http::Request<Incoming>| {
+                let (relay, client) = (Arc::clone(&relay), client.clone());
+                async move {
+                    relay.requests.fetch_add(1, SeqCst);
+                    let (mut parts, body) = request.into_parts();
+                    parts.uri = format!("http://{to}{}", parts.uri).parse().unwrap();
+                    let body = Full::new(body.collect().await.unwrap().to_bytes());
+                    let response = client.request(http::Request::from_parts(parts, body)).await;
+                    if relay.losses.load(SeqCst) > 0 {
+                        relay.losses.fetch_sub(1, SeqCst);
+                        return Err("the response is lost");
+                    }
+                    Ok(response.unwrap())
+                }
+            });
+            let server = hyper::server::conn::http1::Builder::new();
+            tokio::spawn(server.serve_connection(TokioIo::new(stream), forward));
+        }
+    }
+}
+
+/// Settings whose deadlines a loaded machine does not miss.
+fn patient() -> Settings {
+    let long = Duration::from_secs(60);
+    Settings {
+        append_deadline: long,
+        read_deadline: long,
+        connect_timeout: long,
+        ..Settings::default()
+    }
+}
+
+fn listing(at: ShardAddress) -> InventoryRequest {
+    InventoryRequest {
+        at,
+        after: None,
+        limit: 10,
+    }
+}
+
+#[tokio::test]
+async fn both_ends_conform_with_peers_of_level_1_and_errors_keep_the_connection() {
+    let served = Served::new().await;
+    let (relay, client) = Relay::start(served.server.address()).await;
+    let at = served.at;
+    conformance::all(&Subject { client, at }).await;
+    assert_eq!(relay.connections.load(SeqCst), 1);
+}
+
+#[tokio::test]
+async fn a_call_is_repeated_a_few_times_when_its_connection_is_closed() {
+    let served = Served::new().await;
+    let (relay, client) = Relay::start(served.server.address()).await;
+    let at = served.at;
+    client.inventory(listing(at)).await.unwrap();
+    relay.losses.store(2, SeqCst);
+    let append = append_of(at, BlobId::new(1), 0, &sample(0..4, 65536));
+    client.append(append).await.unwrap();
+    assert_eq!(relay.requests.swap(0, SeqCst), 1 + 3);
+    let blobs = client.inventory(listing(at)).await.unwrap().blobs;
+    assert_eq!((blobs.len(), &blobs[0].stripes[..]), (1, &[(0, 3)][..]));
+
+    relay.losses.store(100, SeqCst);
+    let lost = client.inventory(listing(at)).await;
+    assert!(matches!(lost, Err(ShardError::Unreachable(_))), "{lost:?}");
+    assert_eq!(relay.requests.load(SeqCst), 1 + 3);
+}
+
+/// No connection is ever idle for long, so the port finds none to evict.
+#[tokio::test]
+async fn busy_gateways_cannot_lock_others_out_of_a_full_port() {
+    const GATEWAYS: usize = 24;
+    let served = Served::new().await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let node = Arc::clone(served.node().service());
+    let server = HttpServer::start_limited(listener, node, CREDENTIAL, 4).unwrap();
+    let transport = Transport::new(CREDENTIAL, &patient()).unwrap();
+    let (satisfied, at) = (&AtomicUsize::new(0), served.at);
+    let gateways = (0..GATEWAYS).map(|_| {
+        let client = transport.node(&server.address().to_string());
+        async move {
+            let mut calls = 0;
+            while satisfied.load(SeqCst) < GATEWAYS {
+                client.inventory(listing(at)).await.unwrap();
+                calls += 1;
+                satisfied.fetch_add(usize::from(calls == 5), SeqCst);
+            }
+        }
+    });
+    futures::future::join_all(gateways).await;
+}
+
+#[tokio::test]
+async fn the_remote_client_conforms_over_tls_and_follows_a_change_of_mode() {
+    let served = Served::new().await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let [ours, theirs] = [(); 2].map(|()| PeerTls::new(CREDENTIAL, Mode::Off).unwrap());
+    let node = Arc::clone(served.node().service());
+    let server = HttpServer::start_tls(listener, node, theirs.clone()).unwrap();
+    let client = Transport::with_tls(&ours, &patient()).node(&server.address().to_string());
+    let (client, at) = (Arc::new(client), served.at);
+    client.inventory(listing(at)).await.unwrap();
+    theirs.set_mode(Mode::Required);
+    let refused = client.inventory(listing(at)).await;
+    assert!(
+        matches!(refused, Err(ShardError::Forbidden(_))),
+        "{refused:?}"
+    );
+    theirs.set_mode(Mode::Off);
+    client.inventory(listing(at)).await.unwrap();
+
+    // The idle plaintext connection must not be used again.
+    for tls in [&ours, &theirs] {
+        tls.set_mode(Mode::Required);
+    }
+    let large = append_of(at, BlobId::new(1), 0, &sample(0..64, 65536));
+    client.append(large).await.unwrap();
+    conformance::all(&Subject { client, at }).await;
+}
+
+#[tokio::test]
+async fn the_own_node_is_called_directly_with_the_same_checks() {
+    let served = Served::new().await;
+    let (id, other, at) = (EnclosureId::new(1), EnclosureId::new(2), served.at);
+    let service = Arc::clone(served.node().service());
+    // The data port is closed.
+    let address = served.server.address().to_string();
+    served.server.shutdown().await;
+    let mut view = RootView {
+        topology: served.nodes.topology().clone(),
+        ..RootView::default()
+    };
+    let enclosures = &mut view.topology.enclosures;
+    enclosures.get_mut(&id).unwrap().shard_address = address;
+    enclosures.insert(other, enclosures[&id].clone());
+    let (sender, receiver) = watch::channel(Arc::new(view.clone()));
+    let transport = Transport::new(CREDENTIAL, &Settings::default()).unwrap();
+    let nodes = RemoteNodes::new(transport, receiver).with_own(&service);
+    let client = nodes.node(id).unwrap();
+    conformance::all(&Subject { client, at }).await;
+    let remote = nodes.node(other).unwrap().inventory(listing(at)).await;
+    assert!(matches!(remote, Err(ShardError::Unreachable(_))));
+
+    // The drive moves away, or the node stops.
+    service.withdraw(at.drive).unwrap();
+    let moved = nodes.node(id).unwrap().inventory(listing(at)).await;
+    assert!(matches!(moved, Err(ShardError::NotHere(_))), "{moved:?}");
+    view.topology.enclosures.remove(&id);
+    sender.send(Arc::new(view)).unwrap();
+    assert!(nodes.node(id).is_none());
+}
