@@ -141,7 +141,7 @@ impl Node {
                 let server = HttpServer::start_tls(listener, Arc::clone(&service), tls);
                 (
                     Some(server.context("cannot start the shard server")?),
-                    Some(pool(transport)),
+                    Some(shard_transport(transport)),
                 )
             }
         };
@@ -200,14 +200,24 @@ impl Node {
 pub(crate) struct DeferredNodes(OnceLock<RemoteNodes>);
 
 impl DeferredNodes {
-    /// Starts resolving node addresses through `view`.
-    pub(crate) fn follow(&self, view: watch::Receiver<Arc<RootView>>, transport: &Transport) {
-        let _ = self.0.set(RemoteNodes::new(pool(transport), view));
+    /// Starts resolving node addresses through `view`. `own`, the node of this process, is called
+    /// directly.
+    pub(crate) fn follow(
+        &self,
+        view: watch::Receiver<Arc<RootView>>,
+        transport: &Transport,
+        own: Option<&Node>,
+    ) {
+        let nodes = RemoteNodes::new(shard_transport(transport), view);
+        let _ = self.0.set(match own {
+            Some(own) => nodes.with_own(own.service()),
+            None => nodes,
+        });
     }
 }
 
-/// A new connection pool for the data ports of other nodes.
-fn pool(transport: &Transport) -> remote::Transport {
+/// The transport to the data ports of other nodes.
+fn shard_transport(transport: &Transport) -> remote::Transport {
     remote::Transport::with_tls(transport.tls(), &Settings::default())
 }
 

@@ -166,6 +166,7 @@ impl Process {
     async fn start(config: NodeConfig, supervised: bool) -> Result<Self> {
         let env = Env::real();
         let limits = config.limits()?;
+        limits.apply_to_process();
         let token = config.read_token()?;
         let file = config.credentials_file.clone().unwrap_or_default();
         let credentials = RootCredentials::find(&file)?;
@@ -333,7 +334,7 @@ impl Process {
         let joined = self.config.node.is_some() || self.config.meta.is_some();
         let mut revision = 0;
         loop {
-            if let Ok(view) = self.metadata.watch(revision, INCARNATION_POLL).await {
+            if let Ok(view) = self.metadata.watch_shared(revision, INCARNATION_POLL).await {
                 revision = view.revision;
                 let holder = view.topology.enclosures.get(&id);
                 if let Some(holder) = holder.filter(|one| joined && !claim::is_at(one, &own)) {
@@ -358,7 +359,7 @@ impl Process {
         let nodes = Arc::new(DeferredNodes::default());
         let others = Arc::clone(&nodes) as _;
         let node = Node::start(&host, identity, &self.metadata, others, sources, remote).await?;
-        nodes.follow(node.view(), &self.admin.transport);
+        nodes.follow(node.view(), &self.admin.transport, Some(&node));
         let _ = self.admin.nodes.set(nodes);
         self.admin.local.add(node.service());
         self.backups = Some(Scheduler::start(&node, &self.metadata, self.config.backup));
@@ -380,7 +381,8 @@ impl Process {
             Arc::clone(&nodes) as _,
             &self.limits,
         )?;
-        nodes.follow(gateway.view().changes(), &self.admin.transport);
+        let (view, own) = (gateway.view().changes(), self.node.as_ref());
+        nodes.follow(view, &self.admin.transport, own);
         // No effect if the `node` role has already set them.
         let _ = self.admin.nodes.set(nodes);
         self.s3 = Some(S3Server::start(gateway, socket, &self.admin));

@@ -165,7 +165,7 @@ impl Processes {
             Arc::clone(&nodes) as _,
             &startup.limits,
         )?;
-        nodes.follow(gateway.view().changes(), &startup.admin.transport);
+        nodes.follow(gateway.view().changes(), &startup.admin.transport, None);
         let _ = startup.admin.nodes.set(nodes);
         let keyring = startup.follow_keyring(&custodian);
         tokio::join!(gateway::wait_ready(&gateway), keyring).0?;
