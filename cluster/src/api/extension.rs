@@ -83,6 +83,7 @@ pub struct Encryption {
     /// The key that wraps the data key.
     pub source: KeySource,
     /// The wrapped data key.
+    #[serde(with = "super::encoding::byte_vec")]
     pub wrapped_key: Vec<u8>,
 }
 
@@ -92,6 +93,7 @@ pub struct PartChecksum {
     /// The part's number.
     pub number: u16,
     /// The raw digest, in the algorithm of the object's checksum.
+    #[serde(with = "super::encoding::byte_vec")]
     pub value: Vec<u8>,
 }
 

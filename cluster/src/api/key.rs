@@ -24,7 +24,7 @@ pub struct ObjectKey {
 
 /// The first bytes of a range of rows: a boundary between partitions, or a seek position.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
-pub struct RowPrefix(Vec<u8>);
+pub struct RowPrefix(#[serde(with = "super::encoding::byte_vec")] Vec<u8>);
 
 impl ObjectKey {
     /// Joins bucket and key.

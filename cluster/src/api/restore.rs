@@ -112,6 +112,7 @@ pub enum ExportPart {
         /// Index into [`crate::rows::Table::ALL`].
         table: u8,
         /// Keys and values.
+        #[serde(with = "super::encoding::byte_rows")]
         rows: Vec<(Vec<u8>, Vec<u8>)>,
     },
     /// The last part.

@@ -61,6 +61,7 @@ pub(crate) enum Part {
         /// Index of the range.
         range: u32,
         /// The rows.
+        #[serde(with = "crate::api::encoding::byte_rows")]
         rows: Vec<Row>,
     },
     /// The trailer.
