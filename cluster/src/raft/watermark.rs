@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use crc_fast::{CrcAlgorithm, checksum};
 use enfilade_placement::PartitionId;
 use parking_lot::Mutex;
-use rocksdb::{DB, WriteBatch, WriteOptions};
+use rocksdb::{DB, WriteBatch};
 
 use super::frames;
 use super::rocks::{RAFT, RaftRow, family, kept_key};
@@ -168,11 +168,41 @@ impl Watermark {
         *count += 1;
         let key = kept_key(PartitionId::ROOT, RaftRow::SyncedWrites);
         batch.put_cf(family(db, RAFT), key, count.to_be_bytes());
-        let mut options = WriteOptions::default();
-        options.set_sync(true);
-        db.write_opt(batch, &options).map_err(io::Error::other)?;
+        // A write with the `sync` option would block all other writes, and thus apply and its
+        // runtime thread, until the device responds. A separate sync blocks none.
+        db.write(batch).map_err(io::Error::other)?;
+        db.flush_wal(true).map_err(io::Error::other)?;
         manifest.refresh()?;
         let content = encode([*count, manifest.number, manifest.intact, self.inode, closed]);
         self.file.write_all_at(&content, 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rocksdb::Options;
+    use rocksdb::statistics::Ticker;
+
+    use super::*;
+
+    /// PROTOCOLS 7.
+    #[test]
+    fn every_write_is_synced_outside_the_queue_of_writers() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut options = Options::default();
+        options.create_if_missing(true);
+        options.create_missing_column_families(true);
+        options.enable_statistics();
+        let db = DB::open_cf(&options, dir.path(), [RAFT]).unwrap();
+        let watermark = Watermark::open(dir.path(), &db).unwrap();
+        let syncs = || options.get_ticker_count(Ticker::WalFileSynced);
+        let before = syncs();
+        for _ in 0..3 {
+            watermark.write(&db, WriteBatch::default()).unwrap();
+        }
+        assert_eq!(syncs(), before + 3);
+        // This line counts only the syncs that are part of a write.
+        let stats = db.property_value("rocksdb.dbstats").unwrap().unwrap();
+        assert!(stats.contains("WAL: 4 writes, 0 syncs"), "{stats}");
     }
 }
