@@ -73,6 +73,9 @@ pub struct Rocks {
 /// Descriptors of a database besides its tables: logs, manifest and locks.
 const OTHER_FILES: usize = 16;
 
+/// The size of a memtable's Bloom filter, relative to the memtable: about ten bits per small row.
+const MEMTABLE_FILTER_RATIO: f64 = 0.01;
+
 fn lock(dir: &Path) -> io::Result<File> {
     let folder = File::open(dir)?;
     match folder.try_lock() {
@@ -239,6 +242,15 @@ fn family_options(name: &str, cache: &Cache, settings: &StorageSettings) -> Opti
         .any(|table| table.name() == name && table.is_listed())
     {
         forgets_removed(&mut options);
+    }
+    // Every put looks up rows that these tables lack. A filter spares it the search of each
+    // memtable, which is the largest cost of apply.
+    if [Table::Latest, Table::Side]
+        .map(Table::name)
+        .contains(&name)
+    {
+        options.set_memtable_whole_key_filtering(true);
+        options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_RATIO);
     }
     options.set_block_based_table_factory(&blocks);
     options.set_write_buffer_size(settings.write_buffer);
