@@ -137,6 +137,12 @@ pub fn apply(
     }
 }
 
+/// Whether a key of [`Table::Side`] belongs to a whole partition or bucket, so that the commands
+/// for many object keys read it. Such a key has a group, a kind and at most a bucket id.
+pub(crate) const fn is_shared_side_row(key: &[u8]) -> bool {
+    key.len() <= 4 + 1 + 8
+}
+
 /// Whether a write is to a stored request result or an expiry entry.
 pub(crate) fn is_kept_for_a_while(write: &RowWrite) -> bool {
     let kinds = [Kind::Result, Kind::Expiry].map(|kind| kind as u8);

@@ -15,6 +15,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 
 use super::log::command_len;
+use super::read_cache::ReadCache;
 use super::snapshot::{self, SnapshotData};
 use super::store::{ChildGroup, StateStore};
 use super::types::{Command, Entry, LogId, Membership, Position, Reply, SnapshotMeta, TypeConfig};
@@ -22,6 +23,7 @@ use crate::api::command::KeyReply;
 use crate::api::encoding::{decode, encode};
 use crate::env;
 use crate::metrics::metrics;
+use crate::root::written::WrittenKeys;
 use crate::rows::{RowsError, Txn};
 use crate::{partition, root};
 
@@ -46,6 +48,8 @@ struct Shared {
     own: RwLock<bool>,
     /// Set when an entry or row is undecodable, so that applying it again would fail again.
     stuck: AtomicBool,
+    /// The keys that the root group has written recently; empty for a partition.
+    written: Mutex<WrittenKeys>,
 }
 
 fn gone() -> io::Error {
@@ -79,6 +83,7 @@ impl GroupState {
             applied,
             own: RwLock::new(true),
             stuck: AtomicBool::new(false),
+            written: Mutex::default(),
         })))
     }
 
@@ -120,6 +125,15 @@ impl GroupState {
         self.0.applied.subscribe()
     }
 
+    pub(super) fn written(&self) -> MutexGuard<'_, WrittenKeys> {
+        self.0.written.lock()
+    }
+
+    /// The index of the last entry whose rows are committed.
+    pub(super) fn applied_index(&self) -> u64 {
+        *self.0.applied.borrow()
+    }
+
     fn position(&self) -> MutexGuard<'_, Position> {
         self.0.position.lock()
     }
@@ -142,7 +156,8 @@ impl GroupState {
         let (mut born, group, store) = (Vec::new(), self.0.group, &self.0.store);
         let _own = self.hold()?;
         store.read(&mut |rows| {
-            let mut txn = Txn::new(rows);
+            let rows = ReadCache::new(rows);
+            let mut txn = Txn::new(&rows);
             for (entry, _) in &entries {
                 let reply = self.apply_entry(&mut txn, entry, &mut position);
                 let reply = reply.map_err(|e| self.refuse(entry, &e))?;
@@ -152,6 +167,11 @@ impl GroupState {
                 replies.push(reply);
             }
             writes = txn.into_writes();
+            if group == PartitionId::ROOT {
+                // Before the commit, so that a reader of the new rows finds their keys.
+                let recorded = self.written().record(&rows, &writes);
+                recorded.map_err(io::Error::other)?;
+            }
             Ok(())
         })?;
         if !born.is_empty() && store.is_young(group)? {
