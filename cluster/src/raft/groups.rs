@@ -2,6 +2,7 @@
 
 mod election;
 mod export;
+mod lease;
 mod restart;
 mod timers;
 mod transfer;
@@ -23,6 +24,7 @@ use openraft::{BasicNode, Config, Instant as _, Raft, RaftMetrics, SnapshotPolic
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
+use super::announced::Announced;
 use super::bootstrap::Claims;
 use super::catch_up::LeaderProgress;
 use super::heartbeats::Heartbeats;
@@ -103,6 +105,7 @@ pub struct Group {
     heard: AtomicBool,
     rest: IdleRounds,
     transfer: Transfer,
+    announced: Arc<Announced>,
     /// Locked while a replica that is catching up checks that a leader is current.
     pub(crate) leader_check: Arc<tokio::sync::Mutex<()>>,
     env: Env,
@@ -233,6 +236,7 @@ impl Groups {
         }
         let replica = u64::from(parts.replica.get());
         let (peers, rpc) = (Arc::clone(&parts.peers), parts.settings.rpc);
+        let announced = Arc::<Announced>::default();
         let network = Network {
             group,
             replica,
@@ -240,6 +244,7 @@ impl Groups {
             rpc,
             heartbeats: Arc::clone(&self.heartbeats),
             acked: Arc::default(),
+            announced: Arc::clone(&announced),
         };
         let (config, voted) = (Arc::clone(&self.config), log.has_voted());
         let raft = Raft::new(replica, config, network, log.clone(), state.clone());
@@ -271,6 +276,7 @@ impl Groups {
             heard: AtomicBool::new(false),
             rest: IdleRounds::default(),
             transfer: Transfer::default(),
+            announced,
             leader_check: Arc::default(),
             env: parts.env.clone(),
             heartbeat: parts.settings.heartbeat,
@@ -474,6 +480,11 @@ impl Group {
     /// Subscribes to the applied index, which is published after every commit of rows.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.state.applied()
+    }
+
+    /// The keys that the root group wrote between two revisions, if they are still known.
+    pub(crate) fn written(&self, from: u64, to: u64) -> Option<BTreeSet<Vec<u8>>> {
+        self.state.written().between(from, to)
     }
 
     /// Whether this replica believes that it is the leader.

@@ -99,6 +99,11 @@ impl GroupLog {
         self.state().vote.is_some()
     }
 
+    /// The durable vote. It changes before the replica tells any other of a new vote.
+    pub(super) fn vote(&self) -> Option<Vote> {
+        self.state().vote
+    }
+
     /// The last and durable positions of the log, together with `applied`.
     pub(super) fn reached(&self, applied: u64) -> LogProgress {
         let state = self.state();

@@ -2,8 +2,10 @@
 //!
 //! The rest of the crate uses [`groups`] to propose commands and to read rows linearizably.
 
+mod announced;
 pub(crate) mod bootstrap;
 mod catch_up;
+mod commit_notices;
 pub mod database;
 mod frames;
 pub mod groups;
@@ -13,6 +15,7 @@ mod log;
 mod log_writer;
 pub mod memory;
 pub(crate) mod network;
+mod read_cache;
 pub mod rocks;
 pub(crate) mod snapshot;
 pub(crate) mod split_point;

@@ -5,17 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_placement::{EnclosureId, PartitionId};
-use futures::future::{Either, select};
+use futures::Stream;
+use futures::future::{BoxFuture, Either, select};
+use futures::stream::BoxStream;
 use openraft::alias::SnapshotOf;
 use openraft::entry::RaftEntry;
 use openraft::errors::{
     NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable,
 };
 use openraft::network::v2::RaftNetworkV2;
-use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory};
+use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend};
 use parking_lot::Mutex;
@@ -24,6 +26,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Response, Status};
 
+use super::announced::Announced;
+use super::commit_notices;
 use super::heartbeats::Heartbeats;
 use super::log::command_len;
 use super::snapshot::{Export, Part, SnapshotData};
@@ -44,6 +48,7 @@ pub(crate) struct Network {
     pub(crate) heartbeats: Arc<Heartbeats>,
     /// Entries acknowledged by other replicas.
     pub(crate) acked: Arc<AckedEntries>,
+    pub(crate) announced: Arc<Announced>,
 }
 
 /// The last entry that each replica acknowledged to this one, and under which vote. A replica that
@@ -83,6 +88,7 @@ pub(crate) struct Connection {
     rpc: Duration,
     heartbeats: Arc<Heartbeats>,
     acked: Arc<AckedEntries>,
+    announced: Arc<Announced>,
 }
 
 impl Network {
@@ -97,6 +103,7 @@ impl Network {
             rpc: self.rpc,
             heartbeats: Arc::clone(&self.heartbeats),
             acked: Arc::clone(&self.acked),
+            announced: Arc::clone(&self.announced),
         }
     }
 }
@@ -235,6 +242,9 @@ fn cut(mut request: AppendEntriesRequest<TypeConfig>) -> (AppendEntriesRequest<T
     (request, short)
 }
 
+type AppendResults<'s> =
+    BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+
 impl RaftNetworkV2<TypeConfig> for Connection {
     type SnapshotData = SnapshotData;
 
@@ -243,6 +253,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.announced.commit(request.leader_commit);
         if self.lane == Lane::Heartbeats && request.entries.is_empty() {
             return self.beat(request, &option).await;
         }
@@ -273,6 +284,17 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         }
     }
 
+    fn stream_append<'s, S>(
+        &'s mut self,
+        requests: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<AppendResults<'s>, RPCError<TypeConfig>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+    {
+        stream_append_sequential(self, commit_notices::coalesce(requests), option)
+    }
+
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
@@ -298,6 +320,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.announced.transfer(*request.from_leader());
         let send = |mut client: GrpcClient<Link>, request| async move {
             client.transfer_leader(request).await
         };

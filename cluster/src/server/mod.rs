@@ -324,7 +324,9 @@ impl MetadataService {
     /// Serves a linearizable read. Scans run on the blocking thread pool.
     async fn question(&self, call: &Call) -> Result<Answer> {
         let group = self.group(call.group().unwrap_or(PartitionId::ROOT))?;
-        group.linearize().await?;
+        if !group.is_current() {
+            Box::pin(group.linearize()).await?;
+        }
         let grace = self.garbage_grace().as_millis();
         let settings = ReadSettings {
             garbage_grace_ms: u64::try_from(grace).unwrap_or(u64::MAX),
