@@ -27,7 +27,7 @@ use crate::api::query::{
     BlobAt, FetchedObject, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
     UploadsQuery, Usage, VersionsPage, VersionsQuery,
 };
-use crate::api::record::{Blob, UploadRecord, VersionId};
+use crate::api::record::{Blob, ObjectRecord, UploadRecord, VersionId};
 use crate::api::restore::{ExportPart, ExportQuery, FoundQuery, FoundShard};
 use crate::api::roles::{MetaHeartbeat, RoleReport};
 use crate::api::root::{LedgerQuery, LedgerRow, RootEnvelope, RootOutcome};
@@ -238,6 +238,15 @@ pub enum Call {
         /// The read.
         call: WorkCall,
     },
+    /// Like [`Call::Object`], but leaves out the inline data.
+    Record {
+        /// The partition.
+        partition: PartitionId,
+        /// The key.
+        at: ObjectKey,
+        /// The version, or `None` for the current one.
+        version: Option<VersionId>,
+    },
     /// Reports or reads hints about the work that waits in partitions.
     Pending(PendingCall),
 }
@@ -311,6 +320,8 @@ pub enum Answer {
     Owners(Vec<Option<String>>),
     /// The response to [`Call::Work`].
     Work(WorkAnswer),
+    /// The response to [`Call::Record`].
+    Record(Option<ObjectRecord>),
     /// The response to [`Call::Pending`].
     Pending(PendingAnswer),
 }
@@ -344,6 +355,7 @@ impl Call {
             | Self::Upload { partition, .. }
             | Self::Owners { partition, .. }
             | Self::Work { partition, .. }
+            | Self::Record { partition, .. }
             | Self::Blob { partition, .. } => Some(*partition),
             Self::Garbage(query) => Some(query.partition),
             Self::Time { group } | Self::Export { group, .. } => Some(*group),
@@ -375,9 +387,11 @@ impl Call {
         match self {
             Self::Propose { envelope, .. } => envelope.command.since(),
             Self::Root(envelope) => envelope.command.since(),
-            Self::Documents(_) | Self::Upload { .. } | Self::Owners { .. } | Self::Work { .. } => {
-                Level::SECOND
-            }
+            Self::Documents(_)
+            | Self::Upload { .. }
+            | Self::Owners { .. }
+            | Self::Work { .. }
+            | Self::Record { .. } => Level::SECOND,
             Self::Pending(_) => Level::SECOND,
             _ => Level::FIRST,
         }
@@ -426,6 +440,7 @@ impl Call {
             Self::Documents(_) => "documents",
             Self::Upload { .. } => "upload",
             Self::Owners { .. } => "owners",
+            Self::Record { .. } => "record",
             Self::Work { call, .. } => call.name(),
             Self::Pending(call) => call.name(),
         }

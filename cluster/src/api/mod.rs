@@ -61,7 +61,7 @@ use query::{
     BlobAt, FetchedObject, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
     UploadsQuery, Usage, VersionsPage, VersionsQuery,
 };
-use record::{Blob, UploadRecord, VersionId};
+use record::{Blob, ObjectRecord, UploadRecord, VersionId};
 use restore::{ExportPart, ExportQuery, FoundQuery, FoundShard};
 use roles::RoleReport;
 use root::{LedgerQuery, LedgerRow, RootCommand, RootOutcome, RootView};
@@ -93,6 +93,15 @@ pub trait MetadataClient: Send + Sync + 'static {
         at: &ObjectKey,
         version: Option<VersionId>,
     ) -> Result<Option<FetchedObject>>;
+
+    /// Like [`MetadataClient::object`], for a caller that does not need the inline data.
+    async fn record(
+        &self,
+        at: &ObjectKey,
+        version: Option<VersionId>,
+    ) -> Result<Option<ObjectRecord>> {
+        Ok(self.object(at, version).await?.map(|found| found.record))
+    }
 
     /// Returns up to `limit` blobs of a record whose content is stored in separate rows, starting
     /// with the blob that contains byte `offset`. Empty past the end of the object. Deleted

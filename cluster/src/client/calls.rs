@@ -10,7 +10,6 @@ use enfilade_placement::{
 };
 
 use super::bucket::acked;
-use super::pages::covering;
 use super::retry::{Client, RetryState, Transport, unexpected};
 use crate::api::command::{Outcome, PartitionCommand, PartitionEnvelope, Refusal, WriteRequest};
 use crate::api::document::{DocumentPage, DocumentQuery};
@@ -25,18 +24,13 @@ use crate::api::query::{
     BlobAt, FetchedObject, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
     UploadsQuery, Usage, VersionsPage, VersionsQuery,
 };
-use crate::api::record::{Blob, UploadRecord, VersionId};
+use crate::api::record::{Blob, ObjectRecord, UploadRecord, VersionId};
 use crate::api::restore::{ExportPart, ExportQuery, FoundQuery, FoundShard};
 use crate::api::roles::{MetaHeartbeat, RoleReport};
 use crate::api::root::{LedgerQuery, LedgerRow, RootCommand, RootEnvelope, RootOutcome, RootView};
 use crate::api::work::WorkClient;
 use crate::api::{MetadataClient, Result, upload_from_parts};
 use crate::call::{Answer, Call};
-
-/// Maximum long-poll time of one watch attempt. Together with the attempt timeout it bounds the
-/// wait for a paused leader, and thus the staleness of a gateway's view after a failover (PROTOCOLS
-/// 6).
-const WATCH_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Extracts the expected response variant.
 macro_rules! expect {
@@ -161,6 +155,24 @@ impl<T: Transport> MetadataClient for Client<T> {
         expect!(&call, answer, Answer::Object)
     }
 
+    async fn record(
+        &self,
+        at: &ObjectKey,
+        version: Option<VersionId>,
+    ) -> Result<Option<ObjectRecord>> {
+        let level = self.known_view().map(|view| Level::new(view.level));
+        if level < Some(Level::SECOND) {
+            return Ok(self.object(at, version).await?.map(|found| found.record));
+        }
+        let make = |partition| Call::Record {
+            partition,
+            at: at.clone(),
+            version,
+        };
+        let (call, answer) = self.ask(at, make).await?;
+        expect!(&call, answer, Answer::Record)
+    }
+
     async fn blobs(
         &self,
         at: &ObjectKey,
@@ -278,7 +290,7 @@ impl<T: Transport> MetadataClient for Client<T> {
         'routes: loop {
             let view = self.view(&mut effort).await?;
             let end = first.after();
-            for partition in covering(&view, first.as_bytes(), end.as_deref()) {
+            for partition in view.covering(first.as_bytes(), end.as_deref()) {
                 let call = Call::IsEmpty {
                     partition: partition.id,
                     epoch: partition.epoch,
@@ -350,15 +362,13 @@ impl<T: Transport> MetadataClient for Client<T> {
     }
 
     async fn watch(&self, since: u64, wait: Duration) -> Result<RootView> {
-        let end = self.env.clock.now().saturating_add(wait);
-        loop {
-            let left = end.saturating_sub(self.env.clock.now());
-            let wait = left.min(WATCH_WAIT_MAX);
-            let view = self.follow((since, wait), &mut self.effort()).await?;
-            if view.revision > since || self.env.clock.now() >= end {
-                return Ok(Arc::unwrap_or_clone(view));
-            }
-        }
+        let (view, time) = self.long_poll(since, wait).await?;
+        let view = Arc::unwrap_or_clone(view);
+        Ok(RootView { time, ..view })
+    }
+
+    async fn watch_shared(&self, since: u64, wait: Duration) -> Result<Arc<RootView>> {
+        Ok(self.long_poll(since, wait).await?.0)
     }
 
     async fn volumes(&self, ids: &[VolumeId]) -> Result<Vec<Volume>> {

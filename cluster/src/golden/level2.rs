@@ -196,6 +196,16 @@ fn requests_keep_their_encoding() {
     lines.add("owners", &call);
     let answer = Answer::Owners(vec![Some("owner".to_owned()), None]);
     lines.add("owners-answer", &answer);
+    let call = Call::Record {
+        partition: GROUP,
+        at: ObjectKey::new(BUCKET, "k"),
+        version: None,
+    };
+    lines.add("record", &call);
+    lines.add("record-answer", &Answer::Record(None));
+    lines.add("batch", &vec![call.clone(), call]);
+    let answers: Vec<crate::api::Result<Answer>> = vec![Ok(Answer::Record(None))];
+    lines.add("batch-answer", &answers);
     lines.compare("level2-requests.txt");
 }
 

@@ -103,6 +103,14 @@ fn answer_key(rows: &dyn Rows, call: &Call) -> Result<Option<Answer>, MetadataEr
             check(rows, *partition, at)?;
             Answer::Object(partition::read::object(rows, at, *version).map_err(failed)?)
         }
+        Call::Record {
+            partition,
+            at,
+            version,
+        } => {
+            check(rows, *partition, at)?;
+            Answer::Record(partition::read::record(rows, at, *version).map_err(failed)?)
+        }
         Call::Blobs {
             partition,
             at,

@@ -178,7 +178,7 @@ impl RequestContext {
         version_id: Option<&str>,
     ) -> S3Result<FetchedObject> {
         let at = ObjectKey::new(bucket.id, key);
-        let found = backend.found(&at, version_id).await;
+        let found = backend.found(&at, version_id, self.operation).await;
         let found = found.map_err(|error| self.conceal(backend, bucket, key, error))?;
         let authorize = |action: Action| {
             let (name, record) = (action.name(version_id), Some(&found.record));

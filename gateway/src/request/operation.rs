@@ -188,6 +188,11 @@ impl Operation {
         self.selectors.contains(&Selector::CopySource)
     }
 
+    /// Whether the operation reads the data of an object, and not just its record.
+    pub(crate) fn reads_data(&self) -> bool {
+        self.name == "GetObject" || self.is_copy()
+    }
+
     pub(crate) fn has(&self, flag: Flag) -> bool {
         self.flags.contains(&flag)
     }

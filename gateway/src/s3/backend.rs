@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::command::{KeyOp, KeyReply, Refusal, Versioning, WriteRequest};
 use enfilade_cluster::api::extension::Amendment;
@@ -20,7 +21,7 @@ use crate::kms::Kms;
 use crate::path::DataPath;
 use crate::remotes::Remotes;
 use crate::replication::replica;
-use crate::request::RequestContext;
+use crate::request::{Operation, RequestContext};
 use crate::s3::S3Settings;
 use crate::s3::config::ConfigCache;
 use crate::s3::errors;
@@ -184,7 +185,7 @@ impl Backend {
         let bucket = context.bucket()?;
         let at = ObjectKey::new(bucket.id, key);
         for _ in 0..AMENDMENTS_MAX {
-            let record = self.found(&at, version).await?.record;
+            let record = self.found(&at, version, context.operation).await?.record;
             let change = change(&record)?;
             self.require_level_2("Changing a stored object")?;
             let op = KeyOp::Amend {
@@ -203,7 +204,8 @@ impl Backend {
         Err(contended())
     }
 
-    /// Looks up the current object of a key, or the given version.
+    /// Looks up the current object of a key, or the given version. Its inline data is included only
+    /// if the operation reads data.
     ///
     /// # Errors
     /// `NoSuchKey`, also behind a delete marker; `NoSuchVersion` for a missing version;
@@ -212,14 +214,16 @@ impl Backend {
         &self,
         at: &ObjectKey,
         version: Option<&str>,
+        operation: &Operation,
     ) -> S3Result<FetchedObject> {
         let version = version.map(version_of).transpose()?;
-        let found = self
-            .metadata
-            .object(at, version)
-            .await
-            .map_err(errors::metadata)?;
-        match found {
+        let found = if operation.reads_data() {
+            self.metadata.object(at, version).await
+        } else {
+            let (record, inline) = (self.metadata.record(at, version).await, Bytes::new());
+            record.map(|record| record.map(|record| FetchedObject { record, inline }))
+        };
+        match found.map_err(errors::metadata)? {
             Some(found) if found.record.kind == VersionKind::Object => Ok(found),
             Some(marker) => Err(is_marker(&marker.record, version.is_some())),
             None if version.is_some() => Err(no_such_version()),

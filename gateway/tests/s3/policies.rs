@@ -240,6 +240,25 @@ async fn authorizing_a_get_adds_no_metadata_call() {
 }
 
 #[tokio::test]
+async fn only_operations_that_read_data_fetch_it_with_the_record() {
+    let cluster = Cluster::start().await;
+    let root = cluster.bucket("bucket").await;
+    root.put("/bucket/key", "inline").await.expect(200);
+    let copy = call("PUT", "/bucket/copy").header("x-amz-copy-source", "/bucket/key");
+    for (request, lookups) in [
+        (call("HEAD", "/bucket/key"), 0),
+        (call("GET", "/bucket/key?tagging"), 0),
+        (call("GET", "/bucket/key?acl"), 0),
+        (call("GET", "/bucket/key"), 1),
+        (copy, 1),
+    ] {
+        root.send(request).await.expect(200);
+        let counted = cluster.metadata.data_lookups.swap(0, Ordering::Relaxed);
+        assert_eq!(counted, lookups);
+    }
+}
+
+#[tokio::test]
 async fn another_account_needs_the_bucket_policy() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("bucket").await;

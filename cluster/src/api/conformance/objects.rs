@@ -41,6 +41,8 @@ pub(super) async fn an_object_reads_back_with_its_bytes(subject: &Subject) {
         (stamp, &object.etag)
     );
     assert_eq!((found.record.len, &found.inline), (10, &object.inline));
+    let record = subject.client.record(&at, None).await.unwrap();
+    assert_eq!(record, Some(found.record));
     let inline = subject.client.inline(&at, object.blob.id).await.unwrap();
     assert_eq!(inline, Some(object.inline));
     let blobs = subject.client.blobs(&at, stamp, 0, 10).await.unwrap();

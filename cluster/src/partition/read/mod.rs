@@ -125,15 +125,15 @@ pub fn check_range(
     })
 }
 
-/// As [`crate::api::MetadataClient::object`].
+/// As [`crate::api::MetadataClient::record`].
 ///
 /// # Errors
 /// When rows cannot be read or decoded.
-pub fn object(
+pub fn record(
     rows: &dyn Rows,
     at: &ObjectKey,
     version: Option<VersionId>,
-) -> Result<Option<FetchedObject>, RowsError> {
+) -> Result<Option<ObjectRecord>, RowsError> {
     let row = at.row_prefix();
     let latest: Option<ObjectRecord> = typed::load(rows, Table::Latest, &keys::latest(&row))?;
     let record = match (latest, version) {
@@ -149,13 +149,25 @@ pub fn object(
             newest.into_iter().next().map(|(_, marker)| marker)
         }
     };
-    let Some(record) = record else {
+    Ok(record)
+}
+
+/// As [`crate::api::MetadataClient::object`].
+///
+/// # Errors
+/// When rows cannot be read or decoded.
+pub fn object(
+    rows: &dyn Rows,
+    at: &ObjectKey,
+    version: Option<VersionId>,
+) -> Result<Option<FetchedObject>, RowsError> {
+    let Some(record) = record(rows, at, version)? else {
         return Ok(None);
     };
     let inline = match record.content.in_record() {
         Some([blob]) if blob.place == Place::Inline => {
             inline(rows, at, blob.id)?.ok_or_else(|| {
-                let key = keys::blob(&row, blob.id);
+                let key = keys::blob(&at.row_prefix(), blob.id);
                 typed::broken(Table::Inline, &key, "the object's inline data is missing")
             })?
         }

@@ -140,8 +140,8 @@ async fn object(
     at: &ObjectKey,
     version: Option<VersionId>,
 ) -> S3Result<Option<ObjectRecord>> {
-    let found = backend.metadata.object(at, version).await;
-    let record = found.map_err(errors::metadata)?.map(|found| found.record);
+    let found = backend.metadata.record(at, version).await;
+    let record = found.map_err(errors::metadata)?;
     Ok(record.filter(|record| record.kind == VersionKind::Object))
 }
 

@@ -19,7 +19,7 @@ use enfilade_cluster::api::query::{
     BlobAt, Found, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
     UploadsQuery, Usage, VersionsPage, VersionsQuery,
 };
-use enfilade_cluster::api::record::{Blob, UploadRecord, VersionId};
+use enfilade_cluster::api::record::{Blob, ObjectRecord, UploadRecord, VersionId};
 use enfilade_cluster::api::root::{LedgerQuery, LedgerRow, RootCommand, RootOutcome, RootView};
 use enfilade_cluster::api::work::WorkClient;
 use enfilade_cluster::api::{MetadataClient, Result};
@@ -50,6 +50,8 @@ pub(crate) struct Scripted {
     pub(crate) empty_pages: AtomicU32,
     /// The number of calls, except the gateway's heartbeats and its polls for a newer view.
     pub(crate) calls: AtomicU32,
+    /// The number of lookups that fetched an object's inline data with its record.
+    pub(crate) data_lookups: AtomicU32,
 }
 
 impl Scripted {
@@ -60,6 +62,7 @@ impl Scripted {
             requests: Mutex::default(),
             empty_pages: AtomicU32::new(0),
             calls: AtomicU32::new(0),
+            data_lookups: AtomicU32::new(0),
         }
     }
 
@@ -116,7 +119,16 @@ impl MetadataClient for Scripted {
     }
 
     async fn object(&self, at: &ObjectKey, version: Option<VersionId>) -> Result<Option<Found>> {
+        self.data_lookups.fetch_add(1, Ordering::Relaxed);
         self.counted().object(at, version).await
+    }
+
+    async fn record(
+        &self,
+        at: &ObjectKey,
+        version: Option<VersionId>,
+    ) -> Result<Option<ObjectRecord>> {
+        self.counted().record(at, version).await
     }
 
     async fn blobs(
