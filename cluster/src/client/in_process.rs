@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use enfilade_placement::EnclosureId;
 
+use super::batch::Batcher;
 use super::remote;
 use super::retry::{Client, ClientSettings, Transport};
 use crate::api::Result;
@@ -41,12 +42,14 @@ pub type InProcess = Client<Local>;
 /// The transport of [`InProcess`].
 pub struct Local {
     service: Box<dyn LocalService>,
+    batcher: Batcher,
 }
 
 /// Creates a client for a service in this process.
 pub fn client(service: &(impl LocalService + Clone)) -> InProcess {
     let local = Local {
         service: Box::new(service.clone()),
+        batcher: Batcher::default(),
     };
     Client::new(local, service.env().clone(), ClientSettings::default())
 }
@@ -63,12 +66,15 @@ impl Transport for Local {
 
     async fn call(&self, replica: EnclosureId, call: &Call, limit: Duration) -> Result<Answer> {
         if replica != self.service.replica() {
-            return remote::call_replica(self.service.peers(), replica, call, limit).await;
+            let peers = self.service.peers();
+            return self.batcher.call(peers, replica, call, limit).await;
         }
         let clock = &self.service.env().clock;
+        // Most reads end in their first poll, and then need no timer.
         tokio::select! {
+            biased;
             answer = self.service.call(call) => answer,
-            () = clock.sleep(limit) => Err(lost(call, "request timed out")),
+            () = async { clock.sleep(limit).await } => Err(lost(call, "request timed out")),
         }
     }
 

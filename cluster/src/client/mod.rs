@@ -1,12 +1,15 @@
 //! Metadata service clients: shared routing and retry logic over an in-process or gRPC transport.
 
+mod batch;
 mod bucket;
 mod calls;
 mod extensions;
+mod hints;
 mod pages;
 mod pending;
 mod retry;
 mod route;
+mod views;
 mod work;
 
 pub mod documents;

@@ -8,8 +8,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use enfilade_placement::{EnclosureId, Incarnation, PartitionId};
 use futures::future::join_all;
-use tonic::{Code, ConnectError, Status};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tonic::{Code, ConnectError, Request, Response, Status};
 
+use super::batch::Batcher;
 use super::in_process::lost;
 use super::retry::{Client, ClientSettings, Transport};
 use crate::api::Result;
@@ -18,7 +21,7 @@ use crate::api::level::Level;
 use crate::api::root::RootView;
 use crate::call::{Answer, Call};
 use crate::env::Env;
-use crate::wire::{Lane, Peers, level_of, open};
+use crate::wire::{Envelope, GrpcClient, Identity, Lane, Link, Peers, level_of, open};
 
 /// A client that reaches all replicas over gRPC.
 pub type Remote = Client<Grpc>;
@@ -26,11 +29,13 @@ pub type Remote = Client<Grpc>;
 /// The transport of [`Remote`].
 pub struct Grpc {
     peers: Arc<Peers>,
+    batcher: Batcher,
 }
 
 /// Creates a client for the replicas in `peers`. It discovers others from the root state.
 pub fn client(peers: Arc<Peers>, env: Env, settings: ClientSettings) -> Remote {
-    Client::new(Grpc { peers }, env, settings)
+    let batcher = Batcher::default();
+    Client::new(Grpc { peers, batcher }, env, settings)
 }
 
 #[async_trait]
@@ -40,7 +45,7 @@ impl Transport for Grpc {
     }
 
     async fn call(&self, replica: EnclosureId, call: &Call, limit: Duration) -> Result<Answer> {
-        call_replica(&self.peers, replica, call, limit).await
+        self.batcher.call(&self.peers, replica, call, limit).await
     }
 
     fn learn(&self, view: &RootView) {
@@ -55,17 +60,61 @@ pub(crate) async fn call_replica(
     call: &Call,
     limit: Duration,
 ) -> Result<Answer> {
-    let identity = peers.identity();
-    let allowed = identity.levels().allow(call.name(), call.since());
+    let (mut client, identity) = (connect(peers, replica, call)?, peers.identity());
+    let response = client.call(request(identity, call, call, limit));
+    receive::<Result<Answer>>(identity, call, response, limit).await?
+}
+
+/// Sends reads or writes of one group in one message, without retries. Returns the answers to the
+/// first requests, normally to all.
+pub(super) async fn call_batch(
+    mut client: GrpcClient<Link>,
+    identity: Identity,
+    calls: Vec<Call>,
+    limit: Duration,
+) -> Result<Vec<Result<Answer>>> {
+    let Some(first) = calls.first() else {
+        return Ok(Vec::new());
+    };
+    let response = client.calls(request(&identity, first, &calls, limit));
+    receive(&identity, first, response, limit).await
+}
+
+/// Returns a client for a replica, if the cluster's level allows the request.
+pub(super) fn connect(
+    peers: &Peers,
+    replica: EnclosureId,
+    call: &Call,
+) -> Result<GrpcClient<Link>> {
+    let allowed = peers.identity().levels().allow(call.name(), call.since());
     allowed.map_err(|error| MetadataError::Invalid(error.to_string()))?;
-    let mut client = peers
-        .client(replica, Lane::Calls)
-        .map_err(MetadataError::Unavailable)?;
+    let client = peers.client(replica, Lane::Calls);
+    client.map_err(MetadataError::Unavailable)
+}
+
+/// Builds a message to the group of `call`.
+fn request(
+    identity: &Identity,
+    call: &Call,
+    body: &impl Serialize,
+    limit: Duration,
+) -> Request<Envelope> {
     let group = call.group().unwrap_or(PartitionId::ROOT);
-    let mut request = identity.request(identity.seal(group, call));
+    let mut request = identity.request(identity.seal(group, body));
     // Propagate the timeout to the replica.
     request.set_timeout(limit);
-    let answer = match tokio::time::timeout(limit, client.call(request)).await {
+    request
+}
+
+/// Waits for a response and decodes it. `call` decides whether a failure leaves the outcome
+/// unknown.
+async fn receive<T: DeserializeOwned>(
+    identity: &Identity,
+    call: &Call,
+    response: impl Future<Output = std::result::Result<Response<Envelope>, Status>>,
+    limit: Duration,
+) -> Result<T> {
+    let answer = match tokio::time::timeout(limit, response).await {
         Ok(Ok(answer)) => answer.into_inner(),
         Ok(Err(status)) => {
             if let Some(level) = level_of(&status) {
@@ -82,7 +131,7 @@ pub(crate) async fn call_replica(
         .check(&answer)
         .map_err(|status| MetadataError::Forbidden(status.message().to_owned()))?;
     // An undecodable response does not mean that the request had no effect.
-    open::<Result<Answer>>(&answer).map_err(|status| lost(call, status.message()))?
+    open(&answer).map_err(|status| lost(call, status.message()))
 }
 
 /// Returns the incarnation of each metadata service that responds. One that missed a restore

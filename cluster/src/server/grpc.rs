@@ -18,9 +18,11 @@ use tonic::transport::server::Connected;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::MetadataService;
+use crate::api;
+use crate::api::encoding::encoded_len;
 use crate::api::error::MetadataError;
 use crate::api::level::Level;
-use crate::call::Call;
+use crate::call::{Answer, Call};
 use crate::connections::{self, Acceptor, Origin};
 use crate::descriptors::Port;
 use crate::env;
@@ -29,7 +31,7 @@ use crate::raft::groups::Group;
 use crate::raft::heartbeats::{HeartbeatBatch, HeartbeatResponses, UNREACHABLE};
 use crate::raft::snapshot::{Part, SnapshotData, Staging};
 use crate::raft::types::{SnapshotMeta, TypeConfig, Vote};
-use crate::wire::{Envelope, GrpcServer, GrpcService, MESSAGE_BYTES_MAX, open};
+use crate::wire::{APPEND_BYTES_MAX, Envelope, GrpcServer, GrpcService, MESSAGE_BYTES_MAX, open};
 
 /// Interval of keep-alive pings on an idle connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
@@ -188,6 +190,27 @@ impl GrpcHandler {
     fn seal<T: Serialize>(&self, group: PartitionId, value: &T) -> Response<Envelope> {
         Response::new(self.service.peers().identity().seal(group, value))
     }
+
+    /// Adds the addresses of other replicas if an answer sends the caller there.
+    fn redirect(&self, answers: &[api::Result<Answer>], response: &mut Response<Envelope>) {
+        let redirect = answers.iter().find_map(|answer| match answer {
+            Err(MetadataError::NotLeader { leader }) => Some(leader.and_then(enclosure)),
+            _ => None,
+        });
+        if let Some(leader) = redirect {
+            self.service.peers().relay(leader, response.metadata_mut());
+        }
+    }
+}
+
+/// The first answers of a batch that fit in one message.
+fn fitting<T: Serialize>(answers: &[T]) -> &[T] {
+    let mut bytes = 0;
+    let fits = answers.iter().take_while(|answer| {
+        bytes += encoded_len(answer);
+        bytes <= APPEND_BYTES_MAX
+    });
+    &answers[..fits.count()]
 }
 
 fn enclosure(raft_id: u64) -> Option<EnclosureId> {
@@ -206,10 +229,22 @@ impl GrpcService for GrpcHandler {
         let newest = Level::new(request.get_ref().newest);
         let answer = self.service.call_of(&call, newest).await;
         let mut response = self.seal(group, &answer);
-        if let Err(MetadataError::NotLeader { leader }) = answer {
-            let leader = leader.and_then(enclosure);
-            self.service.peers().relay(leader, response.metadata_mut());
-        }
+        self.redirect(std::slice::from_ref(&answer), &mut response);
+        Ok(response)
+    }
+
+    async fn calls(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
+        let group = self.admit(&request)?;
+        let allowed = self.service.levels().allow("a batch", Level::SECOND);
+        allowed.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let calls: Vec<Call> = open(request.get_ref())?;
+        let newest = Level::new(request.get_ref().newest);
+        // Proposals that reach the Raft task together are logged and replicated together.
+        let answers = calls.iter().map(|call| self.service.call_of(call, newest));
+        let answers = futures::future::join_all(answers).await;
+        let answers = fitting(&answers);
+        let mut response = self.seal(group, &answers);
+        self.redirect(answers, &mut response);
         Ok(response)
     }
 
@@ -357,5 +392,17 @@ impl GrpcHandler {
             }
         }
         Err(Status::aborted("snapshot stream is truncated"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_response_to_a_batch_stays_below_the_message_limit() {
+        let answers = vec!["x".repeat(APPEND_BYTES_MAX / 3); 16];
+        assert_eq!(fitting(&answers).len(), 2);
+        assert_eq!(fitting(&[1, 2, 3]), [1, 2, 3]);
     }
 }

@@ -9,7 +9,9 @@ mod levels;
 mod recovery;
 mod replicas;
 mod restart;
+mod small_requests;
 mod splits;
+mod views;
 mod volumes;
 mod votes;
 

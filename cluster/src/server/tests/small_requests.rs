@@ -1,0 +1,82 @@
+//! Batched requests, and reads under a lease.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use enfilade_placement::Profile;
+use futures::future::join_all;
+
+use super::harness::{Cluster, FIRST, bucket, get, put};
+use crate::api::MetadataClient;
+use crate::api::key::ObjectKey;
+use crate::api::level::Level;
+
+/// A cluster at level 1 refuses batches and reads of bare records (PROTOCOLS 10).
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn concurrent_requests_get_their_own_answers_at_every_level() {
+    for level in [Level::FIRST, Level::SECOND] {
+        let cluster = Cluster::start_at(level, Profile::new(4, 2).unwrap(), 3, |_| ()).await;
+        let client = cluster.client();
+        let bucket = bucket(&*client, "bucket").await;
+        let requests = (1..=100u8).map(async |number| {
+            let (key, len) = (format!("key-{number}"), usize::from(number));
+            let bytes = Bytes::from(vec![number; len]);
+            let written = put(&*client, bucket, &key, number.into(), bytes.clone()).await;
+            written.unwrap().unwrap();
+            assert_eq!(get(&*client, bucket, &key).await, Some(bytes));
+            let record = client.record(&ObjectKey::new(bucket, key), None).await;
+            assert_eq!(record.unwrap().unwrap().len, u64::from(number));
+        });
+        join_all(requests).await;
+        cluster.stop().await;
+    }
+}
+
+async fn until(condition: impl Fn() -> bool) {
+    let met = async {
+        while !condition() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    let met = tokio::time::timeout(Duration::from_secs(240), met).await;
+    met.expect("the condition is never met");
+}
+
+/// PROTOCOLS 3.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_reads_without_its_raft_task_only_while_a_quorum_follows_it() {
+    let mut cluster = Cluster::start(3).await;
+    let client = cluster.client();
+    let bucket = bucket(&*client, "bucket").await;
+    let written = put(&*client, bucket, "key", 1, Bytes::from_static(b"x")).await;
+    written.unwrap().unwrap();
+    let current = |cluster: &Cluster| {
+        cluster.services().find_map(|(id, service)| {
+            let group = service.groups().get(FIRST)?;
+            group.is_current().then_some((id, group))
+        })
+    };
+    let found = std::cell::RefCell::new(None);
+    until(|| {
+        found.replace(current(&cluster));
+        found.borrow().is_some()
+    })
+    .await;
+    let (leader, group) = found.take().unwrap();
+    for id in (1..=3).filter(|id| *id != leader) {
+        cluster.kill(id).await;
+    }
+    until(|| !group.is_current()).await;
+    drop(group);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sole_replica_reads_without_its_raft_task_until_it_stops() {
+    let cluster = Cluster::start(1).await;
+    cluster.leader(FIRST).await;
+    let group = cluster.service(1).groups().get(FIRST).unwrap();
+    until(|| group.is_current()).await;
+    cluster.stop().await;
+    assert!(!group.is_current());
+}
