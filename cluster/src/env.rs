@@ -51,13 +51,13 @@ pub struct Env {
 }
 
 impl Env {
-    /// The system clock, and a generator seeded by the operating system.
+    /// The system clock, and a cryptographic generator per thread, seeded by the operating system.
     pub fn real() -> Self {
         Self {
             clock: Arc::new(MachineClock {
                 start: Instant::now(),
             }),
-            random: Arc::new(Generator(Mutex::new(StdRng::from_os_rng()))),
+            random: Arc::new(ThreadGenerator),
         }
     }
 
@@ -93,6 +93,16 @@ impl Clock for MachineClock {
     }
 }
 
+/// Draws from the calling thread's generator, so that requests share no lock.
+struct ThreadGenerator;
+
+impl Random for ThreadGenerator {
+    fn next_u64(&self) -> u64 {
+        rand::rng().next_u64()
+    }
+}
+
+/// One sequence for all threads, which a simulation can replay.
 struct Generator(Mutex<StdRng>);
 
 impl Random for Generator {

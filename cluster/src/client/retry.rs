@@ -1,13 +1,13 @@
 //! Leader discovery, retries with backoff, and request timeouts.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use enfilade_placement::{EnclosureId, PartitionId, RequestId};
-use parking_lot::Mutex;
 
+use super::hints::Hints;
+use super::views::{RoutedView, ViewCache};
 use crate::api::Result;
 use crate::api::command::GroupTime;
 use crate::api::error::{MetadataError, Retry};
@@ -63,15 +63,9 @@ pub struct Client<T> {
     pub(crate) transport: T,
     pub(super) env: Env,
     pub(super) settings: ClientSettings,
-    state: Mutex<State>,
-}
-
-/// Caches shared between calls. None of them is needed for correctness.
-#[derive(Default)]
-struct State {
-    leaders: BTreeMap<PartitionId, EnclosureId>,
-    times: BTreeMap<PartitionId, (GroupTime, Duration)>,
-    view: Option<Arc<RootView>>,
+    pub(super) views: ViewCache,
+    leaders: Hints<EnclosureId>,
+    times: Hints<(GroupTime, Duration)>,
 }
 
 /// The deadline and backoff state of one API call.
@@ -91,7 +85,9 @@ impl<T: Transport> Client<T> {
             transport,
             env,
             settings,
-            state: Mutex::default(),
+            views: ViewCache::default(),
+            leaders: Hints::default(),
+            times: Hints::default(),
         }
     }
 
@@ -123,7 +119,7 @@ impl<T: Transport> Client<T> {
             let limit = self.settings.attempt.saturating_add(call.wait());
             let error = match self.transport.call(replica, call, limit).await {
                 Ok(answer) => {
-                    self.state.lock().leaders.insert(group, replica);
+                    self.leaders.set(group, Some(replica));
                     return Ok(answer);
                 }
                 Err(error) => error,
@@ -138,7 +134,7 @@ impl<T: Transport> Client<T> {
                 continue;
             }
             if hinted {
-                self.state.lock().leaders.remove(&group);
+                self.leaders.set(group, None);
             }
             self.pause(effort, error).await?;
         }
@@ -178,8 +174,8 @@ impl<T: Transport> Client<T> {
         group: PartitionId,
         effort: &mut RetryState,
     ) -> Option<(EnclosureId, bool)> {
-        if let Some(leader) = self.state.lock().leaders.get(&group) {
-            return Some((*leader, true));
+        if let Some(leader) = self.leaders.get(group) {
+            return Some((leader, true));
         }
         let mut replicas = self.transport.replicas();
         // Try the group's known members first. The others may still know its leader.
@@ -214,41 +210,27 @@ impl<T: Transport> Client<T> {
             return false;
         }
         effort.hints += 1;
-        self.state.lock().leaders.insert(group, leader);
+        self.leaders.set(group, Some(leader));
         true
     }
 
-    pub(super) fn known_view(&self) -> Option<Arc<RootView>> {
-        self.state.lock().view.clone()
-    }
-
-    /// Caches a view unless a newer one is already cached.
-    pub(super) fn learn(&self, view: &Arc<RootView>) {
-        let mut state = self.state.lock();
-        if state
-            .view
-            .as_ref()
-            .is_none_or(|known| known.revision <= view.revision)
-        {
-            state.view = Some(Arc::clone(view));
-            drop(state);
-            self.transport.learn(view);
-        }
+    pub(super) fn known_view(&self) -> Option<Arc<RoutedView>> {
+        self.views.current()
     }
 
     /// The cached group time, and the local time at which it was requested.
     pub(super) fn known_time(&self, group: PartitionId) -> Option<(GroupTime, Duration)> {
-        self.state.lock().times.get(&group).copied()
+        self.times.get(group)
     }
 
     pub(super) fn keep_time(&self, group: PartitionId, time: GroupTime, asked: Duration) {
-        self.state.lock().times.insert(group, (time, asked));
+        self.times.set(group, Some((time, asked)));
     }
 
     /// Clears the cached group times.
     #[cfg(any(test, feature = "test-util"))]
     pub(crate) fn forget_times(&self) {
-        self.state.lock().times.clear();
+        self.times.clear();
     }
 }
 
