@@ -11,6 +11,7 @@ mod chunked;
 mod conditions;
 mod decision;
 mod payload;
+mod signing_key;
 mod v2;
 mod v4;
 

@@ -1,6 +1,6 @@
 //! Signature Version 4, in the `Authorization` header and in presigned URLs.
 
-use hmac::{Hmac, KeyInit, Mac};
+use hmac::{Hmac, Mac};
 use http::{HeaderMap, HeaderName};
 use s3s::{S3Error, S3ErrorCode, S3Result};
 use sha2::{Digest, Sha256};
@@ -9,6 +9,7 @@ use time::macros::format_description;
 use time::{OffsetDateTime, PrimitiveDateTime, UtcOffset};
 
 use crate::auth::payload::{CONTENT_SHA256, UNSIGNED};
+use crate::auth::signing_key::signing_key;
 use crate::auth::{Keys, Payload, Signed, denied, mismatch};
 use crate::request::{Head, date, uri};
 use crate::s3::errors;
@@ -217,8 +218,8 @@ impl Signature<'_> {
     fn signer(&self, keys: Keys<'_>) -> S3Result<(Signed, Signer)> {
         let parts: Vec<&str> = self.credential.rsplitn(5, '/').collect();
         let service = self.service.name();
-        let (region, day, access_key) = match parts[..] {
-            ["aws4_request", named, region, day, key] if named == service => (region, day, key),
+        let (day, access_key) = match parts[..] {
+            ["aws4_request", named, _, day, key] if named == service => (day, key),
             _ => {
                 let text = format!("The credential must be KEY/DATE/REGION/{service}/aws4_request");
                 return Err(malformed(&text));
@@ -228,15 +229,10 @@ impl Signature<'_> {
         if time.get(..8) != Some(day) {
             return Err(mismatch());
         }
-        let keyed = |key: &[u8]| {
-            Hmac::<Sha256>::new_from_slice(key).expect("HMAC accepts keys of any length")
-        };
         let credential = keys(access_key)?;
-        let mut key = keyed(format!("AWS4{}", credential.secret_key).as_bytes());
-        for step in [day, region, service, "aws4_request"] {
-            key = keyed(&key.chain_update(step).finalize().into_bytes());
-        }
-        let context = format!("{time}\n{day}/{region}/{service}/aws4_request");
+        let scope = &self.credential[access_key.len() + 1..];
+        let key = signing_key(&credential.secret_key, scope);
+        let context = format!("{time}\n{scope}");
         let signed = Signed {
             caller: credential.caller,
             version: ALGORITHM,
