@@ -4,6 +4,7 @@
 
 mod ahead;
 mod open_log;
+mod queue;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use tokio::sync::oneshot;
 use self::ahead::WrittenLog;
 pub(super) use self::ahead::{GroupOutcome, PreviousGroup};
 use self::open_log::{Action, OpenLog, StagedRecord};
+pub(super) use self::queue::WriteQueue;
 use super::commit::{CommitAck, CommitRequest, Work};
 use super::health::missing_logs::in_doubt;
 use super::index::Overlay;
@@ -95,6 +97,7 @@ impl Group {
         &mut self,
         orders: Vec<CommitRequest>,
         ahead: &mut PreviousGroup,
+        queue: &mut WriteQueue,
     ) -> Vec<CommitRequest> {
         let first = self.written.len();
         self.orders += orders.len();
@@ -102,10 +105,16 @@ impl Group {
             self.bytes += order.bytes();
             self.stage(order, ahead);
         }
+        let logs = self.logs.iter_mut().enumerate();
+        let writes = logs.filter_map(|(at, open)| open.take_write(at, &mut self.written));
         let mut full = Vec::new();
-        for (at, open) in self.logs.iter_mut().enumerate() {
-            let alive = open.engine.check_alive().is_ok();
-            if alive && open.write(&mut self.written, ahead) == Err(EngineError::Full) {
+        for (at, written) in queue.write(writes.collect()) {
+            let open = &mut self.logs[at];
+            // Every other error has failed the drive, which rejects the requests.
+            if written == Err(EngineError::Full)
+                && open.engine.check_alive().is_ok()
+                && open.undo(ahead) == EngineError::Full
+            {
                 full.push(at);
             }
         }

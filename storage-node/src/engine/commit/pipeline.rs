@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{CommitAck, CommitRequest, ExclusiveTask, Work};
 use crate::drive::FileSystemId;
-use crate::engine::group::{Group, GroupOutcome, PreviousGroup, SyncPolicy};
+use crate::engine::group::{Group, GroupOutcome, PreviousGroup, SyncPolicy, WriteQueue};
 use crate::sync;
 
 /// Request and byte limits of a group. They keep a sync under about 50 ms.
@@ -78,6 +78,7 @@ pub(super) fn start(
         orders,
         syncer,
         ahead: PreviousGroup::default(),
+        queue: WriteQueue::default(),
         env: env.clone(),
         busy: Arc::clone(busy),
         pace: Arc::default(),
@@ -116,6 +117,7 @@ struct Writer {
     orders: mpsc::Receiver<CommitRequest>,
     syncer: mpsc::Sender<SyncRequest>,
     ahead: PreviousGroup,
+    queue: WriteQueue,
     env: Env,
     busy: Arc<ThreadActivity>,
     pace: Arc<SyncPolicy>,
@@ -164,9 +166,10 @@ impl Writer {
         part.push(first);
         let alone = loop {
             let alone = self.gather(&mut part);
-            let again = group.write(std::mem::take(&mut part).orders, &mut self.ahead);
+            let orders = std::mem::take(&mut part).orders;
+            let again = group.write(orders, &mut self.ahead, &mut self.queue);
             // The retry contains no appends, so it returns nothing to retry.
-            group.write(again, &mut self.ahead);
+            group.write(again, &mut self.ahead, &mut self.queue);
             let full = group.orders() >= GROUP_ORDERS_MAX || group.bytes() >= GROUP_BYTES_MAX;
             if alone.is_some() || full || !self.ahead.is_under_way() {
                 break alone;

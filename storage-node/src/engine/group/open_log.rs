@@ -1,14 +1,15 @@
 //! One log within a commit group: validates requests, stages their records and writes them.
 
-use std::io::IoSlice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use enfilade_placement::{BlobId, Epoch};
 
+use super::queue::LogWrite;
 use super::{PreviousGroup, WrittenRecord};
 use crate::api::append::FragmentHeader;
-use crate::drive::{DriveError, DriveFile};
+use crate::drive::DriveFile;
 use crate::engine::commit::{CommitAck, Work};
 use crate::engine::index::Overlay;
 use crate::engine::log::{Log, read_record};
@@ -43,13 +44,15 @@ struct Part {
 }
 
 /// Padding source.
-const ZEROS: [u8; BLOCK as usize] = [0; BLOCK as usize];
+static ZEROS: [u8; BLOCK as usize] = [0; BLOCK as usize];
 
 /// A record with its place in the log.
 pub(super) struct StagedRecord {
     pub(super) record: Record,
     pub(super) offset: u64,
-    pub(super) header: Vec<u8>,
+    /// The encoded header, until it is written.
+    header: Vec<u8>,
+    header_len: usize,
     /// Whether the index has none of the record's stripes, apart from this group's changes.
     fresh: bool,
 }
@@ -306,52 +309,48 @@ impl OpenLog {
         StagedRecord {
             record,
             offset,
+            header_len: header.len(),
             header,
             fresh,
         }
     }
 
-    /// Writes the current batch with one call, padding the last record to a block. The records fail
-    /// together.
-    ///
-    /// # Errors
-    /// [`EngineError::Full`] after rolling back the whole batch.
-    pub(super) fn write(
+    /// Moves the headers and payloads of the current batch into one write, padding the last record
+    /// to a block. The records fail together. `log` is this log's index in the group.
+    pub(super) fn take_write(
         &mut self,
+        log: usize,
         written: &mut [WrittenRecord],
-        ahead: &mut PreviousGroup,
-    ) -> Result<(), EngineError> {
-        let last = self.part.records.last();
-        let Some(last) = last.and_then(|last| written.get_mut(*last)) else {
-            return Ok(());
-        };
+    ) -> Option<LogWrite> {
         let StagedRecord {
             record,
             offset,
             header,
             ..
-        } = &mut last.staged;
+        } = &mut written[*self.part.records.last()?].staged;
         record.pad(header, self.log.row.incarnation, *offset);
         let padding = record.padding as usize;
         self.log.tail = *offset + record.span(header.len());
-        let mut slices = Vec::new();
-        let records = self.part.records.iter();
-        for record in records.filter_map(|at| written.get(*at)) {
-            slices.push(IoSlice::new(&record.staged.header));
-            if let Work::Append { payload, .. } = &record.order.work {
-                slices.extend(payload.iter().map(|bytes| IoSlice::new(bytes)));
+        let mut data = Vec::new();
+        for at in &self.part.records {
+            let WrittenRecord { order, staged, .. } = &mut written[*at];
+            data.push(Bytes::from(std::mem::take(&mut staged.header)));
+            if let Work::Append { payload, .. } = &mut order.work {
+                data.append(payload);
             }
         }
-        slices.push(IoSlice::new(&ZEROS[..padding]));
-        match self.file.write_at(self.part.before.tail, &slices) {
-            Ok(()) => Ok(()),
-            Err(DriveError::NoSpace) => Err(self.undo(ahead)),
-            Err(error) => Err(self.engine.fail_at("write to a log", &error)),
-        }
+        data.push(Bytes::from_static(&ZEROS[..padding]));
+        Some(LogWrite {
+            log,
+            engine: Arc::clone(&self.engine),
+            file: Arc::clone(&self.file),
+            offset: self.part.before.tail,
+            data,
+        })
     }
 
     /// Rolls back the current, unacknowledged batch after running out of space.
-    fn undo(&mut self, ahead: &mut PreviousGroup) -> EngineError {
+    pub(super) fn undo(&mut self, ahead: &mut PreviousGroup) -> EngineError {
         // A sync error is reported only once, so the previous group must get to see its own.
         ahead.wait_amid();
         self.log = self.part.before.clone();
@@ -379,7 +378,7 @@ impl OpenLog {
         let placed = PlacedRecord {
             record: &staged.record,
             offset: staged.offset,
-            header_len: staged.header.len(),
+            header_len: staged.header_len,
         };
         let rows = Rows(index);
         let applied = rows.apply(&mut self.log.row, &placed, self.engine.clock_ms());

@@ -60,7 +60,7 @@ fn write(
     ahead: &mut PreviousGroup,
 ) -> (Vec<Answer>, Vec<CommitRequest>) {
     let (orders, answers): (Vec<_>, Vec<_>) = orders.into_iter().unzip();
-    let again = group.write(orders, ahead);
+    let again = group.write(orders, ahead, &mut WriteQueue::default());
     (answers, again)
 }
 
@@ -132,7 +132,8 @@ async fn without_room_appends_are_refused_and_deletes_are_done() {
     assert_eq!(answers, [Err(EngineError::Full), Err(EngineError::Full)]);
     assert_eq!(again.len(), 1);
     let mut group = Group::default();
-    assert!(group.write(again, &mut PreviousGroup::default()).is_empty());
+    let (mut ahead, mut queue) = Default::default();
+    assert!(group.write(again, &mut ahead, &mut queue).is_empty());
     settle(&rig, group);
     let stats = rig.engine.shard_stats(shard).unwrap();
     assert_eq!((stats.log_bytes, stats.live), (before + BLOCK, 0));
@@ -184,7 +185,8 @@ async fn a_part_without_room_takes_nothing_from_the_parts_before_it() {
     let orders = vec![append(&rig, shard, 6, 0..4), delete(&rig, shard, 2)];
     let (second, again) = write(&mut group, orders, &mut ahead);
     assert_eq!(again.len(), 1);
-    assert!(group.write(again, &mut ahead).is_empty());
+    let again = group.write(again, &mut ahead, &mut WriteQueue::default());
+    assert!(again.is_empty());
     settle(&rig, group);
     assert!(matches!(answered(first)[..], [Ok(_)]));
     assert!(matches!(
@@ -302,5 +304,49 @@ async fn a_file_system_sync_is_not_trusted_when_the_log_sync_fails() {
     assert_eq!(answers.len(), 2);
     for answer in answers {
         assert!(matches!(answer, Err(EngineError::Failed(_))), "{answer:?}");
+    }
+}
+
+/// Stripes of an append that is large enough for the write queue, and stages little enough.
+const QUEUED: std::ops::Range<u32> = 0..80;
+
+/// Commits one such append to each of six logs.
+fn commit_queued(rig: &Rig, blob: u128) -> Vec<Result<CommitAck, EngineError>> {
+    let orders = (1..=6).map(|volume| append(rig, key(volume, 0), blob, QUEUED));
+    let (answers, again) = commit(rig, orders.collect());
+    assert_eq!((answers.len(), again.len()), (6, 0));
+    answers
+}
+
+#[tokio::test]
+async fn concurrent_writes_are_durable_or_rolled_back_one_by_one() {
+    let mut rig = Rig::new();
+    assert!(commit_queued(&rig, 5).iter().all(Result::is_ok));
+    rig.drive.fail(Action::Write, 2, 1, DriveError::NoSpace);
+    let mut refused = commit_queued(&rig, 6);
+    refused.retain(Result::is_err);
+    assert_eq!(refused, [Err(EngineError::Full)]);
+    rig.crash(3).await;
+    let mut missing = 0;
+    for shard in (1..=6).map(|volume| key(volume, 0)) {
+        assert_eq!(rig.read(shard, 5, 79).await, Ok(fragment(5, 79)));
+        match rig.read(shard, 6, 79).await {
+            Err(FragmentFault::Missing) => missing += 1,
+            read => assert_eq!(read, Ok(fragment(6, 79))),
+        }
+    }
+    assert_eq!(missing, 1);
+}
+
+#[tokio::test]
+async fn a_concurrent_write_that_fails_acks_nothing_of_its_drive() {
+    for before in 0..6 {
+        let rig = Rig::new();
+        assert!(commit_queued(&rig, 5).iter().all(Result::is_ok));
+        let error = DriveError::Io("write".to_owned());
+        rig.drive.fail(Action::Write, before, 1, error);
+        for answer in commit_queued(&rig, 6) {
+            assert!(matches!(answer, Err(EngineError::Failed(_))), "{answer:?}");
+        }
     }
 }
