@@ -14,7 +14,7 @@ const READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum bytes copied and verified on an async thread.
 const HELD_BYTES_MAX: usize = 256 * 1024;
 /// Maximum bytes verified on an async thread when no copy is needed.
-const QUEUED_BYTES_MAX: usize = 1024 * 1024;
+const QUEUED_BYTES_MAX: usize = READ_BYTES_MAX;
 /// Runs of at least this size are read with direct I/O, as they were written, so that they do not
 /// evict other data from the page cache.
 const PAST_BYTES_MIN: u64 = 64 * 1024;
