@@ -16,6 +16,7 @@
 //! its own moves.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use enfilade_cluster::env::Env;
@@ -44,6 +45,8 @@ const UNIT: f64 = 65_536.0;
 /// heavy load is forgotten as quickly as light load.
 const FEW: f64 = 2.0;
 const MANY: f64 = 8.0;
+/// Client progress is measured for this long after a move step.
+const MEASURED_FOR: Duration = Duration::from_secs(10);
 /// Maximum periods that work without a byte count waits.
 const TURNS: usize = 3;
 /// Limit on a process's in-flight move bytes while clients are active. Started transfers spill into
@@ -58,6 +61,8 @@ const PASSED_BY: Duration = Duration::from_secs(60);
 pub(crate) struct DutyCycle {
     env: Env,
     seconds: Mutex<Schedule>,
+    /// Requests bypass the schedule and its lock until this clock time, in microseconds.
+    counted_until: AtomicU64,
     crowd: Budget,
     /// The in-flight budget is bypassed until this time, because some steps are hung.
     passed_by: Mutex<Duration>,
@@ -78,6 +83,7 @@ impl DutyCycle {
         Arc::new(Self {
             env,
             seconds: Mutex::default(),
+            counted_until: AtomicU64::new(0),
             crowd: Budget::new(CROWD),
             passed_by: Mutex::default(),
         })
@@ -86,8 +92,17 @@ impl DutyCycle {
     /// Records a completed client request.
     pub(crate) fn observe(&self, began: Duration, bytes: u64) {
         let clock = &self.env.clock;
-        let (now, wall) = (clock.now(), clock.wall_ms());
-        self.seconds.lock().observe((now, wall), began, bytes);
+        let now = clock.now();
+        if now < Duration::from_micros(self.counted_until.load(Ordering::Relaxed)) {
+            return;
+        }
+        let wall = clock.wall_ms();
+        let mut seconds = self.seconds.lock();
+        seconds.observe((now, wall), began, bytes);
+        if let Some(until) = seconds.counted_until() {
+            let until = u64::try_from(until.as_micros()).unwrap_or(0);
+            self.counted_until.store(until, Ordering::Relaxed);
+        }
     }
 
     /// Returns the delay before a step should ask again (`None` if it may start), and the current
@@ -160,6 +175,8 @@ struct Schedule {
     steps: u32,
     moved: bool,
     ended: Duration,
+    /// Whether this period records every request. Without recent moves, it only detects clients.
+    measured: bool,
     /// Statistics of this period, and the decayed sum of earlier ones.
     now: Parts,
     past: Parts,
@@ -179,6 +196,7 @@ impl Default for Schedule {
             steps: 0,
             moved: false,
             ended: Duration::ZERO,
+            measured: true,
             now: Parts::default(),
             past: Parts::default(),
             clients: 0.0,
@@ -218,7 +236,7 @@ impl Schedule {
         }
         let end = self.began + PERIOD;
         let passed = number.abs_diff(self.number).max(1);
-        if self.moved && passed == 1 {
+        if self.moved && self.measured && passed == 1 {
             let still = self.still_since(end).unwrap_or(end).min(end);
             let first = still.saturating_sub(self.began).as_secs_f64();
             self.now[0].seconds = first;
@@ -229,15 +247,29 @@ impl Schedule {
         }
         let had = self.had(end).saturating_sub(self.began).as_secs_f64();
         self.over = (self.over + had - self.part).clamp(0.0, OVER_MAX);
-        let requests = self.now.iter().map(|done| done.units).sum::<f64>();
         let fades = 0.5f64.powi(i32::try_from(passed).unwrap_or(i32::MAX));
-        let requests = if passed == 1 { requests.min(MANY) } else { 0.0 };
+        let requests = if passed == 1 {
+            self.units().min(MANY)
+        } else {
+            0.0
+        };
         self.clients = self.clients * fades + requests;
         self.now = Parts::default();
         self.moved = self.steps > 0;
+        self.measured = self.moved || now < self.ended + MEASURED_FOR;
         self.number = number;
         self.began = now.saturating_sub(Duration::from_millis(wall_ms % period));
         self.part = self.wanted();
+    }
+
+    /// Returns the requests of this period, weighted by size.
+    fn units(&self) -> f64 {
+        self.now.iter().map(|done| done.units).sum()
+    }
+
+    /// Returns the end of this period if further requests in it would change nothing.
+    fn counted_until(&self) -> Option<Duration> {
+        (!self.measured && self.units() >= MANY).then(|| self.began + PERIOD)
     }
 
     /// Returns the target duty cycle.
@@ -398,6 +430,26 @@ mod tests {
         async fn sleep(&self, time: Duration) {
             tokio::time::sleep(time).await;
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_take_the_lock_a_few_times_a_second_unless_data_moves() {
+        let share = DutyCycle::new(Env {
+            clock: Arc::new(Idle(tokio::time::Instant::now())),
+            ..Env::seeded(1)
+        });
+        let recorded = async || {
+            tokio::time::sleep(PERIOD).await;
+            (0..1000).for_each(|_| share.observe(share.env.clock.now(), 0));
+            share.seconds.lock().units()
+        };
+        tokio::time::sleep(MEASURED_FOR).await;
+        assert_eq!([recorded().await, recorded().await], [MANY; 2]);
+        assert!(share.seconds.lock().part < 1.0, "clients are noticed");
+        drop(share.begin());
+        assert_eq!(recorded().await, 1000.0);
+        tokio::time::sleep(MEASURED_FOR).await;
+        assert_eq!(recorded().await, MANY);
     }
 
     #[tokio::test(start_paused = true)]
