@@ -23,6 +23,10 @@ const DIRECT_BYTES_MIN: u64 = 64 * 1024;
 const AHEAD_BYTES_MIN: u64 = 128 * 1024;
 const AHEAD_GAP_MAX: u64 = 8 * 1024;
 
+/// Direct reads are prefetched after this many sequential bytes. A shorter sequence usually ends
+/// with its object, and the records that follow would be read in vain.
+const PREFETCH_AFTER_BYTES: u64 = 4 * 1024 * 1024;
+
 /// Reads of at least this size use pooled buffers.
 const KEPT_MEMORY_MIN: usize = 32 * 1024;
 
@@ -40,6 +44,8 @@ pub(super) struct OpenFile {
     refuses: Arc<AtomicBool>,
     /// Where the last large read ended.
     read: AtomicU64,
+    /// Bytes of the sequential direct reads that led up to `read`.
+    streak: AtomicU64,
 }
 
 impl OpenFile {
@@ -50,6 +56,7 @@ impl OpenFile {
             direct: direct.map(Arc::new),
             refuses: Arc::default(),
             read: AtomicU64::new(0),
+            streak: AtomicU64::new(0),
         }
     }
 
@@ -58,6 +65,17 @@ impl OpenFile {
         let last = self.read.load(Ordering::Relaxed);
         let gap = offset.checked_sub(last);
         len as u64 >= AHEAD_BYTES_MIN && last > 0 && gap.is_some_and(|gap| gap <= AHEAD_GAP_MAX)
+    }
+
+    /// Notes a direct read, and returns whether it continues a sequence that is worth prefetching.
+    fn continues_streak(&self, offset: u64, len: usize) -> bool {
+        if self.follows(offset, len) {
+            return self.streak.fetch_add(len as u64, Ordering::Relaxed) >= PREFETCH_AFTER_BYTES;
+        }
+        if len as u64 >= AHEAD_BYTES_MIN {
+            self.streak.store(len as u64, Ordering::Relaxed);
+        }
+        false
     }
 
     /// Prefetches the next range of a sequential read, to overlap I/O with copying and
@@ -116,7 +134,7 @@ impl OpenFile {
         (offset, len): (u64, usize),
         hold: &ReadGuard,
     ) -> Option<PendingRead> {
-        let follows = self.follows(offset, len);
+        let follows = self.continues_streak(offset, len);
         let begun = match follows {
             true => next::take(self.key, offset, len, hold),
             false => None,
@@ -271,5 +289,28 @@ impl Drop for OpenFile {
         if *self.read.get_mut() > 0 {
             next::forget(self.key);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_long_sequence_of_reads_is_prefetched() {
+        const LEN: u64 = 512 * 1024;
+        let file = OpenFile::new(tempfile::tempfile().unwrap(), None);
+        let prefetches = |start: u64, reads: u64| {
+            let prefetches = |number: &u64| {
+                let offset = start + number * LEN;
+                let continues = file.continues_streak(offset, LEN as usize);
+                file.read.store(offset + LEN, Ordering::Relaxed);
+                continues
+            };
+            (0..reads).filter(prefetches).count()
+        };
+        assert_eq!(prefetches(1 << 30, 5), 0);
+        assert_eq!(prefetches(0, 20), 12);
+        assert_eq!(prefetches(2 << 30, 5), 0);
     }
 }
