@@ -15,6 +15,8 @@
 
 use crc_fast::{CrcAlgorithm, Digest};
 
+use super::simd::{self, LANES};
+
 /// Bytes that one checksum covers: the block of the drives.
 pub const CHECKSUM_BLOCK_BYTES: usize = 4096;
 
@@ -113,10 +115,22 @@ fn checksums_from(
     bytes: &[u8],
 ) -> impl Iterator<Item = u32> + '_ {
     let digest = seeded(seed);
+    let state = !(digest.finalize() as u32);
+    let checksums = move |(group, first): (&[u8], u32)| {
+        let sums = simd::block_checksums(state, first, group).unwrap_or_else(|| {
+            let mut sums = [0; LANES];
+            let blocks = group.chunks(CHECKSUM_BLOCK_BYTES).zip(numbers_from(first));
+            for (sum, (bytes, block)) in sums.iter_mut().zip(blocks) {
+                *sum = continue_checksum(digest, block, bytes);
+            }
+            sums
+        });
+        sums.into_iter().take(checksum_count(group.len()))
+    };
     bytes
-        .chunks(CHECKSUM_BLOCK_BYTES)
-        .zip(numbers_from(first_block))
-        .map(move |(bytes, block)| continue_checksum(digest, block, bytes))
+        .chunks(LANES * CHECKSUM_BLOCK_BYTES)
+        .zip(numbers_from(first_block).step_by(LANES))
+        .flat_map(checksums)
 }
 
 /// Block numbers. They wrap, so that an untrusted `first_block` cannot cause a panic. Nothing can

@@ -68,7 +68,9 @@ fn checksums_are_the_ones_on_the_drives() {
 
 #[test]
 fn checksums_equal_the_reference_at_every_length() {
-    for length in (0..=640).chain([4095, 4096, 4097, 8192, 8320, 65536]) {
+    for length in (0..=640).chain([
+        4095, 4096, 4097, 8192, 8320, 16383, 16384, 16385, 45056, 65536,
+    ]) {
         let bytes = fragment(length);
         let expected: Vec<u32> = (0..)
             .zip(bytes.chunks(CHECKSUM_BLOCK_BYTES))
@@ -159,4 +161,23 @@ fn a_wrong_number_of_checksums_is_refused() {
     assert_eq!(verify(SEED, &bytes, &sums[..1]), count(1));
     assert_eq!(verify(SEED, &bytes, &[sums[0], sums[1], 0]), count(3));
     assert_eq!(verify(SEED, &[], &[]), Ok(()));
+}
+
+#[test]
+fn blocks_that_are_checked_together_keep_their_own_numbers() {
+    let bytes = fragment(9 * CHECKSUM_BLOCK_BYTES + 3);
+    for first in [0, 3, u32::MAX - 1] {
+        let mut run = bytes[3..].to_vec();
+        let sums: Vec<u32> = (numbers_from(first).zip(run.chunks(CHECKSUM_BLOCK_BYTES)))
+            .map(|(block, bytes)| reference_block(SEED, block, bytes))
+            .collect();
+        assert_eq!(verify_blocks(SEED, first, &bytes[3..], &sums), Ok(()));
+        for (place, block) in numbers_from(first).take(9).enumerate() {
+            let last = (place + 1) * CHECKSUM_BLOCK_BYTES - 1;
+            run[last] ^= 0x80;
+            let verified = verify_blocks(SEED, first, &run, &sums);
+            assert_eq!(verified, Err(ChecksumError::Mismatch { block }));
+            run[last] ^= 0x80;
+        }
+    }
 }

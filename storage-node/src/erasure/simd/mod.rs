@@ -10,6 +10,8 @@ mod avx2;
 mod avx2_gfni;
 #[cfg(target_arch = "x86_64")]
 mod avx512_gfni;
+#[cfg(target_arch = "x86_64")]
+mod crc32c;
 #[cfg(target_arch = "aarch64")]
 mod neon;
 #[cfg(test)]
@@ -18,6 +20,9 @@ mod tests;
 use std::ops::Range;
 
 use super::kernel::{Kernel, Mode, Nibbles};
+
+/// Blocks whose checksums are computed together.
+pub(super) const LANES: usize = 4;
 
 /// One call of an inner loop, apart from the outputs.
 pub(super) struct Work<'a> {
@@ -98,4 +103,26 @@ pub(super) fn nibbles(
         Kernel::Neon => unsafe { neon::multiply(tables, work, outputs) },
         _ => unreachable!("{kernel} takes other tables"),
     }
+}
+
+/// Returns the checksums of [`LANES`] whole blocks, numbered from `first`. `state` is the CRC32C
+/// register after the fragment's address. Returns `None` for any other length, and on CPUs where
+/// `crc-fast` is faster, because it has 512-bit carry-less multiplication.
+#[cfg(target_arch = "x86_64")]
+#[expect(unsafe_code, reason = "instructions that not every CPU has")]
+pub(super) fn block_checksums(state: u32, first: u32, blocks: &[u8]) -> Option<[u32; LANES]> {
+    let (blocks, []) = blocks.as_chunks() else {
+        return None;
+    };
+    let blocks = blocks.try_into().ok()?;
+    let wide = is_x86_feature_detected!("avx512vl") && is_x86_feature_detected!("vpclmulqdq");
+    let suits = is_x86_feature_detected!("sse4.2") && !wide;
+    // SAFETY: the CPU has the feature.
+    suits.then(|| unsafe { crc32c::interleave(state, first, blocks) })
+}
+
+/// Other architectures leave all checksums to `crc-fast`.
+#[cfg(not(target_arch = "x86_64"))]
+pub(super) fn block_checksums(_state: u32, _first: u32, _blocks: &[u8]) -> Option<[u32; LANES]> {
+    None
 }
