@@ -1,8 +1,7 @@
 //! Tracks member latency, and derives hedging delays and append timeouts from it.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-
-use parking_lot::Mutex;
 
 use crate::settings::PathSettings;
 
@@ -16,21 +15,27 @@ const LATE: f64 = 3.0;
 /// extreme stall justifies.
 const LATE_APPEND: f64 = 16.0;
 
-/// A moving average over all members.
+/// A moving average over all members: the bits of an `f64` of seconds, or 0 without a sample.
 #[derive(Default)]
-pub(crate) struct Latency(Mutex<Option<f64>>);
+pub(crate) struct Latency(AtomicU64);
 
 impl Latency {
-    /// Adds a latency sample.
+    /// Adds a latency sample. One of two simultaneous samples may be lost.
     pub(crate) fn observe(&self, time: Duration) {
-        let mut average = self.0.lock();
         let new = time.as_secs_f64();
-        *average = Some(average.map_or(new, |old| old + (new - old) * WEIGHT));
+        let average = self.average().map_or(new, |old| old + (new - old) * WEIGHT);
+        let bits = average.max(f64::MIN_POSITIVE).to_bits();
+        self.0.store(bits, Ordering::Relaxed);
+    }
+
+    fn average(&self) -> Option<f64> {
+        let bits = self.0.load(Ordering::Relaxed);
+        (bits != 0).then(|| f64::from_bits(bits))
     }
 
     /// The delay after which a read is hedged.
     pub(super) fn late_after(&self, settings: &PathSettings) -> Duration {
-        let average = *self.0.lock();
+        let average = self.average();
         let late = average.map_or(settings.hedge_start, |a| Duration::from_secs_f64(a * LATE));
         late.max(settings.hedge_min).min(settings.hedge_max)
     }
@@ -38,7 +43,7 @@ impl Latency {
     /// The timeout of an append (PROTOCOLS 14). A timed-out append is sampled at its timeout, so
     /// when all members are slow the timeout soon grows to match.
     pub(crate) fn append_late_after(&self, settings: &PathSettings) -> Duration {
-        let average = *self.0.lock();
+        let average = self.average();
         let late = average.map_or(settings.append_deadline_min, |a| {
             Duration::from_secs_f64(a * LATE_APPEND)
         });

@@ -14,9 +14,17 @@ use parking_lot::Mutex;
 
 use crate::view::View;
 
-/// The number of in-flight reads, by start time.
+/// Prime, so that start times spread over all tables whatever the clock's resolution.
+const TABLES: usize = 31;
+
+/// The in-flight reads, spread over several tables so that they rarely contend for a lock.
 #[derive(Default)]
-pub(crate) struct ActiveReads(Mutex<BTreeMap<Duration, usize>>);
+pub(crate) struct ActiveReads([Table; TABLES]);
+
+/// The number of reads, by start time. Aligned so that tables do not share a cache line.
+#[derive(Default)]
+#[repr(align(64))]
+struct Table(Mutex<BTreeMap<Duration, usize>>);
 
 /// Counts a read as in flight until dropped.
 pub(crate) struct ReadGuard {
@@ -27,7 +35,7 @@ pub(crate) struct ReadGuard {
 impl ActiveReads {
     /// Counts a read that begins now.
     pub(crate) fn begin(self: &Arc<Self>, now: Duration) -> ReadGuard {
-        *self.0.lock().entry(now).or_default() += 1;
+        *self.table(now).lock().entry(now).or_default() += 1;
         ReadGuard {
             reads: Arc::clone(self),
             began: now,
@@ -36,13 +44,18 @@ impl ActiveReads {
 
     /// The start time of the oldest in-flight read.
     fn oldest(&self) -> Option<Duration> {
-        self.0.lock().keys().next().copied()
+        let oldest = |table: &Table| table.0.lock().keys().next().copied();
+        self.0.iter().filter_map(oldest).min()
+    }
+
+    fn table(&self, began: Duration) -> &Mutex<BTreeMap<Duration, usize>> {
+        &self.0[began.subsec_nanos() as usize % TABLES].0
     }
 }
 
 impl Drop for ReadGuard {
     fn drop(&mut self) {
-        let mut counts = self.reads.0.lock();
+        let mut counts = self.reads.table(self.began).lock();
         if let Some(count) = counts.get_mut(&self.began) {
             *count -= 1;
             if *count == 0 {
@@ -99,6 +112,17 @@ mod tests {
         drop(twin);
         assert_eq!(reads.oldest(), Some(at(5)));
         drop(later);
+        assert_eq!(reads.oldest(), None);
+    }
+
+    #[test]
+    fn the_oldest_read_is_found_in_any_table() {
+        let reads = Arc::new(ActiveReads::default());
+        let times = (0..100).map(Duration::from_micros);
+        let guards: Vec<_> = times.map(|now| reads.begin(now)).collect();
+        for guard in guards {
+            assert_eq!(reads.oldest(), Some(guard.began));
+        }
         assert_eq!(reads.oldest(), None);
     }
 }
