@@ -1,4 +1,7 @@
 //! Memory budgets, which bound the bytes held by all uploads or by all reads (PROTOCOLS 16).
+//!
+//! A [`Lease`] enforces the bound. A [`Share`] is advice: it tells a request how much to lease so
+//! that all requests fit, and shrinks in proportion as their number grows.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,7 +21,8 @@ pub(super) const CONTENDED_PATIENCE: Duration = Duration::from_millis(50);
 /// A pool of bytes from which leases are taken.
 pub(super) struct Budget {
     free: Arc<Semaphore>,
-    total: u32,
+    total: u64,
+    sharers: Arc<AtomicU64>,
     peak: AtomicU64,
     waiters: AtomicU64,
     gauge: IntGauge,
@@ -30,14 +34,21 @@ pub(super) struct Lease {
     gauge: IntGauge,
 }
 
+/// A request's claim to an equal part of a budget; withdrawn when dropped.
+pub(super) struct Share {
+    sharers: Arc<AtomicU64>,
+    divided: u64,
+}
+
 impl Budget {
-    /// Creates a budget of at most 4 GiB. `gauge` tracks the leased bytes.
+    /// Creates a budget. `gauge` tracks the leased bytes.
     pub(super) fn new(bytes: u64, gauge: IntGauge) -> Self {
-        let total = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let free = Arc::new(Semaphore::new(total as usize));
+        let permits = usize::try_from(bytes).unwrap_or(usize::MAX);
+        let permits = permits.min(Semaphore::MAX_PERMITS);
         Self {
-            free,
-            total,
+            free: Arc::new(Semaphore::new(permits)),
+            total: permits as u64,
+            sharers: Arc::default(),
             peak: AtomicU64::new(0),
             waiters: AtomicU64::new(0),
             gauge,
@@ -47,7 +58,7 @@ impl Budget {
     /// Bytes that are leased.
     pub(super) fn used(&self) -> u64 {
         let free = u64::try_from(self.free.available_permits()).unwrap_or(u64::MAX);
-        u64::from(self.total).saturating_sub(free)
+        self.total.saturating_sub(free)
     }
 
     /// The most bytes that were ever leased at the same time.
@@ -57,8 +68,25 @@ impl Budget {
     }
 
     /// The capacity in bytes.
+    #[cfg(test)]
     pub(super) fn total(&self) -> u64 {
-        u64::from(self.total)
+        self.total
+    }
+
+    /// Counts a request among those that divide the budget. A request that waits for a slow client
+    /// drops its share, so that it does not shrink the shares of the others.
+    pub(super) fn share(&self) -> Share {
+        self.sharers.fetch_add(1, Ordering::Relaxed);
+        Share {
+            sharers: Arc::clone(&self.sharers),
+            divided: self.ample(),
+        }
+    }
+
+    /// The part of the budget that requests may use above their minimum. The last quarter admits
+    /// new requests while the others shrink to their new share.
+    fn ample(&self) -> u64 {
+        self.total / 4 * 3
     }
 
     /// Whether a request is waiting for a lease.
@@ -68,7 +96,7 @@ impl Budget {
 
     /// Leases `bytes` only if a quarter of the budget stays free. For requests above their minimum.
     pub(super) fn lease_ample(&self, bytes: u64) -> Option<Lease> {
-        let ample = self.used().saturating_add(bytes) <= self.total() / 4 * 3;
+        let ample = self.used().saturating_add(bytes) <= self.ample();
         if ample { self.lease_now(bytes) } else { None }
     }
 
@@ -94,14 +122,33 @@ impl Budget {
         Some(self.leased(permit))
     }
 
-    /// Limits a request to the capacity of the budget.
+    /// Limits a request to the capacity of the budget, and to the 4 GiB that one lease can hold.
     fn clamp(&self, bytes: u64) -> u32 {
-        u32::try_from(bytes).unwrap_or(u32::MAX).min(self.total)
+        u32::try_from(bytes.min(self.total)).unwrap_or(u32::MAX)
     }
 
     fn leased(&self, permit: OwnedSemaphorePermit) -> Lease {
         self.peak.fetch_max(self.used(), Ordering::Relaxed);
         Lease::new(permit, self.gauge.clone())
+    }
+}
+
+impl Share {
+    /// The bytes that the request may lease in total at present. A request whose minimum is larger
+    /// leases its minimum.
+    pub(super) fn bytes(&self) -> u64 {
+        self.divided / self.sharers()
+    }
+
+    /// The number of requests that divide the budget, including this one.
+    pub(super) fn sharers(&self) -> u64 {
+        self.sharers.load(Ordering::Relaxed).max(1)
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.sharers.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -180,4 +227,33 @@ impl Drop for Lease {
 
 fn count(bytes: usize) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn budget(bytes: u64) -> Budget {
+        Budget::new(bytes, IntGauge::new("leased", "Leased bytes").unwrap())
+    }
+
+    #[test]
+    fn a_share_shrinks_in_proportion_and_recovers() {
+        let budget = budget(1600);
+        let first = budget.share();
+        let mut others = Vec::new();
+        for expected in [1200, 600, 400, 300, 240] {
+            assert_eq!(first.bytes(), expected);
+            others.push(budget.share());
+        }
+        others.clear();
+        assert_eq!(first.bytes(), 1200);
+    }
+
+    #[test]
+    fn a_budget_may_exceed_four_gibibytes() {
+        let budget = budget(9 << 30);
+        let leases: Vec<_> = std::iter::from_fn(|| budget.lease_now(1 << 30)).collect();
+        assert_eq!((leases.len(), budget.used()), (9, 9 << 30));
+    }
 }

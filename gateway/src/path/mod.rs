@@ -5,7 +5,8 @@
 //!
 //! In `read`, `pieces` iterates over an object's blobs, `plan` maps a range to stripes and
 //! fragments, `hedge` fetches a group of stripes and decodes around missing or slow fragments,
-//! `get` reads ahead and verifies, and `download` exposes the result as a stream.
+//! `get` reads ahead at the rate that `pace` sets and verifies, and `download` exposes the result
+//! as a stream.
 //!
 //! Both see only stored bytes. For an encrypted blob, `sealing` turns the body into frames before
 //! `put`.
@@ -55,8 +56,8 @@ pub const SLOW_UPLOAD_MEMORY: u64 = 256 << 20;
 /// Bytes that encrypted uploads may hold before the write budget covers them.
 pub const SEALING_MEMORY: u64 = 256 << 20;
 
-/// Chunks of downloads that are handed to clients without a copy. Each keeps one member's response
-/// in memory, which is [`PathSettings::read_bytes`] long.
+/// The least number of chunks of downloads that can be handed to clients without a copy. Each keeps
+/// one member's response in memory, which is up to [`PathSettings::read_bytes`] long.
 pub const SHARED_CHUNKS: usize = 64;
 
 /// Writes and reads object data. One per process, shared by all requests.
@@ -91,12 +92,14 @@ struct Inner {
     appends: Latency,
     write_budget: Budget,
     read_budget: Budget,
+    /// The part of the configured read budget that only parity may use; see [`read::hedge`].
+    parity_budget: Budget,
     /// For the incomplete stripes of slow uploads.
     slow_budget: Budget,
     /// For the batches of encrypted uploads; see [`write::sealing`].
     sealing_budget: Budget,
-    /// Chunks that clients may hold without a copy; see [`read::download`].
-    shared_chunks: Arc<Semaphore>,
+    /// Bytes of buffers that clients may hold without a copy; see [`read::download`].
+    sending: Arc<Semaphore>,
     metrics: PathMetrics,
 }
 
@@ -116,6 +119,8 @@ impl DataPath {
         let shared = (env.clone(), Arc::clone(&metadata), Arc::clone(&view));
         let workers = Supervisor::new(Arc::clone(&env.clock), CancellationToken::new());
         read::watermark::report(&workers, &reads, shared, settings.reads_told);
+        let parity = settings.read_budget / 8;
+        let sending = usize::try_from(settings.sending_memory()).unwrap_or(usize::MAX);
         let inner = Inner {
             volumes: Arc::new(volumes),
             codecs: Codecs::default(),
@@ -130,10 +135,11 @@ impl DataPath {
             latency: Latency::default(),
             appends: Latency::default(),
             write_budget: Budget::new(settings.write_budget, metrics.write_budget.clone()),
-            read_budget: Budget::new(settings.read_budget, metrics.read_budget.clone()),
+            read_budget: Budget::new(settings.read_budget - parity, metrics.read_budget.clone()),
+            parity_budget: Budget::new(parity, metrics.read_budget.clone()),
             slow_budget: Budget::new(SLOW_UPLOAD_MEMORY, metrics.write_budget.clone()),
             sealing_budget: Budget::new(SEALING_MEMORY, metrics.write_budget.clone()),
-            shared_chunks: Arc::new(Semaphore::new(SHARED_CHUNKS)),
+            sending: Arc::new(Semaphore::new(sending.min(Semaphore::MAX_PERMITS))),
             metrics,
             settings,
             env,

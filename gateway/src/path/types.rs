@@ -111,7 +111,7 @@ impl From<FetchedObject> for ReadContent {
     }
 }
 
-/// Bytes of an object, in order.
+/// Bytes of an object, in order. The size hint has an upper bound only if all are in memory.
 pub type ReadStream = BoxStream<'static, Result<Bytes, ReadError>>;
 
 /// The reason that a read failed. A read that has begun ends with an error, never by silent

@@ -1,7 +1,8 @@
 //! A read as a stream whose consumer may pause (PROTOCOLS 16).
 //!
-//! A paused consumer holds neither read budget nor large buffers. Its read-ahead is discarded and
-//! fetched again when it resumes, and the chunks that it already has are mostly copies.
+//! A paused consumer holds no read budget. Its read-ahead is discarded and fetched again when it
+//! resumes. The chunks that it already has are copies, or count against
+//! [`crate::settings::PathSettings::sending_memory`].
 
 use std::ops::Range;
 use std::sync::{Arc, Weak};
@@ -11,9 +12,10 @@ use bytes::Bytes;
 use enfilade_cluster::api::key::ObjectKey;
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::get::Reader;
+use super::get::{Chunk, Reader, verified_inline};
 use crate::path::Inner;
 use crate::path::budget::{CONTENDED_PATIENCE, guarded};
 use crate::path::types::{ReadContent, ReadError, ReadStream};
@@ -28,7 +30,25 @@ pub(crate) async fn open(
     content: ReadContent,
     range: Range<u64>,
 ) -> Result<ReadStream, ReadError> {
-    let reader = Box::new(Reader::new(Arc::clone(&inner), at, content, range));
+    if let Some(bytes) = verified_inline(&content, &range) {
+        inner.metrics.read_bytes.inc_by(bytes.len() as u64);
+        return Ok(stream::iter([Ok(bytes)]).boxed());
+    }
+    // Boxed, so that inline reads do not carry this larger future.
+    Box::pin(fetch(inner, at, content, range)).await
+}
+
+async fn fetch(
+    inner: Arc<Inner>,
+    at: ObjectKey,
+    content: ReadContent,
+    range: Range<u64>,
+) -> Result<ReadStream, ReadError> {
+    let mut reader = Box::new(Reader::new(Arc::clone(&inner), at, content, range));
+    reader.fill().await?;
+    if let Some(complete) = hand_over(&inner, &reader) {
+        return Ok(complete);
+    }
     let slot = Arc::new(Mutex::new(Slot {
         reader: Some(reader),
         since: Duration::ZERO,
@@ -43,6 +63,23 @@ pub(crate) async fn open(
         Ok(chunk.map(|chunk| (chunk, download)))
     });
     Ok(stream::iter([Ok(first)]).chain(rest).boxed())
+}
+
+/// Returns a read that has arrived in full as a stream that needs no reader, if its memory can be
+/// reserved for as long as the consumer takes.
+fn hand_over(inner: &Inner, reader: &Reader) -> Option<ReadStream> {
+    let (chunks, memory) = reader.rest()?;
+    let reservation = Arc::new(reserve(inner, memory)?);
+    let len: usize = chunks.iter().map(Bytes::len).sum();
+    inner.metrics.read_bytes.inc_by(len as u64);
+    let reserved = |chunk: &Bytes| Ok(guarded(chunk.clone(), Arc::clone(&reservation)));
+    Some(stream::iter(chunks.iter().map(reserved).collect::<Vec<_>>()).boxed())
+}
+
+/// Reserves memory that a consumer may keep.
+fn reserve(inner: &Inner, bytes: u64) -> Option<OwnedSemaphorePermit> {
+    let sending = Arc::clone(&inner.sending);
+    sending.try_acquire_many_owned(bytes.try_into().ok()?).ok()
 }
 
 struct Download {
@@ -67,6 +104,11 @@ impl Download {
         let Some(chunk) = reader.next().await? else {
             return Ok(None);
         };
+        let stalled = reader.has_stalled();
+        self.inner
+            .metrics
+            .read_bytes
+            .inc_by(chunk.bytes.len() as u64);
         let mut slot = self.slot.lock();
         if slot.watcher.is_none() && reader.holds_budget() {
             let watch = release_when_stalled(Arc::clone(&self.inner), Arc::downgrade(&self.slot));
@@ -74,15 +116,19 @@ impl Download {
         }
         (slot.reader, slot.since) = (Some(reader), self.inner.env.clock.now());
         drop(slot);
-        Ok(Some(self.share_or_copy(chunk)))
+        Ok(Some(match stalled {
+            // A slow consumer would keep a reservation from the fast ones.
+            true => Bytes::copy_from_slice(&chunk.bytes),
+            false => self.share_or_copy(chunk),
+        }))
     }
 
-    /// A chunk is a slice of a much larger buffer and keeps all of it in memory, outside the
-    /// budget. Only a fixed number of chunks are therefore handed out without a copy.
-    fn share_or_copy(&self, chunk: Bytes) -> Bytes {
-        match Arc::clone(&self.inner.shared_chunks).try_acquire_owned() {
-            Ok(permit) => guarded(chunk, permit),
-            Err(_) => Bytes::copy_from_slice(&chunk),
+    /// A chunk is a slice of a much larger buffer and keeps all of it in memory, outside the read
+    /// budget. It is therefore copied unless that memory can be reserved.
+    fn share_or_copy(&self, Chunk { bytes, buffer }: Chunk) -> Bytes {
+        match reserve(&self.inner, buffer) {
+            Some(reservation) => guarded(bytes, reservation),
+            None => Bytes::copy_from_slice(&bytes),
         }
     }
 }

@@ -6,14 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use crc_fast::{CrcAlgorithm, Digest};
 use enfilade_cluster::api::key::ObjectKey;
+use enfilade_cluster::api::record::Place;
 use enfilade_placement::BlobId;
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::hedge::read_group;
+use super::pace::Pace;
 use super::pieces::{Piece, PieceSource, Pieces};
 use super::watermark::ReadGuard;
+use crate::digest::crc64::Crc64;
 use crate::path::Inner;
 use crate::path::budget::Lease;
 use crate::path::types::{ReadContent, ReadError};
@@ -21,97 +25,106 @@ use crate::path::types::{ReadContent, ReadError};
 /// The longest chunk that is returned at once. The HTTP library buffers whole chunks.
 const CHUNK_MAX: usize = 64 << 10;
 
-/// After a stall, this many stripes are fetched one at a time before read-ahead resumes.
-const CAUTIOUS_STRIPES: u32 = 8;
-
 /// A response that has begun can no longer ask its client to retry, so it waits this many times
 /// longer for budget.
 const BEGUN_WAIT_FACTOR: u32 = 6;
 
 /// A read in progress.
-pub(crate) struct Reader {
+pub(super) struct Reader {
     inner: Arc<Inner>,
     pieces: Pieces,
+    pace: Pace,
     /// The bytes of an inline blob, when they came with the record.
     inline: Bytes,
     /// Pieces that are being fetched.
     window: VecDeque<Fetch>,
     /// The piece whose bytes are being returned.
     current: Option<FetchedPiece>,
-    /// The CRC of the bytes of the current blob that have been returned.
-    crc: Digest,
-    /// Stripes that are still to be fetched without read-ahead.
-    cautious: u32,
-    budget_wait: Duration,
+    /// The CRC of the returned bytes of the current blob, without those of its last piece.
+    crc: Crc64,
+    /// Whether a piece has arrived.
+    begun: bool,
     _running: ReadGuard,
 }
 
 struct Fetch {
     piece: Piece,
+    /// Declared before the lease, so that the fetch is cancelled first.
+    chunks: BoxFuture<'static, Result<Vec<Bytes>, ReadError>>,
     lease: Lease,
-    chunks: AbortOnDropHandle<Result<Vec<Bytes>, ReadError>>,
 }
 
 struct FetchedPiece {
     piece: Piece,
-    lease: Lease,
-    /// The chunks that have not been returned yet.
-    chunks: VecDeque<Bytes>,
-    returned: u64,
+    chunks: Vec<Bytes>,
+    /// The number of chunks that have been returned.
+    returned: usize,
+    /// Held in full until the last chunk, because the chunks share their buffers.
+    _lease: Lease,
+}
+
+/// A chunk of a read.
+pub(super) struct Chunk {
+    pub(super) bytes: Bytes,
+    /// The size of the buffer that `bytes` keeps in memory.
+    pub(super) buffer: u64,
 }
 
 impl Reader {
-    pub(crate) fn new(
+    pub(super) fn new(
         inner: Arc<Inner>,
         at: ObjectKey,
         content: ReadContent,
         range: Range<u64>,
     ) -> Self {
         Self {
+            pace: Pace::new(Arc::clone(&inner), range.end.saturating_sub(range.start)),
             pieces: Pieces::new(Arc::clone(&inner.metadata), at, &content, range),
             inline: content.inline,
             window: VecDeque::new(),
             current: None,
-            crc: new_crc(),
-            cautious: 0,
-            budget_wait: inner.settings.budget_wait,
+            crc: Crc64::default(),
+            begun: false,
             _running: inner.reads.begin(inner.env.clock.now()),
             inner,
         }
     }
 
-    /// The next bytes; `None` at the end.
-    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, ReadError> {
-        loop {
-            if let Some(chunk) = self.next_fetched() {
-                return Ok(Some(chunk));
-            }
-            self.read_ahead().await?;
-            let Some(fetch) = self.window.pop_front() else {
-                return Ok(None);
-            };
-            // A task that ended early: the process is shutting down.
-            let chunks = fetch.chunks.await.map_err(|_| ReadError::Busy)?;
-            let chunks = match chunks {
-                Ok(chunks) => chunks,
-                Err(error) => return Err(self.explain(error).await),
-            };
-            let len: usize = chunks.iter().map(Bytes::len).sum();
-            fetch.lease.shrink_to(len as u64);
-            self.check(&fetch.piece, &chunks)?;
-            self.cautious = self.cautious.saturating_sub(1);
-            self.budget_wait = self
-                .inner
-                .settings
-                .budget_wait
-                .saturating_mul(BEGUN_WAIT_FACTOR);
-            self.current = Some(FetchedPiece {
-                piece: fetch.piece,
-                lease: fetch.lease,
-                chunks: chunks.into(),
-                returned: 0,
-            });
+    /// The next chunk; `None` at the end.
+    pub(super) async fn next(&mut self) -> Result<Option<Chunk>, ReadError> {
+        self.fill().await?;
+        Ok(self.next_fetched())
+    }
+
+    /// Starts the fetches that are due, and waits until a chunk is available or the read has ended.
+    pub(super) async fn fill(&mut self) -> Result<(), ReadError> {
+        self.read_ahead().await?;
+        if self.current.is_some() {
+            return Ok(());
         }
+        let Some(fetch) = self.window.pop_front() else {
+            return Ok(());
+        };
+        let chunks = match fetch.chunks.await {
+            Ok(chunks) => split_long(chunks),
+            Err(error) => return Err(self.explain(error).await),
+        };
+        self.check(&fetch.piece, &chunks)?;
+        self.begun = true;
+        self.current = Some(FetchedPiece {
+            piece: fetch.piece,
+            chunks,
+            returned: 0,
+            _lease: fetch.lease,
+        });
+        Ok(())
+    }
+
+    /// The remaining chunks and the memory that they occupy, if all of them have arrived.
+    pub(super) fn rest(&self) -> Option<(&[Bytes], u64)> {
+        let complete = self.window.is_empty() && self.pieces.is_empty();
+        let current = self.current.as_ref().filter(|_| complete)?;
+        Some((&current.chunks[current.returned..], current.piece.memory()))
     }
 
     /// Whether this read holds part of the read budget.
@@ -119,110 +132,115 @@ impl Reader {
         self.current.is_some() || !self.window.is_empty()
     }
 
+    /// Whether the consumer has stalled recently.
+    pub(super) const fn has_stalled(&self) -> bool {
+        self.pace.is_cautious()
+    }
+
     /// Discards everything that was read ahead and returns its budget. [`Reader::next`] fetches
     /// those bytes again.
-    pub(crate) fn release(&mut self) {
+    pub(super) fn release(&mut self) {
         while let Some(fetch) = self.window.pop_back() {
             self.pieces.put_back(fetch.piece);
         }
         if let Some(mut current) = self.current.take() {
-            current.piece.skip(current.returned);
+            let returned = &current.chunks[..current.returned];
+            if current.piece.expected_crc().is_some() {
+                // The second fetch may return other bytes, so the blob is checked again.
+                returned.iter().for_each(|chunk| self.crc.update(chunk));
+            }
+            let len: usize = returned.iter().map(Bytes::len).sum();
+            current.piece.skip(len as u64);
             self.pieces.put_back(current.piece);
         }
-        self.cautious = CAUTIOUS_STRIPES;
+        self.pace.stalled();
     }
 
     /// The next chunk of the current piece, which is dropped with its last chunk.
-    fn next_fetched(&mut self) -> Option<Bytes> {
-        let mut current = self.current.take()?;
-        let mut chunk = current.chunks.pop_front()?;
-        if chunk.len() > CHUNK_MAX {
-            current.chunks.push_front(chunk.split_off(CHUNK_MAX));
+    fn next_fetched(&mut self) -> Option<Chunk> {
+        let current = self.current.as_mut()?;
+        let bytes = current.chunks.get(current.returned)?.clone();
+        current.returned += 1;
+        // The socket write that follows finds the chunk in this core's cache.
+        if current.piece.check.is_some() && current.piece.expected_crc().is_none() {
+            self.crc.update(&bytes);
         }
-        if current.piece.check.is_some() {
-            self.crc.update(&chunk);
+        self.pace.taken(bytes.len() as u64);
+        let buffer = current.piece.buffer_max();
+        if current.returned == current.chunks.len() {
+            self.pace.drained(current.piece.memory());
+            self.current = None;
         }
-        current.returned += chunk.len() as u64;
-        current.lease.release(chunk.len());
-        self.inner.metrics.read_bytes.inc_by(chunk.len() as u64);
-        self.current = (!current.chunks.is_empty()).then_some(current);
-        Some(chunk)
+        Some(Chunk { bytes, buffer })
     }
 
-    /// Begins to fetch what comes next. Waits for budget only while this read holds none.
+    /// Begins the fetches that are due. Waits for budget only while this read holds none.
     async fn read_ahead(&mut self) -> Result<(), ReadError> {
-        let inner = Arc::clone(&self.inner);
-        let budget = &inner.read_budget;
-        let depth = match self.cautious {
-            0 => inner.settings.groups_ahead.max(1),
-            _ => 1,
-        };
-        while self.window.len() < depth {
-            let Some(piece) = self.next_piece().await? else {
-                return Ok(());
+        while !self.pieces.is_empty()
+            && let Some(limit) = self.pace.next_limit(self.window.len())
+            && let Some(piece) = self.pieces.next(limit).await?
+        {
+            let (budget, bytes) = (&self.inner.read_budget, piece.memory());
+            let lease = if self.holds_budget() {
+                budget.lease_ample(bytes)
+            } else if let Some(lease) = budget.lease_now(bytes) {
+                Some(lease)
+            } else {
+                let lease = budget.lease(&*self.inner.env.clock, bytes, self.budget_wait());
+                Some(lease.await.ok_or(ReadError::Busy)?)
             };
-            let bytes = piece.bytes_max();
-            let lease = match (budget.lease_now(bytes), self.window.is_empty()) {
-                (Some(lease), _) => lease,
-                (None, false) => {
-                    self.pieces.put_back(piece);
-                    return Ok(());
-                }
-                (None, true) => {
-                    let lease = budget.lease(&*inner.env.clock, bytes, self.budget_wait);
-                    lease.await.ok_or(ReadError::Busy)?
-                }
+            let Some(lease) = lease else {
+                self.pieces.put_back(piece);
+                break;
             };
             self.fetch(piece, lease);
         }
         Ok(())
     }
 
-    /// The next piece: one stripe when the budget is low or the client has stalled recently.
-    async fn next_piece(&mut self) -> Result<Option<Piece>, ReadError> {
-        let budget = &self.inner.read_budget;
-        let short = budget.used() > budget.total() / 2;
-        let max = if short || self.cautious > 0 {
-            0
-        } else {
-            self.inner.settings.read_bytes
-        };
-        self.pieces.next(max).await
+    fn budget_wait(&self) -> Duration {
+        let factor = if self.begun { BEGUN_WAIT_FACTOR } else { 1 };
+        self.inner.settings.budget_wait.saturating_mul(factor)
     }
 
     fn fetch(&mut self, piece: Piece, lease: Lease) {
         let (inner, at) = (Arc::clone(&self.inner), self.pieces.object().0.clone());
-        let chunks = match piece.what.clone() {
-            PieceSource::Group(group) => tokio::spawn(read_group(inner, at, group)),
+        let mut chunks = match piece.what.clone() {
+            PieceSource::Group(group) => read_group(inner, at, group, self.budget_wait()).boxed(),
             PieceSource::Inline { len, range } => {
-                let here = self.inline.clone();
-                tokio::spawn(read_inline(inner, (at, piece.blob), here, (len, range)))
+                read_inline(inner, (at, piece.blob), self.inline.clone(), (len, range)).boxed()
             }
         };
-        let chunks = AbortOnDropHandle::new(chunks);
+        // The caller that opens a read awaits its only piece at once. Any other piece must make
+        // progress whether or not the consumer polls.
+        if self.begun || self.holds_budget() || !self.pieces.is_empty() {
+            let task = AbortOnDropHandle::new(tokio::spawn(chunks));
+            // A task ends early only when the process shuts down.
+            chunks = task
+                .map(|ended| ended.unwrap_or(Err(ReadError::Busy)))
+                .boxed();
+        }
+        self.pace.fetching(piece.len(), piece.memory());
         self.window.push_back(Fetch {
             piece,
-            lease,
             chunks,
+            lease,
         });
     }
 
     /// Compares the CRC of a blob that is read whole before its last piece is returned, so that
     /// the client never receives all of a wrong object.
     fn check(&mut self, piece: &Piece, chunks: &[Bytes]) -> Result<(), ReadError> {
-        let (blob, Some(check)) = (piece.blob, piece.check) else {
-            return Ok(());
-        };
-        if check.first {
-            self.crc = new_crc();
+        if piece.check.is_some_and(|check| check.first) {
+            self.crc = Crc64::default();
         }
-        let Some(expected) = check.last else {
+        let (blob, Some(expected)) = (piece.blob, piece.expected_crc()) else {
             return Ok(());
         };
         // A copy, because the chunks may be released and fetched again.
         let mut crc = self.crc;
         chunks.iter().for_each(|chunk| crc.update(chunk));
-        if crc.finalize() == expected {
+        if crc.value() == expected {
             return Ok(());
         }
         self.inner.metrics.mismatches.inc();
@@ -234,7 +252,7 @@ impl Reader {
 
     /// Checks the record before reporting a stripe as lost: a blob that is no longer referenced was
     /// deleted, not lost (PROTOCOLS 20).
-    async fn explain(&self, error: ReadError) -> ReadError {
+    async fn explain(&mut self, error: ReadError) -> ReadError {
         let ReadError::Lost { blob, .. } = &error else {
             return error;
         };
@@ -250,13 +268,20 @@ impl Reader {
     }
 }
 
-impl Piece {
-    fn bytes_max(&self) -> u64 {
-        match &self.what {
-            PieceSource::Group(group) => group.bytes_max(),
-            PieceSource::Inline { len, .. } => *len,
-        }
-    }
+/// The bytes `range` of an object that came with its record, if they match the record's CRC. A
+/// [`Reader`] handles every other case, and reports a mismatch.
+pub(super) fn verified_inline(content: &ReadContent, range: &Range<u64>) -> Option<Bytes> {
+    let [blob] = content.content.in_record()? else {
+        return None;
+    };
+    let bytes = &content.inline;
+    let start = usize::try_from(range.start).ok()?;
+    let end = usize::try_from(range.end.min(blob.len)).ok()?;
+    let verified = blob.place == Place::Inline
+        && bytes.len() as u64 == blob.len
+        && start < end
+        && Crc64::of(bytes) == blob.crc64;
+    verified.then(|| bytes.slice(start..end))
 }
 
 /// The bytes `range` of an inline blob of `len` bytes.
@@ -284,6 +309,14 @@ async fn read_inline(
     }
 }
 
-fn new_crc() -> Digest {
-    Digest::new(CrcAlgorithm::Crc64Nvme)
+/// Splits the chunks that are longer than [`CHUNK_MAX`].
+fn split_long(chunks: Vec<Bytes>) -> Vec<Bytes> {
+    let mut split = Vec::with_capacity(chunks.len());
+    for mut chunk in chunks {
+        while chunk.len() > CHUNK_MAX {
+            split.push(chunk.split_to(CHUNK_MAX));
+        }
+        split.push(chunk);
+    }
+    split
 }

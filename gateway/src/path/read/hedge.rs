@@ -3,6 +3,10 @@
 //! Members known to be down are skipped. A missing, corrupt or slow fragment is replaced by another
 //! of its stripe, and the first to arrive is used. Every byte is verified on the node and again
 //! after transfer (PROTOCOLS 18).
+//!
+//! The caller leases memory for the data fragments. Memory for parity is leased here, once per
+//! group and only when parity is needed. The holder of such a lease waits for neither budget nor a
+//! client, so waiting for one cannot deadlock.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,6 +26,7 @@ use futures::stream::FuturesUnordered;
 use super::missing::MissingFragments;
 use super::plan::Group;
 use super::stripe::StripeRead;
+use crate::path::budget::Lease;
 use crate::path::shape::Shape;
 use crate::path::types::ReadError;
 use crate::path::{Inner, within};
@@ -45,13 +50,18 @@ struct GroupRead {
     answers: FuturesUnordered<BoxFuture<'static, MemberResponse>>,
     /// The member and stripe of each fragment reported as missing.
     missing: Vec<(u8, u32)>,
+    /// The memory that decoding needs beyond that of the data fragments.
+    parity_memory: u64,
+    parity_lease: Option<Lease>,
+    budget_wait: Duration,
 }
 
-/// Fetches the wanted bytes of a group, in order.
+/// Fetches the wanted bytes of a group, in order. Waits up to `budget_wait` for parity memory.
 pub(super) async fn read_group(
     inner: Arc<Inner>,
     at: ObjectKey,
     group: Group,
+    budget_wait: Duration,
 ) -> Result<Vec<Bytes>, ReadError> {
     let volume = inner
         .view
@@ -68,7 +78,7 @@ pub(super) async fn read_group(
     };
     let volume = volume.ok_or(lost)?;
     let mut volume = inner.look_again(volume).await;
-    let result = read_from(&inner, &at, &volume, group.clone()).await;
+    let result = read_from(&inner, &at, &volume, group.clone(), budget_wait).await;
     let Err(lost @ ReadError::Lost { .. }) = result else {
         return result;
     };
@@ -78,7 +88,7 @@ pub(super) async fn read_group(
         Ok(Some(newer)) if refreshed.is_ok() => volume = newer,
         _ => return Err(lost),
     }
-    read_from(&inner, &at, &volume, group).await
+    read_from(&inner, &at, &volume, group, budget_wait).await
 }
 
 async fn read_from(
@@ -86,12 +96,16 @@ async fn read_from(
     at: &ObjectKey,
     volume: &Arc<Volume>,
     group: Group,
+    budget_wait: Duration,
 ) -> Result<Vec<Bytes>, ReadError> {
     let shape = group.shape;
     let mut read = GroupRead {
         inner: Arc::clone(inner),
         shape,
         volume: Arc::clone(volume),
+        parity_memory: group.bytes_max().saturating_sub(group.data_memory()),
+        parity_lease: None,
+        budget_wait,
         stripes: group
             .stripes
             .into_iter()
@@ -116,9 +130,11 @@ impl GroupRead {
     /// Requests the data fragments from the available members.
     fn ask_for_data(&mut self) {
         let mut asks: BTreeMap<usize, RangeRequest> = BTreeMap::new();
+        let mut expected = vec![None; self.shape.profile.width()];
         for (place, stripe) in self.stripes.iter_mut().enumerate() {
             for (member, range) in stripe.plan.wanted.clone() {
-                if self.inner.expects(&self.volume, member) {
+                let expects = || self.inner.expects(&self.volume, member);
+                if *expected[member].get_or_insert_with(expects) {
                     asks.entry(member).or_default().push((place, range));
                 } else {
                     stripe.avoid(member);
@@ -132,11 +148,17 @@ impl GroupRead {
     async fn gather(&mut self) -> Result<(), ReadError> {
         let mut late_at = self.late_at();
         loop {
+            let shape = self.shape;
+            if self.stripes.iter().all(|stripe| stripe.is_done(shape)) {
+                return Ok(());
+            }
+            let stuck = |stripe: &StripeRead| stripe.is_stuck() && !stripe.is_done(shape);
+            if self.parity_lease.is_none() && self.stripes.iter().any(stuck) {
+                self.lease_parity().await?;
+                continue;
+            }
             if self.escalate()? {
                 late_at = self.late_at();
-            }
-            if self.stripes.iter().all(|stripe| stripe.is_done(self.shape)) {
-                return Ok(());
             }
             let clock = Arc::clone(&self.inner.env.clock);
             let left = late_at.saturating_sub(clock.now());
@@ -145,7 +167,6 @@ impl GroupRead {
                 // Every request has completed and no candidate is left.
                 Some(None) => return Err(self.lost()),
                 None => {
-                    let shape = self.shape;
                     let open = self
                         .stripes
                         .iter_mut()
@@ -158,6 +179,25 @@ impl GroupRead {
                 }
             }
         }
+    }
+
+    /// Leases the memory for parity. Returns early if a member responds meanwhile, because the
+    /// response may make parity unnecessary.
+    async fn lease_parity(&mut self) -> Result<(), ReadError> {
+        let (inner, bytes) = (Arc::clone(&self.inner), self.parity_memory);
+        self.parity_lease = inner.read_budget.lease_now(bytes);
+        if self.parity_lease.is_some() {
+            return Ok(());
+        }
+        let reserve = &inner.parity_budget;
+        tokio::select! {
+            biased;
+            Some(answer) = self.answers.next() => self.take(answer),
+            lease = reserve.lease(&*inner.env.clock, bytes, self.budget_wait) => {
+                self.parity_lease = Some(lease.ok_or(ReadError::Busy)?);
+            }
+        }
+        Ok(())
     }
 
     fn late_at(&self) -> Duration {
@@ -271,26 +311,22 @@ impl GroupRead {
 
     /// Assembles the bytes, decoding on another thread if necessary.
     async fn finish(self) -> Result<Vec<Bytes>, ReadError> {
-        let (shape, stripes) = (self.shape, self.stripes);
-        let whole = stripes
-            .iter()
-            .all(|stripe| stripe.missing().next().is_none());
-        let codec = self
-            .inner
-            .codecs
-            .get(shape.profile)
-            .map_err(|error| refused(shape, &error))?;
-        let finish = move || {
-            let chunks = stripes.iter().map(|stripe| stripe.finish(&codec, shape));
+        let (shape, stripes, lease) = (self.shape, self.stripes, self.parity_lease);
+        // Overdue requests would keep their buffers while the group is decoded.
+        drop(self.answers);
+        let whole = |stripe: &StripeRead| stripe.missing().next().is_none();
+        if stripes.iter().all(whole) {
+            return Ok(stripes.iter().flat_map(StripeRead::arrived).collect());
+        }
+        let codec = self.inner.codecs.get(shape.profile);
+        let codec = codec.map_err(|error| refused(shape, &error))?;
+        let decode = tokio::task::spawn_blocking(move || {
+            let _lease = lease;
+            let chunks = stripes.into_iter();
+            let chunks = chunks.map(|stripe| stripe.finish(&codec, shape));
             chunks.collect::<Result<Vec<_>, _>>()
-        };
-        let chunks = if whole {
-            finish()
-        } else {
-            tokio::task::spawn_blocking(finish)
-                .await
-                .map_err(|_| ReadError::Busy)?
-        };
+        });
+        let chunks = decode.await.map_err(|_| ReadError::Busy)?;
         let chunks = chunks.map_err(|error| refused(shape, &error))?;
         Ok(chunks.into_iter().flatten().collect())
     }

@@ -5,6 +5,7 @@ pub(super) mod get;
 pub(super) mod hedge;
 pub(super) mod latency;
 pub(super) mod missing;
+mod pace;
 pub(super) mod pieces;
 pub(super) mod plan;
 pub(super) mod stripe;

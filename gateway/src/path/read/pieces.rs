@@ -11,6 +11,7 @@ use enfilade_cluster::api::record::{Blob, Content, ObjectRecord, Place, VersionK
 use enfilade_placement::{BlobId, Stamp};
 
 use super::plan::{Group, Striped};
+use crate::path::shape::Shape;
 use crate::path::types::{ReadContent, ReadError};
 
 /// The page size for blob lists that are stored in rows.
@@ -42,7 +43,61 @@ pub(crate) struct CrcCheck {
     pub(crate) last: Option<u64>,
 }
 
+/// The size limit of a piece. A piece has at least one stripe.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct PieceLimit {
+    /// The most bytes from one member.
+    pub(super) member: u64,
+    /// The most bytes from all members.
+    pub(super) total: u64,
+}
+
+impl PieceLimit {
+    pub(super) const ONE_STRIPE: Self = Self {
+        member: 0,
+        total: 0,
+    };
+
+    fn stripes(self, shape: Shape) -> u32 {
+        let by_member = self.member / u64::from(shape.profile.unit());
+        let stripes = by_member.min(self.total / shape.stripe_len());
+        u32::try_from(stripes).unwrap_or(u32::MAX).max(1)
+    }
+}
+
 impl Piece {
+    /// The number of requested bytes.
+    pub(super) fn len(&self) -> u64 {
+        match &self.what {
+            PieceSource::Group(group) => group.wanted_bytes(),
+            PieceSource::Inline { range, .. } => range.end - range.start,
+        }
+    }
+
+    /// The memory that the piece occupies unless it has to be decoded.
+    pub(super) fn memory(&self) -> u64 {
+        match &self.what {
+            PieceSource::Group(group) => group.data_memory(),
+            PieceSource::Inline { len, .. } => *len,
+        }
+    }
+
+    /// The size of the piece's largest buffer, which is the response of one member.
+    pub(super) fn buffer_max(&self) -> u64 {
+        match &self.what {
+            PieceSource::Group(group) => {
+                let units = group.stripes.iter().map(|stripe| u64::from(stripe.unit));
+                units.sum()
+            }
+            PieceSource::Inline { len, .. } => *len,
+        }
+    }
+
+    /// The CRC-64/NVME of the blob, if the blob is read in full and this is its last piece.
+    pub(super) fn expected_crc(&self) -> Option<u64> {
+        self.check?.last
+    }
+
     /// Drops the first `bytes`, which must be fewer than the piece has.
     pub(crate) fn skip(&mut self, bytes: u64) {
         match &mut self.what {
@@ -54,13 +109,12 @@ impl Piece {
         }
     }
 
-    /// Keeps at most `max` bytes of each fragment, but one stripe at least, and returns the rest.
-    fn split_off(&mut self, max: u64) -> Option<Self> {
+    /// Keeps the stripes that are within `limit`, and returns the rest.
+    fn split_off(&mut self, limit: PieceLimit) -> Option<Self> {
         let PieceSource::Group(group) = &mut self.what else {
             return None;
         };
-        let keep = max / u64::from(group.shape.profile.unit());
-        let keep = usize::try_from(keep).unwrap_or(usize::MAX).max(1);
+        let keep = limit.stripes(group.shape) as usize;
         if group.stripes.len() <= keep {
             return None;
         }
@@ -160,20 +214,27 @@ impl Pieces {
         self.returned.push_front(piece);
     }
 
-    /// The next piece: at most `max` bytes of each fragment.
+    /// Whether it is certain that no piece is left.
+    pub(super) fn is_empty(&self) -> bool {
+        let in_blob = |current: &BlobCursor| !current.range.is_empty();
+        let more_blobs = !self.range.is_empty() && (self.rows || !self.blobs.is_empty());
+        self.returned.is_empty() && !self.current.as_ref().is_some_and(in_blob) && !more_blobs
+    }
+
+    /// The next piece, within `limit`.
     ///
     /// # Errors
     /// When a page of blobs cannot be fetched, or the record has no extent for a stripe.
-    pub(crate) async fn next(&mut self, max: u64) -> Result<Option<Piece>, ReadError> {
+    pub(super) async fn next(&mut self, limit: PieceLimit) -> Result<Option<Piece>, ReadError> {
         if let Some(mut piece) = self.returned.pop_front() {
-            if let Some(rest) = piece.split_off(max) {
+            if let Some(rest) = piece.split_off(limit) {
                 self.put_back(rest);
             }
             return Ok(Some(piece));
         }
         loop {
             if let Some(current) = &mut self.current {
-                if let Some(piece) = current.next(max)? {
+                if let Some(piece) = current.next(limit)? {
                     return Ok(Some(piece));
                 }
                 self.current = None;
@@ -230,12 +291,11 @@ impl BlobCursor {
         }
     }
 
-    fn next(&mut self, max: u64) -> Result<Option<Piece>, ReadError> {
+    fn next(&mut self, limit: PieceLimit) -> Result<Option<Piece>, ReadError> {
         let blob = self.blob.id;
         let what = match &self.striped {
             Some(striped) => {
-                let unit = u64::from(striped.shape.profile.unit());
-                let stripes = u32::try_from(max / unit).unwrap_or(u32::MAX);
+                let stripes = limit.stripes(striped.shape);
                 let group = striped.next_group(&mut self.range, stripes);
                 let (k, m) = (striped.shape.needed(), 0);
                 let lost = |stripe| ReadError::Lost {

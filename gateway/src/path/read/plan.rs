@@ -6,6 +6,7 @@ use std::sync::Arc;
 use enfilade_cluster::api::record::{Extent, Layout};
 use enfilade_placement::profile::UNIT_ALIGN;
 use enfilade_placement::{BlobId, Profile, VolumeId};
+use enfilade_storage_node::erasure::checksum::CHECKSUM_BLOCK_BYTES;
 
 use crate::path::shape::Shape;
 
@@ -127,11 +128,22 @@ impl Group {
     }
 
     /// The number of requested bytes.
-    #[cfg(test)]
     pub(super) fn wanted_bytes(&self) -> u64 {
         let all = self.stripes.iter().flat_map(|stripe| &stripe.wanted);
         all.map(|(_, range)| u64::from(range.end - range.start))
             .sum()
+    }
+
+    /// The memory of the requested bytes, which members read in whole blocks.
+    pub(super) fn data_memory(&self) -> u64 {
+        const BLOCK: u64 = CHECKSUM_BLOCK_BYTES as u64;
+        let blocks = self.stripes.iter().flat_map(|stripe| {
+            stripe.wanted.iter().map(|(_, range)| {
+                let end = u64::from(range.end).next_multiple_of(BLOCK);
+                end.min(u64::from(stripe.unit)) - u64::from(range.start) / BLOCK * BLOCK
+            })
+        });
+        blocks.sum()
     }
 
     /// The most memory that the group needs if it has to be decoded.
@@ -201,6 +213,8 @@ mod tests {
             while let Some(group) = blob.next_group(&mut range, max).unwrap() {
                 prop_assert!(group.stripes.len() <= max as usize);
                 prop_assert!(group.wanted_bytes() <= group.bytes_max());
+                let rounding = group.data_memory().checked_sub(group.wanted_bytes());
+                prop_assert!(rounding.is_some_and(|bytes| bytes < 2 * 4096));
                 for stripe in &group.stripes {
                     for (index, part) in &stripe.wanted {
                         let first = u64::from(stripe.number) * profile.stripe_len();

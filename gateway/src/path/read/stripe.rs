@@ -81,7 +81,7 @@ impl StripeRead {
     /// The data fragments that have not arrived.
     pub(crate) fn missing(&self) -> impl Iterator<Item = (usize, Range<u32>)> + '_ {
         let wanted = self.plan.wanted.iter().cloned();
-        wanted.filter(|(member, range)| self.members[*member].covering(range).is_none())
+        wanted.filter(|(member, range)| !self.members[*member].has(range))
     }
 
     /// Whether a required data fragment is unavailable or overdue.
@@ -112,7 +112,7 @@ impl StripeRead {
                 .asked
                 .as_ref()
                 .is_some_and(|asked| covers(asked, &columns));
-            member.covering(&columns).is_some() || asked && !member.late
+            member.has(&columns) || asked && !member.late
         };
         let coming = shape
             .stored()
@@ -130,7 +130,7 @@ impl StripeRead {
                 .asked
                 .as_ref()
                 .is_some_and(|asked| covers(asked, &columns));
-            !member.absent && !asked && member.covering(&columns).is_none()
+            !member.absent && !asked && !member.has(&columns)
         })
     }
 
@@ -142,6 +142,12 @@ impl StripeRead {
     /// The numbers of received and required fragments.
     pub(super) fn tally(&self, shape: Shape) -> (usize, usize) {
         (self.sources(shape).count(), shape.needed())
+    }
+
+    /// The requested bytes that have arrived, in order.
+    pub(super) fn arrived(&self) -> impl Iterator<Item = Bytes> + '_ {
+        let wanted = self.plan.wanted.iter();
+        wanted.filter_map(|(member, range)| self.members[*member].covering(range))
     }
 
     /// The requested bytes, in order. Decodes fragments that did not arrive.
@@ -176,12 +182,21 @@ impl StripeRead {
 }
 
 impl Member {
+    /// Whether one piece has all bytes of a range.
+    fn has(&self, range: &Range<u32>) -> bool {
+        self.locate(range).is_some()
+    }
+
     /// The bytes of a range, when one piece has them all.
     fn covering(&self, range: &Range<u32>) -> Option<Bytes> {
+        self.locate(range).map(|(bytes, part)| bytes.slice(part))
+    }
+
+    fn locate(&self, range: &Range<u32>) -> Option<(&Bytes, Range<usize>)> {
         self.pieces.iter().find_map(|(start, bytes)| {
             let from = range.start.checked_sub(*start)? as usize;
             let to = from + (range.end - range.start) as usize;
-            (to <= bytes.len()).then(|| bytes.slice(from..to))
+            (to <= bytes.len()).then_some((bytes, from..to))
         })
     }
 }

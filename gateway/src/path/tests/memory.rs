@@ -36,7 +36,16 @@ async fn many_bodies_and_reads_at_once_never_pass_the_budgets() {
         );
     });
     future::join(one, future::join_all(writes)).await;
+    let object = content(&cluster.write(&bytes, 10_000).await.unwrap());
+    let reads = (0..40).map(|_| cluster.read(&object, 0..u64::MAX));
+    for read in future::join_all(reads).await {
+        assert!(read.unwrap() == bytes);
+    }
     let inner = &cluster.path.inner;
+    assert_eq!(
+        inner.read_budget.total() + inner.parity_budget.total(),
+        4 * stripe
+    );
     for (budget, total) in [
         (&inner.write_budget, 8 * stripe),
         (&inner.read_budget, 4 * stripe),

@@ -1,0 +1,134 @@
+//! The size, depth and memory of reads, and the tasks that they start.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, future};
+
+use super::{Cluster, content, noise, profile, until};
+use crate::path::types::{ReadContent, ReadError, ReadStream};
+use crate::settings::PathSettings;
+
+/// The data of one stripe, and of one piece of eight stripes.
+const STRIPE: u64 = 4 * 4096;
+const PIECE: u64 = 8 * STRIPE;
+
+/// A cluster that never hedges, with an object of `len` bytes.
+async fn stored(read_budget: u64, len: u64) -> (Cluster, ReadContent, Vec<u8>) {
+    let change = |s: &mut PathSettings| {
+        (s.read_budget, s.read_bytes) = (read_budget, PIECE / 4);
+        let never = Duration::from_secs(3600);
+        (s.hedge_min, s.hedge_max, s.budget_wait) = (never, never, never);
+    };
+    let cluster = Cluster::start(profile("4+2"), 6, change).await;
+    let bytes = noise(len as usize, 1);
+    let object = content(&cluster.write(&bytes, 50_000).await.unwrap());
+    (cluster, object, bytes)
+}
+
+async fn open(cluster: &Cluster, object: &ReadContent) -> ReadStream {
+    let read = cluster
+        .path
+        .read(cluster.key("key"), object.clone(), 0..u64::MAX);
+    read.await.unwrap()
+}
+
+#[tokio::test]
+async fn pieces_shrink_in_proportion_to_the_share() {
+    // Readers divide 21/32 of the budget, which is 168 stripes.
+    let (cluster, object, bytes) = stored(256 * STRIPE, 24 * STRIPE).await;
+    let requests = &cluster.path.metrics().member_read;
+    // A paused clock does not advance while a task is ready, so no read counts as stalled.
+    tokio::time::pause();
+    for (readers, stripes) in [
+        (1, 8),
+        (21, 8),
+        (28, 6),
+        (42, 4),
+        (56, 3),
+        (84, 2),
+        (999, 1),
+    ] {
+        let share = |_| cluster.path.inner.read_budget.share();
+        let _others: Vec<_> = (1..readers).map(share).collect();
+        let before = requests.get_sample_count();
+        assert!(cluster.read(&object, 0..u64::MAX).await.unwrap() == bytes);
+        let sent = requests.get_sample_count() - before;
+        assert_eq!(sent, 4 * 24 / stripes, "{readers} readers");
+    }
+}
+
+#[tokio::test]
+async fn read_ahead_grows_as_the_client_reads_and_leases_no_parity() {
+    let (cluster, object, _) = stored(64 << 20, 10 * PIECE).await;
+    let budget = &cluster.path.inner.read_budget;
+    tokio::time::pause();
+    let mut stream = open(&cluster, &object).await;
+    assert_eq!(budget.used(), 2 * PIECE);
+    // Two pieces, and half of the third.
+    for _ in 0..5 * PIECE / 2 / 4096 {
+        stream.next().await.unwrap().unwrap();
+    }
+    assert_eq!(budget.used(), 4 * PIECE);
+    while stream.try_next().await.unwrap().is_some() {}
+    assert_eq!(budget.peak(), 5 * PIECE);
+}
+
+#[tokio::test]
+async fn a_stalled_read_gives_up_its_share() {
+    let (cluster, object, _) = stored(64 << 20, 4 * PIECE).await;
+    let budget = &cluster.path.inner.read_budget;
+    let _stream = open(&cluster, &object).await;
+    until(|| budget.used() == 0).await;
+    assert_eq!(budget.share().sharers(), 1);
+}
+
+#[tokio::test]
+async fn reads_that_hold_the_whole_budget_can_all_decode() {
+    // Seven stripes for data, and one for parity.
+    let (cluster, object, bytes) = stored(8 * STRIPE, PIECE).await;
+    let inner = &cluster.path.inner;
+    let volume = cluster
+        .volume_of(&object.content.in_record().unwrap()[0])
+        .await;
+    let first = cluster.enclosure(&volume, 0);
+    cluster.nodes.at(first).stop();
+    let reads = (0..30).map(|_| cluster.read(&object, 0..u64::MAX));
+    for read in future::join_all(reads).await {
+        assert!(read.unwrap() == bytes);
+    }
+    assert!(inner.parity_budget.peak() > 0);
+    until(|| inner.read_budget.used() + inner.parity_budget.used() == 0).await;
+}
+
+#[tokio::test]
+async fn a_read_of_one_piece_is_complete_when_it_opens() {
+    for len in [1_000, 20_000, PIECE] {
+        let (cluster, object, bytes) = stored(64 << 20, len).await;
+        let inner = &cluster.path.inner;
+        let sending = inner.sending.available_permits();
+        let stream = open(&cluster, &object).await;
+        assert!(stream.size_hint().1.is_some(), "{len} bytes");
+        assert_eq!(inner.read_budget.used(), 0);
+        let chunks: Vec<Bytes> = stream.try_collect().await.unwrap();
+        assert!(chunks.concat() == bytes);
+        let reserved = sending - inner.sending.available_permits();
+        assert!(len == 1_000 || reserved as u64 >= len, "{reserved}");
+        drop(chunks);
+        assert_eq!(inner.sending.available_permits(), sending);
+    }
+}
+
+#[tokio::test]
+async fn a_read_that_pauses_in_its_last_piece_checks_the_crc_again_and_succeeds() {
+    let (cluster, object, bytes) = stored(64 << 20, PIECE).await;
+    let inner = &cluster.path.inner;
+    // Without memory for sending, even a read of one piece stays under the read budget.
+    let sending = inner.sending.available_permits();
+    assert_eq!(inner.sending.forget_permits(sending), sending);
+    let mut stream = open(&cluster, &object).await;
+    assert_eq!(stream.size_hint().1, None);
+    until(|| inner.read_budget.used() == 0).await;
+    let chunks: Result<Vec<Bytes>, ReadError> = stream.by_ref().try_collect().await;
+    assert!(chunks.unwrap().concat() == bytes);
+}
