@@ -38,6 +38,11 @@ impl FrameRange {
         };
         (stored, frames)
     }
+
+    /// Whether no frame is left.
+    pub(super) fn is_empty(&self) -> bool {
+        self.range.is_empty()
+    }
 }
 
 /// The stored bytes of the frame that holds the plaintext byte at `offset`.

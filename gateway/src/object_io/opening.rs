@@ -26,6 +26,9 @@ pub(super) async fn decrypt(
         opener,
     });
     let first = stage.next().await?;
+    if stage.frames.is_empty() {
+        return Ok(stream::iter(first.map(Ok)).boxed());
+    }
     let rest = stream::try_unfold(stage, |mut stage| async {
         Ok(stage.next().await?.map(|chunk| (chunk, stage)))
     });

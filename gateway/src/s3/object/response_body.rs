@@ -1,7 +1,8 @@
 //! The response body of a download.
 //!
 //! An open read holds a connection and delays garbage collection. If the client reads nothing for a
-//! long time, the response is therefore aborted.
+//! long time, the response is therefore aborted. A read that is complete in memory needs no such
+//! limit.
 
 use std::io;
 use std::pin::Pin;
@@ -23,17 +24,18 @@ use crate::path::types::ReadStream;
 /// Turns a read into a response body of exactly `len` bytes. Any other length, or a client that
 /// reads nothing for `idle`, aborts the connection. Must be called within a tokio runtime.
 pub(crate) fn outgoing(bytes: ReadStream, len: u64, env: &Env, idle: Duration) -> StreamingBlob {
+    let is_open = bytes.size_hint().1.is_none();
     let read = ReadState {
         bytes: Some(bytes),
         given: Some(env.clock.now()),
     };
     let read = Arc::new(Mutex::new(read));
-    let watch = tokio::spawn(watch(Arc::clone(&read), env.clone(), idle));
+    let watch = is_open.then(|| tokio::spawn(watch(Arc::clone(&read), env.clone(), idle)));
     StreamingBlob::new(DownloadBody {
         read,
         env: env.clone(),
         left: len,
-        _watch: AbortOnDropHandle::new(watch),
+        _watch: watch.map(AbortOnDropHandle::new),
     })
 }
 
@@ -65,7 +67,7 @@ struct DownloadBody {
     read: Arc<Mutex<ReadState>>,
     env: Env,
     left: u64,
-    _watch: AbortOnDropHandle<()>,
+    _watch: Option<AbortOnDropHandle<()>>,
 }
 
 impl Drop for DownloadBody {
@@ -166,7 +168,17 @@ mod tests {
             tokio::time::sleep(idle * 5).await;
             Ok(Bytes::from_static(b"a"))
         });
-        let mut blob = outgoing(bytes.boxed(), 1, &Env::real(), idle);
+        let open = bytes.chain(stream::poll_fn(|_| Poll::Pending));
+        let mut blob = outgoing(open.boxed(), 1, &Env::real(), idle);
         assert!(blob.next().await.unwrap().is_ok());
+    }
+
+    /// Runs without a runtime, in which starting a task would panic.
+    #[test]
+    fn a_complete_read_starts_no_task() {
+        let bytes = stream::iter([Ok(Bytes::from_static(b"ab"))]).boxed();
+        let mut blob = outgoing(bytes, 2, &Env::real(), LONG);
+        let chunk = futures::FutureExt::now_or_never(blob.next()).flatten();
+        assert_eq!(chunk.unwrap().unwrap(), "ab");
     }
 }
