@@ -25,10 +25,10 @@ pub(super) async fn follow(context: Arc<Context>) {
         }
         views.mark_unchanged();
         pending = false;
-        for (key, volume, drive) in context.shards_in_view() {
+        for (key, volume, drive) in context.shards_in_view().iter() {
             let sealing = volume.state == VolumeState::Sealing;
-            if let Some(engine) = context.engine(drive).filter(|_| sealing) {
-                let fence = async { pending |= !fence(&context, key, &volume, &engine).await };
+            if let Some(engine) = context.engine(*drive).filter(|_| sealing) {
+                let fence = async { pending |= !fence(&context, *key, volume, &engine).await };
                 context.unless_stopped(fence).await;
             }
         }

@@ -61,11 +61,10 @@ pub(super) async fn leave(context: &Context) {
             tracing::debug!(%error, "failed to announce shutdown");
         }
         let mine = || {
-            let shards = context.shards_in_view().into_iter();
             let open = |(_, volume, _): &(_, Volume, _)| volume.state == VolumeState::Open;
-            shards.filter(open).count()
+            context.shards_in_view().iter().any(open)
         };
-        while mine() > 0 && views.changed().await.is_ok() {}
+        while mine() && views.changed().await.is_ok() {}
     };
     tokio::select! {
         () = taken_out => {}
@@ -102,18 +101,16 @@ fn compose(context: &Context) -> Heartbeat {
         ),
         scrub: scrubs.get(&drive).copied(),
     };
-    let shards = context
-        .shards_in_view()
-        .into_iter()
-        .filter_map(|(key, _, drive)| {
-            let stats = context.engine(drive)?.shard_stats(key)?;
-            Some(ShardHeartbeat {
-                volume: key.volume,
-                member: key.member,
-                epoch: stats.epoch,
-                bytes: stats.log_bytes,
-            })
-        });
+    let shards = context.shards_in_view();
+    let shards = shards.iter().filter_map(|(key, _, drive)| {
+        let stats = engines.get(drive)?.shard_stats(*key)?;
+        Some(ShardHeartbeat {
+            volume: key.volume,
+            member: key.member,
+            epoch: stats.epoch,
+            bytes: stats.log_bytes,
+        })
+    });
     Heartbeat {
         cluster: identity.cluster,
         incarnation: identity.incarnation,

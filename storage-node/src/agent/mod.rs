@@ -7,6 +7,7 @@ mod gc;
 mod heartbeat;
 mod maintenance;
 mod moves;
+mod own_shards;
 mod reach;
 mod recovery;
 mod repair;
@@ -38,6 +39,7 @@ use crate::engine::{Engine, ShardKey};
 use crate::server::StorageNode;
 
 use self::gc::read_watermark::ReadWatermark;
+use self::own_shards::OwnShards;
 use self::workers::WorkerGroup;
 
 pub use self::drives::discovery::Shelf;
@@ -154,6 +156,7 @@ struct Context {
     /// The reason for isolation, while other nodes cannot reach this node's data port.
     isolation: Mutex<Option<String>>,
     view: watch::Sender<Arc<RootView>>,
+    own_shards: Mutex<OwnShards>,
     stop: CancellationToken,
 }
 
@@ -195,6 +198,7 @@ impl Agent {
             leaves: AtomicBool::new(false),
             isolation: Mutex::default(),
             view: watch::Sender::new(Arc::default()),
+            own_shards: Mutex::default(),
             stop: CancellationToken::new(),
         });
         let (tried_sender, tried) = watch::channel(0);
@@ -376,21 +380,9 @@ impl Context {
     }
 
     /// The local shards of the volumes in the root view, with their volume and drive.
-    fn shards_in_view(&self) -> Vec<(ShardKey, Volume, DriveId)> {
-        let (view, engines) = (self.view(), self.engines());
-        let mut shards = Vec::new();
-        for volume in view.volumes.values() {
-            for (member, drive) in volume.present() {
-                if let (true, Ok(member)) = (engines.contains_key(&drive), u8::try_from(member)) {
-                    let key = ShardKey {
-                        volume: volume.id,
-                        member,
-                    };
-                    shards.push((key, volume.clone(), drive));
-                }
-            }
-        }
-        shards
+    fn shards_in_view(&self) -> Arc<[(ShardKey, Volume, DriveId)]> {
+        let (view, drives) = (self.view(), self.drives());
+        self.own_shards.lock().of(&view, drives)
     }
 
     /// The engine of a drive, unless it has failed.
@@ -437,11 +429,10 @@ async fn watch_root(context: Arc<Context>) {
         let since = context.view().revision;
         let watched = tokio::select! {
             () = context.stop.cancelled() => return,
-            watched = context.metadata.watch(since, WATCH_WAIT) => watched,
+            watched = context.metadata.watch_shared(since, WATCH_WAIT) => watched,
         };
         match watched {
             Ok(view) if view.revision > since => {
-                let view = Arc::new(view);
                 context.node.learn(Arc::clone(&view));
                 context.view.send_replace(view);
             }

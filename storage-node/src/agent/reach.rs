@@ -38,6 +38,22 @@ fn neighbours(topology: &Topology, own: EnclosureId) -> Vec<&Enclosure> {
     ring
 }
 
+/// The neighbours with their data ports, for one revision of the root state.
+#[derive(Default)]
+struct Neighbours(u64, Vec<(EnclosureId, String)>);
+
+impl Neighbours {
+    fn current(&mut self, context: &Context) -> &[(EnclosureId, String)] {
+        let view = context.view();
+        if self.0 != view.revision {
+            let ring = neighbours(&view.topology, context.node.identity().enclosure).into_iter();
+            let ports = ring.map(|other| (other.id, other.shard_address.clone()));
+            *self = Self(view.revision, ports.collect());
+        }
+        &self.1
+    }
+}
+
 /// Probes the neighbours once per heartbeat interval, until the agent stops. Publishes in
 /// `released` which of them run the first release, and so send no probes.
 pub(super) async fn probe(
@@ -47,12 +63,11 @@ pub(super) async fn probe(
 ) {
     let interval = context.node.host().settings.heartbeat;
     let from = context.node.identity().enclosure;
-    let mut in_flight = JoinSet::new();
+    let (mut in_flight, mut ring) = (JoinSet::new(), Neighbours::default());
     while context.pause(interval).await {
         while in_flight.try_join_next().is_some() {}
-        let view = context.view();
-        for other in neighbours(&view.topology, from) {
-            let (node, to) = (transport.node(&other.shard_address), other.id);
+        for (to, address) in ring.current(&context) {
+            let (node, to) = (transport.node(address), *to);
             let released = released.clone();
             in_flight.spawn(async move {
                 if let Ok(understood) = node.probe(PortProbe { from, to }).await {
@@ -72,17 +87,16 @@ pub(super) async fn listen(
     released: watch::Receiver<BTreeSet<EnclosureId>>,
 ) {
     let interval = context.node.host().settings.heartbeat;
-    let own = context.node.identity().enclosure;
+    let mut ring = Neighbours::default();
     let (mut previous, mut failed_rounds) = (BTreeSet::new(), 0u32);
     while context.pause(interval).await {
         // Two rounds, because the rounds of two nodes are not aligned.
         let latest = context.node.take_probes();
         let heard: BTreeSet<EnclosureId> = previous.union(&latest).copied().collect();
         previous = latest;
-        let view = context.view();
-        let unheard = neighbours(&view.topology, own).into_iter();
+        let unheard = ring.current(&context).iter();
         let unheard: BTreeSet<EnclosureId> = unheard
-            .map(|other| other.id)
+            .map(|(id, _)| *id)
             .filter(|id| !heard.contains(id) && !released.borrow().contains(id))
             .collect();
         let blocked = match outvotes(&unheard, &heard) {

@@ -3,6 +3,7 @@
 mod doubt;
 mod dropped;
 mod full;
+mod hints;
 mod moves;
 mod panics;
 mod places;

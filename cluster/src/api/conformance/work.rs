@@ -1,5 +1,7 @@
 //! Claims about tasks, queues and scans.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use super::{Subject, splits};
@@ -17,10 +19,24 @@ async fn holder(subject: &Subject, bucket: &Bucket, key: &str) -> WorkStatus {
     all.into_iter().rfind(|one| one.start <= row).unwrap()
 }
 
+/// Waits until the hash of all queues is known and differs from `old`.
+async fn new_hash(subject: &Subject, old: Option<u64>) -> Option<u64> {
+    let end = subject.env.clock.now() + Duration::from_secs(240);
+    loop {
+        let hash = subject.client.work().queues_hash().await.unwrap();
+        if hash.is_some() && hash != old {
+            return hash;
+        }
+        assert!(subject.env.clock.now() < end, "the hash stays {hash:?}");
+        subject.env.clock.sleep(Duration::from_millis(20)).await;
+    }
+}
+
 pub(super) async fn a_job_continues_in_both_halves_of_a_split(subject: &Subject) {
     let (bucket, work) = (subject.bucket("work").await, subject.client.work());
     let job = JobId(subject.env.random.next_u64());
     let queue = Queue::Notifications(RemoteId(job.0));
+    let idle = new_hash(subject, None).await;
     for key in ["a", "z"] {
         let op = KeyOp::Put {
             object: subject.object("bytes"),
@@ -30,6 +46,7 @@ pub(super) async fn a_job_continues_in_both_halves_of_a_split(subject: &Subject)
         let op = op.publishing(vec![Message { queue, body }]);
         subject.write(subject.id(), &bucket, key, op).await.unwrap();
     }
+    new_hash(subject, idle).await;
     let parent = holder(subject, &bucket, "a").await.partition;
     let claim = |fence| TaskOp::Claim {
         holder: "worker".to_owned(),

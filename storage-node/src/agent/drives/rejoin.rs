@@ -62,10 +62,10 @@ async fn reconcile_all(context: &Context, done: &mut CheckedShards) {
         return;
     }
     let enclosure = context.node.identity().enclosure;
-    let drives = view.topology.drives.values();
+    let drives = context.drives().into_iter();
     let returned = drives
+        .filter_map(|id| view.topology.drives.get(&id))
         .filter(|drive| drive.state == DriveState::Returned && drive.enclosure == enclosure)
-        .filter(|drive| context.engine(drive.id).is_some())
         .map(|drive| (drive.id, drive.generation));
     let returned: BTreeSet<(DriveId, Generation)> = returned.collect();
     done.retain(|drive, _| returned.contains(drive));

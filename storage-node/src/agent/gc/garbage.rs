@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use enfilade_cluster::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
+use enfilade_cluster::api::level::Level;
+use enfilade_cluster::api::pending::{DueGarbage, DueVolumes};
 use enfilade_placement::{BlobId, PartitionId, Volume, VolumeId, VolumeState};
 use futures::stream::{self, StreamExt};
 
@@ -17,18 +19,23 @@ const PAGE: u32 = 1000;
 const SHARDS_PER_QUERY: usize = 1000;
 /// Concurrent deletes.
 const DROPS_AT_ONCE: usize = 128;
+/// Rounds between two polls of a partition regardless of the hints. Partitions take turns.
+const UNHINTED_ROUNDS: usize = 12;
 
 /// Fetches, deletes and acknowledges the partitions' garbage until the agent stops.
 pub(crate) async fn collect(context: Arc<Context>) {
+    // A random start covers all partitions even if the node restarts often.
+    let mut round = usize::from(context.node.host().env.random.next_u64() as u16);
     while context
         .pause(context.node.host().settings.garbage_interval)
         .await
     {
-        context.unless_stopped(collect_once(&context)).await;
+        round = round.wrapping_add(1);
+        context.unless_stopped(collect_once(&context, round)).await;
     }
 }
 
-async fn collect_once(context: &Context) {
+async fn collect_once(context: &Context, round: usize) {
     if context.is_recovering() {
         return;
     }
@@ -36,12 +43,14 @@ async fn collect_once(context: &Context) {
     if context.spare().is_none() {
         return;
     }
-    let view = context.view();
-    let shards = shards(context);
-    for partition in view.partitions.keys() {
+    let due = due(context, round).await;
+    let all = (!due.is_empty()).then(|| shards(context));
+    for (partition, volumes) in due {
+        let shards = all.iter().flatten().copied();
+        let shards: Vec<_> = shards.filter(|(id, _)| volumes.contains(*id)).collect();
         for shards in shards.chunks(SHARDS_PER_QUERY) {
             // Entries that cannot be deleted now would be returned again, so they end the round.
-            while collect_page(context, *partition, shards).await {}
+            while collect_page(context, partition, shards).await {}
         }
     }
     for drive in context.drives() {
@@ -54,11 +63,29 @@ async fn collect_once(context: &Context) {
     }
 }
 
+/// The partitions and volumes to ask for garbage in a round: those that the root leader names, or
+/// all without its hints. In case a hint is wrong, one more partition is asked now and then.
+async fn due(context: &Context, round: usize) -> DueGarbage {
+    let hints = match Level::new(context.view().level) >= Level::SECOND {
+        true => context.metadata.due_garbage().await,
+        false => Ok(None),
+    };
+    let view = context.view();
+    let mut all = view.partitions.keys().map(|id| (*id, DueVolumes::Any));
+    let Ok(Some(mut due)) = hints else {
+        return all.collect();
+    };
+    if round.is_multiple_of(UNHINTED_ROUNDS) {
+        due.extend(all.nth(round / UNHINTED_ROUNDS % view.partitions.len().max(1)));
+    }
+    due
+}
+
 /// Every shard that garbage can be addressed to: members of unsealed volumes, with or without a
 /// log, and the logs of sealed volumes.
 fn shards(context: &Context) -> Vec<(VolumeId, u8)> {
     let mut shards: BTreeSet<(VolumeId, u8)> = BTreeSet::new();
-    for (key, ..) in context.shards_in_view() {
+    for (key, ..) in context.shards_in_view().iter() {
         shards.insert((key.volume, key.member));
     }
     for engine in context.engines().into_values() {

@@ -13,6 +13,7 @@ use enfilade_cluster::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
 use enfilade_cluster::api::heartbeat::{DriveReport, GatewayBeat, Heartbeat, HeartbeatReply};
 use enfilade_cluster::api::key::{ObjectKey, RowPrefix};
 use enfilade_cluster::api::level::Level;
+use enfilade_cluster::api::pending::DueGarbage;
 use enfilade_cluster::api::query::{
     BlobAt, Found, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
     UploadsQuery, Usage, VersionsPage, VersionsQuery,
@@ -55,6 +56,11 @@ struct State {
     spare: Duration,
     spared: Duration,
     enclosures: BTreeMap<EnclosureId, Enclosure>,
+    /// With hints, the cluster is at level 2.
+    hints: Option<DueGarbage>,
+    more_partitions: u32,
+    /// Per request for hints, the partitions that were then asked for garbage.
+    rounds: Vec<Vec<PartitionId>>,
 }
 
 impl FakeRoot {
@@ -147,6 +153,17 @@ impl FakeRoot {
         self.state().garbage.extend(entries);
     }
 
+    /// Sets the number of partitions and the hints about their garbage.
+    pub(super) fn set_hints(&self, partitions: u32, hints: DueGarbage) {
+        self.change(|state| {
+            (state.more_partitions, state.hints) = (partitions - 1, Some(hints));
+        });
+    }
+
+    pub(super) fn garbage_rounds(&self) -> Vec<Vec<PartitionId>> {
+        self.state().rounds.clone()
+    }
+
     pub(super) fn garbage_left(&self) -> usize {
         self.state().garbage.len()
     }
@@ -197,8 +214,8 @@ impl FakeRoot {
 
     fn view(&self) -> RootView {
         let state = self.state();
-        let id = PartitionId::new(1);
-        let partition = Partition {
+        let ids = (1..=1 + state.more_partitions).map(PartitionId::new);
+        let partition = |id| Partition {
             id,
             epoch: Epoch::FIRST,
             start: RowPrefix::default(),
@@ -214,7 +231,8 @@ impl FakeRoot {
         RootView {
             revision: state.revision,
             volumes: volumes.map(|volume| (volume.id, volume.clone())).collect(),
-            partitions: BTreeMap::from([(id, partition)]),
+            partitions: ids.map(|id| (id, partition(id))).collect(),
+            level: if state.hints.is_some() { 2 } else { 0 },
             topology: Topology {
                 drives: state.drives.clone(),
                 enclosures: state.enclosures.clone(),
@@ -339,8 +357,17 @@ impl MetadataClient for FakeRoot {
         })
     }
 
+    async fn due_garbage(&self) -> Result<Option<DueGarbage>> {
+        let mut state = self.state();
+        state.rounds.push(Vec::new());
+        Ok(state.hints.clone())
+    }
+
     async fn garbage(&self, query: GarbageQuery) -> Result<Vec<GarbageEntry>> {
         let mut state = self.state();
+        if let Some(round) = state.rounds.last_mut() {
+            round.push(query.partition);
+        }
         state.spared = query.spare;
         let asked = |entry: &&GarbageEntry| query.shards.contains(&(entry.volume, entry.member));
         Ok(state.garbage.iter().filter(asked).cloned().collect())

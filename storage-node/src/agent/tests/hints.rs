@@ -1,0 +1,51 @@
+//! A node asks for garbage where the root leader points (PROTOCOLS 20).
+
+use enfilade_cluster::api::pending::DueVolumes;
+use enfilade_placement::PartitionId;
+
+use super::*;
+
+/// Waits for the first 24 rounds with hints, and returns the partitions that they asked.
+async fn asked(rig: &Rig) -> Vec<PartitionId> {
+    until(async || rig.root.garbage_rounds().len() > 24).await;
+    rig.root.garbage_rounds()[..24].concat()
+}
+
+#[tokio::test]
+async fn an_idle_node_asks_one_partition_in_twelve_rounds_however_many_there_are() {
+    let rig = Rig::new().await;
+    rig.root.set_hints(100, Vec::new());
+    let asked = asked(&rig).await;
+    assert!(asked.len() == 2 && asked[0] != asked[1], "{asked:?}");
+}
+
+#[tokio::test]
+async fn a_node_asks_only_the_partitions_that_name_its_volumes() {
+    let rig = Rig::new().await;
+    let [ours, others] = [7, 8].map(PartitionId::new);
+    let hints = vec![
+        (ours, DueVolumes::Only(vec![VOLUME])),
+        (others, DueVolumes::Only(vec![VolumeId::new(99)])),
+    ];
+    rig.root.set_hints(100, hints);
+    let asked = asked(&rig).await;
+    assert_eq!(asked.len(), 24 + 2, "{asked:?}");
+    assert!(asked.iter().filter(|id| **id == ours).count() >= 24);
+}
+
+/// P8.
+#[tokio::test]
+async fn garbage_that_no_hint_names_is_collected_too() {
+    let rig = Rig::new().await;
+    rig.append(0, 1).await.unwrap();
+    rig.root.set_hints(1, Vec::new());
+    until(async || !rig.root.garbage_rounds().is_empty()).await;
+    rig.root.add_garbage(vec![GarbageEntry {
+        sequence: 1,
+        volume: VOLUME,
+        member: 0,
+        blob: BlobId::new(1),
+    }]);
+    until(async || rig.root.garbage_left() == 0).await;
+    assert_eq!(rig.stripes(0, 1).await, []);
+}
