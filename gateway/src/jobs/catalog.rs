@@ -195,8 +195,9 @@ pub(super) fn all(documents: &Documents) -> Vec<Job> {
 /// The standing jobs that may have work, each with the revision of its rules.
 fn standing(documents: &Documents, imports: bool) -> Vec<(JobSpec, u64)> {
     let newest = |kind: &str| {
-        let all = documents.iter().filter(|(key, _)| key.kind == kind);
-        all.map(|(_, document)| document.revision).max()
+        let of_cluster = documents.of_kind(kind).map(|(_, document)| document);
+        let all = of_cluster.chain(documents.of_buckets(kind).map(|(_, document)| document));
+        all.map(|document| document.revision).max()
     };
     let remotes = remotes::all(documents);
     let mut jobs = Vec::new();

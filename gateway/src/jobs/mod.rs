@@ -20,6 +20,7 @@ mod scan;
 mod schedule;
 mod spec;
 mod state;
+mod statuses;
 mod task;
 
 use std::time::Duration;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_cluster::api::document::Documents;
-use enfilade_cluster::api::work::{JobId, TaskOp, WorkStatus};
+use enfilade_cluster::api::work::{JobId, TaskOp};
 use enfilade_cluster::workers::Supervisor;
 use tokio::task::{self, JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -14,10 +14,11 @@ use tokio_util::sync::CancellationToken;
 use super::catalog::{self, Job};
 use super::schedule::{self, Claim, Timing};
 use super::spec::SUBMITTED_END;
+use super::statuses::Statuses;
 use super::{JobError, JobMetrics, JobSpec, JobState, Pacer, Shape, drain, execution, kinds};
 use crate::s3::Backend;
 
-/// The interval between two looks at the partitions, and its growth with each of them.
+/// The interval between two looks at the partitions, and its growth with each that was read.
 const POLL: Duration = Duration::from_millis(250);
 const POLL_PER_PARTITION: Duration = Duration::from_millis(20);
 
@@ -73,7 +74,9 @@ impl JobRunner {
             let dispatcher = Dispatcher {
                 shared: Arc::clone(&shared),
                 documents: Arc::default(),
+                documents_at: Duration::ZERO,
                 jobs: Vec::new(),
+                statuses: Statuses::default(),
                 tasks: JoinSet::new(),
                 slots: HashMap::new(),
                 expired: HashMap::new(),
@@ -110,7 +113,10 @@ struct Dispatcher {
     shared: Arc<Shared>,
     /// The snapshot that `jobs` was derived from.
     documents: Arc<Documents>,
+    /// When that snapshot was taken.
+    documents_at: Duration,
     jobs: Vec<Job>,
+    statuses: Statuses,
     tasks: JoinSet<bool>,
     slots: HashMap<task::Id, Slot>,
     /// The time at which each expired lease was first seen.
@@ -137,7 +143,8 @@ impl Dispatcher {
         }
     }
 
-    /// Waits until the documents change, a task is done, or `interval` has passed.
+    /// Waits until the documents change, a task is done, or `interval` has passed. A burst of
+    /// changes causes one round per [`POLL`].
     async fn wait(&mut self, interval: Option<Duration>) {
         let Backend { env, view, .. } = &self.shared.backend;
         let (mut changes, known) = (view.changes(), self.documents.revision());
@@ -151,6 +158,7 @@ impl Dispatcher {
             }
         };
         let mut timer = std::pin::pin!(timer);
+        let earliest = self.documents_at + POLL;
         while view.documents().revision() == known && view.root().is_recovering() == was_recovering
         {
             tokio::select! {
@@ -165,6 +173,9 @@ impl Dispatcher {
                 }
             }
         }
+        env.clock
+            .sleep(earliest.saturating_sub(env.clock.now()))
+            .await;
     }
 
     /// Starts the due tasks. Returns the time until the next round; `None` without any work.
@@ -179,7 +190,8 @@ impl Dispatcher {
         let documents = view.documents();
         if documents.revision() != self.documents.revision() {
             self.jobs = catalog::all(&documents);
-            self.documents = documents;
+            (self.documents, self.documents_at) = (documents, env.clock.now());
+            self.statuses.invalidate();
             shared.metrics.forget_queues();
         }
         for slot in self.slots.values() {
@@ -200,19 +212,21 @@ impl Dispatcher {
             self.purge(now_ms).await?;
             return Ok((!self.jobs.is_empty()).then_some(POLL_IDLE * 360));
         };
-        let partitions = shared.backend.metadata.work().status().await?;
-        (shared.metrics).observe(&self.jobs, &self.documents, &partitions);
-        self.start_due(&partitions);
-        self.remove_rows(&partitions, now_ms).await?;
+        let work = shared.backend.metadata.work();
+        let read = self.statuses.refresh(work, env.clock.now(), now_ms).await?;
+        if read > 0 {
+            self.plan_reads();
+            (shared.metrics).observe(&self.jobs, &self.documents, self.statuses.all());
+            self.start_due();
+            self.remove_rows(now_ms).await?;
+        }
         self.purge(now_ms).await?;
         let interval = if self.expired.is_empty() {
             interval
         } else {
             POLL
         };
-        Ok(Some(
-            interval + POLL_PER_PARTITION * partitions.len() as u32,
-        ))
+        Ok(Some(interval + POLL_PER_PARTITION * read as u32))
     }
 
     /// The interval at which a job needs a look at the partitions.
@@ -229,20 +243,25 @@ impl Dispatcher {
         }
     }
 
-    fn start_due(&mut self, partitions: &[WorkStatus]) {
-        let day = super::day(&self.documents);
+    /// Decides when each partition must be read again.
+    fn plan_reads(&mut self) {
+        let shaped = |job| Some((job, shape_and_timing(job, &self.documents)?));
+        let jobs: Vec<_> = self.jobs.iter().filter_map(shaped).collect();
+        self.statuses.plan(|index, status| {
+            let jobs = jobs.iter();
+            let rests = jobs.map(|(job, how)| schedule::rest(job, *how, status, index == 0));
+            rests.min().unwrap_or(Duration::MAX)
+        });
+    }
+
+    fn start_due(&mut self) {
         let (now, seen) = (self.shared.backend.env.clock.now(), take(&mut self.expired));
         let running = self.jobs.iter();
         for job in running.filter(|job| job.record.state == JobState::Running) {
-            let Some(shape) = kinds::handler(&job.record.spec).map(|one| one.shape()) else {
+            let Some((shape, timing)) = shape_and_timing(job, &self.documents) else {
                 continue;
             };
-            let min_age = match shape {
-                Shape::Drain(queue) => drain::min_age(queue, &self.documents),
-                Shape::Scan | Shape::Single => None,
-            };
-            let min_age = min_age.unwrap_or(Duration::MAX);
-            let mut claims = schedule::due(job, shape, Timing { day, min_age }, partitions);
+            let mut claims = schedule::due(job, shape, timing, self.statuses.all());
             // In random order, gateways rarely compete for a task and no partition starves.
             claims.sort_by_cached_key(|_| self.shared.backend.env.random.next_u64());
             for claim in claims {
@@ -275,7 +294,7 @@ impl Dispatcher {
     }
 
     /// Removes the rows of jobs that ended long ago or no longer exist.
-    async fn remove_rows(&self, partitions: &[WorkStatus], now_ms: u64) -> Result<(), JobError> {
+    async fn remove_rows(&mut self, now_ms: u64) -> Result<(), JobError> {
         let backend = &self.shared.backend;
         let is_obsolete = |row: JobId| {
             let standing = row.0 >> 56 != 0;
@@ -292,13 +311,14 @@ impl Dispatcher {
             }
         };
         let mut obsolete = Vec::new();
-        for status in partitions {
+        for status in self.statuses.all() {
             let rows = status.tasks.iter().filter(|task| is_obsolete(task.job));
             obsolete.extend(rows.map(|task| (status.partition, task.job)));
         }
         if obsolete.is_empty() {
             return Ok(());
         }
+        self.statuses.invalidate();
         // A row may belong to a job that is newer than this gateway's documents.
         backend.view.refresh().await?;
         if backend.view.documents().revision() == self.documents.revision() {
@@ -327,6 +347,17 @@ impl Dispatcher {
         }
         Ok(())
     }
+}
+
+/// The inputs of a job's schedule; `None` if this release has no handler for it.
+fn shape_and_timing(job: &Job, documents: &Documents) -> Option<(Shape, Timing)> {
+    let shape = kinds::handler(&job.record.spec)?.shape();
+    let min_age = match shape {
+        Shape::Drain(queue) => drain::min_age(queue, documents),
+        Shape::Scan | Shape::Single => None,
+    };
+    let (day, min_age) = (super::day(documents), min_age.unwrap_or(Duration::MAX));
+    Some((shape, Timing { day, min_age }))
 }
 
 fn has_room(slots: &HashMap<task::Id, Slot>, job: JobId, claim: Claim, limited: bool) -> bool {

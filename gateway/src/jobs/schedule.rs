@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use enfilade_cluster::api::command::GroupTime;
-use enfilade_cluster::api::work::{JobId, Queue, WorkStatus};
+use enfilade_cluster::api::work::{JobId, Queue, Task, WorkStatus};
 use enfilade_placement::PartitionId;
 
 use super::catalog::Job;
 use super::state::{BACKOFF_MAX, TaskState};
-use super::{JobSpec, Shape};
+use super::{JobSpec, JobState, Shape};
 
 /// The number of passes of a standing scan per day.
 const PASSES_PER_DAY: u32 = 24;
@@ -18,6 +18,9 @@ const PERIOD_MIN: Duration = Duration::from_millis(500);
 
 /// The longest interval between checks of the watermarks.
 const WATERMARKS_PERIOD: Duration = Duration::from_secs(5);
+
+/// The interval between looks at a partition that still has the rows of an ended job.
+const ENDED_PERIOD: Duration = Duration::from_secs(60);
 
 /// A task to claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -83,15 +86,53 @@ pub(super) fn due(job: &Job, shape: Shape, timing: Timing, all: &[WorkStatus]) -
     let is_due = |partition: &WorkStatus| match (shape, partition.task(job.id)) {
         (Shape::Drain(queue), _) => has_due_entry(queue, timing.min_age, partition, all),
         (_, Some(task)) if task.done => {
-            let (state, period) = (TaskState::of(task), period(&job.record.spec, timing.day));
-            // The difference also covers a pass that began before the clock was set back.
-            let elapsed = Duration::from_millis(partition.wall_ms.abs_diff(state.began_ms));
-            job.is_standing() && (state.rules < job.rules || elapsed >= period)
+            job.is_standing() && until_next_pass(job, task, timing, partition).is_zero()
         }
         _ => true,
     };
     let due = partitions_of(shape, all).iter().filter(|one| is_due(one));
     due.filter_map(|one| free(one, job.id)).collect()
+}
+
+/// The time after which a job may have a due task in a partition whose queues stay unchanged.
+/// `first` tells whether it is the first partition.
+pub(super) fn rest(
+    job: &Job,
+    (shape, timing): (Shape, Timing),
+    partition: &WorkStatus,
+    first: bool,
+) -> Duration {
+    let task = partition.task(job.id);
+    if job.record.state.has_ended() {
+        let rows = task.or_else(|| partition.task(job.closing_id()));
+        return rows.map_or(Duration::MAX, |_| ENDED_PERIOD);
+    }
+    match (shape, task) {
+        // A paused queue counts too, so that its metrics stay current.
+        (Shape::Drain(queue), _) => {
+            let head = partition.queue(queue).and_then(|status| status.head);
+            head.map_or(Duration::MAX, |(_, since)| {
+                let age = Duration::from_millis(partition.now.0.saturating_sub(since.0));
+                timing.min_age.saturating_sub(age)
+            })
+        }
+        _ if job.record.state == JobState::Paused => Duration::MAX,
+        _ if !job.is_standing() => Duration::ZERO,
+        (Shape::Single, _) if !first => Duration::MAX,
+        (_, Some(task)) if task.done => until_next_pass(job, task, timing, partition),
+        _ => Duration::ZERO,
+    }
+}
+
+/// The time until a standing scan whose task is done begins its next pass.
+fn until_next_pass(job: &Job, task: &Task, timing: Timing, partition: &WorkStatus) -> Duration {
+    let state = TaskState::of(task);
+    if state.rules < job.rules {
+        return Duration::ZERO;
+    }
+    // The difference also covers a pass that began before the clock was set back.
+    let elapsed = Duration::from_millis(partition.wall_ms.abs_diff(state.began_ms));
+    period(&job.record.spec, timing.day).saturating_sub(elapsed)
 }
 
 /// A claim for a task, unless it is leased or backing off.

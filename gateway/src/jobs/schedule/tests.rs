@@ -1,6 +1,6 @@
 use enfilade_cluster::api::key::RowPrefix;
 use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::work::{QueueStatus, Task};
+use enfilade_cluster::api::work::QueueStatus;
 
 use super::*;
 use crate::jobs::REAL_DAY;
@@ -132,4 +132,39 @@ fn the_child_of_a_split_waits_for_the_older_entries_of_its_parent() {
     };
     assert_eq!(claimed(&job, Shape::Drain(kind), &family(10)), [1]);
     assert_eq!(claimed(&job, Shape::Drain(kind), &family(11)), [1, 2]);
+}
+
+#[test]
+fn a_partition_rests_until_time_alone_can_make_a_task_due() {
+    let seconds = |job: &Job, shape, partition: &WorkStatus, first| {
+        let rest = rest(job, (shape, TIMING), partition, first);
+        (rest < REAL_DAY).then_some(rest.as_secs())
+    };
+    let (empty, garbage) = (partition(1, vec![], vec![]), Queue::Garbage(TIER));
+    let (drain, shape) = (standing(JobSpec::Queue(garbage)), Shape::Drain(garbage));
+    assert_eq!(seconds(&drain, shape, &empty, true), None);
+    let young = partition(1, vec![], vec![queue(garbage, (1, NOW - 3000), None)]);
+    assert_eq!(seconds(&drain, shape, &young, true), Some(7));
+
+    let mut scan = standing(JobSpec::Lifecycle);
+    let state = TaskState {
+        began_ms: NOW - 600_000,
+        ..TaskState::default()
+    };
+    let done = partition(1, vec![task(&scan, true, 0, &state)], vec![]);
+    let leased = partition(1, vec![task(&scan, false, NOW + 1, &state)], vec![]);
+    assert_eq!(seconds(&scan, Shape::Scan, &done, false), Some(3000));
+    assert_eq!(seconds(&scan, Shape::Scan, &leased, false), Some(0));
+    assert_eq!(seconds(&scan, Shape::Single, &empty, true), Some(0));
+    assert_eq!(seconds(&scan, Shape::Single, &empty, false), None);
+    scan.rules = 1;
+    assert_eq!(seconds(&scan, Shape::Scan, &done, false), Some(0));
+
+    let (tier, repair) = (TIER, false);
+    let mut job = Job::new(JobId(5), JobSpec::Sweep { tier, repair }, 1);
+    let done = partition(1, vec![task(&job, true, 0, &state)], vec![]);
+    assert_eq!(seconds(&job, Shape::Single, &done, false), Some(0));
+    job.record.state = JobState::Done;
+    assert_eq!(seconds(&job, Shape::Single, &done, true), Some(60));
+    assert_eq!(seconds(&job, Shape::Single, &empty, true), None);
 }
