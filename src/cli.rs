@@ -172,6 +172,10 @@ pub(crate) struct UpArgs {
     /// Capacity of each drive in a new cluster [default: an equal share of the file system].
     #[arg(long, value_name = "SIZE")]
     pub(crate) drive_capacity: Option<ByteSize>,
+    /// Emulates drives that each accept this many bytes of client writes per second.
+    #[arg(long, value_name = "SIZE", conflicts_with = "processes")]
+    #[arg(value_parser = crate::up::slow_drives::parse_rate)]
+    pub(crate) drive_write_rate: Option<ByteSize>,
     /// Listen address for S3; port 0 picks a free port.
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9000")]
     pub(crate) s3: SocketAddr,
@@ -231,6 +235,10 @@ pub(crate) struct MemoryArgs {
     /// Uses the limits in this node configuration instead of the defaults.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
+    /// Sets a limit, such as `memory=1GiB`; see docs/settings.md.
+    #[arg(long = "limit", value_name = "NAME=VALUE", value_parser = named_value)]
+    #[arg(conflicts_with = "config")]
+    pub(crate) limits: Vec<(String, String)>,
     /// Prints JSON.
     #[arg(long)]
     pub(crate) json: bool,

@@ -3,6 +3,8 @@
 //! Each crate owns its defaults. [`table`] names, bounds and describes the limits, and generates
 //! the table in docs/settings.md. All limits are validated before anything is opened.
 
+mod machine;
+mod shares;
 mod table;
 mod unit;
 
@@ -12,17 +14,24 @@ use anyhow::{Context as _, Result, ensure};
 use enfilade_cluster::settings::Settings as MetaSettings;
 use enfilade_gateway::settings::{PathSettings, ViewSettings};
 use enfilade_placement::units::ByteSize;
+use enfilade_storage_node::pool;
 use enfilade_storage_node::settings::Settings as NodeSettings;
 use serde::{Deserialize, Serialize};
 
 use self::table::SETTINGS;
 
+pub(crate) use self::shares::Deployment;
+
 /// The minimum metadata capacity: even an empty database takes several MiB.
 const DEVICE_MIN: ByteSize = ByteSize::mib(64);
 
 /// The settings of each component of a process.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(crate) struct Limits {
+    /// The bytes of memory that the defaults were derived from.
+    pub(crate) memory: u64,
+    /// The bytes of idle buffers that the process keeps for reuse.
+    pub(crate) buffer_pool: u64,
     /// The metadata service.
     pub(crate) meta: MetaSettings,
     /// The drives.
@@ -31,6 +40,19 @@ pub(crate) struct Limits {
     pub(crate) path: PathSettings,
     /// The gateway's view of the cluster.
     pub(crate) view: ViewSettings,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            memory: shares::BASE,
+            buffer_pool: pool::IDLE_LIMIT as u64,
+            meta: MetaSettings::default(),
+            node: NodeSettings::default(),
+            path: PathSettings::default(),
+            view: ViewSettings::default(),
+        }
+    }
 }
 
 /// Unvalidated limits by name, from a configuration or from flags.
@@ -60,12 +82,35 @@ impl LimitOverrides {
 }
 
 impl Limits {
-    /// Applies overrides to the defaults.
+    /// Applies overrides to the defaults for this machine.
     ///
     /// # Errors
     /// When a setting is unknown or invalid; the error states the allowed values.
-    pub(crate) fn new(given: &LimitOverrides) -> Result<Self> {
-        let mut limits = Self::default();
+    pub(crate) fn new(given: &LimitOverrides, deployment: Deployment) -> Result<Self> {
+        Self::within(given, deployment, machine::available_memory())
+    }
+
+    /// Like [`Self::new`], on a machine with this many bytes of memory.
+    pub(crate) fn within(
+        given: &LimitOverrides,
+        deployment: Deployment,
+        available: u64,
+    ) -> Result<Self> {
+        // The setting `memory` changes other defaults, so the overrides are applied twice.
+        let detected = deployment.defaults(deployment.own_memory(available));
+        let limits = deployment
+            .defaults(detected.with(given)?.memory)
+            .with(given)?;
+        limits.check()?;
+        Ok(limits)
+    }
+
+    /// Applies the limits that hold for the whole process rather than for one of its components.
+    pub(crate) fn apply_to_process(&self) {
+        pool::set_idle_limit(usize::try_from(self.buffer_pool).unwrap_or(usize::MAX));
+    }
+
+    fn with(mut self, given: &LimitOverrides) -> Result<Self> {
         for (name, value) in &given.0 {
             let setting = SETTINGS.iter().find(|setting| setting.name == name);
             let setting = setting.with_context(|| {
@@ -88,13 +133,12 @@ impl Limits {
                  ({})",
                 setting.unit.show(least),
                 setting.unit.show(most),
-                setting.unit.show(setting.default_amount()),
+                setting.default_text(),
                 setting.note,
             );
-            setting.set(&mut limits, amount);
+            setting.set(&mut self, amount);
         }
-        limits.check()?;
-        Ok(limits)
+        Ok(self)
     }
 
     /// Sets the capacity of the metadata device, and the reserve released when it is full
@@ -151,7 +195,11 @@ mod tests {
     fn given(flags: &[(&str, &str)]) -> Result<Limits> {
         let owned = |(name, text): &(&str, &str)| ((*name).to_owned(), (*text).to_owned());
         let flags: Vec<_> = flags.iter().map(owned).collect();
-        Limits::new(&LimitOverrides::of_flags(&flags))
+        Limits::within(
+            &LimitOverrides::of_flags(&flags),
+            Deployment::Alone,
+            1 << 30,
+        )
     }
 
     #[test]
@@ -161,7 +209,7 @@ mod tests {
         assert_eq!(limits.node.scrub_period.as_secs(), 7 * 86_400);
         assert_eq!(limits.path, PathSettings::default());
         let read: LimitOverrides = toml::from_str("open_logs = 64\nindex_cache = '1GiB'").unwrap();
-        let limits = Limits::new(&read).unwrap();
+        let limits = Limits::new(&read, Deployment::Alone).unwrap();
         assert_eq!(
             (limits.node.open_logs, limits.node.index_cache.get()),
             (64, 1 << 30)

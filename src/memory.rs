@@ -5,16 +5,16 @@
 //! budget and a node's queue, but is in memory only once.
 
 use anyhow::Result;
-use enfilade_gateway::path::{SEALING_MEMORY, SHARED_CHUNKS, SLOW_UPLOAD_MEMORY};
+use enfilade_gateway::path::{SEALING_MEMORY, SLOW_UPLOAD_MEMORY};
 use enfilade_gateway::tiering::UPLOAD_MEMORY;
 use enfilade_placement::units::ByteSize;
-use enfilade_storage_node::drive::{READ_MEMORY_KEPT, READ_RINGS, WRITE_MEMORY};
+use enfilade_storage_node::drive::{READ_AHEAD_MEMORY, READ_RINGS, WRITE_MEMORY};
 use enfilade_storage_node::engine::RECENT_MEMORY;
 use serde::Serialize;
 
 use crate::cli::MemoryArgs;
 use crate::cli::commands::say;
-use crate::limits::Limits;
+use crate::limits::{Deployment, LimitOverrides, Limits};
 use crate::settings::NodeConfig;
 
 /// Code, tables, idle threads and allocator overhead, measured on an idle process.
@@ -62,6 +62,8 @@ struct Part {
 struct Sum {
     drives: u32,
     clients: u32,
+    /// The memory that the default budgets are shares of.
+    available_memory: u64,
     memory: u64,
     /// The memory bound without the `gateway` role; must stay under 1 GiB with 24 drives (P9).
     node_memory: u64,
@@ -77,7 +79,7 @@ struct Sum {
 pub(crate) fn run(args: &MemoryArgs) -> Result<()> {
     let limits = match &args.config {
         Some(path) => NodeConfig::load(path)?.limits()?,
-        None => Limits::default(),
+        None => Limits::new(&LimitOverrides::of_flags(&args.limits), Deployment::Alone)?,
     };
     let sum = sum(&limits, args.drives, args.clients);
     if args.json {
@@ -95,6 +97,7 @@ fn sum(limits: &Limits, drives: u32, clients: u32) -> Sum {
     Sum {
         drives,
         clients,
+        available_memory: limits.memory,
         memory: all(&memory_parts),
         node_memory,
         memory_parts,
@@ -154,7 +157,12 @@ fn node_parts(limits: &Limits, drives: u64) -> Vec<Part> {
             WRITE_MEMORY as u64 * drives,
             format!("{drives} x {}", ByteSize::bytes(WRITE_MEMORY as u64)),
         ),
-        part("memory kept for reads", READ_MEMORY_KEPT as u64, "fixed"),
+        part(
+            "memory kept for reads",
+            limits.buffer_pool,
+            "buffer_pool, shared with writes",
+        ),
+        part("read-ahead", READ_AHEAD_MEMORY as u64, "fixed"),
         part("appends at nodes", node.node_queue.get(), "node_queue"),
         part("reads at nodes", node.node_reads.get(), "node_reads"),
         part("repairs", node.repair_memory.get(), "repair_memory"),
@@ -177,8 +185,8 @@ fn gateway_parts(limits: &Limits, clients: u64) -> Vec<Part> {
         part("bodies being read", path.read_budget, "read_budget"),
         part(
             "responses being sent",
-            SHARED_CHUNKS as u64 * path.read_bytes,
-            "fixed",
+            path.sending_memory(),
+            "read_budget / 2, at least 32 MiB",
         ),
         part("volumes in view", volumes, "viewed_volumes x 256 B"),
         part(
@@ -222,7 +230,11 @@ impl Sum {
         }
         let (all, node) = (mib(self.memory), mib(self.node_memory));
         text.push_str(&format!(
-            "  {all:>9}  total memory, {node} without the gateway\n\n"
+            "  {all:>9}  total memory, {node} without the gateway\n"
+        ));
+        text.push_str(&format!(
+            "  {:>9}  available (setting `memory`), of which the default budgets are shares\n\n",
+            mib(self.available_memory)
         ));
         for part in &self.files_parts {
             let (name, from) = (part.name, &part.from);
@@ -242,6 +254,18 @@ mod tests {
         let sum = sum(&Limits::default(), 24, 512);
         assert!(sum.node_memory < 1 << 30, "{}", sum.text());
         assert!(sum.files < 4096, "{}", sum.text());
+    }
+
+    /// P9.
+    #[test]
+    fn the_memory_of_the_machine_raises_the_gateway_but_keeps_a_node_under_1_gib() {
+        for gib in [3, 4, 16, 256, 4096] {
+            let limits = Limits::within(&LimitOverrides::default(), Deployment::Alone, gib << 30);
+            let sum = sum(&limits.unwrap(), 24, 512);
+            assert!(sum.node_memory < 1 << 30, "{}", sum.text());
+            assert!(sum.memory < gib << 30, "{}", sum.text());
+            assert!(sum.memory > super::sum(&Limits::default(), 24, 512).memory);
+        }
     }
 
     #[test]

@@ -20,7 +20,7 @@ use self::tls::TlsConfig;
 use crate::admin::api::auth::AdminAccess;
 use crate::credentials::Token;
 use crate::files;
-use crate::limits::{LimitOverrides, Limits};
+use crate::limits::{Deployment, LimitOverrides, Limits};
 use crate::role::transport::current_token;
 
 /// `ENFILADE_NODE_META__LISTEN=127.0.0.1:7001` overrides `listen` in `[meta]`.
@@ -366,7 +366,7 @@ impl NodeConfig {
     /// # Errors
     /// When a setting is unknown or invalid.
     pub(crate) fn limits(&self) -> Result<Limits> {
-        let limits = Limits::new(&self.limits)?;
+        let limits = Limits::new(&self.limits, Deployment::Alone)?;
         let Some(meta) = &self.meta else {
             return Ok(limits);
         };

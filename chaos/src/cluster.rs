@@ -88,6 +88,8 @@ pub(crate) struct Cluster {
     /// The data folder.
     data: PathBuf,
     shape: Shape,
+    /// The `--limit` flags.
+    limits: Vec<String>,
     login: Login,
     parent: Option<Child>,
     run: RunFile,
@@ -107,10 +109,17 @@ impl Cluster {
             folder: folder.to_owned(),
             data: data.to_owned(),
             shape,
+            limits: Vec::new(),
             login,
             parent: None,
             run: RunFile::default(),
         }
+    }
+
+    /// Declares the memory of the machine, from the next start on.
+    pub(crate) fn declare_memory(&mut self, bytes: u64) {
+        self.limits
+            .push(format!("--limit=memory={}MiB", bytes >> 20));
     }
 
     /// Starts the cluster, creating it if necessary, and waits until it is healthy.
@@ -138,6 +147,7 @@ impl Cluster {
         let capacity = capacity.map(|capacity| ["--drive-capacity", capacity]);
         command
             .arg("up")
+            .args(&self.limits)
             .args(capacity.into_iter().flatten())
             .arg("--data")
             .arg(&self.data)
@@ -200,6 +210,7 @@ impl Cluster {
         let drives = self.shape.enclosures * self.shape.drives;
         let output = Command::new(&self.binary)
             .arg("memory")
+            .args(&self.limits)
             .args(["--drives", &drives.to_string()])
             .args(["--clients", &clients.to_string()])
             .output();

@@ -1,6 +1,7 @@
 //! The table of settings.
 
 use super::Limits;
+use super::shares::{READ_BUDGET_MIN, WRITE_BUDGET_MIN};
 use super::unit::{Amount, Unit};
 
 const KIB: u64 = 1 << 10;
@@ -26,13 +27,36 @@ impl Setting {
         (self.field)(limits).set(amount);
     }
 
-    pub(super) fn default_amount(&self) -> u64 {
+    fn default_amount(&self) -> u64 {
         (self.field)(&mut Limits::default()).amount()
+    }
+
+    /// The default as docs/settings.md and errors show it.
+    pub(super) fn default_text(&self) -> String {
+        match self.name {
+            "memory" => "detected".to_owned(),
+            "buffer_pool" | "write_budget" | "read_budget" => "a share of `memory`".to_owned(),
+            _ => self.unit.show(self.default_amount()),
+        }
     }
 }
 
-/// All settings: first the metadata service, then drives, then the gateway.
+/// All settings: first the process, then the metadata service, drives and the gateway.
 pub(super) const SETTINGS: &[Setting] = &[
+    Setting {
+        name: "memory",
+        unit: Unit::Size,
+        bounds: (256 * MIB, 65_536 * GIB),
+        note: "memory that other defaults are shares of; not enforced itself",
+        field: |limits| &mut limits.memory,
+    },
+    Setting {
+        name: "buffer_pool",
+        unit: Unit::Size,
+        bounds: (4 * MIB, 256 * GIB),
+        note: "idle data buffers kept for reuse; larger saves page faults",
+        field: |limits| &mut limits.buffer_pool,
+    },
     Setting {
         name: "meta_cache",
         unit: Unit::Size,
@@ -197,14 +221,14 @@ pub(super) const SETTINGS: &[Setting] = &[
     Setting {
         name: "write_budget",
         unit: Unit::Size,
-        bounds: (32 * MIB, 3 * GIB),
+        bounds: (WRITE_BUDGET_MIN, 256 * GIB),
         note: "gateway memory for uploads; larger serves more clients at full speed",
         field: |limits| &mut limits.path.write_budget,
     },
     Setting {
         name: "read_budget",
         unit: Unit::Size,
-        bounds: (16 * MIB, 3 * GIB),
+        bounds: (READ_BUDGET_MIN, 256 * GIB),
         note: "gateway memory for downloads",
         field: |limits| &mut limits.path.read_budget,
     },
@@ -234,8 +258,8 @@ mod tests {
                 .to_owned();
         for setting in SETTINGS {
             let (least, most) = setting.bounds;
-            let amounts = [setting.default_amount(), least, most];
-            let [default, least, most] = amounts.map(|amount| setting.unit.show(amount));
+            let [least, most] = [least, most].map(|amount| setting.unit.show(amount));
+            let default = setting.default_text();
             let (name, note) = (setting.name, setting.note);
             let _ = writeln!(
                 limits,

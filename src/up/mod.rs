@@ -14,6 +14,7 @@ mod prepare;
 mod processes;
 pub(crate) mod restore;
 pub(crate) mod run_file;
+pub(crate) mod slow_drives;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +28,7 @@ use prometheus::Registry;
 use crate::admin::api::routes::Admin;
 use crate::admin::server::AdminServer;
 use crate::cli::UpArgs;
-use crate::limits::{LimitOverrides, Limits};
+use crate::limits::{Deployment, LimitOverrides, Limits};
 use crate::os;
 use crate::role::gateway::{KeyService, S3Server};
 use crate::role::keyring::Custodian;
@@ -49,7 +50,9 @@ const KEYRING_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) async fn run(args: UpArgs) -> Result<()> {
     let mut signals = StopSignals::listen(false)?;
     let given = LimitOverrides::of_flags(&args.limits);
-    let limits = Limits::new(&given)?.with_device(args.meta_capacity, None)?;
+    let limits = |form| Limits::new(&given, form)?.with_device(args.meta_capacity, None);
+    // Invalid limits are refused before anything is created.
+    let embedded = limits(Deployment::Embedded)?;
     let limit = os::raise_file_limit()?;
     let env = Env::real();
     let tls = TlsConfig::from(&args.tls).load()?;
@@ -57,6 +60,16 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
     let vault = args.vault.config();
     vault.as_ref().map(KmsConfig::load).transpose()?;
     let prepared = prepare(&args, &env).await?;
+    let limits = match prepared.description.processes {
+        true => limits(Deployment::Parent(prepared.description.members.len() as u64))?,
+        false => embedded,
+    };
+    limits.apply_to_process();
+    anyhow::ensure!(
+        args.drive_write_rate.is_none() || !prepared.description.processes,
+        "--drive-write-rate needs a single-process cluster, but {} was created with --processes",
+        args.data.display()
+    );
     tracing::debug!(files = limit, data = %args.data.display(), "locked the data folder");
     for warning in plan::warnings(&prepared.description) {
         tracing::warn!("{warning}");

@@ -40,6 +40,8 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<Verdict> {
     let seed = options.seed.unwrap_or_else(rand::random);
     let ground = Ground::lay(options, seed, options.scenario.name())?;
     let mut cluster = ground.cluster(&ground.folder.join("data"), options.shape());
+    // The budgets are those that a DPU with this much memory gets by default.
+    cluster.declare_memory(LIMIT);
     cluster.up(options.patience()).await?;
     let mut stage = Stage::on(ground, options, cluster, None).await?;
     let half = options.clients / 2;
