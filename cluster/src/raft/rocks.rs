@@ -220,6 +220,14 @@ impl Rocks {
     }
 }
 
+/// The number of flushed log files that starts a compaction. Each spans several groups, so a
+/// compaction rewrites nearly the whole log, which is seldom read and soon purged. The files may
+/// therefore take the space of three tables; on a small device that is RocksDB's default of 4.
+fn log_files_per_compaction(settings: &StorageSettings) -> i32 {
+    let files = settings.table.saturating_mul(3) / settings.write_buffer.max(1) as u64;
+    files.clamp(4, 12) as i32
+}
+
 fn family_options(name: &str, cache: &Cache, settings: &StorageSettings) -> Options {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(cache);
@@ -242,6 +250,13 @@ fn family_options(name: &str, cache: &Cache, settings: &StorageSettings) -> Opti
         .any(|table| table.name() == name && table.is_listed())
     {
         forgets_removed(&mut options);
+    }
+    if name == LOG {
+        let files = log_files_per_compaction(settings);
+        options.set_level_zero_file_num_compaction_trigger(files);
+        // The same margins as RocksDB's defaults.
+        options.set_level_zero_slowdown_writes_trigger(files + 16);
+        options.set_level_zero_stop_writes_trigger(files + 32);
     }
     // Every put looks up rows that these tables lack. A filter spares it the search of each
     // memtable, which is the largest cost of apply.
@@ -505,3 +520,15 @@ fn fill(db: &DB, batch: &mut WriteBatch, writes: Vec<RowWrite>) {
 
 /// Whether a chunk visitor continues.
 pub(super) type Flow = ControlFlow<()>;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// PROTOCOLS 8.
+    #[test]
+    fn only_a_large_device_defers_compactions_of_the_log() {
+        let files = |capacity| log_files_per_compaction(&StorageSettings::default().fit(capacity));
+        assert_eq!([64 << 20, 1 << 30, 4 << 30].map(files), [4, 4, 12]);
+    }
+}
