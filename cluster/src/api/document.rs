@@ -3,7 +3,7 @@
 //! The state machine does not interpret their bodies, so a new kind needs no new command. Processes
 //! keep a full copy in a [`crate::client::documents::DocumentCache`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use enfilade_placement::BucketId;
@@ -30,6 +30,9 @@ pub const TOTAL_MAX: u64 = 64 << 20;
 /// The part of [`TOTAL_MAX`] that bucket documents cannot use, so that bucket owners cannot prevent
 /// changes to users and keys.
 pub const CLUSTER_RESERVE: u64 = 8 << 20;
+
+/// Maximum number of changed keys that a snapshot lists.
+const CHANGES_MAX: usize = 1024;
 
 /// The scope of a document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -144,11 +147,23 @@ pub struct DocumentPage {
 }
 
 /// All documents at one revision.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Documents {
     revision: u64,
     documents: BTreeMap<DocumentKey, Document>,
+    /// The keys of recent changes, each with the revision of the first snapshot that has it.
+    changes: VecDeque<(u64, DocumentKey)>,
+    /// All changes after this revision are in `changes`.
+    changes_from: u64,
 }
+
+impl PartialEq for Documents {
+    fn eq(&self, other: &Self) -> bool {
+        self.revision == other.revision && self.documents == other.documents
+    }
+}
+
+impl Eq for Documents {}
 
 impl Documents {
     /// The revision of the last change to any document; 0 if there was none.
@@ -192,20 +207,46 @@ impl Documents {
         kind: &'a str,
     ) -> impl Iterator<Item = (BucketId, &'a Document)> {
         self.documents
-            .iter()
+            .range(DocumentKey::bucket(BucketId::new(0), "")..)
             .filter_map(move |(key, document)| match key.scope {
                 Scope::Bucket(id) if key.kind == kind => Some((id, document)),
                 _ => None,
             })
     }
 
-    /// Applies a page. The result is a consistent snapshot only after the last page of changes.
-    pub(crate) fn apply(&mut self, page: DocumentPage) {
+    /// The keys of all documents that were written or deleted after `revision`, possibly with
+    /// repetitions and others. `None` if that revision is too old, or newer than this snapshot.
+    pub fn changed_since(&self, revision: u64) -> Option<impl Iterator<Item = &DocumentKey>> {
+        let first = self.changes.partition_point(|(at, _)| *at <= revision);
+        let is_known = (self.changes_from..=self.revision).contains(&revision);
+        is_known.then(|| self.changes.range(first..).map(|(_, key)| key))
+    }
+
+    /// Applies a page that has all changes between this snapshot and its own revision.
+    pub(crate) fn advance(&mut self, page: &DocumentPage) {
+        self.write(page);
+        let keys = page.entries.iter().map(|(key, _)| key.clone());
+        self.changes.extend(keys.map(|key| (page.revision, key)));
+        let surplus = self.changes.len().saturating_sub(CHANGES_MAX);
+        if let Some((revision, _)) = self.changes.drain(..surplus).next_back() {
+            self.changes_from = revision;
+        }
+    }
+
+    /// Applies one of several pages. The result is a consistent snapshot only after the last page
+    /// of changes.
+    pub(crate) fn apply(&mut self, page: &DocumentPage) {
+        self.write(page);
+        self.changes.clear();
+        self.changes_from = page.revision;
+    }
+
+    fn write(&mut self, page: &DocumentPage) {
         self.revision = page.revision;
-        for (key, document) in page.entries {
+        for (key, document) in &page.entries {
             match document {
-                Some(document) => self.documents.insert(key, document),
-                None => self.documents.remove(&key),
+                Some(document) => self.documents.insert(key.clone(), document.clone()),
+                None => self.documents.remove(key),
             };
         }
     }
@@ -219,6 +260,8 @@ impl FromIterator<(DocumentKey, Document)> for Documents {
         Self {
             revision: newest.unwrap_or_default(),
             documents,
+            changes: VecDeque::new(),
+            changes_from: newest.unwrap_or_default(),
         }
     }
 }

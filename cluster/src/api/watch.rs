@@ -4,6 +4,7 @@
 //! number nor that of the enclosures adds to the cost of an update.
 
 use std::collections::BTreeMap;
+use std::mem::take;
 use std::time::Duration;
 
 use enfilade_placement::{Drive, DriveId, Enclosure, EnclosureId, PartitionId, Volume, VolumeId};
@@ -72,24 +73,33 @@ impl RootUpdate {
                 time,
                 ..had?.clone()
             }),
-            Self::Changes(changes) => Some(changes.onto(had?)),
+            Self::Changes(changes) => {
+                let mut view = had?.clone();
+                changes.apply(&mut view);
+                Some(view)
+            }
             Self::Whole(view) => Some(view),
         }
     }
 }
 
 impl RootChanges {
-    fn onto(self, old: &RootView) -> RootView {
-        let mut new = self.head;
-        let (from, to) = (&old.topology, &mut new.topology);
-        to.enclosures = changed(&from.enclosures, self.enclosures);
-        to.drives = changed(&from.drives, self.drives);
-        new.volumes = changed(&old.volumes, self.volumes);
-        new.buckets = changed(&old.buckets, self.buckets);
-        new.partitions = changed(&old.partitions, self.partitions);
-        let intents = changed(&by_shard(&old.moves.intents), self.intents);
-        new.moves.intents = intents.into_values().collect();
-        new
+    /// Turns the view that the delta is based on into the new one.
+    pub(crate) fn apply(&self, view: &mut RootView) {
+        let mut old = std::mem::replace(view, self.head.clone());
+        let (from, to) = (&mut old.topology, &mut view.topology);
+        to.enclosures = changed(take(&mut from.enclosures), &self.enclosures);
+        to.drives = changed(take(&mut from.drives), &self.drives);
+        view.volumes = changed(old.volumes, &self.volumes);
+        view.buckets = changed(old.buckets, &self.buckets);
+        view.partitions = changed(old.partitions, &self.partitions);
+        view.moves.intents = match self.intents.is_empty() {
+            true => old.moves.intents,
+            false => {
+                let intents = changed(by_shard(&old.moves.intents), &self.intents);
+                intents.into_values().collect()
+            }
+        };
     }
 }
 
@@ -100,15 +110,14 @@ pub(crate) fn by_shard(intents: &[Intent]) -> BTreeMap<(VolumeId, u8), Intent> {
 }
 
 fn changed<K: Ord + Clone, V: Clone>(
-    old: &BTreeMap<K, V>,
-    changes: MapDelta<K, V>,
+    mut map: BTreeMap<K, V>,
+    changes: &[(K, Option<V>)],
 ) -> BTreeMap<K, V> {
-    let mut new = old.clone();
     for (name, value) in changes {
         match value {
-            Some(value) => drop(new.insert(name, value)),
-            None => drop(new.remove(&name)),
+            Some(value) => drop(map.insert(name.clone(), value.clone())),
+            None => drop(map.remove(name)),
         }
     }
-    new
+    map
 }

@@ -7,11 +7,12 @@
 use enfilade_placement::{Epoch, PartitionId, RequestId};
 
 use super::retry::{Client, RetryState, Transport, unexpected};
+use super::views::RoutedView;
 use crate::api::Result;
 use crate::api::command::{KeyReply, Outcome, PartitionCommand, PartitionEnvelope, Refusal};
 use crate::api::error::MetadataError;
 use crate::api::key::RowPrefix;
-use crate::api::root::{Bucket, RootCommand, RootOutcome, RootRefusal, RootReply, RootView};
+use crate::api::root::{Bucket, RootCommand, RootOutcome, RootRefusal, RootReply};
 use crate::call::{Answer, Call};
 
 /// The fence state that a bucket revision sets in its partitions.
@@ -267,9 +268,9 @@ impl<T: Transport> Client<T> {
 }
 
 /// The partitions that overlap a bucket, with their range epochs.
-fn covering(view: &RootView, bucket: &Bucket) -> Vec<(PartitionId, Epoch)> {
+fn covering(view: &RoutedView, bucket: &Bucket) -> Vec<(PartitionId, Epoch)> {
     let first = RowPrefix::of_bucket(bucket.id);
-    super::pages::covering(view, first.as_bytes(), first.after().as_deref())
+    view.covering(first.as_bytes(), first.after().as_deref())
         .into_iter()
         .map(|partition| (partition.id, partition.epoch))
         .collect()

@@ -2,18 +2,22 @@
 
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use enfilade_placement::RequestId;
 use parking_lot::Mutex;
 
 use crate::api::document::{DocumentEdit, DocumentQuery, Documents};
 use crate::api::root::{RootCommand, RootRefusal};
+use crate::api::snapshots::Snapshots;
 use crate::api::{MetadataClient, Result};
 use crate::env::Env;
 
 /// Caches the documents. It has no worker: callers decide when to refresh it.
 pub struct DocumentCache {
     metadata: Arc<dyn MetadataClient>,
-    current: Mutex<Arc<Documents>>,
+    current: ArcSwap<Documents>,
+    /// Locked while `current` is replaced.
+    snapshots: Mutex<Snapshots<Documents>>,
     /// Held while loading several pages, so that concurrent callers do not each build a copy.
     loading: tokio::sync::Mutex<()>,
 }
@@ -23,14 +27,15 @@ impl DocumentCache {
     pub fn new(metadata: Arc<dyn MetadataClient>) -> Self {
         Self {
             metadata,
-            current: Mutex::default(),
+            current: ArcSwap::default(),
+            snapshots: Mutex::default(),
             loading: tokio::sync::Mutex::default(),
         }
     }
 
     /// The last snapshot, however stale; empty before the first refresh.
     pub fn current(&self) -> Arc<Documents> {
-        Arc::clone(&self.current.lock())
+        self.current.load_full()
     }
 
     /// Returns a snapshot that includes every edit acknowledged before the call. Only changes are
@@ -39,19 +44,21 @@ impl DocumentCache {
     /// # Errors
     /// When a metadata request fails. The cached snapshot is then unchanged.
     pub async fn refresh(&self) -> Result<Arc<Documents>> {
-        let base = self.current();
-        let since = DocumentQuery::Since(base.revision());
-        let page = self.metadata.documents(since).await?;
-        if page.next.is_some() {
-            drop((base, page));
-            return self.load().await;
+        let since = self.current().revision();
+        let page = self.metadata.documents(DocumentQuery::Since(since)).await?;
+        if page.next.is_none() {
+            let mut snapshots = self.snapshots.lock();
+            let cached = snapshots.current().revision();
+            // The page lists every change after `since`, so it applies to later revisions too.
+            if (since..page.revision).contains(&cached) {
+                snapshots.update(move |documents| documents.advance(&page));
+                self.current.store(Arc::clone(snapshots.current()));
+            }
+            if cached >= since {
+                return Ok(self.current());
+            }
         }
-        if page.revision == base.revision() {
-            return Ok(self.current());
-        }
-        let mut documents = Documents::clone(&base);
-        documents.apply(page);
-        Ok(self.publish(&base, documents))
+        self.load().await
     }
 
     /// Applies edits atomically, then returns a snapshot that includes them. With `expected`, they
@@ -78,9 +85,9 @@ impl DocumentCache {
     /// changes since its first page, which makes the result consistent.
     async fn load(&self) -> Result<Arc<Documents>> {
         let _loading = self.loading.lock().await;
-        let base = self.current();
-        let mut documents = Documents::clone(&base);
-        let mut next = Some(DocumentQuery::Since(base.revision()));
+        let mut documents = Documents::clone(&self.current());
+        let base = documents.revision();
+        let mut next = Some(DocumentQuery::Since(base));
         let mut scan_began = None;
         while let Some(query) = next {
             let restarts = query == DocumentQuery::Scan(None);
@@ -91,18 +98,21 @@ impl DocumentCache {
             }
             next = page.next.take();
             next = next.or_else(|| scan_began.take().map(DocumentQuery::Since));
-            documents.apply(page);
+            documents.apply(&page);
         }
-        Ok(self.publish(&base, documents))
+        Ok(self.publish(base, documents))
     }
 
-    /// Caches a snapshot derived from `base`, unless a concurrent refresh has cached a newer one.
-    fn publish(&self, base: &Arc<Documents>, documents: Documents) -> Arc<Documents> {
-        let mut current = self.current.lock();
-        if Arc::ptr_eq(&current, base) || documents.revision() > current.revision() {
-            *current = Arc::new(documents);
+    /// Caches a snapshot derived from revision `base`, unless a concurrent refresh has cached a
+    /// newer one.
+    fn publish(&self, base: u64, documents: Documents) -> Arc<Documents> {
+        let mut snapshots = self.snapshots.lock();
+        let cached = snapshots.current().revision();
+        if cached == base || documents.revision() > cached {
+            *snapshots = Snapshots::new(Arc::new(documents));
+            self.current.store(Arc::clone(snapshots.current()));
         }
-        Arc::clone(&current)
+        self.current()
     }
 }
 

@@ -9,23 +9,8 @@ use crate::api::key::RowPrefix;
 use crate::api::query::{
     ListEntry, ListPage, ListQuery, UploadsPage, UploadsQuery, Usage, VersionsPage, VersionsQuery,
 };
-use crate::api::root::{Partition, RootView};
+use crate::api::root::Partition;
 use crate::call::{Answer, Call};
-
-/// The partitions that overlap the row range `from..to`, in key order.
-pub(super) fn covering(view: &RootView, from: &[u8], to: Option<&[u8]>) -> Vec<Partition> {
-    let overlaps = |partition: &&Partition| {
-        let begins = to.is_none_or(|to| partition.start.as_bytes() < to);
-        begins
-            && partition
-                .end
-                .as_ref()
-                .is_none_or(|end| from < end.as_bytes())
-    };
-    let mut partitions: Vec<_> = view.partitions.values().filter(overlaps).cloned().collect();
-    partitions.sort_by(|a, b| a.start.cmp(&b.start));
-    partitions
-}
 
 /// The first row to list: the prefix or the previous page's last key, whichever is greater.
 fn from(bucket: BucketId, prefix: &str, after: Option<&str>) -> RowPrefix {
@@ -68,7 +53,7 @@ impl<T: Transport> Client<T> {
                 let (prefix, after) = P::place(&query);
                 let first = from(bucket, prefix, after);
                 let end = RowPrefix::of_keys_from(bucket, prefix).after();
-                covering(&view, first.as_bytes(), end.as_deref())
+                view.covering(first.as_bytes(), end.as_deref())
             };
             let last = partitions.len().saturating_sub(1);
             for (index, partition) in partitions.iter().enumerate() {
@@ -105,7 +90,7 @@ impl<T: Transport> Client<T> {
         'routes: loop {
             let view = self.view(&mut effort).await?;
             let mut sum = Usage::default();
-            for partition in covering(&view, &[], end.as_deref()) {
+            for partition in view.covering(&[], end.as_deref()) {
                 let call = Call::Usage {
                     partition: partition.id,
                     epoch: partition.epoch,

@@ -6,12 +6,13 @@ use std::time::Duration;
 use enfilade_placement::{Epoch, PartitionId};
 
 use super::retry::{Client, RetryState, Transport, unexpected};
+use super::views::RoutedView;
 use crate::api::Result;
 use crate::api::command::GroupTime;
 use crate::api::error::MetadataError;
 use crate::api::key::RowPrefix;
 use crate::api::root::RootView;
-use crate::api::watch::WatchQuery;
+use crate::api::watch::{RootUpdate, WatchQuery};
 use crate::call::{Answer, Call};
 use crate::partition::DEADLINE_MS;
 
@@ -19,9 +20,14 @@ use crate::partition::DEADLINE_MS;
 /// than the monotonic clock (PROTOCOLS 3).
 const TIME_KEPT: Duration = Duration::from_secs(180);
 
+/// Maximum long-poll time of one watch attempt. Together with the attempt timeout it bounds the
+/// wait for a paused leader, and thus the staleness of a gateway's view after a failover (PROTOCOLS
+/// 6).
+const WATCH_WAIT_MAX: Duration = Duration::from_secs(2);
+
 impl<T: Transport> Client<T> {
     /// Returns the cached root view, fetching one if there is none.
-    pub(super) async fn view(&self, effort: &mut RetryState) -> Result<Arc<RootView>> {
+    pub(super) async fn view(&self, effort: &mut RetryState) -> Result<Arc<RoutedView>> {
         match self.known_view() {
             Some(view) => Ok(view),
             None => self.refresh(effort).await,
@@ -29,27 +35,70 @@ impl<T: Transport> Client<T> {
     }
 
     /// Fetches the current root view.
-    pub(super) async fn refresh(&self, effort: &mut RetryState) -> Result<Arc<RootView>> {
-        self.follow((0, Duration::ZERO), effort).await
+    pub(super) async fn refresh(&self, effort: &mut RetryState) -> Result<Arc<RoutedView>> {
+        Ok(self.follow((0, Duration::ZERO), effort).await?.0)
+    }
+
+    /// As [`crate::api::MetadataClient::watch_shared`]. Also returns the group's time.
+    pub(super) async fn long_poll(
+        &self,
+        since: u64,
+        wait: Duration,
+    ) -> Result<(Arc<RootView>, GroupTime)> {
+        let end = self.env.clock.now().saturating_add(wait);
+        loop {
+            let left = end.saturating_sub(self.env.clock.now());
+            let wait = left.min(WATCH_WAIT_MAX);
+            let (view, time) = self.follow((since, wait), &mut self.effort()).await?;
+            if view.revision > since || self.env.clock.now() >= end {
+                return Ok((Arc::clone(&view.root), time.max(view.time)));
+            }
+        }
     }
 
     /// Long-polls the root view until its revision exceeds `since` or `wait` elapses. Only the
-    /// delta is transferred.
-    pub(super) async fn follow(
+    /// delta is transferred. The view is at least as new as the response, whose time is returned.
+    async fn follow(
         &self,
-        (since, wait): (u64, Duration),
+        (since, mut wait): (u64, Duration),
         effort: &mut RetryState,
-    ) -> Result<Arc<RootView>> {
-        let had = self.known_view();
-        let have = had.as_ref().map_or(0, |view| view.revision);
-        let call = Call::Watch(WatchQuery { since, wait, have });
-        let Answer::News(news) = self.perform(&call, effort).await? else {
-            return Err(unexpected(&call));
-        };
-        let view = news.view(had.as_deref()).ok_or_else(|| unexpected(&call))?;
-        let view = Arc::new(view);
-        self.learn(&view);
-        Ok(view)
+    ) -> Result<(Arc<RoutedView>, GroupTime)> {
+        // The lowest revision that a response has confirmed.
+        let mut needed = u64::MAX;
+        loop {
+            let have = self.known_view().map_or(0, |view| view.revision);
+            let call = Call::Watch(WatchQuery { since, wait, have });
+            let Answer::News(update) = self.perform(&call, effort).await? else {
+                return Err(unexpected(&call));
+            };
+            let (revision, time) = match update {
+                RootUpdate::Same(time) => (have, time),
+                RootUpdate::Changes(changes) => {
+                    let reached = (changes.head.revision, changes.head.time);
+                    self.views.advance(have, changes);
+                    reached
+                }
+                RootUpdate::Whole(view) => {
+                    let time = view.time;
+                    let (view, is_newest) = self.views.replace(view);
+                    if is_newest {
+                        self.transport.learn(&view);
+                    }
+                    return Ok((view, time));
+                }
+            };
+            let view = self.known_view().ok_or_else(|| unexpected(&call))?;
+            // A plain confirmation is on the path of requests, so it does not visit the topology.
+            if revision != have || !wait.is_zero() {
+                self.transport.learn(&view);
+            }
+            needed = needed.min(revision);
+            if view.revision >= needed {
+                return Ok((view, time));
+            }
+            // A concurrent call has moved the cache past the base of the delta.
+            wait = Duration::ZERO;
+        }
     }
 
     /// Returns the partition that covers a row, and its epoch.

@@ -80,6 +80,21 @@ pub(super) enum Kind {
 impl Kind {
     /// The highest kind.
     pub(super) const LAST: Self = Self::DocumentChange;
+
+    /// Whether a key is of this kind.
+    pub(super) fn has(self, key: &[u8]) -> bool {
+        self.rest(key).is_some()
+    }
+
+    /// The bytes that follow the kind, if the key is of this kind.
+    pub(super) fn rest(self, key: &[u8]) -> Option<&[u8]> {
+        key.strip_prefix(&[self as u8])
+    }
+
+    /// Like [`Self::rest`], for a kind whose keys have a fixed length.
+    pub(super) fn id<const N: usize>(self, key: &[u8]) -> Option<[u8; N]> {
+        self.rest(key)?.try_into().ok()
+    }
 }
 
 fn key(kind: Kind, rest: &[u8]) -> Vec<u8> {

@@ -14,6 +14,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 pub mod watch;
+pub(crate) mod written;
 
 /// The former name of [`watch`].
 pub use self::watch as news;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use enfilade_placement::{
-    Chain, DriveId, Enclosure, EnclosureId, IntentId, Topology, Volume, VolumeId,
+    Chain, ChainId, DriveId, Enclosure, EnclosureId, IntentId, Topology, Volume, VolumeId,
 };
 use serde::de::DeserializeOwned;
 
@@ -26,10 +26,20 @@ pub fn view(rows: &dyn Rows) -> Result<RootView, RowsError> {
     let Some(head) = state::head(rows)? else {
         return Ok(RootView::default());
     };
-    let topology = topology(rows)?;
-    let live = live(rows)?;
-    let buckets = all::<Bucket>(rows, Kind::Bucket)?;
-    let partitions = all::<Partition>(rows, Kind::Partition)?;
+    let mut view = view_head(rows, head)?;
+    view.topology = topology(rows)?;
+    let volumes = volumes(rows, &live(rows)?)?.into_iter();
+    view.volumes = volumes.map(|one| (one.id, one)).collect();
+    let buckets = all::<Bucket>(rows, Kind::Bucket)?.into_iter();
+    view.buckets = buckets.map(|one| (one.name.clone(), one)).collect();
+    let partitions = all::<Partition>(rows, Kind::Partition)?.into_iter();
+    view.partitions = partitions.map(|one| (one.id, one)).collect();
+    view.moves.intents = all::<Intent>(rows, Kind::Intent)?;
+    Ok(view)
+}
+
+/// The view without its large collections, as in [`crate::api::watch::RootChanges::head`].
+pub(super) fn view_head(rows: &dyn Rows, head: Head) -> Result<RootView, RowsError> {
     Ok(RootView {
         revision: head.revision,
         cluster: head.cluster,
@@ -39,16 +49,13 @@ pub fn view(rows: &dyn Rows) -> Result<RootView, RowsError> {
         profile: Some(head.profile),
         volume_target: head.volume_target,
         open_volumes: head.open_volumes,
-        topology,
-        volumes: volumes(rows, &live)?
-            .into_iter()
-            .map(|one| (one.id, one))
-            .collect(),
-        buckets: buckets
-            .into_iter()
-            .map(|one| (one.name.clone(), one))
-            .collect(),
-        partitions: partitions.into_iter().map(|one| (one.id, one)).collect(),
+        topology: Topology {
+            chains: chains(rows)?,
+            ..Topology::default()
+        },
+        volumes: BTreeMap::new(),
+        buckets: BTreeMap::new(),
+        partitions: BTreeMap::new(),
         sealed_volumes: head.sealed_volumes,
         ledger_rows: head.ledger_rows,
         moves: moves(rows, &head)?,
@@ -96,7 +103,7 @@ fn times(rows: &dyn Rows, kind: Kind) -> Result<BTreeMap<EnclosureId, GroupTime>
 fn moves(rows: &dyn Rows, head: &Head) -> Result<Moves, RowsError> {
     let drains = typed::keys(rows, Table::Root, &keys::all(Kind::Drain), usize::MAX)?;
     Ok(Moves {
-        intents: all::<Intent>(rows, Kind::Intent)?,
+        intents: Vec::new(),
         drains: drains.iter().filter_map(|key| keys::drained(key)).collect(),
         paused: head.moves_paused,
         rebuilt_bytes: head.rebuilt_bytes,
@@ -107,13 +114,17 @@ fn moves(rows: &dyn Rows, head: &Head) -> Result<Moves, RowsError> {
     })
 }
 
+fn chains(rows: &dyn Rows) -> Result<BTreeMap<ChainId, Chain>, RowsError> {
+    let chains = all::<Chain>(rows, Kind::Chain)?;
+    Ok(chains.into_iter().map(|chain| (chain.id, chain)).collect())
+}
+
 /// Chains, enclosures and drives.
 pub(super) fn topology(rows: &dyn Rows) -> Result<Topology, RowsError> {
-    let chains = all::<Chain>(rows, Kind::Chain)?;
     let enclosures = all::<Enclosure>(rows, Kind::Enclosure)?;
     let drives = all::<DriveRow>(rows, Kind::Drive)?;
     Ok(Topology {
-        chains: chains.into_iter().map(|chain| (chain.id, chain)).collect(),
+        chains: chains(rows)?,
         enclosures: enclosures.into_iter().map(|one| (one.id, one)).collect(),
         drives: drives
             .into_iter()

@@ -6,11 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use enfilade_placement::{DriveId, EnclosureId, PartitionId, VolumeId};
+use enfilade_placement::{DriveId, EnclosureId, PartitionId, Topology, VolumeId};
 
 use crate::api::command::GroupTime;
+use crate::api::moves::Moves;
 use crate::api::root::RootView;
+use crate::api::snapshots::Snapshots;
 use crate::api::watch::{MapDelta, RootChanges, RootUpdate, by_shard};
+use crate::root::{read, written};
+use crate::rows::{Rows, RowsError};
 
 /// Maximum number of keys in the history. A watcher that is further behind gets the full view.
 const NAMES_MAX: usize = 10_000;
@@ -18,7 +22,7 @@ const NAMES_MAX: usize = 10_000;
 /// The newest observed root state, and the changes that led to it.
 #[derive(Debug, Default)]
 pub struct ChangeHistory {
-    newest: Option<Arc<RootView>>,
+    newest: Option<Snapshots<RootView>>,
     steps: VecDeque<Step>,
     names: usize,
 }
@@ -42,48 +46,79 @@ struct Step {
 impl ChangeHistory {
     /// The newest observed state.
     pub fn newest(&self) -> Option<&Arc<RootView>> {
-        self.newest.as_ref()
+        self.newest.as_ref().map(Snapshots::current)
     }
 
     /// Records a state, unless a newer one was already observed.
     pub fn see(&mut self, view: &Arc<RootView>) {
-        let Some(old) = self.newest.as_ref().filter(|old| old.revision > 0) else {
-            self.newest = Some(Arc::clone(view));
-            return;
-        };
-        if old.incarnation != view.incarnation {
-            *self = Self::default();
-        } else if old.revision < view.revision {
-            let step = Step::between(old, view);
-            self.names += step.len();
-            self.steps.push_back(step);
-            while self.names > NAMES_MAX {
-                self.names -= self.steps.pop_front().map_or(0, |step| step.len());
-            }
-        } else {
-            return;
+        match self.newest().filter(|old| old.revision > 0) {
+            None => {}
+            Some(old) if old.incarnation != view.incarnation => *self = Self::default(),
+            Some(old) if old.revision < view.revision => self.push(Step::between(old, view)),
+            Some(_) => return,
         }
-        self.newest = Some(Arc::clone(view));
+        self.newest = Some(Snapshots::new(Arc::clone(view)));
+    }
+
+    /// Records and returns the state in `rows`. Only the changed rows are read if `written` returns
+    /// the keys written between two revisions. The view's time is that of its last change.
+    ///
+    /// # Errors
+    /// When rows cannot be read or decoded.
+    pub(crate) fn catch_up(
+        &mut self,
+        rows: &dyn Rows,
+        written: impl FnOnce(u64, u64) -> Option<BTreeSet<Vec<u8>>>,
+    ) -> Result<Arc<RootView>, RowsError> {
+        let revision = read::revision(rows)?;
+        if let Some(snapshots) = &mut self.newest {
+            let old = Arc::clone(snapshots.current());
+            if old.revision == revision {
+                return Ok(old);
+            }
+            if let Some(keys) = written(old.revision, revision).filter(|_| old.revision > 0) {
+                let changes = written::delta(rows, &old, &keys)?;
+                let step = Step::of_delta(old.revision, &changes);
+                snapshots.update(move |view| changes.apply(view));
+                let view = Arc::clone(snapshots.current());
+                self.push(step);
+                return Ok(view);
+            }
+        }
+        let view = Arc::new(read::view(rows)?);
+        self.see(&view);
+        Ok(view)
+    }
+
+    /// How often the view was cloned since it was last rebuilt.
+    #[cfg(test)]
+    pub(crate) fn clones(&self) -> u64 {
+        self.newest.as_ref().map_or(0, Snapshots::clones)
+    }
+
+    fn push(&mut self, step: Step) {
+        self.names += step.len();
+        self.steps.push_back(step);
+        while self.names > NAMES_MAX {
+            self.names -= self.steps.pop_front().map_or(0, |step| step.len());
+        }
     }
 
     /// Computes the update for a watcher at revision `have`, after `view` was observed.
     pub fn news(&self, view: &RootView, have: u64, time: GroupTime) -> RootUpdate {
         // Another caller may have recorded a newer state meanwhile.
-        let view = self.newest.as_deref().unwrap_or(view);
+        let view = self.newest().map_or(view, |newest| &**newest);
         if have > 0 && have == view.revision {
             return RootUpdate::Same(time);
         }
         // A delta needs an observed base. Between two observed states a value may have changed and
         // reverted; no step lists it, so a watcher in between would keep the stale value.
-        let Some(first) = self.steps.iter().position(|step| step.from == have) else {
+        let Ok(first) = self.steps.binary_search_by_key(&have, |step| step.from) else {
             let view = view.clone();
             return RootUpdate::Whole(RootView { time, ..view });
         };
         let mut lacking = Step::default();
-        self.steps
-            .iter()
-            .skip(first)
-            .for_each(|step| lacking.add(step));
+        self.steps.range(first..).for_each(|step| lacking.add(step));
         RootUpdate::Changes(lacking.of(view, time))
     }
 }
@@ -99,6 +134,18 @@ impl Step {
             buckets: differing(&old.buckets, &new.buckets),
             partitions: differing(&old.partitions, &new.partitions),
             intents: differing(&intents(old), &intents(new)),
+        }
+    }
+
+    fn of_delta(from: u64, changes: &RootChanges) -> Self {
+        Self {
+            from,
+            enclosures: names(&changes.enclosures),
+            drives: names(&changes.drives),
+            volumes: names(&changes.volumes),
+            buckets: names(&changes.buckets),
+            partitions: names(&changes.partitions),
+            intents: names(&changes.intents),
         }
     }
 
@@ -123,26 +170,47 @@ impl Step {
 
     /// Builds the delta with the values of the newest state.
     fn of(&self, view: &RootView, time: GroupTime) -> RootChanges {
-        let mut head = RootView {
-            time,
-            ..view.clone()
+        let intent = |&(volume, member): &(VolumeId, u8)| {
+            ((volume, member), view.moves.intent(volume, member).cloned())
         };
-        head.topology.enclosures.clear();
-        head.topology.drives.clear();
-        head.volumes.clear();
-        head.buckets.clear();
-        head.partitions.clear();
-        head.moves.intents.clear();
         RootChanges {
-            head,
+            head: head(view, time),
             enclosures: values(&self.enclosures, &view.topology.enclosures),
             drives: values(&self.drives, &view.topology.drives),
             volumes: values(&self.volumes, &view.volumes),
             buckets: values(&self.buckets, &view.buckets),
             partitions: values(&self.partitions, &view.partitions),
-            intents: values(&self.intents, &by_shard(&view.moves.intents)),
+            intents: self.intents.iter().map(intent).collect(),
         }
     }
+}
+
+/// Copies a view without its large collections.
+fn head(view: &RootView, time: GroupTime) -> RootView {
+    RootView {
+        time,
+        topology: Topology {
+            chains: view.topology.chains.clone(),
+            ..Topology::default()
+        },
+        volumes: BTreeMap::new(),
+        buckets: BTreeMap::new(),
+        partitions: BTreeMap::new(),
+        moves: Moves {
+            intents: Vec::new(),
+            drains: view.moves.drains.clone(),
+            ..view.moves
+        },
+        maintenance: view.maintenance.clone(),
+        replicas: view.replicas.clone(),
+        outs: view.outs.clone(),
+        splits: view.splits.clone(),
+        ..*view
+    }
+}
+
+fn names<K: Ord + Clone, V>(delta: &[(K, Option<V>)]) -> BTreeSet<K> {
+    delta.iter().map(|(name, _)| name.clone()).collect()
 }
 
 fn differing<K: Ord + Clone, V: PartialEq>(

@@ -32,12 +32,19 @@ const FOLLOW_WAIT: Duration = Duration::from_secs(2);
 /// Cached views of the root state.
 #[derive(Default)]
 pub(super) struct Views {
-    /// The latest view built from local rows, with the history of recent changes.
-    own: Mutex<ChangeHistory>,
+    own: Mutex<LocalViews>,
     /// The latest view received from other replicas.
     heard: Mutex<Option<Arc<RootView>>>,
     /// Whether the document [`SPACE_SHORTAGE`] existed at the last check.
     spilling: AtomicBool,
+}
+
+/// The views built from local rows.
+#[derive(Default)]
+struct LocalViews {
+    history: ChangeHistory,
+    /// The latest view, and the applied index at which it was read.
+    last: Option<(u64, Arc<RootView>)>,
 }
 
 impl MetadataService {
@@ -50,17 +57,28 @@ impl MetadataService {
     /// The root state as this replica has applied it, which may be stale unless the caller has
     /// linearized. The view's time is that of its last change.
     pub(crate) fn local_view(&self) -> Result<Arc<RootView>> {
-        self.group(PartitionId::ROOT)?.with_rows(|rows| {
-            let revision = root::read::revision(rows).map_err(read::failed)?;
-            let mut told = self.0.views.own.lock();
-            if let Some(last) = told.newest().filter(|view| view.revision == revision) {
-                return Ok(Arc::clone(last));
-            }
-            let view = Arc::new(root::read::view(rows).map_err(read::failed)?);
-            self.levels().learn(Level::new(view.level));
-            told.see(&view);
-            Ok(view)
-        })
+        let group = self.group(PartitionId::ROOT)?;
+        // Locked before the rows are read, so that they are never older than the history.
+        let mut own = self.0.views.own.lock();
+        let applied = *group.applied().borrow();
+        if let Some((_, view)) = own.last.as_ref().filter(|(at, _)| *at == applied) {
+            return Ok(Arc::clone(view));
+        }
+        let view = group.with_rows(|rows| {
+            let view = own
+                .history
+                .catch_up(rows, |from, to| group.written(from, to));
+            view.map_err(read::failed)
+        })?;
+        self.levels().learn(Level::new(view.level));
+        own.last = Some((applied, Arc::clone(&view)));
+        Ok(view)
+    }
+
+    /// How often the local view was cloned since it was last rebuilt.
+    #[cfg(test)]
+    pub(super) fn view_clones(&self) -> u64 {
+        self.0.views.own.lock().history.clones()
     }
 
     /// The newest root view known to this process; `None` before bootstrap or until one is
@@ -75,8 +93,8 @@ impl MetadataService {
     }
 
     /// Caches a root view received from another replica.
-    pub(super) fn hear(&self, view: RootView) {
-        *self.0.views.heard.lock() = Some(Arc::new(view));
+    pub(super) fn hear(&self, view: Arc<RootView>) {
+        *self.0.views.heard.lock() = Some(view);
     }
 
     /// Whether the cluster is spilling data to tiers to free space.
@@ -90,7 +108,7 @@ impl MetadataService {
         let is_new = |view: &Arc<RootView>| {
             view.revision != *checked && Level::new(view.level) >= Level::SECOND
         };
-        let Some(view) = self.known_view().filter(is_new) else {
+        let Some(revision) = self.known_view().filter(is_new).map(|view| view.revision) else {
             return;
         };
         let query = DocumentQuery::Get(DocumentKey::cluster(SPACE_SHORTAGE, ""));
@@ -108,7 +126,7 @@ impl MetadataService {
         if let Some(page) = page {
             let exists = !page.entries.is_empty();
             self.0.views.spilling.store(exists, Ordering::Relaxed);
-            *checked = view.revision;
+            *checked = revision;
         }
     }
 
@@ -126,9 +144,8 @@ impl MetadataService {
             if is_local {
                 continue;
             }
-            let known = self.known_view();
-            let since = known.as_ref().map_or(0, |view| view.revision);
-            let ask = client.watch(since, FOLLOW_WAIT);
+            let since = self.known_view().map_or(0, |view| view.revision);
+            let ask = client.watch_shared(since, FOLLOW_WAIT);
             let Some(heard) = self.0.stop.run_until_cancelled(ask).await else {
                 return;
             };
@@ -177,8 +194,10 @@ impl MetadataService {
             let left = end.saturating_sub(self.0.env.clock.now());
             if view.revision > query.since || left.is_zero() {
                 let time = self.root_time()?;
-                return Ok(self.0.views.own.lock().news(&view, query.have, time));
+                let own = self.0.views.own.lock();
+                return Ok(own.history.news(&view, query.have, time));
             }
+            drop(view);
             tokio::select! {
                 changed = applied.changed() => if changed.is_err() {
                     let text = "the replica has stopped".to_owned();

@@ -99,3 +99,31 @@ async fn a_cache_older_than_the_history_reloads_a_consistent_snapshot() {
     assert!(reloaded == writer.refresh().await.unwrap());
     assert!(Arc::ptr_eq(&reloaded, &reader.refresh().await.unwrap()));
 }
+
+#[tokio::test]
+async fn edits_do_not_clone_the_snapshot_and_are_listed_while_they_are_recent() {
+    let env = Env::seeded(3);
+    let cache = DocumentCache::new(service(Level::SECOND, &env));
+    let write = async |edits| cache.edit(&env, edits, None).await.unwrap().unwrap();
+    let changed = |documents: &Documents, since| {
+        let keys = documents.changed_since(since);
+        keys.map(|keys| keys.cloned().collect::<Vec<_>>())
+    };
+    let mut before = cache.current();
+    for n in 0..50 {
+        let after = write(vec![DocumentEdit::put(key(n), "body")]).await;
+        assert!(before.get(&key(n)).is_none());
+        assert_eq!(after.iter().count(), n as usize + 1);
+        assert_eq!(changed(&after, before.revision()), Some(vec![key(n)]));
+        assert_eq!(changed(&before, after.revision()), None);
+        before = after;
+    }
+    assert_eq!(cache.snapshots.lock().clones(), 1);
+
+    let deleted = write(vec![DocumentEdit::delete(key(7))]).await;
+    assert_eq!(changed(&deleted, 49), Some(vec![key(49), key(7)]));
+    let many = (100..1200).map(|n| DocumentEdit::put(key(n), "body"));
+    let after = write(many.collect()).await;
+    assert_eq!(changed(&after, deleted.revision()), None);
+    assert_eq!(changed(&after, after.revision()), Some(Vec::new()));
+}

@@ -12,4 +12,5 @@ mod restore;
 mod splits;
 mod topology;
 mod upkeep;
+mod views;
 mod volumes;

@@ -37,7 +37,7 @@ fn versioning() -> impl Strategy<Value = Versioning> {
     select(vec![Versioning::Enabled, Versioning::Suspended])
 }
 
-fn command() -> impl Strategy<Value = RootCommand> {
+pub(super) fn command() -> impl Strategy<Value = RootCommand> {
     let volume = || (1u64..4, 1u64..3).prop_map(|(id, at)| (VolumeId::new(id), Epoch::new(at)));
     let bucket = || select(vec!["a", "b"]).prop_map(str::to_owned);
     let enclosure = || (0u32..8).prop_map(EnclosureId::new);
