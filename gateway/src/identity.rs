@@ -5,11 +5,13 @@
 
 use std::collections::HashMap;
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use enfilade_cluster::api::document::{DocumentKey, Documents};
+use enfilade_cluster::api::document::{DocumentKey, Documents, Scope};
+use enfilade_cluster::api::snapshots::Snapshots;
 use enfilade_crypto::{CryptoError, Keyring};
 use enfilade_iam::directory::KINDS;
 use enfilade_iam::{Caller, Directory, Session, SessionError, SessionSource, secret_context};
@@ -81,14 +83,67 @@ pub struct Identities {
     /// Identifies the root credentials, so that changing them ends their sessions.
     root_source: SessionSource,
     keyring: Keyring,
-    /// The snapshot, and the revision of the documents against which it was last checked.
-    current: RwLock<Option<(u64, Arc<Snapshot>)>>,
+    current: RwLock<Option<Parsed>>,
+}
+
+/// The identity documents in parsed form.
+struct Parsed {
+    /// The revisions of the documents at which the identities are those of `snapshot`.
+    revisions: RangeInclusive<u64>,
+    directories: Snapshots<Directory>,
+    snapshot: Arc<Snapshot>,
+}
+
+impl Parsed {
+    /// Parses all identity documents.
+    fn load(documents: &Documents) -> Self {
+        let all = KINDS.into_iter().flat_map(|kind| {
+            let of_kind = documents.of_kind(kind);
+            of_kind.map(move |(name, document)| (kind, name, &*document.body))
+        });
+        let directories = Snapshots::new(Arc::new(Directory::load(all)));
+        Self::new(documents.revision(), directories)
+    }
+
+    /// Parses only the documents that have changed. `None` if those are not known.
+    fn advance(mut self, documents: &Documents) -> Option<Self> {
+        let is_identity =
+            |key: &&DocumentKey| key.scope == Scope::Cluster && KINDS.contains(&&*key.kind);
+        let body = |key| documents.get(key).map(|document| document.body.clone());
+        let keys = documents.changed_since(*self.revisions.end())?;
+        let keys = keys.filter(is_identity);
+        let changed: Vec<_> = keys.map(|key| (key.clone(), body(key))).collect();
+        if changed.is_empty() {
+            self.revisions = *self.revisions.start()..=documents.revision();
+            return Some(self);
+        }
+        self.directories.update(move |directory| {
+            for (key, body) in &changed {
+                directory.update(&key.kind, &key.name, body.as_deref());
+            }
+        });
+        Some(Self::new(documents.revision(), self.directories))
+    }
+
+    fn new(revision: u64, directories: Snapshots<Directory>) -> Self {
+        let directory = Arc::clone(directories.current());
+        for problem in directory.problems() {
+            tracing::warn!(?problem, "ignoring an unreadable identity document");
+        }
+        Self {
+            revisions: revision..=revision,
+            directories,
+            snapshot: Arc::new(Snapshot {
+                directory,
+                keys: RwLock::default(),
+                sessions: RwLock::default(),
+            }),
+        }
+    }
 }
 
 /// The data derived from one state of the identity documents.
 struct Snapshot {
-    /// The revisions of those documents.
-    revisions: Vec<u64>,
     directory: Arc<Directory>,
     /// By access key.
     keys: RwLock<HashMap<String, Credential>>,
@@ -264,9 +319,10 @@ impl Identities {
     }
 
     fn snapshot(&self, documents: &Documents) -> Arc<Snapshot> {
-        let checked = |current: &Option<(u64, Arc<Snapshot>)>| {
-            let (revision, snapshot) = current.as_ref()?;
-            (*revision == documents.revision()).then(|| Arc::clone(snapshot))
+        let checked = |current: &Option<Parsed>| {
+            let parsed = current.as_ref()?;
+            let is_valid = parsed.revisions.contains(&documents.revision());
+            is_valid.then(|| Arc::clone(&parsed.snapshot))
         };
         if let Some(snapshot) = checked(&self.current.read()) {
             return snapshot;
@@ -276,30 +332,9 @@ impl Identities {
         if let Some(snapshot) = checked(&current) {
             return snapshot;
         }
-        let all = || {
-            KINDS.into_iter().flat_map(|kind| {
-                let of_kind = documents.of_kind(kind);
-                of_kind.map(move |(name, document)| (kind, name, document))
-            })
-        };
-        let revisions: Vec<u64> = all().map(|(_, _, document)| document.revision).collect();
-        // Most changes are to bucket configurations.
-        let unchanged = current.take().filter(|(_, old)| old.revisions == revisions);
-        let snapshot = unchanged.map(|(_, old)| old).unwrap_or_else(|| {
-            let directory =
-                Directory::load(all().map(|(kind, name, one)| (kind, name, &*one.body)));
-            for problem in directory.problems() {
-                tracing::warn!(?problem, "ignoring an unreadable identity document");
-            }
-            Arc::new(Snapshot {
-                revisions,
-                directory: Arc::new(directory),
-                keys: RwLock::default(),
-                sessions: RwLock::default(),
-            })
-        });
-        *current = Some((documents.revision(), Arc::clone(&snapshot)));
-        snapshot
+        let advanced = current.take().and_then(|old| old.advance(documents));
+        let parsed = advanced.unwrap_or_else(|| Parsed::load(documents));
+        Arc::clone(&current.insert(parsed).snapshot)
     }
 }
 
@@ -317,7 +352,39 @@ fn is_declared(documents: &Documents, id: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use enfilade_cluster::api::document::DocumentEdit;
+    use enfilade_cluster::client::documents::DocumentCache;
+    use enfilade_cluster::env::Env;
+    use enfilade_iam::User;
+    use enfilade_iam::directory::USER;
+
     use super::*;
+    use crate::path::tests::{Cluster, profile};
+
+    #[tokio::test]
+    async fn a_change_neither_reloads_nor_clones_the_directory() {
+        let cluster = Cluster::bare(profile("2+1"), 3, |_| {}).await;
+        let (cache, env) = (DocumentCache::new(cluster.metadata.clone()), Env::real());
+        let write = async |edit| cache.edit(&env, vec![edit], None).await.unwrap().unwrap();
+        let key = |number: usize| DocumentKey::cluster(USER, &number.to_string());
+        let identities = Identities::new("root", "secret", Keyring::ephemeral());
+        let body = serde_json::to_vec(&User::default()).unwrap();
+        for number in 1..=30 {
+            let documents = write(DocumentEdit::put(key(number), body.clone())).await;
+            assert_eq!(identities.directory(&documents).users().len(), number);
+        }
+        let older = write(DocumentEdit::delete(key(7))).await;
+        let directory = identities.directory(&older);
+        assert!(directory.caller("7").is_none() && directory.caller("8").is_some());
+
+        let newer = write(DocumentEdit::put(DocumentKey::cluster("other", ""), "{}")).await;
+        for documents in [&newer, &older] {
+            assert!(Arc::ptr_eq(&identities.directory(documents), &directory));
+        }
+        // A reload resets the count.
+        let current = identities.current.read();
+        assert_eq!(current.as_ref().unwrap().directories.clones(), 1);
+    }
 
     fn root_token(identities: &Identities) -> String {
         let session = Session {

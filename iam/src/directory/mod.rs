@@ -47,8 +47,8 @@ pub struct NamedPolicy {
     parsed: Arc<Policy>,
 }
 
-/// An immutable snapshot of all identities.
-#[derive(Debug)]
+/// All identities.
+#[derive(Clone, Debug)]
 pub struct Directory {
     accounts: BTreeMap<String, Account>,
     users: BTreeMap<String, User>,
@@ -60,9 +60,16 @@ pub struct Directory {
     trust: BTreeMap<String, Policy>,
     /// The name of the user of each access key.
     key_users: BTreeMap<String, String>,
-    /// The enabled users.
-    callers: BTreeMap<String, Caller>,
+    /// In alphabetical order.
     problems: Vec<String>,
+}
+
+fn root_account() -> Account {
+    Account {
+        id: ROOT_ACCOUNT.into(),
+        display_name: "root".into(),
+        email: None,
+    }
 }
 
 impl Default for Directory {
@@ -75,13 +82,8 @@ impl Directory {
     /// Parses documents, given as kind, name and body. One that cannot be read is left out and
     /// listed in [`Self::problems`]; whoever depends on it is denied everything.
     pub fn load<'a>(documents: impl Iterator<Item = (&'a str, &'a str, &'a [u8])>) -> Self {
-        let root = Account {
-            id: ROOT_ACCOUNT.into(),
-            display_name: "root".into(),
-            email: None,
-        };
         let mut directory = Self {
-            accounts: BTreeMap::from([(root.id.clone(), root)]),
+            accounts: BTreeMap::from([(ROOT_ACCOUNT.into(), root_account())]),
             users: BTreeMap::new(),
             groups: BTreeMap::new(),
             policies: BTreeMap::new(),
@@ -89,16 +91,8 @@ impl Directory {
             providers: BTreeMap::new(),
             trust: BTreeMap::new(),
             key_users: BTreeMap::new(),
-            callers: BTreeMap::new(),
             problems: Vec::new(),
         };
-        for (kind, name, body) in documents {
-            if let Err(problem) = directory.add(kind, name, body) {
-                directory
-                    .problems
-                    .push(format!("cannot read {kind} {name}: {problem}"));
-            }
-        }
         for (name, actions) in BUILT_IN {
             let text = format!(
                 "{{\n  \"Version\": \"2012-10-17\",\n  \"Statement\": [{{\n    \"Effect\": \
@@ -110,16 +104,50 @@ impl Directory {
                     .push(format!("cannot read policy {name}: {problem}"));
             }
         }
-        for (name, user) in &directory.users {
-            directory
-                .key_users
-                .extend(user.keys.iter().map(|key| (key.id.clone(), name.clone())));
-            if !user.disabled {
-                let caller = directory.user_caller(user);
-                directory.callers.insert(name.clone(), caller);
-            }
+        for (kind, name, body) in documents {
+            directory.update(kind, name, Some(body));
         }
         directory
+    }
+
+    /// Replaces one document, or removes it if `body` is `None`. Built-in policies do not change.
+    pub fn update(&mut self, kind: &str, name: &str, body: Option<&[u8]>) {
+        if kind == POLICY && BUILT_IN.iter().any(|(built_in, _)| *built_in == name) {
+            return;
+        }
+        self.remove(kind, name);
+        let subject = format!("cannot read {kind} {name}: ");
+        self.problems.retain(|known| !known.starts_with(&subject));
+        if let Some(Err(problem)) = body.map(|body| self.add(kind, name, body)) {
+            self.problems.push(subject + &problem);
+            self.problems.sort();
+        }
+    }
+
+    fn remove(&mut self, kind: &str, name: &str) {
+        match kind {
+            ACCOUNT if name == ROOT_ACCOUNT => {
+                self.accounts.insert(name.to_owned(), root_account());
+            }
+            ACCOUNT => drop(self.accounts.remove(name)),
+            USER => {
+                let keys = self.users.remove(name).map(|user| user.keys);
+                for key in keys.unwrap_or_default() {
+                    // The key's id may have been given to another user since.
+                    if self.key_users.get(&key.id).is_some_and(|user| user == name) {
+                        self.key_users.remove(&key.id);
+                    }
+                }
+            }
+            GROUP => drop(self.groups.remove(name)),
+            OIDC_PROVIDER => drop(self.providers.remove(name)),
+            POLICY => drop(self.policies.remove(name)),
+            ROLE => {
+                self.roles.remove(name);
+                self.trust.remove(name);
+            }
+            _ => {}
+        }
     }
 
     fn add(&mut self, kind: &str, name: &str, body: &[u8]) -> Result<(), String> {
@@ -136,7 +164,16 @@ impl Directory {
         }
         match kind {
             ACCOUNT => insert(&mut self.accounts, name, body),
-            USER => insert(&mut self.users, name, body),
+            USER => {
+                let user: User = serde_json::from_slice(body).map_err(|e| e.to_string())?;
+                let keys = user
+                    .keys
+                    .iter()
+                    .map(|key| (key.id.clone(), name.to_owned()));
+                self.key_users.extend(keys);
+                self.users.insert(name.to_owned(), user);
+                Ok(())
+            }
             GROUP => insert(&mut self.groups, name, body),
             OIDC_PROVIDER => insert(&mut self.providers, name, body),
             POLICY => self.add_policy(
@@ -222,7 +259,8 @@ impl Directory {
 
     /// The named user as a caller, unless it is missing or disabled.
     pub fn caller(&self, user: &str) -> Option<Caller> {
-        self.callers.get(user).cloned()
+        let user = self.users.get(user).filter(|user| !user.disabled)?;
+        Some(self.user_caller(user))
     }
 
     /// The account `id`. The root account always exists.

@@ -5,6 +5,7 @@ mod decisions;
 mod model;
 mod parsing;
 mod sessions;
+mod updates;
 
 use std::collections::BTreeMap;
 
