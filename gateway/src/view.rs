@@ -13,11 +13,11 @@ use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::document::Documents;
 use enfilade_cluster::api::error::MetadataError;
 use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::root::RootView;
+use enfilade_cluster::api::root::{Bucket, RootView};
 use enfilade_cluster::client::documents::DocumentCache;
 use enfilade_cluster::env::Env;
 use enfilade_cluster::workers::Supervisor;
-use enfilade_placement::{Epoch, Volume, VolumeId, VolumeState};
+use enfilade_placement::{BucketId, Epoch, Volume, VolumeId, VolumeState};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -47,6 +47,7 @@ struct Shared {
     /// The send time of the latest request that confirmed the view.
     confirmed: watch::Sender<Option<Duration>>,
     volumes: Mutex<VolumeCache>,
+    bucket_names: Mutex<BucketNames>,
 }
 
 impl View {
@@ -56,6 +57,7 @@ impl View {
     pub fn start(settings: ViewSettings, env: Env, metadata: Arc<dyn MetadataClient>) -> Arc<Self> {
         let shared = Arc::new(Shared {
             volumes: Mutex::new(VolumeCache::new(settings.volumes_max)),
+            bucket_names: Mutex::default(),
             documents: DocumentCache::new(Arc::clone(&metadata)),
             settings,
             env,
@@ -135,6 +137,12 @@ impl View {
         Ok(self.root())
     }
 
+    /// Looks up a bucket by id in the last known root state.
+    pub(crate) fn bucket(&self, id: BucketId) -> Option<Bucket> {
+        let root = self.root();
+        self.shared.bucket_names.lock().find(&root, id).cloned()
+    }
+
     /// Looks up a volume; `None` if it never existed or is retired.
     ///
     /// # Errors
@@ -188,7 +196,7 @@ impl Shared {
     /// Requests a root state newer than `since`, and applies the response.
     async fn ask(&self, since: u64, wait: Duration) -> Result<(), MetadataError> {
         let asked = self.env.clock.now();
-        let heard = Arc::new(self.metadata.watch(since, wait).await?);
+        let heard = self.metadata.watch_shared(since, wait).await?;
         let order = |root: &RootView| (root.incarnation, root.revision);
         // Every document change raises the revision. Documents are published first, so that no
         // request sees a bucket without its policy, or a confirmed view with a revoked key.
@@ -230,6 +238,25 @@ async fn follow(shared: Arc<Shared>) {
             tracing::warn!(%error, "failed to refresh the cluster view; retrying");
             shared.env.clock.sleep(shared.settings.retry).await;
         }
+    }
+}
+
+/// The names of the buckets that were looked up by id. Only the first lookup scans the view.
+#[derive(Default)]
+struct BucketNames(HashMap<BucketId, String>);
+
+impl BucketNames {
+    fn find<'a>(&mut self, root: &'a RootView, id: BucketId) -> Option<&'a Bucket> {
+        if let Some(name) = self.0.get(&id) {
+            // A bucket is never renamed, but its name may be reused.
+            return root.buckets.get(name).filter(|bucket| bucket.id == id);
+        }
+        let bucket = root.buckets.values().find(|bucket| bucket.id == id)?;
+        if self.0.len() >= 2 * root.buckets.len() {
+            self.0.clear();
+        }
+        self.0.insert(id, bucket.name.clone());
+        Some(bucket)
     }
 }
 
@@ -305,6 +332,30 @@ mod tests {
             assert!(remembered.young.len() + remembered.old.len() <= 8);
         }
         assert!(remembered.get(VolumeId::new(50)).is_none());
+    }
+
+    #[test]
+    fn a_bucket_is_not_found_through_a_reused_name_and_names_are_bounded() {
+        let (mut root, mut names) = (RootView::default(), BucketNames::default());
+        for number in 1..20 {
+            let bucket = Bucket {
+                id: BucketId::new(number),
+                name: "reused".to_owned(),
+                owner: String::new(),
+                created_ms: 0,
+                revision: 1,
+                versioning: enfilade_cluster::api::command::Versioning::Off,
+                deleting: false,
+                etag: Default::default(),
+                pending: None,
+            };
+            root.buckets.insert(bucket.name.clone(), bucket.clone());
+            assert_eq!(names.find(&root, BucketId::new(number - 1)), None);
+            for _ in 0..2 {
+                assert_eq!(names.find(&root, bucket.id), Some(&bucket));
+            }
+            assert!((1..=2).contains(&names.0.len()));
+        }
     }
 
     #[test]

@@ -84,10 +84,10 @@ impl Monitor {
 
     async fn ask(&self, metadata: &dyn MetadataClient) {
         let sent = self.env.clock.now();
-        if let Ok(view) = metadata.watch(0, Duration::ZERO).await {
+        if let Ok(view) = metadata.watch_shared(0, Duration::ZERO).await {
             let mut state = self.state.lock();
             state.confirmed = state.confirmed.max(Some(sent));
-            state.view = Arc::new(view);
+            state.view = view;
         }
     }
 

@@ -108,8 +108,7 @@ impl Drainer {
 }
 
 pub(super) fn find_bucket(backend: &Backend, id: BucketId) -> Option<Bucket> {
-    let root = backend.view.root();
-    root.buckets.values().find(|one| one.id == id).cloned()
+    backend.view.bucket(id)
 }
 
 /// The rules of a bucket; none if it has no configuration.

@@ -30,6 +30,8 @@ pub(crate) struct ConfigCache(RwLock<Entries>);
 struct Entries {
     /// The revision of the snapshot against which `parsed` was last pruned.
     pruned: u64,
+    /// The number of documents parsed since then.
+    added: usize,
     parsed: HashMap<(DocumentKey, TypeId), Entry>,
 }
 
@@ -57,7 +59,10 @@ impl ConfigCache {
         }
         let parsed = Arc::new(T::parse(&document.body)?);
         let mut entries = self.0.write();
-        if entries.pruned < documents.revision() {
+        entries.added += 1;
+        // Pruning visits all entries, so it waits until half of them are new.
+        if entries.pruned < documents.revision() && entries.added > entries.parsed.len() / 2 {
+            entries.added = 0;
             entries.pruned = documents.revision();
             entries
                 .parsed
@@ -151,5 +156,47 @@ impl Backend {
         let outcome = outcome.map_err(errors::metadata)?;
         self.root().await?;
         outcome.map(|_| ()).map_err(errors::root_refusal)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use enfilade_cluster::api::document::Document;
+    use enfilade_placement::BucketId;
+
+    use super::*;
+
+    struct Empty;
+
+    impl BucketConfig for Empty {
+        const KIND: &'static str = "empty";
+
+        fn parse(_: &[u8]) -> Result<Self, String> {
+            Ok(Self)
+        }
+    }
+
+    #[test]
+    fn pruning_is_rare_and_bounds_the_entries_of_deleted_documents() {
+        const LIVE: u64 = 64;
+        let key = |number| DocumentKey::bucket(BucketId::new(number), Empty::KIND);
+        let (cache, mut prunings) = (ConfigCache::default(), 0);
+        for newest in LIVE..LIVE + 640 {
+            let document = |revision| {
+                let body = Bytes::new();
+                (key(revision), Document { revision, body })
+            };
+            let documents = (newest - LIVE + 1..=newest).map(document).collect();
+            assert!(
+                cache
+                    .get::<Empty>(&documents, key(newest))
+                    .unwrap()
+                    .is_some()
+            );
+            let entries = cache.0.read();
+            prunings += u32::from(entries.pruned == newest);
+            assert!(entries.parsed.len() as u64 <= 2 * LIVE + 2);
+        }
+        assert!(prunings < 20, "{prunings}");
     }
 }

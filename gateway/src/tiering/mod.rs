@@ -97,12 +97,11 @@ async fn fetch(
 
 /// The bucket with this id; `None` if it was deleted.
 async fn find_bucket(backend: &Backend, id: BucketId) -> Result<Option<Bucket>, MetadataError> {
-    let has_id = |bucket: &&Bucket| bucket.id == id;
-    if let Some(bucket) = backend.view.root().buckets.values().find(has_id) {
-        return Ok(Some(bucket.clone()));
+    if let Some(bucket) = backend.view.bucket(id) {
+        return Ok(Some(bucket));
     }
-    let root = backend.view.refresh().await?;
-    Ok(root.buckets.values().find(has_id).cloned())
+    backend.view.refresh().await?;
+    Ok(backend.view.bucket(id))
 }
 
 /// A version's copy on `tier` in the given state.

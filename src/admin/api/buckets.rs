@@ -60,7 +60,7 @@ async fn access(Param(name): Param<String>, cluster: Cluster) -> Reply<model::Bu
 
 async fn usage(Param(name): Param<String>, cluster: Cluster) -> Reply<model::BucketUsage> {
     let usage = async {
-        let bucket = bucket_id(&cluster.view().await?, &name)?;
+        let bucket = bucket_id(&*cluster.view().await?, &name)?;
         Ok::<_, AdminError>(cluster.metadata.usage(bucket).await?)
     };
     let usage = timeout(FACTS_TIMEOUT, usage).await??;
@@ -83,7 +83,7 @@ async fn list_extents(
     Json(request): Json<model::extents::ExtentsRequest>,
 ) -> Reply<model::extents::Page> {
     let page = async {
-        let bucket = bucket_id(&cluster.view().await?, &name)?;
+        let bucket = bucket_id(&*cluster.view().await?, &name)?;
         Ok(Json(
             extents::page(cluster.metadata.as_ref(), bucket, request).await?,
         ))

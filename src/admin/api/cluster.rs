@@ -68,8 +68,8 @@ async fn token(State(admin): State<Arc<Admin>>) -> Json<model::TokenText> {
 }
 
 async fn tls(cluster: Cluster) -> Reply<Progress> {
-    let topology = cluster.view().await?.topology;
-    progress(&*cluster.documents().await?, &topology)
+    let view = cluster.view().await?;
+    progress(&*cluster.documents().await?, &view.topology)
 }
 
 async fn switch_tls(cluster: Cluster, Json(request): Json<SwitchTls>) -> Reply<Progress> {

@@ -129,8 +129,8 @@ impl FromRequestParts<Arc<Admin>> for Cluster {
 
 impl Cluster {
     /// Reads the current root state.
-    pub(super) async fn view(&self) -> Result<RootView, AdminError> {
-        Ok(self.metadata.watch(0, Duration::ZERO).await?)
+    pub(super) async fn view(&self) -> Result<Arc<RootView>, AdminError> {
+        Ok(self.metadata.watch_shared(0, Duration::ZERO).await?)
     }
 
     /// Fails with 409 until the cluster is at feature level 2.

@@ -40,7 +40,7 @@ async fn export(cluster: Cluster, RawBody(body): RawBody) -> Result<Response, Ad
 }
 
 async fn progress(cluster: Cluster) -> Reply<Recovery> {
-    Ok(Json(status::recovery(&cluster.view().await?)))
+    Ok(Json(status::recovery(&*cluster.view().await?)))
 }
 
 /// Lists blobs on drives that no record references.
@@ -84,7 +84,7 @@ async fn finish(cluster: Cluster, Json(request): Json<FinishRequest>) -> Reply<R
 async fn inventory(cluster: &Cluster) -> Result<Inventory, AdminError> {
     let nodes = Arc::clone(cluster.admin.nodes.get().ok_or(Starting)?);
     Ok(Inventory {
-        view: cluster.view().await?,
+        view: Arc::unwrap_or_clone(cluster.view().await?),
         metadata: Arc::clone(&cluster.metadata),
         nodes,
     })

@@ -102,7 +102,7 @@ async fn set(
     Json(mut request): Json<SetReplication>,
 ) -> Reply<ReplicationStatus> {
     cluster.require_level_2("replication").await?;
-    let bucket = bucket_id(&cluster.view().await?, &name)?;
+    let bucket = bucket_id(&*cluster.view().await?, &name)?;
     let documents = cluster.documents().await?;
     let mut rules = Rules(Vec::new());
     request.remotes.sort_unstable();
@@ -146,7 +146,7 @@ async fn backfill(
     Json(request): Json<BackfillRequest>,
 ) -> Reply<JobReport> {
     let spec = JobSpec::Backfill {
-        bucket: bucket_id(&cluster.view().await?, &name)?,
+        bucket: bucket_id(&*cluster.view().await?, &name)?,
         recheck: request.recheck,
         dry_run: request.dry_run,
     };

@@ -51,7 +51,7 @@ async fn change(
 ) -> Reply<model::RulesChanged> {
     cluster.require_level_2("tiering").await?;
     let (name, prefix) = request.change.target();
-    let bucket = bucket_id(&timeout(FACTS_TIMEOUT, cluster.view()).await??, name)?;
+    let bucket = bucket_id(&*timeout(FACTS_TIMEOUT, cluster.view()).await??, name)?;
     let changed = |documents: &Documents| {
         let mut policy = policy(documents, name, bucket)?;
         apply(&mut policy, &request.change, documents)?;

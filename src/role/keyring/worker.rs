@@ -103,13 +103,13 @@ impl Custodian {
     async fn await_change(&self, step: &Step, timeout: Duration) {
         self.env.clock.sleep(PAUSE).await;
         // The next step reports a failure.
-        let _ = self.metadata.watch(step.revision, timeout).await;
+        let _ = self.metadata.watch_shared(step.revision, timeout).await;
     }
 
     /// Fetches missing keys, generates one if that is due, and updates the manifest.
     pub(super) async fn step(&self) -> Result<Step> {
         let mut progress = self.progress.lock().await;
-        let view = self.metadata.watch(0, Duration::ZERO).await?;
+        let view = self.metadata.watch_shared(0, Duration::ZERO).await?;
         if view.level < Level::SECOND.get() {
             return Ok(Step {
                 revision: view.revision,

@@ -100,7 +100,11 @@ impl Follower {
 
     async fn pass(&mut self) -> Result<()> {
         let wait = if self.idle { IDLE_WAIT } else { Duration::ZERO };
-        let view = self.admin.metadata()?.watch(self.revision, wait).await?;
+        let view = self
+            .admin
+            .metadata()?
+            .watch_shared(self.revision, wait)
+            .await?;
         self.revision = view.revision;
         let admin = Arc::clone(&self.admin);
         let cache = admin.documents()?;

@@ -22,6 +22,7 @@ use tokio::time::timeout;
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json};
 use super::routes::Routes;
+use crate::admin::health::FACTS_TIMEOUT;
 use crate::admin::model::identity::Name;
 
 /// The kind of an empty document that every edit of identities rewrites, expecting the revision
@@ -45,6 +46,7 @@ pub(super) fn routes() -> Routes {
 
 /// Edits to one snapshot of the identities.
 struct Transaction<'a> {
+    view: &'a RootView,
     documents: &'a Documents,
     directory: &'a Directory,
     edits: Vec<DocumentEdit>,
@@ -71,7 +73,7 @@ impl Transaction<'_> {
 
     /// Checks that a new user or role of `account` would not inherit what the account's policies
     /// grant to an earlier one of that name. Grants of other accounts have no effect by themselves.
-    fn check_ungranted(&self, view: &RootView, account: &str, arn: &str) -> Result<(), AdminError> {
+    fn check_ungranted(&self, account: &str, arn: &str) -> Result<(), AdminError> {
         let grants = |text: &str, kind| Policy::parse(text, kind).is_ok_and(|p| p.grants_to(arn));
         let conflict = |policy: String| {
             Err(AdminError::conflict(format!(
@@ -84,12 +86,14 @@ impl Transaction<'_> {
                 return conflict(format!("the trust policy of role {}", role.name));
             }
         }
-        for bucket in view.buckets.values() {
-            let owner = bucket.owner.strip_prefix("account:");
-            let key = DocumentKey::bucket(bucket.id, "policy");
-            if owner.unwrap_or(ROOT_ACCOUNT) == account
-                && let Some(policy) = self.documents.get(&key)
-                && grants(&String::from_utf8_lossy(&policy.body), PolicyKind::Bucket)
+        for (id, policy) in self.documents.of_buckets("policy") {
+            if grants(&String::from_utf8_lossy(&policy.body), PolicyKind::Bucket)
+                && let Some(bucket) = self.view.buckets.values().find(|bucket| bucket.id == id)
+                && bucket
+                    .owner
+                    .strip_prefix("account:")
+                    .unwrap_or(ROOT_ACCOUNT)
+                    == account
             {
                 return conflict(format!("the policy of bucket {}", bucket.name));
             }
@@ -137,12 +141,15 @@ async fn edit<T>(
         loop {
             let documents = cluster.documents().await?;
             let directory = admin.identities.directory(&documents);
+            // Read second, so that it has the bucket of each document, unless that was deleted.
+            let view = timeout(FACTS_TIMEOUT, cluster.view()).await??;
             let guard = DocumentKey::cluster(GUARD, "");
             let revision = documents
                 .get(&guard)
                 .map_or(0, |document| document.revision);
             let edits = vec![DocumentEdit::put(guard, "{}").expecting(revision)];
             let mut transaction = Transaction {
+                view: &view,
                 documents: &documents,
                 directory: &directory,
                 edits,

@@ -96,7 +96,8 @@ async fn add(cluster: Cluster, Json(new): Json<model::AddPolicy>) -> Reply<model
     let document = document.trim_start_matches('\u{feff}');
     edit(&cluster, |transaction| {
         check_editable(transaction.directory, name)?;
-        if !replace && transaction.exists(POLICY, name) {
+        let exists = transaction.exists(POLICY, name);
+        if exists && !replace {
             let message = format!("policy {name} already exists; pass --replace to change it");
             return Err(AdminError::conflict(message));
         }
@@ -107,7 +108,11 @@ async fn add(cluster: Cluster, Json(new): Json<model::AddPolicy>) -> Reply<model
         Ok(model::Policy {
             name: name.clone(),
             built_in: false,
-            attached_to: holders(transaction.directory, name),
+            // Only an existing policy can be attached, and an attached one cannot be removed.
+            attached_to: match exists {
+                true => holders(transaction.directory, name),
+                false => Vec::new(),
+            },
             document: document.to_owned(),
         })
     })

@@ -3,13 +3,11 @@
 use axum::routing::{get, post};
 use enfilade_iam::directory::{ACCOUNT, ROLE};
 use enfilade_iam::{Policy, PolicyKind, ROOT_ACCOUNT, Role};
-use tokio::time::timeout;
 
 use super::{check, directory, edit, find, unique_id};
 use crate::admin::api::error::{AdminError, Reply};
 use crate::admin::api::extract::{Cluster, Json, Param};
 use crate::admin::api::routes::Routes;
-use crate::admin::health::FACTS_TIMEOUT;
 use crate::admin::model::identity as model;
 
 /// AWS's range for the longest session of a role. The lower end is the default.
@@ -61,7 +59,6 @@ async fn add(cluster: Cluster, Json(new): Json<model::AddRole>) -> Reply<model::
         max_session_s.is_none_or(|s| MAX_SESSION_S.contains(&s)),
         || "max_session_seconds must be between 1 and 12 hours",
     )?;
-    let view = timeout(FACTS_TIMEOUT, cluster.view()).await??;
     edit(&cluster, |transaction| {
         let directory = transaction.directory;
         let mut role = match directory.role(&new.name).filter(|_| new.replace) {
@@ -85,7 +82,7 @@ async fn add(cluster: Cluster, Json(new): Json<model::AddRole>) -> Reply<model::
             || "account cannot change; remove the role and add it again",
         )?;
         if !transaction.exists(ROLE, &role.name) {
-            transaction.check_ungranted(&view, &role.account, &role.arn())?;
+            transaction.check_ungranted(&role.account, &role.arn())?;
         }
         role.trust_policy = new.trust_policy.trim_start_matches('\u{feff}').to_owned();
         role.max_session_s = max_session_s.unwrap_or(role.max_session_s);

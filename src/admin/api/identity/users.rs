@@ -4,14 +4,12 @@ use axum::routing::{get, post};
 use enfilade_cluster::env::Env;
 use enfilade_iam::directory::{ACCOUNT, USER};
 use enfilade_iam::{Account, ROOT_ACCOUNT, User};
-use tokio::time::timeout;
 
 use super::{Transaction, check, directory, edit, find, keys};
 use super::{now_s, random_text, timestamp, unique_id};
 use crate::admin::api::error::{AdminError, Reply};
 use crate::admin::api::extract::{Cluster, Json, Param};
 use crate::admin::api::routes::Routes;
-use crate::admin::health::FACTS_TIMEOUT;
 use crate::admin::model::identity as model;
 
 pub(super) fn routes() -> Routes {
@@ -80,7 +78,6 @@ async fn show(Param(name): Param<String>, cluster: Cluster) -> Reply<model::User
 }
 
 async fn add(cluster: Cluster, Json(new): Json<model::AddUser>) -> Reply<model::IssuedKey> {
-    let view = timeout(FACTS_TIMEOUT, cluster.view()).await??;
     edit(&cluster, |transaction| {
         transaction.check_new(USER, &new.name)?;
         let reserved = ["root", "anonymous"].contains(&new.name.as_str());
@@ -95,7 +92,7 @@ async fn add(cluster: Cluster, Json(new): Json<model::AddUser>) -> Reply<model::
             created_s: now_s(&Env::real()),
             ..User::default()
         };
-        transaction.check_ungranted(&view, &user.account, &user.arn())?;
+        transaction.check_ungranted(&user.account, &user.arn())?;
         let (access_key, secret_key) = (new.access_key.as_deref(), new.secret_key.as_deref());
         keys::issue(transaction, &cluster.admin, user, access_key, secret_key)
     })

@@ -40,7 +40,7 @@ pub(super) async fn one(cluster: &Cluster, remote: &Remote) -> Reply<RemoteJson>
 }
 
 async fn describe_all(cluster: &Cluster, all: Vec<Remote>) -> Result<Vec<RemoteJson>, AdminError> {
-    let us = owner_of(&cluster.view().await?);
+    let us = owner_of(&*cluster.view().await?);
     let partitions = cluster.metadata.work().status().await?;
     let described = stream::iter(all).map(|remote| describe(cluster, remote, &us, &partitions));
     Ok(described.buffered(CHECKS_MAX).collect().await)
