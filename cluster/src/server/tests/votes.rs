@@ -39,7 +39,7 @@ async fn an_old_view_keeps_nobody_from_being_elected() {
             let left = (group, EnclosureId::new(other));
             old.replicas.leftovers.insert(left, IntentId::new(9));
         }
-        cluster.service(id).hear(old);
+        cluster.service(id).hear(old.into());
     }
     cluster.kill(leader).await;
     for group in GROUPS {
@@ -57,7 +57,7 @@ async fn what_only_an_old_view_calls_left_over_is_not_cleared() {
     old.revision = u64::MAX;
     let left = (FIRST, EnclosureId::new(2));
     old.replicas.leftovers.insert(left, IntentId::new(9));
-    cluster.service(2).hear(old);
+    cluster.service(2).hear(old.into());
     cluster.service(2).clear_leftovers().await;
     let groups = cluster.service(2).groups();
     assert!(groups.get(FIRST).is_some());
