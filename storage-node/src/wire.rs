@@ -26,7 +26,7 @@ use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::channel::{Channel, WireError};
-pub(crate) use self::preamble::Preamble;
+pub(crate) use self::preamble::{Preamble, Start};
 use crate::api::error::ShardError;
 use crate::api::read::FragmentFault;
 

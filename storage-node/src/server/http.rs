@@ -26,7 +26,7 @@ use crate::engine::Blocks;
 use crate::host::Lease;
 use crate::wire::{
     APPEND, BlocksHead, Channel, INVENTORY, PROBE, Preamble, READ, REQUEST_HEAD_MAX, RangeHead,
-    WireError, head, status,
+    Start, WireError, head, status,
 };
 
 /// Timeout for receiving and handling a request. The client's own deadline is shorter.
@@ -182,11 +182,11 @@ enum Route {
 impl Route {
     fn of(request: &Preamble<'_>) -> Self {
         match request.start {
-            ["POST", APPEND] => Self::Append,
-            ["POST", READ] => Self::Read,
-            ["POST", INVENTORY] => Self::Inventory,
-            ["POST", PROBE] => Self::Probe,
-            ["POST", _] => Self::Unknown(StatusCode::NOT_FOUND),
+            Start::Request("POST", APPEND) => Self::Append,
+            Start::Request("POST", READ) => Self::Read,
+            Start::Request("POST", INVENTORY) => Self::Inventory,
+            Start::Request("POST", PROBE) => Self::Probe,
+            Start::Request("POST", _) => Self::Unknown(StatusCode::NOT_FOUND),
             _ => Self::Unknown(StatusCode::METHOD_NOT_ALLOWED),
         }
     }

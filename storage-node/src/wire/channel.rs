@@ -33,7 +33,7 @@ pub(crate) enum WireError {
     /// The connection ended before the first byte of a message.
     #[error("the connection was closed: {0}")]
     Closed(io::Error),
-    #[error("the HTTP header exceeds {PREAMBLE_MAX} bytes")]
+    #[error("the HTTP header is too large")]
     Oversized,
     #[error("{0}")]
     Malformed(String),

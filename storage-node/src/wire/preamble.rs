@@ -1,16 +1,26 @@
 //! The start line and header fields of an HTTP/1.1 message.
 //!
-//! The parser accepts only the subset that nodes and their clients send. In particular, it rejects
-//! every way to delimit a body other than one `Content-Length`.
+//! Nodes and their clients delimit a body with one `Content-Length`. Every other way is rejected.
 
 use http::StatusCode;
 
 use super::WireError;
 
+/// The maximum number of header fields. Nodes and their clients send at most four.
+const FIELDS_MAX: usize = 32;
+
+/// The start line of a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Start<'a> {
+    /// The method and the path.
+    Request(&'a str, &'a str),
+    /// The status.
+    Response(u16),
+}
+
 /// The parts of an HTTP header that the shard service uses.
 pub(crate) struct Preamble<'a> {
-    /// The method and path of a request, or the version and status of a response.
-    pub(crate) start: [&'a str; 2],
+    pub(crate) start: Start<'a>,
     /// The value of `Authorization`; empty if there is none.
     pub(crate) authorization: &'a [u8],
     /// Whether the connection ends after this call.
@@ -26,34 +36,40 @@ fn malformed(part: &str) -> WireError {
 impl<'a> Preamble<'a> {
     /// Parses the lines that precede a body.
     pub(super) fn parse(text: &'a [u8]) -> Result<Self, WireError> {
-        let mut lines = text
-            .split(|byte| *byte == b'\n')
-            .map(<[u8]>::trim_ascii_end);
-        let start = lines.next().and_then(|line| str::from_utf8(line).ok());
-        let mut words = start.unwrap_or_default().splitn(3, ' ');
-        let words: [&str; 3] = std::array::from_fn(|_| words.next().unwrap_or_default());
-        let mut closes = match words {
-            ["HTTP/1.1", _, _] | [_, _, "HTTP/1.1"] => false,
-            ["HTTP/1.0", _, _] | [_, _, "HTTP/1.0"] => true,
-            _ => return Err(malformed("start line")),
+        let mut fields = [httparse::EMPTY_HEADER; FIELDS_MAX];
+        let (parsed, start, version, fields) = if text.starts_with(b"HTTP/") {
+            let mut response = httparse::Response::new(&mut fields);
+            let parsed = response.parse(text);
+            let start = response.code.map(Start::Response);
+            (parsed, start, response.version, response.headers)
+        } else {
+            let mut request = httparse::Request::new(&mut fields);
+            let parsed = request.parse(text);
+            let start = request.method.zip(request.path);
+            let start = start.map(|(method, path)| Start::Request(method, path));
+            (parsed, start, request.version, request.headers)
         };
-        let (mut authorization, mut length) = (None, None);
-        for line in lines.take_while(|line| !line.is_empty()) {
-            let (name, value) = field(line).ok_or_else(|| malformed("header field"))?;
-            if name.eq_ignore_ascii_case(b"content-length") {
+        let start = match (parsed, start) {
+            (Ok(httparse::Status::Complete(_)), Some(start)) => start,
+            (Err(httparse::Error::TooManyHeaders), _) => return Err(WireError::Oversized),
+            _ => return Err(malformed("header")),
+        };
+        let (mut authorization, mut length, mut closes) = (None, None, version != Some(1));
+        for &httparse::Header { name, value } in &*fields {
+            if name.eq_ignore_ascii_case("content-length") {
                 let value = number(value).filter(|_| length.is_none());
                 length = Some(value.ok_or_else(|| malformed("Content-Length"))?);
-            } else if name.eq_ignore_ascii_case(b"authorization") {
+            } else if name.eq_ignore_ascii_case("authorization") {
                 authorization.get_or_insert(value);
-            } else if name.eq_ignore_ascii_case(b"connection") {
+            } else if name.eq_ignore_ascii_case("connection") {
                 let mut options = value.split(|byte| *byte == b',');
                 closes |= options.any(|option| option.trim_ascii().eq_ignore_ascii_case(b"close"));
-            } else if name.eq_ignore_ascii_case(b"transfer-encoding") {
+            } else if name.eq_ignore_ascii_case("transfer-encoding") {
                 return Err(malformed("Transfer-Encoding"));
             }
         }
         Ok(Self {
-            start: [words[0], words[1]],
+            start,
             authorization: authorization.unwrap_or_default(),
             closes,
             length: length.unwrap_or(0),
@@ -62,15 +78,11 @@ impl<'a> Preamble<'a> {
 
     /// The status of a response.
     pub(crate) fn status(&self) -> Result<StatusCode, WireError> {
-        StatusCode::from_bytes(self.start[1].as_bytes()).map_err(|_| malformed("status"))
+        match self.start {
+            Start::Response(code) => StatusCode::from_u16(code).map_err(|_| malformed("status")),
+            Start::Request(..) => Err(malformed("response")),
+        }
     }
-}
-
-/// Splits a header field into its name and value.
-fn field(line: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (name, rest) = line.split_at(line.iter().position(|byte| *byte == b':')?);
-    let valid = !name.is_empty() && name.iter().all(u8::is_ascii_graphic);
-    valid.then(|| (name, rest[1..].trim_ascii()))
 }
 
 fn number(digits: &[u8]) -> Option<usize> {

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use tokio::io::ReadBuf;
 
 use super::*;
-use crate::wire::head;
+use crate::wire::{Start, head};
 
 /// A peer that delivers its input in pieces, and records how the channel reads and writes.
 #[derive(Default)]
@@ -92,7 +92,7 @@ async fn messages_survive_any_segmentation() {
         let mut receiver = channel(message.repeat(2), piece);
         for skips in [true, false] {
             let request = receiver.receive().await.unwrap();
-            assert_eq!(request.start, ["POST", "/path"]);
+            assert_eq!(request.start, Start::Request("POST", "/path"));
             assert_eq!(request.authorization, b"Bearer a b");
             assert!(!request.closes);
             assert_eq!(receiver.head::<u32>(16).await.unwrap(), 7);
