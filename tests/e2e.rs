@@ -5,12 +5,16 @@
     reason = "what a client does with one subject is one story, told in order"
 )]
 
+#[path = "e2e/bench.rs"]
+mod bench;
 #[path = "e2e/buckets.rs"]
 mod buckets;
 #[path = "e2e/cluster.rs"]
 mod cluster;
 #[path = "e2e/connector.rs"]
 mod connector;
+#[path = "e2e/coverage.rs"]
+mod coverage;
 #[path = "e2e/drives.rs"]
 mod drives;
 #[path = "e2e/faults.rs"]
@@ -158,6 +162,16 @@ async fn a_cluster_grows_shrinks_and_repairs_itself_in_one_process() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_grows_shrinks_and_repairs_itself_in_many_processes() {
     growth::and_shrinkage_and_repair(&["--processes"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writers_reach_most_of_48_drives() {
+    coverage::of_48_drives().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writers_reach_the_drives_of_added_enclosures() {
+    coverage::of_added_enclosures().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -84,11 +84,14 @@ pub enum ChooseError {
 }
 
 /// A drive that may become a member.
-struct Candidate {
-    drive: DriveId,
-    enclosure: EnclosureId,
+#[derive(Debug, Clone)]
+pub(crate) struct Candidate {
+    pub(crate) drive: DriveId,
+    pub(crate) enclosure: EnclosureId,
     chain: ChainId,
-    capacity: u64,
+    pub(crate) capacity: u64,
+    /// Among drives with equal spread, only those with the lowest value are sampled.
+    pub(crate) load: (u64, u64),
     /// Used and expected bytes, in millionths of the capacity.
     fullness: u128,
 }
@@ -107,7 +110,16 @@ pub fn choose(
     profile: Profile,
     seed: u64,
 ) -> Result<Choice, ChooseError> {
-    let mut candidates = candidates(topology, fill);
+    choose_among(topology, candidates(topology, fill), profile, seed)
+}
+
+/// Chooses the members of a new volume from `candidates`.
+pub(crate) fn choose_among(
+    topology: &Topology,
+    mut candidates: Vec<Candidate>,
+    profile: Profile,
+    seed: u64,
+) -> Result<Choice, ChooseError> {
     let (usable, needed) = (candidates.len(), profile.ack_floor());
     if usable < needed {
         return Err(ChooseError::TooFewDrives { usable, needed });
@@ -129,7 +141,7 @@ pub fn choose(
 }
 
 /// The drives that may take a member, in the order of their ids.
-fn candidates(topology: &Topology, fill: &Fill) -> Vec<Candidate> {
+pub(crate) fn candidates(topology: &Topology, fill: &Fill) -> Vec<Candidate> {
     let drives = topology.drives.values();
     let mut candidates: Vec<Candidate> = drives
         .filter(|drive| drive.capacity > 0 && topology.takes_volumes(drive.id))
@@ -141,6 +153,7 @@ fn candidates(topology: &Topology, fill: &Fill) -> Vec<Candidate> {
                 enclosure: enclosure.id,
                 chain: enclosure.chain,
                 capacity: drive.capacity,
+                load: (0, 0),
                 fullness: 0,
             })
         })
@@ -155,12 +168,15 @@ fn candidates(topology: &Topology, fill: &Fill) -> Vec<Candidate> {
     candidates
 }
 
-/// The indices of the candidates that give the best spread.
+/// The indices of the candidates that give the best spread and, among those, have the least load.
 fn best_spread(candidates: &[Candidate], tally: &Tally) -> Vec<usize> {
     let mut best = Vec::new();
-    let mut least = (usize::MAX, usize::MAX);
+    let mut least = ((usize::MAX, usize::MAX), (0, 0));
     for (index, candidate) in candidates.iter().enumerate() {
-        let rank = tally.rank(candidate.enclosure, candidate.chain);
+        let rank = (
+            tally.rank(candidate.enclosure, candidate.chain),
+            candidate.load,
+        );
         if rank < least {
             least = rank;
             best.clear();

@@ -9,6 +9,7 @@
 
 pub(crate) mod bound;
 pub mod choose;
+pub mod coverage;
 pub mod durability;
 pub mod health;
 pub mod ids;

@@ -30,7 +30,7 @@ struct InitConfig {
     /// The shard size at which a volume is sealed.
     #[serde(default)]
     volume_target: Option<Capacity>,
-    /// The number of volumes kept open.
+    /// A fixed number of open volumes. By default, their number follows the number of drives.
     #[serde(default)]
     open_volumes: Option<u32>,
     /// The token file, created if missing. Every node needs a copy.
@@ -76,6 +76,12 @@ pub(crate) async fn run(args: InitArgs) -> Result<()> {
             token
         }
     };
+    if config.open_volumes == Some(OPEN_VOLUMES) {
+        tracing::warn!(
+            "open_volumes = {OPEN_VOLUMES} is the default, with which the number of open volumes \
+             follows the number of drives; set another value to fix the number"
+        );
+    }
     let born = !config.replicas.is_empty();
     if born {
         begin(&config).await?;

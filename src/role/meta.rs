@@ -23,8 +23,8 @@ use crate::admin::model;
 use crate::credentials::Token;
 use crate::role::identity;
 
-/// The default number of open volumes: two for each of two busy gateways.
-pub(crate) const OPEN_VOLUMES: u32 = 4;
+/// The default of `open_volumes`, with which their number follows the number of drives.
+pub(crate) const OPEN_VOLUMES: u32 = enfilade_cluster::api::root::AUTOMATIC_OPEN_VOLUMES;
 
 /// A running metadata service.
 pub(crate) struct Meta {

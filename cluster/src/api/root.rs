@@ -402,6 +402,10 @@ impl RootCommand {
     }
 }
 
+/// The default of [`BootstrapParams::open_volumes`]. With this value the number of open volumes
+/// follows the number of drives, and is at least this. Any other value fixes the number.
+pub const AUTOMATIC_OPEN_VOLUMES: u32 = 4;
+
 /// The parameters with which a cluster is bootstrapped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BootstrapParams {
@@ -411,7 +415,7 @@ pub struct BootstrapParams {
     pub profile: Profile,
     /// Bytes of a shard at which its volume is sealed.
     pub volume_target: u64,
-    /// How many volumes are kept open for each profile.
+    /// How many volumes are kept open for each profile; see [`AUTOMATIC_OPEN_VOLUMES`].
     pub open_volumes: u32,
     /// The enclosures that hold the first partition's replicas.
     pub replicas: Vec<EnclosureId>,
@@ -604,7 +608,7 @@ pub struct RootView {
     pub profile: Option<Profile>,
     /// Bytes of a shard at which its volume is sealed.
     pub volume_target: u64,
-    /// How many volumes are kept open for each profile.
+    /// How many volumes are kept open for each profile; see [`AUTOMATIC_OPEN_VOLUMES`].
     pub open_volumes: u32,
     /// Chains, enclosures, drives.
     pub topology: Topology,

@@ -102,8 +102,11 @@ struct Derived {
     short_of_space: Memo<u64, bool>,
     replica_changes: Memo<u64, Vec<RootCommand>>,
     /// Also depends on the groups that this process leads.
-    transfers: Memo<(u64, BTreeSet<PartitionId>), Vec<(PartitionId, EnclosureId)>>,
+    transfers: Memo<(u64, BTreeSet<PartitionId>), Vec<Transfer>>,
 }
+
+/// A group, and the replica that should lead it instead of this one.
+type Transfer = (PartitionId, EnclosureId);
 
 /// Runs the control loop until the service stops.
 pub(super) async fn run(service: MetadataService, state: Arc<Mutex<ControlLoop>>) {

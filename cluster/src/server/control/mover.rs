@@ -24,6 +24,7 @@ use self::survey::{DamageLookup, Survey, SurveyInput};
 pub(crate) use self::survey::{PAGE, Pages};
 
 use super::planner::LatestHeartbeats;
+use super::volumes::Underfilled;
 use crate::api::moves::{Intent, MoveOrder, PlanNote, Reason, Stage};
 use crate::api::root::{RootCommand, RootView};
 use crate::env;
@@ -51,6 +52,8 @@ pub(crate) struct MoveScheduler {
     put_off: bool,
     /// Sealed volumes that are less than half full.
     underfilled: Vec<Volume>,
+    /// Whether the table has reached twice its ideal size.
+    table_is_large: bool,
     /// The time and root revision at which the last plan was requested.
     planned: Option<(Duration, u64)>,
 }
@@ -128,6 +131,7 @@ impl MoveScheduler {
                 Ok(Ok(survey)) => {
                     survey.show();
                     self.incomplete = survey.incomplete;
+                    self.table_is_large = survey.table_is_large();
                     self.underfilled = survey.underfilled;
                     self.absent.see(&survey.holds);
                     commands.extend(self.take_up(scene, made_for, survey.plan));
@@ -160,10 +164,13 @@ impl MoveScheduler {
 
     /// Sealed volumes that may be reopened instead of opening new ones (PROTOCOLS 14). Empty while
     /// moves are queued, because those may move these volumes or fill their drives.
-    pub(super) fn underfilled(&self) -> &[Volume] {
-        match self.queue.is_empty() {
-            true => &self.underfilled,
-            false => &[],
+    pub(super) fn underfilled(&self) -> Underfilled<'_> {
+        Underfilled {
+            volumes: match self.queue.is_empty() {
+                true => &self.underfilled,
+                false => &[],
+            },
+            table_is_large: self.table_is_large,
         }
     }
 

@@ -4,12 +4,12 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use enfilade_placement::choose::{Choice, Fill, choose, is_below_fill_limit};
+use enfilade_placement::choose::{Fill, choose};
 use enfilade_placement::{
-    Drive, DriveId, DriveState, EnclosureId, EnclosureState, Profile, Topology, Volume, VolumeId,
-    VolumeState,
+    Drive, DriveState, EnclosureId, EnclosureState, Topology, Volume, VolumeId, VolumeState,
 };
 
+use super::openings::{companion, openings};
 use crate::api::heartbeat::Heartbeat;
 use crate::api::root::{RootCommand, RootView};
 
@@ -62,6 +62,8 @@ pub(crate) struct VolumeContext<'a> {
     pub(super) suspended: &'a BTreeMap<VolumeId, Duration>,
     /// Sealed volumes that are less than half full.
     pub(super) underfilled: &'a [Volume],
+    /// Whether the volume table is so large that reopening matters more than even load.
+    pub(super) table_is_large: bool,
     /// Minimum suspension before a volume is resumed.
     pub(super) suspended_min: Duration,
     /// Suspension time after which a volume is sealed.
@@ -82,25 +84,17 @@ pub(crate) fn plan(view: &RootView, situation: &VolumeContext<'_>) -> Vec<RootCo
         doubted,
         topology,
         fill,
+        sizes: VolumeSizes::new(situation.beats),
     };
     let mut commands: Vec<RootCommand> = view
         .volumes
         .values()
         .filter_map(|volume| change(view, situation, &ground, volume))
         .collect();
-    let leaving = |command: &RootCommand| match command {
-        RootCommand::SuspendVolume { volume, .. } | RootCommand::SealVolume { volume, .. } => {
-            Some(*volume)
-        }
-        _ => None,
-    };
-    let leaving: Vec<VolumeId> = commands.iter().filter_map(leaving).collect();
-    let resumed = commands.iter().filter_map(|command| match command {
-        RootCommand::ResumeVolume { volume, .. } => Some(*volume),
-        _ => None,
-    });
-    let resumed: Vec<VolumeId> = resumed.collect();
-    commands.extend(openings(view, situation, ground, (&leaving, &resumed)));
+    let size = |volume: &Volume| ground.sizes.of(volume);
+    commands.extend(companion(view, &commands, size, situation.seed));
+    let opened = openings(view, situation, (&ground.topology, &ground.fill), &commands);
+    commands.extend(opened);
     commands
 }
 
@@ -113,6 +107,7 @@ struct PlacementInput<'a> {
     /// The topology available to new volumes.
     topology: Cow<'a, Topology>,
     fill: Fill,
+    sizes: VolumeSizes,
 }
 
 /// Returns the enclosures that writers should avoid although they are not down yet: those that
@@ -132,7 +127,7 @@ fn doubted(view: &RootView, situation: &VolumeContext<'_>) -> BTreeSet<Enclosure
 }
 
 /// Returns the topology for new volumes, in which draining and doubted drives count as full.
-fn fit<'a>(view: &'a RootView, doubted: &BTreeSet<EnclosureId>) -> Cow<'a, Topology> {
+pub(super) fn fit<'a>(view: &'a RootView, doubted: &BTreeSet<EnclosureId>) -> Cow<'a, Topology> {
     let mut topology = Cow::Borrowed(&view.topology);
     let mut unfit = view.moves.leaving(&view.topology);
     let drives = view.topology.drives.values();
@@ -195,7 +190,7 @@ fn change(
             if any(DriveState::Full) {
                 return Some(seal);
             }
-            (bytes(volume, situation.beats) >= view.volume_target).then_some(seal)
+            (ground.sizes.of(volume) >= view.volume_target).then_some(seal)
         }
         VolumeState::Suspended => {
             let waited = situation.suspended.get(&id).copied().unwrap_or_default();
@@ -211,14 +206,24 @@ fn change(
     }
 }
 
-/// The size of a volume's largest shard, as last reported.
-pub(crate) fn bytes(volume: &Volume, beats: &LatestHeartbeats) -> u64 {
-    let shards = beats.values().flat_map(|(_, beat)| &beat.shards);
-    let heard = shards
-        .filter(|shard| shard.volume == volume.id)
-        .map(|shard| shard.bytes)
-        .max();
-    heard.unwrap_or(0).max(volume.bytes)
+/// The reported size of the largest shard of each unsealed volume.
+pub(crate) struct VolumeSizes(BTreeMap<VolumeId, u64>);
+
+impl VolumeSizes {
+    pub(crate) fn new(beats: &LatestHeartbeats) -> Self {
+        let mut sizes = BTreeMap::new();
+        for shard in beats.values().flat_map(|(_, beat)| &beat.shards) {
+            let size = sizes.entry(shard.volume).or_default();
+            *size = shard.bytes.max(*size);
+        }
+        Self(sizes)
+    }
+
+    /// The size of a volume's largest shard, as last reported.
+    pub(crate) fn of(&self, volume: &Volume) -> u64 {
+        let heard = self.0.get(&volume.id).copied();
+        heard.unwrap_or(0).max(volume.bytes)
+    }
 }
 
 /// Whether a member is permanently lost: its drive failed or its enclosure is marked out.
@@ -256,133 +261,6 @@ fn is_back(view: &RootView, situation: &VolumeContext<'_>, volume: &Volume) -> b
         let epochs_agree = shards.into_iter().all(|shard| shard.epoch <= volume.epoch);
         enclosure.state == EnclosureState::Up && view.topology.is_present(drive) && epochs_agree
     })
-}
-
-/// Placement attempts per iteration to include an idle enclosure. Most attempts succeed, because
-/// its drives carry no load.
-const IDLE_TRIES: u64 = 4;
-
-/// Returns the commands that restore the target number of open volumes and give every enclosure a
-/// share: an added enclosure gets volumes immediately, not only once an open volume fills up.
-/// `leaving` and `resumed` list the volumes that change state in the same iteration.
-fn openings(
-    view: &RootView,
-    situation: &VolumeContext<'_>,
-    ground: PlacementInput<'_>,
-    (leaving, resumed): (&[VolumeId], &[VolumeId]),
-) -> Vec<RootCommand> {
-    let Some(profile) = view.profile else {
-        return Vec::new();
-    };
-    let takes_appends = |volume: &&Volume| {
-        let open = volume.state == VolumeState::Open && !leaving.contains(&volume.id);
-        (open || resumed.contains(&volume.id)) && volume.profile == profile
-    };
-    let open = view.volumes.values().filter(takes_appends).count();
-    let missing = view
-        .open_volumes
-        .saturating_sub(u32::try_from(open).unwrap_or(u32::MAX))
-        .min(situation.new_max);
-    let PlacementInput {
-        topology, mut fill, ..
-    } = ground;
-    let mut old: Vec<&Volume> = situation.underfilled.iter().collect();
-    old.retain(|volume| reopens(view, &topology, &fill, volume));
-    let mut commands = Vec::new();
-    for turn in 0..missing {
-        let seed = situation.seed.wrapping_add(u64::from(turn));
-        let choice = match choose(&topology, &fill, profile, seed) {
-            Ok(choice) => choice,
-            Err(error) => {
-                tracing::debug!(%error, "failed to place a new volume");
-                break;
-            }
-        };
-        // Prefer reopening an equally well spread underfilled volume, to keep the table small.
-        // Reopen at most one per iteration: root may reject it, and writers need open volumes.
-        let as_well = |volume: &&Volume| !volume.violation || choice.violation.is_some();
-        let (members, command) = match old
-            .iter()
-            .position(as_well)
-            .filter(|_| turn == 0)
-            .map(|at| old.remove(at))
-        {
-            Some(Volume {
-                id, epoch, members, ..
-            }) => {
-                let (volume, epoch) = (*id, *epoch);
-                (members.clone(), RootCommand::ResumeVolume { volume, epoch })
-            }
-            None => (choice.members.clone(), opening(profile, choice)),
-        };
-        for drive in members.iter().flatten() {
-            *fill.load.entry(*drive).or_default() += 1;
-        }
-        commands.push(command);
-    }
-    let idle = idle_enclosures(view, &topology);
-    if commands.is_empty() && situation.new_max > 0 && !idle.is_empty() {
-        let choices = (0..IDLE_TRIES).filter_map(|turn| {
-            let seed = situation.seed.wrapping_add(turn);
-            choose(&topology, &fill, profile, seed).ok()
-        });
-        let takes_in = |choice: &Choice| {
-            let mut drives = choice.members.iter().flatten();
-            drives.any(|drive| {
-                let enclosure = view.topology.enclosure_of(*drive);
-                enclosure.is_some_and(|enclosure| idle.contains(&enclosure.id))
-            })
-        };
-        commands.extend(
-            choices
-                .into_iter()
-                .find(takes_in)
-                .map(|choice| opening(profile, choice)),
-        );
-    }
-    commands
-}
-
-/// Whether a sealed volume can be reopened: all members are healthy, have free space and are not
-/// being moved. Root checks for missing data.
-fn reopens(view: &RootView, topology: &Topology, fill: &Fill, volume: &Volume) -> bool {
-    let has_room = |drive: DriveId| {
-        let capacity = topology.drives.get(&drive).map_or(0, |one| one.capacity);
-        topology.takes_volumes(drive) && is_below_fill_limit(fill.used_on(drive), capacity)
-    };
-    let moves = (0..volume.members.len())
-        .filter_map(|member| u8::try_from(member).ok())
-        .any(|member| view.moves.intent(volume.id, member).is_some());
-    let members = volume.members.iter();
-    let well = members.copied().all(|drive| drive.is_some_and(has_room));
-    well && !moves && view.profile == Some(volume.profile) && !view.volumes.contains_key(&volume.id)
-}
-
-fn opening(profile: Profile, choice: Choice) -> RootCommand {
-    RootCommand::OpenVolume {
-        profile,
-        members: choice.members,
-        violation: choice.violation.is_some(),
-    }
-}
-
-/// Returns the enclosures that could host a volume but are in no open or suspended one. Each volume
-/// opened for them removes at least one, which bounds the excess over the target number.
-fn idle_enclosures(view: &RootView, topology: &Topology) -> BTreeSet<EnclosureId> {
-    let takes = |drive: &&Drive| topology.takes_volumes(drive.id);
-    let drives = topology.drives.values().filter(takes);
-    let mut idle: BTreeSet<EnclosureId> = drives.map(|drive| drive.enclosure).collect();
-    for volume in view.volumes.values() {
-        if !matches!(volume.state, VolumeState::Open | VolumeState::Suspended) {
-            continue;
-        }
-        for (_, drive) in volume.present() {
-            if let Some(enclosure) = view.topology.enclosure_of(drive) {
-                idle.remove(&enclosure.id);
-            }
-        }
-    }
-    idle
 }
 
 #[cfg(test)]

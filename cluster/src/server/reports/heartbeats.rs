@@ -1,5 +1,6 @@
 //! Storage node heartbeats, kept in the root leader's memory (PROTOCOLS 23).
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -44,10 +45,10 @@ impl HeartbeatTable {
     /// Updates the unsealed volumes in a response with the sizes that nodes have reported.
     pub(crate) fn measured(&self, mut answer: Answer) -> Answer {
         if let Answer::Volumes(volumes) = &mut answer {
-            let beats = self.0.lock();
+            let sizes = LazyCell::new(|| planner::VolumeSizes::new(&self.0.lock()));
             let grows = |state| !matches!(state, VolumeState::Sealed | VolumeState::Retired);
             for volume in volumes.iter_mut().filter(|one| grows(one.state)) {
-                volume.bytes = planner::bytes(volume, &beats);
+                volume.bytes = sizes.of(volume);
             }
         }
         answer

@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use enfilade_placement::choose::Fill;
+use enfilade_placement::coverage::Coverage;
 use enfilade_placement::liveness::largest_loss;
 use enfilade_placement::plan::{self, Input, Plan};
 use enfilade_placement::{DriveId, Volume, VolumeId, VolumeState};
@@ -15,6 +17,8 @@ use super::MoveContext;
 use super::basis::PlanBasis;
 use crate::api::outlook::MoveForecast;
 use crate::metrics::metrics;
+use crate::server::control::openings;
+use crate::server::control::planner::VolumeSizes;
 
 /// Volumes per page.
 pub(crate) const PAGE: usize = 10_000;
@@ -63,15 +67,13 @@ impl SurveyInput {
         goes_on: impl Fn(&crate::api::moves::Intent) -> bool,
     ) -> Self {
         let view = scene.view;
-        let open = view.volumes.values();
+        let (open, sizes) = (view.volumes.values(), VolumeSizes::new(scene.beats));
         let drives = scene.beats.values().flat_map(|(_, beat)| &beat.drives);
         Self {
             basis,
             outlook: MoveForecast::new(view, goes_on, drives),
             damaged: Arc::clone(&scene.damaged),
-            heard: open
-                .map(|one| (one.id, super::super::planner::bytes(one, scene.beats)))
-                .collect(),
+            heard: open.map(|one| (one.id, sizes.of(one))).collect(),
             seed: scene.seed,
         }
     }
@@ -121,10 +123,11 @@ impl SurveyInput {
             let heard = self.outlook.used(drive);
             heard.max(shards.get(&drive).copied().unwrap_or(0))
         };
+        let open = openings::target(view, &Coverage::new(topology, &Fill::default()));
         Ok(Survey {
             plan,
             volumes,
-            ideal_volumes: bytes.div_ceil(view.volume_target.max(1)) + u64::from(view.open_volumes),
+            ideal_volumes: bytes.div_ceil(view.volume_target.max(1)) + u64::from(open),
             shortfall: largest_loss(topology, used).map_or(0, |short| short.bytes),
             incomplete,
             underfilled: underfilled.into_values().collect(),
@@ -143,6 +146,11 @@ impl SurveyInput {
 }
 
 impl Survey {
+    /// Whether the table has reached twice its ideal size (PROTOCOLS 14).
+    pub(super) const fn table_is_large(&self) -> bool {
+        self.volumes / 2 >= self.ideal_volumes
+    }
+
     /// Publishes the statistics as metrics.
     pub(super) fn show(&self) {
         let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
