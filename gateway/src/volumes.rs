@@ -1,16 +1,22 @@
 //! Selects an open volume for each write, and handles volumes that fail.
 //!
-//! Selection samples two random volumes and takes the one whose members are less loaded (power of
-//! two choices). This balances almost as well as choosing the best and needs no coordination
-//! between gateways. A failed volume or member is avoided for a while, and the volume is reported
-//! so that the root group suspends it for all gateways (PROTOCOLS 14). Reports are rate-limited:
-//! the fault may be in this gateway's own network, and the other gateways need volumes.
+//! Selection compares the next volume in turn with a random one, and takes the one whose members
+//! are less loaded (power of two choices). This balances almost as well as choosing the best and
+//! needs no coordination between gateways.
+//!
+//! A failed volume or member is avoided for a while, and the volume is reported so that the root
+//! group suspends it for all gateways (PROTOCOLS 14). Reports are rate-limited: the fault may be in
+//! this gateway's own network, and the other gateways need volumes.
 
-use std::collections::{BTreeMap, HashMap};
+mod table;
+
+use std::collections::BTreeMap;
 use std::hash::Hash;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use arc_swap::{ArcSwap, Guard};
 use enfilade_cluster::api::root::{RootCommand, RootView};
 use enfilade_cluster::api::{MetadataClient, space};
 use enfilade_cluster::env::Env;
@@ -18,6 +24,8 @@ use enfilade_placement::{DriveId, Generation, Profile, RequestId, Volume, Volume
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
+pub use self::table::Load;
+use self::table::{Basis, Table};
 use crate::tiering::rules::expects_space;
 use crate::view::View;
 
@@ -47,7 +55,13 @@ pub struct Volumes {
     volumes: ExclusionList<VolumeId>,
     /// Keyed by generation, so that a reattached drive is no longer avoided.
     drives: ExclusionList<(DriveId, Generation)>,
-    load: Mutex<HashMap<DriveId, u64>>,
+    /// The number of failures recorded in the exclusion lists.
+    failures: AtomicU64,
+    table: ArcSwap<Table>,
+    /// Held while the table is rebuilt.
+    building: Mutex<()>,
+    /// The position of the next volume in turn.
+    turn: AtomicU64,
     /// The minimum interval between two reports.
     report_interval: Duration,
     reports: Mutex<Reports>,
@@ -63,13 +77,6 @@ struct Reports {
     next: Duration,
 }
 
-/// Counts bytes as in flight to the members of a volume until dropped.
-pub struct Load {
-    volumes: Arc<Volumes>,
-    drives: Vec<DriveId>,
-    bytes: u64,
-}
-
 impl Volumes {
     /// Creates a selector that avoids failed volumes and drives for `shun_time`.
     pub fn new(
@@ -81,7 +88,11 @@ impl Volumes {
         Self {
             volumes: ExclusionList::new(shun_time),
             drives: ExclusionList::new(shun_time),
-            load: Mutex::default(),
+            failures: AtomicU64::new(0),
+            table: ArcSwap::default(),
+            building: Mutex::default(),
+            // Gateways that start together must not all begin with the same volume.
+            turn: AtomicU64::new(env.random.next_u64()),
             // Shorter than the pause before the next attempt, whose failure must be reported.
             report_interval: shun_time / 2,
             reports: Mutex::default(),
@@ -101,7 +112,7 @@ impl Volumes {
         loop {
             let root = Arc::clone(&changes.borrow_and_update());
             if let Some(volume) = self.pick(&root, profile) {
-                return Some(Arc::new(volume.clone()));
+                return Some(volume);
             }
             if self.env.clock.now() >= until {
                 return None;
@@ -155,25 +166,12 @@ impl Volumes {
 
     /// Whether a volume is still open at the same epoch and has not failed recently.
     pub fn still_usable(&self, volume: &Volume) -> bool {
-        let root = self.view.root();
-        let same = |now: &Volume| now.epoch == volume.epoch;
-        root.volumes
-            .get(&volume.id)
-            .is_some_and(|now| same(now) && self.is_usable(&root, now))
+        self.table(&self.view.root()).is_usable(volume)
     }
 
     /// Counts bytes as in flight to the members of a volume.
     pub fn begin(self: &Arc<Self>, volume: &Volume, bytes_per_member: u64) -> Load {
-        let drives: Vec<DriveId> = volume.present().map(|(_, drive)| drive).collect();
-        let mut load = self.load.lock();
-        for drive in &drives {
-            *load.entry(*drive).or_default() += bytes_per_member;
-        }
-        Load {
-            volumes: Arc::clone(self),
-            drives,
-            bytes: bytes_per_member,
-        }
+        self.table.load().begin(volume.id, bytes_per_member)
     }
 
     /// Records a failed append. Avoids the faulty volume and drive for a while, and reports the
@@ -181,13 +179,11 @@ impl Volumes {
     pub fn failed(&self, volume: &Volume, drive: Option<DriveId>, fault: Fault) {
         let now = self.env.clock.now();
         let known = self.volumes.add(volume.id, now);
-        if fault == Fault::Closed {
-            return;
-        }
-        if let Some(drive) = drive {
+        if let Some(drive) = drive.filter(|_| fault != Fault::Closed) {
             let attached = attached(&self.view.root(), drive);
             self.drives.add(attached, now);
         }
+        self.failures.fetch_add(1, Ordering::AcqRel);
         if fault == Fault::Member && !known {
             self.report(volume, drive, now);
         }
@@ -225,21 +221,38 @@ impl Volumes {
         });
     }
 
-    fn pick<'a>(&self, root: &'a RootView, profile: Profile) -> Option<&'a Volume> {
-        let usable = |volume: &&Volume| volume.profile == profile && self.is_usable(root, volume);
-        let candidates: Vec<&Volume> = root.volumes.values().filter(usable).collect();
-        let draw = || {
-            let count = u64::try_from(candidates.len()).ok()?;
-            let index = self.env.random.next_u64().checked_rem(count)?;
-            candidates.get(usize::try_from(index).ok()?).copied()
+    fn pick(&self, root: &RootView, profile: Profile) -> Option<Arc<Volume>> {
+        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+        self.table(root)
+            .pick(profile, [turn, self.env.random.next_u64()])
+    }
+
+    /// The usable volumes. The table is rebuilt only after a change of the view or the exclusions.
+    fn table(&self, root: &RootView) -> Guard<Arc<Table>> {
+        let is_current = |table: &Table| {
+            let basis = table.basis;
+            basis.revision == root.revision
+                && basis.failures == self.failures.load(Ordering::Acquire)
+                && basis.until.is_none_or(|end| self.env.clock.now() < end)
         };
-        let (one, other) = (draw()?, draw()?);
-        let load = self.load.lock();
-        Some(if most_loaded(&load, other) < most_loaded(&load, one) {
-            other
-        } else {
-            one
-        })
+        let table = self.table.load();
+        if is_current(&table) {
+            return table;
+        }
+        let _only_builder = self.building.lock();
+        let table = self.table.load();
+        if is_current(&table) {
+            return table;
+        }
+        // Read before the exclusions, so that a concurrent change outdates the new table.
+        let basis = Basis {
+            revision: root.revision,
+            failures: self.failures.load(Ordering::Acquire),
+            until: self.next_end(),
+        };
+        let next = table.next(basis, root, |volume| self.is_usable(root, volume));
+        self.table.store(Arc::new(next));
+        self.table.load()
     }
 
     fn is_usable(&self, root: &RootView, volume: &Volume) -> bool {
@@ -262,22 +275,6 @@ impl Volumes {
     }
 }
 
-impl Drop for Load {
-    fn drop(&mut self) {
-        let mut load = self.volumes.load.lock();
-        for drive in &self.drives {
-            let left = load
-                .get(drive)
-                .map_or(0, |bytes| bytes.saturating_sub(self.bytes));
-            if left == 0 {
-                load.remove(drive);
-            } else {
-                load.insert(*drive, left);
-            }
-        }
-    }
-}
-
 /// A drive and its generation, which changes when its node restarts and reattaches it.
 fn attached(root: &RootView, drive: DriveId) -> (DriveId, Generation) {
     let known = root.topology.drives.get(&drive);
@@ -285,14 +282,6 @@ fn attached(root: &RootView, drive: DriveId) -> (DriveId, Generation) {
         drive,
         known.map(|known| known.generation).unwrap_or_default(),
     )
-}
-
-fn most_loaded(load: &HashMap<DriveId, u64>, volume: &Volume) -> u64 {
-    volume
-        .present()
-        .filter_map(|(_, drive)| load.get(&drive).copied())
-        .max()
-        .unwrap_or(0)
 }
 
 /// A set whose entries expire after a fixed time.
@@ -370,7 +359,35 @@ mod tests {
             (270..330).contains(&loaded) && (160..240).contains(&even),
             "{loaded} {even}"
         );
-        assert!(volumes.load.lock().is_empty());
+        assert_eq!(volumes.table.load().in_flight(), 0);
+    }
+
+    #[tokio::test]
+    async fn writers_are_spread_over_all_volumes_without_a_pass_over_them() {
+        let cluster = Cluster::bare(profile("2+1"), 24, |_| {}).await;
+        for first in (0..24).step_by(3) {
+            cluster.open(first, &[]).await;
+        }
+        cluster.view.refresh().await.unwrap();
+        let volumes = chooser(&cluster);
+        let table = Arc::clone(&volumes.table(&cluster.view.root()));
+        let (mut writers, mut loads) = (BTreeMap::<VolumeId, u32>::new(), Vec::new());
+        for _ in 0..32 {
+            let chosen = volumes.choose(cluster.profile, Duration::ZERO).await;
+            let chosen = chosen.unwrap();
+            assert!(volumes.still_usable(&chosen));
+            loads.push(volumes.begin(&chosen, 1));
+            *writers.entry(chosen.id).or_default() += 1;
+        }
+        assert_eq!(writers.len(), 8);
+        assert!(writers.values().all(|n| (2..=6).contains(n)), "{writers:?}");
+        assert!(Arc::ptr_eq(&table, &volumes.table.load()));
+        // Bytes in flight stay counted across a change of the view.
+        cluster.open(1, &[]).await;
+        cluster.view.refresh().await.unwrap();
+        assert_eq!(volumes.table(&cluster.view.root()).in_flight(), 32 * 3);
+        drop(loads);
+        assert_eq!(volumes.table.load().in_flight(), 0);
     }
 
     #[tokio::test]
