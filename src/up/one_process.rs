@@ -28,7 +28,7 @@ use crate::role::meta::{self, Meta, OPEN_VOLUMES};
 use crate::up::bootstrap::{ClusterSetup, is_removed, join};
 use crate::up::description::Member;
 use crate::up::run_file::{ProcessState, RunEnclosure};
-use crate::up::{KEYRING_TIMEOUT, Startup};
+use crate::up::{KEYRING_TIMEOUT, Startup, slow_drives};
 
 /// The enclosure whose folder holds the metadata.
 const META: EnclosureId = EnclosureId::new(1);
@@ -116,7 +116,7 @@ impl OneProcess {
             startup.args.domain.as_ref(),
             self.env.clone(),
             Arc::clone(&self.metadata),
-            nodes,
+            slow_drives::limit(nodes, startup.args.drive_write_rate, &self.env),
             &startup.limits,
         )?;
         let keyring = startup.follow_keyring(&self.custodian);
