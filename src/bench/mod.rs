@@ -1,4 +1,4 @@
-//! `enfilade bench`: microbenchmarks of this machine.
+//! `enfilade bench`: microbenchmarks of this machine, and a load generator for S3.
 //!
 //! Single-threaded benchmarks use the thread's CPU time, so other load affects them only through
 //! caches and memory. Candidates alternate in short turns and the median is reported, so noise
@@ -8,6 +8,7 @@ mod codec;
 mod digest;
 mod drive;
 mod meta;
+mod s3;
 mod small;
 
 use std::time::Duration;
@@ -28,6 +29,7 @@ pub(crate) fn run(command: BenchCommand) -> Result<()> {
         BenchCommand::Digest(args) => digest::run(&args),
         BenchCommand::Drive(args) => drive::run(&args),
         BenchCommand::Meta(args) => meta::run(&args),
+        BenchCommand::S3(args) => s3::run(&args),
         BenchCommand::Small(args) => small::run(&args),
     }
 }

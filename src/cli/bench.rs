@@ -2,8 +2,12 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use enfilade_placement::Profile;
+use enfilade_placement::units::ByteSize;
+use serde::Serialize;
+
+use super::{DATA_DEFAULT, parse};
 
 /// Subcommands of `bench`.
 #[derive(Debug, Subcommand)]
@@ -18,6 +22,65 @@ pub(crate) enum BenchCommand {
     Drive(BenchDriveArgs),
     /// Compares the full and the shortened erasure code for small blobs.
     Small(BenchSmallArgs),
+    /// Measures the throughput and latency of any S3 endpoint, in a temporary bucket.
+    S3(BenchS3Args),
+}
+
+/// The requests of one measurement of `bench s3`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Load {
+    /// Uploads objects.
+    Put,
+    /// Downloads objects, and checks their bytes.
+    Get,
+    /// Sends 70 % downloads and 30 % uploads.
+    Mixed,
+}
+
+/// Flags of `bench s3`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct BenchS3Args {
+    /// URL of the S3 server [default: the embedded cluster in --data, or http://127.0.0.1:9000].
+    #[arg(long, value_name = "URL")]
+    pub(crate) endpoint: Option<String>,
+    /// Loads to run, one after another.
+    #[arg(long, value_name = "LOAD", num_args = 1.., value_delimiter = ',',
+          default_values = ["put", "get", "mixed"])]
+    pub(crate) load: Vec<Load>,
+    /// Size of each object, up to 5GiB.
+    #[arg(long, value_name = "SIZE", default_value = "10MiB")]
+    pub(crate) size: ByteSize,
+    /// Number of concurrent requests.
+    #[arg(long, value_name = "N", default_value_t = 8,
+          value_parser = clap::value_parser!(u32).range(1..=4096))]
+    pub(crate) clients: u32,
+    /// Number of objects, which uploads overwrite in turn; at least one per client is used.
+    #[arg(long, value_name = "N", default_value_t = 64,
+          value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub(crate) objects: u32,
+    /// Duration of each load, up to 1d.
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse::seconds)]
+    pub(crate) duration: u64,
+    /// Asks the server to encrypt the objects (SSE-S3).
+    #[arg(long)]
+    pub(crate) encrypt: bool,
+    /// Region of the server [default: us-east-1].
+    #[arg(long, value_name = "REGION")]
+    pub(crate) region: Option<String>,
+    /// File with `access_key = ...` and `secret_key = ...` [default: AWS_ACCESS_KEY_ID and
+    /// AWS_SECRET_ACCESS_KEY with --endpoint, else the credentials of the admin commands].
+    #[arg(long, value_name = "FILE")]
+    pub(crate) credentials_file: Option<PathBuf>,
+    /// PEM file with the certificate authority, or the certificate itself, of an https server.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) ca_file: Option<PathBuf>,
+    /// Data directory of an embedded cluster, which provides the default address and credentials.
+    #[arg(long, value_name = "DIR", default_value = DATA_DEFAULT)]
+    pub(crate) data: PathBuf,
+    /// Prints JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
 }
 
 /// Flags of `bench small`.

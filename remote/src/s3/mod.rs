@@ -19,10 +19,11 @@ use quick_xml::escape::escape;
 
 pub use self::listing::{Cursor, Entry, Page};
 use self::listing::{Listing, malformed};
+pub use self::request::content_md5;
 use self::request::{Request, invalid};
 use crate::endpoint::key_prefix;
 use crate::error::printable;
-use crate::transport::{Transport, exactly};
+use crate::transport::{Transport, exactly, retry_config};
 use crate::{ByteStream, Credentials, Endpoint, Location, RemoteError};
 
 /// Some stores copy all parts before they complete an upload.
@@ -40,6 +41,7 @@ pub struct S3Client {
     /// Empty, or with a trailing slash.
     prefix: String,
     region: String,
+    retries: usize,
 }
 
 impl S3Client {
@@ -58,7 +60,37 @@ impl S3Client {
             url: endpoint.s3_url(bucket),
             prefix: key_prefix(prefix),
             region: endpoint.s3_region().to_owned(),
+            retries: retry_config().max_retries,
         })
+    }
+
+    /// The same client, but it reports every failure instead of retrying.
+    #[must_use]
+    pub fn without_retries(&self) -> Self {
+        Self {
+            retries: 0,
+            ..self.clone()
+        }
+    }
+
+    /// Creates the bucket in the client's region.
+    pub async fn create_bucket(&self) -> Result<(), RemoteError> {
+        let mut request = Request::bucket(self, "create").method(Method::PUT);
+        if self.region != "us-east-1" {
+            let xml = format!(
+                "<CreateBucketConfiguration><LocationConstraint>{}</LocationConstraint>\
+                 </CreateBucketConfiguration>",
+                self.region
+            );
+            request = request.body(vec![xml.into()]).await;
+        }
+        request.finish().await.map(drop)
+    }
+
+    /// Deletes the bucket, which must be empty.
+    pub async fn delete_bucket(&self) -> Result<(), RemoteError> {
+        let request = Request::bucket(self, "delete").method(Method::DELETE);
+        request.finish().await.map(drop)
     }
 
     fn listing(&self, below: &str) -> Request<'_> {

@@ -66,6 +66,10 @@ impl<'a> Request<'a> {
         }
     }
 
+    pub(super) fn method(self, method: Method) -> Self {
+        Self { method, ..self }
+    }
+
     /// Adds a parameter, unless its value is `None`.
     pub(super) fn query<'v>(mut self, name: &str, value: impl Into<Option<&'v str>>) -> Self {
         if let Some(value) = value.into() {
@@ -88,14 +92,7 @@ impl<'a> Request<'a> {
     /// Sets the body and its `Content-MD5`, which the signature covers and the remote checks.
     pub(super) async fn body(mut self, body: Vec<Bytes>) -> Self {
         if !self.headers.contains_key("content-md5") {
-            let mut md5 = Md5::new();
-            for slice in body.iter().flat_map(|piece| piece.chunks(64 << 10)) {
-                md5.update(slice);
-                tokio::task::yield_now().await;
-            }
-            let value = HeaderValue::try_from(STANDARD.encode(md5.finalize()));
-            let value = value.expect("base64 is a valid header value");
-            self.headers.insert("content-md5", value);
+            self.headers.insert("content-md5", content_md5(&body).await);
         }
         self.body = body.into_iter().filter(|piece| !piece.is_empty()).collect();
         self
@@ -135,7 +132,7 @@ impl<'a> Request<'a> {
         let (config, start) = (retry_config(), Instant::now());
         let mut backoff = config.backoff.init_backoff;
         let mut result = attempt().await;
-        for _ in 0..config.max_retries {
+        for _ in 0..self.client.retries {
             let transient = matches!(result, Err(RemoteError::Unavailable(_)));
             if !transient || start.elapsed() > config.retry_timeout {
                 break;
@@ -203,6 +200,16 @@ impl<'a> Request<'a> {
         signed.into_parts().0.apply_to_request_http1x(request);
         Ok(())
     }
+}
+
+/// The `Content-MD5` header of a body. A write computes it unless its headers include it.
+pub async fn content_md5(body: &[Bytes]) -> HeaderValue {
+    let mut md5 = Md5::new();
+    for slice in body.iter().flat_map(|piece| piece.chunks(64 << 10)) {
+        md5.update(slice);
+        tokio::task::yield_now().await;
+    }
+    HeaderValue::try_from(STANDARD.encode(md5.finalize())).expect("base64 is a valid header value")
 }
 
 pub(super) fn invalid(error: &(dyn std::error::Error + 'static)) -> RemoteError {

@@ -99,7 +99,7 @@ fn document(text: &str) -> String {
 }
 
 /// Reads a text file, or standard input for `-`.
-pub(super) fn read_text(path: &Path) -> Result<String> {
+pub(crate) fn read_text(path: &Path) -> Result<String> {
     let read = || {
         let source: Box<dyn std::io::Read> = match path.to_str() {
             Some("-") => Box::new(std::io::stdin()),

@@ -1,7 +1,7 @@
 //! `enfilade remote`, and the commands that `enfilade tier` shares with it.
 
 mod access;
-mod credentials;
+pub(crate) mod credentials;
 
 use std::fmt::Write as _;
 use std::time::Duration;

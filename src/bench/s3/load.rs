@@ -1,0 +1,97 @@
+//! Runs one load of `bench s3`. Each client sends its next request when the previous one ends.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result};
+use enfilade_remote::s3::S3Client;
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use super::objects::Objects;
+use super::progress_bar;
+use super::report::{MIB, Measurement, Tally};
+use crate::cli::bench::Load;
+
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+/// The delay after a failure keeps clients from flooding a server that is down.
+const BACKOFF: Duration = Duration::from_millis(100);
+
+#[derive(Clone)]
+pub(super) struct Workload {
+    pub(super) s3: S3Client,
+    pub(super) objects: Arc<Objects>,
+    pub(super) clients: u32,
+    pub(super) duration: Duration,
+    pub(super) stop: CancellationToken,
+}
+
+#[derive(Default)]
+struct Tallies {
+    put: Mutex<Tally>,
+    get: Mutex<Tally>,
+}
+
+impl Workload {
+    /// Runs the load, and returns one measurement for each operation that it sent.
+    pub(super) async fn run(&self, load: Load) -> Result<Vec<Measurement>> {
+        let bar = progress_bar(load.name(), self.duration.as_millis() as u64);
+        let (tallies, start) = (Arc::new(Tallies::default()), Instant::now());
+        let clients = (0..self.clients).map(|number| {
+            let client = self.clone().client(number, load, start, tallies.clone());
+            tokio::spawn(client)
+        });
+        let mut clients = std::pin::pin!(futures::future::try_join_all(clients));
+        let ended = loop {
+            if let Ok(ended) = tokio::time::timeout(PROGRESS_INTERVAL, &mut clients).await {
+                break ended;
+            }
+            let requests = tallies.put.lock().requests + tallies.get.lock().requests;
+            let rate = requests as f64 / start.elapsed().as_secs_f64();
+            let mib = rate * self.objects.size as f64 / MIB;
+            bar.set_message(format!("{mib:.1} MiB/s, {rate:.0} requests/s"));
+            bar.set_position(start.elapsed().as_millis() as u64);
+        };
+        bar.finish_and_clear();
+        ended.context("a client task failed")?;
+        let elapsed = start.elapsed();
+        let operations = [("PUT", &tallies.put), ("GET", &tallies.get)].into_iter();
+        let measurements = operations.filter_map(|(operation, tally)| {
+            let tally = tally.lock();
+            tally.measurement(load, operation, self.objects.size, elapsed)
+        });
+        Ok(measurements.collect())
+    }
+
+    async fn client(self, number: u32, load: Load, start: Instant, tallies: Arc<Tallies>) {
+        let count = self.objects.count();
+        // No two clients write the same key, because some stores reject concurrent overwrites.
+        let mut own = (number..count).step_by(self.clients as usize).cycle();
+        while start.elapsed() < self.duration && !self.stop.is_cancelled() {
+            let puts = load == Load::Put || (load == Load::Mixed && rand::random_ratio(3, 10));
+            let sent = Instant::now();
+            let (tally, result) = if puts {
+                let index = own.next().unwrap_or(number);
+                (&tallies.put, self.objects.put(&self.s3, index).await)
+            } else {
+                let index = rand::random_range(0..count);
+                (&tallies.get, self.objects.get(&self.s3, index).await)
+            };
+            let failed = result.is_err();
+            tally.lock().record(result.map(|()| sent.elapsed()));
+            if failed {
+                tokio::time::sleep(BACKOFF).await;
+            }
+        }
+    }
+}
+
+impl Load {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Put => "put",
+            Self::Get => "get",
+            Self::Mixed => "mixed",
+        }
+    }
+}

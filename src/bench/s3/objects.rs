@@ -1,0 +1,121 @@
+//! The objects of `bench s3`.
+//!
+//! Each object is a different window on one block of random bytes, which repeats in larger objects.
+//! Its content is fixed, so a download can be checked while another client overwrites it.
+
+use bytes::Bytes;
+use enfilade_remote::RemoteError;
+use enfilade_remote::s3::{S3Client, content_md5};
+use futures::TryStreamExt as _;
+use http::{HeaderMap, HeaderValue};
+use tokio::sync::OnceCell;
+
+use crate::bench::noise;
+
+/// Longer than the window of common compressors, and a prime, so that repetitions are unaligned.
+const BLOCK_LEN: u64 = 16_777_259;
+/// The distance between the starts of consecutive objects within the block.
+const STRIDE: u64 = 1_048_583;
+
+pub(super) struct Objects {
+    pub(super) size: u64,
+    block: Bytes,
+    encrypt: bool,
+    md5: Vec<OnceCell<HeaderValue>>,
+}
+
+impl Objects {
+    pub(super) fn new(size: u64, count: u32, encrypt: bool) -> Self {
+        Self {
+            size,
+            block: noise(BLOCK_LEN as usize, 0).into(),
+            encrypt,
+            md5: (0..count).map(|_| OnceCell::new()).collect(),
+        }
+    }
+
+    pub(super) fn count(&self) -> u32 {
+        self.md5.len() as u32
+    }
+
+    /// `len` bytes of an object from `offset` on.
+    fn content(&self, index: u32, offset: u64, mut len: u64) -> impl Iterator<Item = Bytes> {
+        let mut start = (u64::from(index) * STRIDE + offset) % BLOCK_LEN;
+        std::iter::from_fn(move || {
+            let end = BLOCK_LEN.min(start + len);
+            let piece = self.block.slice(start as usize..end as usize);
+            (start, len) = (0, len - (end - start));
+            (!piece.is_empty()).then_some(piece)
+        })
+    }
+
+    fn body(&self, index: u32) -> Vec<Bytes> {
+        self.content(index, 0, self.size).collect()
+    }
+
+    /// The headers of an upload. The first call computes the object's MD5.
+    pub(super) async fn headers(&self, index: u32) -> HeaderMap {
+        let md5 = || async { content_md5(&self.body(index)).await };
+        let md5 = self.md5[index as usize].get_or_init(md5).await;
+        let mut headers = HeaderMap::new();
+        headers.insert("content-md5", md5.clone());
+        if self.encrypt {
+            let algorithm = HeaderValue::from_static("AES256");
+            headers.insert("x-amz-server-side-encryption", algorithm);
+        }
+        headers
+    }
+
+    pub(super) async fn put(&self, s3: &S3Client, index: u32) -> Result<(), RemoteError> {
+        let headers = self.headers(index).await;
+        let result = s3.put(&key(index), headers, self.body(index)).await;
+        result.map(drop)
+    }
+
+    /// Downloads an object and compares every byte.
+    pub(super) async fn get(&self, s3: &S3Client, index: u32) -> Result<(), RemoteError> {
+        let key = key(index);
+        let (_, mut body) = s3.get(&key, None, None, None).await?;
+        let wrong = || RemoteError::Changed(format!("GET {key} returned wrong bytes"));
+        let mut offset = 0;
+        while let Some(chunk) = body.try_next().await? {
+            if !self.matches(index, offset, &chunk) {
+                return Err(wrong());
+            }
+            offset += chunk.len() as u64;
+        }
+        (offset == self.size).then_some(()).ok_or_else(wrong)
+    }
+
+    fn matches(&self, index: u32, offset: u64, mut chunk: &[u8]) -> bool {
+        let len = chunk.len() as u64;
+        let mut expected = self.content(index, offset, len);
+        offset + len <= self.size
+            && expected.all(|piece| chunk.split_off(..piece.len()) == Some(&piece[..]))
+    }
+}
+
+fn key(index: u32) -> String {
+    format!("object-{index:07}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_download_matches_only_its_own_object_at_its_own_offset() {
+        let size = 2 * BLOCK_LEN + 5;
+        let objects = Objects::new(size, 4, false);
+        let mut body = objects.body(3).concat();
+        assert_eq!(body.len() as u64, size);
+        assert!(objects.matches(3, 0, &body));
+        assert!(objects.matches(3, 9, &body[9..]));
+        assert!(!objects.matches(2, 0, &body));
+        assert!(!objects.matches(3, 1, &body[..100]));
+        let longer: Vec<_> = objects.content(3, 0, size + 1).collect();
+        assert!(!objects.matches(3, 0, &longer.concat()));
+        *body.last_mut().unwrap() ^= 1;
+        assert!(!objects.matches(3, 0, &body));
+    }
+}
