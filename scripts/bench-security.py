@@ -1,20 +1,23 @@
 #!/usr/bin/env python3
-"""Measures the server CPU time that authorization and encryption add. Needs boto3.
+"""Measures the server CPU time that authorization, encryption and TLS add.
 
     bench-security.py ENFILADE
 
-Starts a temporary single-process cluster on loopback, and alternates the cases within each round.
+Starts two temporary single-process clusters on loopback, one of them with TLS, and alternates the
+cases within each round. Needs boto3 and the openssl command.
 """
 
 import http.client
 import json
 import os
+import ssl
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -36,11 +39,12 @@ POLICY = {
 }
 
 
-def client(address: str, access_key: str) -> Any:
+def client(url: str, access_key: str, certificate: str | None = None) -> Any:
     return boto3.client(
         "s3",
         "us-east-1",
-        endpoint_url=f"http://{address}",
+        endpoint_url=url,
+        verify=certificate,
         aws_access_key_id=access_key,
         aws_secret_access_key=SECRET,
         config=Config(signature_version="s3v4"),
@@ -51,8 +55,10 @@ def repeat(s3: Any, bucket: str, key: str, count: int, body: bytes | None = None
     """Sends one presigned GET, or a PUT of `body`, `count` times on one connection."""
     method, operation = ("PUT", "put_object") if body else ("GET", "get_object")
     url = s3.generate_presigned_url(operation, {"Bucket": bucket, "Key": key})
-    _, _, address, target = url.split("/", 3)
+    scheme, _, address, target = url.split("/", 3)
     connection = http.client.HTTPConnection(address)
+    if scheme == "https:":
+        connection = http.client.HTTPSConnection(address, context=ssl.create_default_context())
     for _ in range(count):
         connection.request(method, f"/{target}", body)
         response = connection.getresponse()
@@ -67,20 +73,25 @@ def cpu_seconds(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def compare(pid: int, title: str, scale: float, *cases: Callable[[], None]) -> None:
-    """Prints the median CPU time of a baseline and of a variant, multiplied by `scale`."""
+def compare(pids: list[int], title: str, scale: float, *cases: Callable[[], None]) -> None:
+    """Prints the median CPU time of a baseline and of its variants, multiplied by `scale`."""
     samples: list[list[float]] = [[] for _ in cases]
     for _ in range(ROUNDS):
         for case, times in zip(cases, samples, strict=True):
-            before = cpu_seconds(pid)
+            before = sum(map(cpu_seconds, pids))
             case()
-            times.append((cpu_seconds(pid) - before) * scale)
-    base, variant = (statistics.median(times) for times in samples)
-    print(f"{title}: {base:.2f} and {variant:.2f} ({variant / base:.2f} x)")
+            times.append((sum(map(cpu_seconds, pids)) - before) * scale)
+    base, *variants = (statistics.median(times) for times in samples)
+    print(
+        f"{title}: {base:.2f}",
+        *(f"{one:.2f} ({one / base:.2f} x)" for one in variants),
+        sep=", ",
+    )
 
 
-def measure(pid: int, address: str) -> None:
-    root, user = client(address, ROOT), client(address, USER)
+def measure(pids: list[int], root: Any, user: Any, tls: Any) -> None:
+    tls.create_bucket(Bucket="plain")
+    tls.put_object(Bucket="plain", Key="small", Body=os.urandom(4096))
     for bucket in ("plain", "guarded", "encrypted"):
         root.create_bucket(Bucket=bucket)
         root.put_object(Bucket=bucket, Key="small", Body=os.urandom(4096))
@@ -90,20 +101,39 @@ def measure(pid: int, address: str) -> None:
         Bucket="encrypted", ServerSideEncryptionConfiguration={"Rules": [rule]}
     )
     compare(
-        pid,
-        "4 KiB GET as root and as a user under two policies, CPU microseconds",
+        pids,
+        "4 KiB GET as root, as a user under two policies, and over TLS, in CPU microseconds",
         1e6 / GETS,
         partial(repeat, root, "plain", "small", GETS),
         partial(repeat, user, "guarded", "small", GETS),
+        partial(repeat, tls, "plain", "small", GETS),
     )
     for method, body in (("PUT", os.urandom(LARGE_BYTES)), ("GET", None)):
         compare(
-            pid,
-            f"64 MiB {method} without and with SSE-S3, CPU seconds per GiB",
+            pids,
+            f"64 MiB {method} in the clear, with SSE-S3, and over TLS, in CPU seconds per GiB",
             (1 << 30) / (LARGE_BYTES * LARGE_COUNT),
             partial(repeat, root, "plain", "large", LARGE_COUNT, body),
             partial(repeat, root, "encrypted", "large", LARGE_COUNT, body),
+            partial(repeat, tls, "plain", "large", LARGE_COUNT, body),
         )
+
+
+@contextmanager
+def cluster(program: str, *flags: str) -> Iterator[dict[str, Any]]:
+    """Runs a cluster, and yields the content of its run.json."""
+    with tempfile.TemporaryDirectory() as folder, Path(folder, "log").open("w") as log:
+        up = [program, "up", "--s3", "127.0.0.1:0", "--admin", "127.0.0.1:0", *flags]
+        server = subprocess.Popen(up, cwd=folder, stdout=log, stderr=log)
+        try:
+            while "is ready" not in (text := Path(log.name).read_text()):
+                if server.poll() is not None:
+                    sys.exit(f"the cluster failed to start:\n{text}")
+                time.sleep(0.1)
+            yield json.loads(Path(folder, "data/run.json").read_text())
+        finally:
+            server.kill()
+            server.wait()
 
 
 def main() -> None:
@@ -111,27 +141,45 @@ def main() -> None:
         sys.exit(__doc__)
     program = os.path.abspath(sys.argv[1])
     os.environ.update(
-        ENFILADE_ROOT_USER=ROOT, ENFILADE_ROOT_PASSWORD=SECRET, AWS_EC2_METADATA_DISABLED="true"
+        ENFILADE_ROOT_USER=ROOT,
+        ENFILADE_ROOT_PASSWORD=SECRET,
+        AWS_EC2_METADATA_DISABLED="true",
     )
-    with tempfile.TemporaryDirectory() as folder, Path(folder, "log").open("w") as log:
-        up = [program, "up", "--s3", "127.0.0.1:0", "--admin", "127.0.0.1:0"]
-        server = subprocess.Popen(up, cwd=folder, stdout=log, stderr=log)
-        try:
-            while "is ready" not in (text := Path(log.name).read_text()):
-                if server.poll() is not None:
-                    sys.exit(f"the cluster failed to start:\n{text}")
-                time.sleep(0.1)
-            run = json.loads(Path(folder, "data/run.json").read_text())
-            admin = ["--admin", f"http://{run['admin']}"]
+    with tempfile.TemporaryDirectory() as folder:
+        certificate, key = f"{folder}/s3.crt", f"{folder}/s3.key"
+        openssl = [
+            "openssl",
+            "req",
+            "-x509",
+            "-newkey",
+            "rsa:2048",
+            "-nodes",
+            "-subj",
+            "/CN=bench",
+        ]
+        openssl += [
+            "-addext",
+            "subjectAltName=IP:127.0.0.1",
+            "-keyout",
+            key,
+            "-out",
+            certificate,
+        ]
+        subprocess.run(openssl, check=True, capture_output=True)
+        with (
+            cluster(program) as plain,
+            cluster(program, "--tls-cert", certificate, "--tls-key", key) as secure,
+        ):
+            admin = ["--admin", f"http://{plain['admin']}"]
             for command in (
                 ["user", "add", USER, "--access-key", USER, "--secret-key", SECRET],
                 ["policy", "attach", "readonly", "--user", USER],
             ):
                 subprocess.run([program, *command, *admin], check=True, stdout=subprocess.DEVNULL)
-            measure(server.pid, run["s3"])
-        finally:
-            server.kill()
-            server.wait()
+            os.environ["SSL_CERT_FILE"] = certificate
+            root, user = (client(f"http://{plain['s3']}", name) for name in (ROOT, USER))
+            tls = client(f"https://{secure['s3']}", ROOT, certificate)
+            measure([plain["pid"], secure["pid"]], root, user, tls)
 
 
 if __name__ == "__main__":
