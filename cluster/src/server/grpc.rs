@@ -39,6 +39,10 @@ const KEEP_ALIVE: Duration = Duration::from_secs(10);
 /// Connection limit. Each peer process opens up to four.
 const CONNECTIONS_MAX: usize = 4096;
 
+/// The most requests in a batch, whose answers are all held in memory. Clients send fewer, so that
+/// a later release can raise their limit.
+const BATCH_LEN_MAX: usize = 64;
+
 /// A connection without an authenticated request is closed after this time.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -238,6 +242,11 @@ impl GrpcService for GrpcHandler {
         let allowed = self.service.levels().allow("a batch", Level::SECOND);
         allowed.map_err(|error| Status::invalid_argument(error.to_string()))?;
         let calls: Vec<Call> = open(request.get_ref())?;
+        if calls.len() > BATCH_LEN_MAX {
+            let count = calls.len();
+            let text = format!("a batch has {count} requests; send at most {BATCH_LEN_MAX}");
+            return Err(Status::invalid_argument(text));
+        }
         let newest = Level::new(request.get_ref().newest);
         // Proposals that reach the Raft task together are logged and replicated together.
         let answers = calls.iter().map(|call| self.service.call_of(call, newest));

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_placement::Profile;
+use enfilade_placement::{EnclosureId, Profile};
 use futures::future::join_all;
 
 use super::harness::{Cluster, FIRST, bucket, get, put};
 use crate::api::MetadataClient;
 use crate::api::key::ObjectKey;
 use crate::api::level::Level;
+use crate::call::Call;
+use crate::wire::Lane;
 
 /// A cluster at level 1 refuses batches and reads of bare records (PROTOCOLS 10).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -28,6 +30,22 @@ async fn concurrent_requests_get_their_own_answers_at_every_level() {
             assert_eq!(record.unwrap().unwrap().len, u64::from(number));
         });
         join_all(requests).await;
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_batch_is_refused_if_it_is_too_long_or_the_level_is_too_low() {
+    for (level, len, refused) in [(1, 2, true), (2, 64, false), (2, 65, true)] {
+        let profile = Profile::new(4, 2).unwrap();
+        let cluster = Cluster::start_at(Level::new(level), profile, 1, |_| ()).await;
+        let (peers, own) = (cluster.service(1).peers(), EnclosureId::new(1));
+        peers.learn(own, cluster.address(1));
+        let mut client = peers.client(own, Lane::Calls).unwrap();
+        let batch = peers.identity().seal(FIRST, &vec![Call::Groups; len]);
+        let response = client.calls(peers.identity().request(batch)).await;
+        let code = response.err().map(|status| status.code());
+        assert_eq!(code, refused.then_some(tonic::Code::InvalidArgument));
         cluster.stop().await;
     }
 }
