@@ -8,8 +8,8 @@ use enfilade_storage_node::api::append::APPEND_BYTES_MAX;
 
 use crate::settings::PathSettings;
 
-/// The part of the write budget that appends may use for each drive of the cluster. Shares add up
-/// to three quarters of it, so that the appends of one gateway fit into a drive's default queue.
+/// The part of the write budget that appends may use for each writable drive. Shares add up to
+/// three quarters of it, so that the appends of one gateway fit into a drive's default queue.
 const BUDGET_PER_DRIVE: u64 = 32 << 20;
 
 /// The most bytes of one body that wait for MD5. Hashing them delays its response by about 30 ms.
@@ -27,7 +27,7 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// The limits for `share` bytes of the write budget, in a cluster with `drives` drives.
+    /// The limits for `share` bytes of the write budget, when `drives` drives take writes.
     pub(super) fn new(
         settings: &PathSettings,
         profile: Profile,

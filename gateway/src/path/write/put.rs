@@ -251,7 +251,10 @@ impl Assembler {
         }
         let inner = &self.inner;
         let share = self.share.get_or_insert_with(|| inner.write_budget.share());
-        let drives = inner.view.root().topology.drives.len();
+        let root = inner.view.root();
+        let members = root.volumes.len() * self.profile.width();
+        let drives = root.topology.drives.len().min(members);
+        drop(root);
         let pace = Pace::new(&inner.settings, self.profile, share.bytes(), drives);
         self.digests.limit_backlog(pace.backlog);
         window.make_room(pace.runs).await?;
@@ -435,7 +438,7 @@ impl Assembler {
         let place = match self.layout {
             None => Place::Inline,
             Some(layout) => {
-                let extents = window.into_extents();
+                let extents = window.into_extents(self.next_stripe)?;
                 Place::Striped {
                     profile: self.profile,
                     layout,

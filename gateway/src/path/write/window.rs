@@ -157,9 +157,21 @@ impl Window {
         self.make_room(1).await
     }
 
-    /// The extents of all acknowledged runs.
-    pub(super) fn into_extents(self) -> Vec<Extent> {
-        std::mem::take(&mut self.progress.lock().extents)
+    /// The extents of a blob of `stripes` stripes, after [`Window::settle`].
+    ///
+    /// # Errors
+    /// When the acknowledged runs do not cover the blob, which indicates a bug in this module.
+    pub(super) fn into_extents(self, stripes: u32) -> Result<Vec<Extent>, WriteError> {
+        let extents = std::mem::take(&mut self.progress.lock().extents);
+        let end = extents.iter().try_fold(0, |next: u32, extent| {
+            (extent.first_stripe == next).then_some(next + extent.stripes)
+        });
+        if end == Some(stripes) {
+            return Ok(extents);
+        }
+        tracing::error!(?extents, stripes, "the extents do not cover the blob");
+        let text = "failed to store the body: some stripes were not acknowledged; retry the upload";
+        Err(WriteError::NoVolume(text.to_owned()))
     }
 
     async fn submit(&mut self, run: Arc<Run>, volume: Arc<Volume>) -> Result<(), WriteError> {
