@@ -112,8 +112,8 @@ pub struct KeeperSettings {
     pub drive_out: Duration,
     /// Minimum interval between move plans, unless drives are added or lost.
     pub plans: Duration,
-    /// Minimum interval between plans that only rebalance, unless drives are added or lost. New
-    /// writes go to the emptiest drives and may remove the imbalance meanwhile.
+    /// Minimum interval between plans that only rebalance, unless drives are added or lost. Each
+    /// may seal open volumes, and new writes may remove the imbalance meanwhile.
     pub evenings: Duration,
     /// Cluster-wide limit on concurrent moves.
     pub moves_at_once: u32,

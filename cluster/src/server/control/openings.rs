@@ -25,6 +25,10 @@ const IDLE_TRIES: u64 = 4;
 /// Volumes per iteration that are considered for replacement.
 const REPLACEMENT_TRIES: usize = 32;
 
+/// The part of the limit on new volumes that is kept for failures and full volumes. No writable
+/// volume is sealed early unless more than this is left.
+pub(super) const RESERVE: u32 = 16;
+
 /// Whether the number of open volumes follows the drives, because no operator has fixed it.
 pub(super) const fn is_automatic(view: &RootView) -> bool {
     view.open_volumes == AUTOMATIC_OPEN_VOLUMES

@@ -9,7 +9,7 @@ use enfilade_placement::{
     Drive, DriveState, EnclosureId, EnclosureState, Topology, Volume, VolumeId, VolumeState,
 };
 
-use super::openings::{companion, openings};
+use super::openings::{RESERVE, companion, openings};
 use crate::api::heartbeat::Heartbeat;
 use crate::api::root::{RootCommand, RootView};
 
@@ -91,8 +91,10 @@ pub(crate) fn plan(view: &RootView, situation: &VolumeContext<'_>) -> Vec<RootCo
         .values()
         .filter_map(|volume| change(view, situation, &ground, volume))
         .collect();
-    let size = |volume: &Volume| ground.sizes.of(volume);
-    commands.extend(companion(view, &commands, size, situation.seed));
+    if situation.new_max > RESERVE {
+        let size = |volume: &Volume| ground.sizes.of(volume);
+        commands.extend(companion(view, &commands, size, situation.seed));
+    }
     let opened = openings(view, situation, (&ground.topology, &ground.fill), &commands);
     commands.extend(opened);
     commands

@@ -8,7 +8,7 @@ use enfilade_placement::{
     DriveId, EnclosureId, EnclosureState, Epoch, Volume, VolumeId, VolumeState,
 };
 
-use super::openings::{is_automatic, replacements, target};
+use super::openings::{RESERVE, is_automatic, replacements, target};
 use super::planner::{LatestHeartbeats, VolumeContext, fill, fit, plan};
 use crate::api::root::{RootCommand, RootView};
 use crate::metrics::metrics;
@@ -26,9 +26,6 @@ const SILENT: Duration = Duration::from_millis(2500);
 /// Time without another new drive after which open volumes are replaced to cover the new drives.
 /// The drives of an enclosure attach one by one.
 const ARRIVALS: Duration = Duration::from_secs(2);
-
-/// The part of the limit on new volumes that replacements leave for failures.
-const RESERVE: u32 = 16;
 
 /// Sealed volumes that are less than half full, and may be reopened.
 #[derive(Clone, Copy, Default)]

@@ -232,6 +232,20 @@ fn successive_volumes_of_a_drive_have_different_members() {
 }
 
 #[test]
+fn no_volume_is_sealed_early_near_the_limit_on_new_volumes() {
+    for (opened, sealed) in [(0, 2), (60, 1)] {
+        let mut model = Model::new(6, 8, AUTOMATIC_OPEN_VOLUMES);
+        let now = Duration::from_secs(model.seconds);
+        model.controller.opened = vec![now; opened].into();
+        for (index, volume) in model.view.volumes.values_mut().enumerate() {
+            volume.bytes = TARGET - u64::from(index > 0);
+        }
+        model.run(1);
+        assert_eq!((model.shape(), model.sealed.len()), ((8, 1, 1), sealed));
+    }
+}
+
+#[test]
 fn a_volume_is_reopened_on_busy_drives_only_if_the_table_is_large() {
     for (on_idle_drives, table_is_large) in [(true, false), (false, false), (false, true)] {
         let mut model = Model::new(6, 8, AUTOMATIC_OPEN_VOLUMES);
