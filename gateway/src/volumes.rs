@@ -229,9 +229,10 @@ impl Volumes {
 
     /// The usable volumes. The table is rebuilt only after a change of the view or the exclusions.
     fn table(&self, root: &RootView) -> Guard<Arc<Table>> {
+        let view = (root.incarnation, root.revision);
         let is_current = |table: &Table| {
             let basis = table.basis;
-            basis.revision == root.revision
+            basis.view >= view
                 && basis.failures == self.failures.load(Ordering::Acquire)
                 && basis.until.is_none_or(|end| self.env.clock.now() < end)
         };
@@ -246,7 +247,7 @@ impl Volumes {
         }
         // Read before the exclusions, so that a concurrent change outdates the new table.
         let basis = Basis {
-            revision: root.revision,
+            view,
             failures: self.failures.load(Ordering::Acquire),
             until: self.next_end(),
         };

@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use enfilade_cluster::api::root::RootView;
-use enfilade_placement::{DriveId, Profile, Volume, VolumeId};
+use enfilade_placement::{DriveId, Incarnation, Profile, Volume, VolumeId};
 
 /// The inputs from which a table was built.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Basis {
-    /// The revision of the root view.
-    pub(super) revision: u64,
+    /// The incarnation and the revision of the root view.
+    pub(super) view: (Incarnation, u64),
     /// The number of failed appends so far.
     pub(super) failures: u64,
     /// The time at which the first exclusion ends.
