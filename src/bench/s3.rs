@@ -52,7 +52,7 @@ async fn benchmark(args: &BenchS3Args) -> Result<()> {
     let leftover = format!("delete the bucket {bucket} at {url} yourself");
     let work = async {
         let created = s3.without_retries().create_bucket().await;
-        created.with_context(|| format!("failed to create the benchmark's bucket at {url}"))?;
+        created.with_context(|| format!("failed to create the bucket {bucket} at {url}"))?;
         let measured = measure(args, &s3, &stop, &mut report.results).await;
         let removed = remove_bucket(&s3).await;
         anyhow::Ok((measured, removed))
