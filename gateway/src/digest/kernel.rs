@@ -5,8 +5,7 @@
 //! messages of equal length. Bodies arrive in pieces, which requires kernels that accept and return
 //! intermediate state.
 
-// The vector kernels are the only unsafe code in this crate.
-#![expect(unsafe_code, reason = "vector intrinsics have no safe form")]
+#![expect(unsafe_code, reason = "intrinsics and assembly have no safe form")]
 
 /// The MD5 block size in bytes.
 pub const BLOCK: usize = 64;
@@ -147,10 +146,35 @@ impl Kernel {
 
 fn single(lanes: &mut [Lane<'_>]) {
     for lane in lanes {
+        let mut words = *lane.words;
         for block in lane.blocks {
-            md5_simd::hazmat::compress_block(lane.words, block);
+            md5_simd::hazmat::compress_block(&mut words, block);
+            words = in_registers(words);
         }
+        *lane.words = words;
     }
+}
+
+/// Returns `words` in general-purpose registers. The compiler would otherwise add the state of each
+/// block in a vector, and the moves to and from that vector would delay the next block.
+#[cfg(target_arch = "x86_64")]
+#[inline(always)]
+fn in_registers([mut a, mut b, mut c, mut d]: Words) -> Words {
+    // SAFETY: the template is a comment.
+    unsafe {
+        std::arch::asm!(
+            "/* {0:e} {1:e} {2:e} {3:e} */",
+            inout(reg) a, inout(reg) b, inout(reg) c, inout(reg) d,
+            options(pure, nomem, nostack, preserves_flags),
+        );
+    }
+    [a, b, c, d]
+}
+
+#[cfg(not(target_arch = "x86_64"))]
+#[inline(always)]
+fn in_registers(words: Words) -> Words {
+    words
 }
 
 /// The constants of RFC 1321: the integer part of 2^32 x |sin(i + 1)|.
@@ -234,6 +258,7 @@ fn pair(lanes: &mut [Lane<'_>], count: usize) {
             for (word, new) in words.iter_mut().zip([a[lane], b[lane], c[lane], d[lane]]) {
                 *word = word.wrapping_add(new);
             }
+            *words = in_registers(*words);
         }
     }
     [*one.words, *two.words] = state;
