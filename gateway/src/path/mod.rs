@@ -15,6 +15,7 @@ mod budget;
 mod codecs;
 mod compute;
 mod read;
+pub(crate) mod sending;
 mod shape;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -34,7 +35,6 @@ use enfilade_crypto::frame::Sealer;
 use enfilade_placement::{DriveId, Generation, Volume, VolumeId};
 use enfilade_storage_node::api::error::ShardError;
 use enfilade_storage_node::api::{Nodes, ShardAddress, ShardClient};
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use self::read::latency::Latency;
@@ -48,6 +48,7 @@ use crate::volumes::{ExclusionList, Volumes};
 use budget::Budget;
 use codecs::Codecs;
 use compute::Compute;
+use sending::SendingMemory;
 use types::{BodyDigests, ReadContent, ReadError, ReadStream, WriteBody, WriteError, Written};
 
 /// Bytes that slow uploads may hold outside the write budget: 1,000 incomplete stripes at 4+2.
@@ -56,8 +57,8 @@ pub const SLOW_UPLOAD_MEMORY: u64 = 256 << 20;
 /// Bytes that encrypted uploads may hold before the write budget covers them.
 pub const SEALING_MEMORY: u64 = 256 << 20;
 
-/// The least number of chunks of downloads that can be handed to clients without a copy. Each keeps
-/// one member's response in memory, which is up to [`PathSettings::read_bytes`] long.
+/// The least number of members' responses, of up to 512 KiB each, that downloads can hand to
+/// clients without a copy.
 pub const SHARED_CHUNKS: usize = 64;
 
 /// Writes and reads object data. One per process, shared by all requests.
@@ -99,7 +100,7 @@ struct Inner {
     /// For the batches of encrypted uploads; see [`write::sealing`].
     sealing_budget: Budget,
     /// Bytes of buffers that clients may hold without a copy; see [`read::download`].
-    sending: Arc<Semaphore>,
+    sending: SendingMemory,
     metrics: PathMetrics,
 }
 
@@ -120,7 +121,6 @@ impl DataPath {
         let workers = Supervisor::new(Arc::clone(&env.clock), CancellationToken::new());
         read::watermark::report(&workers, &reads, shared, settings.reads_told);
         let parity = settings.read_budget / 8;
-        let sending = usize::try_from(settings.sending_memory()).unwrap_or(usize::MAX);
         let inner = Inner {
             volumes: Arc::new(volumes),
             codecs: Codecs::default(),
@@ -139,7 +139,7 @@ impl DataPath {
             parity_budget: Budget::new(parity, metrics.read_budget.clone()),
             slow_budget: Budget::new(SLOW_UPLOAD_MEMORY, metrics.write_budget.clone()),
             sealing_budget: Budget::new(SEALING_MEMORY, metrics.write_budget.clone()),
-            sending: Arc::new(Semaphore::new(sending.min(Semaphore::MAX_PERMITS))),
+            sending: SendingMemory::new(settings.sending_memory()),
             metrics,
             settings,
             env,
@@ -200,6 +200,11 @@ impl DataPath {
     #[cfg(test)]
     fn shape_of(&self, blob: &Blob) -> Option<shape::Shape> {
         shape::Shape::of(blob)
+    }
+
+    /// The memory of buffers that responses hand to their connections.
+    pub(crate) fn sending(&self) -> &SendingMemory {
+        &self.inner.sending
     }
 
     /// The data path's metrics, for registration.

@@ -83,6 +83,10 @@ impl Layer {
         }))
     }
 
+    pub(crate) fn backend(&self) -> &Backend {
+        &self.0.backend
+    }
+
     /// Serves one request.
     pub(crate) async fn call(
         &self,

@@ -3,6 +3,7 @@
 mod alive;
 mod answer;
 mod arriving;
+mod batch;
 mod layer;
 mod metrics;
 mod server;

@@ -18,6 +18,7 @@ use tokio::sync::Semaphore;
 
 use crate::s3::S3Settings;
 use crate::service::Client;
+use crate::service::batch::{Batch, BatchedBody};
 use crate::service::layer::Layer;
 
 /// The size of an HTTP/1.1 connection's read buffer and of its write buffer, and therefore the
@@ -106,10 +107,28 @@ impl Server {
 
     async fn respond(
         self,
+        request: Request<Incoming>,
+        activity: Activity,
+        client: Client,
+    ) -> Result<Response<impl Body<Data = Batch, Error = StdError>>, s3s::HttpError> {
+        // HTTP/2 and TLS divide every write into small frames.
+        let joins = request.version() != Version::HTTP_2 && !client.secure;
+        let layer = self.layer.clone();
+        let response = self.answer(request, activity, client).await?;
+        let backend = layer.backend();
+        Ok(response.map(|body| match joins {
+            true => BatchedBody::joined(body, backend.path.sending(), &backend.env.clock),
+            false => BatchedBody::single(body),
+        }))
+    }
+
+    async fn answer(
+        self,
         mut request: Request<Incoming>,
         activity: Activity,
         client: Client,
-    ) -> Result<Response<impl Body<Data = bytes::Bytes, Error = StdError>>, s3s::HttpError> {
+    ) -> Result<Response<impl Body<Data = bytes::Bytes, Error = StdError> + Unpin>, s3s::HttpError>
+    {
         if self.tls.is_some() && !client.secure {
             let mut response = Response::new(Either::Left(Full::from(HTTPS_REQUIRED)));
             *response.status_mut() = StatusCode::BAD_REQUEST;

@@ -12,12 +12,11 @@ use bytes::Bytes;
 use enfilade_cluster::api::key::ObjectKey;
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::get::{Chunk, Reader, verified_inline};
+use super::get::{Reader, verified_inline};
 use crate::path::Inner;
-use crate::path::budget::{CONTENDED_PATIENCE, guarded};
+use crate::path::budget::CONTENDED_PATIENCE;
 use crate::path::types::{ReadContent, ReadError, ReadStream};
 
 /// How long a consumer may pause and keep its read-ahead while nobody waits for budget.
@@ -46,8 +45,8 @@ async fn fetch(
 ) -> Result<ReadStream, ReadError> {
     let mut reader = Box::new(Reader::new(Arc::clone(&inner), at, content, range));
     reader.fill().await?;
-    if let Some(complete) = hand_over(&inner, &reader) {
-        return Ok(complete);
+    if let Some(chunks) = reader.take_rest() {
+        return Ok(stream::iter(chunks.into_iter().map(Ok)).boxed());
     }
     let slot = Arc::new(Mutex::new(Slot {
         reader: Some(reader),
@@ -63,23 +62,6 @@ async fn fetch(
         Ok(chunk.map(|chunk| (chunk, download)))
     });
     Ok(stream::iter([Ok(first)]).chain(rest).boxed())
-}
-
-/// Returns a read that has arrived in full as a stream that needs no reader, if its memory can be
-/// reserved for as long as the consumer takes.
-fn hand_over(inner: &Inner, reader: &Reader) -> Option<ReadStream> {
-    let (chunks, memory) = reader.rest()?;
-    let reservation = Arc::new(reserve(inner, memory)?);
-    let len: usize = chunks.iter().map(Bytes::len).sum();
-    inner.metrics.read_bytes.inc_by(len as u64);
-    let reserved = |chunk: &Bytes| Ok(guarded(chunk.clone(), Arc::clone(&reservation)));
-    Some(stream::iter(chunks.iter().map(reserved).collect::<Vec<_>>()).boxed())
-}
-
-/// Reserves memory that a consumer may keep.
-fn reserve(inner: &Inner, bytes: u64) -> Option<OwnedSemaphorePermit> {
-    let sending = Arc::clone(&inner.sending);
-    sending.try_acquire_many_owned(bytes.try_into().ok()?).ok()
 }
 
 struct Download {
@@ -104,32 +86,13 @@ impl Download {
         let Some(chunk) = reader.next().await? else {
             return Ok(None);
         };
-        let stalled = reader.has_stalled();
-        self.inner
-            .metrics
-            .read_bytes
-            .inc_by(chunk.bytes.len() as u64);
         let mut slot = self.slot.lock();
         if slot.watcher.is_none() && reader.holds_budget() {
             let watch = release_when_stalled(Arc::clone(&self.inner), Arc::downgrade(&self.slot));
             slot.watcher = Some(AbortOnDropHandle::new(tokio::spawn(watch)));
         }
         (slot.reader, slot.since) = (Some(reader), self.inner.env.clock.now());
-        drop(slot);
-        Ok(Some(match stalled {
-            // A slow consumer would keep a reservation from the fast ones.
-            true => Bytes::copy_from_slice(&chunk.bytes),
-            false => self.share_or_copy(chunk),
-        }))
-    }
-
-    /// A chunk is a slice of a much larger buffer and keeps all of it in memory, outside the read
-    /// budget. It is therefore copied unless that memory can be reserved.
-    fn share_or_copy(&self, Chunk { bytes, buffer }: Chunk) -> Bytes {
-        match reserve(&self.inner, buffer) {
-            Some(reservation) => guarded(bytes, reservation),
-            None => Bytes::copy_from_slice(&bytes),
-        }
+        Ok(Some(chunk))
     }
 }
 

@@ -11,6 +11,7 @@ use enfilade_cluster::api::record::Place;
 use enfilade_placement::BlobId;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::hedge::read_group;
@@ -19,7 +20,7 @@ use super::pieces::{Piece, PieceSource, Pieces};
 use super::watermark::ReadGuard;
 use crate::digest::crc64::Crc64;
 use crate::path::Inner;
-use crate::path::budget::Lease;
+use crate::path::budget::{Lease, guarded};
 use crate::path::types::{ReadContent, ReadError};
 
 /// The longest chunk that is returned at once. The HTTP library buffers whole chunks.
@@ -61,13 +62,18 @@ struct FetchedPiece {
     returned: usize,
     /// Held in full until the last chunk, because the chunks share their buffers.
     _lease: Lease,
+    /// Covers the buffers for as long as the consumer keeps one of the chunks.
+    reservation: Option<Arc<OwnedSemaphorePermit>>,
 }
 
-/// A chunk of a read.
-pub(super) struct Chunk {
-    pub(super) bytes: Bytes,
-    /// The size of the buffer that `bytes` keeps in memory.
-    pub(super) buffer: u64,
+impl FetchedPiece {
+    /// Reserves sending memory for the whole piece, unless it has some. Returns the reservation.
+    fn reserve(&mut self, inner: &Inner) -> Option<Arc<OwnedSemaphorePermit>> {
+        if self.reservation.is_none() {
+            self.reservation = inner.sending.reserve(self.piece.memory()).map(Arc::new);
+        }
+        self.reservation.clone()
+    }
 }
 
 impl Reader {
@@ -91,7 +97,7 @@ impl Reader {
     }
 
     /// The next chunk; `None` at the end.
-    pub(super) async fn next(&mut self) -> Result<Option<Chunk>, ReadError> {
+    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, ReadError> {
         self.fill().await?;
         Ok(self.next_fetched())
     }
@@ -116,25 +122,22 @@ impl Reader {
             chunks,
             returned: 0,
             _lease: fetch.lease,
+            reservation: None,
         });
         Ok(())
     }
 
-    /// The remaining chunks and the memory that they occupy, if all of them have arrived.
-    pub(super) fn rest(&self) -> Option<(&[Bytes], u64)> {
+    /// All remaining chunks, if they have arrived and the consumer may keep them without a copy.
+    pub(super) fn take_rest(&mut self) -> Option<Vec<Bytes>> {
         let complete = self.window.is_empty() && self.pieces.is_empty();
-        let current = self.current.as_ref().filter(|_| complete)?;
-        Some((&current.chunks[current.returned..], current.piece.memory()))
+        let current = self.current.as_mut().filter(|_| complete)?;
+        current.reserve(&self.inner)?;
+        Some(std::iter::from_fn(|| self.next_fetched()).collect())
     }
 
     /// Whether this read holds part of the read budget.
     pub(super) fn holds_budget(&self) -> bool {
         self.current.is_some() || !self.window.is_empty()
-    }
-
-    /// Whether the consumer has stalled recently.
-    pub(super) const fn has_stalled(&self) -> bool {
-        self.pace.is_cautious()
     }
 
     /// Discards everything that was read ahead and returns its budget. [`Reader::next`] fetches
@@ -157,7 +160,7 @@ impl Reader {
     }
 
     /// The next chunk of the current piece, which is dropped with its last chunk.
-    fn next_fetched(&mut self) -> Option<Chunk> {
+    fn next_fetched(&mut self) -> Option<Bytes> {
         let current = self.current.as_mut()?;
         let bytes = current.chunks.get(current.returned)?.clone();
         current.returned += 1;
@@ -166,12 +169,19 @@ impl Reader {
             self.crc.update(&bytes);
         }
         self.pace.taken(bytes.len() as u64);
-        let buffer = current.piece.buffer_max();
+        self.inner.metrics.read_bytes.inc_by(bytes.len() as u64);
+        // A chunk keeps a much larger buffer in memory, so it is copied unless that is reserved. A
+        // slow consumer gets no reservation, which it would keep from the fast ones.
+        let fast = !self.pace.is_cautious();
+        let chunk = match fast.then(|| current.reserve(&self.inner)).flatten() {
+            Some(reservation) => guarded(bytes, reservation),
+            None => Bytes::copy_from_slice(&bytes),
+        };
         if current.returned == current.chunks.len() {
             self.pace.drained(current.piece.memory());
             self.current = None;
         }
-        Some(Chunk { bytes, buffer })
+        Some(chunk)
     }
 
     /// Begins the fetches that are due. Waits for budget only while this read holds none.

@@ -82,17 +82,6 @@ impl Piece {
         }
     }
 
-    /// The size of the piece's largest buffer, which is the response of one member.
-    pub(super) fn buffer_max(&self) -> u64 {
-        match &self.what {
-            PieceSource::Group(group) => {
-                let units = group.stripes.iter().map(|stripe| u64::from(stripe.unit));
-                units.sum()
-            }
-            PieceSource::Inline { len, .. } => *len,
-        }
-    }
-
     /// The CRC-64/NVME of the blob, if the blob is read in full and this is its last piece.
     pub(super) fn expected_crc(&self) -> Option<u64> {
         self.check?.last
