@@ -77,7 +77,7 @@ impl Default for PathSettings {
             volume_wait: Duration::from_secs(20),
             shun_time: Duration::from_secs(5),
             read_deadline: Duration::from_secs(10),
-            read_bytes: MIB / 2,
+            read_bytes: MIB,
             groups_ahead: 4,
             reads_told: Duration::from_secs(5),
             hedge_start: Duration::from_millis(300),
@@ -91,8 +91,14 @@ impl PathSettings {
     /// The memory, in addition to the read budget, of buffers that downloads have handed to their
     /// connections without a copy.
     pub fn sending_memory(&self) -> u64 {
-        let least = self.read_bytes.saturating_mul(SHARED_CHUNKS as u64);
+        let least = self.short_read_bytes() * SHARED_CHUNKS as u64;
         least.max(self.read_budget / 2)
+    }
+
+    /// The most fragment bytes that a read with a small share of the budget requests from one
+    /// member at once.
+    pub(crate) fn short_read_bytes(&self) -> u64 {
+        self.read_bytes.min(512 << 10)
     }
 
     /// The largest non-inline body that is stored in one data fragment (PROTOCOLS 17). The

@@ -13,6 +13,9 @@ use crate::path::budget::Share;
 /// After a stall, this many stripes are fetched one at a time before read-ahead resumes.
 const CAUTIOUS_STRIPES: u32 = 8;
 
+/// A read makes requests of the full size only if its share holds this many of them.
+const LARGE_SHARE: u64 = 16;
+
 /// The read-ahead that all reads divide among them. Concurrent reads hide each other's latency, so
 /// more would only evict their data from the CPU caches before it is sent.
 static TOTAL_AHEAD: LazyLock<u64> = LazyLock::new(|| {
@@ -43,7 +46,7 @@ impl Pace {
     /// The pace of a read of `len` bytes.
     pub(super) fn new(inner: Arc<Inner>, len: u64) -> Self {
         Self {
-            long: len > inner.settings.read_bytes,
+            long: len > inner.settings.short_read_bytes(),
             inner,
             share: None,
             cautious: 0,
@@ -77,8 +80,12 @@ impl Pace {
         let earned = self.piece.saturating_add(self.taken);
         let ahead_max = (*TOTAL_AHEAD / readers).max(self.piece / 4).min(earned);
         let due = fetching < settings.groups_ahead && self.ahead <= ahead_max && self.piece <= room;
+        let member = match share / LARGE_SHARE >= settings.read_bytes {
+            true => settings.read_bytes,
+            false => settings.short_read_bytes(),
+        };
         (due || self.leased == 0).then_some(PieceLimit {
-            member: settings.read_bytes,
+            member,
             total: room,
         })
     }

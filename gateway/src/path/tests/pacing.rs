@@ -106,16 +106,15 @@ async fn a_read_of_one_piece_is_complete_when_it_opens() {
     for len in [1_000, 20_000, PIECE] {
         let (cluster, object, bytes) = stored(64 << 20, len).await;
         let inner = &cluster.path.inner;
-        let sending = inner.sending.available_permits();
         let stream = open(&cluster, &object).await;
         assert!(stream.size_hint().1.is_some(), "{len} bytes");
         assert_eq!(inner.read_budget.used(), 0);
         let chunks: Vec<Bytes> = stream.try_collect().await.unwrap();
         assert!(chunks.concat() == bytes);
-        let reserved = sending - inner.sending.available_permits();
-        assert!(len == 1_000 || reserved as u64 >= len, "{reserved}");
+        let reserved = inner.sending.reserved();
+        assert!(len == 1_000 || reserved >= len, "{reserved}");
         drop(chunks);
-        assert_eq!(inner.sending.available_permits(), sending);
+        assert_eq!(inner.sending.reserved(), 0);
     }
 }
 
@@ -124,11 +123,41 @@ async fn a_read_that_pauses_in_its_last_piece_checks_the_crc_again_and_succeeds(
     let (cluster, object, bytes) = stored(64 << 20, PIECE).await;
     let inner = &cluster.path.inner;
     // Without memory for sending, even a read of one piece stays under the read budget.
-    let sending = inner.sending.available_permits();
-    assert_eq!(inner.sending.forget_permits(sending), sending);
+    let _all = inner.sending.reserve(32 << 20).unwrap();
     let mut stream = open(&cluster, &object).await;
     assert_eq!(stream.size_hint().1, None);
     until(|| inner.read_budget.used() == 0).await;
     let chunks: Result<Vec<Bytes>, ReadError> = stream.by_ref().try_collect().await;
     assert!(chunks.unwrap().concat() == bytes);
+}
+
+#[tokio::test]
+async fn the_chunks_of_a_piece_share_one_reservation() {
+    let (cluster, object, _) = stored(64 << 20, 3 * PIECE).await;
+    tokio::time::pause();
+    let stream = open(&cluster, &object).await;
+    let mut chunks: Vec<Bytes> = stream.try_collect().await.unwrap();
+    let sending = &cluster.path.inner.sending;
+    assert_eq!(sending.reserved(), 3 * PIECE);
+    chunks.truncate(1);
+    assert_eq!(sending.reserved(), PIECE);
+}
+
+#[tokio::test]
+async fn only_a_large_share_gets_requests_of_the_full_size() {
+    let change = |s: &mut PathSettings| {
+        let never = Duration::from_secs(3600);
+        (s.read_bytes, s.hedge_min, s.hedge_max) = (1 << 20, never, never);
+    };
+    let cluster = Cluster::start("2+1".parse().unwrap(), 3, change).await;
+    let object = content(&cluster.write(&noise(2 << 20, 1), 1 << 20).await.unwrap());
+    let requests = &cluster.path.metrics().member_read;
+    tokio::time::pause();
+    for (readers, expected) in [(1, 2), (8, 4)] {
+        let share = |_| cluster.path.inner.read_budget.share();
+        let _others: Vec<_> = (1..readers).map(share).collect();
+        let before = requests.get_sample_count();
+        cluster.read(&object, 0..u64::MAX).await.unwrap();
+        assert_eq!(requests.get_sample_count() - before, expected);
+    }
 }
