@@ -171,7 +171,8 @@ impl Volumes {
 
     /// Counts bytes as in flight to the members of a volume.
     pub fn begin(self: &Arc<Self>, volume: &Volume, bytes_per_member: u64) -> Load {
-        self.table.load().begin(volume.id, bytes_per_member)
+        let table = self.table(&self.view.root());
+        table.begin(volume.id, bytes_per_member)
     }
 
     /// Records a failed append. Avoids the faulty volume and drive for a while, and reports the
