@@ -86,7 +86,7 @@ const DOORS: [(&str, &str, &[&str]); 3] = [
     (
         "gateway/src/",
         "enfilade_storage_node",
-        &["api", "client", "erasure"],
+        &["api", "client", "erasure", "pool"],
     ),
 ];
 

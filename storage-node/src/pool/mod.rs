@@ -29,7 +29,8 @@ pub const IDLE_LIMIT: usize = 24 * 1024 * 1024;
 static POOL: Arena = Arena::new(IDLE_LIMIT);
 
 /// Sets how many bytes the pool retains for reuse besides the buffers in use. It returns the excess
-/// to the kernel in whole huge pages, and does not grow while gaps between buffers exceed the limit.
+/// to the kernel in whole huge pages, and does not grow while gaps between buffers exceed the
+/// limit.
 pub fn set_idle_limit(bytes: usize) {
     POOL.set_idle_limit(bytes);
 }

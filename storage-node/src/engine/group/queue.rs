@@ -1,8 +1,9 @@
 //! Concurrent writes to the logs of a group, which keep several requests queued at the device.
 //!
 //! Threads make the writes, not io_uring. ext4 hands a write that extends a file to a kernel thread
-//! anyway. Elsewhere a ring's write can outlive a killed process and its lock on the drive, and land
-//! on records that the next process has acknowledged. A process cannot exit during a blocking write.
+//! anyway. Elsewhere a ring's write can outlive a killed process and its lock on the drive, and
+//! land on records that the next process has acknowledged. A process cannot exit during a blocking
+//! write.
 
 use std::io::IoSlice;
 use std::sync::Arc;
