@@ -145,9 +145,11 @@ async fn without_a_majority_writes_have_no_certain_outcome_and_reads_fail() {
     cluster.stop().await;
 }
 
-/// Takes all the room that a process has for a group.
-fn fill(service: &MetadataService) -> Vec<Permit<'_>> {
-    std::iter::from_fn(|| service.0.room.take(FIRST, 1).ok()).collect()
+/// Takes the largest share that a group can get: half of the limit. Taking single permits until one
+/// is refused would stop short of it while background calls are in flight, and leave room later.
+fn fill(service: &MetadataService) -> Permit<'_> {
+    let half = service.0.settings.calls_max / 2;
+    service.0.room.take(FIRST, half).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
