@@ -247,8 +247,8 @@ async fn only_operations_that_read_data_fetch_it_with_the_record() {
     let copy = call("PUT", "/bucket/copy").header("x-amz-copy-source", "/bucket/key");
     for (request, lookups) in [
         (call("HEAD", "/bucket/key"), 0),
-        (call("GET", "/bucket/key?tagging"), 0),
-        (call("GET", "/bucket/key?acl"), 0),
+        (call("GET", "/bucket/key").query("tagging", ""), 0),
+        (call("GET", "/bucket/key").query("acl", ""), 0),
         (call("GET", "/bucket/key"), 1),
         (copy, 1),
     ] {
