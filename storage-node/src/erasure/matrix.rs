@@ -1,6 +1,7 @@
 //! Matrices over GF(2^8): the generator of the code, and its inverse for one erasure pattern.
 
-use reed_solomon_simd::ReedSolomonEncoder;
+use reed_solomon_simd::engine::Naive;
+use reed_solomon_simd::rate::{DefaultRateEncoder, RateEncoder};
 
 use super::error::ErasureError;
 use super::field;
@@ -35,7 +36,9 @@ impl Matrix {
     /// coefficients lie outside the subfield that the kernels use.
     pub(super) fn generator(k: usize, m: usize) -> Result<Self, ErasureError> {
         let refused = |source| ErasureError::Encoder { source };
-        let mut encoder = ReedSolomonEncoder::new(k, m, CHUNK_BYTES).map_err(refused)?;
+        // The crate's vector engines would first build a table of 8 MiB.
+        let encoder = DefaultRateEncoder::new(k, m, CHUNK_BYTES, Naive::new(), None);
+        let mut encoder = encoder.map_err(refused)?;
         let mut generator = Self::zero(m, k);
         for column in 0..k {
             for index in 0..k {
