@@ -77,7 +77,7 @@ impl Default for PathSettings {
             volume_wait: Duration::from_secs(20),
             shun_time: Duration::from_secs(5),
             read_deadline: Duration::from_secs(10),
-            read_bytes: MIB,
+            read_bytes: 2 * MIB,
             groups_ahead: 4,
             reads_told: Duration::from_secs(5),
             hedge_start: Duration::from_millis(300),

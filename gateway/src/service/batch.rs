@@ -20,7 +20,7 @@ use crate::path::sending::SendingMemory;
 
 /// The bounds of a batch. Below the minimum, chunks pass one at a time.
 const BATCH_MIN: usize = 256 << 10;
-const BATCH_MAX: usize = 1 << 20;
+const BATCH_MAX: usize = 512 << 10;
 
 /// Batches grow while each takes less time than this, and shrink otherwise. A client thus takes its
 /// batch well before a download counts it as paused.
@@ -271,11 +271,11 @@ mod tests {
         let memory = SendingMemory::new(32 << 20);
         let mut body = body(&vec![0; 100 * CHUNK], &memory);
         let mut chunks = Vec::new();
-        for pause in [0, 0, 0, 0, 0, 1, 1, 1, 1, 1] {
+        for pause in [0, 0, 0, 0, 1, 1, 1, 1] {
             tokio::time::advance(BATCH_TIME * pause).await;
             chunks.push(next(&mut body).await.unwrap().len / CHUNK);
         }
-        assert_eq!(chunks, [4, 6, 9, 14, 16, 16, 8, 4, 1, 1]);
+        assert_eq!(chunks, [4, 6, 8, 8, 8, 4, 1, 1]);
     }
 
     #[tokio::test(start_paused = true)]

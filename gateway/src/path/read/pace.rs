@@ -13,8 +13,11 @@ use crate::path::budget::Share;
 /// After a stall, this many stripes are fetched one at a time before read-ahead resumes.
 const CAUTIOUS_STRIPES: u32 = 8;
 
-/// A read makes requests of the full size only if its share holds this many of them.
+/// Requests to a member are halved, down to the short size, until the share holds this many.
 const LARGE_SHARE: u64 = 16;
+
+/// The most read-ahead of one read: one piece of the full size at 4+2.
+const AHEAD_MAX: u64 = 8 << 20;
 
 /// The read-ahead that all reads divide among them. Concurrent reads hide each other's latency, so
 /// more would only evict their data from the CPU caches before it is sent.
@@ -78,12 +81,13 @@ impl Pace {
         let room = share.saturating_sub(self.leased);
         // Read-ahead grows with the bytes taken, so a client that takes nothing wastes little.
         let earned = self.piece.saturating_add(self.taken);
-        let ahead_max = (*TOTAL_AHEAD / readers).max(self.piece / 4).min(earned);
+        let ahead_max = (*TOTAL_AHEAD / readers).min(AHEAD_MAX);
+        let ahead_max = ahead_max.max(self.piece / 4).min(earned);
         let due = fetching < settings.groups_ahead && self.ahead <= ahead_max && self.piece <= room;
-        let member = match share / LARGE_SHARE >= settings.read_bytes {
-            true => settings.read_bytes,
-            false => settings.short_read_bytes(),
-        };
+        let mut member = settings.read_bytes;
+        while member > share / LARGE_SHARE && member > settings.short_read_bytes() {
+            member = (member / 2).max(settings.short_read_bytes());
+        }
         (due || self.leased == 0).then_some(PieceLimit {
             member,
             total: room,

@@ -144,16 +144,16 @@ async fn the_chunks_of_a_piece_share_one_reservation() {
 }
 
 #[tokio::test]
-async fn only_a_large_share_gets_requests_of_the_full_size() {
+async fn requests_halve_as_the_share_shrinks() {
     let change = |s: &mut PathSettings| {
         let never = Duration::from_secs(3600);
-        (s.read_bytes, s.hedge_min, s.hedge_max) = (1 << 20, never, never);
+        (s.read_bytes, s.hedge_min, s.hedge_max) = (2 << 20, never, never);
     };
     let cluster = Cluster::start("2+1".parse().unwrap(), 3, change).await;
-    let object = content(&cluster.write(&noise(2 << 20, 1), 1 << 20).await.unwrap());
+    let object = content(&cluster.write(&noise(4 << 20, 1), 1 << 20).await.unwrap());
     let requests = &cluster.path.metrics().member_read;
     tokio::time::pause();
-    for (readers, expected) in [(1, 2), (8, 4)] {
+    for (readers, expected) in [(1, 2), (2, 4), (3, 8), (8, 8)] {
         let share = |_| cluster.path.inner.read_budget.share();
         let _others: Vec<_> = (1..readers).map(share).collect();
         let before = requests.get_sample_count();
