@@ -15,6 +15,7 @@
 //! mutual TLS.
 //!
 //! Every message states its `Content-Length`, and a connection carries one call at a time.
+//! From level 2, a read may carry `Verifier: receiver`; see [`crate::api::read::Verifier`].
 
 mod channel;
 mod preamble;

@@ -98,8 +98,8 @@ pub trait ShardClient: Send + Sync + 'static {
 
     /// Reads ranges of fragments of one blob. The response has one entry per range, in order.
     ///
-    /// Every byte of an `Ok` entry has been verified against its checksum by the node, and again
-    /// after any network transfer. A fault in one range does not affect the others.
+    /// Every byte of an `Ok` entry has been verified against its stored checksum, after any network
+    /// transfer. A fault in one range does not affect the others.
     async fn read(&self, request: ReadRequest) -> Result<Vec<FragmentRead>, ShardError>;
 
     /// Lists one page of a shard's fragments, ordered by blob and stripe. The shard of a sealed

@@ -31,6 +31,15 @@ impl ReadRequest {
     }
 }
 
+/// The party that first compares the blocks of a read with their stored checksums (PROTOCOLS 18).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verifier {
+    Node,
+    /// The node may skip the comparison. The receiver makes it, and repeats the read with
+    /// [`Verifier::Node`] on a mismatch, so that the node records any corruption.
+    Receiver,
+}
+
 /// A range of bytes of one fragment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FragmentRange {

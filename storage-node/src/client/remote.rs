@@ -1,7 +1,7 @@
 //! The client for a node in another process, using HTTP/1.1 over pooled connections.
 //!
 //! The calling task does all I/O of its call, so a call advances only while it is polled.
-//! Received data is verified against its checksums again (PROTOCOLS 18).
+//! Received data is verified against its stored checksums (PROTOCOLS 18).
 
 mod idle;
 
@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use enfilade_cluster::api::level::Level;
 use enfilade_cluster::api::root::RootView;
 use enfilade_cluster::descriptors;
 use enfilade_crypto::tls::connector::{PeerConnector, PeerStream};
@@ -30,8 +31,9 @@ use crate::api::append::{AppendAck, AppendRequest};
 use crate::api::error::ShardError;
 use crate::api::read::{
     FragmentFault, FragmentRange, FragmentRead, InventoryPage, InventoryRequest, ReadRequest,
+    Verifier,
 };
-use crate::api::{Nodes, ShardClient};
+use crate::api::{Cause, Nodes, ShardClient};
 use crate::engine::Blocks;
 use crate::erasure::checksum::{FragmentSeed, verify_blocks};
 use crate::server::StorageNode;
@@ -117,6 +119,7 @@ impl Transport {
             address: address.to_owned(),
             in_flight: Semaphore::new(descriptors::peer_limit()),
             idle: Arc::default(),
+            level: Level::FIRST,
         }
     }
 }
@@ -128,6 +131,8 @@ pub struct RemoteNode {
     /// Each request in flight needs a connection, and so a descriptor.
     in_flight: Semaphore,
     idle: Arc<IdleList<Box<Link>>>,
+    /// The cluster level, which decides what requests may contain (PROTOCOLS 10).
+    level: Level,
 }
 
 /// A connection to a node.
@@ -147,7 +152,9 @@ impl RemoteNode {
     /// Sends a probe to the node's data port. Returns whether its release supports probes.
     pub(crate) async fn probe(&self, probe: PortProbe) -> Result<bool, ShardError> {
         let body = [head(&probe)];
-        let reply = self.within(PROBE_TIMEOUT, self.post(PROBE, &body)).await?;
+        let reply = self
+            .within(PROBE_TIMEOUT, self.post(PROBE, &body, Verifier::Node))
+            .await?;
         Ok(reply.status != StatusCode::NOT_FOUND)
     }
 
@@ -206,7 +213,12 @@ impl RemoteNode {
         }
     }
 
-    async fn post(&self, path: &str, body: &[Bytes]) -> Result<Reply, ShardError> {
+    async fn post(
+        &self,
+        path: &str,
+        body: &[Bytes],
+        verifier: Verifier,
+    ) -> Result<Reply, ShardError> {
         let (protocol, credential) = self.transport.current();
         // A firewall may block only new connections, so every probe opens one.
         let closes = path == PROBE;
@@ -218,7 +230,7 @@ impl RemoteNode {
                 None => self.connect(protocol).await?,
             };
             attempts += 1;
-            let (channel, target) = (&mut link.channel, (self.address.as_str(), path));
+            let (channel, target) = (&mut link.channel, (self.address.as_str(), path, verifier));
             let sent = channel.send_request(target, credential.as_bytes(), body, closes);
             // A node that rejects the credential may respond and close before it has read the body.
             let sent = sent.await.is_ok();
@@ -238,8 +250,13 @@ impl RemoteNode {
     }
 
     /// Sends a request, and returns the response unless it is an error.
-    async fn send(&self, path: &str, body: &[Bytes]) -> Result<Reply, ShardError> {
-        let mut reply = self.post(path, body).await?;
+    async fn send(
+        &self,
+        path: &str,
+        body: &[Bytes],
+        verifier: Verifier,
+    ) -> Result<Reply, ShardError> {
+        let mut reply = self.post(path, body, verifier).await?;
         let status = reply.status;
         if status == StatusCode::OK {
             return Ok(reply);
@@ -251,15 +268,19 @@ impl RemoteNode {
     }
 
     async fn call<T: DeserializeOwned>(&self, path: &str, body: &[Bytes]) -> Result<T, ShardError> {
-        let mut reply = self.send(path, body).await?;
+        let mut reply = self.send(path, body, Verifier::Node).await?;
         let value = reply.link.channel.head(HEAD_MAX).await;
         let value = value.map_err(|error| self.unreachable(&error))?;
         self.release(reply);
         Ok(value)
     }
 
-    async fn read_once(&self, request: &ReadRequest) -> Result<Vec<ReceivedRange>, ShardError> {
-        let mut reply = self.send(READ, &[head(request)]).await?;
+    async fn read_once(
+        &self,
+        request: &ReadRequest,
+        verifier: Verifier,
+    ) -> Result<Vec<ReceivedRange>, ShardError> {
+        let mut reply = self.send(READ, &[head(request)], verifier).await?;
         let broken = |error: WireError| self.unreachable(&error);
         let heads: Vec<RangeHead> = reply.link.channel.head(HEAD_MAX).await.map_err(broken)?;
         if heads.len() != request.ranges.len() {
@@ -296,7 +317,11 @@ impl RemoteNode {
     }
 
     async fn read_verified(&self, request: ReadRequest) -> Result<Vec<FragmentRead>, ShardError> {
-        let mut arrived = self.read_once(&request).await?;
+        let verifier = match request.cause {
+            Cause::Get if self.level >= Level::SECOND => Verifier::Receiver,
+            _ => Verifier::Node,
+        };
+        let mut arrived = self.read_once(&request, verifier).await?;
         let mismatched: Vec<usize> = (0..arrived.len())
             .filter(|i| matches!(arrived[*i], ReceivedRange::Mismatch))
             .collect();
@@ -308,7 +333,8 @@ impl RemoteNode {
                 "checksum mismatch after transfer; reading again"
             );
             let ranges = mismatched.iter().map(|i| request.ranges[*i]).collect();
-            let again = self.read_once(&ReadRequest { ranges, ..request }).await?;
+            let request = ReadRequest { ranges, ..request };
+            let again = self.read_once(&request, Verifier::Node).await?;
             for (i, second) in mismatched.into_iter().zip(again) {
                 arrived[i] = second;
             }
@@ -416,14 +442,21 @@ impl Nodes for RemoteNodes {
         if let Some((_, own)) = self.own.as_ref().filter(|(id, _)| *id == enclosure) {
             return Some(Arc::clone(own));
         }
+        let level = Level::new(view.level);
+        let current = |client: &RemoteNode| client.address == *address && client.level == level;
         let known = self.clients.read().get(&enclosure).cloned();
-        if let Some(client) = known.filter(|client| client.address == *address) {
+        if let Some(client) = known.filter(|client| current(client)) {
             return Some(client);
         }
-        let create = || Arc::new(self.transport.node(address));
+        let create = || {
+            Arc::new(RemoteNode {
+                level,
+                ..self.transport.node(address)
+            })
+        };
         let mut clients = self.clients.write();
         let client = clients.entry(enclosure).or_insert_with(create);
-        if client.address != *address {
+        if !current(client) {
             *client = create();
         }
         Some(Arc::clone(client) as Arc<dyn ShardClient>)

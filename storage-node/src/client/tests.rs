@@ -51,6 +51,79 @@ impl Served {
     }
 }
 
+/// The client that a process in a cluster at `level` uses for the node at `address`.
+fn client_at_level(address: std::net::SocketAddr, level: u32) -> Arc<dyn ShardClient> {
+    let (id, nodes) = (
+        EnclosureId::new(1),
+        MemoryNodes::new(ClusterId::new(9), Incarnation::new(1), 1, 1),
+    );
+    let mut view = RootView {
+        topology: nodes.topology().clone(),
+        ..RootView::default()
+    };
+    view.topology.enclosures.get_mut(&id).unwrap().shard_address = address.to_string();
+    view.level = 1;
+    let (sender, receiver) = watch::channel(Arc::new(view.clone()));
+    let transport = Transport::new(CREDENTIAL, &connections::patient()).unwrap();
+    let nodes = RemoteNodes::new(transport, receiver);
+    // The level rises after the client was first used.
+    nodes.node(id).unwrap();
+    sender.send(Arc::new(RootView { level, ..view })).unwrap();
+    nodes.node(id).unwrap()
+}
+
+/// PROTOCOLS 18 and 22. Only a real drive has the read path that leaves blocks to the receiver.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rot_that_only_the_receiver_checks_is_never_returned_and_the_node_records_it() {
+    use std::os::unix::fs::FileExt as _;
+
+    use crate::drive::file::FileDrive;
+    use crate::drive::superblock::Superblock;
+    use crate::engine::{Engine, ShardKey};
+
+    let (served, folder) = (Served::new().await, tempfile::tempdir().unwrap());
+    let (at, blob, path) = (served.at, BlobId::new(1), folder.path().join("drive"));
+    let superblock = Superblock {
+        revision: 1,
+        cluster: at.cluster,
+        incarnation: at.incarnation,
+        drive: at.drive,
+        file_system: 0,
+        generation: at.generation,
+        pending: None,
+    };
+    let drive = Arc::new(FileDrive::format(&path, &superblock).unwrap());
+    let node = served.node().service();
+    let engine = Engine::open(node.host(), drive, at.drive, None).unwrap();
+    node.serve(Arc::clone(&engine), at.generation);
+    let (client, bytes) = (
+        client_at_level(served.server.address(), 2),
+        sample(0..3, 65536),
+    );
+    client.append(append_of(at, blob, 0, &bytes)).await.unwrap();
+    let range = |stripe| FragmentRange {
+        stripe,
+        offset: 0,
+        len: 65536,
+    };
+    let read = ReadRequest::get(at, blob, (0..3).map(range).collect());
+    let mut expected: Vec<_> = bytes.iter().cloned().map(Ok).collect();
+    assert!(client.read(read.clone()).await.unwrap() == expected);
+
+    let (volume, member) = (at.volume, at.member);
+    let (name, offset) = engine.locate(ShardKey { volume, member }, blob, 1).unwrap();
+    let log = std::fs::File::options()
+        .write(true)
+        .open(path.join(name))
+        .unwrap();
+    log.write_all_at(&[!bytes[1][5000]], offset + 5000).unwrap();
+    log.sync_all().unwrap();
+    expected[1] = Err(FragmentFault::Corrupt);
+    assert!(client.read(read).await.unwrap() == expected);
+    let page = client.inventory(connections::listing(at)).await.unwrap();
+    assert_eq!(page.blobs[0].bad, [1]);
+}
+
 #[tokio::test]
 async fn the_client_in_process_conforms() {
     let served = Served::new().await;

@@ -1,4 +1,5 @@
-//! Fragment reads. Every block is verified against its checksum before it is returned (P5).
+//! Fragment reads. Every block is verified against its checksum before it is returned, unless
+//! a remote receiver has asked to do that itself (P5).
 
 mod fetch;
 mod plan;
@@ -17,7 +18,7 @@ pub use self::recent::RECENT_MEMORY;
 use super::commit::Work;
 use super::rows::{LogId, Rows, ShardKey};
 use super::{Engine, EngineError};
-use crate::api::read::{FragmentFault, FragmentRange};
+use crate::api::read::{FragmentFault, FragmentRange, Verifier};
 use crate::drive::{DriveError, DriveFile, ReadGuard, ReadMode, lacks_descriptors};
 use crate::erasure::checksum::CHECKSUM_BLOCK_BYTES;
 use crate::sync::{self, lock};
@@ -104,8 +105,19 @@ impl Engine {
         blob: BlobId,
         ranges: Vec<FragmentRange>,
     ) -> Vec<Result<Blocks, FragmentFault>> {
+        self.read_for(key, blob, ranges, Verifier::Node).await
+    }
+
+    /// Like [`Engine::read`], but may leave the verification of the blocks to `verifier`.
+    pub(crate) async fn read_for(
+        self: &Arc<Self>,
+        key: ShardKey,
+        blob: BlobId,
+        ranges: Vec<FragmentRange>,
+        verifier: Verifier,
+    ) -> Vec<Result<Blocks, FragmentFault>> {
         loop {
-            let (log, answers) = match self.attempt(key, blob, &ranges).await {
+            let (log, answers) = match self.attempt(key, blob, &ranges, verifier).await {
                 Ok(read) => read,
                 Err(fault) => return ranges.iter().map(|_| Err(fault.clone())).collect(),
             };
@@ -145,8 +157,9 @@ impl Engine {
         key: ShardKey,
         blob: BlobId,
         ranges: &[FragmentRange],
+        verifier: Verifier,
     ) -> Result<Read, FragmentFault> {
-        if let Some(read) = self.read_here(key, blob, ranges).await {
+        if let Some(read) = self.read_here(key, blob, ranges, verifier).await {
             return Ok(read);
         }
         let permit = Arc::clone(&self.reads).acquire_owned().await;
@@ -169,6 +182,7 @@ impl Engine {
         key: ShardKey,
         blob: BlobId,
         ranges: &[FragmentRange],
+        verifier: Verifier,
     ) -> Option<Read> {
         let found = self.find(key)?;
         let ShardSnapshot { log, position, .. } = found;
@@ -177,6 +191,7 @@ impl Engine {
         if !found.spoilt
             && let Some(fetch) = self.recent.plan((log, position), blob, ranges)
         {
+            let fetch = fetch.verified_by(verifier);
             return Some((Some(log), self.queue(&fetch, file.as_ref()).await?));
         }
         let attempt = || {
@@ -193,6 +208,7 @@ impl Engine {
         if let Some(answers) = held {
             return Some((Some(log), answers));
         }
+        let fetch = fetch.verified_by(verifier);
         let answers = self.queue(&fetch, file.as_ref()).await?;
         if fetch.way() == ReadMode::Past {
             let parts = fetch

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::StorageNode;
 use crate::api::append::{APPEND_BYTES_MAX, AppendHeader};
 use crate::api::error::ShardError;
-use crate::api::read::{FragmentFault, InventoryRequest, ReadRequest};
+use crate::api::read::{FragmentFault, InventoryRequest, ReadRequest, Verifier};
 use crate::engine::Blocks;
 use crate::host::Lease;
 use crate::wire::{
@@ -172,7 +172,7 @@ async fn serve(connection: Connection, _watcher: Watcher, service: Service) {
 #[derive(Clone, Copy)]
 enum Route {
     Append,
-    Read,
+    Read(Verifier),
     Inventory,
     Probe,
     /// An authenticated request that gets only this status.
@@ -183,7 +183,7 @@ impl Route {
     fn of(request: &Preamble<'_>) -> Self {
         match request.start {
             Start::Request("POST", APPEND) => Self::Append,
-            Start::Request("POST", READ) => Self::Read,
+            Start::Request("POST", READ) => Self::Read(request.verifier),
             Start::Request("POST", INVENTORY) => Self::Inventory,
             Start::Request("POST", PROBE) => Self::Probe,
             Start::Request("POST", _) => Self::Unknown(StatusCode::NOT_FOUND),
@@ -279,7 +279,7 @@ impl Service {
         let call = async {
             match route {
                 Route::Append => self.append(channel).await,
-                Route::Read => self.read(channel).await,
+                Route::Read(verifier) => self.read(channel, verifier).await,
                 Route::Inventory => self.inventory(channel).await,
                 Route::Probe => self.probe(channel).await,
                 Route::Unknown(status) => Ok(Response::plain(status)),
@@ -313,9 +313,15 @@ impl Service {
         Ok(Response::whole(&ack.map_err(malformed)??))
     }
 
-    async fn read(&self, channel: &mut Channel<Stream>) -> Result<Response, ShardError> {
+    async fn read(
+        &self,
+        channel: &mut Channel<Stream>,
+        verifier: Verifier,
+    ) -> Result<Response, ShardError> {
         let request: ReadRequest = channel.head(REQUEST_HEAD_MAX).await.map_err(malformed)?;
-        let read = channel.while_open(self.node.read_blocks(&request)).await;
+        let read = channel
+            .while_open(self.node.read_blocks(&request, verifier))
+            .await;
         let (answers, lease) = read.map_err(malformed)??;
         let mut heads: Vec<RangeHead> = Vec::with_capacity(answers.len());
         let mut body = Vec::with_capacity(1 + answers.len());

@@ -22,7 +22,9 @@ use parking_lot::{Mutex, RwLock};
 use self::volumes::Volumes;
 use crate::api::append::{AppendAck, AppendHeader, AppendRequest};
 use crate::api::error::ShardError;
-use crate::api::read::{Completeness, FragmentFault, InventoryPage, InventoryRequest, ReadRequest};
+use crate::api::read::{
+    Completeness, FragmentFault, InventoryPage, InventoryRequest, ReadRequest, Verifier,
+};
 use crate::api::{Cause, ShardAddress};
 use crate::engine::{Admission, Append, Blocks, Engine, EngineError, ShardKey, TrafficClass};
 use crate::host::{Host, Lease};
@@ -262,6 +264,7 @@ impl StorageNode {
     pub(crate) async fn read_blocks(
         &self,
         request: &ReadRequest,
+        verifier: Verifier,
     ) -> Result<(Vec<Result<Blocks, FragmentFault>>, Lease), ShardError> {
         let bytes = check::ranges(&request.ranges)?;
         let engine = self.engine(&request.at)?;
@@ -275,7 +278,8 @@ impl StorageNode {
         let _step = moves.then(|| self.host.share.begin());
         let key = shard_key(&request.at);
         let began = self.host.env.clock.now();
-        let mut answers = engine.read(key, request.blob, request.ranges.clone()).await;
+        let ranges = request.ranges.clone();
+        let mut answers = engine.read_for(key, request.blob, ranges, verifier).await;
         let read = answers.iter().flatten().map(|b| b.bytes.len() as u64).sum();
         self.host.metrics.count_read(request.cause, read);
         if request.cause == Cause::Get {
@@ -303,7 +307,7 @@ impl StorageNode {
         &self,
         request: ReadRequest,
     ) -> Result<Vec<Result<Bytes, FragmentFault>>, ShardError> {
-        let (answers, _lease) = self.read_blocks(&request).await?;
+        let (answers, _lease) = self.read_blocks(&request, Verifier::Node).await?;
         let cut = |(answer, range): (Result<Blocks, FragmentFault>, _)| {
             answer.and_then(|blocks| blocks.cut(range).ok_or(FragmentFault::Missing))
         };

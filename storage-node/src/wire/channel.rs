@@ -18,6 +18,7 @@ use tokio::io::{
 };
 
 use super::preamble::{self, Preamble};
+use crate::api::read::Verifier;
 use crate::pool::Buffer;
 
 /// The maximum size of an HTTP header, which is buffered before its credential is checked.
@@ -173,10 +174,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Channel<S> {
         }
     }
 
-    /// Sends a `POST` request to a (host, path).
+    /// Sends a `POST` request to a host and path, naming the verifier of the response.
     pub(crate) async fn send_request(
         &mut self,
-        target: (&str, &str),
+        target: (&str, &str, Verifier),
         authorization: &[u8],
         body: &[Bytes],
         closes: bool,

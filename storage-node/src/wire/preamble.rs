@@ -5,8 +5,9 @@
 use http::StatusCode;
 
 use super::WireError;
+use crate::api::read::Verifier;
 
-/// The maximum number of header fields. Nodes and their clients send at most four.
+/// The maximum number of header fields. Nodes and their clients send at most five.
 const FIELDS_MAX: usize = 32;
 
 /// The start line of a message.
@@ -25,6 +26,8 @@ pub(crate) struct Preamble<'a> {
     pub(crate) authorization: &'a [u8],
     /// Whether the connection ends after this call.
     pub(crate) closes: bool,
+    /// Set by `Verifier: receiver`, which a node of level 1 ignores.
+    pub(crate) verifier: Verifier,
     /// The length of the body.
     pub(super) length: usize,
 }
@@ -55,6 +58,7 @@ impl<'a> Preamble<'a> {
             _ => return Err(malformed("header")),
         };
         let (mut authorization, mut length, mut closes) = (None, None, version != Some(1));
+        let mut verifier = Verifier::Node;
         for &httparse::Header { name, value } in &*fields {
             if name.eq_ignore_ascii_case("content-length") {
                 let value = number(value).filter(|_| length.is_none());
@@ -64,6 +68,8 @@ impl<'a> Preamble<'a> {
             } else if name.eq_ignore_ascii_case("connection") {
                 let mut options = value.split(|byte| *byte == b',');
                 closes |= options.any(|option| option.trim_ascii().eq_ignore_ascii_case(b"close"));
+            } else if name.eq_ignore_ascii_case("verifier") && value == b"receiver" {
+                verifier = Verifier::Receiver;
             } else if name.eq_ignore_ascii_case("transfer-encoding") {
                 return Err(malformed("Transfer-Encoding"));
             }
@@ -72,6 +78,7 @@ impl<'a> Preamble<'a> {
             start,
             authorization: authorization.unwrap_or_default(),
             closes,
+            verifier,
             length: length.unwrap_or(0),
         })
     }
@@ -92,18 +99,22 @@ fn number(digits: &[u8]) -> Option<usize> {
 
 /// Formats the header of a request to `path` on `host`.
 pub(super) fn request(
-    (host, path): (&str, &str),
+    (host, path, verifier): (&str, &str, Verifier),
     authorization: &[u8],
     length: usize,
     closes: bool,
 ) -> Vec<u8> {
-    let parts = [
+    let parts: [&[u8]; 7] = [
         b"POST ",
         path.as_bytes(),
         b" HTTP/1.1\r\nauthorization: ",
         authorization,
         b"\r\nhost: ",
         host.as_bytes(),
+        match verifier {
+            Verifier::Node => b"",
+            Verifier::Receiver => b"\r\nverifier: receiver",
+        },
     ];
     assemble(&parts, Some(length), closes)
 }

@@ -10,6 +10,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 
 use super::*;
+use crate::api::Cause;
 use crate::api::read::InventoryRequest;
 
 /// Relays calls through hyper's server and client, which are the two ends of the wire at level 1.
@@ -17,18 +18,19 @@ use crate::api::read::InventoryRequest;
 struct Relay {
     connections: AtomicUsize,
     requests: AtomicUsize,
+    /// For each request, whether it leaves verification to the receiver.
+    deferred: parking_lot::Mutex<Vec<bool>>,
     /// How many further responses are lost, along with their connections.
     losses: AtomicUsize,
 }
 
 impl Relay {
-    async fn start(to: SocketAddr) -> (Arc<Self>, Arc<dyn ShardClient>) {
+    async fn start(to: SocketAddr, level: u32) -> (Arc<Self>, Arc<dyn ShardClient>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
+        let address = listener.local_addr().unwrap();
         let relay = Arc::new(Self::default());
         tokio::spawn(Arc::clone(&relay).serve(listener, to));
-        let transport = Transport::new(CREDENTIAL, &patient()).unwrap();
-        (relay, Arc::new(transport.node(&address)))
+        (relay, client_at_level(address, level))
     }
 
     async fn serve(self: Arc<Self>, listener: TcpListener, to: SocketAddr) {
@@ -42,6 +44,8 @@ impl Relay {
                 async move {
                     relay.requests.fetch_add(1, SeqCst);
                     let (mut parts, body) = request.into_parts();
+                    let deferred = parts.headers.contains_key("verifier");
+                    relay.deferred.lock().push(deferred);
                     parts.uri = format!("http://{to}{}", parts.uri).parse().unwrap();
                     let body = Full::new(body.collect().await.unwrap().to_bytes());
                     let response = client.request(http::Request::from_parts(parts, body)).await;
@@ -59,7 +63,7 @@ impl Relay {
 }
 
 /// Settings whose deadlines a loaded machine does not miss.
-fn patient() -> Settings {
+pub(super) fn patient() -> Settings {
     let long = Duration::from_secs(60);
     Settings {
         append_deadline: long,
@@ -69,7 +73,7 @@ fn patient() -> Settings {
     }
 }
 
-fn listing(at: ShardAddress) -> InventoryRequest {
+pub(super) fn listing(at: ShardAddress) -> InventoryRequest {
     InventoryRequest {
         at,
         after: None,
@@ -80,7 +84,7 @@ fn listing(at: ShardAddress) -> InventoryRequest {
 #[tokio::test]
 async fn both_ends_conform_with_peers_of_level_1_and_errors_keep_the_connection() {
     let served = Served::new().await;
-    let (relay, client) = Relay::start(served.server.address()).await;
+    let (relay, client) = Relay::start(served.server.address(), 1).await;
     let at = served.at;
     conformance::all(&Subject { client, at }).await;
     assert_eq!(relay.connections.load(SeqCst), 1);
@@ -89,7 +93,7 @@ async fn both_ends_conform_with_peers_of_level_1_and_errors_keep_the_connection(
 #[tokio::test]
 async fn a_call_is_repeated_a_few_times_when_its_connection_is_closed() {
     let served = Served::new().await;
-    let (relay, client) = Relay::start(served.server.address()).await;
+    let (relay, client) = Relay::start(served.server.address(), 1).await;
     let at = served.at;
     client.inventory(listing(at)).await.unwrap();
     relay.losses.store(2, SeqCst);
@@ -103,6 +107,30 @@ async fn a_call_is_repeated_a_few_times_when_its_connection_is_closed() {
     let lost = client.inventory(listing(at)).await;
     assert!(matches!(lost, Err(ShardError::Unreachable(_))), "{lost:?}");
     assert_eq!(relay.requests.load(SeqCst), 1 + 3);
+}
+
+/// PROTOCOLS 18.
+#[tokio::test]
+async fn the_node_verifies_reads_for_repair_after_a_mismatch_and_at_level_1() {
+    let served = Served::new().await;
+    let (at, blob, bytes) = (served.at, BlobId::new(1), sample(0..1, 65536));
+    let append = append_of(at, blob, 0, &bytes);
+    served.client(CREDENTIAL).append(append).await.unwrap();
+    let range = FragmentRange {
+        stripe: 0,
+        offset: 0,
+        len: 65536,
+    };
+    for level in [1, 2] {
+        let flips_once = tamper(served.server.address(), false).await;
+        let (relay, client) = Relay::start(flips_once, level).await;
+        for cause in [Cause::Get, Cause::Repair, Cause::Scrub] {
+            let mut read = ReadRequest::get(at, blob, vec![range]);
+            read.cause = cause;
+            assert_eq!(client.read(read).await.unwrap(), [Ok(bytes[0].clone())]);
+        }
+        assert_eq!(*relay.deferred.lock(), [level == 2, false, false, false]);
+    }
 }
 
 /// No connection is ever idle for long, so the port finds none to evict.

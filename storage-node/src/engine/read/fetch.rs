@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::plan::{LocatedRun, PlannedRead};
 use super::{Blocks, Fault};
+use crate::api::read::Verifier;
 use crate::drive::{DriveFile, ReadGuard, ReadMode};
 
 /// Maximum size of a coalesced read.
@@ -60,6 +61,14 @@ fn part(spans: &[Span<Option<Bytes>>], (at, len): (u64, usize)) -> Option<Bytes>
 }
 
 impl Fetch {
+    /// Sets the party that verifies the blocks. The node always verifies record headers.
+    pub(super) fn verified_by(mut self, verifier: Verifier) -> Self {
+        for planned in self.0.iter_mut().flatten() {
+            planned.verifier = verifier;
+        }
+        self
+    }
+
     fn planned(&self) -> impl Iterator<Item = &PlannedRead> {
         self.0.iter().flatten()
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use enfilade_placement::BlobId;
 
 use super::{Blocks, Fault};
-use crate::api::read::{FragmentFault, FragmentRange};
+use crate::api::read::{FragmentFault, FragmentRange, Verifier};
 use crate::engine::index::IndexError;
 use crate::engine::log::header_by;
 use crate::engine::record::{Lookup, Run};
@@ -83,6 +83,7 @@ pub(super) struct PlannedRead {
     payload: u64,
     len: u32,
     blocks: Range<u32>,
+    pub(super) verifier: Verifier,
 }
 
 impl PlannedRead {
@@ -107,6 +108,7 @@ impl PlannedRead {
             payload,
             len,
             blocks,
+            verifier: Verifier::Node,
         })
     }
 
@@ -129,7 +131,8 @@ impl PlannedRead {
             index: of.log.key.member,
         };
         let whole = fragment.len == self.len && bytes.len() == self.count;
-        let holds = whole && verify_blocks(seed, first, &bytes, &checksums).is_ok();
+        let deferred = self.verifier == Verifier::Receiver;
+        let holds = whole && (deferred || verify_blocks(seed, first, &bytes, &checksums).is_ok());
         holds.then_some(Blocks {
             first,
             bytes,

@@ -79,7 +79,8 @@ async fn sent(payload: &Bytes, piece: usize) -> Vec<Vec<u8>> {
     let mut sender = channel("", piece);
     let (first, second) = (payload.slice(..3), payload.slice(3..));
     let body = [head(&7u32), first, Bytes::new(), second, Bytes::new()];
-    let request = sender.send_request(("node:1", "/path"), b"Bearer a b", &body, false);
+    let target = ("node:1", "/path", Verifier::Node);
+    let request = sender.send_request(target, b"Bearer a b", &body, false);
     request.await.unwrap();
     sender.stream.into_inner().writes
 }

@@ -162,6 +162,22 @@ fn what_was_read_too_early_is_read_again_and_is_no_rot() {
     }
 }
 
+/// PROTOCOLS 18.
+#[test]
+fn blocks_left_to_the_receiver_come_with_the_checksums_of_a_verified_header() {
+    let (mut file, deferred) = (file(), || fetch(&[1]).verified_by(Verifier::Receiver));
+    let checksums = |answers: Option<RangeResults>| {
+        let blocks = answers?.remove(0).ok()?;
+        Some(blocks.checksums)
+    };
+    let stored = checksums(queued(&fetch(&[1]), &file));
+    assert!(stored.is_some());
+    file.before[HEADER + LEN + 9] ^= 1;
+    assert_eq!(checksums(queued(&deferred(), &file)), stored);
+    file.before[100] ^= 1;
+    assert_eq!(checksums(queued(&deferred(), &file)), None);
+}
+
 #[test]
 fn a_header_is_read_once_and_with_the_fragments_that_follow_it() {
     let file = file();
