@@ -26,6 +26,9 @@ use crate::path::types::{ReadContent, ReadError};
 /// The longest chunk that is returned at once. The HTTP library buffers whole chunks.
 const CHUNK_MAX: usize = 64 << 10;
 
+/// The longest read that is handed to its consumer as a whole, which may then pause for any time.
+const COMPLETE_MAX: u64 = 2 << 20;
+
 /// A response that has begun can no longer ask its client to retry, so it waits this many times
 /// longer for budget.
 const BEGUN_WAIT_FACTOR: u32 = 6;
@@ -130,7 +133,8 @@ impl Reader {
     /// All remaining chunks, if they have arrived and the consumer may keep them without a copy.
     pub(super) fn take_rest(&mut self) -> Option<Vec<Bytes>> {
         let complete = self.window.is_empty() && self.pieces.is_empty();
-        let current = self.current.as_mut().filter(|_| complete)?;
+        let current = self.current.as_mut();
+        let current = current.filter(|current| complete && current.piece.len() <= COMPLETE_MAX)?;
         current.reserve(&self.inner)?;
         Some(std::iter::from_fn(|| self.next_fetched()).collect())
     }
@@ -188,16 +192,11 @@ impl Reader {
     async fn read_ahead(&mut self) -> Result<(), ReadError> {
         while !self.pieces.is_empty()
             && let Some(limit) = self.pace.next_limit(self.window.len())
-            && let Some(piece) = self.pieces.next(limit).await?
+            && let Some(mut piece) = self.pieces.next(limit).await?
         {
-            let (budget, bytes) = (&self.inner.read_budget, piece.memory());
-            let lease = if self.holds_budget() {
-                budget.lease_ample(bytes)
-            } else if let Some(lease) = budget.lease_now(bytes) {
-                Some(lease)
-            } else {
-                let lease = budget.lease(&*self.inner.env.clock, bytes, self.budget_wait());
-                Some(lease.await.ok_or(ReadError::Busy)?)
+            let lease = match self.holds_budget() {
+                true => self.inner.read_budget.lease_ample(piece.memory()),
+                false => Some(self.lease_first(&mut piece).await?),
             };
             let Some(lease) = lease else {
                 self.pieces.put_back(piece);
@@ -206,6 +205,21 @@ impl Reader {
             self.fetch(piece, lease);
         }
         Ok(())
+    }
+
+    /// Leases memory for a read that holds none, and shortens `piece` to fit. Only a single stripe
+    /// waits, because the queue is fair and a large request would delay all behind it.
+    async fn lease_first(&mut self, piece: &mut Piece) -> Result<Lease, ReadError> {
+        let (budget, wait) = (&self.inner.read_budget, self.budget_wait());
+        loop {
+            if let Some(lease) = budget.lease_now(piece.memory()) {
+                return Ok(lease);
+            }
+            if !self.pieces.halve(piece) {
+                let lease = budget.lease(&*self.inner.env.clock, piece.memory(), wait);
+                return lease.await.ok_or(ReadError::Busy);
+            }
+        }
     }
 
     fn budget_wait(&self) -> Duration {

@@ -16,7 +16,7 @@ const CAUTIOUS_STRIPES: u32 = 8;
 /// Requests to a member are halved, down to the short size, until the share holds this many.
 const LARGE_SHARE: u64 = 16;
 
-/// The most read-ahead of one read: one piece of the full size at 4+2.
+/// The largest piece of any profile, and the most read-ahead of one read.
 const AHEAD_MAX: u64 = 8 << 20;
 
 /// The read-ahead that all reads divide among them. Concurrent reads hide each other's latency, so
@@ -90,7 +90,7 @@ impl Pace {
         }
         (due || self.leased == 0).then_some(PieceLimit {
             member,
-            total: room,
+            total: room.min(AHEAD_MAX),
         })
     }
 

@@ -203,6 +203,20 @@ impl Pieces {
         self.returned.push_front(piece);
     }
 
+    /// Puts back the second half of `piece`, the last one taken. Returns `false` if it has only one
+    /// stripe.
+    pub(super) fn halve(&mut self, piece: &mut Piece) -> bool {
+        let half = PieceLimit {
+            member: u64::MAX,
+            total: piece.memory() / 2,
+        };
+        let Some(rest) = piece.split_off(half) else {
+            return false;
+        };
+        self.put_back(rest);
+        true
+    }
+
     /// Whether it is certain that no piece is left.
     pub(super) fn is_empty(&self) -> bool {
         let in_blob = |current: &BlobCursor| !current.range.is_empty();

@@ -161,3 +161,35 @@ async fn requests_halve_as_the_share_shrinks() {
         assert_eq!(requests.get_sample_count() - before, expected);
     }
 }
+
+/// A cluster of the default unit and read size that never hedges, with an object of `len` bytes.
+async fn stored_large(profile: &str, enclosures: u32, len: usize) -> (Cluster, ReadContent) {
+    let change = |s: &mut PathSettings| {
+        let never = Duration::from_secs(3600);
+        (s.read_bytes, s.hedge_min, s.hedge_max) = (2 << 20, never, never);
+    };
+    let cluster = Cluster::start(profile.parse().unwrap(), enclosures, change).await;
+    let object = content(&cluster.write(&noise(len, 1), 1 << 20).await.unwrap());
+    (cluster, object)
+}
+
+#[tokio::test]
+async fn a_piece_of_a_wide_profile_is_capped_and_shrinks_to_the_free_budget() {
+    const WIDE_STRIPE: u64 = 20 * (64 << 10);
+    let (cluster, object) = stored_large("20+4", 24, 14 * WIDE_STRIPE as usize).await;
+    let budget = &cluster.path.inner.read_budget;
+    tokio::time::pause();
+    // Six stripes fit into 8 MiB, and a read starts with two pieces.
+    let stream = open(&cluster, &object).await;
+    assert_eq!(budget.used(), 12 * WIDE_STRIPE);
+    drop(stream);
+    let _held = budget.lease_now(budget.total() - 2 * WIDE_STRIPE).unwrap();
+    let read = cluster.read(&object, 0..u64::MAX).await.unwrap();
+    assert!(read == noise(14 * WIDE_STRIPE as usize, 1));
+}
+
+#[tokio::test]
+async fn a_long_read_of_one_piece_is_not_handed_over_as_a_whole() {
+    let (cluster, object) = stored_large("4+2", 6, 3 << 20).await;
+    assert_eq!(open(&cluster, &object).await.size_hint().1, None);
+}
