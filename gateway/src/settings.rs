@@ -64,7 +64,7 @@ impl Default for PathSettings {
             inline_limit: 16 << 10,
             small_limit: 64 << 10,
             small_spared: 16 << 10,
-            run_bytes: MIB,
+            run_bytes: 2 * MIB,
             runs_in_flight: 6,
             // 256 MiB per process, of which reads get a quarter, and Raft and repair an eighth.
             write_budget: 160 * MIB,

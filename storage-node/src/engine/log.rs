@@ -33,7 +33,7 @@ const HEAD_BYTES: usize = 6 + 2 + 8 + 16 + 8 + 1 + 4;
 /// Read size when searching for the next record after damage.
 const SEARCH_BYTES: usize = 1024 * 1024;
 
-/// Initial read size for a header: enough for a full, block-aligned 1 MiB append.
+/// Initial read size for a header: enough for a full, block-aligned 2 MiB append.
 const HEADER_GUESS: usize = 4096;
 
 /// The committer's state of a log.

@@ -1,7 +1,7 @@
 //! Allocation of whole blocks from huge pages.
 //!
-//! Buffers of all sizes share the pages. Size classes would waste half of a page on the commonest
-//! buffer, which is a mebibyte and a header, and would strand memory when the load changes.
+//! Buffers of all sizes share the pages. Size classes would waste nearly half of a buffer that
+//! holds a record and its header, and would strand memory when the load changes.
 
 use std::ops::Range;
 use std::ptr::NonNull;
