@@ -40,7 +40,9 @@ async fn export(cluster: Cluster, RawBody(body): RawBody) -> Result<Response, Ad
 }
 
 async fn progress(cluster: Cluster) -> Reply<Recovery> {
-    Ok(Json(status::recovery(&*cluster.view().await?)))
+    // The shared view has the time of the last change, and the countdown needs the current time.
+    let view = cluster.metadata.watch(0, Duration::ZERO).await?;
+    Ok(Json(status::recovery(&view)))
 }
 
 /// Lists blobs on drives that no record references.
