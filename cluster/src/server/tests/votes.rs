@@ -200,8 +200,14 @@ async fn a_replica_that_lost_what_it_acked_does_not_vote_before_it_has_it_again(
     cluster.copy(lost).await;
     let before = applied(&cluster, leader);
     cluster.revive(lost).await;
+    // A follower may apply a batch before its acknowledgement is synced and sent. Only an
+    // acknowledgement that the leader has received makes the loss of those entries a fault.
     until("it does not follow", async || {
-        applied(&cluster, lost) > before + 20
+        let leader = cluster.leader(FIRST).await;
+        let group = cluster.service(leader).groups().get(FIRST);
+        let progress = group.and_then(|group| group.metrics().replication);
+        let acked = progress.and_then(|all| all.get(&u64::from(lost)).copied().flatten());
+        acked.is_some_and(|entry| entry.index > before + 20)
     })
     .await;
     cluster.kill(lost).await;
