@@ -16,8 +16,11 @@ const LEN: usize = 1 << 20;
 const SEALED: usize = 20;
 const OBJECTS_MAX: u64 = 1000;
 
-/// Small volumes, so that some are sealed soon.
-const SMALL: [&str; 8] = [
+/// Small volumes, so that some are sealed soon. Small drives, because a drive that is larger than
+/// the free space of its file system counts other files as its own usage, which changes the plans.
+const SMALL: [&str; 10] = [
+    "--drive-capacity",
+    "1GiB",
     "--profile",
     "2+1",
     "--enclosures",
