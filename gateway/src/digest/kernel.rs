@@ -31,20 +31,18 @@ pub struct Lane<'a> {
 /// A way to compress blocks of several streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kernel {
-    /// One stream after the other.
+    /// One or two streams in general-purpose registers (any CPU).
     Single,
     /// Two rows of 8 lanes (x86-64 with AVX2).
     Avx2,
     /// Two rows of 16 lanes (x86-64 with AVX-512F and AVX2, which takes up to 8 streams).
     Avx512,
-    /// Two streams interleaved in general-purpose registers (any CPU).
-    Pair,
 }
 
 impl Kernel {
     /// The kernels that this CPU supports, with the fastest for many streams last.
     pub fn available() -> Vec<Self> {
-        let all = [Self::Single, Self::Pair, Self::Avx2, Self::Avx512];
+        let all = [Self::Single, Self::Avx2, Self::Avx512];
         all.into_iter().filter(|kernel| kernel.runs()).collect()
     }
 
@@ -57,7 +55,6 @@ impl Kernel {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Single => "single",
-            Self::Pair => "pair",
             Self::Avx2 => "avx2",
             Self::Avx512 => "avx512",
         }
@@ -66,8 +63,7 @@ impl Kernel {
     /// The most streams that the kernel hashes at once.
     pub const fn lanes(self) -> usize {
         match self {
-            Self::Single => 1,
-            Self::Pair => 2,
+            Self::Single => 2,
             Self::Avx2 | Self::Avx512 => 2 * self.row(),
         }
     }
@@ -75,8 +71,7 @@ impl Kernel {
     /// The number of streams that cost the same as one. A second row costs less than twice as much.
     pub const fn row(self) -> usize {
         match self {
-            Self::Single => 1,
-            Self::Pair => 2,
+            Self::Single => 2,
             Self::Avx2 => 8,
             Self::Avx512 => 16,
         }
@@ -85,7 +80,7 @@ impl Kernel {
     #[cfg(target_arch = "x86_64")]
     fn runs(self) -> bool {
         match self {
-            Self::Single | Self::Pair => true,
+            Self::Single => true,
             Self::Avx2 => is_x86_feature_detected!("avx2"),
             Self::Avx512 => is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("avx2"),
         }
@@ -93,7 +88,7 @@ impl Kernel {
 
     #[cfg(not(target_arch = "x86_64"))]
     fn runs(self) -> bool {
-        matches!(self, Self::Single | Self::Pair)
+        matches!(self, Self::Single)
     }
 
     /// Compresses the blocks of every lane into its state.
@@ -111,7 +106,7 @@ impl Kernel {
             _ if lanes.len() == 1 => single(lanes),
             // So are two streams.
             _ if lanes.len() == 2 => pair(lanes, count),
-            Self::Single | Self::Pair => single(lanes),
+            Self::Single => single(lanes),
             #[cfg(target_arch = "x86_64")]
             Self::Avx2 if lanes.len() <= 8 => {
                 // SAFETY: the CPU has AVX2; at most 8 lanes, of `count` blocks each.
