@@ -11,6 +11,7 @@
 //! Both see only stored bytes. For an encrypted blob, `sealing` turns the body into frames before
 //! `put`.
 
+mod admission;
 mod budget;
 mod codecs;
 mod compute;
@@ -45,6 +46,7 @@ use crate::metrics::PathMetrics;
 use crate::settings::PathSettings;
 use crate::view::View;
 use crate::volumes::{ExclusionList, Volumes};
+use admission::Admission;
 use budget::Budget;
 use codecs::Codecs;
 use compute::Compute;
@@ -91,6 +93,10 @@ struct Inner {
     latency: Latency,
     /// The latency of appends.
     appends: Latency,
+    /// Admits runs of more than one stripe.
+    write_turns: Admission,
+    /// Admits the fetches of large pieces.
+    read_turns: Admission,
     write_budget: Budget,
     read_budget: Budget,
     /// The part of the configured read budget that only parity may use; see [`read::hedge`].
@@ -134,6 +140,8 @@ impl DataPath {
             looked: ExclusionList::new(settings.shun_time),
             latency: Latency::default(),
             appends: Latency::default(),
+            write_turns: Admission::new(),
+            read_turns: Admission::new(),
             write_budget: Budget::new(settings.write_budget, metrics.write_budget.clone()),
             read_budget: Budget::new(settings.read_budget - parity, metrics.read_budget.clone()),
             parity_budget: Budget::new(parity, metrics.read_budget.clone()),

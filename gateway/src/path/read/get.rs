@@ -15,7 +15,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::hedge::read_group;
-use super::pace::Pace;
+use super::pace::{Pace, in_turn};
 use super::pieces::{Piece, PieceSource, Pieces};
 use super::watermark::ReadGuard;
 use crate::digest::crc64::Crc64;
@@ -230,7 +230,10 @@ impl Reader {
     fn fetch(&mut self, piece: Piece, lease: Lease) {
         let (inner, at) = (Arc::clone(&self.inner), self.pieces.object().0.clone());
         let mut chunks = match piece.what.clone() {
-            PieceSource::Group(group) => read_group(inner, at, group, self.budget_wait()).boxed(),
+            PieceSource::Group(group) => {
+                let fetch = read_group(Arc::clone(&inner), at, group, self.budget_wait());
+                in_turn(inner, piece.memory(), fetch).boxed()
+            }
             PieceSource::Inline { len, range } => {
                 read_inline(inner, (at, piece.blob), self.inline.clone(), (len, range)).boxed()
             }

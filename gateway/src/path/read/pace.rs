@@ -7,25 +7,41 @@
 use std::sync::{Arc, LazyLock};
 
 use super::pieces::PieceLimit;
-use crate::path::Inner;
+use crate::path::admission::TURN_MAX;
 use crate::path::budget::Share;
+use crate::path::{Inner, within};
 
 /// After a stall, this many stripes are fetched one at a time before read-ahead resumes.
 const CAUTIOUS_STRIPES: u32 = 8;
 
 /// Requests to a member are halved, down to the short size, until the share holds this many.
-const LARGE_SHARE: u64 = 16;
+const LARGE_SHARE: u64 = 4;
 
 /// The largest piece of any profile, and the most read-ahead of one read.
 const AHEAD_MAX: u64 = 8 << 20;
 
 /// The read-ahead that all reads divide among them. Concurrent reads hide each other's latency, so
 /// more would only evict their data from the CPU caches before it is sent.
-static TOTAL_AHEAD: LazyLock<u64> = LazyLock::new(|| {
-    const PER_CORE: u64 = 8 << 20;
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    cores as u64 * PER_CORE
-});
+const AHEAD_PER_CORE: u64 = 8 << 20;
+
+/// The bytes of large pieces that are fetched at the same time.
+const ADMITTED_PER_CORE: u64 = 32 << 20;
+
+static CORES: LazyLock<u64> =
+    LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from) as u64);
+
+/// Runs the `fetch` of a piece of `bytes`. A large piece waits for its turn.
+pub(super) async fn in_turn<T>(inner: Arc<Inner>, bytes: u64, fetch: impl Future<Output = T>) -> T {
+    let mut fetch = std::pin::pin!(fetch);
+    if bytes > inner.settings.read_bytes {
+        let capacity = *CORES * ADMITTED_PER_CORE;
+        let _turn = inner.read_turns.admit(bytes, capacity).await;
+        if let Some(fetched) = within(&*inner.env.clock, TURN_MAX, &mut fetch).await {
+            return fetched;
+        }
+    }
+    fetch.await
+}
 
 /// The size and timing of the pieces of one read.
 pub(super) struct Pace {
@@ -81,7 +97,7 @@ impl Pace {
         let room = share.saturating_sub(self.leased);
         // Read-ahead grows with the bytes taken, so a client that takes nothing wastes little.
         let earned = self.piece.saturating_add(self.taken);
-        let ahead_max = (*TOTAL_AHEAD / readers).min(AHEAD_MAX);
+        let ahead_max = (*CORES * AHEAD_PER_CORE / readers).min(AHEAD_MAX);
         let ahead_max = ahead_max.max(self.piece / 4).min(earned);
         let due = fetching < settings.groups_ahead && self.ahead <= ahead_max && self.piece <= room;
         let mut member = settings.read_bytes;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, future};
 
 use super::{Cluster, content, noise, profile, until};
+use crate::path::admission::TURN_MAX;
 use crate::path::types::{ReadContent, ReadError, ReadStream};
 use crate::settings::PathSettings;
 
@@ -153,7 +154,7 @@ async fn requests_halve_as_the_share_shrinks() {
     let object = content(&cluster.write(&noise(4 << 20, 1), 1 << 20).await.unwrap());
     let requests = &cluster.path.metrics().member_read;
     tokio::time::pause();
-    for (readers, expected) in [(1, 2), (2, 4), (3, 8), (8, 8)] {
+    for (readers, expected) in [(1, 2), (5, 2), (6, 4), (10, 4), (11, 8), (20, 8)] {
         let share = |_| cluster.path.inner.read_budget.share();
         let _others: Vec<_> = (1..readers).map(share).collect();
         let before = requests.get_sample_count();
@@ -192,4 +193,18 @@ async fn a_piece_of_a_wide_profile_is_capped_and_shrinks_to_the_free_budget() {
 async fn a_long_read_of_one_piece_is_not_handed_over_as_a_whole() {
     let (cluster, object) = stored_large("4+2", 6, 3 << 20).await;
     assert_eq!(open(&cluster, &object).await.size_hint().1, None);
+}
+
+#[tokio::test]
+async fn only_large_pieces_wait_for_a_turn() {
+    let (cluster, object) = stored_large("4+2", 6, 3 << 20).await;
+    tokio::time::pause();
+    let all = cluster.path.inner.read_turns.admit(1, 1).await;
+    let mut large = std::pin::pin!(cluster.read(&object, 0..u64::MAX));
+    let early = tokio::time::timeout(2 * TURN_MAX, &mut large).await;
+    assert!(early.is_err());
+    let small = cluster.read(&object, 0..1 << 20).await.unwrap();
+    drop(all);
+    let large = large.await.unwrap();
+    assert!(large == noise(3 << 20, 1) && small == large[..1 << 20]);
 }

@@ -14,12 +14,13 @@ use enfilade_storage_node::api::read::{
     FragmentRead, InventoryPage, InventoryRequest, ReadRequest,
 };
 use enfilade_storage_node::api::{Nodes, ShardClient};
-use futures::{StreamExt, future, stream};
+use futures::{FutureExt, StreamExt, future, stream};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::{Cluster, content, noise, pieces, profile, until};
 use crate::path::DataPath;
+use crate::path::admission::TURN_MAX;
 use crate::settings::PathSettings;
 
 /// The data of a stripe, and all its fragments.
@@ -165,4 +166,38 @@ async fn a_run_that_does_not_fit_is_halved() {
     let (written, ()) = future::join(cluster.write(&bytes, 50_000), release).await;
     written.unwrap();
     assert_eq!(gate.appends.lock()[0], (0, 4));
+}
+
+#[tokio::test]
+async fn a_run_waits_for_its_turn_and_keeps_its_length() {
+    let (cluster, gate) = gated(1000 * STRIPE).await;
+    gate.open.cancel();
+    let all = cluster.path.inner.write_turns.admit(1, 1).await;
+    let bytes = noise(8 * DATA, 1);
+    let mut write = std::pin::pin!(cluster.write(&bytes, 50_000));
+    let early = tokio::time::timeout(2 * TURN_MAX, &mut write).await;
+    assert!(early.is_err() && gate.appends.lock().is_empty());
+    drop(all);
+    write.await.unwrap();
+    assert_eq!(*gate.appends.lock(), [(0, 8)]);
+}
+
+#[tokio::test]
+async fn a_client_that_stalls_within_a_run_gives_up_its_turn() {
+    let (cluster, _gate) = gated(1000 * STRIPE).await;
+    let sent = pieces(&noise(2 * DATA, 1), 50_000).chain(stream::pending());
+    let mut body = cluster.body("key", sent.boxed());
+    body.len = Some(8 * DATA as u64);
+    let turns = &cluster.path.inner.write_turns;
+    tokio::time::pause();
+    let watch = async {
+        while turns.admit(1, 1).now_or_never().is_some() {
+            tokio::task::yield_now().await;
+        }
+        tokio::time::timeout(2 * TURN_MAX, turns.admit(1, 1)).await
+    };
+    tokio::select! {
+        _ = cluster.path.write(body) => panic!("the body ended"),
+        turn = watch => assert!(turn.is_ok()),
+    }
 }

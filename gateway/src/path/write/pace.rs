@@ -8,9 +8,12 @@ use enfilade_storage_node::api::append::APPEND_BYTES_MAX;
 
 use crate::settings::PathSettings;
 
-/// The part of the write budget that appends may use for each writable drive. Shares add up to
-/// three quarters of it, so that the appends of one gateway fit into a drive's default queue.
-const BUDGET_PER_DRIVE: u64 = 32 << 20;
+/// The bytes of admitted runs for each writable drive: half of a drive's default queue.
+pub(super) const ADMITTED_PER_DRIVE: u64 = 16 << 20;
+
+/// The part of the write budget that runs may use for each writable drive. Shares add up to three
+/// quarters of it, so a run waits for its turn behind at most six times the admitted bytes.
+const BUDGET_PER_DRIVE: u64 = 128 << 20;
 
 /// The most bytes of one body that wait for MD5. Hashing them delays its response by about 30 ms.
 pub(super) const BACKLOG_MAX: u64 = 16 << 20;
@@ -97,10 +100,10 @@ mod tests {
     }
 
     #[test]
-    fn a_large_budget_does_not_overrun_the_queues_of_few_drives() {
+    fn a_large_budget_does_not_queue_up_long_for_few_drives() {
         let in_flight = |drives| 64 * bytes(pace(4096 * MIB, 64, drives));
-        assert_eq!(in_flight(6), 6 * 24 * MIB);
-        assert_eq!(in_flight(12), 12 * 24 * MIB);
+        assert_eq!(in_flight(6), 6 * 6 * ADMITTED_PER_DRIVE);
+        assert_eq!(in_flight(12), 12 * 6 * ADMITTED_PER_DRIVE);
         assert_eq!(pace(4096 * MIB, 64, 6).backlog, BACKLOG_MAX);
     }
 }

@@ -16,12 +16,13 @@ use enfilade_storage_node::pool::Buffer;
 use tokio::task::JoinHandle;
 
 use super::digests::{DigestChain, DigestSelection};
-use super::pace::Pace;
+use super::pace::{ADMITTED_PER_DRIVE, Pace};
 use super::run::{Padded, Run, Stripe};
 use super::source::{FillOutcome, Source};
 use super::window::{Window, ended_early};
 use crate::digest::crc::Crcs;
 use crate::path::Inner;
+use crate::path::admission::{TURN_MAX, Turn};
 use crate::path::budget::{CONTENDED_PATIENCE, Lease, Share};
 use crate::path::shape::Shape;
 use crate::path::types::{BodyError, SPILLING, STORAGE_FULL, WriteBody, WriteError, Written};
@@ -85,7 +86,7 @@ async fn write_blob(inner: Arc<Inner>, body: WriteBody) -> Result<Written, Write
     let mut window = Window::new(inner, body.owner, profile);
     loop {
         match assembler.next(&mut window).await? {
-            AssemblyStep::Run(run) => window.push(run).await?,
+            AssemblyStep::Run(run, turn) => window.push(run, turn).await?,
             AssemblyStep::Stalled => {}
             AssemblyStep::Inline(bytes) => return assembler.finish(window, bytes).await,
             AssemblyStep::End => return assembler.finish(window, Bytes::new()).await,
@@ -120,8 +121,8 @@ struct Assembler {
 enum AssemblyStep {
     /// The complete body, small enough to store inline.
     Inline(Bytes),
-    /// The next stripes.
-    Run(Run),
+    /// The next stripes, with their turn if there are several.
+    Run(Run, Option<Turn>),
     /// The body became slow before it filled a stripe.
     Stalled,
     /// The body has no more bytes.
@@ -136,6 +137,7 @@ struct OpenRun {
     capacity: usize,
     volume: Option<VolumeId>,
     stripes: Vec<Encoding>,
+    turn: Option<Turn>,
 }
 
 /// A stripe and the CRCs of its data.
@@ -163,10 +165,15 @@ impl Assembler {
             capacity,
             volume: None,
             stripes,
+            turn: None,
         };
         let clock = Arc::clone(&self.inner.env.clock);
-        let slow_at = clock.now() + self.inner.settings.run_fill_time;
+        let mut slow_at = clock.now() + self.inner.settings.run_fill_time;
+        let mut admitted = clock.now();
         while open.stripes.len() < open.capacity && !self.source.is_ended() {
+            if clock.now() >= admitted + TURN_MAX {
+                open.turn = None;
+            }
             let want = self.want(&open);
             let until = slow_at
                 .min(clock.now() + CONTENDED_PATIENCE)
@@ -193,6 +200,13 @@ impl Assembler {
             }
             if !self.partial.is_empty() {
                 self.close_stripe(&mut open, window).await?;
+                // The first stripe precedes the turn, so a client that sends nothing takes none.
+                if open.stripes.len() == 1 && open.capacity > 1 && !self.source.is_ended() {
+                    let asked = clock.now();
+                    open.turn = Some(self.turn(open.capacity).await);
+                    admitted = clock.now();
+                    slow_at += admitted.saturating_sub(asked);
+                }
             }
         }
         self.close_run(open).await
@@ -251,15 +265,25 @@ impl Assembler {
         }
         let inner = &self.inner;
         let share = self.share.get_or_insert_with(|| inner.write_budget.share());
-        let root = inner.view.root();
-        let members = root.volumes.len() * self.profile.width();
-        let drives = root.topology.drives.len().min(members);
-        drop(root);
-        let pace = Pace::new(&inner.settings, self.profile, share.bytes(), drives);
+        let share = share.bytes();
+        let pace = Pace::new(&inner.settings, self.profile, share, self.writable_drives());
         self.digests.limit_backlog(pace.backlog);
         window.make_room(pace.runs).await?;
         let stripes = pace.stripes.min(by_body).max(1);
         Ok(usize::try_from(stripes).expect("at most 4 MiB / 4 KiB"))
+    }
+
+    /// Waits until the drives have room for a run of `stripes`.
+    async fn turn(&mut self, stripes: usize) -> Turn {
+        let bytes = self.stripe_bytes() * stripes as u64;
+        let capacity = ADMITTED_PER_DRIVE * self.writable_drives() as u64;
+        self.inner.write_turns.admit(bytes, capacity).await
+    }
+
+    fn writable_drives(&self) -> usize {
+        let root = self.inner.view.root();
+        let members = root.volumes.len() * self.profile.width();
+        root.topology.drives.len().min(members)
     }
 
     /// Bytes of all fragments of a full stripe.
@@ -421,7 +445,12 @@ impl Assembler {
         };
         let parity = self.profile.m() as u64 * run.member_bytes();
         run.lease.shrink_to(parity);
-        Ok(AssemblyStep::Run(run))
+        let turn = match (open.turn, run.stripes.len()) {
+            (_, 1) => None,
+            (None, stripes) => Some(self.turn(stripes).await),
+            (turn, _) => turn,
+        };
+        Ok(AssemblyStep::Run(run, turn))
     }
 
     /// Waits for all runs and digests.

@@ -18,6 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::append::{AppendFailure, append_run};
 use super::run::Run;
 use crate::path::Inner;
+use crate::path::admission::Turn;
 use crate::path::types::WriteError;
 use crate::volumes::Fault;
 
@@ -140,13 +141,13 @@ impl Window {
         Ok(())
     }
 
-    /// Starts appending a run.
+    /// Starts appending a run. Its `turn` ends with the first attempt.
     ///
     /// # Errors
     /// When no volume becomes available in time.
-    pub(crate) async fn push(&mut self, run: Run) -> Result<(), WriteError> {
+    pub(crate) async fn push(&mut self, run: Run, turn: Option<Turn>) -> Result<(), WriteError> {
         let volume = self.target().await?;
-        self.submit(Arc::new(run), volume).await
+        self.submit(Arc::new(run), volume, turn).await
     }
 
     /// Waits until all runs are acknowledged.
@@ -174,7 +175,12 @@ impl Window {
         Err(WriteError::NoVolume(text.to_owned()))
     }
 
-    async fn submit(&mut self, run: Arc<Run>, volume: Arc<Volume>) -> Result<(), WriteError> {
+    async fn submit(
+        &mut self,
+        run: Arc<Run>,
+        volume: Arc<Volume>,
+        turn: Option<Turn>,
+    ) -> Result<(), WriteError> {
         let run = if run.volume == volume.id {
             run
         } else {
@@ -187,6 +193,7 @@ impl Window {
         let (inner, owner) = (Arc::clone(&self.inner), self.owner.clone());
         let append = append_run(inner, run, Arc::clone(&volume), owner);
         let append = AbortOnDropHandle::new(tokio::spawn(async move {
+            let _turn = turn;
             append.await?;
             progress.lock().acknowledge(attempt);
             Ok(())
@@ -235,7 +242,7 @@ impl Window {
         self.target = None;
         let volume = self.target().await?;
         for attempt in abandoned {
-            self.submit(attempt.run, Arc::clone(&volume)).await?;
+            self.submit(attempt.run, Arc::clone(&volume), None).await?;
         }
         Ok(())
     }
