@@ -57,6 +57,7 @@ packages=()
 for pair in smbd:samba smbclient:smbclient s3fs:s3fs fusermount3:fuse3 nfs-cat:libnfs-utils; do
   PATH=$PATH:/usr/sbin command -v "${pair%:*}" >/dev/null || packages+=("${pair#*:}")
 done
+command -v chromium >/dev/null || packages+=(chromium)
 [ "${#packages[@]}" -eq 0 ] || "$root/scripts/setup.sh" --packages "${packages[@]}"
 python_environment clients "$root/tests/clients/requirements.txt"
 

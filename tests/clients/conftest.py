@@ -5,6 +5,7 @@ import uuid
 
 import pytest
 
+import browser
 import cluster
 
 SETTINGS = ("AWS_", "BOTO_", "ENFILADE_", "MC_", "RCLONE_", "RESTIC_", "S3CMD_", "VAULT_", "XDG_")
@@ -43,3 +44,15 @@ def bucket(s3):
 @pytest.fixture
 def run():
     return cluster.run
+
+
+@pytest.fixture(scope="module")
+def chromium(clean_environment):
+    with browser.launch() as chromium:
+        yield chromium
+
+
+@pytest.fixture
+def console(chromium, server):
+    with browser.visit(chromium, server) as console:
+        yield console
