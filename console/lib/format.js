@@ -1,0 +1,92 @@
+// Formats quantities for display.
+
+const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+
+/** Shown in place of a value that is unknown. */
+export const NONE = "–";
+
+/** @param {number | null | undefined} value */
+export function bytes(value) {
+  if (value === null || value === undefined) return NONE;
+  let unit = 0;
+  for (; Math.abs(value) >= 1023.5 && unit < UNITS.length - 1; unit++) value /= 1024;
+  return `${Number(value.toFixed(unit === 0 || value >= 100 ? 0 : 1))} ${UNITS[unit]}`;
+}
+
+/**
+ * Parses a size such as `64MiB` or `7.68 TB`; returns `null` for any other text.
+ * @param {string} text
+ */
+export function parseBytes(text) {
+  const match = /^(\d+(?:\.\d+)?)\s*(?:([kmgtp])(i?)b|b)?$/i.exec(text.trim());
+  if (!match) return null;
+  const power = match[2] ? "kmgtp".indexOf(match[2].toLowerCase()) + 1 : 0;
+  return Math.round(Number(match[1]) * (match[3] ? 1024 : 1000) ** power);
+}
+
+/** @param {number} value Bytes per second. */
+export function rate(value) {
+  return `${bytes(value)}/s`;
+}
+
+/** @param {number | null | undefined} value */
+export function count(value) {
+  return value === null || value === undefined ? NONE : value.toLocaleString("en-US");
+}
+
+/**
+ * A count with its noun: `1 drive`, `24 drives`.
+ * @param {number} value
+ * @param {string} noun
+ * @param {string} [nouns]
+ */
+export function plural(value, noun, nouns = `${noun}s`) {
+  return `${count(value)} ${value === 1 ? noun : nouns}`;
+}
+
+/** @param {number} share From 0 to 1. */
+export function percent(share) {
+  return share > 0 && share < 0.01 ? "<1%" : `${Math.floor(share * 100 + 1e-9)}%`;
+}
+
+/**
+ * A duration in its two largest units: `3 h 20 min`.
+ * @param {number | null | undefined} seconds
+ */
+export function duration(seconds) {
+  if (seconds === null || seconds === undefined) return NONE;
+  const whole = Math.max(0, Math.round(seconds));
+  const parts = [
+    `${Math.floor(whole / 86400)} d`,
+    `${Math.floor(whole / 3600) % 24} h`,
+    `${Math.floor(whole / 60) % 60} min`,
+    `${whole % 60} s`,
+  ];
+  const first = parts.findIndex((part) => !part.startsWith("0"));
+  if (first < 0) return "0 s";
+  return parts.slice(first, first + 2).filter((part) => !part.startsWith("0")).join(" ");
+}
+
+/**
+ * A local date and time: `2030-01-31 14:05:09`.
+ * @param {number | string | null | undefined} when Unix milliseconds, or an RFC 3339 time.
+ */
+export function time(when) {
+  const date = new Date(when ?? NaN);
+  return Number.isNaN(date.getTime()) ? NONE : date.toLocaleString("sv-SE");
+}
+
+/** @param {number} when Unix milliseconds. */
+export function ago(when) {
+  return `${duration((Date.now() - when) / 1000)} ago`;
+}
+
+/** @param {string} text */
+export function capitalized(text) {
+  return text.charAt(0).toUpperCase() + text.slice(1);
+}
+
+/** @param {unknown} error */
+export function message(error) {
+  return capitalized(error instanceof Error ? error.message : String(error));
+}
