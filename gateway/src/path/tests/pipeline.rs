@@ -183,21 +183,23 @@ async fn a_run_waits_for_its_turn_and_keeps_its_length() {
 }
 
 #[tokio::test]
-async fn a_client_that_stalls_within_a_run_gives_up_its_turn() {
+async fn a_client_that_stalls_within_a_run_or_before_its_end_gives_up_its_turn() {
     let (cluster, _gate) = gated(1000 * STRIPE).await;
-    let sent = pieces(&noise(2 * DATA, 1), 50_000).chain(stream::pending());
-    let mut body = cluster.body("key", sent.boxed());
-    body.len = Some(8 * DATA as u64);
     let turns = &cluster.path.inner.write_turns;
-    tokio::time::pause();
-    let watch = async {
-        while turns.admit(1, 1).now_or_never().is_some() {
-            tokio::task::yield_now().await;
+    for stripes in [2, 7, 8] {
+        let sent = pieces(&noise(stripes * DATA, 1), 50_000).chain(stream::pending());
+        let mut body = cluster.body("key", sent.boxed());
+        body.len = Some(8 * DATA as u64);
+        let watch = async {
+            while turns.admit(1, 1).now_or_never().is_some() {
+                tokio::task::yield_now().await;
+            }
+            tokio::time::timeout(Duration::from_secs(240), turns.admit(1, 1)).await
+        };
+        tokio::select! {
+            biased;
+            turn = watch => assert!(turn.is_ok(), "{stripes}"),
+            _ = cluster.path.write(body) => panic!("the body ended"),
         }
-        tokio::time::timeout(2 * TURN_MAX, turns.admit(1, 1)).await
-    };
-    tokio::select! {
-        _ = cluster.path.write(body) => panic!("the body ended"),
-        turn = watch => assert!(turn.is_ok()),
     }
 }

@@ -21,11 +21,11 @@ use super::run::{Padded, Run, Stripe};
 use super::source::{FillOutcome, Source};
 use super::window::{Window, ended_early};
 use crate::digest::crc::Crcs;
-use crate::path::Inner;
 use crate::path::admission::{TURN_MAX, Turn};
 use crate::path::budget::{CONTENDED_PATIENCE, Lease, Share};
 use crate::path::shape::Shape;
 use crate::path::types::{BodyError, SPILLING, STORAGE_FULL, WriteBody, WriteError, Written};
+use crate::path::{Inner, within};
 use crate::settings::PathSettings;
 use crate::tiering::rules::expects_space;
 
@@ -193,7 +193,7 @@ impl Assembler {
                 continue;
             }
             if filled == FillOutcome::Full {
-                self.source.end_if_complete().await?;
+                self.end_if_complete(&mut open).await?;
             }
             if let Some(bytes) = self.whole_inline() {
                 return Ok(AssemblyStep::Inline(bytes));
@@ -210,6 +210,19 @@ impl Assembler {
             }
         }
         self.close_run(open).await
+    }
+
+    /// Waits for the end of a body whose bytes have all arrived. A client that withholds the end
+    /// loses its turn.
+    async fn end_if_complete(&mut self, open: &mut OpenRun) -> Result<(), WriteError> {
+        let mut end = std::pin::pin!(self.source.end_if_complete());
+        if open.turn.is_some() {
+            match within(&*self.inner.env.clock, TURN_MAX, &mut end).await {
+                Some(ended) => return ended,
+                None => open.turn = None,
+            }
+        }
+        end.await
     }
 
     /// The length to which the current stripe is filled.
