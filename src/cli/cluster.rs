@@ -1,4 +1,4 @@
-//! `enfilade cluster`: bootstraps a cluster, and manages its token and mutual TLS.
+//! `enfilade cluster`: creates a cluster, and manages its tokens and mutual TLS.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,8 +11,11 @@ use tokio::time::Instant;
 
 use super::AdminArgs;
 use super::commands::{client, print, show};
+use super::parse::seconds;
 use crate::admin::model;
+use crate::admin::model::join::{IssuedJoinToken, JoinTokenRequest};
 use crate::admin::model::keyring::is_exposed;
+use crate::deploy::create::{self, CreateArgs};
 use crate::role::transport::policy::Progress;
 
 /// The interval between two requests for the progress of a change.
@@ -24,9 +27,11 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Subcommands of `cluster`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
+    /// Sets up this host as the first enclosure of a new cluster, and starts its node.
+    Create(CreateArgs),
     /// Bootstraps a cluster from running nodes that do not belong to one yet.
     Init(InitArgs),
-    /// Prints or rotates the secret token that nodes need to join the cluster.
+    /// Prints or rotates the cluster's secret token, or prints a join token.
     Token(TokenArgs),
     /// Switches mutual TLS between the processes on or off, without downtime.
     #[command(subcommand)]
@@ -59,6 +64,18 @@ pub(crate) struct TokenArgs {
 enum TokenCommand {
     /// Replaces the token in all processes without downtime, and prints the new one.
     Rotate(ChangeArgs),
+    /// Prints a token for `enfilade join`.
+    Join(JoinTokenArgs),
+}
+
+/// Flags of `cluster token join`.
+#[derive(Debug, Args)]
+struct JoinTokenArgs {
+    /// Lifetime of the token, such as `10m`; at most a week [default: 1h].
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    valid_for: Option<u64>,
+    #[command(flatten)]
+    admin: AdminArgs,
 }
 
 /// Subcommands of `cluster tls`.
@@ -85,10 +102,12 @@ pub(crate) struct ChangeArgs {
 /// Runs `enfilade cluster`.
 pub(crate) async fn run(command: ClusterCommand) -> Result<()> {
     match command {
+        ClusterCommand::Create(args) => create::run(args).await,
         ClusterCommand::Init(args) => crate::role::init::run(args).await,
         ClusterCommand::Token(args) => match args.command {
             None => token(&args.admin).await,
             Some(TokenCommand::Rotate(args)) => rotate(&args).await,
+            Some(TokenCommand::Join(args)) => join_token(&args).await,
         },
         ClusterCommand::Tls(TlsCommand::Enable(args)) => switch_tls(&args, true).await,
         ClusterCommand::Tls(TlsCommand::Disable(args)) => switch_tls(&args, false).await,
@@ -101,6 +120,19 @@ async fn token(args: &AdminArgs) -> Result<()> {
         format!("{}\n", token.token)
     })
     .await
+}
+
+async fn join_token(args: &JoinTokenArgs) -> Result<()> {
+    let client = client(&args.admin)?;
+    ensure!(
+        !discloses_token(client.url()),
+        "a join token is not sent over plain HTTP; run the command on a node without --admin, or \
+         use an https:// admin URL"
+    );
+    let valid_seconds = args.valid_for;
+    let request = JoinTokenRequest { valid_seconds };
+    let issued: IssuedJoinToken = client.post("token/join", &request).await?;
+    print(&args.admin, &issued, || format!("{}\n", issued.token))
 }
 
 async fn rotate(args: &ChangeArgs) -> Result<()> {

@@ -1,5 +1,5 @@
 //! `enfilade cluster init`: bootstraps a cluster on the metadata processes listed in a file. Only
-//! this command and the first `up` create a cluster (PROTOCOLS 10).
+//! this command, `cluster create` and the first `up` create a cluster (PROTOCOLS 10).
 
 use std::path::{Path, PathBuf};
 
@@ -19,7 +19,7 @@ use crate::role::meta::OPEN_VOLUMES;
 use crate::settings::Capacity;
 
 /// The default shard size at which a volume is sealed.
-const VOLUME_TARGET: ByteSize = ByteSize::gib(64);
+pub(crate) const VOLUME_TARGET: ByteSize = ByteSize::gib(64);
 
 /// The configuration file of `cluster init`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

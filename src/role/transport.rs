@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::policy::Policy;
 use self::saved::Saved;
-pub(crate) use self::saved::current_token;
+pub(crate) use self::saved::{current_token, start_with_tls};
 use crate::credentials::{RootCredentials, Token};
 use crate::role::meta;
 use crate::settings::tls::{LoadedTls, name_setting};

@@ -46,6 +46,20 @@ pub(crate) fn current_token(folder: &Path, configured: &Token) -> Result<Token> 
     Ok(Saved::read(Some(folder), configured)?.token(configured))
 }
 
+/// Makes a new process use mutual TLS from its first connection. Its state is then one step ahead
+/// of a cluster without a policy, which therefore adopts the mode; any stored policy prevails.
+///
+/// # Errors
+/// When the state file cannot be read or written.
+pub(crate) fn start_with_tls(folder: &Path, token: &Token) -> Result<()> {
+    let mut saved = Saved::read(Some(folder), token)?;
+    if saved.step.is_some() {
+        return Ok(());
+    }
+    (saved.step, saved.mode) = (Some(1), Mode::Required);
+    saved.write(folder)
+}
+
 impl Saved {
     /// Reads the state. A configured token that the process has never had replaces the saved ones.
     pub(super) fn read(folder: Option<&Path>, configured: &Token) -> Result<Self> {

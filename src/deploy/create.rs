@@ -1,0 +1,92 @@
+//! `enfilade cluster create`: makes this host the first enclosure of a new cluster.
+
+use anyhow::{Result, ensure};
+use clap::Args;
+use enfilade_cluster::env::Env;
+use enfilade_crypto::tls::peer::Mode;
+use enfilade_placement::units::ByteSize;
+use enfilade_placement::{ChainId, Profile};
+
+use super::address;
+use super::host::{Host, HostArgs, Membership};
+use super::token::{JoinToken, VALID_SECONDS_DEFAULT};
+use crate::admin::model::{BootstrapRequest, InitialReplica};
+use crate::credentials::{RootCredentials, Token};
+use crate::role::init::VOLUME_TARGET;
+use crate::role::meta::OPEN_VOLUMES;
+
+/// Flags of `cluster create`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct CreateArgs {
+    #[command(flatten)]
+    host: HostArgs,
+    /// Erasure code, as data+parity fragments.
+    #[arg(long, value_name = "K+M", default_value = "4+2")]
+    profile: Profile,
+    /// Shard size at which a volume is sealed [default: 64 GiB].
+    #[arg(long, value_name = "SIZE")]
+    volume_target: Option<ByteSize>,
+    /// Chain that this enclosure is the head of.
+    #[arg(long, value_name = "ID", default_value = "1")]
+    chain: ChainId,
+}
+
+/// Sets up the host, starts its node, bootstraps the cluster and prints a join token.
+///
+/// # Errors
+/// When a check fails, in which case nothing has changed, or a later step does.
+pub(crate) async fn run(args: CreateArgs) -> Result<()> {
+    let env = Env::real();
+    let volume_target = args.volume_target.unwrap_or(VOLUME_TARGET).get();
+    ensure!(volume_target > 0, "--volume-target must be positive");
+    let flags = format!("{} {volume_target} {}", args.profile, args.chain);
+    let host = Host::inspect(args.host, true, &flags)?;
+    let membership = Membership {
+        token: cluster_token(&host, &env)?,
+        credentials: root_credentials(&host, &env)?,
+        tls: Mode::Required,
+        chain: args.chain,
+        metadata: Vec::new(),
+    };
+    let config = host.install(&membership, address::detect)?;
+    let replicas = config.metadata.iter().map(|replica| InitialReplica {
+        id: replica.enclosure.get(),
+        meta: replica.address.clone(),
+    });
+    let birth = BootstrapRequest {
+        profile: args.profile.to_string(),
+        volume_target,
+        open_volumes: OPEN_VOLUMES,
+        replicas: replicas.collect(),
+    };
+    let advice = || {
+        let [_, _, admin] = config.addresses()?;
+        let expires_ms = env.clock.wall_ms() + VALID_SECONDS_DEFAULT * 1000;
+        let token = JoinToken::issue(&config.read_token()?, admin, expires_ms)?;
+        Ok(format!(
+            "\nRun this on every other enclosure, in cabling order, before {}:\n\n  \
+             enfilade join {} --drives '/mnt/nvme*'\n\n\
+             Keep the token secret. `enfilade cluster token join` prints a new one.\n",
+            token.expiry(),
+            token.text()
+        ))
+    };
+    host.start(&config, Some(birth), advice).await
+}
+
+/// A new token, or the one of the interrupted command.
+fn cluster_token(host: &Host, env: &Env) -> Result<Token> {
+    let mut new = Token::generate(env);
+    let Some(cluster) = host.cluster() else {
+        return Ok(new);
+    };
+    new.cluster = cluster;
+    Ok(Token::from_file(&host.token_file())?.unwrap_or(new))
+}
+
+/// The credentials that the operator has provided, or new ones.
+fn root_credentials(host: &Host, env: &Env) -> Result<RootCredentials> {
+    let stored = RootCredentials::from_file(&host.credentials_file())?;
+    let provided = stored.or(RootCredentials::from_environment()?);
+    Ok(provided.unwrap_or_else(|| RootCredentials::generate(env)))
+}

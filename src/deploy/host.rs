@@ -1,0 +1,468 @@
+//! The steps that `cluster create` and `join` share: checking a host, writing the files of its
+//! node, and starting it.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::Args;
+use enfilade_crypto::tls::peer::Mode;
+use enfilade_placement::{ChainId, ClusterId, EnclosureId};
+use rustix::fs::Access;
+use rustix::process::umask;
+
+use super::CONFIG_DEFAULT;
+use super::drives::{self, DriveArgs, Selection};
+use super::marker::Marker;
+use super::service::Service;
+use crate::admin::api::auth::AdminAccess;
+use crate::admin::client::AdminClient;
+use crate::admin::model::BootstrapRequest;
+use crate::cli::commands::say;
+use crate::credentials::{PASSWORD_VARIABLE, RootCredentials, Token, USER_VARIABLE};
+use crate::files::{self, Secrecy};
+use crate::role::identity::Identity;
+use crate::role::{self, transport};
+use crate::settings::{
+    AdminConfig, Capacity, DriveConfig, DrivesConfig, GatewayConfig, MetaAddress, MetaConfig,
+    NodeConfig, Role,
+};
+use crate::up::lock::FolderLock;
+
+const LOCK: &str = "lock";
+
+/// The interval between probes of the starting node.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The flags that describe a host.
+#[derive(Debug, Clone, Args)]
+pub(super) struct HostArgs {
+    #[command(flatten)]
+    drives: DriveArgs,
+    /// IP address at which other enclosures reach this host [default: detected].
+    #[arg(long, value_name = "IP")]
+    address: Option<IpAddr>,
+    /// Port for S3; 0 picks a free port.
+    #[arg(long, value_name = "PORT", default_value_t = 9000)]
+    s3_port: u16,
+    /// Port for the admin API, the console and metrics.
+    #[arg(long, value_name = "PORT", default_value_t = 9001)]
+    admin_port: u16,
+    /// Port for metadata traffic between enclosures.
+    #[arg(long, value_name = "PORT", default_value_t = 7001)]
+    meta_port: u16,
+    /// Port for data traffic between enclosures.
+    #[arg(long, value_name = "PORT", default_value_t = 7002)]
+    data_port: u16,
+    /// Configuration file to write; the token and the credentials are written next to it.
+    #[arg(long, value_name = "FILE", default_value = CONFIG_DEFAULT)]
+    config: PathBuf,
+    /// Folder for the node's state and its metadata replicas.
+    #[arg(long, value_name = "DIR", default_value = "/var/lib/enfilade")]
+    state: PathBuf,
+    /// Runs the node in this process, even if a systemd unit is installed.
+    #[arg(long)]
+    foreground: bool,
+}
+
+/// The place of a host in its cluster.
+pub(super) struct Membership {
+    pub(super) token: Token,
+    pub(super) credentials: RootCredentials,
+    /// The mode of mutual TLS in the cluster.
+    pub(super) tls: Mode,
+    pub(super) chain: ChainId,
+    /// The metadata replicas of an existing cluster.
+    pub(super) metadata: Vec<MetaAddress>,
+}
+
+/// A host that is not set up yet, or whose set-up was interrupted.
+pub(super) struct Host {
+    args: HostArgs,
+    founder: bool,
+    flags: String,
+    service: Service,
+    interrupted: Option<Marker>,
+}
+
+impl Host {
+    /// Checks that setting up the host would replace nothing. `flags` describes the flags of the
+    /// command other than `args`.
+    ///
+    /// # Errors
+    /// When the host is set up already, or a folder is unusable.
+    pub(super) fn inspect(mut args: HostArgs, founder: bool, flags: &str) -> Result<Self> {
+        let flags = format!("{flags} {args:?}");
+        args.config = std::path::absolute(&args.config)?;
+        args.state = std::path::absolute(&args.state)?;
+        let service = match args.foreground {
+            true => Service::Foreground,
+            false => Service::detect(&args.config)?,
+        };
+        let host = Self {
+            interrupted: Marker::read(&args.state)?,
+            args,
+            founder,
+            flags,
+            service,
+        };
+        for folder in [host.config_folder(), &host.args.state] {
+            check_writable(folder)?;
+        }
+        match &host.interrupted {
+            None => host.check_unused()?,
+            Some(marker) => host.check_repeated(marker)?,
+        }
+        Ok(host)
+    }
+
+    fn check_unused(&self) -> Result<()> {
+        let HostArgs { config, state, .. } = &self.args;
+        ensure!(
+            !self.is_configured(),
+            "this host is already set up: {} exists, and is never overwritten. Start the node with \
+             `{}`",
+            config.display(),
+            self.service.start_command(config)
+        );
+        let token = self.token_file();
+        ensure!(
+            !token.exists(),
+            "{} is left from an earlier cluster; move it away, or pass another --config",
+            token.display()
+        );
+        let entries = match state.read_dir() {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            entries => entries.with_context(|| format!("cannot list {}", state.display()))?,
+        };
+        for entry in entries {
+            let name = entry?.file_name().to_string_lossy().into_owned();
+            ensure!(
+                name == LOCK || name == "lost+found" || Marker::is_temporary(&name),
+                "the state folder {} is not empty; move its contents away, or pass another --state",
+                state.display()
+            );
+        }
+        Ok(())
+    }
+
+    fn check_repeated(&self, marker: &Marker) -> Result<()> {
+        ensure!(marker.founder == self.founder, self.other_cluster(marker));
+        ensure!(
+            !self.is_configured() || marker.flags == self.flags,
+            "an interrupted command with other flags has written {}, which is never overwritten. \
+             Repeat that command, or stop the node and delete the file",
+            self.args.config.display()
+        );
+        Ok(())
+    }
+
+    fn other_cluster(&self, marker: &Marker) -> String {
+        let command = if marker.founder {
+            "cluster create"
+        } else {
+            "join"
+        };
+        format!(
+            "`enfilade {command}` for cluster {} was interrupted on this host. Repeat it, or start \
+             over by emptying {}, {} and the drives",
+            marker.cluster,
+            self.config_folder().display(),
+            self.args.state.display()
+        )
+    }
+
+    /// Whether the configuration has been written.
+    pub(super) fn is_configured(&self) -> bool {
+        self.args.config.symlink_metadata().is_ok()
+    }
+
+    /// The cluster of the interrupted command.
+    pub(super) fn cluster(&self) -> Option<ClusterId> {
+        self.interrupted.as_ref().map(|marker| marker.cluster)
+    }
+
+    fn config_folder(&self) -> &Path {
+        self.args.config.parent().unwrap_or(Path::new("/"))
+    }
+
+    pub(super) fn token_file(&self) -> PathBuf {
+        self.config_folder().join("token")
+    }
+
+    pub(super) fn credentials_file(&self) -> PathBuf {
+        self.config_folder().join("credentials")
+    }
+
+    /// Checks the drives and the ports, and then writes the files of the node, unless an
+    /// interrupted command has done so. `detect` supplies the address if no flag does.
+    ///
+    /// # Errors
+    /// When a check fails, in which case nothing has changed, or a file cannot be written.
+    pub(super) fn install(
+        &self,
+        membership: &Membership,
+        detect: impl FnOnce() -> Result<IpAddr>,
+    ) -> Result<NodeConfig> {
+        if let Some(marker) = &self.interrupted {
+            let same = marker.cluster == membership.token.cluster;
+            ensure!(same, self.other_cluster(marker));
+        }
+        self.check_credentials(&membership.credentials)?;
+        if !self.is_configured() {
+            let selection = drives::check(&self.args.drives, self.cluster())?;
+            selection.ensure_outside("--state", &self.args.state)?;
+            selection.ensure_outside("--config", &self.args.config)?;
+            let address = self.args.address.map_or_else(detect, Ok)?;
+            let config = self.configure(membership, address)?;
+            // A path that TOML cannot hold must fail before the first change.
+            config.text()?;
+            // Under a stricter mask, the node's user could not read the configuration.
+            let mask = umask(rustix::fs::Mode::WGRP | rustix::fs::Mode::WOTH);
+            let written = self.write(membership, selection, config);
+            umask(mask);
+            written?;
+        }
+        NodeConfig::load_file(&self.args.config)
+    }
+
+    fn check_credentials(&self, wanted: &RootCredentials) -> Result<()> {
+        ensure!(
+            RootCredentials::from_environment()?.is_none_or(|found| found == *wanted),
+            "{USER_VARIABLE} and {PASSWORD_VARIABLE} differ from the cluster's; unset them"
+        );
+        let file = self.credentials_file();
+        ensure!(
+            RootCredentials::from_file(&file)?.is_none_or(|found| found == *wanted),
+            "{} holds other credentials than the cluster's; move it away",
+            file.display()
+        );
+        Ok(())
+    }
+
+    /// The configuration without its drives.
+    fn configure(&self, membership: &Membership, address: IpAddr) -> Result<NodeConfig> {
+        let [s3, admin, meta, data] = self.listen_addresses(address)?;
+        let own = meta.to_string();
+        let enclosure = self.founder.then_some(EnclosureId::new(1));
+        let mut metadata = membership.metadata.clone();
+        // A reinstalled host finds its former self among the replicas.
+        metadata.retain(|replica| replica.address != own);
+        metadata.extend(enclosure.map(|enclosure| MetaAddress {
+            enclosure,
+            address: own,
+        }));
+        ensure!(
+            !metadata.is_empty(),
+            "the cluster's only metadata replica is registered at {meta}; pass another --address"
+        );
+        let advertise = SocketAddr::new(address, admin.port()).to_string();
+        let mut admin = AdminConfig::with_access(admin, AdminAccess::default());
+        admin.advertise = Some(advertise);
+        Ok(NodeConfig {
+            folder: self.args.state.clone(),
+            roles: BTreeSet::from([Role::Meta, Role::Node, Role::Gateway]),
+            chain: membership.chain,
+            enclosure,
+            metadata,
+            token_file: Some(self.token_file()),
+            token: None,
+            credentials_file: Some(self.credentials_file()),
+            admin,
+            tls: Default::default(),
+            kms: None,
+            meta: Some(MetaConfig {
+                listen: meta,
+                advertise: None,
+                folder: self.args.state.join("meta"),
+                capacity: None,
+                reserve: None,
+            }),
+            node: Some(DrivesConfig {
+                listen: data,
+                advertise: None,
+                drives: Vec::new(),
+                shelf: None,
+                shelf_capacity: None,
+            }),
+            gateway: Some(GatewayConfig {
+                listen: s3,
+                domain: None,
+            }),
+            backup: Default::default(),
+            limits: Default::default(),
+        })
+    }
+
+    /// The addresses for S3, the admin API, metadata and data, which are free at this moment. The
+    /// first two serve every network, unless `address` is a loopback address.
+    fn listen_addresses(&self, address: IpAddr) -> Result<[SocketAddr; 4]> {
+        let all = match address {
+            _ if address.is_unspecified() || address.is_multicast() => {
+                bail!("--address {address} does not identify this host; pass one of its addresses")
+            }
+            _ if address.is_loopback() => address,
+            IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+            IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+        };
+        // The listeners stay open until all are bound, which detects a port that is given twice.
+        let mut listeners = Vec::new();
+        let mut bind = |flag: &str, ip: IpAddr, port: u16| -> Result<SocketAddr> {
+            let wanted = SocketAddr::new(ip, port);
+            let listener = TcpListener::bind(wanted);
+            let listener = listener.with_context(|| {
+                format!("cannot listen on {wanted}; check --address and {flag}")
+            })?;
+            let bound = listener.local_addr()?;
+            listeners.push(listener);
+            Ok(bound)
+        };
+        Ok([
+            bind("--s3-port", all, self.args.s3_port)?,
+            bind("--admin-port", all, self.args.admin_port)?,
+            bind("--meta-port", address, self.args.meta_port)?,
+            bind("--data-port", address, self.args.data_port)?,
+        ])
+    }
+
+    /// Writes the marker first and the configuration last. Every step can be repeated.
+    fn write(&self, member: &Membership, drives: Selection, mut config: NodeConfig) -> Result<()> {
+        let (state, cluster) = (&self.args.state, member.token.cluster);
+        // The node's user must be able to pass through these folders.
+        for folder in [self.config_folder(), state.parent().unwrap_or(state)] {
+            let made = std::fs::create_dir_all(folder);
+            made.with_context(|| format!("cannot create the folder {}", folder.display()))?;
+            files::make_folder(folder)?;
+        }
+        files::make_folder(state)?;
+        let _lock = FolderLock::acquire(&state.join(LOCK))?;
+        ensure!(
+            !self.is_configured() && Marker::read(state)? == self.interrupted,
+            "another command has set up this host in the meantime"
+        );
+        let claimed = self.interrupted.as_ref().map(|marker| &marker.drives);
+        let mut marker = Marker {
+            cluster,
+            founder: self.founder,
+            flags: self.flags.clone(),
+            drives: claimed.cloned().unwrap_or_default(),
+        };
+        marker.write(state)?;
+        member.token.write(&self.token_file())?;
+        member.credentials.write(&self.credentials_file())?;
+        if member.tls == Mode::Required {
+            transport::start_with_tls(state, &member.token)?;
+        }
+        let entries = self.format_drives(drives, &mut marker)?;
+        for path in [&self.token_file(), &self.credentials_file(), state] {
+            self.service.hand_over(&path.canonicalize()?)?;
+        }
+        if let Some(node) = &mut config.node {
+            node.drives = entries;
+        }
+        files::replace(
+            &self.args.config,
+            config.text()?.as_bytes(),
+            Secrecy::Public,
+        )
+    }
+
+    fn format_drives(&self, drives: Selection, marker: &mut Marker) -> Result<Vec<DriveConfig>> {
+        let drives = drives.prepare()?;
+        for drive in &drives {
+            ensure!(
+                drive.existing.is_none() || marker.drives.contains(&drive.folder),
+                "{} is a drive of another enclosure; remove it from --drives",
+                drive.folder.display()
+            );
+            marker.drives.insert(drive.folder.clone());
+        }
+        marker.write(&self.args.state)?;
+        let mut entries = Vec::new();
+        for drive in drives {
+            let uuid = match drive.existing {
+                Some((_, uuid)) => uuid,
+                None => role::drives::format_new(&drive.folder, marker.cluster)?,
+            };
+            self.service.hand_over(&drive.folder)?;
+            entries.push(DriveConfig {
+                folder: drive.folder,
+                uuid,
+                capacity: self.args.drives.drive_capacity.map(Capacity),
+            });
+        }
+        Ok(entries)
+    }
+
+    /// Starts the node, and bootstraps the cluster if `birth` is given. Once the node has joined,
+    /// prints a summary followed by `advice`.
+    ///
+    /// # Errors
+    /// When the node fails.
+    pub(super) async fn start(
+        &self,
+        config: &NodeConfig,
+        birth: Option<BootstrapRequest>,
+        advice: impl FnOnce() -> Result<String>,
+    ) -> Result<()> {
+        let [_, _, admin] = config.addresses()?;
+        let credentials = RootCredentials::find(&self.credentials_file())?;
+        let client = AdminClient::new(&format!("http://{admin}"), &credentials)?;
+        let has_joined = Identity::of(&config.folder)?.is_some();
+        let finish = async {
+            if let Some(birth) = birth.filter(|_| !has_joined) {
+                wait_until(&client, "live").await;
+                client.post::<serde_json::Value>("birth", &birth).await?;
+            }
+            wait_until(&client, "started").await;
+            say(&(self.summary(config, &admin)? + &advice()?))
+        };
+        self.service.run(&self.args.config, finish).await
+    }
+
+    fn summary(&self, config: &NodeConfig, admin: &str) -> Result<String> {
+        let identity = Identity::of(&config.folder)?.unwrap_or_default();
+        let enclosure = identity.enclosure.context("the node has no enclosure")?;
+        let drives = config.node.as_ref().map_or(0, |node| node.drives.len());
+        let mut s3: SocketAddr = admin.parse()?;
+        s3.set_port(config.gateway.as_ref().map_or(0, |s3| s3.listen.port()));
+        let runs = match self.service {
+            Service::Systemd { .. } => "as the systemd service enfilade".to_owned(),
+            Service::Foreground => format!(
+                "in the foreground; start it again with `{}`",
+                self.service.start_command(&self.args.config)
+            ),
+        };
+        Ok(format!(
+            "enclosure {enclosure} is running in chain {} of cluster {}\n  \
+             drives       {drives}\n  \
+             S3           http://{s3}\n  \
+             console      http://{admin}/console/\n  \
+             credentials  {}\n  \
+             node         {runs}\n",
+            config.chain,
+            identity.cluster,
+            self.credentials_file().display()
+        ))
+    }
+}
+
+/// Checks that the caller may write to a folder, or create it.
+fn check_writable(folder: &Path) -> Result<()> {
+    let nearest = folder.ancestors().find(|path| path.exists());
+    let nearest = nearest.unwrap_or(folder);
+    ensure!(nearest.is_dir(), "{} is not a folder", nearest.display());
+    rustix::fs::access(nearest, Access::WRITE_OK | Access::EXEC_OK).with_context(|| {
+        let folder = folder.display();
+        format!("cannot write to {folder}; run the command as root, or pass --config and --state")
+    })
+}
+
+async fn wait_until(client: &AdminClient, probe: &str) {
+    while !client.is(probe).await {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,128 @@
+//! `enfilade join`: makes this host a new enclosure of an existing cluster.
+
+use std::io::{BufRead as _, Read as _};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::Args;
+use enfilade_placement::{ChainId, EnclosureId};
+
+use super::enrolment;
+use super::host::{Host, HostArgs, Membership};
+use super::token::JoinToken;
+use crate::admin::model::join::ChainMembers;
+use crate::credentials::RootCredentials;
+
+/// The longest line that is read as a token from standard input.
+const TOKEN_BYTES_MAX: u64 = 4096;
+
+/// Flags of `join`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct JoinArgs {
+    /// Join token from `enfilade cluster token join`, or `-` to read it from standard input.
+    token: String,
+    #[command(flatten)]
+    host: HostArgs,
+    /// Chain to append the enclosure to; a new id starts a chain [default: the only chain].
+    #[arg(long, value_name = "ID")]
+    chain: Option<ChainId>,
+    /// Enclosure that this one is cabled to, which must be the last of its chain.
+    #[arg(long, value_name = "ENCLOSURE")]
+    after: Option<EnclosureId>,
+}
+
+/// Fetches the cluster's secrets, sets up the host and starts its node.
+///
+/// # Errors
+/// When a check fails, in which case nothing has changed, or a later step does.
+pub(crate) async fn run(args: JoinArgs) -> Result<()> {
+    let token = read_token(&args.token)?;
+    let flags = format!("{:?} {:?}", args.chain, args.after);
+    let host = Host::inspect(args.host, false, &flags)?;
+    let (admission, local) = enrolment::redeem(&token).await?;
+    // The node of an interrupted command may have taken its place already.
+    let chain = match host.is_configured() {
+        true => ChainId::default(),
+        false => choose_chain(&admission.chains, args.chain, args.after)?,
+    };
+    let membership = Membership {
+        token: admission.token.parse()?,
+        credentials: RootCredentials::new(admission.root_user, admission.root_password)?,
+        tls: admission.tls,
+        chain,
+        metadata: admission.metadata,
+    };
+    let config = host.install(&membership, || Ok(local))?;
+    host.start(&config, None, || Ok(String::new())).await
+}
+
+fn read_token(argument: &str) -> Result<JoinToken> {
+    if argument != "-" {
+        return argument.parse();
+    }
+    let mut line = String::new();
+    let mut input = std::io::stdin().lock().take(TOKEN_BYTES_MAX);
+    let read = input.read_line(&mut line);
+    read.context("cannot read the join token from standard input")?;
+    line.parse()
+}
+
+/// The chain at whose end the enclosure joins.
+fn choose_chain(
+    chains: &ChainMembers,
+    chain: Option<ChainId>,
+    after: Option<EnclosureId>,
+) -> Result<ChainId> {
+    let Some(after) = after else {
+        let mut ids = chains.keys();
+        return match (chain, ids.next(), ids.next()) {
+            (Some(chain), ..) | (None, Some(&chain), None) => Ok(chain),
+            _ => bail!("the cluster has several chains: pass --chain or --after"),
+        };
+    };
+    let found = chains.iter().find(|(_, members)| members.contains(&after));
+    let (&found, members) = found.with_context(|| {
+        format!("--after: enclosure {after} does not exist; see `enfilade enclosure list`")
+    })?;
+    ensure!(
+        chain.is_none_or(|chain| chain == found),
+        "--after: enclosure {after} is in chain {found}, which differs from --chain"
+    );
+    let last = members.last().unwrap_or(&after);
+    ensure!(
+        *last == after,
+        "--after: enclosure {after} is not the last of chain {found}, and a chain grows only at \
+         its end. Cable this enclosure to enclosure {last}, and pass --after {last}"
+    );
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn choose(chains: &[&[u32]], chain: Option<u32>, after: Option<u32>) -> Result<u32, String> {
+        let members = |ids: &&[u32]| ids.iter().copied().map(EnclosureId::new).collect();
+        let chains = (1..).map(ChainId::new).zip(chains.iter().map(members));
+        let (chain, after) = (chain.map(ChainId::new), after.map(EnclosureId::new));
+        let chosen = choose_chain(&chains.collect(), chain, after);
+        chosen.map(ChainId::get).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn an_enclosure_joins_at_the_end_of_an_unambiguous_chain() {
+        assert_eq!(choose(&[&[1, 2]], None, None), Ok(1));
+        let two: &[&[u32]] = &[&[1, 3], &[2, 4]];
+        assert_eq!(choose(two, Some(3), None), Ok(3));
+        assert_eq!(choose(two, None, Some(4)), Ok(2));
+        assert_eq!(choose(two, Some(1), Some(3)), Ok(1));
+        for (chain, after, part) in [
+            (None, None, "several chains"),
+            (None, Some(9), "does not exist"),
+            (Some(1), Some(4), "is in chain 2"),
+            (None, Some(1), "--after 3"),
+        ] {
+            let error = choose(two, chain, after).unwrap_err();
+            assert!(error.contains(part), "{error}");
+        }
+    }
+}

@@ -1,0 +1,20 @@
+//! Sets up a host as an enclosure with one command: `enfilade cluster create` on the first host,
+//! and `enfilade join` on every other.
+//!
+//! Both commands check everything, then write the files of the node, and then start it.
+
+mod address;
+pub(crate) mod create;
+pub(crate) mod drives;
+pub(crate) mod enrolment;
+mod host;
+pub(crate) mod join;
+pub(crate) mod marker;
+mod service;
+pub(crate) mod token;
+
+/// The configuration file that the commands write by default, and that the systemd unit reads.
+pub(crate) const CONFIG_DEFAULT: &str = "/etc/enfilade/node.toml";
+
+/// The root credentials next to [`CONFIG_DEFAULT`].
+pub(crate) const CREDENTIALS_DEFAULT: &str = "/etc/enfilade/credentials";

@@ -1,0 +1,125 @@
+//! Runs the node of a host that has just been set up: as a systemd service, or in the foreground.
+
+use std::os::unix::fs::lchown;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+
+use super::CONFIG_DEFAULT;
+use crate::cli::NodeArgs;
+use crate::role::process;
+use crate::shell::quote;
+
+const UNIT: &str = "enfilade.service";
+
+/// The user that the unit runs as.
+const USER: &str = "enfilade";
+
+/// This folder exists only while systemd manages the system.
+const SYSTEMD_MARKER: &str = "/run/systemd/system";
+
+/// How long the command waits for the service. The service keeps trying afterwards.
+const START_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// The way in which the node runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Service {
+    /// As the installed unit. `owner` holds the user and group ids of [`USER`], if it exists.
+    Systemd { owner: Option<(u32, u32)> },
+    /// In this process.
+    Foreground,
+}
+
+impl Service {
+    /// Chooses systemd if it runs, has the unit, and the unit would read `config`.
+    ///
+    /// # Errors
+    /// When systemd is chosen, but the caller is not root.
+    pub(super) fn detect(config: &Path) -> Result<Self> {
+        let managed = config == Path::new(CONFIG_DEFAULT)
+            && Path::new(SYSTEMD_MARKER).is_dir()
+            && output("systemctl", &["cat", UNIT]).is_ok();
+        if !managed {
+            return Ok(Self::Foreground);
+        }
+        ensure!(
+            rustix::process::geteuid().is_root(),
+            "cannot start {UNIT} without root: run the command with sudo, or pass --foreground"
+        );
+        let id = |flag| output("id", &[flag, USER]).ok()?.trim().parse::<u32>().ok();
+        let owner = id("-u").zip(id("-g"));
+        Ok(Self::Systemd { owner })
+    }
+
+    /// Gives a file, or a folder and its contents, to the node's user. Follows no links.
+    ///
+    /// # Errors
+    /// When an owner cannot be changed.
+    pub(super) fn hand_over(self, path: &Path) -> Result<()> {
+        let Self::Systemd {
+            owner: Some((user, group)),
+        } = self
+        else {
+            return Ok(());
+        };
+        let failed = || format!("cannot give {} to the user {USER}", path.display());
+        if path.symlink_metadata().with_context(failed)?.is_dir() {
+            for entry in path.read_dir().with_context(failed)? {
+                self.hand_over(&entry.with_context(failed)?.path())?;
+            }
+        }
+        lchown(path, Some(user), Some(group)).with_context(failed)
+    }
+
+    /// Starts the node, and runs `finish` beside it. In the foreground, returns when the node has
+    /// stopped.
+    ///
+    /// # Errors
+    /// When the node or `finish` fails.
+    pub(super) async fn run(
+        self,
+        config: &Path,
+        finish: impl Future<Output = Result<()>>,
+    ) -> Result<()> {
+        if self != Self::Foreground {
+            output("systemctl", &["enable", "--now", UNIT])?;
+            let finished = tokio::time::timeout(START_TIMEOUT, finish).await;
+            return finished.context(
+                "the node has not started yet; see `journalctl -u enfilade`, then repeat the command",
+            )?;
+        }
+        let mut node = Box::pin(process::run(NodeArgs {
+            config: config.to_owned(),
+            supervised: false,
+        }));
+        tokio::select! {
+            stopped = &mut node => return stopped,
+            finished = finish => finished?,
+        }
+        node.await
+    }
+
+    /// The command that starts the node once the host is set up.
+    pub(super) fn start_command(self, config: &Path) -> String {
+        match self {
+            Self::Systemd { .. } => "systemctl start enfilade".to_owned(),
+            Self::Foreground => format!("enfilade node --config {}", quote(config)),
+        }
+    }
+}
+
+/// Runs a program that must succeed, and returns its standard output.
+fn output(program: &str, arguments: &[&str]) -> Result<String> {
+    let line = format!("{program} {}", arguments.join(" "));
+    let output = Command::new(program).args(arguments).output();
+    let output = output.with_context(|| format!("cannot run `{line}`"))?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    ensure!(
+        output.status.success(),
+        "`{line}` failed: {}",
+        errors.trim()
+    );
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
