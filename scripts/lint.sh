@@ -14,3 +14,4 @@ shellcheck fuzz/rustc.sh scripts/build.sh scripts/fuzz.sh scripts/lint.sh script
 ruff check --no-cache --line-length 100 scripts tests
 ruff format --no-cache --line-length 100 --check scripts/*.py tests/clients/*.py
 mypy --strict --ignore-missing-imports --cache-dir=/dev/null scripts/*.py
+scripts/dashboards.py --check
