@@ -7,6 +7,8 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
+#[path = "tidy/alerts.rs"]
+mod alerts;
 #[path = "tidy/crates.rs"]
 mod crates;
 #[path = "tidy/documents.rs"]
@@ -184,4 +186,9 @@ fn protocol_rules_are_cited_by_numbers_that_exist() {
 #[test]
 fn every_metric_is_shown_and_everything_shown_is_a_metric() {
     none("metrics", &metrics::shown(root()));
+}
+
+#[test]
+fn every_alert_has_a_runbook_and_a_test() {
+    none("alerts", &alerts::complete(root()));
 }

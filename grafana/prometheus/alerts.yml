@@ -16,6 +16,17 @@ groups:
             failures the cluster tolerates.
           runbook_url: docs/operations/alerts.md#enfiladeprocessdown
 
+      - alert: EnfiladeNoTargets
+        expr: absent(up{job="enfilade"})
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Prometheus has discovered no Enfilade process"
+          description: >-
+            No other alert can fire. Check the service discovery URLs of the scrape configuration.
+          runbook_url: docs/operations/alerts.md#enfiladenotargets
+
       - alert: EnfiladeJobFailing
         expr: >-
           sum by (job, kind) (increase(enfilade_gateway_job_retries_total[10m])) > 0

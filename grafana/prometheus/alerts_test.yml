@@ -3,7 +3,7 @@
 rule_files:
   - alerts.yml
 
-evaluation_interval: 5s
+evaluation_interval: 15s
 
 tests:
   - name: a group is without a leader only when no replica leads
@@ -520,3 +520,442 @@ tests:
               description: >-
                 Nothing is migrated to it or deleted from it. See `enfilade tier claim --help`.
               runbook_url: docs/operations/alerts.md#enfiladetierreadonly
+
+  - name: a process is down after 30 seconds, and other jobs are ignored
+    interval: 1m
+    input_series:
+      - series: 'up{job="enfilade", instance="a"}'
+        values: "1 1 0 0 0 1"
+      - series: 'up{job="other", instance="a"}'
+        values: "0x5"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: EnfiladeProcessDown
+        exp_alerts: []
+      - eval_time: 3m
+        alertname: EnfiladeProcessDown
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade, instance: a}
+            exp_annotations:
+              summary: "a is down"
+              description: >-
+                Prometheus cannot scrape this process. Run `enfilade status` to see how many more
+                failures the cluster tolerates.
+              runbook_url: docs/operations/alerts.md#enfiladeprocessdown
+      - eval_time: 5m
+        alertname: EnfiladeProcessDown
+        exp_alerts: []
+
+  - name: a job without targets alarms until one is discovered
+    interval: 1m
+    input_series:
+      - series: 'up{job="enfilade", instance="a"}'
+        values: "_x5 0 1"
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: EnfiladeNoTargets
+        exp_alerts: []
+      - eval_time: 3m
+        alertname: EnfiladeNoTargets
+        exp_alerts:
+          - exp_labels: {severity: critical, job: enfilade}
+            exp_annotations:
+              summary: "Prometheus has discovered no Enfilade process"
+              description: >-
+                No other alert can fire. Check the service discovery URLs of the scrape
+                configuration.
+              runbook_url: docs/operations/alerts.md#enfiladenotargets
+      - eval_time: 6m
+        alertname: EnfiladeNoTargets
+        exp_alerts: []
+
+  - name: a stopped replica alarms at once
+    interval: 1m
+    input_series:
+      - series: 'enfilade_cluster_group_stopped{job="enfilade", instance="a", group="3"}'
+        values: "0 0 1"
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: EnfiladeReplicaStopped
+        exp_alerts: []
+      - eval_time: 2m
+        alertname: EnfiladeReplicaStopped
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a, group: "3"}
+            exp_annotations:
+              summary: "the replica of metadata group 3 on a stopped"
+              description: >-
+                Its storage failed, or it cannot decode a committed command. Check the log of the
+                process. The group stays available while a majority of its replicas runs.
+              runbook_url: docs/operations/alerts.md#enfiladereplicastopped
+
+  - name: a tight metadata device warns until it is full
+    interval: 1m
+    input_series:
+      - series: 'enfilade_cluster_device_room{job="enfilade", instance="a"}'
+        values: "0 1 1 1 2"
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: EnfiladeMetadataDeviceTight
+        exp_alerts: []
+      - eval_time: 3m
+        alertname: EnfiladeMetadataDeviceTight
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: "the metadata device of a is nearly full"
+              description: >-
+                Writes are refused at 90%. Delete objects or enlarge the metadata device.
+              runbook_url: docs/operations/alerts.md#enfilademetadatadevicetight
+      - eval_time: 4m
+        alertname: EnfiladeMetadataDeviceTight
+        exp_alerts: []
+
+  - name: a full metadata device alarms, and a tight one does not
+    interval: 1m
+    input_series:
+      - series: 'enfilade_cluster_device_room{job="enfilade", instance="a"}'
+        values: "1 1 2"
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: EnfiladeMetadataDeviceFull
+        exp_alerts: []
+      - eval_time: 2m
+        alertname: EnfiladeMetadataDeviceFull
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: "the metadata device of a is full and writes are refused"
+              description: >-
+                Reads and deletes continue. Delete objects, enlarge the device, or move its replicas
+                with `enfilade partition move`.
+              runbook_url: docs/operations/alerts.md#enfilademetadatadevicefull
+
+  - name: a drive that is gone alarms until it is replaced
+    interval: 1m
+    input_series:
+      - series: >-
+          enfilade_storage_node_drive_state{job="enfilade", instance="a", drive="d", state="gone"}
+        values: "0 0 1 stale"
+      - series: >-
+          enfilade_storage_node_drive_state{job="enfilade", instance="a", drive="d", state="healthy"}
+        values: "1 1 0 stale"
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: EnfiladeDriveFailing
+        exp_alerts: []
+      - eval_time: 2m
+        alertname: EnfiladeDriveFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade, instance: a, drive: d, state: gone}
+            exp_annotations:
+              summary: "drive d on a is gone"
+              description: >-
+                The drive accepts no writes. The node tries to reopen it automatically. If it does
+                not recover, run `enfilade drive replace`.
+              runbook_url: docs/operations/alerts.md#enfiladedrivefailing
+      - eval_time: 3m
+        alertname: EnfiladeDriveFailing
+        exp_alerts: []
+
+  - name: a foreign drive alarms
+    interval: 1m
+    input_series:
+      - series: >-
+          enfilade_storage_node_drive_state{job="enfilade", instance="a", drive="d", state="foreign"}
+        values: "0 0 1"
+      - series: >-
+          enfilade_storage_node_drive_state{job="enfilade", instance="a", drive="d", state="gone"}
+        values: "1 1 0"
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: EnfiladeDriveForeign
+        exp_alerts: []
+      - eval_time: 2m
+        alertname: EnfiladeDriveForeign
+        exp_alerts:
+          - exp_labels: {severity: critical, job: enfilade, instance: a, drive: d, state: foreign}
+            exp_annotations:
+              summary: "a different drive or a copy is mounted in place of drive d on a"
+              description: >-
+                The drive is not served. `enfilade drive list` gives the reason. If two drives have
+                the same UUID, remove the copy.
+              runbook_url: docs/operations/alerts.md#enfiladedriveforeign
+
+  - name: a drive alarms after it has been slow for 10 minutes
+    interval: 1m
+    input_series:
+      - series: >-
+          enfilade_storage_node_drive_state{job="enfilade", instance="a", drive="d", state="slow"}
+        values: "0 1x15"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: EnfiladeDriveSlow
+        exp_alerts: []
+      - eval_time: 12m
+        alertname: EnfiladeDriveSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade, instance: a, drive: d, state: slow}
+            exp_annotations:
+              summary: "drive d on a is slow"
+              description: >-
+                It gets no new volumes, and its open volumes are suspended or sealed. Check the
+                device, and drain it if it stays slow.
+              runbook_url: docs/operations/alerts.md#enfiladedriveslow
+
+  - name: a wrong fragment alarms for an hour
+    interval: 1m
+    input_series:
+      - series: 'enfilade_storage_node_wrong_fragments_total{job="enfilade", instance="a"}'
+        values: "0x4 1x70"
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: EnfiladeWrongFragments
+        exp_alerts: []
+      - eval_time: 50m
+        alertname: EnfiladeWrongFragments
+        exp_alerts:
+          - exp_labels: {severity: critical, job: enfilade, instance: a}
+            exp_annotations:
+              summary: "a found silently corrupted fragments with valid checksums"
+              description: >-
+                The fragments are rebuilt automatically. The cause is faulty memory or a software
+                bug, not a drive. The log of the node names the blob.
+              runbook_url: docs/operations/alerts.md#enfiladewrongfragments
+      - eval_time: 70m
+        alertname: EnfiladeWrongFragments
+        exp_alerts: []
+
+  - name: lost records alarm
+    interval: 1m
+    input_series:
+      - series: >-
+          enfilade_storage_node_drive_damaged_places{job="enfilade", instance="a", drive="d"}
+        values: "0 0 2"
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: EnfiladeDriveDamaged
+        exp_alerts: []
+      - eval_time: 2m
+        alertname: EnfiladeDriveDamaged
+        exp_alerts:
+          - exp_labels: {severity: critical, job: enfilade, instance: a, drive: d}
+            exp_annotations:
+              summary: "drive d on a lost synced records"
+              description: >-
+                Synced records are unreadable in 2 places of its logs. Reads use parity instead.
+                Drain and replace the drive.
+              runbook_url: docs/operations/alerts.md#enfiladedrivedamaged
+
+  - name: a corrupt fragment alarms for 10 minutes
+    interval: 1m
+    input_series:
+      - series: 'enfilade_storage_node_corrupt_fragments_total{job="enfilade", instance="a"}'
+        values: "3x4 4x20"
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: EnfiladeCorruptFragments
+        exp_alerts: []
+      - eval_time: 6m
+        alertname: EnfiladeCorruptFragments
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade, instance: a}
+            exp_annotations:
+              summary: "a found corrupt fragments"
+              description: >-
+                Clients received correct data, decoded from parity. Check `enfilade drive list`; a
+                drive may be failing.
+              runbook_url: docs/operations/alerts.md#enfiladecorruptfragments
+      - eval_time: 20m
+        alertname: EnfiladeCorruptFragments
+        exp_alerts: []
+
+  - name: a read of a damaged copy alarms for 10 minutes
+    interval: 1m
+    input_series:
+      - series: 'enfilade_gateway_tier_damaged_reads_total{job="enfilade", instance="a"}'
+        values: "0x4 1x20"
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: EnfiladeTierReadDamaged
+        exp_alerts: []
+      - eval_time: 6m
+        alertname: EnfiladeTierReadDamaged
+        exp_alerts:
+          - exp_labels: {severity: critical, job: enfilade, instance: a}
+            exp_annotations:
+              summary: "a found a copy on a tier missing or altered"
+              description: >-
+                The gateway's log names the tier and the key. Run `enfilade tier audit TIER
+                --repair`.
+              runbook_url: docs/operations/alerts.md#enfiladetierreaddamaged
+      - eval_time: 20m
+        alertname: EnfiladeTierReadDamaged
+        exp_alerts: []
+
+  - name: a blob mismatch alarms for 10 minutes
+    interval: 1m
+    input_series:
+      - series: 'enfilade_gateway_blob_mismatches_total{job="enfilade", instance="a"}'
+        values: "0x4 1x20"
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: EnfiladeBlobMismatch
+        exp_alerts: []
+      - eval_time: 6m
+        alertname: EnfiladeBlobMismatch
+        exp_alerts:
+          - exp_labels: {severity: critical, job: enfilade, instance: a}
+            exp_annotations:
+              summary: "objects read through a do not match their recorded checksum"
+              description: >-
+                All fragment checksums were valid, but the whole object is corrupt. This indicates
+                faulty memory or a software bug. Save the logs and report it.
+              runbook_url: docs/operations/alerts.md#enfiladeblobmismatch
+      - eval_time: 20m
+        alertname: EnfiladeBlobMismatch
+        exp_alerts: []
+
+  - name: thin writes alarm only if they continue
+    interval: 1m
+    input_series:
+      - series: 'enfilade_gateway_thin_bytes_total{job="enfilade", instance="a"}'
+        values: "0 100x19 200+100x20"
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: EnfiladeThinWrites
+        exp_alerts: []
+      - eval_time: 35m
+        alertname: EnfiladeThinWrites
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade}
+            exp_annotations:
+              summary: "objects are being written with reduced redundancy"
+              description: >-
+                Too few drives are healthy to fill every member of a volume. Restore or add drives.
+              runbook_url: docs/operations/alerts.md#enfiladethinwrites
+
+  - name: a replica change alarms after 30 minutes
+    interval: 1m
+    input_series:
+      - series: 'enfilade_cluster_replica_changes{job="enfilade", instance="a"}'
+        values: "1x35"
+      - series: 'enfilade_cluster_replica_changes{job="enfilade", instance="b"}'
+        values: "0x35"
+    alert_rule_test:
+      - eval_time: 29m
+        alertname: EnfiladeReplicasStuck
+        exp_alerts: []
+      - eval_time: 31m
+        alertname: EnfiladeReplicasStuck
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade}
+            exp_annotations:
+              summary: "a metadata replica change has been running for 30 minutes"
+              description: >-
+                A new replica is unreachable or is not catching up. `enfilade partition list` shows
+                the group and the target enclosures.
+              runbook_url: docs/operations/alerts.md#enfiladereplicasstuck
+
+  - name: a restored cluster alarms only while it is read-only
+    interval: 1m
+    input_series:
+      - series: 'enfilade_cluster_recovery{job="enfilade", instance="a"}'
+        values: "0 1 1 2"
+    alert_rule_test:
+      - eval_time: 0m
+        alertname: EnfiladeRecovering
+        exp_alerts: []
+      - eval_time: 2m
+        alertname: EnfiladeRecovering
+        exp_alerts:
+          - exp_labels: {severity: critical, job: enfilade}
+            exp_annotations:
+              summary: "the cluster was restored from a backup and is read-only"
+              description: >-
+                Review `enfilade meta restore status`, then run `enfilade meta restore finish` to
+                accept writes again.
+              runbook_url: docs/operations/alerts.md#enfiladerecovering
+      - eval_time: 3m
+        alertname: EnfiladeRecovering
+        exp_alerts: []
+
+  - name: blocked rebuilds alarm
+    interval: 1m
+    input_series:
+      - series: 'enfilade_cluster_braked_enclosures{job="enfilade", instance="a"}'
+        values: "0 3x3"
+      - series: 'enfilade_cluster_braked_enclosures{job="enfilade", instance="b"}'
+        values: "0x4"
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: EnfiladeBrake
+        exp_alerts: []
+      - eval_time: 3m
+        alertname: EnfiladeBrake
+        exp_alerts:
+          - exp_labels: {severity: critical, job: enfilade}
+            exp_annotations:
+              summary: "automatic rebuild is blocked for 3 unresponsive enclosures"
+              description: >-
+                Too much capacity, or a whole chain, failed at once. Bring the enclosures back, or
+                start the rebuild with `enfilade enclosure out`.
+              runbook_url: docs/operations/alerts.md#enfiladebrake
+
+  - name: a lasting shortfall alarms
+    interval: 1m
+    input_series:
+      - series: 'enfilade_cluster_shortfall_bytes{job="enfilade", instance="a"}'
+        values: "0 2147483648x8"
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: EnfiladeNoRoomForRepair
+        exp_alerts: []
+      - eval_time: 7m
+        alertname: EnfiladeNoRoomForRepair
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade}
+            exp_annotations:
+              summary: "there is not enough free space to rebuild a lost enclosure"
+              description: >-
+                The other enclosures would be short by 2GiB. Add an enclosure or delete objects.
+              runbook_url: docs/operations/alerts.md#enfiladenoroomforrepair
+
+  - name: a replica alarms when it is more than 10000 entries behind
+    interval: 1m
+    input_series:
+      - series: 'enfilade_cluster_group_log_index{job="enfilade", instance="a", group="3"}'
+        values: "10100x4 20100x4"
+      - series: 'enfilade_cluster_group_applied_index{job="enfilade", instance="a", group="3"}'
+        values: "100x9"
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: EnfiladeReplicaBehind
+        exp_alerts: []
+      - eval_time: 8m
+        alertname: EnfiladeReplicaBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade, instance: a, group: "3"}
+            exp_annotations:
+              summary: "the replica of metadata group 3 on a is lagging"
+              description: >-
+                20000 log entries are not applied yet. Check the CPU load and the metadata device.
+              runbook_url: docs/operations/alerts.md#enfiladereplicabehind
+
+  - name: a key with too few holders alarms after 10 minutes
+    interval: 1m
+    input_series:
+      - series: 'enfilade_keyring_under_replicated_keys{job="enfilade", instance="a"}'
+        values: "2x12"
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: EnfiladeKeyUnderReplicated
+        exp_alerts: []
+      - eval_time: 11m
+        alertname: EnfiladeKeyUnderReplicated
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade}
+            exp_annotations:
+              summary: "2 master keys have too few holders"
+              description: "Bring enclosures back, and check that you have a current key backup."
+              runbook_url: docs/operations/alerts.md#enfiladekeyunderreplicated

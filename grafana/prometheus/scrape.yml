@@ -1,5 +1,4 @@
-# Prometheus settings for a cluster on this machine. Every process serves /metrics at its admin
-# address; no credentials are needed for it.
+# Prometheus configuration for one Enfilade cluster. grafana/README.md explains it.
 #
 #   prometheus --config.file=grafana/prometheus/scrape.yml
 
@@ -11,15 +10,11 @@ rule_files:
   - alerts.yml
 
 scrape_configs:
-  # `enfilade up` in one process, or its parent with --processes: gateway and, in one process,
-  # everything else.
   - job_name: enfilade
-    static_configs:
-      - targets: ["127.0.0.1:9001"]
-        labels:
-          role: up
-    # One process per enclosure of `enfilade up --processes`. grafana/README.md has the command that
-    # writes this file from run.json; without it there is nothing more to scrape.
-    file_sd_configs:
-      - files: ["targets/*.json"]
+    # Some metrics have an `enclosure` label of their own, which must win over that of the target.
+    honor_labels: true
+    # Every admin port lists all processes of the cluster. In production, add entries for two more
+    # enclosures, so that discovery continues while one is down.
+    http_sd_configs:
+      - url: http://127.0.0.1:9001/prometheus/targets
         refresh_interval: 10s
