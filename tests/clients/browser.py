@@ -97,6 +97,28 @@ class Console:
 
         self.context.route(pattern, answer)
 
+    def button(self, name):
+        return self.page.get_by_role("button", name=name, exact=True)
+
+    def link(self, name):
+        return self.page.get_by_role("link", name=name, exact=True)
+
+    def rows(self, table):
+        return self.page.get_by_role("table", name=table, exact=True).locator("tbody tr")
+
+    def submit(self, button, fields=None):
+        """Fills in the topmost dialog by the labels of its fields, and presses a button."""
+        dialog = self.page.get_by_role("dialog").filter(has=self.button(button)).last
+        for label, value in (fields or {}).items():
+            control = dialog.get_by_label(label, exact=True)
+            if isinstance(value, bool):
+                control.set_checked(value)
+            elif control.evaluate("control => control.localName") == "select":
+                control.select_option(value)
+            else:
+                control.fill(value)
+        dialog.get_by_role("button", name=button, exact=True).click()
+
     def screenshot(self, name):
         if folder := os.environ.get("CONSOLE_SCREENSHOTS"):
             self.page.screenshot(path=Path(folder) / f"{name}.png", animations="disabled")

@@ -1,0 +1,74 @@
+// Shows the result of a dry run before a change to tiering is applied.
+
+import { get, path, post } from "../lib/api.js";
+import { confirmDialog } from "../lib/dialog.js";
+import { h, patch } from "../lib/dom.js";
+import { bytes, count, plural } from "../lib/format.js";
+import { poll } from "../lib/poll.js";
+import { banner, facts, progress } from "../lib/ui.js";
+import { literal } from "./common.js";
+
+/** @import { Child } from "../lib/dom.js" */
+
+/**
+ * @typedef {object} Job
+ * @property {string} id
+ * @property {string} state
+ * @property {number} scanned
+ * @property {number | null} total
+ * @property {number} objects
+ * @property {number} bytes
+ * @property {string[]} notes
+ * @property {string | null} error
+ */
+
+/**
+ * Follows a dry run in a dialog. Closing the dialog cancels the job if it is still counting.
+ * @param {object} options
+ * @param {Child} options.change Describes the change.
+ * @param {Job} options.job
+ * @param {string[]} [options.warnings]
+ * @param {() => Promise<unknown>} options.apply
+ * @returns {Promise<boolean>} Whether the change was applied.
+ */
+export async function confirmDryRun({ change, job, warnings = [], apply }) {
+  const [notices, result] = [h("div", { class: "slot" }), h("div", { class: "stack" })];
+  const closed = new AbortController();
+  const isCounting = () => ["running", "paused"].includes(job.state);
+  const load = async () => {
+    patch(result, report(job, isCounting()));
+    if (isCounting()) job = await get(path`/jobs/${job.id}`, closed.signal);
+    patch(result, report(job, isCounting()));
+  };
+  poll({ notices, signal: closed.signal }, load, 1);
+  const applied = await confirmDialog({
+    title: "Dry run",
+    body: [h("p", null, change), warnings.map((text) => banner("warn", text)), notices, result],
+    submit: "Apply",
+    action: apply,
+  });
+  closed.abort();
+  // The job may have ended meanwhile, and it changes nothing if it runs on.
+  if (isCounting()) post(path`/jobs/${job.id}/cancel`).catch(() => null);
+  return applied;
+}
+
+/**
+ * @param {Job} job
+ * @param {boolean} counting
+ */
+function report(job, counting) {
+  const finished = job.state === "done";
+  return [
+    facts([
+      ["Examined", plural(job.scanned, "version")],
+      ["Would be copied or moved", `${plural(job.objects, "object")}, ${bytes(job.bytes)}`],
+    ]),
+    counting && progress(job.total ? job.scanned / job.total : null, "Dry run"),
+    counting && h("p", { class: "muted" }, `Still counting; ${count(job.objects)} found so far.`),
+    finished && banner("info", "The dry run is complete. Nothing has changed yet."),
+    !counting && !finished && banner("bad", `The dry run is incomplete (${job.state}).`),
+    job.error && banner("warn", job.error),
+    job.notes.length > 0 && h("ul", null, job.notes.map((note) => h("li", null, literal(note)))),
+  ];
+}

@@ -1,0 +1,184 @@
+// The queue of uploads. It keeps running while the user visits other pages.
+
+import { csrfHeaders } from "../lib/api.js";
+import { h, patch } from "../lib/dom.js";
+import { bytes, count, message, plural } from "../lib/format.js";
+import { badge, button, card, progress } from "../lib/ui.js";
+import { literal, rowButton } from "./common.js";
+import { upload } from "./transfer.js";
+
+/**
+ * @typedef {object} Item
+ * @property {number} id
+ * @property {string} bucket
+ * @property {string} key
+ * @property {File} file
+ * @property {"waiting" | "running" | "exists" | "failed"} state
+ * @property {boolean} replace
+ * @property {number} sent
+ * @property {AbortController} [stop]
+ * @property {string} [error]
+ */
+
+const FILES_AT_ONCE = 2;
+const ROWS_MAX = 6;
+const REDRAW_MS = 200;
+
+/** @type {Set<Item>} The uploads that have not succeeded. */
+const items = new Set();
+const events = new EventTarget();
+/** The token of the session that queued the items. */
+let owner = "";
+let nextId = 0;
+let running = 0;
+let stored = 0;
+let timer = 0;
+
+addEventListener("beforeunload", (event) => running > 0 && event.preventDefault());
+
+/**
+ * Queues files for a folder.
+ * @param {string} bucket
+ * @param {string} prefix
+ * @param {Iterable<File>} files
+ */
+export function enqueue(bucket, prefix, files) {
+  for (const file of files) {
+    const key = prefix + (file.webkitRelativePath || file.name);
+    items.add({ id: nextId++, bucket, key, file, state: "waiting", replace: false, sent: 0 });
+  }
+  advance();
+}
+
+/**
+ * A panel that shows the queue until `signal` aborts.
+ * @param {AbortSignal} signal
+ * @param {() => unknown} onIdle Runs when the queue has stored files and has no more to send.
+ */
+export function uploadPanel(signal, onIdle) {
+  const panel = h("div", { class: "slot" });
+  advance();
+  let reported = stored;
+  const draw = () => {
+    patch(panel, (items.size > 0 || stored > 0) && summary());
+    if (running > 0) return;
+    if (stored > reported) onIdle();
+    reported = stored;
+  };
+  events.addEventListener("change", draw, { signal });
+  draw();
+  return panel;
+}
+
+/** Starts waiting uploads. One user's uploads never continue, or show, in another's session. */
+function advance() {
+  const token = csrfHeaders()["x-enfilade-csrf"];
+  if (owner !== token) clear();
+  owner = token;
+  for (const item of items) {
+    if (running >= FILES_AT_ONCE) break;
+    if (item.state === "waiting") run(item);
+  }
+  changed();
+}
+
+/** @param {Item} item */
+async function run(item) {
+  running++;
+  item.state = "running";
+  item.sent = 0;
+  item.stop = new AbortController();
+  /** @param {number} sent */
+  const onProgress = (sent) => {
+    item.sent = sent;
+    changed();
+  };
+  const { bucket, key, file, replace, stop } = item;
+  try {
+    if (await upload({ target: { bucket, key }, file, replace, signal: stop.signal, onProgress })) {
+      items.delete(item);
+      stored++;
+    } else {
+      item.state = "exists";
+    }
+  } catch (error) {
+    item.state = "failed";
+    item.error = message(error);
+  }
+  running--;
+  advance();
+}
+
+function changed() {
+  timer ||= setTimeout(() => {
+    timer = 0;
+    events.dispatchEvent(new Event("change"));
+  }, REDRAW_MS);
+}
+
+/** @param {Item} item */
+function drop(item) {
+  item.stop?.abort();
+  items.delete(item);
+  changed();
+}
+
+function clear() {
+  items.forEach(drop);
+  stored = 0;
+  changed();
+}
+
+/** @param {Item[]} chosen Uploads that failed, or that found their key in use. */
+function resume(chosen) {
+  for (const item of chosen) {
+    item.replace ||= item.state === "exists";
+    if (item.state !== "running") item.state = "waiting";
+  }
+  advance();
+}
+
+function summary() {
+  /** @param {Item["state"]} state */
+  const having = (state) => [...items].filter((item) => item.state === state);
+  const [existing, failed] = [having("exists"), having("failed")];
+  const ordered = [...having("running"), ...failed, ...existing, ...having("waiting")];
+  const small = { small: true };
+  const actions = [
+    h("span", { class: "muted", role: "status" }, `${plural(stored, "file")} uploaded`),
+    existing.length > 1 && button(`Replace all ${existing.length}`, () => resume(existing), small),
+    failed.length > 1 && button(`Retry all ${failed.length}`, () => resume(failed), small),
+    button(running > 0 ? "Cancel all" : "Clear", clear, small),
+  ];
+  const more = ordered.length - ROWS_MAX;
+  return card(
+    { title: "Uploads", actions, flush: true },
+    h("ul", { class: "uploads" }, ordered.slice(0, ROWS_MAX).map(row)),
+    more > 0 && h("div", { class: "pager muted" }, `and ${count(more)} more`),
+  );
+}
+
+/** @param {Item} item */
+function row(item) {
+  const { key, file, state, sent } = item;
+  const status = {
+    waiting: () => badge("Waiting"),
+    running: () => progress(sent / (file.size || 1), `Upload of ${key}`),
+    exists: () => badge("An object with this name exists", "warn"),
+    failed: () => h("span", { class: "failure", role: "alert" }, item.error),
+  };
+  return h(
+    "li",
+    { key: item.id },
+    literal(`${item.bucket}/${key}`),
+    h("div", null, status[state]()),
+    h("span", { class: "muted" }, state === "running" && `${bytes(sent)} of `, bytes(file.size)),
+    h(
+      "div",
+      { class: "actions" },
+      state === "exists" && rowButton("Replace", key, false, () => resume([item])),
+      state === "failed" && rowButton("Retry", key, false, () => resume([item])),
+      rowButton(state === "exists" ? "Skip" : "Cancel", key, false, () => drop(item)),
+    ),
+  );
+}
