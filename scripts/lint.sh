@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Lints the shell scripts listed below and all Python, after installing the linters.
+# Lints the shell scripts listed below, all Python and the console, after installing the linters.
 set -euo pipefail
 # shellcheck source=scripts/tools.sh
 source "$(dirname "${BASH_SOURCE[0]}")/tools.sh"
@@ -7,6 +7,7 @@ cd "$root"
 
 command -v shellcheck >/dev/null || scripts/setup.sh --packages shellcheck
 python_environment lint scripts/lint-requirements.txt
+node_environment console-lint scripts/console-lint
 
 shellcheck fuzz/rustc.sh scripts/build.sh scripts/fuzz.sh scripts/lint.sh scripts/s3-test-users \
   scripts/test-clients.sh scripts/test-rustc.sh scripts/tools.sh \
@@ -15,3 +16,8 @@ ruff check --no-cache --line-length 100 scripts tests
 ruff format --no-cache --line-length 100 --check scripts/*.py tests/clients/*.py
 mypy --strict --ignore-missing-imports --cache-dir=/dev/null scripts/*.py
 scripts/dashboards.py --check
+
+# ESLint resolves the imports of its configuration from the folder of that file.
+cp scripts/console-lint/eslint.config.js "$tools/console-lint"
+eslint --config "$tools/console-lint/eslint.config.js" --max-warnings 0 console
+tsc --project scripts/console-lint

@@ -16,3 +16,17 @@ python_environment() {
   fi
   PATH=$folder/bin:$PATH
 }
+
+# node_environment NAME PROJECT: installs the locked packages of the npm project in $tools/NAME,
+# unless it already has exactly those, and puts their programs on PATH.
+node_environment() {
+  local folder=$tools/$1 project=$2
+  if ! cmp -s "$project/package-lock.json" "$folder/installed.json"; then
+    command -v npm >/dev/null || "$root/scripts/setup.sh" --packages npm
+    mkdir -p "$folder"
+    cp "$project/package.json" "$project/package-lock.json" "$folder"
+    npm ci --prefix "$folder" --ignore-scripts --no-audit --no-fund --loglevel error
+    cp "$project/package-lock.json" "$folder/installed.json"
+  fi
+  PATH=$folder/node_modules/.bin:$PATH
+}

@@ -1,26 +1,18 @@
 // The colour theme. It follows the system until the user chooses the other one.
 
-const KEY = "enfilade-theme";
-const systemDark = matchMedia("(prefers-color-scheme: dark)");
+import { recall, remember } from "../lib/storage.js";
+
+const { dataset } = document.documentElement;
 
 /** Applies the stored choice. */
 export function applyTheme() {
-  try {
-    document.documentElement.dataset.theme = localStorage.getItem(KEY) ?? "";
-  } catch {
-    // The browser blocks storage, so the system's theme applies.
-  }
+  dataset.theme = recall("theme") ?? "";
 }
 
 /** Switches between light and dark. */
 export function toggleTheme() {
-  const system = systemDark.matches ? "dark" : "light";
-  const next = (document.documentElement.dataset.theme || system) === "dark" ? "light" : "dark";
-  const choice = next === system ? "" : next;
-  document.documentElement.dataset.theme = choice;
-  try {
-    localStorage.setItem(KEY, choice);
-  } catch {
-    // The browser blocks storage, so the choice lasts until the next reload.
-  }
+  const system = matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "light";
+  const next = (dataset.theme || system) === "dark" ? "light" : "dark";
+  dataset.theme = next === system ? "" : next;
+  remember("theme", dataset.theme);
 }

@@ -1,5 +1,7 @@
 // The client of the admin API, and the session that authenticates it.
 
+import { recall, remember } from "./storage.js";
+
 /**
  * @typedef {object} Session
  * @property {string} access_key
@@ -42,9 +44,9 @@ export function readOnly() {
   return !current?.admin_write && "Requires the admin:Write permission";
 }
 
-/** The headers that every request must carry. */
+/** The headers that every request must carry. The cookie is not valid without them. */
 export function csrfHeaders() {
-  return { "x-enfilade-csrf": current?.csrf_token ?? "none" };
+  return { "x-enfilade-csrf": current?.csrf_token ?? recall("csrf") ?? "none" };
 }
 
 /** Returns to the login page. Call it when a request made without this module gets 401. */
@@ -140,9 +142,11 @@ export async function resumeSession() {
 /** @param {{access_key: string, secret_key: string, session_token?: string}} credentials */
 export async function signIn(credentials) {
   current = await request("POST", "/console/api/session", credentials);
+  remember("csrf", current?.csrf_token);
 }
 
 export async function signOut() {
   await request("POST", "/console/api/logout");
+  remember("csrf", "");
   current = null;
 }

@@ -38,7 +38,7 @@ export function dialog({ title, wide }, ...children) {
 }
 
 /**
- * Opens a dialog with a form. The dialog stays open, and shows the error, if `onSubmit` throws.
+ * Opens a dialog with a form. The dialog stays open if `onSubmit` throws or returns `false`.
  * @param {FormOptions & {title: string, wide?: boolean}} options
  * @returns {Promise<boolean>} Whether the form was submitted.
  */
@@ -50,7 +50,7 @@ export async function formDialog(options) {
       ...options,
       onCancel: () => opened.close(),
       onSubmit: async (values) => {
-        await options.onSubmit(values);
+        if ((await options.onSubmit(values)) === false) return;
         submitted = true;
         opened.close();
       },

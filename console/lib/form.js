@@ -44,8 +44,9 @@ export function form({ intro, fields, submit, danger, disabled, onSubmit, onCanc
     const data = new FormData(/** @type {HTMLFormElement} */ (event.currentTarget));
     send.setAttribute("aria-busy", "true");
     patch(failure);
+    const values = fields.map(({ name }) => [name, `${data.get(name) ?? ""}`]);
     try {
-      await onSubmit(Object.fromEntries(fields.map(({ name }) => [name, `${data.get(name) ?? ""}`])));
+      await onSubmit(Object.fromEntries(values));
     } catch (error) {
       patch(failure, errorBanner(error));
     } finally {

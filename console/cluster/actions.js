@@ -1,0 +1,151 @@
+// The buttons that change drives and enclosures. A change that moves data shows its plan first.
+
+import { path, post, readOnly } from "../lib/api.js";
+import { confirmDialog, formDialog } from "../lib/dialog.js";
+import { h } from "../lib/dom.js";
+import { capitalized, plural } from "../lib/format.js";
+import { toast } from "../lib/toast.js";
+import { button } from "../lib/ui.js";
+import { nameOf } from "./model.js";
+import { confirmPlan } from "./plan.js";
+
+/** @import { Enclosure, Subject } from "./model.js" */
+/** @typedef {{signal: AbortSignal, refresh: () => Promise<void>}} Context */
+
+/** @type {[string, string][]} */
+const MAINTENANCE_SECONDS = [
+  ["1800", "30 minutes"],
+  ["7200", "2 hours"],
+  ["28800", "8 hours"],
+  ["86400", "1 day"],
+];
+
+/**
+ * Drains the subjects together, so that no shard moves twice.
+ * @param {Subject[]} subjects
+ * @param {Context} context
+ */
+export function drain(subjects, context) {
+  const run = async () => {
+    const request = {
+      enclosures: subjects.flatMap((subject) => subject.enclosure ?? []),
+      drive_ids: subjects.flatMap((subject) => subject.drive ?? []),
+    };
+    const names = subjects.map(nameOf).join(", ");
+    const change = {
+      request,
+      title: `Drain ${names}`,
+      effect: "A drain moves all shards to other drives, with full redundancy throughout.",
+      submit: "Start drain",
+      apply: () => post("/moves/drain", request),
+    };
+    if (await confirmPlan({ kind: "drain", ...change }, context.signal)) {
+      await report(`Draining ${names}.`, context);
+    }
+  };
+  const disabled = subjects.length === 0 && "Select at least one enclosure";
+  return button("Plan drain", run, { small: true, disabled });
+}
+
+/**
+ * @param {Subject} subject
+ * @param {Context} context
+ */
+export function cancelDrain(subject, context) {
+  const run = async () => {
+    await post(route(subject, "drain"), { undo: true });
+    await report(`Cancelled the drain of ${nameOf(subject)}.`, context);
+  };
+  return button("Cancel drain", run, { small: true, disabled: readOnly() });
+}
+
+/**
+ * Gives up a drive or an enclosure, so that its shards are rebuilt at once.
+ * @param {Subject} subject
+ * @param {Context} context
+ */
+export function fail(subject, context) {
+  const run = async () => {
+    const name = nameOf(subject);
+    const change = {
+      request: subject,
+      title: `Rebuild ${name}`,
+      effect:
+        `The cluster stops using ${name} and rebuilds its shards from other drives. ` +
+        "Redundancy is reduced until the rebuild ends. If it still works, drain it instead.",
+      submit: subject.drive ? "Fail the drive" : "Mark the enclosure out",
+      apply: () => post(route(subject, subject.drive ? "fail" : "out")),
+    };
+    if (await confirmPlan({ kind: "fail", ...change }, context.signal)) {
+      await report(`Rebuilding the shards of ${name}.`, context);
+    }
+  };
+  return button("Plan rebuild", run, { small: true });
+}
+
+/**
+ * @param {Subject} subject
+ * @param {number} shards The number that it still holds.
+ * @param {Context} context
+ */
+export function remove(subject, shards, context) {
+  const name = nameOf(subject);
+  const run = async () => {
+    const removed = await confirmDialog({
+      title: `Remove ${name}`,
+      body: h("p", null, `${capitalized(name)} leaves the cluster for good. Its files remain.`),
+      submit: "Remove",
+      danger: true,
+      action: () => post(route(subject, "remove")),
+    });
+    if (removed) await report(`Removed ${name}.`, context);
+  };
+  const disabled = readOnly() || (shards > 0 && `It still holds ${plural(shards, "shard")}`);
+  return button("Remove", run, { small: true, kind: "danger", disabled });
+}
+
+/**
+ * Starts or ends maintenance.
+ * @param {Enclosure} enclosure
+ * @param {Context} context
+ */
+export function maintenance({ id, maintenance_seconds }, context) {
+  const target = route({ enclosure: id }, "maintenance");
+  const end = async () => {
+    await post(target, { undo: true });
+    await report(`Ended the maintenance of enclosure ${id}.`, context);
+  };
+  const start = async () => {
+    const started = await formDialog({
+      title: `Maintenance of enclosure ${id}`,
+      intro: "Stopping the enclosure triggers no rebuild, and reduces redundancy until it returns.",
+      fields: [{ name: "for", label: "Duration", type: "select", options: MAINTENANCE_SECONDS }],
+      submit: "Start maintenance",
+      onSubmit: (values) => post(target, { for_seconds: Number(values.for) }),
+    });
+    if (started) await report(`Enclosure ${id} is in maintenance.`, context);
+  };
+  const options = { small: true, disabled: readOnly() };
+  return maintenance_seconds === null
+    ? button("Maintenance", start, options)
+    : button("End maintenance", end, options);
+}
+
+/**
+ * @param {Subject} subject
+ * @param {string} action
+ */
+function route(subject, action) {
+  return subject.drive === undefined
+    ? path`/enclosures/${subject.enclosure}/${action}`
+    : path`/drives/${subject.drive}/${action}`;
+}
+
+/**
+ * @param {string} text
+ * @param {Context} context
+ */
+function report(text, { refresh }) {
+  toast(text);
+  return refresh();
+}

@@ -1,0 +1,169 @@
+// The objects of the admin API that the cluster pages read (docs/admin-api.md), and their display.
+
+import { capitalized } from "../lib/format.js";
+import { badge } from "../lib/ui.js";
+
+/** @import { Tone } from "../lib/ui.js" */
+
+/**
+ * @typedef {{used: number, free: number, usable: number, reclaimable: number}} Space
+ * @typedef {{id: number, closed: boolean, enclosures: number[]}} Chain
+ * @typedef {{nines: number, limited_by: string[]}} Durability
+ * @typedef {{drive: string | null, enclosure: number | null, shards: number}} Drain
+ * @typedef {{drive: string, enclosure?: never} | {enclosure: number, drive?: never}} Subject
+ */
+
+/**
+ * @typedef {object} Status
+ * @property {boolean} healthy
+ * @property {string[]} reasons
+ * @property {string[]} warnings
+ * @property {boolean} metadata
+ * @property {string} cluster
+ * @property {string} profile
+ * @property {{m: number, f: number}} tolerance
+ * @property {{m: number, f: number} | null} tolerance_left
+ * @property {Chain[]} chains
+ * @property {Enclosure[]} enclosures
+ * @property {{total: number, absent: number, by_state: Record<string, number>}} drives
+ * @property {Record<"total" | "whole" | "degraded" | "at_risk" | "unreadable", number>} volumes
+ * @property {{shards: number, shard_bytes: number, ranges: number}} missing
+ * @property {Durability} durability
+ * @property {Space | null} space
+ * @property {{age_seconds: number | null} | null} backups
+ */
+
+/**
+ * @typedef {object} Enclosure
+ * @property {number} id
+ * @property {number} chain
+ * @property {number} position
+ * @property {string} state
+ * @property {string | null} [host]
+ * @property {number} drives
+ * @property {number} drives_healthy
+ * @property {number} capacity
+ * @property {number} shards
+ * @property {number | null} maintenance_seconds
+ * @property {boolean} meta
+ * @property {string} admin
+ * @property {Space | null} space
+ */
+
+/**
+ * @typedef {object} Drive
+ * @property {string} id
+ * @property {number} enclosure
+ * @property {number} slot
+ * @property {string} state
+ * @property {string} reason
+ * @property {string | null} [folder]
+ * @property {string[]} twins
+ * @property {boolean} present
+ * @property {number} capacity
+ * @property {number} shards
+ * @property {{percent: number} | null} scrub
+ * @property {Space | null} space
+ */
+
+/**
+ * @typedef {object} Move
+ * @property {number} volume
+ * @property {number} member
+ * @property {string | null} from
+ * @property {string} to
+ * @property {string} reason
+ * @property {string} stage
+ */
+
+/**
+ * @typedef {object} Moves
+ * @property {boolean} paused
+ * @property {number} plan_bytes
+ * @property {number} moved_bytes
+ * @property {number} backlog_bytes
+ * @property {number} rate
+ * @property {number} unplaced
+ * @property {number} unreadable
+ * @property {number} moved_bytes_total
+ * @property {number} rebuilt_bytes_total
+ * @property {Move[]} under_way
+ * @property {Drain[]} drains
+ * @property {string[]} waiting_for
+ */
+
+/**
+ * The tone of each state of a drive, an enclosure or a job.
+ * @type {Record<string, Tone>}
+ */
+const TONES = {
+  healthy: "good",
+  up: "good",
+  done: "good",
+  running: "info",
+  slow: "warn",
+  full: "warn",
+  returned: "warn",
+  suspect: "warn",
+  paused: "warn",
+  failing: "bad",
+  gone: "bad",
+  foreign: "bad",
+  unreachable: "bad",
+  unreported: "bad",
+  down: "bad",
+  out: "bad",
+  failed: "bad",
+};
+
+/** @param {string} state */
+export function toneOf(state) {
+  return TONES[state] ?? "neutral";
+}
+
+/** @param {string} state */
+export function stateBadge(state) {
+  return badge(capitalized(state), toneOf(state));
+}
+
+/**
+ * The share of the space that is in use. Drives may share a file system, so the free space can
+ * be less than the capacity implies.
+ * @param {Space | null} space
+ */
+export function fillOf(space) {
+  return space && space.used > 0 ? space.used / (space.used + space.free) : 0;
+}
+
+/**
+ * A drive gets no new volumes from 90 %.
+ * @param {number} fill
+ * @returns {Tone}
+ */
+export function fillTone(fill) {
+  return fill >= 0.9 ? "bad" : fill >= 0.8 ? "warn" : "info";
+}
+
+/** @param {Durability} durability */
+export function nines({ nines }) {
+  return `${(Math.floor(nines * 10) / 10).toFixed(1)} nines`;
+}
+
+/** @param {string} id */
+export function shortId(id) {
+  return id.slice(0, 8);
+}
+
+/** @param {Subject} subject */
+export function nameOf({ drive, enclosure }) {
+  return drive === undefined ? `enclosure ${enclosure}` : `drive ${shortId(drive)}`;
+}
+
+/**
+ * Returns `status`, unless it lacks the topology because the metadata service did not respond.
+ * @param {Status} status
+ */
+export function complete(status) {
+  if (status.metadata) return status;
+  throw new Error(status.reasons.join("; ") || "the metadata service does not respond");
+}

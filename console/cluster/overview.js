@@ -1,0 +1,152 @@
+// The start page: health, capacity and traffic.
+
+import { get } from "../lib/api.js";
+import { h, patch } from "../lib/dom.js";
+import { bytes, capitalized, count, percent, plural, rate } from "../lib/format.js";
+import { poll } from "../lib/poll.js";
+import { href } from "../lib/router.js";
+import { badge, banner, card, loading, pageHeader, progress } from "../lib/ui.js";
+import { chart } from "./chart.js";
+import { fillOf, fillTone, nines } from "./model.js";
+import { movement, volumes } from "./repairs.js";
+
+/** @import { Child } from "../lib/dom.js" */
+/** @import { Page } from "../lib/router.js" */
+/** @import { ChartOptions } from "./chart.js" */
+/** @import { Space, Status } from "./model.js" */
+
+/**
+ * @typedef {object} Sample
+ * @property {number} time_ms
+ * @property {number} bytes_in
+ * @property {number} bytes_out
+ * @property {number} requests
+ * @property {number} errors
+ * @property {number} silent
+ * @property {Space | null} space
+ */
+
+/** @type {ChartOptions<Sample>[]} */
+const CHARTS = [
+  {
+    title: "Throughput",
+    series: [
+      ["Read", (sample) => sample.bytes_out],
+      ["Written", (sample) => sample.bytes_in],
+    ],
+    format: rate,
+    base: 1024,
+  },
+  {
+    title: "Requests",
+    series: [
+      ["All", (sample) => sample.requests],
+      ["Server errors", (sample) => sample.errors],
+    ],
+    format: (value) => `${count(Number(value.toFixed(value < 10 ? 1 : 0)))}/s`,
+    base: 1000,
+  },
+  {
+    title: "Capacity",
+    series: [
+      ["Used", (sample) => sample.space?.used ?? null],
+      ["Free", (sample) => sample.space?.free ?? null],
+    ],
+    format: bytes,
+    base: 1024,
+  },
+];
+
+/** @param {Page} page */
+export function render(page) {
+  const top = h("div", { class: "page" }, pageHeader("Overview"), loading());
+  const work = h("div", { class: "page" });
+  const incomplete = h("div", { class: "slot" });
+  const charts = CHARTS.map(chart);
+  const grid = h("div", { class: "charts" }, charts.map(({ element }) => element), work);
+  page.root.append(top, incomplete, grid);
+
+  poll(page, async () => {
+    /** @type {Status} */
+    const status = await get("/status", page.signal);
+    patch(top, header(status), findings(status), status.metadata && statistics(status));
+    if (!status.metadata) return patch(work);
+    const moves = await get("/moves", page.signal);
+    const actions = h("a", { href: href(["jobs"]) }, "Details");
+    patch(work, card({ title: "Volumes", actions }, volumes(status), movement(moves, status)));
+  });
+  poll(page, async () => {
+    /** @type {{samples: Sample[]}} */
+    const { samples } = await get("/traffic", page.signal);
+    for (const { set } of charts) set(samples);
+    const silent = samples.at(-1)?.silent ?? 0;
+    const text = `The charts omit ${plural(silent, "gateway")} that did not respond.`;
+    patch(incomplete, silent > 0 && banner("warn", text));
+  });
+}
+
+/** @param {Status} status */
+function header({ healthy, metadata, cluster, profile }) {
+  const health = healthy ? badge("Healthy", "good") : badge("Unhealthy", "bad");
+  const description = metadata && `Cluster ${cluster} · erasure code ${profile}`;
+  return pageHeader(["Overview ", health], description);
+}
+
+/** @param {Status} status */
+function findings({ reasons, warnings }) {
+  /** @param {string[]} texts */
+  const list = (texts) =>
+    h("ul", { class: "findings" }, texts.map((text) => h("li", null, capitalized(text))));
+  const summary = h("summary", null, plural(warnings.length, "warning"));
+  return [
+    reasons.length > 0 && h("div", { key: "reasons" }, banner("bad", list(reasons))),
+    warnings.length > 0 &&
+      h("div", { key: "warnings" }, banner("warn", h("details", null, summary, list(warnings)))),
+  ];
+}
+
+/** @param {Status} status */
+function statistics(status) {
+  const { space, drives, enclosures, tolerance } = status;
+  const fill = fillOf(space);
+  const up = enclosures.filter(({ state }) => state === "up").length;
+  const left = status.tolerance_left ?? tolerance;
+  return h(
+    "div",
+    { class: "statistics", key: "statistics" },
+    statistic(
+      "Space for objects",
+      bytes(space?.usable),
+      `${bytes(space?.used)} used with parity (${percent(fill)})`,
+      progress(fill, "Fill of the cluster", fillTone(fill)),
+    ),
+    statistic(
+      "Healthy drives",
+      [count(drives.by_state.healthy ?? 0), h("span", null, ` of ${count(drives.total)}`)],
+      h("a", { href: href(["chains"]) }, `${up} of ${plural(enclosures.length, "enclosure")} up`),
+    ),
+    statistic(
+      "Drive losses tolerated",
+      [left.m, h("span", null, ` of ${tolerance.m}`)],
+      `Metadata replicas: ${left.f} of ${tolerance.f}`,
+    ),
+    statistic("Durability", nines(status.durability), "Estimated for one year"),
+  );
+}
+
+/**
+ * @param {string} name
+ * @param {Child} value
+ * @param {Child} note
+ * @param {Child} [bar]
+ */
+function statistic(name, value, note, bar) {
+  return h(
+    "section",
+    { class: "card statistic", "aria-label": name },
+    h("h2", null, name),
+    h("p", null, value),
+    h("small", null, note),
+    bar,
+  );
+}
