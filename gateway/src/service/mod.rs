@@ -21,6 +21,8 @@ use enfilade_cluster::env::Env;
 use enfilade_crypto::keyring::Keyring;
 use enfilade_crypto::tls::server::ServerTls;
 use enfilade_storage_node::api::Nodes;
+use futures::future::BoxFuture;
+use tokio::io::DuplexStream;
 use tokio::net::TcpListener;
 
 use crate::identity::Identities;
@@ -198,6 +200,18 @@ impl Gateway {
         shutdown: impl Future<Output = ()>,
     ) {
         self.serve_with(listener, Some(tls), shutdown).await;
+    }
+
+    /// Serves HTTP/1.1 on an in-memory connection until it closes, for a client that reached
+    /// another port of this process. Policies see `peer` as the source address and `secure` as the
+    /// use of TLS. The caller bounds the number of such connections.
+    pub fn serve_local(
+        &self,
+        stream: DuplexStream,
+        peer: Option<IpAddr>,
+        secure: bool,
+    ) -> BoxFuture<'static, ()> {
+        server::serve_local(self.layer.clone(), stream, Client { peer, secure })
     }
 
     async fn serve_with(

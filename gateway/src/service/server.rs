@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use enfilade_cluster::connections::{Activity, Connection, Stream};
 use enfilade_crypto::tls::server::ServerTls;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use http::header::{CONNECTION, CONTENT_TYPE, HeaderValue};
 use http::{Request, Response, StatusCode, Version};
 use http_body_util::{BodyExt, Either, Full};
@@ -14,6 +16,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::Watcher;
 use s3s::StdError;
+use tokio::io::DuplexStream;
 use tokio::sync::Semaphore;
 
 use crate::s3::S3Settings;
@@ -44,6 +47,29 @@ const PING: Duration = Duration::from_secs(30);
 const HTTPS_REQUIRED: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<Error>\
     <Code>InvalidRequest</Code>\
     <Message>This port accepts only HTTPS. Use an https:// endpoint.</Message></Error>";
+
+/// Serves HTTP/1.1 on an in-memory connection, as if `client` had opened it.
+pub(super) fn serve_local(
+    layer: Layer,
+    stream: DuplexStream,
+    client: Client,
+) -> BoxFuture<'static, ()> {
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(client);
+        let layer = layer.clone();
+        async move { layer.call(request).await }
+    });
+    let connection = hyper::server::conn::http1::Builder::new()
+        .max_buf_size(BUFFER_BYTES)
+        .max_headers(HEADERS_MAX)
+        .half_close(true)
+        .serve_connection(TokioIo::new(stream), service);
+    Box::pin(connection.map(|closed| {
+        if let Err(error) = closed {
+            tracing::debug!(%error, "local S3 connection closed with an error");
+        }
+    }))
+}
 
 /// Serves the connections of one listener. Cheap to clone.
 #[derive(Clone)]
