@@ -3,6 +3,9 @@
 
 pub(crate) mod api;
 pub(crate) mod client;
+mod console;
+mod directory;
+pub(crate) mod doctor;
 mod health;
 pub(crate) mod local;
 pub(crate) mod model;
@@ -11,6 +14,7 @@ pub(crate) mod process;
 pub(crate) mod server;
 pub(crate) mod signature;
 pub(crate) mod status;
+mod traffic;
 
 use async_trait::async_trait;
 

@@ -1,7 +1,7 @@
 //! The HTTP server of the admin API, metrics and health.
 //!
-//! One port serves plaintext, https for clients, and mutual TLS for other processes, which ask for
-//! it by their server name.
+//! One port serves plaintext, https for clients, mutual TLS for other processes, and TLS for
+//! joining hosts. The last two are selected by their server names.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -25,6 +25,7 @@ use tokio::net::{TcpListener, TcpSocket};
 use tokio_util::sync::CancellationToken;
 
 use crate::admin::api::routes::{Admin, router};
+use crate::deploy::enrolment::{self, Authority};
 use crate::role::transport::Transport;
 
 /// The connection limit. A scraper and a few operators need a handful; each costs about 20 KiB.
@@ -44,7 +45,7 @@ const HEADER_BYTES_MAX: usize = 16 << 10;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The connection of a request, as a request extension.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Client {
     /// The address of the other end.
     pub(crate) peer: Option<IpAddr>,
@@ -116,6 +117,9 @@ async fn serve(connection: Connection, watcher: Watcher, router: Router, transpo
     let peer = connection.peer_ip();
     let accepted = Stream::accept(connection, |name| match name {
         Some(SERVER_NAME) => Some(transport.tls().server_config()),
+        Some(enrolment::SERVER_NAME) => Authority::of(&transport.token())
+            .and_then(Authority::server_config)
+            .ok(),
         _ => transport.certificate().map(|tls| tls.config()),
     });
     let connection = match accepted.await {
@@ -130,10 +134,11 @@ async fn serve(connection: Connection, watcher: Watcher, router: Router, transpo
         if origin.certified {
             request.extensions_mut().insert(FromPeer);
         }
-        let response = allowed.then(|| router.call(request));
         let call = origin.activity.begin();
+        request.extensions_mut().insert(call.clone());
+        let response = allowed.then(|| router.call(request));
         async move {
-            // Safe before authentication: no route reads a body until the credentials are checked.
+            // Safe before authentication: until then, a body is read only with a deadline.
             call.protect();
             match response {
                 Some(response) => response.await,

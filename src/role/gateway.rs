@@ -140,6 +140,8 @@ impl S3Server {
         if let Ok(address) = listener.local_addr() {
             let _ = admin.s3.set(address);
         }
+        let gateway = Arc::new(gateway);
+        let _ = admin.gateway.set(Arc::downgrade(&gateway));
         let _ = admin.remotes.set(Arc::downgrade(gateway.remotes()));
         let certificate = admin.transport.certificate();
         let stop = CancellationToken::new();

@@ -99,6 +99,11 @@ impl fmt::Display for Banner<'_> {
         for command in commands {
             writeln!(f, "  {command}")?;
         }
+        let console = format!("{scheme}://{}/console/", local_address(self.admin));
+        writeln!(
+            f,
+            "\nWeb console: {console} (log in with the root user and password)"
+        )?;
         writeln!(
             f,
             "\nenfilade is ready: S3 at {scheme}://{}, admin at {scheme}://{}, {}",
@@ -114,14 +119,19 @@ fn assignments(credentials: &RootCredentials) -> String {
 }
 
 /// The quoted URL at which a client on this machine reaches a listener.
-fn local_url(scheme: &str, mut address: SocketAddr) -> String {
+fn local_url(scheme: &str, address: SocketAddr) -> String {
+    quote(format!("{scheme}://{}", local_address(address)))
+}
+
+/// Replaces a wildcard address with the loopback address.
+fn local_address(mut address: SocketAddr) -> SocketAddr {
     if address.ip().is_unspecified() {
         address.set_ip(match address {
             SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
             SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
         });
     }
-    quote(format!("{scheme}://{address}"))
+    address
 }
 
 #[cfg(test)]
@@ -209,6 +219,7 @@ mod tests {
             );
             let (before, last) = text.trim_end().rsplit_once('\n').unwrap();
             assert!(!before.contains("ready"), "{text}");
+            assert!(before.contains(" http://[::1]:9001/console/ "), "{text}");
             assert_eq!(
                 last,
                 "enfilade is ready: S3 at http://0.0.0.0:9000, admin at http://[::]:9001, \

@@ -1,5 +1,6 @@
 //! Authentication and authorization of admin requests.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,11 +13,13 @@ use enfilade_cluster::env::Env;
 use enfilade_gateway::identity::{Credential, IdentityError};
 use enfilade_iam::{Caller, Decision};
 use http::request::Parts;
-use hyper::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
+use hyper::header::{AUTHORIZATION, HeaderValue, ORIGIN, WWW_AUTHENTICATE};
 use hyper::{Method, StatusCode};
 use subtle::ConstantTimeEq as _;
 use tokio::time::timeout;
 
+use super::console::protect;
+use super::console::session::{CSRF_HEADER, User};
 use super::error::AdminError;
 use super::extract::RawBody;
 use super::identity::{now_s, time_context};
@@ -26,12 +29,22 @@ use crate::admin::signature::{CHALLENGE, Message, SESSION_TOKEN, STALE, Signatur
 use crate::role::transport::PEER_USER;
 
 /// Routes that other processes call. They also accept the cluster token.
-const INTERNAL_ROUTES: [&str; 3] = ["local", "backups", "keyring/exchange"];
+const INTERNAL_ROUTES: [&str; 5] = [
+    "local",
+    "local/traffic",
+    "directory",
+    "backups",
+    "keyring/exchange",
+];
+
+/// The ARN of a resource is this prefix and the first segment of its routes.
+const RESOURCE_PREFIX: &str = "arn:enfilade:admin:::";
 
 /// The resources whose GET routes reveal no secret. All others need `admin:Write`.
-const READABLE: &str = "accounts backups buckets drives enclosures groups jobs keyring keys kms \
-                        ledger moves oidc-providers policies replication restore roles settings \
-                        status tiering tiers tls topology upgrade user-groups users volumes";
+const READABLE: &str = "accounts backups buckets doctor drives enclosures groups jobs keyring keys \
+                        kms ledger moves oidc-providers policies replication restore roles \
+                        settings status tiering tiers tls topology traffic upgrade user-groups \
+                        users volumes";
 
 /// The resources whose POST routes change nothing.
 const QUERIES: [&str; 2] = ["explain", "plan"];
@@ -39,8 +52,8 @@ const QUERIES: [&str; 2] = ["explain", "plan"];
 /// The time allowed for reading the current identities.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The time allowed for the body of a request whose signature has not been verified yet.
-const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time allowed for the body of a request whose credentials have not been verified yet.
+pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The access that the admin port allows besides signed requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::Args)]
@@ -48,7 +61,7 @@ pub(crate) struct AdminAccess {
     /// Refuses HTTP Basic on the admin API, so that requests must be signed.
     #[arg(long = "no-basic-auth", action = SetFalse)]
     pub(crate) basic_auth: bool,
-    /// Requires credentials for /metrics.
+    /// Requires credentials for /metrics and /prometheus/targets.
     #[arg(long = "no-open-metrics", action = SetFalse)]
     pub(crate) open_metrics: bool,
     /// Requires credentials for /health and the probes below it.
@@ -84,7 +97,7 @@ impl Route {
             return Some(Self::Api(route.to_owned()));
         }
         match path.split('/').nth(1)? {
-            "metrics" if !access.open_metrics => Some(Self::Probe("metrics")),
+            "metrics" | "prometheus" if !access.open_metrics => Some(Self::Probe("metrics")),
             "health" if !access.open_health => Some(Self::Probe("health")),
             _ => None,
         }
@@ -129,21 +142,30 @@ pub(super) async fn authenticate(
     let Some(route) = Route::protected(request.uri().path(), admin.access) else {
         return next.run(request).await;
     };
+    let from_console = request.headers().contains_key(CSRF_HEADER);
     let request = match admit(&admin, &route, request).await {
         Ok(request) => request,
+        // Without a challenge, which would open the browser's own login dialog.
+        Err(Refusal::Error(error)) if from_console => return protect(error.into_response()),
         Err(refusal) => return refuse(&admin, refusal),
     };
     if matches!(route, Route::Api(_)) && !matches!(*request.method(), Method::GET | Method::POST) {
         let message = "method not allowed: the admin API accepts only GET and POST";
         return AdminError::new(StatusCode::METHOD_NOT_ALLOWED, message).into_response();
     }
-    next.run(request).await
+    let response = next.run(request).await;
+    if from_console {
+        return protect(response);
+    }
+    response
 }
 
 async fn admit(admin: &Admin, route: &Route, request: Request) -> Result<Request, Refusal> {
     let (parts, mut body) = request.into_parts();
     let authorization = header(&parts, AUTHORIZATION.as_str()).unwrap_or_default();
-    let caller = if let Some(signature) = Signature::parse(authorization) {
+    let caller = if parts.headers.contains_key(CSRF_HEADER) {
+        User::of(admin, &parts).await?.credential.caller
+    } else if let Some(signature) = Signature::parse(authorization) {
         // Read first: refusing with an unread body would close the connection under the retry.
         let read = timeout(BODY_TIMEOUT, RawBody::from_request(Request::new(body), &())).await;
         let RawBody(bytes) =
@@ -181,6 +203,12 @@ async fn admit(admin: &Admin, route: &Route, request: Request) -> Result<Request
             let message = "HTTP Basic is disabled: sign the request, as the enfilade command does";
             return Err(unauthorized(message).into());
         }
+        // A browser adds the credentials that it has cached to the requests of any page.
+        if parts.headers.contains_key(ORIGIN) {
+            let message = "HTTP Basic is refused for requests from web pages: use the console, or \
+                           remove the Origin header";
+            return Err(AdminError::new(StatusCode::FORBIDDEN, message).into());
+        }
         let credential = credential(admin, route, &parts, &user).await?;
         if !bool::from(credential.secret_key.as_bytes().ct_eq(password.as_bytes())) {
             return Err(wrong_credentials().into());
@@ -202,14 +230,31 @@ fn is_peer(admin: &Admin, route: &Route, parts: &Parts, user: &str, password: &s
             .admits(password, parts.extensions.get::<FromPeer>().is_some())
 }
 
-/// Finds the holder of an access key. The root user needs no metadata service.
+/// Finds the holder of the access key that a request names.
 async fn credential(
     admin: &Admin,
     route: &Route,
     parts: &Parts,
     access_key: &str,
 ) -> Result<Credential, AdminError> {
-    let token = header(parts, SESSION_TOKEN);
+    // Monitoring matters most during an outage, so probes make do with the last known users.
+    let may_be_stale = matches!(route, Route::Probe(_));
+    look_up(
+        admin,
+        access_key,
+        header(parts, SESSION_TOKEN),
+        may_be_stale,
+    )
+    .await
+}
+
+/// Finds the holder of an access key. The root user needs no metadata service.
+pub(super) async fn look_up(
+    admin: &Admin,
+    access_key: &str,
+    token: Option<&str>,
+    may_be_stale: bool,
+) -> Result<Credential, AdminError> {
     if access_key == admin.credentials.user && token.is_none() {
         let secret_key = admin.credentials.password.as_str().into();
         return Ok(Credential {
@@ -224,8 +269,7 @@ async fn credential(
     };
     let documents = match timeout(LOOKUP_TIMEOUT, cache.refresh()).await {
         Ok(Ok(documents)) => documents,
-        // Monitoring matters most during an outage, so probes make do with the last known users.
-        _ if matches!(route, Route::Probe(_)) => cache.current(),
+        _ if may_be_stale => cache.current(),
         _ => {
             return Err(AdminError::unavailable(
                 "cannot look up the access key: the metadata service does not respond; only the \
@@ -243,9 +287,8 @@ async fn credential(
     })
 }
 
-fn authorize(caller: &Caller, route: &Route, parts: &Parts) -> Result<(), AdminError> {
-    let (action, name) = route.permission(&parts.method);
-    let resource = &format!("arn:enfilade:admin:::{name}");
+/// The values of the condition keys for a request.
+pub(super) fn condition_keys(parts: &Parts) -> BTreeMap<String, Vec<String>> {
     let client = parts.extensions.get::<Client>();
     let keys = [
         (
@@ -266,7 +309,26 @@ fn authorize(caller: &Caller, route: &Route, parts: &Parts) -> Result<(), AdminE
     ];
     let mut context = time_context(&Env::real());
     context.extend(keys.map(|(key, value)| (key.to_owned(), Vec::from_iter(value))));
-    let context = &context;
+    context
+}
+
+/// Whether the caller may perform `action` on at least one resource.
+pub(super) fn allows_any(caller: &Caller, action: &str, parts: &Parts) -> bool {
+    let context = &condition_keys(parts);
+    READABLE.split_ascii_whitespace().any(|name| {
+        let request = enfilade_iam::Request {
+            action,
+            resource: &format!("{RESOURCE_PREFIX}{name}"),
+            context,
+        };
+        caller.evaluate(&request).is_allowed()
+    })
+}
+
+fn authorize(caller: &Caller, route: &Route, parts: &Parts) -> Result<(), AdminError> {
+    let (action, name) = route.permission(&parts.method);
+    let resource = &format!("{RESOURCE_PREFIX}{name}");
+    let context = &condition_keys(parts);
     let cause = match caller.evaluate(&enfilade_iam::Request {
         action,
         resource,
@@ -306,7 +368,7 @@ fn refuse(admin: &Admin, refusal: Refusal) -> Response {
     response
 }
 
-fn unauthorized(message: impl std::fmt::Display) -> AdminError {
+pub(super) fn unauthorized(message: impl std::fmt::Display) -> AdminError {
     AdminError::new(StatusCode::UNAUTHORIZED, message)
 }
 
@@ -318,7 +380,7 @@ fn wrong_credentials() -> AdminError {
     )
 }
 
-fn header<'a>(parts: &'a Parts, name: &str) -> Option<&'a str> {
+pub(super) fn header<'a>(parts: &'a Parts, name: &str) -> Option<&'a str> {
     parts.headers.get(name)?.to_str().ok()
 }
 

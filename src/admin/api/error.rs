@@ -16,7 +16,7 @@ use crate::admin::{EnclosureError, model};
 #[derive(Debug)]
 pub(super) struct AdminError {
     pub(super) status: StatusCode,
-    message: String,
+    pub(super) message: String,
 }
 
 /// The result of a handler that responds with JSON.

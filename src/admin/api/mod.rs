@@ -1,7 +1,8 @@
 //! The admin API: an axum router with one module per resource.
 //!
-//! `/health`, the routes below it and `/metrics` are open by default. Everything under `/admin/v1/`
-//! requires `admin:Write`, unless [`auth`] lists it as a route that only reads.
+//! `/health`, the routes below it, `/metrics` and `/prometheus/targets` are open by default.
+//! Everything under `/admin/v1/` requires `admin:Write`, unless [`auth`] lists it as a route that
+//! only reads.
 //!
 //! To add a route, write a handler in the resource's module and list it in that module's `routes`.
 //! Handlers take the extractors in [`extract`] and fail with [`error::AdminError`].
@@ -11,6 +12,8 @@ pub(crate) mod auth;
 mod buckets;
 mod chains;
 mod cluster;
+mod console;
+mod directory;
 mod drives;
 mod enclosures;
 mod error;
@@ -22,6 +25,7 @@ mod identity;
 mod import;
 mod inventory;
 pub(super) mod jobs;
+mod join;
 mod keyring;
 mod moves;
 mod objects;
@@ -34,6 +38,7 @@ mod settings;
 mod tier_audit;
 mod tier_moves;
 mod tier_rules;
+mod traffic;
 mod upgrade;
 mod volumes;
 

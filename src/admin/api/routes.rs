@@ -9,6 +9,7 @@ use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::client::documents::DocumentCache;
 use enfilade_cluster::env::Env;
 use enfilade_crypto::Keyring;
+use enfilade_gateway::Gateway;
 use enfilade_gateway::identity::Identities;
 use enfilade_gateway::remotes::Remotes;
 use enfilade_storage_node::api::Nodes;
@@ -20,10 +21,14 @@ use super::{
     auth, buckets, chains, cluster, drives, enclosures, groups, health, identity, jobs, keyring,
     moves, objects, plans, recovery, remotes, replication, settings, tier_rules, upgrade, volumes,
 };
+use crate::admin::console::proxy::Proxy;
+use crate::admin::console::sessions::Sessions;
+use crate::admin::directory::Directory;
 use crate::admin::local::LocalDrives;
 use crate::admin::monitor::Monitor;
 use crate::admin::signature::ReplayGuard;
 use crate::admin::status::inspect::Inspector;
+use crate::admin::traffic::TrafficRecorder;
 use crate::admin::{Enclosures, model};
 use crate::credentials::RootCredentials;
 use crate::role::keyring::Custodian;
@@ -55,17 +60,24 @@ pub(crate) struct Admin {
     pub(crate) birth: OnceLock<Arc<dyn Bootstrapper>>,
     /// The listen address of this process's gateway.
     pub(crate) s3: OnceLock<std::net::SocketAddr>,
+    /// This process's gateway, while it serves.
+    pub(crate) gateway: OnceLock<Weak<Gateway>>,
     /// The remotes as this process's gateway sees them.
     pub(crate) remotes: OnceLock<Weak<Remotes>>,
     /// Set when startup is complete.
     pub(crate) ready: OnceLock<()>,
     /// The drives that this process serves.
     pub(crate) local: Arc<LocalDrives>,
+    /// The processes of the cluster.
+    pub(crate) directory: Directory,
+    pub(in crate::admin) traffic: TrafficRecorder,
     pub(in crate::admin) inspector: Inspector,
     pub(in crate::admin) monitor: Monitor,
     pub(super) access: AdminAccess,
     pub(super) identities: Identities,
     pub(super) replays: ReplayGuard,
+    pub(super) sessions: Sessions,
+    pub(super) s3_proxy: Proxy,
     /// Queues this process's edits of identities, which would otherwise only conflict and retry.
     pub(super) identity_edits: tokio::sync::Mutex<()>,
     documents: OnceLock<DocumentCache>,
@@ -91,6 +103,8 @@ impl Admin {
         let identities = Identities::new(user, password, keyring.clone());
         Arc::new_cyclic(|admin| Self {
             local: Arc::default(),
+            directory: Directory::new(admin.clone()),
+            traffic: TrafficRecorder::start(admin.clone()),
             inspector: Inspector::new(&transport),
             monitor: Monitor::start(admin.clone()),
             credentials,
@@ -100,6 +114,8 @@ impl Admin {
             access,
             identities,
             replays: ReplayGuard::new(&Env::real()),
+            sessions: Sessions::new(Env::real()),
+            s3_proxy: Proxy::default(),
             identity_edits: tokio::sync::Mutex::default(),
             documents: OnceLock::new(),
             registry,
@@ -108,6 +124,7 @@ impl Admin {
             enclosures: OnceLock::new(),
             birth: OnceLock::new(),
             s3: OnceLock::new(),
+            gateway: OnceLock::new(),
             remotes: OnceLock::new(),
             ready: OnceLock::new(),
         })
@@ -161,11 +178,13 @@ pub(crate) fn router(admin: Arc<Admin>) -> Router {
         .merge(buckets::routes())
         .merge(chains::routes())
         .merge(cluster::routes())
+        .merge(super::directory::routes())
         .merge(drives::routes())
         .merge(enclosures::routes())
         .merge(groups::routes())
         .merge(identity::routes())
         .merge(jobs::routes())
+        .merge(super::join::routes())
         .merge(keyring::routes())
         .merge(moves::routes())
         .merge(objects::routes())
@@ -177,9 +196,13 @@ pub(crate) fn router(admin: Arc<Admin>) -> Router {
         .merge(super::tier_audit::routes())
         .merge(super::tier_moves::routes())
         .merge(tier_rules::routes())
+        .merge(super::traffic::routes())
         .merge(upgrade::routes())
         .merge(volumes::routes());
     health::routes()
+        .merge(super::console::routes())
+        .merge(super::directory::discovery_routes())
+        .merge(super::join::enrolment_routes())
         .nest(PREFIX, resources)
         .fallback(unknown_route)
         .method_not_allowed_fallback(unknown_route)

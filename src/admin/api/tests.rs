@@ -1,6 +1,9 @@
 //! Pins the HTTP behaviour that clients rely on, against a process without a metadata service.
 
+mod console;
+mod directory;
 mod identity;
+mod join;
 
 use std::sync::Arc;
 

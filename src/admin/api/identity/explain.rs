@@ -101,7 +101,11 @@ fn to_arn(service: &str, resource: String) -> String {
     }
 }
 
-fn bucket_policy(documents: &Documents, bucket: &Bucket) -> Result<Option<Policy>, AdminError> {
+/// The policy of a bucket, if it has one.
+pub(in crate::admin::api) fn bucket_policy(
+    documents: &Documents,
+    bucket: &Bucket,
+) -> Result<Option<Policy>, AdminError> {
     let Some(document) = documents.get(&DocumentKey::bucket(bucket.id, "policy")) else {
         return Ok(None);
     };

@@ -19,6 +19,7 @@ use enfilade_iam::{Directory, Policy, PolicyKind, ROOT_ACCOUNT};
 use serde::Serialize;
 use tokio::time::timeout;
 
+pub(super) use self::explain::bucket_policy;
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json};
 use super::routes::Routes;

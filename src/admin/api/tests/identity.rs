@@ -20,7 +20,7 @@ use crate::admin::signature::{Message, Signer};
 use crate::credentials::RootCredentials;
 
 /// Two processes of one cluster.
-fn processes(level: Level, access: AdminAccess) -> [Arc<Admin>; 2] {
+pub(super) fn processes(level: Level, access: AdminAccess) -> [Arc<Admin>; 2] {
     let params = BootstrapParams {
         cluster: ClusterId::new(1),
         profile: Profile::new(2, 2).unwrap(),
@@ -40,11 +40,15 @@ fn processes(level: Level, access: AdminAccess) -> [Arc<Admin>; 2] {
     })
 }
 
-async fn post(admin: &Arc<Admin>, route: &str, body: Value) -> Received {
+pub(super) async fn post(admin: &Arc<Admin>, route: &str, body: Value) -> Received {
     as_root(admin, &format!("POST {route}"), &body.to_string()).await
 }
 
-async fn add_user(admin: &Arc<Admin>, name: &str, policy: Option<&str>) -> RootCredentials {
+pub(super) async fn add_user(
+    admin: &Arc<Admin>,
+    name: &str,
+    policy: Option<&str>,
+) -> RootCredentials {
     let key = post(admin, "users", json!({"name": name})).await.json();
     if let Some(policy) = policy {
         let route = format!("policies/{policy}/attach");
