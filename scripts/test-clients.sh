@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# Installs real S3 clients, Vault, MinIO and Azurite, and runs tests/clients against clusters of the
-# given program.
+# Installs real S3 clients, Vault, MinIO, Azurite and Prometheus, and runs tests/clients against
+# clusters of the given program.
 #
 #   scripts/test-clients.sh ENFILADE [PYTEST ARGUMENTS]
 #
-# AWS, AZURITE, MC, MINIO, RCLONE, RESTIC and VAULT name existing programs to use instead of the
-# pinned ones: MC=/path/to/mc. E2E names the executable of tests/e2e.rs, if it is built already.
+# AWS, AZURITE, MC, MINIO, PROMETHEUS, PROMTOOL, RCLONE, RESTIC and VAULT name existing programs to
+# use instead of the pinned ones: MC=/path/to/mc. E2E names the executable of tests/e2e.rs, if it is
+# built already.
 set -euo pipefail
 # shellcheck source=scripts/tools.sh
 source "$(dirname "${BASH_SOURCE[0]}")/tools.sh"
@@ -42,6 +43,35 @@ install_azurite() {
   npm install --prefix "$folder" --ignore-scripts --no-audit --no-fund --loglevel=error "azurite@$1"
 }
 
+# install_prometheus: exports the paths of Debian's prometheus and promtool in PROMETHEUS and
+# PROMTOOL, unless they are already set. The package is only unpacked, because installing it would
+# start a system service.
+install_prometheus() {
+  local folder=$tools/prometheus
+  [ -z "${PROMETHEUS:-}" ] || [ -z "${PROMTOOL:-}" ] || return 0
+  export PROMETHEUS=${PROMETHEUS:-$folder/usr/bin/prometheus}
+  export PROMTOOL=${PROMTOOL:-$folder/usr/bin/promtool}
+  [ ! -x "$folder/usr/bin/promtool" ] || return 0
+  mkdir -p "$folder"
+  if ! (cd "$folder" && apt-get download --quiet prometheus); then
+    echo "test-clients: cannot download Debian's package prometheus. Run 'apt-get update', or set" \
+      "PROMETHEUS and PROMTOOL to the paths of the programs." >&2
+    exit 1
+  fi
+  dpkg-deb --extract "$folder"/prometheus_*.deb "$folder"
+  rm "$folder"/prometheus_*.deb
+}
+
+# install_grafana_schema VERSION TYPESCRIPT_VERSION: installs Grafana's schema package and
+# TypeScript from npm, and exports their folder in GRAFANA_SCHEMA.
+install_grafana_schema() {
+  export GRAFANA_SCHEMA=$tools/grafana-schema-$1
+  [ ! -x "$GRAFANA_SCHEMA/node_modules/.bin/tsc" ] || return 0
+  command -v npm >/dev/null || "$root/scripts/setup.sh" --packages npm
+  npm install --prefix "$GRAFANA_SCHEMA" --ignore-scripts --no-audit --no-fund --loglevel=error \
+    "@grafana/schema@$1" "typescript@$2"
+}
+
 ENFILADE=$(realpath -e "${1:?usage: scripts/test-clients.sh ENFILADE [PYTEST ARGUMENTS]}")
 shift
 
@@ -52,13 +82,17 @@ conda_program RESTIC restic restic 0.18.1
 conda_program VAULT vault vault 2.0.1
 conda_program MINIO minio minio-server 2025.01.20.14.49.07
 install_azurite 3.35.0
+install_grafana_schema 13.2.3 5.9.3
 command -v openssl >/dev/null || "$root/scripts/setup.sh" --packages openssl
 packages=()
-for pair in smbd:samba smbclient:smbclient s3fs:s3fs fusermount3:fuse3 nfs-cat:libnfs-utils; do
+for pair in smbd:samba smbclient:smbclient s3fs:s3fs fusermount3:fuse3 nfs-cat:libnfs-utils \
+  mkfs.xfs:xfsprogs mkfs.ext4:e2fsprogs ip:iproute2; do
   PATH=$PATH:/usr/sbin command -v "${pair%:*}" >/dev/null || packages+=("${pair#*:}")
 done
+compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null || packages+=(libfaketime)
 command -v chromium >/dev/null || packages+=(chromium)
 [ "${#packages[@]}" -eq 0 ] || "$root/scripts/setup.sh" --packages "${packages[@]}"
+install_prometheus
 python_environment clients "$root/tests/clients/requirements.txt"
 
 export ENFILADE PYTHONDONTWRITEBYTECODE=1

@@ -20,7 +20,7 @@ const DRIVES_DEFAULT: u32 = 4;
 const CHAINS_DEFAULT: u32 = 1;
 const PROFILE_DEFAULT: (u8, u8) = (4, 2);
 /// A smaller drive could barely hold the appends in flight.
-const DRIVE_CAPACITY_MIN: ByteSize = ByteSize::mib(64);
+pub(crate) const DRIVE_CAPACITY_MIN: ByteSize = ByteSize::mib(64);
 
 /// The content of `cluster.toml`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

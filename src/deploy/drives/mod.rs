@@ -1,0 +1,296 @@
+//! Turns `--drives` into folders that a node can serve.
+//!
+//! [`check`] examines every path and changes nothing, so one refused path leaves all the others
+//! untouched. [`Selection::prepare`] then formats and mounts the block devices.
+
+mod device;
+mod folder;
+mod format;
+mod mounts;
+pub(crate) mod pattern;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use enfilade_placement::units::ByteSize;
+use enfilade_placement::{ClusterId, DriveId};
+
+use crate::up::description::DRIVE_CAPACITY_MIN;
+use device::Device;
+use format::{Formatter, Stage};
+use mounts::Mounts;
+
+/// The flags that select the drives of an enclosure.
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct DriveArgs {
+    /// Empty mount points or blank block devices. Patterns may contain *, ? and [a-z].
+    #[arg(long, value_name = "PATTERN", required = true, num_args = 1..)]
+    pub(crate) drives: Vec<PathBuf>,
+    /// Accepts empty folders that are not mount points, or that share a file system.
+    #[arg(long)]
+    pub(crate) allow_folders: bool,
+    /// Formats blank block devices with XFS, mounts them, and adds them to /etc/fstab.
+    #[arg(long)]
+    pub(crate) format: bool,
+    /// The folder under which --format mounts devices.
+    #[arg(long, value_name = "FOLDER", default_value = "/mnt/enfilade")]
+    pub(crate) mount_root: PathBuf,
+    /// Capacity of each drive [default: the size of its file system].
+    #[arg(long, value_name = "SIZE")]
+    pub(crate) drive_capacity: Option<ByteSize>,
+}
+
+/// A folder that is ready to be a drive.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Drive {
+    /// An absolute path in UTF-8, without symbolic links or control characters.
+    pub(crate) folder: PathBuf,
+    /// The identity that an interrupted run gave it. The folder is empty if there is none.
+    pub(crate) existing: Option<(ClusterId, DriveId)>,
+}
+
+/// The drives that passed [`check`], in the order of the arguments.
+#[derive(Debug)]
+pub(crate) struct Selection {
+    candidates: Vec<Candidate>,
+    mount_root: PathBuf,
+    resume: Option<ClusterId>,
+}
+
+#[derive(Debug)]
+enum Candidate {
+    Ready(Drive),
+    Device(Device, Stage),
+}
+
+/// Expands the patterns and examines every path. Changes nothing.
+///
+/// A folder that already is a drive is accepted only if it belongs to the cluster `resume`.
+///
+/// # Errors
+/// When any path is unsuitable. The message lists all of them.
+pub(crate) fn check(args: &DriveArgs, resume: Option<ClusterId>) -> Result<Selection> {
+    ensure!(
+        args.drive_capacity
+            .is_none_or(|size| size >= DRIVE_CAPACITY_MIN),
+        "--drive-capacity must be at least {DRIVE_CAPACITY_MIN}"
+    );
+    let mut survey = Survey {
+        args,
+        resume,
+        mounts: Mounts::read()?,
+        mount_root: resolve("--mount-root", &args.mount_root)?,
+        seen: BTreeSet::new(),
+        claims: BTreeMap::new(),
+    };
+    let (mut candidates, mut refusals) = (Vec::new(), Vec::new());
+    let mut refuse = |path: &Path, error: anyhow::Error| {
+        refusals.push(printable(&format!("{}: {error:#}", path.display())));
+    };
+    for pattern in &args.drives {
+        let paths = pattern::expand(pattern).map_err(|error| refuse(pattern, error));
+        for path in paths.unwrap_or_default() {
+            match survey.examine(&path) {
+                Ok(candidate) => candidates.extend(candidate),
+                Err(error) => refuse(&path, error),
+            }
+        }
+    }
+    ensure!(
+        refusals.is_empty(),
+        "cannot use these drives, so nothing was changed:\n  {}",
+        refusals.join("\n  ")
+    );
+    let selection = Selection {
+        candidates,
+        mount_root: survey.mount_root,
+        resume,
+    };
+    if selection.has_devices() {
+        selection.ensure_outside("--mount-root", &args.mount_root)?;
+        Formatter::check(&selection.mount_root)?;
+    }
+    Ok(selection)
+}
+
+impl Selection {
+    /// Formats and mounts the block devices, and returns all drives. After a failure or an
+    /// interruption, the same arguments continue the work.
+    ///
+    /// # Errors
+    /// When a device has changed since the check, or cannot be formatted or mounted.
+    pub(crate) fn prepare(mut self) -> Result<Vec<Drive>> {
+        if self.has_devices() {
+            let mut formatter = Formatter::lock(&self.mount_root)?;
+            // The content of an existing file system is visible only once it is mounted, and may
+            // still be refused. These come first, so that a refusal precedes all formatting.
+            let mut order: Vec<&mut Candidate> = self.candidates.iter_mut().collect();
+            order.sort_by_key(|it| matches!(it, Candidate::Device(_, at) if at.needs_mkfs()));
+            for candidate in order {
+                let Candidate::Device(device, stage) = &*candidate else {
+                    continue;
+                };
+                let drive = formatter
+                    .complete(device, stage)
+                    .and_then(|mounted| folder::examine(&mounted, self.resume))
+                    .with_context(|| format!("cannot prepare {}", device.path.display()))?;
+                *candidate = Candidate::Ready(drive);
+            }
+        }
+        Ok(self.ready().cloned().collect())
+    }
+
+    /// Checks that the path of a flag, which need not exist, is not inside any drive.
+    ///
+    /// # Errors
+    /// When it is, or cannot be resolved.
+    pub(crate) fn ensure_outside(&self, flag: &str, path: &Path) -> Result<()> {
+        let path = resolve(flag, path)?;
+        if let Some(drive) = self.ready().find(|drive| path.starts_with(&drive.folder)) {
+            bail!(
+                "{flag} {} is inside the drive {}, which must stay empty; choose another path",
+                path.display(),
+                drive.folder.display()
+            );
+        }
+        Ok(())
+    }
+
+    fn ready(&self) -> impl Iterator<Item = &Drive> {
+        self.candidates.iter().filter_map(|it| match it {
+            Candidate::Ready(drive) => Some(drive),
+            Candidate::Device(..) => None,
+        })
+    }
+
+    fn has_devices(&self) -> bool {
+        self.ready().count() < self.candidates.len()
+    }
+}
+
+/// The state of one [`check`].
+struct Survey<'a> {
+    args: &'a DriveArgs,
+    resume: Option<ClusterId>,
+    mounts: Mounts,
+    mount_root: PathBuf,
+    /// The device and inode numbers of the paths so far. Block devices have no inode number here.
+    seen: BTreeSet<(u64, Option<u64>)>,
+    /// Resources that two drives must not share, each with the path that uses it.
+    claims: BTreeMap<Claim, PathBuf>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Claim {
+    FileSystem(u64),
+    Medium(String),
+    Identity(DriveId),
+}
+
+impl Survey<'_> {
+    /// Returns `None` for another name of a path that was already examined.
+    fn examine(&mut self, path: &Path) -> Result<Option<Candidate>> {
+        let path = fs::canonicalize(path).context("cannot resolve the path")?;
+        ensure_plain(&path)?;
+        let metadata = fs::metadata(&path).context("cannot examine the path")?;
+        if metadata.is_dir() {
+            let first = self.seen.insert((metadata.dev(), Some(metadata.ino())));
+            return first.then(|| self.folder(&path)).transpose();
+        }
+        ensure!(
+            metadata.file_type().is_block_device(),
+            "is neither a folder nor a block device; narrow the pattern"
+        );
+        if !self.seen.insert((metadata.rdev(), None)) {
+            return Ok(None);
+        }
+        let device = Device::new(path, metadata.rdev());
+        if let Some(medium) = device.medium()
+            && let Some(other) = self.claim(Claim::Medium(medium), &device.path)
+        {
+            bail!("is a second path to the same storage as {other}; list only one of them");
+        }
+        let stage = Stage::of(&device, &self.mounts, &self.mount_root)?;
+        if let Stage::Mounted(folder) = &stage {
+            return self.examine(folder);
+        }
+        ensure!(
+            self.args.format,
+            "is a block device; add --format to give it a file system and a mount"
+        );
+        Ok(Some(Candidate::Device(device, stage)))
+    }
+
+    fn folder(&mut self, path: &Path) -> Result<Candidate> {
+        let drive = folder::examine(path, self.resume)?;
+        if let Some((_, id)) = drive.existing
+            && let Some(other) = self.claim(Claim::Identity(id), path)
+        {
+            bail!("holds drive {id}, and so does {other}; leave out the copy");
+        }
+        if !self.args.allow_folders {
+            let mount = self.mounts.at(path).context(
+                "is not a mount point; mount a drive there, or add --allow-folders to store data \
+                 on the file system that contains the folder",
+            )?;
+            if let Some(other) = self.claim(Claim::FileSystem(mount.device), path) {
+                bail!(
+                    "is on the same file system as {other}, so both would fail together; \
+                     list only one of them, or add --allow-folders"
+                );
+            }
+        }
+        Ok(Candidate::Ready(drive))
+    }
+
+    /// Records that `path` uses a resource, and returns the path that used it before.
+    fn claim(&mut self, claim: Claim, path: &Path) -> Option<String> {
+        let other = self.claims.insert(claim, path.to_owned())?;
+        Some(other.display().to_string())
+    }
+}
+
+/// Returns the absolute form of the path of a flag, without symbolic links. It need not exist.
+fn resolve(flag: &str, path: &Path) -> Result<PathBuf> {
+    let attempt = || {
+        let absolute = std::path::absolute(path)?;
+        let existing = nearest_existing(&absolute);
+        let mut resolved = fs::canonicalize(existing)?;
+        for name in absolute.strip_prefix(existing)? {
+            ensure!(name != "..", "'..' follows a folder that does not exist");
+            resolved.push(name);
+        }
+        ensure_plain(&resolved).map(|()| resolved)
+    };
+    let shown = printable(&path.to_string_lossy());
+    attempt().with_context(|| format!("cannot use {flag} {shown}"))
+}
+
+fn nearest_existing(path: &Path) -> &Path {
+    let exists = |path: &&Path| fs::symlink_metadata(path).is_ok();
+    path.ancestors().find(exists).unwrap_or(path)
+}
+
+/// Paths are written to the configuration, to /etc/fstab and to terminals.
+fn ensure_plain(path: &Path) -> Result<()> {
+    ensure!(
+        path.to_str()
+            .is_some_and(|text| !text.contains(char::is_control)),
+        "the path contains control characters or is not UTF-8; rename it"
+    );
+    Ok(())
+}
+
+/// Escapes control characters, so that a name cannot forge a line or command the terminal.
+fn printable(text: &str) -> String {
+    let escape = |c: char| match c.is_control() {
+        true => c.escape_default().to_string(),
+        false => c.to_string(),
+    };
+    text.chars().map(escape).collect()
+}

@@ -1,0 +1,143 @@
+//! The mounts of this host: the current ones, and those in /etc/fstab.
+
+use std::ffi::OsString;
+use std::fs::{self, File, OpenOptions};
+use std::io::{ErrorKind, Write as _};
+use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result};
+
+use crate::files;
+
+pub(super) const FSTAB: &str = "/etc/fstab";
+const MOUNTINFO: &str = "/proc/self/mountinfo";
+
+/// A mounted file system.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Mount {
+    /// The device number of the file system, which bind mounts and subvolumes share.
+    pub(super) device: u64,
+    pub(super) folder: PathBuf,
+}
+
+/// A line of /etc/fstab.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Entry {
+    /// The path of a device, or a tag such as `UUID=...`.
+    pub(super) source: PathBuf,
+    pub(super) folder: PathBuf,
+}
+
+/// A snapshot of both tables.
+#[derive(Debug)]
+pub(super) struct Mounts {
+    pub(super) current: Vec<Mount>,
+    pub(super) at_boot: Vec<Entry>,
+}
+
+impl Mounts {
+    /// # Errors
+    /// When a table cannot be read. A missing /etc/fstab is empty.
+    pub(super) fn read() -> Result<Self> {
+        let current = fs::read(MOUNTINFO).with_context(|| format!("cannot read {MOUNTINFO}"))?;
+        let at_boot = match fs::read(FSTAB) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+            read => read.with_context(|| format!("cannot read {FSTAB}"))?,
+        };
+        Ok(Self::parse(&current, &at_boot))
+    }
+
+    pub(super) fn parse(mountinfo: &[u8], fstab: &[u8]) -> Self {
+        let mount = |fields: Vec<&[u8]>| {
+            let (major, minor) = str::from_utf8(fields.get(2)?).ok()?.split_once(':')?;
+            Some(Mount {
+                device: rustix::fs::makedev(major.parse().ok()?, minor.parse().ok()?),
+                folder: unescape(fields.get(4)?),
+            })
+        };
+        let entry = |fields: Vec<&[u8]>| match fields[..] {
+            [source, folder, ..] if !source.starts_with(b"#") => Some(Entry {
+                source: unescape(source),
+                folder: unescape(folder),
+            }),
+            _ => None,
+        };
+        Self {
+            current: rows(mountinfo).filter_map(mount).collect(),
+            at_boot: rows(fstab).filter_map(entry).collect(),
+        }
+    }
+
+    /// The topmost mount whose mount point is `folder`.
+    pub(super) fn at(&self, folder: &Path) -> Option<&Mount> {
+        self.current.iter().rfind(|mount| mount.folder == folder)
+    }
+}
+
+/// /etc/fstab, locked against other Enfilade commands until dropped.
+pub(super) struct Fstab {
+    path: PathBuf,
+    file: File,
+}
+
+impl Fstab {
+    /// # Errors
+    /// When the file cannot be opened for writing, or another process has locked it.
+    pub(super) fn lock(path: &Path) -> Result<Self> {
+        let mut options = OpenOptions::new();
+        let file = options.append(true).create(true).mode(0o644).open(path);
+        let file = file.with_context(|| format!("cannot open {}", path.display()))?;
+        file.try_lock().with_context(|| {
+            let path = path.display();
+            format!("cannot lock {path}; wait for the other command that is formatting drives")
+        })?;
+        let path = path.to_owned();
+        Ok(Self { path, file })
+    }
+
+    /// Durably adds a mount that does not hold up a boot when its device is missing.
+    ///
+    /// The line is appended in one write. Replacing the file would lose its owner and security
+    /// label, and fails if it is a bind mount.
+    ///
+    /// # Errors
+    /// When the file cannot be written. It then keeps its old content.
+    pub(super) fn add(&mut self, uuid: &str, folder: &Path) -> Result<()> {
+        let failed = || format!("cannot add a mount to {}", self.path.display());
+        let old = fs::read(&self.path).with_context(failed)?;
+        let separator = match old.last() {
+            None | Some(b'\n') => "",
+            Some(_) => "\n",
+        };
+        let folder = folder.to_string_lossy();
+        let folder = folder.replace('\\', r"\134").replace(' ', r"\040");
+        let line = format!("{separator}UUID={uuid} {folder} xfs nofail,noatime 0 0\n");
+        let written = self.file.write_all(line.as_bytes());
+        if let Err(error) = written.and_then(|()| self.file.sync_all()) {
+            let _ = self.file.set_len(old.len() as u64);
+            return Err(error).with_context(failed);
+        }
+        files::sync_folder(self.path.parent().unwrap_or(Path::new("."))).with_context(failed)
+    }
+}
+
+fn rows(table: &[u8]) -> impl Iterator<Item = Vec<&[u8]>> {
+    table.split(|byte| *byte == b'\n').map(|line| {
+        let fields = line.split(|byte| matches!(byte, b' ' | b'\t'));
+        fields.filter(|field| !field.is_empty()).collect()
+    })
+}
+
+/// Decodes the octal escapes that both tables use, such as `\040` for a space.
+fn unescape(mut field: &[u8]) -> PathBuf {
+    let mut bytes = Vec::new();
+    while let Some((&first, rest)) = field.split_first() {
+        let digits = rest.get(..3).filter(|_| first == b'\\');
+        let code = digits.and_then(|it| u8::from_str_radix(str::from_utf8(it).ok()?, 8).ok());
+        bytes.push(code.unwrap_or(first));
+        field = &rest[code.map_or(0, |_| 3)..];
+    }
+    OsString::from_vec(bytes).into()
+}
