@@ -1,10 +1,13 @@
 //! The JSON requests and responses of the admin API, shared by the server and the CLI. Field names
 //! are a stable interface: fields may be added, but not renamed or removed.
 
+pub(crate) mod directory;
+pub(crate) mod doctor;
 pub(crate) mod extents;
 pub(crate) mod identity;
 pub(crate) mod import;
 pub(crate) mod jobs;
+pub(crate) mod join;
 pub(crate) mod keyring;
 mod local;
 mod moves;
@@ -15,6 +18,7 @@ mod roles;
 pub(crate) mod tier_audit;
 pub(crate) mod tier_moves;
 pub(crate) mod tiering;
+pub(crate) mod traffic;
 
 use std::collections::BTreeMap;
 
@@ -127,6 +131,9 @@ pub(crate) struct Enclosure {
     /// The space of the drives that are present.
     #[serde(default)]
     pub(crate) space: Option<Space>,
+    /// The host name; `None` until the enclosure's process has reported it.
+    #[serde(default)]
+    pub(crate) host: Option<String>,
 }
 
 /// A process that `up` started.
@@ -208,6 +215,12 @@ pub(crate) struct Drive {
     /// All zero while the drive is absent.
     #[serde(default)]
     pub(crate) space: Option<Space>,
+    /// The host name of the enclosure; `None` until its process has reported it.
+    #[serde(default)]
+    pub(crate) host: Option<String>,
+    /// The folder on that host; `None` until the enclosure's process has reported it.
+    #[serde(default)]
+    pub(crate) folder: Option<String>,
 }
 
 /// `POST /admin/v1/drives/UUID/replace`.

@@ -23,6 +23,7 @@ use tokio::net::TcpListener;
 
 use crate::admin::NoEnclosures;
 use crate::admin::api::routes::Admin;
+use crate::admin::model::directory::ProcessRole;
 use crate::admin::server::{AdminServer, bind};
 use crate::cli::NodeArgs;
 use crate::credentials::RootCredentials;
@@ -106,6 +107,9 @@ pub(crate) async fn run(args: NodeArgs) -> Result<()> {
         }
     }
     signals.arm_forced_exit();
+    if joined.is_ok() {
+        process.admin.directory.leave().await;
+    }
     if let Some(node) = process
         .node
         .as_ref()
@@ -192,6 +196,9 @@ impl Process {
         telemetry::register(&registry)?;
         let access = config.admin.access();
         let admin = Admin::new(credentials, transport, access, registry);
+        if let Some(meta) = &config.meta {
+            admin.local.add_metadata(&meta.folder);
+        }
         let keys = KeyService::start(config.kms.clone(), admin.keyring.clone(), &env)?;
         // These cannot fail: each is the only `set`.
         let _ = admin.enclosures.set(Arc::new(NoEnclosures));
@@ -253,6 +260,7 @@ impl Process {
             if Identity::of(&self.config.folder)?.as_ref() != Some(&self.identity) {
                 self.identity.write(&self.config.folder)?;
             }
+            crate::deploy::marker::complete(&self.config.folder)?;
             self.custodian.add_enclosure(id, self.config.folder.clone());
             self.workers
                 .push(self.admin.transport.follow(&self.admin, Some(id)));
@@ -264,6 +272,11 @@ impl Process {
         self.custodian.settle(KEYRING_TIMEOUT).await;
         self.workers.push(self.custodian.start());
         self.start_gateway().await?;
+        let role = match self.config.node.is_some() || self.config.meta.is_some() {
+            true => ProcessRole::Enclosure,
+            false => ProcessRole::Gateway,
+        };
+        self.admin.directory.enter(self.addresses()?.admin, role);
         // Logged first: `up` prints its banner as soon as every process reports readiness.
         tracing::info!(
             enclosure = self.identity.enclosure.map(EnclosureId::get),

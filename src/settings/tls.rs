@@ -58,11 +58,17 @@ impl TlsConfig {
         *self == Self::default()
     }
 
-    /// The section for an enclosure process of `up`, which serves no clients.
+    /// The section for an enclosure process of `up`, whose only client is Prometheus. It needs the
+    /// certificate only if it refuses plaintext.
     pub(crate) fn for_child(&self) -> Self {
+        let shared = |file: &Option<PathBuf>| {
+            let file = file.as_ref().filter(|_| self.required)?;
+            std::path::absolute(file).ok()
+        };
         Self {
+            cert: shared(&self.cert),
+            key: shared(&self.key),
             required: self.required,
-            ..Self::default()
         }
     }
 

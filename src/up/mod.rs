@@ -16,6 +16,7 @@ pub(crate) mod restore;
 pub(crate) mod run_file;
 pub(crate) mod slow_drives;
 
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +27,7 @@ use parking_lot::Mutex;
 use prometheus::Registry;
 
 use crate::admin::api::routes::Admin;
+use crate::admin::model::directory::ProcessRole;
 use crate::admin::server::AdminServer;
 use crate::cli::UpArgs;
 use crate::limits::{Deployment, LimitOverrides, Limits};
@@ -144,6 +146,20 @@ enum Backend {
     Many(Arc<processes::Processes>),
 }
 
+impl Backend {
+    /// The address of this process in the directory. Child processes listen on loopback, so whoever
+    /// reaches them reaches a wildcard `admin` address there too.
+    fn listed_address(&self, mut admin: SocketAddr) -> SocketAddr {
+        if matches!(self, Self::Many(_)) && admin.ip().is_unspecified() {
+            admin.set_ip(match admin {
+                SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
+                SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
+            });
+        }
+        admin
+    }
+}
+
 async fn start(startup: &Startup, prepared: PreparedFolder) -> Result<RunningCluster> {
     let PreparedFolder {
         lock,
@@ -182,6 +198,8 @@ async fn start(startup: &Startup, prepared: PreparedFolder) -> Result<RunningClu
         (Backend::One(one), gateway, shape)
     };
     let s3 = S3Server::start(gateway, s3, &startup.admin);
+    let listed = backend.listed_address(admin_address).to_string();
+    startup.admin.directory.enter(listed, ProcessRole::Up);
     // Cannot fail: this is the only `set`.
     let _ = startup.admin.ready.set(());
     let banner = Banner {
