@@ -6,6 +6,7 @@ pub(crate) mod bucket;
 pub(crate) mod chain;
 pub(crate) mod cluster;
 pub(crate) mod commands;
+pub(crate) mod doctor;
 pub(crate) mod drive;
 pub(crate) mod enclosure;
 pub(crate) mod identity;
@@ -46,6 +47,9 @@ pub(crate) use self::drive::DriveAddArgs;
 /// The default data directory of an embedded cluster.
 pub(crate) const DATA_DEFAULT: &str = "./data";
 
+/// The default URL of the admin API.
+const ADMIN_DEFAULT: &str = "http://127.0.0.1:9001";
+
 /// A distributed, erasure-coded object store for DPU-JBOFs.
 #[derive(Debug, Parser)]
 #[command(name = "enfilade", version, about, propagate_version = true)]
@@ -61,14 +65,18 @@ pub(crate) enum Command {
     Up(UpArgs),
     /// Runs the process of one enclosure with the roles in its configuration.
     Node(NodeArgs),
-    /// Bootstraps a cluster, and manages its join token and TLS between its processes.
+    /// Creates a cluster, and manages its tokens and TLS between its processes.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
+    /// Sets up this host as a new enclosure of a cluster, and starts its node.
+    Join(crate::deploy::join::JoinArgs),
     /// Lists, adds, drains, fails, replaces and removes drives.
     #[command(subcommand)]
     Drive(drive::DriveCommand),
     /// Shows the health, capacity and durability of the cluster.
     Status(status::StatusArgs),
+    /// Checks ports, clocks, kernels, devices and limits, and says what to change.
+    Doctor(doctor::DoctorArgs),
     /// Lists, adds, drains, removes, starts and stops enclosures.
     #[command(subcommand)]
     Enclosure(enclosure::EnclosureCommand),
@@ -252,7 +260,7 @@ pub(crate) struct AdminArgs {
         long,
         value_name = "URL",
         env = "ENFILADE_ADMIN",
-        default_value = "http://127.0.0.1:9001"
+        default_value = ADMIN_DEFAULT
     )]
     pub(crate) admin: String,
     /// Data directory of an embedded cluster; its credentials are used unless ENFILADE_ACCESS_KEY

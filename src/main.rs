@@ -5,6 +5,7 @@ mod bench;
 mod cli;
 mod codec;
 mod credentials;
+mod deploy;
 mod files;
 mod limits;
 mod memory;
@@ -39,7 +40,10 @@ fn run(command: Command) -> Result<()> {
     telemetry::init()?;
     match command {
         Command::Bench(command) => return bench::run(command),
-        Command::Up(_) | Command::Node(_) => codec::choose_kernel()?,
+        Command::Up(_)
+        | Command::Node(_)
+        | Command::Join(_)
+        | Command::Cluster(cli::cluster::ClusterCommand::Create(_)) => codec::choose_kernel()?,
         _ => {}
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -56,7 +60,9 @@ async fn dispatch(command: Command) -> Result<()> {
         Command::Up(args) => up::run(args).await,
         Command::Node(args) => role::process::run(args).await,
         Command::Cluster(command) => cli::cluster::run(command).await,
+        Command::Join(args) => deploy::join::run(args).await,
         Command::Status(args) => cli::status::run(&args).await,
+        Command::Doctor(args) => cli::doctor::run(&args).await,
         Command::Drive(command) => cli::drive::run(&command).await,
         Command::Enclosure(command) => cli::enclosure::run(&command).await,
         Command::Chain(command) => cli::chain::run(&command).await,

@@ -1,31 +1,43 @@
 //! The admin client and the output functions that all commands share.
 
+use std::path::{Path, PathBuf};
+
 use anyhow::{Context as _, Result, bail};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::AdminArgs;
+use super::{AdminArgs, DATA_DEFAULT};
 use crate::admin::client::AdminClient;
 use crate::admin::signature::Signer;
 use crate::credentials::RootCredentials;
+use crate::deploy::CREDENTIALS_DEFAULT;
 use crate::up::layout::Layout;
 
 pub(crate) fn client(args: &AdminArgs) -> Result<AdminClient> {
     let layout = Layout::new(&args.data);
-    let signer = signer(&layout)?.allowing_basic(args.allow_basic);
+    let signer = signer(&root_file(&layout))?.allowing_basic(args.allow_basic);
     AdminClient::for_command(&args.admin, args.ca_cert.as_deref(), &layout, signer)
 }
 
-/// Signs as the user in the environment, or else as the root user.
-fn signer(layout: &Layout) -> Result<Signer> {
+/// Signs as the user in the environment, or else as the root user, by default from `file`.
+pub(super) fn signer(file: &Path) -> Result<Signer> {
     let get = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     match (get("ENFILADE_ACCESS_KEY"), get("ENFILADE_SECRET_KEY")) {
-        (None, None) => Ok(Signer::new(&RootCredentials::find(&layout.credentials())?)),
+        (None, None) => Ok(Signer::new(&RootCredentials::find(file)?)),
         (Some(user), Some(password)) => {
             let signer = Signer::new(&RootCredentials { user, password });
             Ok(signer.with_session_token(get("ENFILADE_SESSION_TOKEN")))
         }
         _ => bail!("set both ENFILADE_ACCESS_KEY and ENFILADE_SECRET_KEY, or neither"),
+    }
+}
+
+/// The file with the root credentials: that of the data folder, or else that of this host's node.
+fn root_file(layout: &Layout) -> PathBuf {
+    let (embedded, node) = (layout.credentials(), PathBuf::from(CREDENTIALS_DEFAULT));
+    match layout.root() == Path::new(DATA_DEFAULT) && !embedded.exists() && node.exists() {
+        true => node,
+        false => embedded,
     }
 }
 

@@ -245,6 +245,14 @@ impl Host {
 
     /// The configuration without its drives.
     fn configure(&self, membership: &Membership, address: IpAddr) -> Result<NodeConfig> {
+        let is_remote = |replica: &MetaAddress| {
+            let parsed = replica.address.parse::<SocketAddr>();
+            parsed.is_ok_and(|replica| !replica.ip().is_loopback())
+        };
+        ensure!(
+            !address.is_loopback() || !membership.metadata.iter().any(is_remote),
+            "other enclosures cannot reach the loopback address {address}; pass another --address"
+        );
         let [s3, admin, meta, data] = self.listen_addresses(address)?;
         let own = meta.to_string();
         let enclosure = self.founder.then_some(EnclosureId::new(1));

@@ -87,7 +87,8 @@ impl Service {
             output("systemctl", &["enable", "--now", UNIT])?;
             let finished = tokio::time::timeout(START_TIMEOUT, finish).await;
             return finished.context(
-                "the node has not started yet; see `journalctl -u enfilade`, then repeat the command",
+                "the node has not started yet; see `journalctl -u enfilade`, then repeat the \
+                 command",
             )?;
         }
         let mut node = Box::pin(process::run(NodeArgs {
