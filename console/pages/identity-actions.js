@@ -202,7 +202,7 @@ function choose(title, choices, current, save) {
  * @param {Refresh} refresh
  */
 export function policiesButton(kind, { name, policies }, refresh) {
-  /** @type {Parameters<typeof choose>[3]} */
+  /** @type {(add: string[], remove: string[]) => Promise<void>} */
   const save = async (add, remove) => {
     try {
       for (const policy of add) await post(path`/policies/${policy}/attach`, { [kind]: name });

@@ -145,6 +145,7 @@ function propertyList(response) {
   /** @param {string} name */
   const header = (name) => response.getResponseHeader(name) ?? "";
   const size = Number(header("content-length"));
+  /** @type {string[]} */
   const names = response.getAllResponseHeaders().match(/^[^:\r\n]+/gm) ?? [];
   const metadata = names.filter((name) => name.startsWith(METADATA));
   return [

@@ -56,6 +56,11 @@ export async function render(page) {
   if (!denied("s3:PutObject")) acceptDrops(folder.element, bucket, prefix);
 }
 
+/** @param {Entry} entry */
+function identity({ kind, key, versionId }) {
+  return `${kind} ${versionId} ${key}`;
+}
+
 /** The listing of a folder, with its search box, selection and pages. */
 class Folder {
   pages = new Pages();
@@ -82,7 +87,7 @@ class Folder {
     this.table = table({
       label: "Objects",
       columns: this.columns(),
-      key: ({ key, versionId }) => `${versionId} ${key}`,
+      key: identity,
       pageSize: PAGE_SIZE,
       empty: () => this.emptyState(),
     });
@@ -102,7 +107,9 @@ class Folder {
       throw error;
     }
     this.listing.entries.sort((a, b) => Number(b.kind === "folder") - Number(a.kind === "folder"));
-    this.select([]);
+    const before = new Set([...this.selected].map(identity));
+    const kept = this.listing.entries.filter((entry) => before.has(identity(entry)));
+    this.select(kept.filter((entry) => this.isSelectable(entry)));
     patch(this.footer, this.pages.controls(this.listing.next, this.refresh));
   }
 

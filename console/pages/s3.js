@@ -71,7 +71,7 @@ export async function send(method, target, { query, headers, body, signal, onPro
   signal?.throwIfAborted();
   if (request.status === 401) expireSession();
   // A slow copy or completion reports its failure in the body of a 200 response.
-  const failed = request.responseXML?.documentElement.localName === "Error";
+  const failed = xml(request)?.localName === "Error";
   if (failed || request.status < 200 || request.status > 299) {
     throw new ApiError(cause(request), request.status);
   }
@@ -85,9 +85,18 @@ export async function send(method, target, { query, headers, body, signal, onPro
  * @param {Options} [options]
  */
 export async function query(method, target, options) {
-  const root = (await send(method, target, options)).responseXML?.documentElement;
+  const root = xml(await send(method, target, options));
   if (!root) throw new Error("the server's response is not valid XML");
   return root;
+}
+
+/**
+ * The root element of the response. Other bodies are not parsed, because Chromium's report of a
+ * syntax error violates the content security policy.
+ * @param {XMLHttpRequest} request
+ */
+function xml(request) {
+  return request.responseText.startsWith("<") ? request.responseXML?.documentElement : undefined;
 }
 
 /** @param {XMLHttpRequest} request */
@@ -97,7 +106,7 @@ function cause(request) {
     if (request.responseText) return `${JSON.parse(request.responseText).error}`;
   }
   if (request.status === 403) return "access denied: your policies do not allow this request";
-  const root = request.responseXML?.documentElement;
+  const root = xml(request);
   const explained = root && (text(root, "Message") || text(root, "Code"));
   return explained || `the server responded with status ${request.status}`;
 }

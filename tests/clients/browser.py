@@ -54,7 +54,7 @@ def visit(chromium, server, **options):
             yield console
         finally:
             context.unroute_all(behavior="ignoreErrors")
-        assert console.problems == []
+        assert not console.problems, console.problems
 
 
 class Console:
