@@ -11,61 +11,72 @@ const PREFIX: &str = "enfilade_";
 /// What Prometheus appends to the name of a histogram.
 const HISTOGRAM_PARTS: [&str; 3] = ["_bucket", "_count", "_sum"];
 
-/// Metrics declared in a `metrics.rs` and not named under `grafana/`, and the other way round.
+/// The generated reference. `tests/clients/test_monitoring.py` checks its other columns.
+const REFERENCE: &str = "docs/metrics.md";
+
+/// Where each metric name first occurs: path and line.
+type Places = BTreeMap<String, (String, usize)>;
+
+/// Declared metrics that no panel shows or the reference omits, and undeclared metrics that the
+/// reference or a file under `grafana/` names.
 pub(crate) fn shown(root: &Path) -> Vec<Finding> {
     let declared = declared(&source::all(root));
-    let mut dashboards = Vec::new();
-    for extension in ["json", "yml", "yaml"] {
-        let files = source::files(root, extension);
-        dashboards.extend(
-            files
-                .into_iter()
-                .filter(|(path, _)| path.starts_with("grafana/")),
-        );
+    let named_in = |extension: &str, prefix: &str| {
+        let mut files = source::files(root, extension);
+        files.retain(|(path, _)| path.starts_with(prefix));
+        named(&files)
+    };
+    let panels = named_in("json", "grafana/dashboards/");
+    let reference = named_in("md", REFERENCE);
+    let mut findings = missing(&declared, &panels, "on no dashboard of grafana/");
+    findings.extend(missing(&declared, &reference, "not in docs/metrics.md"));
+    for used in [panels, reference, named_in("yml", "grafana/")] {
+        findings.extend(undeclared(&declared, &used));
     }
-    compare(&declared, &dashboards)
+    findings
 }
 
-fn compare(
-    declared: &BTreeMap<String, (String, usize)>,
-    dashboards: &[(String, String)],
-) -> Vec<Finding> {
-    let mut named: BTreeMap<String, (String, usize)> = BTreeMap::new();
-    for (path, text) in dashboards {
+fn named(files: &[(String, String)]) -> Places {
+    let mut named = Places::new();
+    for (path, text) in files {
         for (index, line) in text.lines().enumerate() {
             for name in names(line) {
                 named.entry(name).or_insert((path.clone(), index + 1));
             }
         }
     }
-    let base = |name: &str| {
-        let parts = HISTOGRAM_PARTS.iter();
-        parts
-            .filter_map(|part| name.strip_suffix(part))
-            .map(str::to_owned)
-            .next()
-    };
-    let mut findings = Vec::new();
-    for (name, (path, line)) in declared {
-        let used = |other: &String| other == name || base(other).as_ref() == Some(name);
-        if !named.keys().any(used) {
-            let text = format!("metric {name} is on no dashboard and in no alert of grafana/");
-            findings.push(Finding::new(path, *line, text));
-        }
-    }
-    for (name, (path, line)) in &named {
-        let known = declared.contains_key(name)
-            || base(name).is_some_and(|base| declared.contains_key(&base));
-        if !known {
-            let text = format!("{name} is declared in no metrics.rs");
-            findings.push(Finding::new(path, *line, text));
-        }
-    }
-    findings
+    named
+}
+
+/// Whether `series` is `metric` itself or a part of that histogram.
+fn belongs(series: &str, metric: &str) -> bool {
+    series
+        .strip_prefix(metric)
+        .is_some_and(|part| part.is_empty() || HISTOGRAM_PARTS.contains(&part))
+}
+
+fn missing(declared: &Places, used: &Places, complaint: &str) -> Vec<Finding> {
+    declared
+        .iter()
+        .filter(|(metric, _)| !used.keys().any(|series| belongs(series, metric)))
+        .map(|(metric, (path, line))| {
+            Finding::new(path, *line, format!("metric {metric} is {complaint}"))
+        })
+        .collect()
+}
+
+fn undeclared(declared: &Places, used: &Places) -> Vec<Finding> {
+    used.iter()
+        .filter(|(series, _)| !declared.keys().any(|metric| belongs(series, metric)))
+        .map(|(series, (path, line))| {
+            let text = format!("{series} is declared in no metrics.rs");
+            Finding::new(path, *line, text)
+        })
+        .collect()
 }
 
 /// Names in the string literals of every `metrics.rs` outside tests, and where they stand.
-fn declared(sources: &[Source]) -> BTreeMap<String, (String, usize)> {
+fn declared(sources: &[Source]) -> Places {
     let mut found = BTreeMap::new();
     for source in sources {
         let metrics = source.path.ends_with("/metrics.rs") || source.path.contains("/metrics/");
@@ -104,10 +115,9 @@ fn a_metric_without_a_panel_and_a_panel_without_a_metric_are_found() {
                 const B: &str = \"enfilade_gateway_get_total\";\n";
     let declared = declared(&[Source::new("gateway/src/metrics.rs", text)]);
     let board = "rate(enfilade_gateway_put_seconds_bucket[5m])\nenfilade_gateway_fill_ratio";
-    let found = compare(
-        &declared,
-        &[("grafana/a.json".to_owned(), board.to_owned())],
-    );
+    let used = named(&[("grafana/a.json".to_owned(), board.to_owned())]);
+    let mut found = missing(&declared, &used, "on no dashboard");
+    found.extend(undeclared(&declared, &used));
     let places: Vec<(&str, usize)> = found
         .iter()
         .map(|finding| (finding.path.as_str(), finding.line))

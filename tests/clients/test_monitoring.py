@@ -1,0 +1,221 @@
+"""A real Prometheus watches a cluster: discovery, panel and alert queries, and the reference."""
+
+import json
+import os
+import random
+import re
+import shutil
+import time
+from dataclasses import dataclass
+from functools import partial
+
+import metrics_reference
+import monitoring
+import pytest
+
+import cluster
+from cluster import wait_for
+
+BUCKET = "watched"
+CONTENT = random.Random(1).randbytes(1 << 20)
+KEYS = ["cold", *(f"hot-{number}" for number in range(12))]
+REPAIR_ALERTS = "EnfiladeDriveFailing|EnfiladeVolumes.*|EnfiladeFragmentsNotRepaired"
+# Only a race with a failure produces this metric, so it keeps its row if the run misses it.
+RARE = {"enfilade_storage_node_refused_total"}
+# These panels show only faults that the fixtures do not cause, or moves that outlast a scrape.
+MAY_BE_EMPTY = {
+    ("overview", "Background workers down"),
+    ("overview", "Background worker panics"),
+    ("overview", "Master keys at risk"),
+    ("chains", "Rejected requests"),
+    ("growth", "Time left"),
+    ("metadata", "Stopped replicas"),
+}
+
+
+@dataclass
+class Watched:
+    server: cluster.Server
+    prometheus: monitoring.Prometheus
+    # Every metric that a process has exported, by name.
+    metrics: dict
+    began: float
+
+    def admin(self, *arguments):
+        return json.loads(self.server.admin(*arguments, "--json"))
+
+    def chains(self):
+        return {one["id"]: one["chain"] for one in self.server.run_file()["enclosures"]}
+
+    def collect(self):
+        run_file = self.server.run_file()
+        running = [one for one in run_file["enclosures"] if one["state"] == "running"]
+        for process in [run_file, *running]:
+            page = monitoring.get(f"http://{process['admin']}/metrics")
+            self.metrics |= metrics_reference.parse(page)
+        return self.metrics
+
+    def history(self, query):
+        """Returns the labels of each series that the query has yielded since the start."""
+        found = self.prometheus.api(
+            "query_range", query=query, start=self.began, end=time.time(), step=2
+        )
+        return [series["metric"] for series in found["result"]]
+
+
+def use_s3(watched):
+    """Sends a write, a read and a request that fails."""
+    s3 = watched.server.client("s3")
+    s3.put_object(Bucket=BUCKET, Key="busy", Body=CONTENT)
+    assert s3.get_object(Bucket=BUCKET, Key="busy")["Body"].read() == CONTENT
+    with pytest.raises(s3.exceptions.ClientError, match="BucketNotEmpty"):
+        s3.delete_bucket(Bucket=BUCKET)
+
+
+def settle(find_problems):
+    """Waits until `find_problems` returns nothing, and otherwise fails with its last result."""
+    deadline = time.monotonic() + cluster.TIMEOUT
+    while problems := find_problems():
+        assert time.monotonic() < deadline, problems
+        time.sleep(1)
+
+
+@pytest.fixture(scope="module")
+def watched(clean_environment, tmp_path_factory):
+    """Six enclosures in two chains, with objects on the drives and on a tier."""
+    flags = ["--processes", "--chains", "2", "--drives", "2", "--drive-capacity", "256MiB"]
+    with (
+        cluster.start(tmp_path_factory.mktemp("watched"), *flags) as server,
+        monitoring.start(tmp_path_factory.mktemp("prometheus"), server.run_file()["admin"]) as one,
+    ):
+        watched = Watched(server, one, {}, time.time())
+        s3 = server.client("s3")
+        s3.create_bucket(Bucket=BUCKET)
+        for key in KEYS:
+            s3.put_object(Bucket=BUCKET, Key=key, Body=CONTENT)
+        (server.folder / "tier").mkdir()
+        server.admin("tier", "add", "COLD", server.folder / "tier")
+        server.admin("tier", "migrate", f"{BUCKET}/cold", "--wait")
+        wait_for(lambda: one.enclosures() == watched.chains())
+        yield watched
+    shutil.rmtree(server.folder / "data")
+
+
+@pytest.fixture(scope="module")
+def growth(watched):
+    """Adds an enclosure. Returns the enclosures that Prometheus scraped before and after."""
+    before = watched.prometheus.enclosures()
+    watched.server.admin("enclosure", "add", "--chain", "2")
+    wait_for(lambda: len(watched.prometheus.enclosures()) > len(before))
+    return before, watched.prometheus.enclosures()
+
+
+@pytest.fixture(scope="module")
+def drive_loss(watched):
+    """Destroys a drive, and replaces it after the alert. Returns the drive and the alerts."""
+    prometheus = watched.prometheus
+    wait_for(lambda: not prometheus.alerts(REPAIR_ALERTS))
+    drive = max(watched.admin("drive", "list"), key=lambda one: one["space"]["used"])
+    drives = watched.server.folder / f"data/enclosures/{drive['enclosure']}/drives"
+    folder = drives / str(drive["slot"])
+    shutil.rmtree(folder.rename(watched.server.folder / "destroyed"))
+    wait_for(lambda: prometheus.alerts("EnfiladeDriveFailing", "firing"))
+    wait_for(lambda: prometheus.alerts("EnfiladeVolumesDegraded"))
+    raised = prometheus.alerts("EnfiladeDriveFailing", "firing")
+    folder.mkdir()
+    watched.server.admin("drive", "replace", drive["id"], folder)
+    settle(lambda: prometheus.alerts(REPAIR_ALERTS))
+    return drive, raised
+
+
+@pytest.fixture(scope="module")
+def outage(watched, growth):
+    """Stops the added enclosure for a while. Returns the alerts that this raised."""
+    prometheus, names = watched.prometheus, ["EnfiladeProcessDown", "EnfiladePortUnreachable"]
+    watched.server.admin("enclosure", "stop", "7")
+    wait_for(lambda: all(prometheus.alerts(name) for name in names))
+    raised = prometheus.alerts("|".join(names))
+    watched.collect()
+    watched.server.admin("enclosure", "start", "7")
+    settle(lambda: prometheus.alerts("|".join(names)))
+    return raised
+
+
+def test_an_added_enclosure_is_discovered(growth):
+    before, after = growth
+    assert sorted(before) == [1, 2, 3, 4, 5, 6]
+    assert after == before | {7: 2}
+
+
+def test_a_destroyed_drive_raises_its_alert_and_the_repair_clears_it(watched, drive_loss):
+    drive, raised = drive_loss
+    named = {(alert["drive"], alert["enclosure"]) for alert in raised}
+    assert named == {(drive["id"], str(drive["enclosure"]))}
+    volumes = watched.admin("status")["volumes"]
+    assert volumes["degraded"] == volumes["at_risk"] == volumes["unreadable"] == 0
+    s3 = watched.server.client("s3")
+    for key in KEYS:
+        assert s3.get_object(Bucket=BUCKET, Key=key)["Body"].read() == CONTENT
+
+
+def test_the_alerts_of_an_outage_name_the_stopped_enclosure(outage):
+    assert {alert["enclosure"] for alert in outage} == {"7"}
+
+
+@pytest.mark.usefixtures("drive_loss", "outage")
+def test_every_panel_has_data_and_the_labels_of_its_legend(watched):
+    def find_empty_panels():
+        use_s3(watched)
+        has_data = {}
+        for dashboard, title, target in monitoring.panel_queries():
+            found = watched.history(monitoring.expand(target["expr"]))
+            legend = set(re.findall(r"{{(\w+)}}", target["legendFormat"]))
+            assert not found or any(legend <= set(labels) for labels in found), (target, found)
+            has_data[dashboard, title] = has_data.get((dashboard, title)) or bool(found)
+        return {panel for panel, found in has_data.items() if not found} - MAY_BE_EMPTY
+
+    settle(find_empty_panels)
+
+
+def test_the_variables_offer_choices_and_filter_the_panels(watched):
+    choices = {}
+    for dashboard in monitoring.dashboards().values():
+        for variable in dashboard["templating"]["list"]:
+            if variable["type"] == "query":
+                series, label = re.fullmatch(
+                    r"label_values\((.*), (\w+)\)", variable["query"]
+                ).groups()
+                choices[label] = {"match[]": monitoring.expand(series)}
+    assert set(choices) == {"job", "chain", "enclosure", "bucket"}
+    for label, parameters in choices.items():
+        wait_for(partial(watched.prometheus.api, f"label/{label}/values", **parameters))
+
+    queries = {title: target["expr"] for _, title, target in monitoring.panel_queries()}
+    found = watched.prometheus.query(monitoring.expand(queries["Fill by enclosure"], chain="1"))
+    expected = {enclosure for enclosure, chain in watched.chains().items() if chain == 1}
+    assert {int(labels["enclosure"]) for labels in found} == expected
+
+
+@pytest.mark.usefixtures("drive_loss", "outage")
+def test_every_alert_query_runs(watched):
+    (group,) = watched.prometheus.api("rules")["groups"]
+    shipped = (monitoring.GRAFANA / "prometheus/alerts.yml").read_text()
+    assert len(group["rules"]) == shipped.count("- alert: ")
+    for rule in group["rules"]:
+        assert rule["health"] == "ok", rule
+        watched.history(rule["query"])
+
+
+@pytest.mark.usefixtures("drive_loss", "outage")
+def test_the_metrics_reference_is_current(watched):
+    """With UPDATE_METRICS_REFERENCE=1, rewrites docs/metrics.md first."""
+    use_s3(watched)
+    panels = json.dumps(monitoring.dashboards())
+    shown = {re.sub("_(bucket|count|sum)$", "", one) for one in re.findall(r"enfilade_\w+", panels)}
+    # A new metric that stays in this set needs a step in a fixture that produces it.
+    settle(lambda: shown - RARE - set(watched.collect()))
+    rare = {name: one for name, one in metrics_reference.documented().items() if name in RARE}
+    current = metrics_reference.render(rare | watched.metrics)
+    if os.environ.get("UPDATE_METRICS_REFERENCE"):
+        metrics_reference.PATH.write_text(current)
+    assert metrics_reference.PATH.read_text() == current, "docs/metrics.md says how to update it"
