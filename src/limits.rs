@@ -9,6 +9,7 @@ mod table;
 mod unit;
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 use anyhow::{Context as _, Result, ensure};
 use enfilade_cluster::settings::Settings as MetaSettings;
@@ -20,10 +21,14 @@ use serde::{Deserialize, Serialize};
 
 use self::table::SETTINGS;
 
+pub(crate) use self::machine::available_memory;
 pub(crate) use self::shares::Deployment;
 
 /// The minimum metadata capacity: even an empty database takes several MiB.
 const DEVICE_MIN: ByteSize = ByteSize::mib(64);
+
+/// The limits that this process runs with.
+static APPLIED: OnceLock<Limits> = OnceLock::new();
 
 /// The settings of each component of a process.
 #[derive(Debug, Clone)]
@@ -87,7 +92,7 @@ impl Limits {
     /// # Errors
     /// When a setting is unknown or invalid; the error states the allowed values.
     pub(crate) fn new(given: &LimitOverrides, deployment: Deployment) -> Result<Self> {
-        Self::within(given, deployment, machine::available_memory())
+        Self::within(given, deployment, available_memory())
     }
 
     /// Like [`Self::new`], on a machine with this many bytes of memory.
@@ -108,6 +113,12 @@ impl Limits {
     /// Applies the limits that hold for the whole process rather than for one of its components.
     pub(crate) fn apply_to_process(&self) {
         pool::set_idle_limit(usize::try_from(self.buffer_pool).unwrap_or(usize::MAX));
+        APPLIED.get_or_init(|| self.clone());
+    }
+
+    /// The limits that were applied to this process, or else the defaults.
+    pub(crate) fn of_process() -> Self {
+        APPLIED.get().cloned().unwrap_or_default()
     }
 
     fn with(mut self, given: &LimitOverrides) -> Result<Self> {

@@ -88,6 +88,12 @@ pub(crate) fn run(args: &MemoryArgs) -> Result<()> {
     say(&sum.text())
 }
 
+/// The bounds on the memory and the open files of a node, without its gateway.
+pub(crate) fn node_bounds(limits: &Limits, drives: u32) -> (u64, u64) {
+    let sum = sum(limits, drives, 0);
+    (sum.node_memory, sum.files)
+}
+
 fn sum(limits: &Limits, drives: u32, clients: u32) -> Sum {
     let mut memory_parts = node_parts(limits, u64::from(drives));
     let node_memory = memory_parts.iter().map(|part| part.amount).sum();

@@ -85,6 +85,17 @@ fn cpu_time(clock: libc::clockid_t) -> io::Result<Duration> {
     Ok(Duration::new(seconds, nanoseconds))
 }
 
+/// Whether the kernel considers the wall clock synchronized; `None` if it refuses to say. A
+/// sandboxed service may be killed for this system call, so only commands may use it.
+#[expect(unsafe_code, reason = "std and rustix offer no adjtimex")]
+pub(crate) fn is_clock_synchronized() -> Option<bool> {
+    // SAFETY: timex holds only integers, for which zero is valid.
+    let mut query: libc::timex = unsafe { std::mem::zeroed() };
+    // SAFETY: the pointer is to a live, writable timex. With `modes` 0, the call only reads.
+    let state = unsafe { libc::adjtimex(&raw mut query) };
+    (state >= 0).then_some(state != libc::TIME_ERROR)
+}
+
 /// The start time of a process in clock ticks since boot. Pids are reused, but pid and start time
 /// together are unique until a reboot. `None` if the process does not exist or is a zombie.
 pub(crate) fn process_start(pid: u32) -> Option<u64> {

@@ -116,6 +116,9 @@ impl Admin {
         &self,
         query: &model::LocalQuery,
     ) -> Result<model::LocalReport> {
+        if query.examine {
+            return Ok(self.examine(query).await);
+        }
         let metadata = self.metadata()?;
         let view = self.monitor.view();
         let probed = view.topology.enclosures.values();

@@ -3,7 +3,8 @@
 mod reclaim;
 
 use std::os::unix::fs::MetadataExt as _;
-use std::sync::{Arc, Weak};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock, Weak};
 
 use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::root::RootView;
@@ -12,6 +13,7 @@ use enfilade_storage_node::server::StorageNode;
 use parking_lot::Mutex;
 
 use self::reclaim::Reclaimable;
+use crate::admin::doctor::host::Folders;
 use crate::admin::model::{FileSystem, LocalDrive, LocalReport};
 
 /// The storage nodes of this process.
@@ -20,6 +22,7 @@ pub(crate) struct LocalDrives {
     nodes: Mutex<Vec<Weak<StorageNode>>>,
     /// Locked for a whole report, so that a hung device blocks one thread and not one per request.
     reclaimable: Arc<tokio::sync::Mutex<Reclaimable>>,
+    metadata_folder: OnceLock<PathBuf>,
 }
 
 impl LocalDrives {
@@ -28,6 +31,26 @@ impl LocalDrives {
         let mut nodes = self.nodes.lock();
         nodes.retain(|node| node.strong_count() > 0);
         nodes.push(Arc::downgrade(node));
+    }
+
+    /// Includes the folder of the process's metadata replicas in examinations.
+    pub(crate) fn add_metadata(&self, folder: &Path) {
+        self.metadata_folder.get_or_init(|| folder.to_owned());
+    }
+
+    /// The enclosures whose drives the process serves.
+    pub(super) fn enclosures(&self) -> Vec<u32> {
+        let nodes = self.nodes().into_iter();
+        nodes.map(|node| node.identity().enclosure.get()).collect()
+    }
+
+    /// The folders in which the process stores data. Does not touch the devices.
+    pub(super) fn folders(&self) -> Folders {
+        let engines = self.nodes().into_iter().flat_map(|node| node.engines());
+        Folders {
+            drives: engines.filter_map(|engine| folder(&engine)).collect(),
+            metadata: self.metadata_folder.get().cloned(),
+        }
     }
 
     /// Describes this machine and the drives that the process serves.
@@ -52,12 +75,14 @@ impl LocalDrives {
                 file_system: file_system(&engine),
                 reclaimable: reclaimable.on(&engine),
                 backups: engine.backup_bytes(),
+                folder: folder(&engine).map(|path| path.to_string_lossy().into_owned()),
             };
             engines.into_iter().map(describe).collect()
         });
         match drives.await {
             Ok(drives) => LocalReport {
                 machine: machine(),
+                host: Some(host_name()),
                 enclosures,
                 drives,
                 ..LocalReport::default()
@@ -78,16 +103,37 @@ pub(super) fn machine() -> String {
     id.unwrap_or_default().trim().to_owned()
 }
 
+/// The name of this host.
+pub(crate) fn host_name() -> String {
+    let system = rustix::system::uname();
+    system.nodename().to_string_lossy().into_owned()
+}
+
+/// The present path of a drive's folder. An engine reaches it through a link to an open descriptor.
+fn folder(engine: &Engine) -> Option<PathBuf> {
+    let backups = engine.backup_folder()?;
+    let held = backups.parent()?;
+    match held.starts_with("/proc") {
+        true => std::fs::read_link(held).ok(),
+        false => std::path::absolute(held).ok(),
+    }
+}
+
+/// The whole block device, as `MAJOR:MINOR`, that has this number or a partition with it.
+pub(super) fn block_device(id: u64) -> String {
+    let number = format!("{}:{}", rustix::fs::major(id), rustix::fs::minor(id));
+    let block = Path::new("/sys/dev/block").join(&number);
+    let is_partition = block.join("partition").exists();
+    let parent = is_partition.then(|| std::fs::read_to_string(block.join("../dev")).ok());
+    parent.flatten().map_or(number, |one| one.trim().to_owned())
+}
+
 fn file_system(engine: &Engine) -> Option<FileSystem> {
     let (folder, space) = engine.file_system()?;
     let id = std::fs::metadata(folder).ok()?.dev();
-    let number = format!("{}:{}", rustix::fs::major(id), rustix::fs::minor(id));
-    let block = std::path::Path::new("/sys/dev/block").join(&number);
-    let is_partition = block.join("partition").exists();
-    let parent = is_partition.then(|| std::fs::read_to_string(block.join("../dev")).ok());
     Some(FileSystem {
         id,
-        device: parent.flatten().map_or(number, |one| one.trim().to_owned()),
+        device: block_device(id),
         available: space.available,
     })
 }

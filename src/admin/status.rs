@@ -6,7 +6,7 @@ pub(crate) mod durability;
 pub(super) mod gather;
 pub(super) mod inspect;
 pub(super) mod metrics;
-pub(super) mod ports;
+pub(crate) mod ports;
 pub(super) mod space;
 pub(super) mod tally;
 pub(super) mod unreported;
@@ -257,6 +257,7 @@ fn enclosures(
             maintenance_seconds: maintained(&facts.view, enclosure.id),
             meta: voters.contains(&enclosure.id),
             admin: enclosure.admin_address.clone(),
+            host: facts.inspection.hosts.get(&enclosure.id).cloned(),
             process: processes
                 .iter()
                 .find(|p| p.id == enclosure.id.get())

@@ -181,6 +181,7 @@ fn leaders(text: &mut String, status: &Status) {
 pub(crate) fn enclosures(enclosures: &[Enclosure]) -> String {
     let header = [
         "ENCLOSURE",
+        "HOST",
         "CHAIN",
         "STATE",
         "DRIVES",
@@ -205,6 +206,7 @@ pub(crate) fn enclosures(enclosures: &[Enclosure]) -> String {
         let [used, free, usable, reclaimable] = space_cells(enclosure.space);
         rows.push(vec![
             enclosure.id.to_string(),
+            enclosure.host.clone().unwrap_or_else(|| "-".to_owned()),
             format!("{}.{}", enclosure.chain, enclosure.position),
             enclosure.state.clone(),
             format!("{}/{}", enclosure.drives_healthy, enclosure.drives),
@@ -226,6 +228,8 @@ pub(crate) fn drives(drives: &[Drive]) -> String {
     let header = [
         "DRIVE",
         "PLACE",
+        "HOST",
+        "FOLDER",
         "STATE",
         "CAPACITY",
         "USED",
@@ -247,6 +251,8 @@ pub(crate) fn drives(drives: &[Drive]) -> String {
         rows.push(vec![
             drive.id.clone(),
             format!("{}.{}", drive.enclosure, drive.slot),
+            drive.host.clone().unwrap_or_else(|| "-".to_owned()),
+            drive.folder.clone().unwrap_or_else(|| "-".to_owned()),
             state,
             ByteSize::bytes(drive.capacity).to_string(),
             used,
@@ -361,7 +367,19 @@ pub(crate) fn groups(groups: &[Group]) -> String {
 }
 
 fn line(text: &mut String, name: &str, value: &str) {
-    let _ = writeln!(text, "{name:<12} {value}");
+    let _ = writeln!(text, "{name:<12} {}", printable(value));
+}
+
+/// Escapes the characters with which text could control a terminal, break a line or reorder it.
+pub(super) fn printable(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
+            true => escaped.extend(c.escape_default()),
+            false => escaped.push(c),
+        }
+    }
+    escaped
 }
 
 fn counted<'a>(counts: impl Iterator<Item = (&'a String, &'a usize)>) -> String {
@@ -410,9 +428,13 @@ pub(crate) fn usage(usage: &BucketUsage) -> String {
     ])
 }
 
-/// Formats rows as left-aligned columns, two spaces apart, without borders or wrapping.
+/// Formats rows as left-aligned columns, two spaces apart, without borders or wrapping. Control
+/// characters are escaped.
 pub(super) fn table(rows: &[Vec<String>]) -> String {
     let mut table = Table::new();
+    let rows = rows
+        .iter()
+        .map(|row| row.iter().map(|cell| printable(cell)));
     table.load_preset(presets::NOTHING).add_rows(rows);
     for column in table.column_iter_mut() {
         column.set_padding((0, 2));
@@ -427,6 +449,12 @@ pub(super) fn table(rows: &[Vec<String>]) -> String {
 mod tests {
     use super::*;
     use crate::admin::status::unknown;
+
+    #[test]
+    fn a_cell_cannot_control_the_terminal_or_add_a_row() {
+        let row = vec!["a\u{1b}[2J\nb\u{202e}".to_owned(), "it's".to_owned()];
+        assert_eq!(table(&[row]), "a\\u{1b}[2J\\nb\\u{202e}  it's\n");
+    }
 
     #[test]
     fn columns_line_up_and_lines_end_without_blanks() {

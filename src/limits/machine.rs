@@ -32,7 +32,7 @@ const HIERARCHIES: [Hierarchy; 2] = [
 ];
 
 /// The bytes of memory that this process may use.
-pub(super) fn available_memory() -> u64 {
+pub(crate) fn available_memory() -> u64 {
     lowest_limit(&|path| std::fs::read_to_string(path).unwrap_or_default())
 }
 

@@ -51,7 +51,7 @@ impl FolderLock {
 }
 
 /// The id of the process that holds a lock; none if the lock is free or does not exist.
-fn holder(path: &Path) -> Option<String> {
+pub(crate) fn holder(path: &Path) -> Option<String> {
     let file = File::open(path).ok()?;
     let held = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
     // Unlock explicitly: a child that another thread has just forked shares the descriptor.

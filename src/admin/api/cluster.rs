@@ -44,6 +44,7 @@ struct RotateToken {
 pub(super) fn routes() -> Routes {
     Routes::new()
         .route("/status", get(status))
+        .route("/doctor", get(doctor))
         .route("/topology", get(topology))
         .route("/token", get(token))
         .route("/token/rotate", post(rotate_token))
@@ -56,6 +57,11 @@ pub(super) fn routes() -> Routes {
 /// Always succeeds: an unreachable metadata service is reported as a reason in the status.
 async fn status(State(admin): State<Arc<Admin>>) -> Json<model::Status> {
     Json(admin.status().await)
+}
+
+/// Always succeeds, like the status.
+async fn doctor(State(admin): State<Arc<Admin>>) -> Json<model::doctor::Diagnosis> {
+    Json(admin.diagnose().await)
 }
 
 async fn topology(cluster: Cluster) -> Reply<Topology> {
@@ -148,10 +154,10 @@ async fn bootstrap(
 }
 
 async fn local_report(
-    cluster: Cluster,
+    State(admin): State<Arc<Admin>>,
     Json(query): Json<model::LocalQuery>,
 ) -> Reply<model::LocalReport> {
-    let report = cluster.admin.local_report(&query).await;
+    let report = admin.local_report(&query).await;
     report.map(Json).map_err(AdminError::unavailable)
 }
 

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use enfilade_placement::DriveId;
 use serde::{Deserialize, Serialize};
 
+use super::doctor::Examination;
+
 /// The space of a drive, an enclosure or the cluster, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Space {
@@ -33,7 +35,7 @@ impl std::iter::Sum for Space {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct UnreachablePort {
     pub(crate) enclosure: u32,
-    /// `data` or `metadata`.
+    /// `data` or `metadata`; in an examination, also `admin`.
     pub(crate) port: String,
     /// The address, `host:port`.
     pub(crate) address: String,
@@ -49,6 +51,9 @@ pub(crate) struct LocalQuery {
     /// The enclosures whose ports the process is to probe.
     #[serde(default)]
     pub(crate) probe: Vec<u32>,
+    /// Requests an [`Examination`] in place of the drives, and probes of the admin ports too.
+    #[serde(default)]
+    pub(crate) examine: bool,
 }
 
 /// The response to `POST /admin/v1/local`.
@@ -64,6 +69,12 @@ pub(crate) struct LocalReport {
     /// The last error of each remote that is failing for the process's gateway, by name.
     #[serde(default)]
     pub(crate) remote_faults: BTreeMap<String, String>,
+    /// The host name; `None` from older releases.
+    #[serde(default)]
+    pub(crate) host: Option<String>,
+    /// `None` unless it was requested, and from older releases.
+    #[serde(default)]
+    pub(crate) examination: Option<Examination>,
 }
 
 /// A drive that a process serves.
@@ -78,6 +89,9 @@ pub(crate) struct LocalDrive {
     /// The size of the metadata backups on the drive.
     #[serde(default)]
     pub(crate) backups: u64,
+    /// The absolute path of the drive's folder; `None` if unknown, and from older releases.
+    #[serde(default)]
+    pub(crate) folder: Option<String>,
 }
 
 /// The file system of a drive. Its identifiers are unique within one machine.

@@ -31,6 +31,8 @@ pub(crate) fn list(facts: &Facts, processes: &[model::Process]) -> Vec<model::Dr
         shards: facts.tally.shards.get(&drive.id).map_or(0, |of| of.0),
         scrub: reports.scrub(drive),
         space: Some(spaces.of(drive.id)),
+        host: facts.inspection.hosts.get(&drive.enclosure).cloned(),
+        folder: facts.inspection.folder_of(drive).map(str::to_owned),
     };
     drives.into_iter().map(show).collect()
 }

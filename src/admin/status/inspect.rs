@@ -8,7 +8,7 @@ use std::time::Duration;
 use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::root::RootView;
 use enfilade_placement::durability::Hardware;
-use enfilade_placement::{DriveId, Enclosure, EnclosureId, EnclosureState, Topology};
+use enfilade_placement::{Drive, DriveId, Enclosure, EnclosureId, EnclosureState, Topology};
 use futures::StreamExt as _;
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -28,6 +28,8 @@ pub(crate) struct Inspection {
     /// The machine of each enclosure. Kept from earlier inspections when a process does not
     /// respond.
     pub(crate) machines: BTreeMap<EnclosureId, String>,
+    /// The host name of each enclosure, kept in the same way.
+    pub(crate) hosts: BTreeMap<EnclosureId, String>,
     /// Each drive, kept in the same way.
     pub(crate) drives: BTreeMap<DriveId, LocalDrive>,
     /// The drives that are served at the address of each enclosure that answered this time.
@@ -43,6 +45,13 @@ impl Inspection {
     pub(crate) fn machine_of(&self, drive: &LocalDrive) -> Option<&str> {
         let machine = self.machines.get(&EnclosureId::new(drive.enclosure));
         machine.map(String::as_str)
+    }
+
+    /// The last known folder of a drive, unless the drive has since moved to another enclosure.
+    pub(crate) fn folder_of(&self, drive: &Drive) -> Option<&str> {
+        let known = self.drives.get(&drive.id);
+        let known = known.filter(|one| one.enclosure == drive.enclosure.get());
+        known?.folder.as_deref()
     }
 
     /// Which enclosures share a machine and which drives share a device.
@@ -64,6 +73,9 @@ impl Inspection {
         if !report.machine.is_empty() {
             self.machines.insert(id, report.machine.clone());
         }
+        if let Some(host) = &report.host {
+            self.hosts.insert(id, host.clone());
+        }
         for (name, fault) in &report.remote_faults {
             let fault = format!("{fault} (on enclosure {id})");
             self.remote_faults.entry(name.clone()).or_insert(fault);
@@ -71,7 +83,12 @@ impl Inspection {
         let served = self.served.entry(id).or_default();
         for drive in report.drives.iter().filter(|d| d.enclosure == id.get()) {
             served.insert(drive.id);
-            self.drives.insert(drive.id, drive.clone());
+            let mut drive = drive.clone();
+            // The folder of a failing drive may no longer resolve, just when it is needed most.
+            if let Some(known) = self.drives.remove(&drive.id) {
+                drive.folder = drive.folder.or(known.folder);
+            }
+            self.drives.insert(drive.id, drive);
         }
         for failed in &report.unreachable {
             let same = |one: &UnreachablePort| one.address == failed.address;
@@ -111,12 +128,12 @@ impl Inspector {
     ) -> Inspection {
         let all: Vec<&Enclosure> = view.topology.enclosures.values().collect();
         // The enclosures of a single-process cluster have no ports of their own.
-        let (embedded, remote): (Vec<&Enclosure>, Vec<&Enclosure>) = all
-            .iter()
-            .partition(|one| one.shard_address.is_empty() && one.meta_address.is_empty());
+        let (embedded, remote): (Vec<&Enclosure>, Vec<&Enclosure>) =
+            all.iter().partition(|one| !ports::has_any(one));
         let mut requests = Vec::new();
         for (one, probe) in assign_probes(&remote) {
-            requests.push(self.ask(one, LocalQuery { probe }));
+            let examine = false;
+            requests.push(self.ask(one, LocalQuery { probe, examine }));
         }
         let requests = futures::stream::iter(requests).buffer_unordered(ports::IN_FLIGHT);
         let requests = requests.take_until(tokio::time::sleep(REPORT_TIMEOUT));
@@ -180,8 +197,12 @@ fn is_loopback(address: &str) -> bool {
 
 fn forget_removed(inspection: &mut Inspection, topology: &Topology) {
     let Inspection {
-        machines, drives, ..
+        machines,
+        hosts,
+        drives,
+        ..
     } = inspection;
+    hosts.retain(|id, _| topology.enclosures.contains_key(id));
     machines.retain(|id, _| topology.enclosures.contains_key(id));
     drives.retain(|id, _| topology.drives.contains_key(id));
 }

@@ -19,18 +19,33 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(2200);
 
 /// Connections in flight; each takes a file descriptor.
-pub(super) const IN_FLIGHT: usize = 64;
+pub(crate) const IN_FLIGHT: usize = 64;
+
+/// Whether an enclosure has ports of its own. Those of a single-process cluster have none.
+pub(crate) fn has_any(enclosure: &Enclosure) -> bool {
+    !enclosure.shard_address.is_empty() || !enclosure.meta_address.is_empty()
+}
 
 /// The data and metadata ports that refuse a connection or do not answer. Returns within two
 /// connect timeouts, with the failures found by then.
 pub(crate) async fn unreachable(enclosures: Vec<&Enclosure>) -> Vec<UnreachablePort> {
+    probe_all(enclosures, false).await
+}
+
+/// Like [`unreachable()`], but also probes the admin ports.
+pub(crate) async fn unreachable_with_admin(enclosures: Vec<&Enclosure>) -> Vec<UnreachablePort> {
+    probe_all(enclosures, true).await
+}
+
+async fn probe_all(enclosures: Vec<&Enclosure>, admin: bool) -> Vec<UnreachablePort> {
     let mut probes = Vec::new();
     for one in enclosures {
         for (port, address) in [
             ("data", &one.shard_address),
             ("metadata", &one.meta_address),
+            ("admin", &one.admin_address),
         ] {
-            if !address.is_empty() {
+            if !address.is_empty() && (port != "admin" || admin && has_any(one)) {
                 probes.push(probe(one.id.get(), port, address.clone()));
             }
         }
@@ -56,7 +71,7 @@ async fn probe(enclosure: u32, port: &'static str, address: String) -> Option<Un
 
 /// Connects and waits for one byte: the kernel or a proxy accepts connections also for a process
 /// that is stuck. An HTTP/1 server answers the request, and an HTTP/2 server sends its settings.
-async fn exchange(address: &str) -> Result<(), String> {
+pub(crate) async fn exchange(address: &str) -> Result<(), String> {
     let answered = async {
         let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
         let mut stream = connected.map_err(|_| io::Error::other("the connection timed out"))??;

@@ -29,10 +29,25 @@ fn placed(used: u64, machine: impl Fn(u32) -> u32) -> Facts {
             }),
             reclaimable: MIB,
             backups: 0,
+            folder: Some(format!("/mnt/{id}")),
         };
         inspection.drives.insert(drive, local);
     }
     facts
+}
+
+#[test]
+fn hosts_and_folders_are_listed_where_they_were_reported() {
+    let mut facts = placed(MIB, |id| id);
+    let hosts = &mut facts.inspection.hosts;
+    hosts.insert(EnclosureId::new(1), "jbof-1".to_owned());
+    facts.inspection.drives.remove(&drive(2).id);
+    let enclosures = build(&facts, &[]).enclosures;
+    let hosts = [0, 1].map(|index| enclosures[index].host.as_deref());
+    assert_eq!(hosts, [Some("jbof-1"), None]);
+    let drives = crate::admin::status::drives::list(&facts, &[]);
+    let folders = [0, 1].map(|index| drives[index].folder.as_deref());
+    assert_eq!(folders, [Some("/mnt/1"), None]);
 }
 
 #[test]

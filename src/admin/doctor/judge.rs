@@ -1,0 +1,252 @@
+//! Turns the reports of processes into findings. Every function here is pure.
+
+mod hosts;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use enfilade_placement::{Drive, DriveState};
+
+pub(crate) use self::hosts::{devices, host};
+use crate::admin::model::LocalReport;
+use crate::admin::model::doctor::Severity::{Failure, Warning};
+use crate::admin::model::doctor::{Diagnosis, Examination, Finding, Severity};
+use crate::admin::status::duration;
+
+/// A clock that is this far from the median is not synchronized.
+const SKEW_WARNING_MS: u64 = 2_000;
+
+/// Two clocks that are this far from the median can be a minute apart, which stops lifecycle rules.
+const SKEW_FAILURE_MS: u64 = 30_000;
+
+/// The remedy for any problem with a clock.
+pub(crate) const CLOCK_ADVICE: &str = "run a time service such as chrony or systemd-timesyncd on \
+    every host, with the same servers; lifecycle rules stop at a difference of 1 minute, and S3 \
+    signatures fail at 15";
+
+/// The outcome of asking one process for its report.
+#[derive(Debug, Clone)]
+pub(crate) struct Observation {
+    /// `None` for the responding process, unless it is that of an enclosure with its own ports.
+    pub(crate) enclosure: Option<u32>,
+    /// Whether the enclosure is out or in maintenance, and so may be stopped.
+    pub(crate) excused: bool,
+    pub(crate) clock: Option<ClockOffset>,
+    /// The report, or the address and the reason why there is none.
+    pub(crate) report: Result<LocalReport, String>,
+}
+
+impl Observation {
+    fn name(&self) -> String {
+        let name = self.enclosure.map(|id| format!("enclosure {id}"));
+        let name = name.unwrap_or_else(|| "the responding process".to_owned());
+        match self.report.as_ref().ok().and_then(|one| one.host.as_ref()) {
+            Some(host) => format!("{name} ({host})"),
+            None => name,
+        }
+    }
+}
+
+/// The lead of a clock over that of the responding process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct ClockOffset {
+    ahead_ms: i64,
+    /// The largest possible error: half of the time that the messages spent in transit.
+    error_ms: u64,
+}
+
+impl ClockOffset {
+    /// Computes the offset from the local times at which the request left and the report arrived.
+    pub(crate) fn measure(sent_ms: u64, peer: &Examination, arrived_ms: u64) -> Self {
+        let most = peer.received_ms.wrapping_sub(sent_ms).cast_signed();
+        let least = peer.replied_ms.wrapping_sub(arrived_ms).cast_signed();
+        Self {
+            ahead_ms: most.midpoint(least),
+            error_ms: most.abs_diff(least).div_ceil(2),
+        }
+    }
+}
+
+/// Collects findings, and merges those that differ only in their subjects.
+#[derive(Debug, Default)]
+pub(crate) struct Findings(BTreeMap<(Severity, String, String, String), Vec<String>>);
+
+impl Findings {
+    /// Records that `subject` has a problem.
+    pub(crate) fn add(
+        &mut self,
+        (severity, check): (Severity, &str),
+        subject: &str,
+        problem: impl Into<String>,
+        advice: impl Into<String>,
+    ) {
+        let key = (severity, check.to_owned(), problem.into(), advice.into());
+        self.0.entry(key).or_default().push(subject.to_owned());
+    }
+
+    /// The findings, failures first.
+    pub(crate) fn finish(self) -> Vec<Finding> {
+        let finding = |((severity, check, problem, advice), subjects)| Finding {
+            severity,
+            check,
+            problem,
+            subjects,
+            advice,
+        };
+        self.0.into_iter().map(finding).collect()
+    }
+}
+
+/// Judges a cluster by the reports of its processes and the recorded states of its drives.
+pub(crate) fn cluster<'a>(
+    observations: &[Observation],
+    drives: impl IntoIterator<Item = &'a Drive>,
+) -> Diagnosis {
+    let (mut findings, mut examined) = (Findings::default(), Vec::new());
+    let mut machines: BTreeMap<String, Vec<_>> = BTreeMap::new();
+    for one in observations {
+        let Some((report, examination)) = node(&mut findings, one) else {
+            continue;
+        };
+        host(&mut findings, &one.name(), &examination.host);
+        examined.push(one.name());
+        // A process that cannot identify its machine is assumed to have it to itself.
+        let machine = Some(report.machine.clone()).filter(|id| !id.is_empty());
+        let machine = machine.unwrap_or_else(|| one.name());
+        let sharing = machines.entry(machine).or_default();
+        sharing.push((one.name(), &examination.host, report.enclosures.len()));
+    }
+    for sharing in machines.values() {
+        let hosts = sharing.iter().map(|(name, host, _)| (name.as_str(), *host));
+        devices(&mut findings, hosts);
+        let count: usize = sharing.iter().map(|(_, _, enclosures)| enclosures).sum();
+        for (name, ..) in sharing.iter().filter(|one| count > 1 && one.2 > 0) {
+            let problem = format!("{count} enclosures run on one machine, and fail together");
+            let advice = "in production, run each enclosure on its own machine";
+            findings.add((Warning, "devices"), name, problem, advice);
+        }
+    }
+    lost_drives(&mut findings, drives);
+    ports(&mut findings, observations);
+    clocks(&mut findings, observations);
+    Diagnosis {
+        examined,
+        findings: findings.finish(),
+        ..Diagnosis::default()
+    }
+}
+
+/// Judges whether a process responds and is part of the cluster. Returns its examination, if any.
+fn node<'a>(
+    findings: &mut Findings,
+    one: &'a Observation,
+) -> Option<(&'a LocalReport, &'a Examination)> {
+    let name = one.name();
+    let report = match &one.report {
+        Ok(report) => report,
+        Err(error) => {
+            let severity = if one.excused { Warning } else { Failure };
+            let problem = format!("the node sent no report from {error}");
+            let advice = "run `enfilade doctor` on that host; start its node, or open its admin \
+                          port to the other enclosures";
+            findings.add((severity, "nodes"), &name, problem, advice);
+            return None;
+        }
+    };
+    let Some(examination) = &report.examination else {
+        let problem = "the node runs an older release, so only its ports were checked";
+        findings.add((Warning, "nodes"), &name, problem, "upgrade the node");
+        return None;
+    };
+    if !examination.quorum {
+        let problem = "the process cannot reach a quorum of the metadata replicas";
+        let advice = "start the nodes that hold metadata replicas, and open their metadata ports";
+        findings.add((Failure, "nodes"), &name, problem, advice);
+    }
+    Some((report, examination))
+}
+
+/// Reports the drives that no node serves, and that no report therefore includes.
+fn lost_drives<'a>(findings: &mut Findings, drives: impl IntoIterator<Item = &'a Drive>) {
+    let is_lost = |drive: &&Drive| matches!(drive.state, DriveState::Gone | DriveState::Foreign);
+    for drive in drives.into_iter().filter(is_lost) {
+        let subject = format!("drive {} of enclosure {}", drive.id, drive.enclosure);
+        let problem = "the node does not find the drive in its folder";
+        let advice = "see `enfilade drive list` for the cause; mount the drive again, or use \
+                      `enfilade drive replace`";
+        findings.add((Failure, "devices"), &subject, problem, advice);
+    }
+}
+
+/// Judges the probes of every process against every enclosure.
+fn ports(findings: &mut Findings, observations: &[Observation]) {
+    let reports = observations.iter();
+    let reports: Vec<_> = reports
+        .filter_map(|one| Some((one, one.report.as_ref().ok()?)))
+        .collect();
+    let live: BTreeSet<u32> = reports.iter().filter_map(|one| one.0.enclosure).collect();
+    let excused = observations.iter().filter(|one| one.excused);
+    let excused: BTreeSet<u32> = excused.filter_map(|one| one.enclosure).collect();
+    for (from, report) in &reports {
+        // The ports of a silent node are covered by the finding about that node.
+        let failed = report.unreachable.iter();
+        let failed: Vec<_> = failed.filter(|one| live.contains(&one.enclosure)).collect();
+        let missed: BTreeSet<u32> = failed.iter().map(|one| one.enclosure).collect();
+        let others: Vec<_> = (live.iter().filter(|id| Some(**id) != from.enclosure)).collect();
+        if others.len() > 2 && others.iter().all(|id| missed.contains(id)) {
+            let kinds: BTreeSet<&str> = failed.iter().map(|one| one.port.as_str()).collect();
+            let kinds = Vec::from_iter(kinds).join(", ");
+            let problem = format!("connections to every other enclosure fail (ports: {kinds})");
+            let advice = "allow these ports in the firewalls of all hosts, outgoing and \
+                          incoming, and check the routes of the hosts listed";
+            findings.add((Failure, "ports"), &from.name(), problem, advice);
+            continue;
+        }
+        for one in failed {
+            let (id, port) = (one.enclosure, &one.port);
+            let severity = if excused.contains(&id) {
+                Warning
+            } else {
+                Failure
+            };
+            let problem = format!(
+                "cannot connect to the {port} port of enclosure {id} at {}: {}",
+                one.address, one.error
+            );
+            let advice = format!(
+                "allow TCP from the hosts listed to {}, and check that `listen` and `advertise` \
+                 of enclosure {id} name an address that they can reach",
+                one.address
+            );
+            findings.add((severity, "ports"), &from.name(), problem, advice);
+        }
+    }
+}
+
+/// Compares each clock with the median, so that the result does not depend on the process asked.
+fn clocks(findings: &mut Findings, observations: &[Observation]) {
+    let mut offsets: Vec<_> = observations.iter().filter_map(|one| one.clock).collect();
+    offsets.sort_by_key(|offset| offset.ahead_ms);
+    let Some(median) = offsets.get(offsets.len() / 2) else {
+        return;
+    };
+    for one in observations {
+        let Some(offset) = one.clock else { continue };
+        let skew_ms = offset.ahead_ms.abs_diff(median.ahead_ms);
+        let severity = match skew_ms.saturating_sub(offset.error_ms.saturating_add(median.error_ms))
+        {
+            SKEW_FAILURE_MS.. => Failure,
+            SKEW_WARNING_MS.. => Warning,
+            _ => continue,
+        };
+        let side = match offset.ahead_ms > median.ahead_ms {
+            true => "ahead of",
+            false => "behind",
+        };
+        let skew = duration(skew_ms.saturating_add(500) / 1000);
+        let problem = format!("the clock is {skew} {side} the cluster's median");
+        findings.add((severity, "clocks"), &one.name(), problem, CLOCK_ADVICE);
+    }
+}
+
+#[cfg(test)]
+mod tests;
