@@ -41,15 +41,17 @@ export async function confirmDryRun({ change, job, warnings = [], apply }) {
     patch(result, report(job, isCounting()));
   };
   poll({ notices, signal: closed.signal }, load, 1);
-  const applied = await confirmDialog({
+  let applied = Promise.resolve(false);
+  await confirmDialog({
     title: "Dry run",
     body: [h("p", null, change), warnings.map((text) => banner("warn", text)), notices, result],
     submit: "Apply",
-    action: apply,
+    action: () => (applied = apply().then(() => true)),
   });
   closed.abort();
   // The job may have ended meanwhile, and it changes nothing if it runs on.
   if (isCounting()) post(path`/jobs/${job.id}/cancel`).catch(() => null);
+  // Closing the dialog does not withdraw a request that was sent, so its outcome decides.
   return applied;
 }
 

@@ -216,7 +216,7 @@ async function previewChange(context, change, scope, effect) {
   const text = [h("strong", null, literal(scopeName(scope))), effect];
   const apply = () => post(RULES, { change });
   if (!(await confirmDryRun({ change: text, job, warnings, apply }))) throw notApplied();
-  toast("Applied the change. Data moves in the background.");
+  toast("Saved. Data moves in the background.");
   await context.refresh();
 }
 

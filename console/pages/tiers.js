@@ -138,6 +138,7 @@ function fields(tier) {
     { name: "endpoint", label: "Endpoint", value: tier?.endpoint ?? "", placeholder: "Default" },
     { name: "region", label: "Region", value: tier?.region ?? "", placeholder: "Default" },
     { name: "source", label: "Credentials", type: "select", options: sources },
+    { name: "ca", label: "CA certificates (PEM)", type: "textarea", attributes: { rows: 1 } },
     { name: "access", label: "Access key", hint: "For Azure, the storage account." },
     {
       name: "secret",
@@ -146,7 +147,6 @@ function fields(tier) {
       hint: "For Google, the JSON key of a service account, without an access key.",
       attributes: { autocomplete: "new-password" },
     },
-    { name: "ca", label: "CA certificates (PEM)", type: "textarea", attributes: { rows: 2 } },
   ];
 }
 

@@ -3,6 +3,7 @@
 import { csrfHeaders } from "../lib/api.js";
 import { h, patch } from "../lib/dom.js";
 import { bytes, count, message, plural } from "../lib/format.js";
+import { toastError } from "../lib/toast.js";
 import { badge, button, card, progress } from "../lib/ui.js";
 import { literal, rowButton } from "./common.js";
 import { upload } from "./transfer.js";
@@ -33,6 +34,8 @@ let nextId = 0;
 let running = 0;
 let stored = 0;
 let timer = 0;
+/** @type {AbortSignal | undefined} Aborted while no page shows the queue. */
+let watched;
 
 addEventListener("beforeunload", (event) => running > 0 && event.preventDefault());
 
@@ -57,6 +60,7 @@ export function enqueue(bucket, prefix, files) {
  */
 export function uploadPanel(signal, onIdle) {
   const panel = h("div", { class: "slot" });
+  watched = signal;
   advance();
   let reported = stored;
   const draw = () => {
@@ -70,11 +74,16 @@ export function uploadPanel(signal, onIdle) {
   return panel;
 }
 
-/** Starts waiting uploads. One user's uploads never continue, or show, in another's session. */
-function advance() {
+/** One user's uploads never continue, or show, in another's session. */
+function checkOwner() {
   const token = csrfHeaders()["x-enfilade-csrf"];
   if (owner !== token) clear();
   owner = token;
+}
+
+/** Starts waiting uploads. */
+function advance() {
+  checkOwner();
   for (const item of items) {
     if (running >= FILES_AT_ONCE) break;
     if (item.state === "waiting") run(item);
@@ -90,6 +99,7 @@ async function run(item) {
   item.stop = new AbortController();
   /** @param {number} sent */
   const onProgress = (sent) => {
+    checkOwner();
     item.sent = sent;
     changed();
   };
@@ -107,6 +117,9 @@ async function run(item) {
   }
   running--;
   advance();
+  if (running === 0 && items.size > 0 && watched?.aborted) {
+    toastError(`${plural(items.size, "upload")} did not finish: open a bucket to see why`);
+  }
 }
 
 function changed() {

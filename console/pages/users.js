@@ -32,7 +32,7 @@ export function render(page) {
   page.root.append(
     pageHeader(
       "Users and keys",
-      "A user can do only what its policies, and those of its groups, allow.",
+      "A user has its own policies and those of its groups.",
       button("Add user", () => addUser(reload), { kind: "primary", icon: "plus", disabled }),
     ),
     card({ title: "Users", flush: true }, users.element),

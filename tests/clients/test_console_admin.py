@@ -97,6 +97,25 @@ def test_a_rule_is_stored_only_after_its_dry_run(console, server, s3, bucket, tm
     expect(console.rows("Copies")).to_contain_text(["local", "NAS"])
 
 
+def test_an_s3_tier_is_added_with_keys_edited_and_removed(console, server, tmp_path):
+    with cluster.start(tmp_path, "--drives", "1", "--drive-capacity", "256MiB") as remote:
+        remote.client("s3").create_bucket(Bucket="archive")
+        console.login()
+        page = console.open("#/tiers")
+        console.button("Add tier").click()
+        place = {"Name": "COLD", "URL": "s3://archive", "Endpoint": remote.url()}
+        keys = {"Access key": remote.user, "Secret key": remote.password}
+        console.submit("Check and save", place | keys)
+        console.button("Edit tier COLD").click()
+        console.submit("Check and save", {"Region": "us-east-1"})
+        expect(page.get_by_role("dialog")).to_have_count(0)
+        tier = shown(server, "tier", "show", "COLD")
+        assert (tier["state"], tier["credentials"], tier["region"]) == ("up", "stored", "us-east-1")
+        console.button("Remove tier COLD").click()
+        console.submit("Remove")
+        expect(console.rows("Tiers").filter(has_text="COLD")).to_have_count(0)
+
+
 def test_a_user_gets_keys_and_policies_and_is_disabled(console, server):
     console.login()
     console.open("#/users")

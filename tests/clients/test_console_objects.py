@@ -88,6 +88,62 @@ def test_small_and_large_files_are_uploaded_and_downloaded(console, s3, bucket, 
     assert s3.head_object(Bucket=bucket, Key="in/note.txt")["ContentType"] == "text/plain"
 
 
+def test_a_folder_and_dropped_files_are_uploaded_into_a_new_folder(console, s3, bucket, tmp_path):
+    (tmp_path / "tree/deep").mkdir(parents=True)
+    (tmp_path / "tree/deep/leaf").write_text("leaf")
+    console.login()
+    page = console.open("#/buckets")
+    console.button("Open by name").click()
+    console.submit("Open", {"Bucket": bucket})
+    console.button("New folder").click()
+    console.submit("Open folder", {"Name": "new"})
+    expect(page.get_by_role("heading", level=1)).to_have_text("new/")
+    with page.expect_file_chooser() as chooser:
+        console.button("Upload folder").click()
+    chooser.value.set_files(tmp_path / "tree")
+    dropped = page.evaluate_handle("new DataTransfer()")
+    dropped.evaluate("data => data.items.add(new File(['text'], 'dropped'))")
+    page.get_by_label("Search by prefix").dispatch_event("drop", {"dataTransfer": dropped})
+    expect(console.rows("Objects")).to_have_count(2)
+    assert keys_of(s3, bucket) == ["new/dropped", "new/tree/deep/leaf"]
+
+
+def test_an_upload_that_fails_on_another_page_is_reported_and_can_be_retried(console, s3, bucket):
+    page = browse(console, bucket)
+    held = []
+    page.route(re.compile("key=note"), lambda route: held.append(route), times=2)
+    upload(console, [text_file("note", b"text")])
+    console.link("Policies").click()
+    expect(page.get_by_role("heading", level=1)).to_have_text("Policies")
+    for status in (404, 507):
+        # Playwright runs route handlers only during one of its own calls.
+        cluster.wait_for(lambda: page.title() and held)
+        held.pop().fulfill(status=status, json={"error": "the drives are full"})
+    expect(page.get_by_role("alert")).to_contain_text("1 upload did not finish")
+    page.go_back()
+    expect(page.get_by_role("region", name="Uploads")).to_contain_text("The drives are full")
+    console.button("Retry note").click()
+    expect(console.rows("Objects")).to_have_count(1)
+    assert read(s3, bucket, "note") == b"text"
+
+
+def test_long_listings_of_objects_and_versions_have_pages(console, s3, bucket):
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    for key in [f"a+ {number:03}" for number in range(101)] + ["a+ 099"] * 20:
+        s3.put_object(Bucket=bucket, Key=key, Body=b"x")
+    page = browse(console, bucket)
+    console.button("Next").click()
+    expect(console.rows("Objects")).to_have_text([re.compile("a\\+ 100")])
+    page.get_by_label("Show versions").check()
+    expect(console.rows("Objects")).to_have_count(100)
+    console.button("Next").click()
+    expect(console.rows("Objects")).to_have_count(21)
+    console.link("a+ 099").first.click()
+    expect(console.rows("Versions")).to_have_count(20)
+    console.button("Next").click()
+    expect(console.rows("Versions")).to_have_count(1)
+
+
 def test_an_upload_replaces_an_object_only_after_asking(console, s3, bucket):
     s3.put_object(Bucket=bucket, Key="note", Body=b"old")
     page = browse(console, bucket)
@@ -251,6 +307,8 @@ def test_a_folder_is_deleted_by_keyboard_after_confirmation(console, s3, bucket)
     page = browse(console, bucket)
     page.get_by_label("Select logs/").press("Space")
     console.screenshot("objects")
+    page.emulate_media(color_scheme="dark")
+    console.screenshot("objects-dark")
     console.button("Delete 1").press("Enter")
     expect(page.get_by_role("dialog")).to_contain_text("permanently")
     page.keyboard.press("Escape")
