@@ -1,20 +1,31 @@
 // The pages of the console, and the navigation that leads to them.
 
+import * as chains from "../cluster/chains.js";
+import * as growth from "../cluster/growth.js";
+import * as jobs from "../cluster/jobs.js";
+import * as overview from "../cluster/overview.js";
+import * as buckets from "../pages/buckets.js";
+import * as object from "../pages/object.js";
+import * as objects from "../pages/objects.js";
+import * as policies from "../pages/policies.js";
+import * as tiers from "../pages/tiers.js";
+import * as users from "../pages/users.js";
+
 /** @import { IconName } from "../lib/icons.js" */
 /** @import { Route } from "../lib/router.js" */
 
 /** @type {Route[]} */
 export const ROUTES = [
-  { path: "/overview", title: "Overview", load: () => import("../cluster/overview.js") },
-  { path: "/chains", title: "Chain map", load: () => import("../cluster/chains.js") },
-  { path: "/growth", title: "Growth and drain", load: () => import("../cluster/growth.js") },
-  { path: "/jobs", title: "Jobs and repairs", load: () => import("../cluster/jobs.js") },
-  { path: "/buckets", title: "Buckets", load: () => import("../pages/buckets.js") },
-  { path: "/objects", title: "Objects", load: () => import("../pages/objects.js") },
-  { path: "/object", title: "Object", load: () => import("../pages/object.js") },
-  { path: "/tiers", title: "Tiers and rules", load: () => import("../pages/tiers.js") },
-  { path: "/users", title: "Users and keys", load: () => import("../pages/users.js") },
-  { path: "/policies", title: "Policies", load: () => import("../pages/policies.js") },
+  { path: "/overview", title: "Overview", render: overview.render },
+  { path: "/chains", title: "Chain map", render: chains.render },
+  { path: "/growth", title: "Growth and drain", render: growth.render },
+  { path: "/jobs", title: "Jobs and repairs", render: jobs.render },
+  { path: "/buckets", title: "Buckets", render: buckets.render },
+  { path: "/objects", title: "Objects", render: objects.render },
+  { path: "/object", title: "Object", render: object.render },
+  { path: "/tiers", title: "Tiers and rules", render: tiers.render },
+  { path: "/users", title: "Users and keys", render: users.render },
+  { path: "/policies", title: "Policies", render: policies.render },
 ];
 
 /**

@@ -35,7 +35,7 @@ export function drain(subjects, context) {
     const change = {
       request,
       title: `Drain ${names}`,
-      effect: "A drain moves all shards to other drives, with full redundancy throughout.",
+      effect: "A drain moves all shards to other drives, and does not reduce redundancy.",
       submit: "Start drain",
       apply: () => post("/moves/drain", request),
     };

@@ -18,6 +18,7 @@ import { confirmPlan } from "./plan.js";
  * @param {Context} context
  */
 export async function addEnclosure(status, { signal, refresh }) {
+  let conclude = () => {};
   /** @param {Record<string, string>} values */
   const onSubmit = async (values) => {
     const request = parse(values);
@@ -27,13 +28,15 @@ export async function addEnclosure(status, { signal, refresh }) {
       title: `Add an enclosure with ${plural(request.drives, "drive")} to chain ${request.chain}`,
       effect: "The enclosure takes new writes at once, and receives its share of the data later.",
       submit: "Add enclosure",
-      apply: () => apply(request, after),
+      apply: async () => (conclude = await apply(request, after)),
     };
     // Cancelling the plan returns to the form.
     return confirmPlan({ kind: "add", ...change }, signal);
   };
   const form = { title: "Add an enclosure", fields: fields(status), submit: "Show plan" };
-  if (await formDialog({ ...form, onSubmit })) await refresh();
+  if (!(await formDialog({ ...form, onSubmit })) || signal.aborted) return;
+  conclude();
+  await refresh();
 }
 
 /**
@@ -81,20 +84,21 @@ function parse({ drives, capacity = "", chain }) {
 }
 
 /**
- * Shows the command for the new host. A cluster of `enfilade up` issues no join tokens, and
- * creates the enclosure itself.
+ * Obtains a join token. A cluster of `enfilade up` issues none, and creates the enclosure itself.
  * @param {Addition} addition
  * @param {number | undefined} after The tail of the chain.
+ * @returns {Promise<() => void>} Shows the outcome.
  */
 async function apply({ drives, chain }, after) {
   try {
-    showCommand(await post("/token/join"), chain, after);
+    const invitation = await post("/token/join");
+    return () => showCommand(invitation, chain, after);
   } catch (refusal) {
     if (!(refusal instanceof ApiError && refusal.status === 409)) throw refusal;
     const added = await post("/enclosures", { drives, chain }).catch((error) => {
       throw error instanceof ApiError && error.status === 501 ? refusal : error;
     });
-    toast(`Added enclosure ${added.id}.`);
+    return () => toast(`Added enclosure ${added.id}.`);
   }
 }
 
@@ -107,8 +111,8 @@ function showCommand({ token, expires_ms }, chain, after) {
   const place = `--chain ${chain}${after === undefined ? "" : ` --after ${after}`}`;
   dialog(
     { title: "Join the enclosure", wide: true },
-    h("p", null, "Run this command on the new enclosure, with the pattern of its drives:"),
-    copyable(`sudo enfilade join ${token} --drives '/mnt/nvme*' ${place}`, "command"),
+    h("p", null, "Run this command as root on the new enclosure, with the pattern of its drives:"),
+    copyable(`enfilade join ${token} --drives '/mnt/nvme*' ${place}`, "command"),
     banner("warn", `Keep the token secret: it admits hosts until ${time(expires_ms)}.`),
     h("p", { class: "muted" }, "The enclosure appears on the chain map once it has joined."),
   );

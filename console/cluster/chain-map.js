@@ -3,7 +3,7 @@
 import { h } from "../lib/dom.js";
 import { bytes, percent, plural } from "../lib/format.js";
 import { badge } from "../lib/ui.js";
-import { fillOf, stateBadge, toneOf } from "./model.js";
+import { driveTone, fillOf, stateBadge, toneOf } from "./model.js";
 
 /** @import { Chain, Drive, Enclosure } from "./model.js" */
 
@@ -97,7 +97,7 @@ function activity({ state, maintenance_seconds }, draining) {
  * @param {MapView} view
  */
 function bay(drive, draining, view) {
-  const tone = draining && drive.state === "healthy" ? "info" : toneOf(drive.state);
+  const tone = draining && drive.state === "healthy" ? "info" : driveTone(drive);
   const fill = fillOf(drive.space);
   const label = [
     `Enclosure ${drive.enclosure}, slot ${drive.slot}: ${drive.state}`,
@@ -135,7 +135,7 @@ export function legend() {
   const entries = [
     ["good", "45%", "Healthy; the level shows the fill"],
     ["info", "30%", "Draining"],
-    ["warn", "90%", "Slow, full or returned"],
+    ["warn", "90%", "Slow, returned, or 90% full"],
     ["bad", "0%", "Failing or missing"],
     ["neutral", "0%", "Replaced"],
   ];

@@ -9,7 +9,7 @@ import { href } from "../lib/router.js";
 import { badge, card, empty, loading, pageHeader } from "../lib/ui.js";
 import { chainSection, neighbour } from "./chain-map.js";
 import { driveDetails, enclosureDetails, summary } from "./details.js";
-import { complete } from "./model.js";
+import { complete, driveTone } from "./model.js";
 
 /** @import { Page } from "../lib/router.js" */
 /** @import { Drive, Enclosure, Moves, Status } from "./model.js" */
@@ -84,7 +84,7 @@ class ChainsPage {
   /** @param {Enclosure} enclosure */
   matches({ id, state, host, admin }) {
     const drives = this.drives.get(id) ?? [];
-    const sound = drives.every((drive) => ["healthy", "replaced"].includes(drive.state));
+    const sound = drives.every((drive) => ["good", "neutral"].includes(driveTone(drive)));
     if (this.onlyProblems && state === "up" && sound) return false;
     if (/^\d{1,4}$/.test(this.search)) return id === Number(this.search);
     const named = (host ?? admin).toLowerCase().includes(this.search);
@@ -137,11 +137,16 @@ class ChainsPage {
     this.tabStop = item?.dataset.key ?? "";
   }
 
-  /** @param {string} id */
+  /**
+   * Changes the selection without redrawing the map, which may have thousands of bays.
+   * @param {string} id
+   */
   select(id) {
+    this.itemOf(this.selected)?.removeAttribute("aria-current");
+    this.itemOf(id)?.setAttribute("aria-current", "true");
     this.selected = id;
     history.replaceState(null, "", href(["chains"], { select: id }));
-    this.draw();
+    if (this.status) patch(this.panel, this.details(this.status));
   }
 
   deselect() {

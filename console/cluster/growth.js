@@ -10,7 +10,7 @@ import { badge, button, card, empty, pageHeader, progress } from "../lib/ui.js";
 import * as actions from "./actions.js";
 import { addEnclosure } from "./add.js";
 import { complete, fillOf, fillTone, nameOf, stateBadge } from "./model.js";
-import { movement } from "./repairs.js";
+import { movementCard } from "./repairs.js";
 
 /** @import { Page } from "../lib/router.js" */
 /** @import { Column } from "../lib/table.js" */
@@ -50,7 +50,7 @@ export function render(page) {
     patch(
       top,
       pageHeader(TITLE, DESCRIPTION, button("Plan growth", add, { kind: "primary", icon: "plus" })),
-      card({ title: "Data movement" }, movement(moves, status)),
+      movementCard(moves, status, context.refresh),
       moves.drains.length > 0 && drains(moves.drains, context),
     );
     const draining = new Set(moves.drains.map((drain) => drain.enclosure));

@@ -9,7 +9,7 @@ import { href } from "../lib/router.js";
 import { table } from "../lib/table.js";
 import { badge, banner, button, card, empty, facts, pageHeader, progress } from "../lib/ui.js";
 import { complete, shortId, stateBadge } from "./model.js";
-import { movement, volumes } from "./repairs.js";
+import { movementCard, volumes } from "./repairs.js";
 
 /** @import { Page } from "../lib/router.js" */
 /** @import { Column } from "../lib/table.js" */
@@ -80,10 +80,9 @@ export function render(page) {
       get("/status", page.signal).then(complete),
       get("/moves", page.signal),
     ]);
-    const actions = pauseButton(moves.paused, refreshMoves);
     patch(
       summary,
-      card({ title: "Data movement", actions }, movement(moves, status)),
+      movementCard(moves, status, refreshMoves),
       card({ title: "Volumes" }, volumes(status)),
     );
     moveTable.set(moves.under_way);
@@ -98,16 +97,6 @@ export function render(page) {
 /** @param {string} id */
 function driveLink(id) {
   return h("a", { class: "mono", href: href(["chains"], { select: id }), title: id }, shortId(id));
-}
-
-/**
- * @param {boolean} paused
- * @param {() => Promise<void>} refresh
- */
-function pauseButton(paused, refresh) {
-  const toggle = () => post(paused ? "/moves/resume" : "/moves/pause").then(refresh);
-  const label = paused ? "Resume moves" : "Pause moves";
-  return button(label, toggle, { small: true, disabled: readOnly() });
 }
 
 /** @param {Job} job */

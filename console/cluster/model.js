@@ -8,7 +8,7 @@ import { badge } from "../lib/ui.js";
 /**
  * @typedef {{used: number, free: number, usable: number, reclaimable: number}} Space
  * @typedef {{id: number, closed: boolean, enclosures: number[]}} Chain
- * @typedef {{nines: number, limited_by: string[]}} Durability
+ * @typedef {{nines: number}} Durability
  * @typedef {{drive: string | null, enclosure: number | null, shards: number}} Drain
  * @typedef {{drive: string, enclosure?: never} | {enclosure: number, drive?: never}} Subject
  */
@@ -30,14 +30,12 @@ import { badge } from "../lib/ui.js";
  * @property {{shards: number, shard_bytes: number, ranges: number}} missing
  * @property {Durability} durability
  * @property {Space | null} space
- * @property {{age_seconds: number | null} | null} backups
  */
 
 /**
  * @typedef {object} Enclosure
  * @property {number} id
  * @property {number} chain
- * @property {number} position
  * @property {string} state
  * @property {string | null} [host]
  * @property {number} drives
@@ -144,9 +142,17 @@ export function fillTone(fill) {
   return fill >= 0.9 ? "bad" : fill >= 0.8 ? "warn" : "info";
 }
 
+/**
+ * The tone of a drive's state, or a warning if it is healthy but too full for new volumes.
+ * @param {Drive} drive
+ */
+export function driveTone({ state, space }) {
+  return state === "healthy" && fillTone(fillOf(space)) === "bad" ? "warn" : toneOf(state);
+}
+
 /** @param {Durability} durability */
 export function nines({ nines }) {
-  return `${(Math.floor(nines * 10) / 10).toFixed(1)} nines`;
+  return `${nines.toFixed(2)} nines`;
 }
 
 /** @param {string} id */

@@ -5,7 +5,7 @@ import { h, patch } from "../lib/dom.js";
 import { bytes, capitalized, count, percent, plural, rate } from "../lib/format.js";
 import { poll } from "../lib/poll.js";
 import { href } from "../lib/router.js";
-import { badge, banner, card, loading, pageHeader, progress } from "../lib/ui.js";
+import { badge, banner, card, loading, pageHeader, progress, prose } from "../lib/ui.js";
 import { chart } from "./chart.js";
 import { fillOf, fillTone, nines } from "./model.js";
 import { movement, volumes } from "./repairs.js";
@@ -96,7 +96,7 @@ function header({ healthy, metadata, cluster, profile }) {
 function findings({ reasons, warnings }) {
   /** @param {string[]} texts */
   const list = (texts) =>
-    h("ul", { class: "findings" }, texts.map((text) => h("li", null, capitalized(text))));
+    h("ul", { class: "findings" }, texts.map((text) => h("li", null, prose(capitalized(text)))));
   const summary = h("summary", null, plural(warnings.length, "warning"));
   return [
     reasons.length > 0 && h("div", { key: "reasons" }, banner("bad", list(reasons))),
@@ -115,7 +115,7 @@ function statistics(status) {
     "div",
     { class: "statistics", key: "statistics" },
     statistic(
-      "Space for objects",
+      "Free for objects",
       bytes(space?.usable),
       `${bytes(space?.used)} used with parity (${percent(fill)})`,
       progress(fill, "Fill of the cluster", fillTone(fill)),
@@ -128,7 +128,7 @@ function statistics(status) {
     statistic(
       "Drive losses tolerated",
       [left.m, h("span", null, ` of ${tolerance.m}`)],
-      `Metadata replicas: ${left.f} of ${tolerance.f}`,
+      `Metadata replica losses: ${left.f} of ${tolerance.f}`,
     ),
     statistic("Durability", nines(status.durability), "Estimated for one year"),
   );

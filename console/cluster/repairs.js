@@ -1,13 +1,27 @@
 // The progress of repairs and other shard moves, and the state of the volumes.
 
+import { post, readOnly } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { bytes, capitalized, count, duration, percent, plural, rate } from "../lib/format.js";
-import { badge, banner, progress } from "../lib/ui.js";
+import { badge, banner, button, card, progress, prose } from "../lib/ui.js";
 
 /** @import { Moves, Status } from "./model.js" */
 
 /** @type {Record<string, string>} */
 const ACTIVITIES = { repair: "repairing", drain: "draining", spread: "spreading" };
+
+/**
+ * The progress of the moves, with the button that pauses them.
+ * @param {Moves} moves
+ * @param {Status} status
+ * @param {() => Promise<void>} refresh
+ */
+export function movementCard(moves, status, refresh) {
+  const toggle = () => post(moves.paused ? "/moves/resume" : "/moves/pause").then(refresh);
+  const label = moves.paused ? "Resume moves" : "Pause moves";
+  const actions = button(label, toggle, { small: true, disabled: readOnly() });
+  return card({ title: "Data movement", actions }, movement(moves, status));
+}
 
 /**
  * @param {Moves} moves
@@ -18,8 +32,9 @@ export function movement(moves, status) {
   const { unplaced, unreadable, waiting_for } = moves;
   return [
     active ? planProgress(moves) : idle(moves, status),
-    waiting_for.length > 0 && h("small", null, `Waiting for ${waiting_for.join(", ")}.`),
-    moves.paused && banner("warn", "Moves are paused. Repairs continue."),
+    moves.paused
+      ? banner("warn", "Moves are paused. Repairs continue.")
+      : waiting_for.length > 0 && h("small", null, prose(`Waiting for ${waiting_for.join(", ")}.`)),
     unplaced > 0 && banner("warn", `No drive has space for ${plural(unplaced, "shard")}.`),
     unreadable > 0 && banner("bad", `${plural(unreadable, "volume")} cannot be rebuilt.`),
   ];
@@ -31,7 +46,8 @@ function planProgress(moves) {
   const kinds = new Set(moves.under_way.map(({ reason }) => ACTIVITIES[reason] ?? "rebalancing"));
   const figures = [`${bytes(moves.moved_bytes)} of ${bytes(moves.plan_bytes)}`];
   if (moves.rate > 0 && !moves.paused) {
-    figures.push(rate(moves.rate), `about ${duration(moves.backlog_bytes / moves.rate)} left`);
+    const minutes = Math.ceil(moves.backlog_bytes / moves.rate / 60);
+    figures.push(rate(moves.rate), `about ${duration(Math.max(1, minutes) * 60)} left`);
   }
   return h(
     "div",
@@ -54,8 +70,8 @@ function planProgress(moves) {
 function idle(moves, { missing }) {
   const totals = [bytes(moves.moved_bytes_total), bytes(moves.rebuilt_bytes_total)];
   const waiting =
-    `Missing: ${plural(missing.shards, "shard")}. ` +
-    "The cluster waits for an absent drive to return before it rebuilds its shards.";
+    `Missing: ${plural(missing.shards, "shard")}. The cluster first waits for absent drives to ` +
+    "return. To rebuild now, select the drive or enclosure on the chain map.";
   return h(
     "div",
     { class: "meter" },

@@ -40,19 +40,20 @@ export function dialog({ title, wide }, ...children) {
 /**
  * Opens a dialog with a form. The dialog stays open if `onSubmit` throws or returns `false`.
  * @param {FormOptions & {title: string, wide?: boolean}} options
- * @returns {Promise<boolean>} Whether the form was submitted.
+ * @returns {Promise<boolean>} Whether the form was submitted, even if the user closed the dialog
+ *   while the submission was in progress.
  */
 export async function formDialog(options) {
-  let submitted = false;
+  let submitted = Promise.resolve(false);
   const opened = dialog(
     options,
     form({
       ...options,
       onCancel: () => opened.close(),
       onSubmit: async (values) => {
-        if ((await options.onSubmit(values)) === false) return;
-        submitted = true;
-        opened.close();
+        const outcome = (async () => (await options.onSubmit(values)) !== false)();
+        submitted = outcome.catch(() => false);
+        if (await outcome) opened.close();
       },
     }),
   );

@@ -1,6 +1,7 @@
 // Forms with labelled fields, a busy state and an error line.
 
 import { h, patch } from "./dom.js";
+import { toastError } from "./toast.js";
 import { button, errorBanner } from "./ui.js";
 
 /** @import { Attributes, Child } from "./dom.js" */
@@ -48,7 +49,9 @@ export function form({ intro, fields, submit, danger, disabled, onSubmit, onCanc
     try {
       await onSubmit(Object.fromEntries(values));
     } catch (error) {
-      patch(failure, errorBanner(error));
+      // The user may have closed the dialog of the form in the meantime.
+      if (failure.isConnected) patch(failure, errorBanner(error));
+      else toastError(error);
     } finally {
       send.removeAttribute("aria-busy");
     }

@@ -76,11 +76,6 @@ export function time(when) {
   return Number.isNaN(date.getTime()) ? NONE : date.toLocaleString("sv-SE");
 }
 
-/** @param {number} when Unix milliseconds. */
-export function ago(when) {
-  return `${duration((Date.now() - when) / 1000)} ago`;
-}
-
 /** @param {string} text */
 export function capitalized(text) {
   return text.charAt(0).toUpperCase() + text.slice(1);

@@ -19,7 +19,7 @@ import { empty, errorBanner } from "./ui.js";
  * @typedef {object} Route
  * @property {string} path For example `/buckets/:bucket`.
  * @property {string} title
- * @property {() => Promise<{render: (page: Page) => unknown}>} load
+ * @property {(page: Page) => unknown} render
  */
 
 /**
@@ -94,8 +94,7 @@ async function open(routes, segments, page) {
       if (part.startsWith(":")) page.params[part.slice(1)] = decodeURIComponent(segments[i] ?? "");
     });
     page.setTitle(route.title);
-    const module = await route.load();
-    if (!page.signal.aborted) await module.render(page);
+    await route.render(page);
     return;
   }
   page.setTitle("Page not found");

@@ -98,9 +98,17 @@ export function banner(tone, ...children) {
   return h("div", { class: `banner ${tone}`, role }, icon(name), h("div", null, ...children));
 }
 
+/**
+ * A message of the server, in which backquotes enclose commands.
+ * @param {string} text
+ */
+export function prose(text) {
+  return text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? h("code", null, part) : part));
+}
+
 /** @param {unknown} error */
 export function errorBanner(error) {
-  return banner("bad", message(error));
+  return banner("bad", prose(message(error)));
 }
 
 /**

@@ -6,10 +6,10 @@ import re
 import shutil
 import time
 
+import browser
 import pytest
 from playwright.sync_api import expect
 
-import browser
 import cluster
 
 MARKUP = "<img src=x onerror=alert(1)>"
@@ -116,6 +116,7 @@ def test_growth_and_drain_show_their_plan_first(console, server):
 def test_a_lost_drive_appears_on_the_map_and_is_rebuilt(console, server):
     console.login()
     page = console.open("#/chains")
+    cluster.wait_for(lambda: query(server, "status")["space"]["used"] >= 8 << 20)
     drive = max(query(server, "drive", "list"), key=lambda one: one["space"]["used"])
     lost = bay(page, drive["enclosure"], drive["slot"])
     lost.click()
@@ -137,13 +138,32 @@ def test_a_lost_drive_appears_on_the_map_and_is_rebuilt(console, server):
     volumes = page.get_by_role("region", name="Volumes")
     expect(volumes).to_contain_text(re.compile(r"Degraded0No redundancy0"), timeout=240_000)
 
+    console.open("#/chains", select=drive["id"])
+    button(page, "Remove").click()
+    button(page.get_by_role("dialog"), "Remove").click()
+    expect(lost).to_have_count(0)
+    assert drive["id"] not in [one["id"] for one in query(server, "drive", "list")]
+
+
+def test_maintenance_and_the_pause_of_moves_can_be_switched(console, server):
+    console.login()
+    page = console.open("#/chains", select=2)
+    button(page, "Maintenance").click()
+    button(page, "Start maintenance").click()
+    expect(page.locator(".plate", has_text="Enclosure 2")).to_contain_text("Maintenance")
+    button(page, "End maintenance").click()
+    expect(page.locator(".plate", has_text="Enclosure 2")).to_contain_text("Up")
+
+    console.open("#/jobs")
+    button(page, "Pause moves").click()
+    expect(page.get_by_text("Moves are paused")).to_be_visible()
+    assert query(server, "rebalance", "status")["paused"]
+    button(page, "Resume moves").click()
+    expect(page.get_by_text("Moves are paused")).to_have_count(0)
+
 
 def test_a_read_only_user_sees_plans_but_cannot_apply_them(console, server):
-    policy = server.folder / "observe.json"
-    statement = {"Effect": "Allow", "Action": "admin:Read", "Resource": "*"}
-    policy.write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
-    server.admin("policy", "add", "observe", str(policy))
-    page = console.login(*server.add_user("observer", "observe"))
+    page = console.login(*server.add_user("observer", "monitor"))
     expect(page.get_by_text("Read-only operator")).to_be_visible()
 
     console.open("#/chains", select=1)
@@ -238,6 +258,7 @@ def test_a_failed_refresh_keeps_the_map_and_marks_it_as_stale(console):
     stale = page.get_by_role("status").filter(has_text="Showing data from")
     expect(stale).to_contain_text("The root group has no leader")
     expect(page.locator("button.bay")).to_have_count(48)
+    expect(page.get_by_role("heading", level=1).get_by_text("Healthy")).to_be_hidden()
     console.screenshot("chain-map-stale")
     status["metadata"] = True
     expect(stale).to_have_count(0)
@@ -253,6 +274,8 @@ def test_growth_of_a_deployed_cluster_shows_the_join_command(console):
     command = "enfilade join enfj1_abc --drives '/mnt/nvme*' --chain 1 --after 1"
     expect(page.get_by_role("dialog")).to_contain_text(command)
     console.screenshot("growth-join")
+    page.keyboard.press("Escape")
+    expect(button(page, "Plan growth")).to_be_focused()
 
 
 def test_repairs_jobs_and_charts_show_progress(console):
@@ -278,7 +301,7 @@ def test_repairs_jobs_and_charts_show_progress(console):
     console.open("#/jobs")
     movement = page.get_by_role("region", name="Data movement")
     expect(movement).to_contain_text("Repairing25%")
-    expect(movement).to_contain_text("1 TiB of 4 TiB · 1 GiB/s · about 51 min 12 s left")
+    expect(movement).to_contain_text("1 TiB of 4 TiB · 1 GiB/s · about 52 min left")
     progress = page.get_by_role("progressbar", name="Progress of job")
     expect(progress).to_have_attribute("aria-valuenow", "60")
     console.screenshot("jobs")
