@@ -3,7 +3,7 @@
 import { h } from "../lib/dom.js";
 import { bytes, percent, plural } from "../lib/format.js";
 import { badge } from "../lib/ui.js";
-import { driveTone, fillOf, stateBadge, toneOf } from "./model.js";
+import { driveTone, fillOf, isMeasured, stateBadge, toneOf } from "./model.js";
 
 /** @import { Chain, Drive, Enclosure } from "./model.js" */
 
@@ -48,7 +48,7 @@ export function chainSection(chain, enclosures, view) {
  * @param {MapView} view
  */
 function chassis(enclosure, chain, view) {
-  const { id, state, host, space } = enclosure;
+  const { id, state, host, space, capacity } = enclosure;
   const drives = view.drives.get(id) ?? [];
   const position = chain.enclosures.indexOf(id);
   const tail = position === chain.enclosures.length - 1;
@@ -76,7 +76,7 @@ function chassis(enclosure, chain, view) {
       "footer",
       null,
       h("span", null, place),
-      h("span", null, `${percent(fillOf(space))} of ${bytes(enclosure.capacity)}`),
+      h("span", null, isMeasured(space) && `${percent(fillOf(space))} of `, bytes(capacity)),
     ),
   );
 }

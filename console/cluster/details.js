@@ -5,7 +5,7 @@ import { NONE, bytes, count, duration, percent } from "../lib/format.js";
 import { badge, banner, button, card, facts, progress } from "../lib/ui.js";
 import * as actions from "./actions.js";
 import { legend } from "./chain-map.js";
-import { fillOf, fillTone, stateBadge, toneOf } from "./model.js";
+import { fillOf, fillTone, isMeasured, stateBadge, toneOf } from "./model.js";
 
 /** @import { Child } from "../lib/dom.js" */
 /** @import { Drive, Enclosure, Space, Status, Subject } from "./model.js" */
@@ -86,7 +86,7 @@ export function driveDetails(drive, enclosure, panel) {
       ["Scrubbed", drive.scrub ? `${drive.scrub.percent}%` : NONE],
       ["Capacity", bytes(drive.capacity)],
     ]),
-    drive.present && usage(drive.space),
+    usage(drive.space),
     h(
       "div",
       { class: "actions" },
@@ -119,7 +119,7 @@ function drainButton(subject, panel) {
 
 /** @param {Space | null} space */
 function usage(space) {
-  if (!space) return null;
+  if (!space || !isMeasured(space)) return null;
   const fill = fillOf(space);
   return h(
     "div",

@@ -9,12 +9,12 @@ import { table } from "../lib/table.js";
 import { badge, button, card, empty, pageHeader, progress } from "../lib/ui.js";
 import * as actions from "./actions.js";
 import { addEnclosure } from "./add.js";
-import { complete, fillOf, fillTone, nameOf, stateBadge } from "./model.js";
+import { complete, fillOf, fillTone, isMeasured, nameOf, stateBadge } from "./model.js";
 import { movementCard } from "./repairs.js";
 
 /** @import { Page } from "../lib/router.js" */
 /** @import { Column } from "../lib/table.js" */
-/** @import { Drain, Enclosure, Moves, Status, Subject } from "./model.js" */
+/** @import { Drain, Enclosure, Moves, Space, Status, Subject } from "./model.js" */
 /** @typedef {Enclosure & {draining: boolean}} Row */
 
 const TITLE = "Growth and drain";
@@ -101,12 +101,14 @@ function columns(chosen, onChoice) {
     { label: "Drives", numeric: true, cell: (row) => row.drives, sort: (row) => row.drives },
     { label: "Shards", numeric: true, cell: (row) => count(row.shards), sort: (row) => row.shards },
     { label: "Capacity", numeric: true, cell: (r) => bytes(r.capacity), sort: (r) => r.capacity },
-    { label: "Fill", cell: (row) => fillBar(fillOf(row.space)), sort: (row) => fillOf(row.space) },
+    { label: "Fill", cell: (row) => fillBar(row.space), sort: (row) => fillOf(row.space) },
   ];
 }
 
-/** @param {number} fill */
-function fillBar(fill) {
+/** @param {Space | null} space */
+function fillBar(space) {
+  if (!isMeasured(space)) return NONE;
+  const fill = fillOf(space);
   const bar = progress(fill, "Fill", fillTone(fill));
   return h("div", { class: "inline-meter" }, bar, h("span", null, percent(fill)));
 }

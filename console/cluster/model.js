@@ -125,6 +125,14 @@ export function stateBadge(state) {
 }
 
 /**
+ * Whether the space is known. The API reports zeros for absent drives, which are not empty.
+ * @param {Space | null} space
+ */
+export function isMeasured(space) {
+  return Boolean(space && space.used + space.free > 0);
+}
+
+/**
  * The share of the space that is in use. Drives may share a file system, so the free space can
  * be less than the capacity implies.
  * @param {Space | null} space
