@@ -150,7 +150,7 @@ class Folder {
   /** @param {Entry[]} entries */
   async remove(entries) {
     await remove(this.bucket, entries, this.signal);
-    await this.refresh();
+    this.refresh();
   }
 
   /** @param {string} prefix */

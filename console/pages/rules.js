@@ -148,7 +148,7 @@ async function editRule(context, rule) {
       days("after", "Migrate after (days)", rule?.after_seconds),
       days("idle", "Migrate when idle for (days)", rule?.idle_seconds),
       tierField(context, "The first copy, or the only tier", rule?.to),
-      { name: "size", label: "Minimum size", value: rule?.min_size || "", placeholder: "1 MiB" },
+      { name: "size", label: "Minimum size", value: rule?.min_size || "", placeholder: "None" },
       { name: "spill", label: "Spill when the drives fill", type: "checkbox", value: rule?.spill },
       { name: "recall", label: "Recall on read", type: "checkbox", value: rule?.recall_on_read },
       {
