@@ -3,9 +3,9 @@
 import os
 import uuid
 
+import browser
 import pytest
 
-import browser
 import cluster
 
 SETTINGS = ("AWS_", "BOTO_", "ENFILADE_", "MC_", "RCLONE_", "RESTIC_", "S3CMD_", "VAULT_", "XDG_")

@@ -9,10 +9,10 @@ import tempfile
 import tomllib
 from pathlib import Path
 
+import hosts
 import pytest
 
 import cluster
-import hosts
 
 SMALL = ("--enclosures", "3", "--profile", "2+1", "--drives", "1", "--drive-capacity", "256MiB")
 HOST = socket.gethostname()
