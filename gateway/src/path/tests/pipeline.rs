@@ -203,3 +203,18 @@ async fn a_client_that_stalls_within_a_run_or_before_its_end_gives_up_its_turn()
         }
     }
 }
+
+#[tokio::test]
+async fn a_run_gives_up_its_turn_while_one_member_hangs() {
+    let (cluster, gate) = gated(1000 * STRIPE).await;
+    let bytes = noise(8 * DATA, 1);
+    let release = async {
+        until(|| !gate.appends.lock().is_empty()).await;
+        let turns = &cluster.path.inner.write_turns;
+        until(|| turns.admit(1, 1).now_or_never().is_some()).await;
+        gate.open.cancel();
+    };
+    let (written, ()) = tokio::join!(cluster.write(&bytes, 50_000), release);
+    written.unwrap();
+    assert_eq!(*gate.appends.lock(), [(0, 8)]);
+}

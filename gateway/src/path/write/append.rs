@@ -12,6 +12,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
 use super::run::Run;
+use crate::path::admission::{TURN_MAX, Turn};
 use crate::path::{Inner, within};
 use crate::volumes::Fault;
 
@@ -48,6 +49,7 @@ pub(super) async fn append_run(
     run: Arc<Run>,
     volume: Arc<Volume>,
     owner: Owner,
+    mut turn: Option<Turn>,
 ) -> Result<(), AppendFailure> {
     let marks = inner.marks.take(volume.id);
     let _load = inner.volumes.begin(&volume, run.member_bytes());
@@ -82,8 +84,18 @@ pub(super) async fn append_run(
             error,
         });
     }
-    while let Some(result) = appends.next().await {
+    let mut next = appends.next().await;
+    while let Some(result) = next {
         result?;
+        if turn.is_some() {
+            if let Some(prompt) = within(&*inner.env.clock, TURN_MAX, appends.next()).await {
+                next = prompt;
+                continue;
+            }
+            // A member that lags behind the others must not hold up the runs for other drives.
+            turn = None;
+        }
+        next = appends.next().await;
     }
     inner
         .metrics

@@ -187,6 +187,7 @@ impl Assembler {
                     return Err(took_too_long());
                 }
                 if clock.now() >= slow_at || self.inner.write_budget.is_contended() {
+                    open.turn = None;
                     self.slow_down().await?;
                     break;
                 }

@@ -191,9 +191,8 @@ impl Window {
         let progress = Arc::clone(&self.progress);
         let attempt = progress.lock().begin(Arc::clone(&run));
         let (inner, owner) = (Arc::clone(&self.inner), self.owner.clone());
-        let append = append_run(inner, run, Arc::clone(&volume), owner);
+        let append = append_run(inner, run, Arc::clone(&volume), owner, turn);
         let append = AbortOnDropHandle::new(tokio::spawn(async move {
-            let _turn = turn;
             append.await?;
             progress.lock().acknowledge(attempt);
             Ok(())
