@@ -9,7 +9,8 @@ mod announcements;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::net::SocketAddr;
+use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -184,8 +185,8 @@ impl Directory {
     /// # Errors
     /// When its address is malformed, or the directory is full.
     pub(super) fn record(&self, announcement: Announcement) -> Result<(), AnnouncementError> {
-        let aged = AgedAnnouncement::fresh(announcement);
-        self.announcements.lock().insert(aged, self.env.clock.now())
+        let now = self.env.clock.now();
+        self.announcements.lock().renew(announcement, now)
     }
 
     /// The announcements that have not expired, followed by a new one of this process.
@@ -303,11 +304,31 @@ async fn keep_announcing(admin: Weak<Admin>, env: Env) {
 
 /// Returns whether the registrar accepted the announcement.
 async fn announce(admin: &Admin, registrar: &str, own: &Announcement) -> bool {
+    if !is_meaningful_to(registrar, own) {
+        static WARNING: Once = Once::new();
+        WARNING.call_once(|| {
+            tracing::warn!(
+                address = own.address,
+                "service discovery omits this gateway, because its admin address is on loopback; \
+                 set admin.listen or admin.advertise to an address that other hosts can reach"
+            );
+        });
+        return false;
+    }
     let sent: Result<serde_json::Value> = post(admin, registrar, ROUTE, own).await;
     if let Err(error) = &sent {
         tracing::debug!(%error, registrar, "failed to announce this process");
     }
     sent.is_ok()
+}
+
+/// On another host, the loopback address of a gateway would lead to the wrong process.
+fn is_meaningful_to(registrar: &str, own: &Announcement) -> bool {
+    let is_loopback = |address: &str| {
+        let socket = address.parse::<SocketAddr>();
+        address.starts_with("localhost:") || socket.is_ok_and(|socket| socket.ip().is_loopback())
+    };
+    own.role != ProcessRole::Gateway || !is_loopback(&own.address) || is_loopback(registrar)
 }
 
 async fn read(admin: &Admin, registrar: &str) -> Result<Vec<AgedAnnouncement>> {

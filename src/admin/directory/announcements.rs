@@ -13,6 +13,9 @@ pub(super) const LIFETIME: Duration = Duration::from_secs(15 * 60);
 /// The maximum number of announcements.
 pub(super) const CAPACITY: usize = 4096;
 
+/// The longest time by which an announcement is assumed to be overtaken by a later one.
+const REORDERING_MAX: Duration = Duration::from_secs(5);
+
 /// The length of the longest DNS name with a port.
 const ADDRESS_MAX: usize = 253 + ":65535".len();
 
@@ -35,6 +38,21 @@ pub(crate) enum AnnouncementError {
 pub(super) struct Announcements(BTreeMap<String, (Announcement, Duration)>);
 
 impl Announcements {
+    /// Records an announcement that comes from its own process. Unless it may have been overtaken,
+    /// it supersedes the known one even if the process's clock has been set back.
+    pub(super) fn renew(
+        &mut self,
+        mut new: Announcement,
+        now: Duration,
+    ) -> Result<(), AnnouncementError> {
+        if let Some((known, expiry)) = self.0.get(&new.address)
+            && (new.stopped || *expiry + REORDERING_MAX <= now + LIFETIME)
+        {
+            new.time_ms = new.time_ms.max(known.time_ms.saturating_add(1));
+        }
+        self.insert(AgedAnnouncement::fresh(new), now)
+    }
+
     /// Records an announcement, unless the same or a later one is known. A copy that returns from
     /// another process therefore neither extends a lifetime nor revives a stopped process.
     pub(super) fn insert(

@@ -140,3 +140,36 @@ fn a_shared_address_is_listed_once_for_the_enclosure_that_is_up() {
     let entries = entries(&topology, [announcement("a:1", ProcessRole::Gateway)]);
     assert_eq!(summary(&entries), [("a:1", Some(2))]);
 }
+
+#[test]
+fn a_gateway_returns_after_its_clock_was_set_back_but_not_by_an_overtaken_announcement() {
+    let running = announcement("a:1", ProcessRole::Gateway);
+    let stopped = Announcement {
+        time_ms: 900_000,
+        stopped: true,
+        ..running.clone()
+    };
+    let mut table = Announcements::default();
+    table.renew(stopped.clone(), NOW).unwrap();
+    table.renew(running.clone(), NOW * 2).unwrap();
+    assert!(table.current(NOW * 2)[0].announcement.stopped);
+    let later = NOW + GATEWAY_PERIOD;
+    table.renew(running, later).unwrap();
+    let copy = AgedAnnouncement::fresh(stopped);
+    table.insert(copy, later).unwrap();
+    assert!(!table.current(later)[0].announcement.stopped);
+}
+
+#[test]
+fn a_gateway_announces_a_loopback_address_only_on_loopback() {
+    for (registrar, own, expected) in [
+        ("10.0.0.1:1", "10.0.0.2:1", true),
+        ("127.0.0.1:1", "127.0.0.1:2", true),
+        ("localhost:1", "[::1]:2", true),
+        ("10.0.0.1:1", "127.0.0.1:1", false),
+        ("node-1:1", "localhost:1", false),
+    ] {
+        let own = announcement(own, ProcessRole::Gateway);
+        assert_eq!(is_meaningful_to(registrar, &own), expected, "{own:?}");
+    }
+}
