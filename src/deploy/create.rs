@@ -10,6 +10,7 @@ use enfilade_placement::{ChainId, Profile};
 use super::address;
 use super::host::{Host, HostArgs, Membership};
 use super::token::{JoinToken, VALID_SECONDS_DEFAULT};
+use crate::admin::client::AdminClient;
 use crate::admin::model::{BootstrapRequest, InitialReplica};
 use crate::credentials::{RootCredentials, Token};
 use crate::role::init::VOLUME_TARGET;
@@ -59,7 +60,7 @@ pub(crate) async fn run(args: CreateArgs) -> Result<()> {
         open_volumes: OPEN_VOLUMES,
         replicas: replicas.collect(),
     };
-    let advice = || {
+    let advice = async |_: &AdminClient, _| {
         let [_, _, admin] = config.addresses()?;
         let expires_ms = env.clock.wall_ms() + VALID_SECONDS_DEFAULT * 1000;
         let token = JoinToken::issue(&config.read_token()?, admin, expires_ms)?;

@@ -128,12 +128,7 @@ impl Host {
             config.display(),
             self.service.start_command(config)
         );
-        let token = self.token_file();
-        ensure!(
-            !token.exists(),
-            "{} is left from an earlier cluster; move it away, or pass another --config",
-            token.display()
-        );
+        ensure!(!self.token_file().exists(), self.foreign_token());
         let entries = match state.read_dir() {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             entries => entries.with_context(|| format!("cannot list {}", state.display()))?,
@@ -160,6 +155,13 @@ impl Host {
         Ok(())
     }
 
+    fn foreign_token(&self) -> String {
+        format!(
+            "{} is left from an earlier cluster; move it away, or pass another --config",
+            self.token_file().display()
+        )
+    }
+
     fn other_cluster(&self, marker: &Marker) -> String {
         let command = if marker.founder {
             "cluster create"
@@ -168,10 +170,13 @@ impl Host {
         };
         format!(
             "`enfilade {command}` for cluster {} was interrupted on this host. Repeat it, or start \
-             over by emptying {}, {} and the drives",
+             over: stop the node, delete {}, {} and {}, and empty {} and the drives {:?}",
             marker.cluster,
-            self.config_folder().display(),
-            self.args.state.display()
+            self.args.config.display(),
+            self.token_file().display(),
+            self.credentials_file().display(),
+            self.args.state.display(),
+            marker.drives
         )
     }
 
@@ -211,6 +216,9 @@ impl Host {
             let same = marker.cluster == membership.token.cluster;
             ensure!(same, self.other_cluster(marker));
         }
+        let stored = Token::from_file(&self.token_file())?;
+        let is_own = |stored: &Token| stored.cluster == membership.token.cluster;
+        ensure!(stored.as_ref().is_none_or(is_own), self.foreign_token());
         self.check_credentials(&membership.credentials)?;
         if !self.is_configured() {
             let selection = drives::check(&self.args.drives, self.cluster())?;
@@ -225,6 +233,10 @@ impl Host {
             let written = self.write(membership, selection, config);
             umask(mask);
             written?;
+        } else if stored.as_ref() != Some(&membership.token) {
+            // The cluster has rotated its token since the interruption.
+            membership.token.write(&self.token_file())?;
+            self.service.hand_over(&self.token_file())?;
         }
         NodeConfig::load_file(&self.args.config)
     }
@@ -414,7 +426,7 @@ impl Host {
         &self,
         config: &NodeConfig,
         birth: Option<BootstrapRequest>,
-        advice: impl FnOnce() -> Result<String>,
+        advice: impl AsyncFnOnce(&AdminClient, EnclosureId) -> Result<String>,
     ) -> Result<()> {
         let [_, _, admin] = config.addresses()?;
         let credentials = RootCredentials::find(&self.credentials_file())?;
@@ -426,14 +438,21 @@ impl Host {
                 client.post::<serde_json::Value>("birth", &birth).await?;
             }
             wait_until(&client, "started").await;
-            say(&(self.summary(config, &admin)? + &advice()?))
+            let identity = Identity::of(&config.folder)?.unwrap_or_default();
+            let id = identity.enclosure.context("the node has no enclosure")?;
+            let summary = self.summary(config, &admin, identity.cluster, id)?;
+            say(&(summary + &advice(&client, id).await?))
         };
         self.service.run(&self.args.config, finish).await
     }
 
-    fn summary(&self, config: &NodeConfig, admin: &str) -> Result<String> {
-        let identity = Identity::of(&config.folder)?.unwrap_or_default();
-        let enclosure = identity.enclosure.context("the node has no enclosure")?;
+    fn summary(
+        &self,
+        config: &NodeConfig,
+        admin: &str,
+        cluster: ClusterId,
+        enclosure: EnclosureId,
+    ) -> Result<String> {
         let drives = config.node.as_ref().map_or(0, |node| node.drives.len());
         let mut s3: SocketAddr = admin.parse()?;
         s3.set_port(config.gateway.as_ref().map_or(0, |s3| s3.listen.port()));
@@ -452,7 +471,7 @@ impl Host {
              credentials  {}\n  \
              node         {runs}\n",
             config.chain,
-            identity.cluster,
+            cluster,
             self.credentials_file().display()
         ))
     }

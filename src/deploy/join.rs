@@ -4,11 +4,12 @@ use std::io::{BufRead as _, Read as _};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use enfilade_placement::{ChainId, EnclosureId};
+use enfilade_placement::{ChainId, EnclosureId, Topology};
 
 use super::enrolment;
 use super::host::{Host, HostArgs, Membership};
 use super::token::JoinToken;
+use crate::admin::client::AdminClient;
 use crate::admin::model::join::ChainMembers;
 use crate::credentials::RootCredentials;
 
@@ -39,8 +40,8 @@ pub(crate) async fn run(args: JoinArgs) -> Result<()> {
     let flags = format!("{:?} {:?}", args.chain, args.after);
     let host = Host::inspect(args.host, false, &flags)?;
     let (admission, local) = enrolment::redeem(&token).await?;
-    // The node of an interrupted command may have taken its place already.
-    let chain = match host.is_configured() {
+    // The configuration of an interrupted command names the chain already.
+    let chain = match host.is_configured() && args.after.is_none() {
         true => ChainId::default(),
         false => choose_chain(&admission.chains, args.chain, args.after)?,
     };
@@ -52,7 +53,27 @@ pub(crate) async fn run(args: JoinArgs) -> Result<()> {
         metadata: admission.metadata,
     };
     let config = host.install(&membership, || Ok(local))?;
-    host.start(&config, None, || Ok(String::new())).await
+    let advice = async |client: &AdminClient, id| Ok(check_place(client, id, args.after).await);
+    host.start(&config, None, advice).await
+}
+
+/// Returns a warning if another host took the place behind `after` while this one was starting.
+async fn check_place(client: &AdminClient, id: EnclosureId, after: Option<EnclosureId>) -> String {
+    let Some(after) = after else {
+        return String::new();
+    };
+    let topology: Topology = match client.get("topology").await {
+        Ok(topology) => topology,
+        Err(error) => return format!("warning: cannot confirm the position: {error:#}\n"),
+    };
+    let position = |id| topology.enclosures.get(&id).map(|one| one.position);
+    if position(id) == position(after).map(|position| position + 1) {
+        return String::new();
+    }
+    format!(
+        "warning: another enclosure joined behind enclosure {after} first, so enclosure {id} is \
+         further along the chain; cable them in the order of `enfilade enclosure list`\n"
+    )
 }
 
 fn read_token(argument: &str) -> Result<JoinToken> {

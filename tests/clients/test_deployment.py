@@ -107,6 +107,7 @@ def test_six_hosts_form_a_cluster_and_a_seventh_joins_under_load(network):
         seventh = network.join("--chain 1 --after 6", token=token)
         wait_for(lambda: has_settled(seventh, enclosures=7, replicas=5))
         wait_for(lambda: seventh.status()["enclosures"][6]["shards"] > 0)
+    assert "warning" not in (seventh.folder / "stdout").read_text()
     places = [(one["id"], one["chain"], one["position"]) for one in first.status()["enclosures"]]
     assert places == [(number, 1, number - 1) for number in range(1, 8)]
 
@@ -275,3 +276,34 @@ def test_hosts_join_at_once_and_the_first_recovers_from_losing_its_state(network
     wait_for(lambda: "node is running" in last_start(first))
     wait_for(lambda: has_settled(first, enclosures=3, replicas=3))
     assert first.client().get_object(Bucket="kept", Key="key")["Body"].read() == content(2)
+
+
+def test_a_repeated_join_takes_up_a_rotated_token(network):
+    first = network.create()
+    with systemd(network.add_host()) as host:
+        assert "Unit is masked" in host.fail(network.join_command())
+        first.run("enfilade cluster token rotate")
+        join = network.join_command(first.run("enfilade cluster token join").strip())
+        host.run(f"mkdir /etc/other && echo {'1' * 32}.{'2' * 64} >/etc/other/token")
+        assert "earlier cluster" in refused(host, f"{join} --config /etc/other/node.toml")
+        host.path("/run/broken").unlink()
+        assert "enclosure 2 is running" in host.run(join)
+
+
+def test_a_host_that_loses_its_place_in_the_chain_says_so(network):
+    network.create()
+    with systemd(network.add_host()) as late, systemd(network.add_host()) as slow:
+        join = f"{network.join_command()} --after 1"
+        assert "Unit is masked" in late.fail(join)
+        assert "Unit is masked" in slow.fail(join)
+        # With this systemctl, the command waits until the test starts the node.
+        waiting = slow.path("/run/bin/systemctl")
+        waiting.write_text('#!/bin/sh\n[ "$1" = cat ] || touch /run/enabled\n')
+        slow.launch(join)
+        wait_for(slow.path("/run/enabled").exists)
+        network.join("--after 1")
+        assert "pass --after 2" in refused(late, join)
+        waiting.write_text(SYSTEMCTL)
+        slow.run("rm /run/broken && systemctl enable --now enfilade.service")
+        assert slow.node.wait(TIMEOUT) == 0
+        assert "another enclosure joined behind enclosure 1" in (slow.folder / "stdout").read_text()
