@@ -88,6 +88,30 @@ def test_an_interrupted_upload_keeps_the_previous_object(server, s3, bucket):
     assert session.s3("GET", bucket=bucket, key="a").read() == b"previous"
 
 
+def test_a_resumed_download_restarts_if_the_object_has_changed(server, s3, bucket):
+    session = Session(server)
+    resume = {
+        "range": "bytes=1-",
+        "if-range": s3.put_object(Bucket=bucket, Key="a", Body=b"old")["ETag"],
+    }
+    response = session.s3("GET", headers=resume, bucket=bucket, key="a")
+    assert (response.status, response.read()) == (206, b"ld")
+    s3.put_object(Bucket=bucket, Key="a", Body=b"new")
+    response = session.s3("GET", headers=resume, bucket=bucket, key="a")
+    assert (response.status, response.read()) == (200, b"new")
+
+
+def test_paused_downloads_limit_only_their_own_user(server, s3, bucket):
+    s3.put_object(Bucket=bucket, Key="a", Body=bytes(32 << 20))
+    session = Session(server, server.add_user("console-downloader", "readonly"))
+    paused = [session.s3("GET", bucket=bucket, key="a") for _ in range(25)]
+    assert [response.status for response in paused] == [200] * 24 + [503]
+    assert Session(server).s3("HEAD", bucket=bucket, key="a").status == 200
+    for response in paused:
+        response.close()
+    cluster.wait_for(lambda: session.s3("HEAD", bucket=bucket, key="a").status == 200)
+
+
 def test_a_reader_can_browse_and_gets_the_gateways_refusal_of_an_upload(server, bucket):
     session = Session(server, server.add_user("console-reader", "readonly"))
     assert not session.report["admin_read"]

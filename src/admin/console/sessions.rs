@@ -24,7 +24,7 @@ pub(in crate::admin) struct Session {
     pub(in crate::admin) session_token: Option<String>,
     pub(in crate::admin) csrf_token: String,
     /// The user or role that the session counts against.
-    principal: String,
+    pub(in crate::admin) principal: String,
     secret_digest: [u8; 32],
     expires: Duration,
 }

@@ -27,12 +27,14 @@ use crate::admin::console::s3_request::{Resource, encode};
 use crate::admin::health::FACTS_TIMEOUT;
 
 /// The request headers that reach the gateway, besides `x-amz-*`.
-const REQUEST_HEADERS: [&str; 7] = [
+const REQUEST_HEADERS: [&str; 9] = [
     "content-length",
     "content-md5",
     "content-type",
     "if-match",
     "if-none-match",
+    "if-range",
+    "if-unmodified-since",
     "range",
     "user-agent",
 ];
@@ -41,7 +43,13 @@ const REQUEST_HEADERS: [&str; 7] = [
 const SIGNER_HEADERS: [&str; 3] = ["x-amz-content-sha256", "x-amz-date", "x-amz-security-token"];
 
 /// The response headers that reach the browser, besides `x-amz-*`.
-const RESPONSE_HEADERS: [&str; 4] = ["content-length", "content-range", "etag", "last-modified"];
+const RESPONSE_HEADERS: [&str; 5] = [
+    "accept-ranges",
+    "content-length",
+    "content-range",
+    "etag",
+    "last-modified",
+];
 
 /// The longest lifetime of a presigned URL, as in S3.
 const SHARE_MAX_S: u64 = 7 * 24 * 60 * 60;
@@ -97,7 +105,10 @@ async fn forward(
     let mut request = request.body(body).map_err(AdminError::bad_request)?;
     *request.headers_mut() = select(&parts.headers, &REQUEST_HEADERS);
     user.signer().sign(&mut request).map_err(invalid)?;
-    let sent = admin.s3_proxy.send(&gateway, client(&parts), request).await;
+    let sent = admin
+        .s3_proxy
+        .send(&gateway, user.principal(), client(&parts), request)
+        .await;
     let (answer, body) = sent
         .map_err(|error| AdminError::unavailable(error.context("the S3 request failed")))?
         .into_parts();

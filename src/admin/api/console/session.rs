@@ -83,6 +83,11 @@ impl User {
         }
     }
 
+    /// The user or role that limits apply to.
+    pub(super) fn principal(&self) -> &str {
+        &self.session.principal
+    }
+
     pub(super) fn signer(&self) -> S3Signer {
         let (session, secret_key) = (&self.session, &self.credential.secret_key);
         let token = session.session_token.clone();
