@@ -93,6 +93,10 @@ async function put(target, options) {
     try {
       return await send("PUT", target, options);
     } catch (error) {
+      if (attempt > 1 && hasStatus(error, 412)) {
+        const text = "the name is now in use: an earlier attempt may have stored this file";
+        throw new Error(text, { cause: error });
+      }
       if (attempt === ATTEMPTS || !hasStatus(error, 0, 500, 502, 503, 504)) throw error;
       await new Promise((resolve) => setTimeout(resolve, 500 * 2 ** attempt));
     }

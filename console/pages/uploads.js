@@ -1,6 +1,7 @@
 // The queue of uploads. It keeps running while the user visits other pages.
 
 import { csrfHeaders } from "../lib/api.js";
+import { confirmDialog } from "../lib/dialog.js";
 import { h, patch } from "../lib/dom.js";
 import { bytes, count, message, plural } from "../lib/format.js";
 import { toastError } from "../lib/toast.js";
@@ -77,7 +78,7 @@ export function uploadPanel(signal, onIdle) {
 /** One user's uploads never continue, or show, in another's session. */
 function checkOwner() {
   const token = csrfHeaders()["x-enfilade-csrf"];
-  if (owner !== token) clear();
+  if (owner !== token) clear([...items]);
   owner = token;
 }
 
@@ -136,19 +137,44 @@ function drop(item) {
   changed();
 }
 
-function clear() {
-  items.forEach(drop);
+/** @param {Item[]} chosen */
+function clear(chosen) {
+  chosen.forEach(drop);
   stored = 0;
   changed();
 }
 
-/** @param {Item[]} chosen Uploads that failed, or that found their key in use. */
-function resume(chosen) {
+/**
+ * Once the server has all the data, it stores the object even if the browser stops waiting.
+ * @param {Item} item
+ */
+function canCancel(item) {
+  return item.state !== "running" || item.sent < item.file.size;
+}
+
+/** @param {Item[]} chosen */
+function retry(chosen) {
   for (const item of chosen) {
-    item.replace ||= item.state === "exists";
-    if (item.state !== "running") item.state = "waiting";
+    if (item.state === "failed") item.state = "waiting";
   }
   advance();
+}
+
+/** @param {Item[]} chosen Uploads that found their key in use. */
+function overwrite(chosen) {
+  return confirmDialog({
+    title: `Replace ${plural(chosen.length, "object")}?`,
+    body: "The current contents are lost, unless the bucket keeps versions.",
+    submit: "Replace",
+    danger: true,
+    action: () => {
+      for (const item of chosen.filter(({ state }) => state === "exists")) {
+        item.replace = true;
+        item.state = "waiting";
+      }
+      advance();
+    },
+  });
 }
 
 function summary() {
@@ -159,9 +185,10 @@ function summary() {
   const small = { small: true };
   const actions = [
     h("span", { class: "muted", role: "status" }, `${plural(stored, "file")} uploaded`),
-    existing.length > 1 && button(`Replace all ${existing.length}`, () => resume(existing), small),
-    failed.length > 1 && button(`Retry all ${failed.length}`, () => resume(failed), small),
-    button(running > 0 ? "Cancel all" : "Clear", clear, small),
+    existing.length > 1 &&
+      button(`Replace all ${existing.length}`, () => overwrite(existing), small),
+    failed.length > 1 && button(`Retry all ${failed.length}`, () => retry(failed), small),
+    button(running > 0 ? "Cancel all" : "Clear", () => clear([...items].filter(canCancel)), small),
   ];
   const more = ordered.length - ROWS_MAX;
   return card(
@@ -174,6 +201,7 @@ function summary() {
 /** @param {Item} item */
 function row(item) {
   const { key, file, state, sent } = item;
+  const finishing = !canCancel(item) && "The server is storing the object";
   const status = {
     waiting: () => badge("Waiting"),
     running: () => progress(sent / (file.size || 1), `Upload of ${key}`),
@@ -189,9 +217,11 @@ function row(item) {
     h(
       "div",
       { class: "actions" },
-      state === "exists" && rowButton("Replace", key, false, () => resume([item])),
-      state === "failed" && rowButton("Retry", key, false, () => resume([item])),
-      rowButton(state === "exists" ? "Skip" : "Cancel", key, false, () => drop(item)),
+      state === "exists" && rowButton("Replace", key, false, () => overwrite([item])),
+      state === "failed" && rowButton("Retry", key, false, () => retry([item])),
+      rowButton(state === "exists" ? "Skip" : "Cancel", key, finishing, () => {
+        if (canCancel(item)) drop(item);
+      }),
     ),
   );
 }

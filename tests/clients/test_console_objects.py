@@ -158,8 +158,37 @@ def test_an_upload_replaces_an_object_only_after_asking(console, s3, bucket):
     expect(page.get_by_text("An object with this name exists")).to_be_visible()
     assert read(s3, bucket, "note") == b"old"
     console.button("Replace note").click()
+    expect(page.get_by_role("dialog")).to_contain_text("Replace 1 object?")
+    assert read(s3, bucket, "note") == b"old"
+    page.get_by_role("dialog").get_by_role("button", name="Replace").click()
     expect(page.get_by_text("1 file uploaded")).to_be_visible()
     assert read(s3, bucket, "note") == b"new"
+
+
+def test_retrying_an_upload_never_replaces_an_object(console, s3, bucket):
+    s3.put_object(Bucket=bucket, Key="note", Body=b"old")
+    page = browse(console, bucket)
+    # The check for the name and the first PUT fail, so the second PUT finds the name in use.
+    page.route(re.compile("key=note"), lambda route: route.fulfill(status=503), times=2)
+    upload(console, [text_file("note", b"new")])
+    expect(page.get_by_role("alert")).to_contain_text("an earlier attempt may have stored")
+    console.button("Retry note").dblclick(delay=50)
+    expect(page.get_by_text("An object with this name exists")).to_be_visible()
+    assert read(s3, bucket, "note") == b"old"
+
+
+def test_an_upload_cannot_be_cancelled_during_its_completion(console, s3, bucket, tmp_path):
+    (tmp_path / "film").write_bytes(bytes(PART + 1))
+    page = browse(console, bucket)
+    held = []
+    page.route(re.compile("key=film&uploadId=[^&]*$"), lambda route: held.append(route))
+    upload(console, [tmp_path / "film"])
+    expect(console.button("Cancel film")).to_be_disabled()
+    console.button("Cancel all").click()
+    cluster.wait_for(lambda: page.title() and held)
+    held.pop().fallback()
+    expect(page.get_by_text("1 file uploaded")).to_be_visible()
+    assert keys_of(s3, bucket) == ["film"]
 
 
 def test_a_failed_part_is_retried_and_a_cancelled_upload_leaves_nothing(
