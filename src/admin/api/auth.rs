@@ -13,7 +13,7 @@ use enfilade_cluster::env::Env;
 use enfilade_gateway::identity::{Credential, IdentityError};
 use enfilade_iam::{Caller, Decision};
 use http::request::Parts;
-use hyper::header::{AUTHORIZATION, HeaderValue, ORIGIN, WWW_AUTHENTICATE};
+use hyper::header::{AUTHORIZATION, HOST, HeaderValue, ORIGIN, WWW_AUTHENTICATE};
 use hyper::{Method, StatusCode};
 use subtle::ConstantTimeEq as _;
 use tokio::time::timeout;
@@ -204,9 +204,9 @@ async fn admit(admin: &Admin, route: &Route, request: Request) -> Result<Request
             return Err(unauthorized(message).into());
         }
         // A browser adds the credentials that it has cached to the requests of any page.
-        if parts.headers.contains_key(ORIGIN) {
-            let message = "HTTP Basic is refused for requests from web pages: use the console, or \
-                           remove the Origin header";
+        if is_cross_origin(&parts) {
+            let message = "HTTP Basic is refused for requests from other sites: use the console, \
+                           or remove the Origin header";
             return Err(AdminError::new(StatusCode::FORBIDDEN, message).into());
         }
         let credential = credential(admin, route, &parts, &user).await?;
@@ -220,6 +220,14 @@ async fn admit(admin: &Admin, route: &Route, request: Request) -> Result<Request
     };
     authorize(&caller, route, &parts)?;
     Ok(Request::from_parts(parts, body))
+}
+
+/// Whether a web page of another host or port made the request.
+fn is_cross_origin(parts: &Parts) -> bool {
+    let text = |name| parts.headers.get(name)?.to_str().ok();
+    let page = text(ORIGIN).and_then(|origin| origin.split_once("://"));
+    let same = page.is_some_and(|(_, host)| Some(host) == text(HOST));
+    parts.headers.contains_key(ORIGIN) && !same
 }
 
 fn is_peer(admin: &Admin, route: &Route, parts: &Parts, user: &str, password: &str) -> bool {

@@ -275,10 +275,19 @@ async fn a_web_page_cannot_use_cached_basic_credentials() {
     let admin = starting();
     let RootCredentials { user, password } = &admin.credentials;
     let pair = STANDARD.encode(format!("{user}:{password}"));
-    let request = Request::get("/admin/v1/token")
-        .header("authorization", format!("Basic {pair}"))
-        .header("origin", "http://node1:9000");
-    assert_eq!(call(&admin, request, "").await.error(), 403);
+    for (origin, status) in [
+        ("http://node1:9000", 403),
+        ("http://node2:9001", 403),
+        ("null", 403),
+        // Its own origin is authenticated, and reaches the router.
+        ("http://node1:9001", 404),
+    ] {
+        let request = Request::get("/admin/v1/nothing")
+            .header("authorization", format!("Basic {pair}"))
+            .header("host", "node1:9001")
+            .header("origin", origin);
+        assert_eq!(call(&admin, request, "").await.error(), status, "{origin}");
+    }
 }
 
 #[tokio::test]
