@@ -98,7 +98,9 @@ def watched(clean_environment, tmp_path_factory):
         server.admin("tier", "migrate", f"{BUCKET}/cold", "--wait")
         wait_for(lambda: one.enclosures() == watched.chains())
         yield watched
-    shutil.rmtree(server.folder / "data")
+    # The enclosures' processes outlive their parent briefly, and may still create files.
+    data = server.folder / "data"
+    wait_for(lambda: shutil.rmtree(data, ignore_errors=True) or not data.exists())
 
 
 @pytest.fixture(scope="module")
