@@ -1,5 +1,6 @@
 //! The engine over a drive in memory: what it stores, and what faults do to it.
 
+mod clock;
 mod compaction;
 mod faults;
 mod kill;
@@ -20,6 +21,7 @@ use bytes::Bytes;
 use enfilade_cluster::env::Env;
 use enfilade_placement::{BlobId, DriveId, Epoch, VolumeId};
 
+use self::clock::ManualClock;
 use super::*;
 use crate::api::append::{AppendAck, FragmentHeader};
 use crate::api::read::{FragmentFault, FragmentRange};
@@ -105,6 +107,16 @@ impl Rig {
 
     pub(super) fn with(settings: Settings) -> Self {
         Self::of(Host::new(Env::seeded(7), settings))
+    }
+
+    /// Returns a rig whose time passes only through the returned clock.
+    fn with_manual_clock() -> (Self, Arc<ManualClock>) {
+        let clock = Arc::new(ManualClock::default());
+        let env = Env {
+            clock: Arc::clone(&clock) as _,
+            ..Env::seeded(7)
+        };
+        (Self::of(Host::new(env, Settings::default())), clock)
     }
 
     pub(super) fn of(host: Host) -> Self {

@@ -211,13 +211,12 @@ fn what_is_read_for_later_is_there_for_whoever_wants_a_part_of_it() {
 }
 
 #[test]
-fn without_a_runtime_there_is_no_read() {
-    if is_there()
-        && !ring(RingKind::Many)
-            .unwrap()
-            .watched
-            .load(Ordering::Acquire)
-    {
-        assert!(read(&file(), (0, 10), 0..10, &hold().0).is_none());
+fn without_a_runtime_a_ring_cannot_be_watched() {
+    if !is_there() {
+        return;
     }
+    // Other tests may start a watcher on a shared ring at any moment.
+    let ring: &Ring = Box::leak(Box::new(Ring::new(RingKind::Many).unwrap()));
+    assert!(!ring.watch());
+    assert!(runtime().block_on(async { ring.watch() }));
 }

@@ -17,7 +17,7 @@ fn bad(shard: ShardKey, blob: u128, stripe: u32) -> Fault {
 
 #[tokio::test]
 async fn a_whole_shard_passes_whatever_was_dropped_or_replaced_in_it() {
-    let mut rig = Rig::new();
+    let (mut rig, clock) = Rig::with_manual_clock();
     let shard = key(1, 0);
     for blob in 1..6u128 {
         rig.append(shard, 1, blob, 0..8).await.unwrap();
@@ -29,6 +29,8 @@ async fn a_whole_shard_passes_whatever_was_dropped_or_replaced_in_it() {
     rig.append(shard, 1, 2, 3..4).await.unwrap();
     rig.engine.reclaim_all().await.unwrap();
     for round in 0..4 {
+        clock.advance(Duration::from_secs(1));
+        assert_ne!(rig.engine.scrub_state().unwrap().oldest_ms, 0, "{round}");
         let stats = rig.engine.shard_stats(shard).unwrap();
         let found = rig.engine.scrub(shard).await.unwrap();
         assert_eq!((found.corrupt, found.damaged), (0, 0), "{round}");
@@ -156,7 +158,7 @@ async fn scrub_goes_on_where_it_was_left() {
 
 #[tokio::test]
 async fn what_was_scrubbed_lately_and_what_was_not_is_told_by_bytes() {
-    let rig = Rig::new();
+    let (rig, clock) = Rig::with_manual_clock();
     let (all, none) = (Duration::from_secs(3600), Duration::ZERO);
     let empty = rig.engine.scrub_coverage(none).unwrap();
     assert_eq!((empty.percent, empty.complete), (100, None));
@@ -169,7 +171,7 @@ async fn what_was_scrubbed_lately_and_what_was_not_is_told_by_bytes() {
     assert_eq!(rig.engine.scrub_coverage(all).unwrap().percent, 100);
     assert_eq!(rig.engine.scrub_coverage(none).unwrap().percent, 0);
     // Only the second one was scrubbed just now: about a quarter of the bytes.
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    clock.advance(Duration::from_millis(300));
     rig.engine.scrub(key(2, 0)).await.unwrap();
     let half = rig
         .engine

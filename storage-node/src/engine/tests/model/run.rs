@@ -5,8 +5,6 @@ mod lost;
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
-use async_trait::async_trait;
-use enfilade_cluster::env::Clock;
 use enfilade_placement::BucketId;
 use futures::future::join_all;
 
@@ -16,25 +14,6 @@ use crate::api::Owner;
 use crate::drive::memory::Action;
 use crate::engine::rows::RunRow;
 use crate::engine::tests::*;
-
-/// A clock that stands still but for what a sequence adds.
-struct StillClock(AtomicU64);
-
-#[async_trait]
-impl Clock for StillClock {
-    fn now(&self) -> Duration {
-        Duration::from_millis(self.0.load(Ordering::Relaxed))
-    }
-
-    fn wall_ms(&self) -> u64 {
-        0
-    }
-
-    async fn sleep(&self, time: Duration) {
-        let ms = u64::try_from(time.as_millis()).unwrap();
-        self.0.fetch_add(ms, Ordering::Relaxed);
-    }
-}
 
 const ACTIONS: [Action; 8] = [
     Action::Open,
@@ -69,7 +48,7 @@ fn id(blob: u8) -> BlobId {
 
 struct World {
     rig: Rig,
-    clock: Arc<StillClock>,
+    clock: Arc<ManualClock>,
     shards: Vec<Reference>,
     /// Fragments whose bytes do not follow from their names.
     odd: BTreeMap<(u8, u8, u32), Bytes>,
@@ -81,12 +60,7 @@ struct World {
 const SPOILT_MAX: u32 = 2;
 
 pub(super) async fn run(sequence: Arc<Sequence>) {
-    let clock = Arc::new(StillClock(AtomicU64::new(0)));
-    let env = Env {
-        clock: Arc::clone(&clock) as Arc<dyn Clock>,
-        ..Env::seeded(7)
-    };
-    let rig = Rig::of(Host::new(env, Settings::default()));
+    let (rig, clock) = Rig::with_manual_clock();
     rig.drive.set_alone(sequence.alone);
     let mut world = World {
         rig,
@@ -110,7 +84,7 @@ impl World {
 
     async fn apply(&mut self, op: &Op) {
         // What is known of the room on the drive is old by then.
-        self.clock.0.fetch_add(600, Ordering::Relaxed);
+        self.clock.advance(Duration::from_millis(600));
         match op {
             Op::Together(items, amid) => self.together(items, amid).await,
             Op::Reclaim => self.rig.engine.reclaim_all().await.unwrap(),
