@@ -25,7 +25,16 @@ use crate::api::memory::MemoryMetadata;
 use crate::api::root::Birth;
 use crate::client::in_process;
 use crate::env::Env;
+use crate::settings::Settings;
 use harness::Cluster;
+
+/// Keeps the leader from sealing the suite's volumes and from suspecting its enclosures, because
+/// the suite compares epochs and revisions.
+fn without_root_changes(settings: &mut Settings) {
+    let hour = Duration::from_secs(3600);
+    settings.keeper.volumes = hour;
+    (settings.liveness.suspect, settings.liveness.down) = (hour, hour);
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_service_in_memory_does_what_every_client_must() {
@@ -51,7 +60,7 @@ async fn the_service_in_memory_does_what_every_client_must() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_in_process_client_does_what_every_client_must() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::start_tuned(1, without_root_changes).await;
     let client = Arc::new(in_process::client(cluster.service(1)));
     let env = Env::seeded(2);
     conformance::check(&Subject {
@@ -65,7 +74,7 @@ async fn the_in_process_client_does_what_every_client_must() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_remote_client_does_what_every_client_must() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_tuned(3, without_root_changes).await;
     let client = cluster.client();
     let env = Env::seeded(3);
     conformance::check(&Subject {

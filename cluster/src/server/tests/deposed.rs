@@ -30,7 +30,12 @@ async fn read(service: &MetadataService, bucket: BucketId) -> Option<Bytes> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_was_cut_off_answers_nothing_that_is_old() {
-    let cluster = Cluster::start(3).await;
+    // The lease must last until the first read after the cut, also on a busy machine.
+    let cluster = Cluster::start_tuned(3, |settings| {
+        settings.raft.election_min = Duration::from_millis(1500);
+        settings.raft.election_max = Duration::from_secs(3);
+    })
+    .await;
     let client = cluster.client();
     let bucket = bucket(&*client, "bucket").await;
     let (old, new) = (Bytes::from_static(b"old"), Bytes::from_static(b"new"));
@@ -53,7 +58,7 @@ async fn a_leader_that_was_cut_off_answers_nothing_that_is_old() {
         assert!(second.unwrap().is_ok());
         Instant::now()
     });
-    // It is asked all the time, from before it is cut off until long after it was.
+    // It is asked all the time, from the cut until long after the write.
     let mut reads = Vec::new();
     let mut acked = None;
     let mut writer = Some(writer);

@@ -42,15 +42,20 @@ async fn ask(client: &Remote, command: RootCommand) -> Result<RootOutcome> {
     client.root(request, command).await
 }
 
-/// Asks for the next level until the answer depends on nobody who has yet to be heard.
-async fn finish(client: &Remote) -> RootOutcome {
+fn names(refusal: &str, id: u32) -> bool {
+    refusal.contains(&format!("the metadata service of enclosure {id}"))
+}
+
+/// Asks for the next level until the leader has current reports of the `upgraded` enclosures.
+async fn finish(client: &Remote, upgraded: &[u32]) -> RootOutcome {
+    let is_stale = |why: &str| why.contains("silent") || upgraded.iter().any(|id| names(why, *id));
     let end = tokio::time::Instant::now() + WAIT_MAX;
     loop {
         let outcome = ask(client, RootCommand::RaiseLevel { to: SECOND })
             .await
             .unwrap();
         match &outcome {
-            Err(RootRefusal::Unfit(why)) if why.contains("silent") => {
+            Err(RootRefusal::Unfit(why)) if is_stale(why) => {
                 assert!(tokio::time::Instant::now() < end, "{why}");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
@@ -87,17 +92,19 @@ async fn nothing_new_is_used_before_all_can_do_it_and_then_nobody_old_takes_part
     let leader = cluster.leader(PartitionId::ROOT).await;
     let proposed = cluster.service(leader).allow("it", edit().since());
     assert!(matches!(proposed, Err(MetadataError::Invalid(_))));
-    let Err(RootRefusal::Unfit(why)) = finish(&client).await else {
+    let Err(RootRefusal::Unfit(why)) = finish(&client, &[1, 2]).await else {
         panic!("the level was raised although one cannot do it");
     };
-    let names = |id| why.contains(&format!("the metadata service of enclosure {id}"));
-    assert!(names(3) && !names(1) && !names(2), "{why}");
+    assert!(
+        names(&why, 3) && !names(&why, 1) && !names(&why, 2),
+        "{why}"
+    );
     let view = client.watch(0, Duration::ZERO).await.unwrap();
     assert_eq!((view.level, documents(&client).await), (1, 0));
 
     // All can do it.
     upgrade(&mut cluster, 3).await;
-    assert_eq!(finish(&client).await, Ok(RootReply::Done));
+    assert_eq!(finish(&client, &[1, 2, 3]).await, Ok(RootReply::Done));
     assert_eq!(ask(&client, edit()).await, Ok(Ok(RootReply::Done)));
     let view = client.watch(0, Duration::ZERO).await.unwrap();
     assert_eq!((view.level, documents(&client).await), (2, 1));

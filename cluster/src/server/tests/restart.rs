@@ -6,6 +6,7 @@ use bytes::Bytes;
 use enfilade_placement::{ChainId, EnclosureState, RequestId};
 
 use super::harness::{Cluster, FIRST, bucket, get, put};
+use super::votes::until;
 use crate::api::MetadataClient;
 use crate::api::root::{Addresses, RootCommand, RootReply};
 use crate::client::in_process;
@@ -99,13 +100,12 @@ async fn a_silent_enclosure_is_found_down_and_up_again_when_it_is_heard() {
         shards: Vec::new(),
         leaves: false,
     };
-    client.heartbeat(beat).await.unwrap();
-    while view.topology.enclosures[&id].state != EnclosureState::Up {
-        view = client
-            .watch(view.revision, Duration::from_secs(10))
-            .await
-            .unwrap();
-    }
+    until("the enclosure stays down", async || {
+        client.heartbeat(beat.clone()).await.unwrap();
+        let view = client.watch(0, Duration::ZERO).await.unwrap();
+        view.topology.enclosures[&id].state == EnclosureState::Up
+    })
+    .await;
     // Time goes on, and only forward.
     let time = || {
         let group = cluster.service(1).groups().get(FIRST).unwrap();

@@ -90,25 +90,36 @@ async fn volumes_are_opened_and_replaced_when_a_drive_fails() {
     let client = Arc::new(in_process::client(cluster.service(1)));
     enter(&client, 7).await;
     let view = client.watch(0, Duration::ZERO).await.unwrap();
-    for enclosure in 1..=7 {
-        beat(&client, &view, enclosure, DriveState::Healthy).await;
-    }
-    let view = until(&client, |view| count(view, VolumeState::Open) == 2).await;
+    let beats = async |failed| loop {
+        for enclosure in 1..=7 {
+            let state = match failed == Some(drive(enclosure)) {
+                true => DriveState::Failing,
+                false => DriveState::Healthy,
+            };
+            beat(&client, &view, enclosure, state).await;
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    };
+    let view = tokio::select! {
+        view = until(&client, |view| count(view, VolumeState::Open) == 2) => view,
+        never = beats(None) => never,
+    };
     let volume = view.volumes.values().next().unwrap();
     let failed = volume.members[0].unwrap();
-    let enclosure = u32::try_from(failed.get()).unwrap();
     let hit: Vec<_> = view
         .volumes
         .values()
         .filter(|v| v.member_of(failed).is_some())
         .collect();
-    beat(&client, &view, enclosure, DriveState::Failing).await;
-    let view = until(&client, |view| {
+    let replaced = until(&client, |view| {
         hit.iter()
             .all(|volume| view.volumes[&volume.id].state == VolumeState::Sealing)
             && count(view, VolumeState::Open) == 2
-    })
-    .await;
+    });
+    let view = tokio::select! {
+        view = replaced => view,
+        never = beats(Some(failed)) => never,
+    };
     assert_eq!(view.topology.drives[&failed].state, DriveState::Failing);
     let open = view
         .volumes

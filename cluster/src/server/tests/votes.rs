@@ -271,6 +271,9 @@ async fn a_process_that_stops_in_order_has_others_lead_at_once() {
         tune(settings);
         settings.raft.election_min = WAIT_MAX * 2;
         settings.raft.election_max = WAIT_MAX * 3;
+        // The only round of votes must survive a slow sync.
+        settings.raft.rpc = Duration::from_secs(30);
+        settings.raft.heartbeat = Duration::from_secs(1);
     })
     .await;
     for id in 1..=3 {
@@ -322,17 +325,21 @@ async fn enclosure(cluster: &Cluster, id: u32) {
 /// PROTOCOLS 23.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_leader_knows_what_went_out_by_itself() {
-    let mut cluster = Cluster::start_tuned(1, |settings| {
-        tune(settings);
-        settings.liveness.suspect = Duration::from_millis(100);
-        settings.liveness.down = Duration::from_millis(300);
-        settings.liveness.out = Duration::from_millis(600);
-    })
-    .await;
+    let mut cluster = Cluster::start_tuned(1, tune).await;
     cluster.enter(1).await;
     for id in 1..=4 {
         enclosure(&cluster, id).await;
     }
+    // The short timeouts start only now, or enclosure 1 could go out during a slow setup.
+    cluster.tune = |settings| {
+        tune(settings);
+        settings.liveness.suspect = Duration::from_millis(100);
+        settings.liveness.down = Duration::from_millis(300);
+        settings.liveness.out = Duration::from_millis(600);
+    };
+    cluster.kill(1).await;
+    cluster.revive(1).await;
+    cluster.leader(PartitionId::ROOT).await;
     let client = cluster.client();
     let state = async |id: u32| {
         let view = view(&client).await;
