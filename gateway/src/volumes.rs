@@ -343,12 +343,13 @@ impl<T: Copy + Eq + Hash + Ord> ExclusionList<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::path::tests::clock::pausable_env;
     use crate::path::tests::{Cluster, profile};
 
     fn chooser(cluster: &Cluster) -> Arc<Volumes> {
         let (metadata, view) = (cluster.metadata.clone(), Arc::clone(&cluster.view));
         Arc::new(Volumes::new(
-            Env::seeded(5),
+            pausable_env(5),
             metadata,
             view,
             Duration::from_millis(50),
@@ -418,6 +419,7 @@ mod tests {
         let beside = cluster.open(1, &[]).await;
         cluster.view.refresh().await.unwrap();
         let volumes = chooser(&cluster);
+        tokio::time::pause();
         // The drive is a member of two of the volumes, so that only one is left.
         volumes.failed(&bad, bad.members[1], Fault::Overloaded);
         assert!(!volumes.still_usable(&bad) && !volumes.still_usable(&beside));

@@ -125,7 +125,7 @@ mod tests {
         (status, String::from_utf8(body.to_vec()).unwrap())
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn an_answer_that_takes_long_begins_early_and_is_whole() {
         let ms = Duration::from_millis;
         let (status, text) = told(ms(0), ms(60_000)).await;

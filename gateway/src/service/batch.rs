@@ -216,30 +216,12 @@ impl<B: Body<Data = Bytes, Error: Unpin> + Unpin> Body for BatchedBody<B> {
 mod tests {
     use futures::FutureExt;
     use http_body_util::BodyExt;
-    use tokio::time::Instant;
 
     use super::*;
+    use crate::path::tests::clock::pausable_env;
     use crate::path::tests::noise;
 
     const CHUNK: usize = 64 << 10;
-
-    /// Follows the runtime's clock, which the tests pause.
-    struct RuntimeClock(Instant);
-
-    #[async_trait::async_trait]
-    impl Clock for RuntimeClock {
-        fn now(&self) -> Duration {
-            self.0.elapsed()
-        }
-
-        fn wall_ms(&self) -> u64 {
-            0
-        }
-
-        async fn sleep(&self, time: Duration) {
-            tokio::time::sleep(time).await;
-        }
-    }
 
     /// A body that yields its steps, where `None` is pending once.
     struct Script(VecDeque<Option<Result<Bytes, &'static str>>>);
@@ -264,7 +246,7 @@ mod tests {
     fn body(bytes: &[u8], memory: &SendingMemory) -> BatchedBody<Script> {
         let step = |chunk| Some(Ok(Bytes::copy_from_slice(chunk)));
         let script = Script(bytes.chunks(CHUNK).map(step).collect());
-        let clock: Arc<dyn Clock> = Arc::new(RuntimeClock(Instant::now()));
+        let clock = pausable_env(1).clock;
         BatchedBody::joined(script, memory, &clock)
     }
 

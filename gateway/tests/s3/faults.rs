@@ -194,11 +194,16 @@ async fn a_shutdown_waits_for_requests_under_way() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
     let put = call("PUT", "/bucket/key")
+        .header("expect", "100-continue")
         .body("slow but sure")
         .payload(Payload::Unsigned);
     let (head, body) = raw(&client, &put, 13).await;
     let mut stream = TcpStream::connect(client.address).await.unwrap();
     stream.write_all(&head).await.unwrap();
+    // The interim response shows that the request is in flight.
+    let mut interim = [0; 25];
+    stream.read_exact(&mut interim).await.unwrap();
+    assert_eq!(&interim, b"HTTP/1.1 100 Continue\r\n\r\n");
     stream.write_all(&body[..4]).await.unwrap();
     let registry = cluster.registry.clone();
     let stopping = tokio::spawn(cluster.stop());

@@ -86,17 +86,40 @@ proptest! {
     }
 }
 
-#[test]
-fn many_bodies_share_rows_and_a_lone_one_waits_for_none() {
-    let lanes = Lanes::new(Kernel::best(), 1);
+/// Lanes with one thread that needs a message for each turn, until the sender is dropped.
+fn gated_lanes(kernel: Kernel) -> (Lanes, std::sync::mpsc::Sender<()>) {
+    let (gate, turns) = std::sync::mpsc::channel();
+    let turns = Mutex::new(turns);
+    let compress = move |lanes: &mut [Lane<'_>]| {
+        let _ = turns.lock().recv();
+        kernel.compress(lanes);
+    };
+    (Lanes::with(kernel, Box::new(compress), 1, LINGER), gate)
+}
+
+/// Opens a stream and queues all of `pieces`.
+async fn queued_stream(lanes: &Lanes, pieces: &[Bytes]) -> Md5Stream {
+    let mut stream = lanes.open(Md5::default());
+    stream.limit_backlog(pieces.iter().map(Bytes::len).sum());
+    for piece in pieces {
+        stream.push(piece.clone(), None).await.unwrap();
+    }
+    stream
+}
+
+#[tokio::test]
+async fn many_bodies_share_rows_and_a_lone_one_waits_for_none() {
+    let (lanes, gate) = gated_lanes(Kernel::best());
     let bodies: Vec<Vec<Bytes>> = (0..16).map(|at| vec![noise(1 << 20, at); 2]).collect();
-    let digests = runtime().block_on(join_all(bodies.iter().map(|pieces| hash(&lanes, pieces))));
+    let streams = join_all(bodies.iter().map(|pieces| queued_stream(&lanes, pieces))).await;
+    drop(gate);
+    let digests = join_all(streams.into_iter().map(Md5Stream::finish)).await;
     for (pieces, digest) in bodies.iter().zip(digests) {
         assert_eq!(digest, Ok(reference(&pieces.concat())));
     }
     let counts = lanes.counts();
     assert_eq!(counts.bytes, 32 << 20);
-    // On the average, a third of the lanes was taken; more where nothing else runs.
+    // On the average, a third of the lanes was taken.
     let row = Kernel::best().row().min(16) as u64;
     assert!(
         counts.row_blocks * row * 64 <= counts.bytes * 3,
@@ -207,13 +230,7 @@ impl Drop for Counted {
 
 #[test]
 fn a_body_waits_when_too_many_of_its_pieces_do_and_holds_nothing_when_it_is_gone() {
-    let (begin, hold) = std::sync::mpsc::sync_channel::<()>(0);
-    let hold = Mutex::new(hold);
-    let compress = move |lanes: &mut [Lane<'_>]| {
-        let _ = hold.lock().recv();
-        Kernel::Single.compress(lanes);
-    };
-    let lanes = Lanes::with(Kernel::Single, Box::new(compress), 1, LINGER);
+    let (lanes, gate) = gated_lanes(Kernel::Single);
     let gone = Arc::new(AtomicUsize::new(0));
     runtime().block_on(async {
         let mut stream = lanes.open(Md5::default());
@@ -230,7 +247,7 @@ fn a_body_waits_when_too_many_of_its_pieces_do_and_holds_nothing_when_it_is_gone
         drop(stream);
         // The thread has one of them until its turn ends.
         assert!(gone.load(Ordering::SeqCst) >= PIECES_MAX - 1);
-        drop(begin);
+        drop(gate);
         assert_eq!(
             hash(&lanes, &[noise(1000, 2)]).await,
             Ok(reference(&noise(1000, 2)))
@@ -239,22 +256,19 @@ fn a_body_waits_when_too_many_of_its_pieces_do_and_holds_nothing_when_it_is_gone
     });
 }
 
-#[test]
-fn a_short_body_does_not_wait_for_the_end_of_long_ones() {
-    let lanes = Lanes::new(Kernel::Single, 1);
-    runtime().block_on(async {
-        let mut long = lanes.open(Md5::default());
-        long.limit_backlog(PIECES_MAX * (8 << 20));
-        for _ in 0..PIECES_MAX {
-            long.push(noise(8 << 20, 1), None).await.unwrap();
-        }
-        let short = noise(100_000, 2);
-        assert_eq!(
-            hash(&lanes, std::slice::from_ref(&short)).await,
-            Ok(reference(&short))
-        );
-        assert!(!lanes.shared.state.lock().bodies[&long.id].pieces.is_empty());
-    });
+#[tokio::test]
+async fn a_short_body_does_not_wait_for_the_end_of_long_ones() {
+    let (lanes, gate) = gated_lanes(Kernel::Single);
+    let long = queued_stream(&lanes, &vec![noise(1 << 20, 1); PIECES_MAX]).await;
+    let bytes = [noise(100_000, 2)];
+    let short = queued_stream(&lanes, &bytes).await;
+    // The bodies alternate, so the short one needs twice its own turns.
+    for _ in 0..2 * bytes[0].len().div_ceil(TURN_BLOCKS * BLOCK) {
+        gate.send(()).unwrap();
+    }
+    let digest = tokio::time::timeout(Duration::from_secs(60), short.finish()).await;
+    assert_eq!(digest, Ok(Ok(reference(&bytes[0]))));
+    assert!(!lanes.shared.state.lock().bodies[&long.id].pieces.is_empty());
 }
 
 #[test]

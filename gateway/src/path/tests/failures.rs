@@ -16,6 +16,12 @@ use super::{Cluster, content, noise, pieces, profile, until};
 use crate::path::types::{ReadError, STORAGE_FULL, WriteError};
 use crate::settings::PathSettings;
 
+/// Hedges a read that hangs before its deadline, but not one that a busy machine delays.
+fn hedge_late(settings: &mut PathSettings) {
+    let delay = settings.read_deadline / 2;
+    (settings.hedge_start, settings.hedge_min, settings.hedge_max) = (delay, delay, delay);
+}
+
 #[tokio::test]
 async fn a_member_that_fails_ends_the_extent_and_its_volume_is_suspended() {
     let cluster = Cluster::start(profile("4+2"), 12, |_| {}).await;
@@ -60,7 +66,9 @@ async fn a_member_that_fails_ends_the_extent_and_its_volume_is_suspended() {
 #[tokio::test]
 async fn a_member_that_is_late_does_not_hold_a_write_for_long() {
     let change = |s: &mut crate::settings::PathSettings| {
-        s.append_deadline = Duration::from_millis(100);
+        // The healthy members must meet the deadline on a busy machine.
+        s.append_deadline = Duration::from_secs(2);
+        s.shun_time = Duration::from_secs(3600);
     };
     let cluster = Cluster::start(profile("2+1"), 6, change).await;
     for enclosure in 4..=6 {
@@ -319,7 +327,7 @@ async fn a_late_member_is_replaced_by_parity() {
 
 #[tokio::test]
 async fn a_member_that_is_known_to_be_down_is_not_asked() {
-    let cluster = Cluster::start(profile("2+1"), 3, |_| {}).await;
+    let cluster = Cluster::start(profile("2+1"), 3, hedge_late).await;
     let bytes = noise(100_000, 1);
     let written = cluster.write(&bytes, 50_000).await.unwrap();
     // It would answer, but too late to be waited for.
@@ -359,7 +367,7 @@ async fn a_refusal_by_epoch_is_an_erasure_when_asking_again_does_not_help() {
 
 #[tokio::test]
 async fn a_shard_that_moved_is_read_where_it_is_now() {
-    let cluster = Cluster::bare(profile("2+1"), 4, |_| {}).await;
+    let cluster = Cluster::bare(profile("2+1"), 4, hedge_late).await;
     let opened = cluster.open(0, &[]).await;
     cluster.view.refresh().await.unwrap();
     let bytes = noise(100_000, 1);

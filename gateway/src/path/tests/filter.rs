@@ -10,7 +10,6 @@ use bytes::Bytes;
 use enfilade_cluster::api::query::BlobAt;
 use enfilade_cluster::api::record::{Content, Layout, Place};
 use enfilade_cluster::api::root::RootCommand;
-use enfilade_cluster::env::{Clock, Env};
 use enfilade_placement::seed::SplitMix64;
 use enfilade_placement::{EnclosureId, Stamp};
 use enfilade_query::Error;
@@ -25,6 +24,7 @@ use enfilade_storage_node::api::read::{
 use enfilade_storage_node::api::{Nodes, ShardClient};
 use parking_lot::Mutex;
 
+use super::clock::pausable_env;
 use super::{Cluster, content, profile};
 use crate::path::types::ReadContent;
 use crate::path::{DataPath, FilteredRead, Span};
@@ -283,24 +283,6 @@ impl ShardClient for Observed<dyn ShardClient> {
     }
 }
 
-/// The runtime's clock, which tests can pause.
-struct RuntimeClock(tokio::time::Instant);
-
-#[async_trait]
-impl Clock for RuntimeClock {
-    fn now(&self) -> Duration {
-        self.0.elapsed()
-    }
-
-    fn wall_ms(&self) -> u64 {
-        0
-    }
-
-    async fn sleep(&self, time: Duration) {
-        tokio::time::sleep(time).await;
-    }
-}
-
 /// A CSV object of 256 stripes, whose members are on enclosures 1 to 6 of 7.
 struct Table {
     cluster: Cluster,
@@ -326,14 +308,7 @@ impl Table {
         };
         let (calls, nodes): (_, Arc<dyn Nodes>) = (Arc::default(), cluster.nodes.clone());
         let nodes = Arc::new(Observed(nodes, 0, Arc::clone(&calls)));
-        let clock = Arc::new(RuntimeClock(tokio::time::Instant::now()));
-        let (env, view) = (
-            Env {
-                clock,
-                ..Env::seeded(1)
-            },
-            Arc::clone(&cluster.view),
-        );
+        let (env, view) = (pausable_env(1), Arc::clone(&cluster.view));
         cluster.path = DataPath::new(settings, env, cluster.metadata.clone(), nodes, view);
         tokio::time::pause();
         Self {

@@ -27,23 +27,16 @@ async fn fragments_that_are_missing_are_entered_once_their_blob_is_referenced() 
     let read = cluster.read(&content(&written), 0..u64::MAX).await;
     assert_eq!(read.unwrap(), bytes);
     cluster.commit("key", &written).await;
-    let look = async {
-        while ledger(&cluster).await.is_empty() {
-            let read = cluster.read(&content(&written), 0..u64::MAX).await;
-            assert_eq!(read.unwrap(), bytes);
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(240), look)
-        .await
-        .unwrap();
     let row = LedgerRow {
         volume: volume.id,
         member: 1,
         what: LedgerRange::stripes(written.blob.id, 2..=3),
     };
+    // A read that hedges around the member does not learn of the loss, so reads are repeated.
     let entered = async {
         while ledger(&cluster).await != [row.clone()] {
+            let read = cluster.read(&content(&written), 0..u64::MAX).await;
+            assert_eq!(read.unwrap(), bytes);
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };

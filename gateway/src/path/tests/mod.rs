@@ -1,6 +1,7 @@
 //! Tests of the data path over nodes and metadata in memory.
 
 mod classes;
+pub(crate) mod clock;
 mod failures;
 mod filter;
 mod memory;

@@ -18,6 +18,7 @@ use futures::{FutureExt, StreamExt, future, stream};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use super::clock::pausable_env;
 use super::{Cluster, content, noise, pieces, profile, until};
 use crate::path::DataPath;
 use crate::path::admission::TURN_MAX;
@@ -86,7 +87,7 @@ async fn gated(write_budget: u64) -> (Cluster, Arc<Gate>) {
     let gate = Arc::new(Gate::default());
     let nodes: Arc<dyn Nodes> = cluster.nodes.clone();
     let nodes = Arc::new(Gated(nodes, Arc::clone(&gate)));
-    let (env, view) = (cluster.env.clone(), Arc::clone(&cluster.view));
+    let (env, view) = (pausable_env(8), Arc::clone(&cluster.view));
     cluster.path = DataPath::new(settings, env, cluster.metadata.clone(), nodes, view);
     (cluster, gate)
 }
@@ -207,6 +208,8 @@ async fn a_run_waits_for_its_turn_and_keeps_its_length() {
 async fn a_client_that_stalls_within_a_run_or_before_its_end_gives_up_its_turn() {
     let (cluster, _gate) = gated(1000 * STRIPE).await;
     let turns = &cluster.path.inner.write_turns;
+    // The turn must not expire before the test has seen it taken.
+    tokio::time::pause();
     for stripes in [2, 7, 8] {
         let sent = pieces(&noise(stripes * DATA, 1), 50_000).chain(stream::pending());
         let mut body = cluster.body("key", sent.boxed());
