@@ -13,7 +13,7 @@ fn run(seed: &str, more: &[&str]) -> Option<(String, bool)> {
     let output = Command::new(env!("CARGO_BIN_EXE_chaos"))
         .args(["run", "power-cut", "--cuts", "3", "--seed", seed])
         .args(["--drives", "1", "--writers", "4", "--keys", "12"])
-        .args(["--largest", "1000000", "--patience", "20", "--folder"])
+        .args(["--largest", "1000000", "--folder"])
         .arg(folder.path())
         .args(more)
         .output()
@@ -42,14 +42,14 @@ fn what_was_acked_survives_power_cuts() {
 
 #[test]
 fn metadata_that_is_not_synced_is_found_to_be_lost() {
-    if let Some((text, passed)) = run("4", &["--ignore-sync", "/meta/"]) {
+    if let Some((text, passed)) = run("4", &["--ignore-sync", "/meta/", "--patience", "20"]) {
         assert!(!passed, "{text}");
     }
 }
 
 #[test]
 fn fragments_that_are_not_synced_are_found_to_be_lost() {
-    if let Some((text, passed)) = run("4", &["--ignore-sync", "/drives/"]) {
+    if let Some((text, passed)) = run("4", &["--ignore-sync", "/drives/", "--patience", "20"]) {
         assert!(!passed, "{text}");
     }
 }

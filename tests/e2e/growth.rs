@@ -62,6 +62,9 @@ pub(crate) async fn and_shrinkage_and_repair(flags: &[&str]) {
 
     // Grows: the new enclosure gets its share, once it may, and then nothing moves any more.
     cluster.admin(&["rebalance", "cancel"]).await.unwrap();
+    // The periodic planner may have started to rebalance the last writes.
+    until(|| async { moves(&cluster).await["under_way"] == serde_json::json!([]) }).await;
+    let before = total(&moves(&cluster).await);
     cluster
         .admin(&["enclosure", "add", "--drives", "4"])
         .await

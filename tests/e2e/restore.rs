@@ -7,7 +7,7 @@ use aws_sdk_s3::Client;
 use aws_sdk_s3::primitives::ByteStream;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, bytes, run, until};
+use crate::cluster::{Cluster, bytes, eventually, run, until};
 use crate::drives::drive_in;
 use crate::objects::{get, put};
 use crate::{answer, refused};
@@ -270,11 +270,16 @@ async fn a_corrupt_lone_store_is_restored_with_the_command_in_its_error() {
     client.create_bucket().bucket(BUCKET).send().await.unwrap();
     put(&client, BUCKET, "key", &bytes(1, LEN)).await;
     let first = cluster.status().await["cluster"].clone();
-    until(|| async { !scheduled(&data).await.is_empty() }).await;
-    let oldest = scheduled(&data).await.pop().unwrap();
+    // Another enclosure can take a backup during startup, and then keeps it.
+    let oldest = eventually(|| async {
+        let mut backups = scheduled(&data).await;
+        backups.retain(|backup| backup.starts_with(data.join("enclosures/1")));
+        backups.pop().ok_or("enclosure 1 has no backup")
+    })
+    .await;
     await_new_backups(&cluster).await;
+    until(|| async { !oldest.exists() }).await;
     cluster.stop().await;
-    assert!(!oldest.exists(), "it was rotated");
 
     let any = "127.0.0.1:0";
     let up = ["up", "--s3", any, "--admin", any, "--data"];

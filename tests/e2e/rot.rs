@@ -14,6 +14,7 @@ use crate::objects::{get, put};
 
 const REBUILT: &str = "enfilade_storage_node_rebuilt_fragments_total";
 const DEGRADED: &str = "enfilade_gateway_degraded_stripes_total";
+const FAULTS: &str = "enfilade_gateway_fragment_faults_total";
 
 /// Found by a reader, entered, rebuilt from the others, closed; the reader never sees wrong bytes.
 pub(crate) async fn is_repaired_under_a_running_cluster() {
@@ -41,8 +42,11 @@ pub(crate) async fn is_repaired_under_a_running_cluster() {
     }
     let degraded = metric(cluster.admin, DEGRADED).await;
     assert!(degraded >= 4, "{degraded}");
+    // No fragment fails after the repairs. `DEGRADED` would also count reads that are only slow.
+    let faults = metric(cluster.admin, FAULTS).await;
+    assert!(faults >= 4, "{faults}");
     assert!(get(&client, "rot", "object").await == body);
-    assert_eq!(metric(cluster.admin, DEGRADED).await, degraded);
+    assert_eq!(metric(cluster.admin, FAULTS).await, faults);
 
     // A whole log goes: nobody needs to read it for that to be noticed.
     let rebuilt = metric(cluster.admin, REBUILT).await;
@@ -66,7 +70,8 @@ fn longest_volume(data: &Path) -> Vec<PathBuf> {
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();
-            if path.is_dir() {
+            // Scheduled backups come and go during the walk.
+            if path.is_dir() && !path.ends_with("meta-backups") {
                 folders.push(path);
                 continue;
             }

@@ -151,10 +151,11 @@ async fn data_migrates_by_age_and_idleness_and_returns_when_read_pinned_or_resto
     site.put("aged/tiny", bytes(2, 10)).await;
     site.run("settings set --lifecycle-day 1s").await;
     site.run("tier pin ruled/aged/kept/").await;
-    site.run("tier rule set ruled --after 2d --min-size 1KiB")
-        .await;
+    // The bucket's rule comes last, or a pass could apply it to the two prefixes.
     site.run("tier rule set ruled/young/ --after 9999d").await;
     site.run("tier rule set ruled/idle/ --idle 2d").await;
+    site.run("tier rule set ruled --after 2d --min-size 1KiB")
+        .await;
     until(|| async { site.state("aged/a").await == "migrated" }).await;
     until(|| async { site.state("idle/a").await == "migrated" }).await;
     for key in ["aged/kept/a", "aged/tiny", "young/a"] {
