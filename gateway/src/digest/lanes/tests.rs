@@ -87,8 +87,8 @@ proptest! {
 }
 
 /// Lanes with one thread that needs a message for each turn, until the sender is dropped.
-fn gated_lanes(kernel: Kernel) -> (Lanes, std::sync::mpsc::Sender<()>) {
-    let (gate, turns) = std::sync::mpsc::channel();
+fn gated_lanes(kernel: Kernel) -> (Lanes, std::sync::mpsc::SyncSender<()>) {
+    let (gate, turns) = std::sync::mpsc::sync_channel(64);
     let turns = Mutex::new(turns);
     let compress = move |lanes: &mut [Lane<'_>]| {
         let _ = turns.lock().recv();
