@@ -2,6 +2,8 @@
 
 mod reclaim;
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
@@ -114,8 +116,18 @@ fn folder(engine: &Engine) -> Option<PathBuf> {
     let backups = engine.backup_folder()?;
     let held = backups.parent()?;
     match held.starts_with("/proc") {
-        true => std::fs::read_link(held).ok(),
+        true => open_path(held),
         false => std::path::absolute(held).ok(),
+    }
+}
+
+/// The path behind a link to an open descriptor, or its last path if it has been removed.
+fn open_path(link: &Path) -> Option<PathBuf> {
+    let path = std::fs::read_link(link).ok()?;
+    // Linux appends this suffix after a removal, but it can also be part of a real name.
+    match path.as_os_str().as_bytes().strip_suffix(b" (deleted)") {
+        Some(last) if !path.exists() => Some(OsStr::from_bytes(last).into()),
+        _ => Some(path),
     }
 }
 
@@ -136,4 +148,29 @@ fn file_system(engine: &Engine) -> Option<FileSystem> {
         device: block_device(id),
         available: space.available,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::fd::AsRawFd as _;
+
+    use super::*;
+
+    #[test]
+    fn an_open_folder_keeps_its_path_after_removal() {
+        let root = tempfile::tempdir().unwrap();
+        for name in [&b"drive"[..], b"drive (deleted)", b"dr\xffve"] {
+            let name = OsStr::from_bytes(name);
+            let path = root.path().canonicalize().unwrap().join(name);
+            std::fs::create_dir(&path).unwrap();
+            let folder = std::fs::File::open(&path).unwrap();
+            let link = PathBuf::from(format!("/proc/self/fd/{}", folder.as_raw_fd()));
+            assert_eq!(open_path(&link).as_ref(), Some(&path));
+            std::fs::remove_dir(&path).unwrap();
+            assert_eq!(open_path(&link).as_ref(), Some(&path));
+            std::fs::create_dir(&path).unwrap();
+            assert_eq!(open_path(&link).as_ref(), Some(&path));
+            std::fs::remove_dir(&path).unwrap();
+        }
+    }
 }
