@@ -148,51 +148,109 @@ async fn the_capacity_never_exceeds_the_file_system() {
     }
 }
 
+/// Runs the requests as one commit group, by blocking the committer until all of them are queued.
+async fn in_one_group<F: Future>(
+    engine: &Arc<Engine>,
+    requests: impl Iterator<Item = F>,
+) -> Vec<F::Output> {
+    let (release, released) = tokio::sync::oneshot::channel();
+    let block = commit::ExclusiveTask::new(|| released.blocking_recv().unwrap());
+    let (blocked, results, ()) = futures::future::join3(
+        engine.order(key(1, 0), commit::Work::Alone(block)),
+        // Without a task budget, the first poll queues every request.
+        tokio::task::unconstrained(join_all(requests)),
+        async { release.send(()).unwrap() },
+    )
+    .await;
+    blocked.unwrap();
+    results
+}
+
+/// A drive that refuses appends. Its fragments are smaller than a block, so only compaction frees
+/// their space.
+struct FullDrive {
+    engine: Arc<Engine>,
+    blobs: u64,
+}
+
+impl FullDrive {
+    const SHARDS: u64 = 24;
+
+    /// Fills a drive, and then fences all its shards.
+    async fn new() -> Self {
+        let host = Host::new(Env::seeded(7), Settings::default());
+        let drive = Arc::new(MemoryDrive::default());
+        let index = Arc::new(MemoryIndex::default());
+        let engine = Engine::open_with(&host, drive, DRIVE, Some(8 << 20), index).unwrap();
+        let mut blobs = 0;
+        let mut refused = false;
+        while !refused {
+            let puts =
+                (blobs..blobs + 48).map(|b| put(&engine, Self::shard(b), u128::from(b) + 1, 2048));
+            let results = in_one_group(&engine, puts).await;
+            refused = results.contains(&Err(EngineError::Full));
+            blobs += 48;
+            *lock(&engine.space) = None;
+        }
+        assert!(blobs > 1000);
+        assert_eq!(engine.admit(64 * 1024).unwrap_err(), EngineError::Full);
+        for shard in engine.shards() {
+            engine.fence(shard.key, Epoch::FIRST).await.unwrap();
+        }
+        Self { engine, blobs }
+    }
+
+    fn shard(blob: u64) -> ShardKey {
+        key(blob % Self::SHARDS + 1, 0)
+    }
+
+    /// One shard's part of the deletes that remove two thirds of all blobs.
+    fn deletes(&self, shard: u64) -> impl Iterator<Item = impl Future<Output = ()>> {
+        let blobs = (0..self.blobs).filter(move |b| b % 48 >= 16 && b % Self::SHARDS == shard);
+        blobs.map(async |b| {
+            let blob = BlobId::new(u128::from(b) + 1);
+            let delete = self.engine.delete(Self::shard(b), blob, Vec::new());
+            delete.await.unwrap();
+        })
+    }
+
+    fn used(&self) -> u64 {
+        *lock(&self.engine.space) = None;
+        self.engine.fill().unwrap().used
+    }
+}
+
 /// PROTOCOLS 15.
 #[tokio::test]
 async fn a_full_drive_takes_deletes_fences_and_compaction_and_then_appends() {
-    let host = Host::new(Env::seeded(7), Settings::default());
-    let drive = MemoryDrive::default();
-    let index = Arc::new(MemoryIndex::default());
-    let capacity = 8 * 1024 * 1024;
-    let drive = Arc::new(drive);
-    let engine = Engine::open_with(&host, drive, DRIVE, Some(capacity), index).unwrap();
-    let forget = || *lock(&engine.space) = None;
-    let shard = |blob: u64| key(blob % 24 + 1, 0);
-    let mut blobs = 0;
-    // Fragments of less than a block: holes give nothing back.
-    loop {
-        let new: Vec<u64> = (blobs..blobs + 48).collect();
-        let puts = new
-            .iter()
-            .map(|b| put(&engine, shard(*b), u128::from(*b) + 1, 2048));
-        blobs += 48;
-        if join_all(puts).await.contains(&Err(EngineError::Full)) {
-            break;
-        }
-        forget();
-    }
-    forget();
-    assert!(blobs > 1000);
-    assert_eq!(engine.admit(64 * 1024).unwrap_err(), EngineError::Full);
-    let all = engine.shards();
-    for shard in &all {
-        engine.fence(shard.key, Epoch::FIRST).await.unwrap();
-    }
-    // A shard at a time, as garbage comes: a group takes a block of each log that it writes to.
-    for of in &all {
-        let gone = (0..blobs).filter(|b| b % 48 >= 16 && shard(*b) == of.key);
-        let delete = |b: u64| engine.delete(of.key, BlobId::new(u128::from(b) + 1), Vec::new());
-        for deleted in join_all(gone.map(delete)).await {
-            deleted.unwrap();
-        }
+    let drive = FullDrive::new().await;
+    let engine = &drive.engine;
+    // A group takes a block of each log that it writes to, so the reserve holds one group per shard.
+    for shard in 0..FullDrive::SHARDS {
+        in_one_group(engine, drive.deletes(shard)).await;
     }
     engine.reclaim_all().await.unwrap();
-    forget();
-    let used = engine.fill().unwrap().used;
-    assert!(compact_what_pays(&engine).await >= 8);
-    forget();
-    let left = engine.fill().unwrap().used;
+    let used = drive.used();
+    assert!(compact_what_pays(engine).await >= 8);
+    let left = drive.used();
     assert!(left < used / 2, "{left} of {used}");
-    put(&engine, shard(1), 1 << 40, 2048).await.unwrap();
+    put(engine, key(2, 0), 1 << 40, 2048).await.unwrap();
+}
+
+/// PROTOCOLS 15. Each delete takes a block, and all of them together exceed the reserve.
+#[tokio::test]
+async fn compaction_restores_the_reserve_that_single_deletes_take_on_a_full_drive() {
+    let drive = FullDrive::new().await;
+    let engine = &drive.engine;
+    let used = drive.used();
+    for shard in 0..FullDrive::SHARDS {
+        for delete in drive.deletes(shard) {
+            delete.await;
+        }
+        engine.reclaim_all().await.unwrap();
+        assert!(compact_what_pays(engine).await >= 1, "shard {shard}");
+    }
+    let left = drive.used();
+    assert!(left < used / 2, "{left} of {used}");
+    put(engine, key(2, 0), 1 << 40, 2048).await.unwrap();
 }
