@@ -225,7 +225,7 @@ impl FullDrive {
 async fn a_full_drive_takes_deletes_fences_and_compaction_and_then_appends() {
     let drive = FullDrive::new().await;
     let engine = &drive.engine;
-    // A group takes a block of each log that it writes to, so the reserve holds one group per shard.
+    // Each group takes a block of its log. The reserve has room for one group per shard.
     for shard in 0..FullDrive::SHARDS {
         in_one_group(engine, drive.deletes(shard)).await;
     }
