@@ -26,9 +26,11 @@ impl Level {
     pub const FIRST: Self = Self(1);
     /// Adds [documents](super::document) and [extensions](super::extension).
     pub const SECOND: Self = Self(2);
+    /// Not released yet. docs/compatibility.md lists what it adds.
+    pub const THIRD: Self = Self(3);
     /// The highest level that this binary supports, and the level of new clusters. The binary also
     /// supports all lower ones.
-    pub const NEWEST: Self = Self::SECOND;
+    pub const NEWEST: Self = Self::THIRD;
 
     /// Wraps the number.
     pub const fn new(number: u32) -> Self {
