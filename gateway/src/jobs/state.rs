@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 /// texts to 14,700 bytes, and the largest checkpoint takes 16,384 in hex.
 const NOTES_MAX: usize = 20;
 
+/// The most reasons for skips that are counted separately, so that other notes have room too.
+const REASONS_MAX: usize = 8;
+
 /// The longest note or error, in bytes.
 const TEXT_MAX: usize = 350;
 
@@ -37,7 +40,7 @@ pub struct Progress {
     pub skipped: u64,
     /// Objects on which the job failed.
     pub failed: u64,
-    /// The first 20 findings or errors.
+    /// At most 20 lines: the reasons for skips with their counts, then the first findings or errors.
     pub notes: Vec<String>,
 }
 
@@ -52,6 +55,34 @@ impl Progress {
         }
     }
 
+    /// Counts objects that the job had to leave. `reason` must not name an object, because skips
+    /// with the same reason share the note `COUNT skipped: REASON`.
+    pub(crate) fn skip(&mut self, count: u64, reason: impl Display) {
+        if count > 0 {
+            self.skipped += count;
+            self.tally(count, &printable(&reason.to_string()));
+        }
+    }
+
+    fn tally(&mut self, count: u64, reason: &str) {
+        let tallies: Vec<_> = self.notes.iter().map_while(|note| tally_of(note)).collect();
+        let find = |wanted: &str| tallies.iter().position(|(_, known)| *known == wanted);
+        let reason = match find(reason) {
+            None if tallies.len() >= REASONS_MAX => "other reasons",
+            _ => reason,
+        };
+        let (found, end) = (find(reason), tallies.len());
+        let total = count.saturating_add(found.map_or(0, |index| tallies[index].0));
+        let note = format!("{total} skipped: {reason}");
+        match found {
+            Some(index) => self.notes[index] = note,
+            None => {
+                self.notes.insert(end, note);
+                self.notes.truncate(NOTES_MAX);
+            }
+        }
+    }
+
     /// Adds the counters and notes of another task.
     pub(super) fn add(&mut self, other: &Self) {
         self.scanned += other.scanned;
@@ -60,9 +91,18 @@ impl Progress {
         self.skipped += other.skipped;
         self.failed += other.failed;
         for note in &other.notes {
-            self.note(note);
+            match tally_of(note) {
+                Some((count, reason)) => self.tally(count, &printable(reason)),
+                None => self.note(note),
+            }
         }
     }
+}
+
+/// The count and the reason in a note that [`Progress::skip`] wrote.
+fn tally_of(note: &str) -> Option<(u64, &str)> {
+    let (count, reason) = note.split_once(" skipped: ")?;
+    Some((count.parse().ok()?, reason))
 }
 
 /// Escapes control characters, and cuts the middle out of a long text: the cause is at its end.
@@ -148,6 +188,26 @@ mod tests {
         state.progress.notes = (0..100).map(long).collect();
         state.back_off(&long(0), u64::MAX / 2);
         assert!(state.encode().len() <= 32 << 10);
+    }
+
+    #[test]
+    fn skips_add_up_by_reason_over_tasks_and_outlast_other_notes() {
+        let (mut first, mut second) = (Progress::default(), Progress::default());
+        (0..30).for_each(|n| first.note(n));
+        first.skip(2, "locked");
+        second.skip(0, "nothing");
+        second.skip(1, "pinned");
+        second.skip(3, "locked");
+        first.add(&second);
+        assert_eq!((first.skipped, first.notes.len()), (6, NOTES_MAX));
+        assert_eq!(
+            first.notes[..3],
+            ["5 skipped: locked", "1 skipped: pinned", "0"]
+        );
+        (0..100).for_each(|n| first.skip(1, n));
+        let tallies = first.notes.iter().filter_map(|note| tally_of(note));
+        assert_eq!(tallies.map(|(count, _)| count).sum::<u64>(), 106);
+        assert_eq!(first.notes[REASONS_MAX], "94 skipped: other reasons");
     }
 
     #[test]

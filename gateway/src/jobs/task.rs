@@ -300,6 +300,11 @@ impl TaskContext {
         }
     }
 
+    /// Counts an object that the job had to leave; see [`Progress::skip`].
+    pub(crate) fn skip(&self, reason: impl std::fmt::Display) {
+        self.progress(|progress| progress.skip(1, reason));
+    }
+
     /// Counts and notes an object on which the job failed.
     pub(crate) fn count_failure(&self, object: &str, cause: &str) {
         let kind = self.job.record.spec.kind();
