@@ -3,6 +3,8 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
+# The commit for `enfilade --version`; the build context has no repository.
+ARG ENFILADE_COMMIT
 # The cache mounts keep RocksDB compiled between builds.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target,sharing=locked \

@@ -59,7 +59,7 @@ const ADMIN_DEFAULT: &str = "http://127.0.0.1:9001";
 
 /// A distributed, erasure-coded object store for DPU-JBOFs.
 #[derive(Debug, Parser)]
-#[command(name = "enfilade", version, about, propagate_version = true)]
+#[command(name = "enfilade", version = crate::version::FULL, about, propagate_version = true)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,

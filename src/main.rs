@@ -20,6 +20,7 @@ mod shell;
 mod signals;
 mod telemetry;
 mod up;
+mod version;
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -95,6 +95,9 @@ pub(crate) struct Status {
     /// Conversions to wider classes that would save space.
     #[serde(default)]
     pub(crate) class_suggestions: Vec<classes::ClassSuggestion>,
+    /// The build of every process.
+    #[serde(default)]
+    pub(crate) processes: Vec<directory::ProcessVersion>,
 }
 
 /// The number of failures that data and metadata tolerate (PROTOCOLS 1).

@@ -137,3 +137,25 @@ async fn a_process_is_not_ready_while_too_few_drives_are_present() {
     assert!(started.contains("200 OK"), "{started}");
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_process_reports_its_version_and_commit() {
+    let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("ENFILADE_BUILD_COMMIT"));
+    let printed = String::from_utf8(run(&["--version"]).await.stdout).unwrap();
+    assert_eq!(printed, format!("enfilade {version} ({commit})\n"));
+    let shape = ["--enclosures", "4", "--drives", "1", "--profile", "2+1"];
+    let mut cluster = Cluster::start(&[&["--processes"], &shape[..]].concat()).await;
+    let series = format!("enfilade_build_info{{commit=\"{commit}\",version=\"{version}\"}} 1");
+    await_text(&cluster, "/metrics", &series).await;
+    // The parent comes last, and has no enclosure.
+    let reporting = async || {
+        let status = cluster.status().await;
+        let processes = status["processes"].as_array().unwrap().iter();
+        let known = processes.filter(|one| one["version"] == version && one["commit"] == commit);
+        Vec::from_iter(known.map(|one| one["enclosure"].as_u64()))
+    };
+    until(|| async { reporting().await == [Some(1), Some(2), Some(3), Some(4), None] }).await;
+    cluster.kill(4).await;
+    until(|| async { reporting().await == [Some(1), Some(2), Some(3), None] }).await;
+    cluster.stop().await;
+}

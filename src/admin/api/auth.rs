@@ -31,8 +31,9 @@ use crate::admin::signature::{CHALLENGE, Message, SESSION_TOKEN, STALE, Signatur
 use crate::role::transport::PEER_USER;
 
 /// Routes that other processes call. They also accept the cluster token.
-const INTERNAL_ROUTES: [&str; 7] = [
+const INTERNAL_ROUTES: [&str; 8] = [
     "local",
+    "local/version",
     "local/traffic",
     LOCAL_TOP,
     LOCAL_REQUESTS,

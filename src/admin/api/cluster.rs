@@ -15,8 +15,9 @@ use serde_json::{Value, json};
 
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json};
-use super::routes::{Admin, Routes};
+use super::routes::{Admin, Routes, Starting};
 use crate::admin::model;
+use crate::admin::model::directory::ProcessVersion;
 use crate::credentials::Token;
 use crate::role::backups;
 use crate::role::transport::policy::{self, Policy, Progress};
@@ -51,12 +52,19 @@ pub(super) fn routes() -> Routes {
         .route("/tls", get(tls).post(switch_tls))
         .route("/birth", post(bootstrap))
         .route("/local", post(local_report))
+        .route("/local/version", post(local_version))
         .route("/backups", get(local_backups))
 }
 
 /// Always succeeds: an unreachable metadata service is reported as a reason in the status.
 async fn status(State(admin): State<Arc<Admin>>) -> Json<model::Status> {
-    Json(admin.status().await)
+    let (mut status, processes) = tokio::join!(admin.status(), admin.directory.versions());
+    status.processes = processes;
+    Json(status)
+}
+
+async fn local_version(State(admin): State<Arc<Admin>>) -> Reply<ProcessVersion> {
+    Ok(Json(admin.directory.own_version().ok_or(Starting)?))
 }
 
 /// Always succeeds, like the status.

@@ -59,6 +59,18 @@ impl AgedAnnouncement {
     }
 }
 
+/// The build of a process. A process returns its own to `POST /admin/v1/local/version`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ProcessVersion {
+    /// The admin address.
+    pub(crate) address: String,
+    pub(crate) role: ProcessRole,
+    pub(crate) enclosure: Option<u32>,
+    /// `None` if the process does not respond, or is older than 0.3.0.
+    pub(crate) version: Option<String>,
+    pub(crate) commit: Option<String>,
+}
+
 /// An element of `GET /prometheus/targets`, in the format of Prometheus's HTTP service discovery.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct TargetGroup {

@@ -5,6 +5,7 @@ use prometheus::{GaugeVec, Opts, Registry};
 
 use crate::admin::model::Status;
 use crate::admin::model::classes::ClassInfo;
+use crate::version::{COMMIT, VERSION};
 
 /// Whether this process is ready, and the status of the cluster if this process exports it.
 pub(crate) fn gather(
@@ -17,6 +18,12 @@ pub(crate) fn gather(
         "1 while /health/ready returns 200",
         f64::from(u8::from(ready)),
     )?;
+    let build = gauges.family(
+        "enfilade_build_info",
+        "Version and commit of the binary; the value is always 1",
+        &["version", "commit"],
+    )?;
+    build.with_label_values(&[VERSION, COMMIT]).set(1.0);
     if let Some(status) = status {
         gauges.one(
             "enfilade_admin_healthy",
