@@ -214,6 +214,9 @@ fn standing(documents: &Documents, imports: bool) -> Vec<(JobSpec, u64)> {
     if imports || tiering.is_some() || remotes.iter().any(|one| one.kind == RemoteKind::Tier) {
         jobs.push((JobSpec::Tiering, tiering.unwrap_or(0)));
     }
+    if remotes.iter().any(|one| one.kind == RemoteKind::Tier) {
+        jobs.push((JobSpec::Safeguards, 0));
+    }
     jobs.extend(newest(WATERMARKS).map(|rules| (JobSpec::Watermarks, rules)));
     jobs.extend(rules::spill_revision(documents).map(|revision| (JobSpec::Spill, revision)));
     if inline::cold_days(documents).is_some() {

@@ -121,8 +121,8 @@ pub fn paused(documents: &Documents) -> Vec<String> {
 }
 
 /// Describes all jobs: the standing ones, then the submitted ones from the oldest. The jobs that
-/// move inline objects and late writes, and the retries of extraction, need no rule, so they are
-/// omitted until they have something to report.
+/// move inline objects and late writes, the safeguards and the retries of extraction need no rule,
+/// so they are omitted until they have something to report.
 ///
 /// # Errors
 /// When a partition does not respond.
@@ -138,6 +138,7 @@ pub async fn reports(
             && job.backlog.is_none_or(|backlog| backlog.entries == 0);
         let implied = [
             JobSpec::Inline,
+            JobSpec::Safeguards,
             JobSpec::Queue(Queue::Reencoding),
             JobSpec::Queue(Queue::ExtractionRetries),
         ];

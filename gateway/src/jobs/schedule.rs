@@ -22,6 +22,9 @@ const PERIOD_MIN: Duration = Duration::from_millis(500);
 /// The longest interval between checks of the watermarks.
 const WATERMARKS_PERIOD: Duration = Duration::from_secs(5);
 
+/// The longest interval between checks of the safeguards.
+const SAFEGUARDS_PERIOD: Duration = Duration::from_secs(10);
+
 /// The interval between looks at a partition that still has the rows of an ended job.
 const ENDED_PERIOD: Duration = Duration::from_secs(60);
 
@@ -63,6 +66,7 @@ pub(super) fn period(spec: &JobSpec, day: Duration, tight: bool) -> Duration {
     let period = (day / PASSES_PER_DAY).max(PERIOD_MIN);
     match spec {
         JobSpec::Watermarks => period.min(WATERMARKS_PERIOD),
+        JobSpec::Safeguards => period.min(SAFEGUARDS_PERIOD),
         // A pass follows each decision of the watermarks.
         JobSpec::Spill => Duration::MAX,
         JobSpec::Inline if tight => (day / TIGHT_PASSES_PER_DAY).max(PERIOD_MIN),

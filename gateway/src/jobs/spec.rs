@@ -137,6 +137,17 @@ pub enum JobSpec {
     Spill,
     /// Standing: delivers the entries of a queue.
     Queue(Queue),
+    /// Standing: looks for migrated versions that their tier does not protect.
+    Safeguards,
+    /// Examines a remote bucket as an import with these options would, and changes nothing.
+    ImportPreview {
+        /// The remote bucket.
+        source: RemoteId,
+        /// Whether unreadable versions are left out.
+        skip_unreadable: bool,
+        /// Whether locks and encryption that cannot be kept are given up.
+        accept_loss: bool,
+    },
 }
 
 /// The direction of a [`JobSpec::Move`].
@@ -169,6 +180,7 @@ impl JobSpec {
             Self::Queue(Queue::Reencoding) => (12, 0),
             Self::Queue(Queue::Extraction) => (13, 0),
             Self::Queue(Queue::ExtractionRetries) => (14, 0),
+            Self::Safeguards => (16, 0),
             _ => return None,
         };
         // Remote ids are random, so 56 of their bits tell them apart.
@@ -187,7 +199,8 @@ impl JobSpec {
             Self::Audit { .. } => "audit",
             Self::Sweep { .. } => "sweep",
             Self::Recover { .. } => "recover",
-            Self::Import { .. } => "import",
+            Self::Import { .. } | Self::ImportPreview { .. } => "import",
+            Self::Safeguards => "safeguards",
             Self::Backfill { .. } => "backfill",
             Self::Inline | Self::MoveInline { .. } => "inline",
             Self::Reencode { .. } | Self::Queue(Queue::Reencoding) => "reencode",
@@ -226,6 +239,7 @@ impl JobSpec {
                 | Self::Rules { dry_run: true, .. }
                 | Self::Recover { dry_run: true, .. }
                 | Self::Import { dry_run: true, .. }
+                | Self::ImportPreview { .. }
                 | Self::Backfill { dry_run: true, .. }
                 | Self::MoveInline { dry_run: true, .. }
                 | Self::SpillPreview { .. }
@@ -254,6 +268,7 @@ impl JobSpec {
             | Self::Sweep { tier: remote, .. }
             | Self::Recover { tier: remote, .. }
             | Self::Import { source: remote, .. }
+            | Self::ImportPreview { source: remote, .. }
             | Self::Queue(
                 Queue::Manifests(remote)
                 | Queue::Garbage(remote)

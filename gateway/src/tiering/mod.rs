@@ -10,6 +10,7 @@ pub(crate) mod format;
 mod handlers;
 mod inventory;
 pub(crate) mod manifest;
+mod moves;
 mod place;
 mod read;
 mod recall;
