@@ -67,6 +67,8 @@ pub(crate) struct Admin {
     pub(crate) gateway: OnceLock<Weak<Gateway>>,
     /// The remotes as this process's gateway sees them.
     pub(crate) remotes: OnceLock<Weak<Remotes>>,
+    /// The id of this copy, if the cluster's folder was copied from another.
+    pub(crate) copy: OnceLock<String>,
     /// The audit log, if it is on.
     pub(crate) audit: OnceLock<Arc<AuditLog>>,
     /// Set when startup is complete.
@@ -121,6 +123,7 @@ impl Admin {
             transport,
             keyring,
             custodian: OnceLock::new(),
+            copy: OnceLock::new(),
             access,
             identities,
             replays: ReplayGuard::new(&Env::real()),
