@@ -21,6 +21,7 @@ mod signals;
 mod telemetry;
 mod up;
 mod version;
+mod versions;
 
 use std::process::ExitCode;
 use std::time::Duration;

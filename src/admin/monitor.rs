@@ -1,5 +1,5 @@
-//! Background work of the admin API: follows the root state for readiness, and refreshes the
-//! status that `/metrics` exports.
+//! Background work of the admin API: follows the root state for readiness, refreshes the status
+//! that `/metrics` exports, and checks the versions after a restore.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -12,6 +12,7 @@ use enfilade_gateway::settings::ViewSettings;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use crate::admin::api::restore_check;
 use crate::admin::api::routes::Admin;
 use crate::admin::model::Status;
 use crate::admin::model::quotas::Quota;
@@ -51,6 +52,10 @@ impl Monitor {
         let (shared, worker_env) = (admin.clone(), env.clone());
         workers.spawn("admin_readiness", move || {
             follow(shared.clone(), worker_env.clone())
+        });
+        let (shared, worker_env) = (admin.clone(), env.clone());
+        workers.spawn("restore_check", move || {
+            restore_check::run(shared.clone(), worker_env.clone())
         });
         let worker_env = env.clone();
         workers.spawn("admin_status", move || {

@@ -145,7 +145,7 @@ pub(crate) struct RestoreStatusArgs {
     /// Lists blobs on drives that no record references, because they are newer than the backup.
     #[arg(long)]
     pub(crate) newer: bool,
-    /// Lists referenced blobs that are unreadable because their fragments are gone.
+    /// Lists referenced blobs whose fragments are gone, and of which no tier is known to hold a copy.
     #[arg(long, conflicts_with = "newer")]
     pub(crate) gone: bool,
     #[command(flatten)]
@@ -380,11 +380,13 @@ async fn newer(args: &RestoreStatusArgs) -> Result<()> {
 async fn gone(args: &RestoreStatusArgs) -> Result<()> {
     let client = client(&args.admin)?;
     let names: Vec<String> = client.get("buckets").await?;
+    let mut any = false;
     for name in names {
         let path = format!("buckets/{name}/gone");
         let mut request = extents::ExtentsRequest::default();
         loop {
             let page: GonePage = client.post(&path, &request).await?;
+            any |= !page.blobs.is_empty();
             lines(args.admin.json, &page.blobs, |text, blob| {
                 let (id, gone, stripes) = (&blob.blob, blob.gone, blob.stripes);
                 write!(text, "{id} {gone} of {stripes} stripes are lost")?;
@@ -398,6 +400,12 @@ async fn gone(args: &RestoreStatusArgs) -> Result<()> {
                 None => break,
             }
         }
+    }
+    if any {
+        tracing::warn!(
+            "a tier may hold some of these objects: delete none until `enfilade tier recover` has \
+             run for each tier and they are still listed"
+        );
     }
     Ok(())
 }

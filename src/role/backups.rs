@@ -1,9 +1,10 @@
-//! Scheduled metadata backups (PROTOCOLS 9).
+//! Scheduled metadata backups, and the move journal beside them (PROTOCOLS 9).
 //!
 //! There is no coordinator. Every node derives the same m+1 enclosures from the root view. Each of
 //! them pulls its own copy through the export calls, onto one of its data drives.
 
 mod catalog;
+mod journal;
 pub(crate) mod metrics;
 mod scheduler;
 mod summary;

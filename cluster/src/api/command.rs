@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::encoding::bytes_field;
 use super::extension::{Amendment, Extensions};
 use super::garbage::GarbageAck;
+use super::journal::JournalOp;
 use super::key::RowPrefix;
 use super::level::Level;
 use super::record::{
@@ -122,6 +123,8 @@ pub enum PartitionCommand {
         /// The change.
         op: TaskOp,
     },
+    /// Acknowledges or replays entries of the move journal (PROTOCOLS 9).
+    Journal(JournalOp),
 }
 
 impl PartitionCommand {
@@ -130,6 +133,7 @@ impl PartitionCommand {
         match self {
             Self::Key { op, .. } => op.since(),
             Self::Task { .. } => Level::SECOND,
+            Self::Journal(_) => Level::THIRD,
             _ => Level::FIRST,
         }
     }

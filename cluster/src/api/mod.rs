@@ -17,6 +17,7 @@ pub mod extension;
 pub mod extracted;
 pub mod garbage;
 pub mod heartbeat;
+pub mod journal;
 pub mod key;
 mod ledger;
 pub mod level;

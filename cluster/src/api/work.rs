@@ -16,6 +16,7 @@ use super::command::{GroupTime, Outcome};
 use super::encoding::bytes_field;
 use super::error::MetadataError;
 use super::extension::OwnedBy;
+use super::journal::JournalOp;
 use super::key::RowPrefix;
 use super::query::ListedUpload;
 use super::record::{ObjectRecord, VersionKind};
@@ -63,6 +64,9 @@ pub enum Queue {
     Extraction,
     /// Versions that extraction could not read, to be tried again.
     ExtractionRetries,
+    /// New locations of versions, for the [move journal](super::journal). Each is the body of an
+    /// [`Item::Message`]. Requires level 3.
+    Moves,
 }
 
 impl Queue {
@@ -77,14 +81,15 @@ impl Queue {
             | Self::Recalls
             | Self::Reencoding
             | Self::Extraction
-            | Self::ExtractionRetries => None,
+            | Self::ExtractionRetries
+            | Self::Moves => None,
         }
     }
 
-    /// Whether entries beyond [`QUEUE_LEN_MAX`] are dropped. Manifests and garbage never are,
-    /// because no scan of the records could find that work again.
+    /// Whether entries beyond [`QUEUE_LEN_MAX`] are dropped. Manifests, garbage and moves never
+    /// are, because no scan of the records could find that work again.
     pub const fn is_capped(self) -> bool {
-        !matches!(self, Self::Manifests(_) | Self::Garbage(_))
+        !matches!(self, Self::Manifests(_) | Self::Garbage(_) | Self::Moves)
     }
 }
 
@@ -449,6 +454,12 @@ pub trait WorkClient: Send + Sync + 'static {
     /// Changes a task, at most once per call. `Ok` means that the outcome is committed. After
     /// [`MetadataError::UnknownOutcome`], the change may still take effect.
     async fn task(&self, partition: PartitionId, job: JobId, op: TaskOp) -> Result<Outcome>;
+
+    /// Proposes a command of the move journal. `Ok` means that the outcome is committed. Requires
+    /// level 3.
+    async fn journal(&self, _partition: PartitionId, _op: JournalOp) -> Result<Outcome> {
+        unsupported()
+    }
 
     /// Returns a queue's entries with sequence numbers above `after`, in order: at most `limit`,
     /// [`super::query::PAGE_MAX`] and about 1 MiB. Only an empty result means that none remain.

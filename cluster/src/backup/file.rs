@@ -86,13 +86,23 @@ impl Writer {
         Ok(())
     }
 
-    /// Syncs the file and returns its length and digest.
-    pub(super) fn finish(mut self) -> Result<(u64, u64), BackupError> {
+    /// The length so far.
+    pub(super) const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Makes all frames so far durable.
+    pub(super) fn sync(&mut self) -> Result<(), BackupError> {
         let synced = self
             .file
             .flush()
             .and_then(|()| self.file.get_ref().sync_all());
-        synced.map_err(BackupError::io(&self.path))?;
+        synced.map_err(BackupError::io(&self.path))
+    }
+
+    /// Syncs the file and returns its length and digest.
+    pub(super) fn finish(mut self) -> Result<(u64, u64), BackupError> {
+        self.sync()?;
         Ok((self.bytes, self.digest.finalize()))
     }
 }

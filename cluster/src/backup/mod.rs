@@ -7,6 +7,7 @@
 //! after a partition was exported are reconciled during the restore (`partition::restored`).
 
 mod file;
+pub mod journal;
 mod restore;
 mod write;
 

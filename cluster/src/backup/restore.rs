@@ -86,6 +86,7 @@ pub(super) fn fill(
         store,
         backup,
         folder: &target.folder,
+        incarnation: target.incarnation,
         position,
     };
     let mut root = RootRestorer::new(NewIncarnation {
@@ -132,6 +133,7 @@ struct Importer<'a> {
     store: &'a dyn StateStore,
     backup: &'a Path,
     folder: &'a Path,
+    incarnation: Incarnation,
     /// The encoded initial position of every group.
     position: Vec<u8>,
 }
@@ -172,7 +174,7 @@ impl Importer<'_> {
         let mut found = Ok(None);
         let read = self.store.read(&mut |rows| {
             found = partition::read::info(rows, id).and_then(|info| {
-                let settings = partition::restored::settings(rows, id, buckets)?;
+                let settings = partition::restored::settings(rows, id, self.incarnation, buckets)?;
                 Ok(info.map(|info| (info, settings)))
             });
             Ok(())

@@ -9,6 +9,7 @@ use crate::api::Result;
 use crate::api::command::{Outcome, PartitionCommand};
 use crate::api::error::MetadataError;
 use crate::api::extension::OwnedBy;
+use crate::api::journal::JournalOp;
 use crate::api::key::RowPrefix;
 use crate::api::level::Level;
 use crate::api::pending::{PendingAnswer, PendingCall};
@@ -111,6 +112,13 @@ impl<T: Transport> WorkClient for Client<T> {
         let mut effort = self.effort();
         self.reach(partition, &mut effort).await?;
         let command = PartitionCommand::Task { job, op };
+        self.propose(partition, command, &mut effort).await
+    }
+
+    async fn journal(&self, partition: PartitionId, op: JournalOp) -> Result<Outcome> {
+        let (command, mut effort) = (PartitionCommand::Journal(op), self.effort());
+        self.require(command.since(), &mut effort).await?;
+        self.reach(partition, &mut effort).await?;
         self.propose(partition, command, &mut effort).await
     }
 

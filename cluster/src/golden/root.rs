@@ -382,6 +382,7 @@ const fn command_name(command: &RootCommand) -> &'static str {
         | RootCommand::CreateBucketWith { .. }
         | RootCommand::IfBucket { .. }
         | RootCommand::OpenPoolVolume { .. } => "level-2",
+        RootCommand::AdoptVolumes(_) => "level-3",
     }
 }
 

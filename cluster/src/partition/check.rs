@@ -10,6 +10,7 @@ use crate::api::query::Usage;
 use crate::api::record::{Blob, CONTENT_IN_RECORD_MAX, ObjectRecord, Place, VersionKind};
 use crate::api::residency::{COPIES_MAX, CopyState, Restore};
 use crate::partition::apply::ack_garbage::bit;
+use crate::partition::journal::Replayed;
 use crate::partition::keys::{self, Kind, Side};
 use crate::partition::part::PartRow;
 use crate::partition::read;
@@ -506,6 +507,9 @@ impl<'r> Check<'r> {
         }
         for (key, remains) in self.side::<RetainedVersion>(Kind::Remains)? {
             until(&key, remains.until);
+        }
+        for (key, replayed) in self.side::<Replayed>(Kind::Replayed)? {
+            until(&key, replayed.until);
         }
         let condemned = self.side::<CondemnedBlob>(Kind::Condemned)?;
         for (key, row) in &condemned {

@@ -7,6 +7,7 @@ use enfilade_placement::{BucketId, Stamp, VolumeId};
 
 use crate::api::command::{GroupTime, Refusal, Versioning};
 use crate::api::extension::Extensions;
+use crate::api::journal::Location;
 use crate::api::key::RowPrefix;
 use crate::api::query::Usage;
 use crate::api::record::{Blob, ObjectRecord, Place, VersionKind};
@@ -110,18 +111,27 @@ impl<'t, 'a> KeyRows<'t, 'a> {
         self.subject = Some(summary(record, true));
     }
 
-    /// Replaces a version's row, in `Latest` or in `Versions`. Releases the copies that `new` no
-    /// longer lists, and queues the manifests that it makes stale.
+    /// Replaces a version's row, in `Latest` or in `Versions`, with no further effect.
+    pub(super) fn replace(&mut self, old: &ObjectRecord, new: &ObjectRecord, in_latest: bool) {
+        self.tally(old, in_latest, -1);
+        match in_latest {
+            true => self.put_latest(new),
+            false => self.put_older(new),
+        }
+    }
+
+    /// Changes a version. Every change goes through here, so that the journal gets every move
+    /// (PROTOCOLS 9). Releases the copies that `new` no longer lists, and queues the manifests that
+    /// it makes stale.
     pub(super) fn rewrite(
         &mut self,
         old: &ObjectRecord,
         new: &ObjectRecord,
         in_latest: bool,
     ) -> Result<(), RowsError> {
-        self.tally(old, in_latest, -1);
-        match in_latest {
-            true => self.put_latest(new),
-            false => self.put_older(new),
+        self.replace(old, new, in_latest);
+        if new.kind == VersionKind::Object && Location::differs(old, new) {
+            self.record_move(new)?;
         }
         let kept = &new.residency().copies;
         for copy in &old.residency().copies {
@@ -369,7 +379,7 @@ pub(super) fn older_null(
         .ok_or_else(|| typed::broken(Table::Nulls, &key, "the version does not exist"))
 }
 
-fn summary(record: &ObjectRecord, removed: bool) -> VersionSummary {
+pub(super) fn summary(record: &ObjectRecord, removed: bool) -> VersionSummary {
     VersionSummary {
         stamp: record.stamp,
         null_version: record.null_version,

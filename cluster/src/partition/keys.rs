@@ -127,6 +127,11 @@ pub(super) enum Kind {
     Entry = 20,
     /// `remote (8)`: the counters of its copies, which stay with the parent in a split.
     Remote = 21,
+    /// Singleton: the progress of the move journal. Level 3, like the following kind.
+    Journal = 30,
+    /// `row, stamp (8)`: the entry of the move journal that a version got after a restore. It
+    /// expires, and stays with the parent in a split.
+    Replayed = 31,
 }
 
 /// The keys of a group's side rows.
@@ -198,6 +203,14 @@ impl Side {
     /// A deleted version retained for in-flight reads.
     pub(super) fn remains(self, row: &RowPrefix, stamp: Stamp) -> Vec<u8> {
         self.key(Kind::Remains, &[row.as_bytes(), &stamp.get().to_be_bytes()])
+    }
+
+    /// The entry of the move journal that a version got.
+    pub(super) fn replayed(self, row: &RowPrefix, stamp: Stamp) -> Vec<u8> {
+        self.key(
+            Kind::Replayed,
+            &[row.as_bytes(), &stamp.get().to_be_bytes()],
+        )
     }
 
     /// Decodes a key of [`Kind::Remains`]; `None` for other kinds.
@@ -302,6 +315,7 @@ fn queue_id(queue: Queue) -> [u8; 9] {
         Queue::Reencoding => 7,
         Queue::Extraction => 8,
         Queue::ExtractionRetries => 9,
+        Queue::Moves => 20,
     };
     id[1..].copy_from_slice(&queue.remote().map_or(0, |remote| remote.0).to_be_bytes());
     id

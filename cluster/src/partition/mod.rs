@@ -9,6 +9,7 @@ mod apply;
 pub mod check;
 mod content;
 mod copies;
+pub(crate) mod journal;
 mod keyed;
 mod keys;
 mod outbox;
@@ -53,8 +54,9 @@ const READS_MAX_MS: u64 = 24 * 60 * 60 * 1000;
 /// either. [`Refusal::StaleRoute`] and [`Refusal::Expired`] are not stored as results; the former
 /// may be retried with the same request id.
 ///
-/// Ticks, garbage acks, membership changes and split steps ignore deadline and epoch and are not
-/// deduplicated: a leader proposes each tick once, and the others are idempotent.
+/// Ticks, garbage acks, journal commands, membership changes and split steps ignore deadline and
+/// epoch and are not deduplicated: a leader proposes each tick once, and the others are
+/// idempotent.
 ///
 /// [`Refusal::StaleRoute`]: crate::api::command::Refusal::StaleRoute
 /// [`Refusal::Expired`]: crate::api::command::Refusal::Expired
@@ -112,6 +114,7 @@ pub fn apply(
             let act = |txn: &mut Txn<'_>, now| tasks::apply(txn, side, now, *job, op);
             validator.pass(txn, |_, _| true, act)
         }
+        PartitionCommand::Journal(op) => journal::apply(txn, side, op),
         PartitionCommand::AckGarbage(acks) => {
             apply::ack_garbage::apply(txn, side, acks)?;
             Ok(Ok(KeyReply::Done))

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use enfilade_placement::{BucketId, PartitionId};
+use enfilade_placement::{BucketId, Incarnation, PartitionId};
 
 use crate::api::encoding::encode;
 use crate::api::key::RowPrefix;
 use crate::api::root::Bucket;
 use crate::partition::keys::{Kind, Side};
 use crate::partition::state::{self, Settings};
-use crate::partition::tasks;
+use crate::partition::{journal, tasks};
 use crate::rows::{RowWrite, Rows, RowsError, Table};
 use crate::typed;
 
@@ -55,11 +55,13 @@ pub(crate) fn row(
     Ok(Some(value))
 }
 
-/// Builds the bucket settings rows from the root state. The root leader resumes unfinished changes,
-/// as after a crash (PROTOCOLS 6).
+/// Builds the rows that depend on the new incarnation: that of the move journal, and the bucket
+/// settings of the root state. The root leader resumes unfinished changes, as after a crash
+/// (PROTOCOLS 6).
 pub(crate) fn settings(
     rows: &dyn Rows,
     group: PartitionId,
+    incarnation: Incarnation,
     buckets: &BTreeMap<BucketId, Bucket>,
 ) -> Result<Vec<RowWrite>, RowsError> {
     let side = Side::new(group);
@@ -81,5 +83,6 @@ pub(crate) fn settings(
             value: Some(encode(&settings)),
         }
     };
-    Ok(here.map(write).collect())
+    let journal = journal::restored(rows, side, incarnation)?;
+    Ok(here.map(write).chain(journal).collect())
 }

@@ -38,6 +38,7 @@ use crate::api::command::{GroupTime, KeyReply, PartitionCommand, PartitionEnvelo
 use crate::api::encoding::encode;
 use crate::api::error::MetadataError;
 use crate::api::heartbeat::{DriveReport, GatewayHeartbeat, Heartbeat, HeartbeatReply};
+use crate::api::journal::JournalOp;
 use crate::api::level::{Level, LevelError, Levels};
 use crate::api::restore::FIRST_LIFE;
 use crate::api::roles::{MetaHeartbeat, Role};
@@ -266,7 +267,13 @@ impl MetadataService {
             ));
         }
         self.allow("the command", envelope.command.since())?;
-        self.check_recovered()?;
+        // The replay of the move journal is part of the recovery.
+        if !matches!(
+            envelope.command,
+            PartitionCommand::Journal(JournalOp::Replay(_))
+        ) {
+            self.check_recovered()?;
+        }
         self.check_room(&envelope.command)?;
         let group = self.group(partition)?;
         if group.leads() {
@@ -463,6 +470,7 @@ const fn is_of_leaders(command: &PartitionCommand) -> bool {
         PartitionCommand::Key { .. }
         | PartitionCommand::Bucket { .. }
         | PartitionCommand::Task { .. }
+        | PartitionCommand::Journal(_)
         | PartitionCommand::AckGarbage(_) => false,
     }
 }

@@ -4,6 +4,8 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_cluster::api::document::{DocumentEdit, DocumentKey};
+use enfilade_cluster::api::journal;
 use enfilade_cluster::api::work::TaskOp;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
@@ -14,7 +16,9 @@ use super::runner::Shared;
 use super::schedule::{self, Claim};
 use super::state::{TaskState, printable};
 use super::task::{LEASE, Lease, Position};
-use super::{Handler, JobError, JobState, Shape, TaskContext, kinds};
+use super::{
+    Handler, JobError, JobSpec, JobState, MoveAction, Shape, TaskContext, kinds, shortfall_key,
+};
 use crate::reencode::Targets;
 
 /// The interval at which a changed cursor or progress is stored, which renews the lease.
@@ -151,11 +155,20 @@ async fn end_job(task: &TaskContext, handler: &dyn Handler) -> Result<(), JobErr
         return Err(JobError::Interrupted);
     }
     catalog::close(metadata, id, &partitions).await?;
+    if matches!(task.job.record.spec, JobSpec::Move { .. }) {
+        // The end of a recall tells the operator that the source of an import may be emptied.
+        journal::await_recorded(metadata.work(), &*backend.env.clock, None).await?;
+    }
     if failure.is_none() {
         match handler.finish(backend).await {
             Err(JobError::Failed(cause)) => failure = Some(printable(&cause)),
             result => result?,
         }
+    }
+    let (known, mut edits) = (shortfall(task), Vec::new());
+    if let Some((key, text)) = known {
+        failure.get_or_insert(text);
+        edits.push(DocumentEdit::delete(key));
     }
     let state = match failure {
         Some(_) => JobState::Failed,
@@ -163,8 +176,8 @@ async fn end_job(task: &TaskContext, handler: &dyn Handler) -> Result<(), JobErr
     };
     let job = current().await?;
     let (name, kind) = (catalog::key(id).name, job.record.spec.kind());
-    let edit = job.end(state, failure.clone(), &partitions, task.now_ms());
-    let outcome = catalog::edit(metadata, &backend.env, vec![edit]).await?;
+    edits.push(job.end(state, failure.clone(), &partitions, task.now_ms()));
+    let outcome = catalog::edit(metadata, &backend.env, edits).await?;
     outcome.map_err(|refusal| JobError::Retry(refusal.to_string()))?;
     tracing::info!(
         job = name,
@@ -175,6 +188,32 @@ async fn end_job(task: &TaskContext, handler: &dyn Handler) -> Result<(), JobErr
     );
     backend.view.refresh().await?;
     Ok(())
+}
+
+/// The document of [`shortfall_key`] that applies to a job, and its text.
+fn shortfall(task: &TaskContext) -> Option<(DocumentKey, String)> {
+    let (JobSpec::Move {
+        bucket,
+        prefix,
+        action: MoveAction::Recall,
+        dry_run: false,
+        ..
+    }
+    | JobSpec::Rules {
+        bucket,
+        prefix,
+        dry_run: false,
+        ..
+    }) = &task.job.record.spec
+    else {
+        return None;
+    };
+    let (key, documents) = (
+        shortfall_key(*bucket, prefix),
+        task.backend().view.documents(),
+    );
+    let text = printable(&String::from_utf8_lossy(&documents.get(&key)?.body));
+    Some((key, text))
 }
 
 /// Renews the lease until the work has `ended`. Ends the work when the lease may be lost.

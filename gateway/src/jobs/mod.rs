@@ -30,6 +30,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use enfilade_cluster::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_cluster::api::work::Queue;
+use enfilade_placement::BucketId;
 
 pub(crate) use self::catalog::replace;
 pub use self::catalog::{
@@ -75,6 +76,15 @@ pub fn set_day(day: Duration) -> Option<DocumentEdit> {
         _ if day == REAL_DAY => Some(DocumentEdit::delete(key)),
         seconds @ 1.. if day < REAL_DAY => Some(DocumentEdit::put(key, seconds.to_string())),
         _ => None,
+    }
+}
+
+/// The key of the document that says why a recall or a pin of a prefix cannot make all its versions
+/// local. The next such job fails with that text when it ends, and deletes the document.
+pub fn shortfall_key(bucket: BucketId, prefix: &str) -> DocumentKey {
+    DocumentKey {
+        name: prefix.to_owned(),
+        ..DocumentKey::bucket(bucket, "shortfall")
     }
 }
 

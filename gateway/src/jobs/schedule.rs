@@ -174,20 +174,23 @@ fn has_due_entry(queue: Queue, age: Duration, partition: &WorkStatus, all: &[Wor
 }
 
 /// Whether an entry is old enough. Garbage also waits for the manifest changes queued with it or
-/// before it, so that a deleted copy has its tombstone before it loses its data.
+/// before it, so that a deleted copy has its tombstone before it loses its data. Both wait for the
+/// journal of the moves that released them (PROTOCOLS 9).
 pub(super) fn is_entry_due(
     queue: Queue,
     since: GroupTime,
     min_age: Duration,
     partition: &WorkStatus,
 ) -> bool {
-    let manifests = match queue {
-        Queue::Garbage(remote) => partition.queue(Queue::Manifests(remote)),
-        _ => None,
+    let earlier = match queue {
+        Queue::Garbage(remote) => [Some(Queue::Moves), Some(Queue::Manifests(remote))],
+        Queue::Manifests(_) => [Some(Queue::Moves), None],
+        _ => [None, None],
     };
-    let pending = manifests.and_then(|status| status.head);
+    let earlier = earlier.into_iter().flatten();
+    let mut pending = earlier.filter_map(|queue| partition.queue(queue)?.head);
     Duration::from_millis(partition.now.0.saturating_sub(since.0)) >= min_age
-        && pending.is_none_or(|(_, oldest)| since < oldest)
+        && pending.all(|(_, oldest)| since < oldest)
 }
 
 #[cfg(test)]

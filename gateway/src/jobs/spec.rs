@@ -214,6 +214,7 @@ impl JobSpec {
             Self::Spill | Self::SpillPreview { .. } => "spill",
             Self::Queue(Queue::Placement) => "placement",
             Self::Queue(Queue::Recalls) => "recalls",
+            Self::Queue(Queue::Moves) => "journal",
             Self::Queue(Queue::Manifests(_)) => "manifests",
             Self::Queue(Queue::Garbage(_)) => "garbage",
             Self::Queue(Queue::Replication(_)) => "replication",

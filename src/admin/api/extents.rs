@@ -11,6 +11,7 @@ use enfilade_cluster::api::query::{
     ListedVersion, PAGE_MAX, PartsQuery, UploadsQuery, VersionsQuery,
 };
 use enfilade_cluster::api::record::{Blob, Layout, ObjectRecord, Place, VersionKind};
+use enfilade_cluster::api::residency::CopyState;
 use enfilade_cluster::api::{MetadataClient, Result as MetadataResult};
 use enfilade_placement::{BucketId, Stamp};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
@@ -80,11 +81,14 @@ async fn of_version(
         return Ok(Vec::new());
     };
     let blobs = blobs_of(metadata, bucket, &key, &found.record).await?;
-    Ok(blobs.iter().filter_map(|blob| place(&key, blob)).collect())
+    let mut verified = found.record.residency().in_state(CopyState::Verified);
+    let on_tier = verified.next().is_some();
+    let places = blobs.iter().filter_map(|blob| place(&key, blob));
+    Ok(places.map(|place| BlobPlace { on_tier, ..place }).collect())
 }
 
 /// All local blobs of a version, including those that are stored in separate rows.
-pub(super) async fn blobs_of<'a>(
+pub(crate) async fn blobs_of<'a>(
     metadata: &dyn MetadataClient,
     bucket: BucketId,
     key: &str,
@@ -145,7 +149,7 @@ async fn uploads(
 }
 
 /// The location of a blob, or `None` if it is stored inline.
-fn place(key: &str, blob: &Blob) -> Option<BlobPlace> {
+pub(super) fn place(key: &str, blob: &Blob) -> Option<BlobPlace> {
     let Place::Striped {
         profile,
         layout,
@@ -168,5 +172,6 @@ fn place(key: &str, blob: &Blob) -> Option<BlobPlace> {
         unit: profile.unit(),
         shortened: *layout == Layout::Shortened,
         extents: extents.iter().map(extent).collect(),
+        on_tier: false,
     })
 }

@@ -41,6 +41,16 @@ pub(super) async fn start(cluster: &Cluster, spec: JobSpec) -> Result<Job, Admin
     if cluster.view().await?.is_recovering() {
         return Err(JobError::Interrupted.into());
     }
+    if let JobSpec::Move {
+        bucket,
+        prefix,
+        action: jobs::MoveAction::Recall,
+        dry_run: false,
+        ..
+    } = &spec
+    {
+        super::restore_check::settle(cluster, *bucket, prefix).await?;
+    }
     let id = jobs::submit(&*cluster.metadata, &Env::real(), spec).await?;
     describe(cluster, id).await
 }

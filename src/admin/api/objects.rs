@@ -1,4 +1,5 @@
-//! The copies of an object. The answer comes from its record; no tier is contacted.
+//! The copies of an object. The answer comes from its record, and after a restore also from the
+//! drives. No tier is contacted.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -20,6 +21,7 @@ use super::buckets::bucket_id;
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json};
 use super::identity::bucket_policy;
+use super::restore_check;
 use super::routes::Routes;
 use super::tier_rules::{policy, remote_name, show_rule};
 use crate::admin::health::FACTS_TIMEOUT;
@@ -46,9 +48,12 @@ async fn locate(
     authorize(&parts, &view, &documents, &request)?;
     let record = timeout(FACTS_TIMEOUT, find(&cluster, id, &request)).await??;
     let FindObject { bucket, key, .. } = request;
+    let is_lost = restore_check::has_lost_local(&cluster, id, (&key, &record));
+    let is_lost = timeout(FACTS_TIMEOUT, is_lost).await??;
+    let is_local = record.is_local() && !is_lost;
     let (policy, residency) = (policy(&documents, &bucket, id)?, record.residency());
     let rule = policy.entry_for(&key);
-    let lacks_local = policy.keeps_local(&key) && !record.is_local();
+    let lacks_local = policy.keeps_local(&key) && !is_local;
     let required = rule.iter().flat_map(|(_, rule)| &rule.copies);
     let lacking = required.filter(|tier| residency.verified_on(**tier).is_none());
     let mut missing = Vec::from_iter(lacks_local.then(|| LOCAL.to_owned()));
@@ -62,12 +67,12 @@ async fn locate(
         etag: record.etag.clone(),
         modified: time(record.modified_ms),
         accessed: (residency.accessed_ms > 0).then(|| time(residency.accessed_ms)),
-        state: state(&record).to_owned(),
+        state: state(&record, is_local).to_owned(),
         restored_until: match residency.restore {
             Some(Restore::Until(end)) => Some(time(end)),
             _ => None,
         },
-        copies: copies(&documents, &record),
+        copies: copies(&documents, &record, is_local),
         missing,
         rule: rule.map(|(prefix, rule)| show_rule(&documents, &bucket, prefix, rule)),
         pin: policy.pin_for(&key).map(str::to_owned),
@@ -142,10 +147,18 @@ async fn find(
     )))
 }
 
-fn state(record: &ObjectRecord) -> &'static str {
+fn state(record: &ObjectRecord, is_local: bool) -> &'static str {
     let residency = record.residency();
     let has = |state| residency.in_state(state).next().is_some();
-    match (record.is_local(), residency.restore) {
+    match (is_local, residency.restore) {
+        (false, _)
+            if residency
+                .copies
+                .iter()
+                .all(|copy| copy.state == CopyState::Pending) =>
+        {
+            "lost"
+        }
         (true, Some(Restore::Until(_))) => "restored",
         (true, _) if has(CopyState::Verified) => "premigrated",
         (true, _) => "resident",
@@ -155,12 +168,12 @@ fn state(record: &ObjectRecord) -> &'static str {
     }
 }
 
-fn copies(documents: &Documents, record: &ObjectRecord) -> Vec<ObjectCopy> {
+fn copies(documents: &Documents, record: &ObjectRecord, is_local: bool) -> Vec<ObjectCopy> {
     let url = |id| {
         let remote = remotes::by_id(documents, id);
         remote.map_or_else(String::new, |remote| remote.endpoint.location.to_string())
     };
-    let local = record.is_local().then(|| ObjectCopy {
+    let local = is_local.then(|| ObjectCopy {
         place: LOCAL.to_owned(),
         kind: LOCAL.to_owned(),
         state: "stored".to_owned(),

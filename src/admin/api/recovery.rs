@@ -53,7 +53,7 @@ async fn newer(cluster: Cluster, Json(request): Json<NewerRequest>) -> Reply<New
     ))
 }
 
-/// Lists a bucket's blobs that have lost stripes.
+/// Lists a bucket's blobs that have lost stripes, unless a tier holds their version.
 async fn gone(
     Param(name): Param<String>,
     cluster: Cluster,
@@ -62,7 +62,8 @@ async fn gone(
     let inventory = inventory(&cluster).await?;
     let bucket = bucket_id(&inventory.view, &name)?;
     let page = async {
-        let referenced = extents::page(cluster.metadata.as_ref(), bucket, request).await?;
+        let mut referenced = extents::page(cluster.metadata.as_ref(), bucket, request).await?;
+        referenced.blobs.retain(|blob| !blob.on_tier);
         Ok(Json(GonePage {
             blobs: inventory.gone(&name, &referenced.blobs).await?,
             next: referenced.next,
@@ -83,7 +84,7 @@ async fn finish(cluster: Cluster, Json(request): Json<FinishRequest>) -> Reply<R
     progress(cluster).await
 }
 
-async fn inventory(cluster: &Cluster) -> Result<Inventory, AdminError> {
+pub(super) async fn inventory(cluster: &Cluster) -> Result<Inventory, AdminError> {
     let nodes = Arc::clone(cluster.admin.nodes.get().ok_or(Starting)?);
     Ok(Inventory {
         view: Arc::unwrap_or_clone(cluster.view().await?),

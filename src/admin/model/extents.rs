@@ -56,6 +56,9 @@ pub(crate) struct BlobPlace {
     pub(crate) shortened: bool,
     /// The extents, in stripe order.
     pub(crate) extents: Vec<ExtentPlace>,
+    /// Whether the version has a verified copy on a tier.
+    #[serde(skip)]
+    pub(crate) on_tier: bool,
 }
 
 /// Consecutive stripes of a blob in one volume.

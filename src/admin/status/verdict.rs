@@ -3,6 +3,7 @@
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{Drive, DriveState, Enclosure, EnclosureState, Profile};
 
+use crate::admin::api::restore_check;
 use crate::admin::model;
 use crate::admin::status::drives::DriveReports;
 use crate::admin::status::durability;
@@ -64,6 +65,7 @@ pub(super) fn reasons(
     }
     reasons.extend(status.meta_devices.iter().flat_map(device_reasons));
     reasons.extend(data_reasons(status));
+    reasons.extend(restore_check::reason(&facts.documents, view));
     reasons
 }
 

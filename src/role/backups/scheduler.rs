@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::catalog::{self, Backup, Retention};
 use super::writer::{NoSpace, Store};
-use super::{metrics, summary};
+use super::{journal, metrics, summary};
 use crate::role::drives::Node;
 use crate::settings::backup::BackupConfig;
 
@@ -39,7 +39,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The enclosures of one process take turns: a metadata replica serves few exports at a time.
 static TURN: Mutex<()> = Mutex::new(());
 
-/// The supervised worker that backs up the metadata to the drives of one enclosure.
+/// The supervised workers that keep backups and the move journal on the drives of one enclosure.
 pub(crate) struct Scheduler {
     enclosure: EnclosureId,
     stop: CancellationToken,
@@ -47,7 +47,8 @@ pub(crate) struct Scheduler {
 }
 
 impl Scheduler {
-    /// Starts the worker. With backups disabled, it only counts existing ones as used space.
+    /// Starts the workers. With backups disabled, existing ones still count as used space, and the
+    /// journal is kept for manual ones.
     pub(crate) fn start(
         node: &Node,
         metadata: &Arc<dyn MetadataClient>,
@@ -56,6 +57,14 @@ impl Scheduler {
         let stop = CancellationToken::new();
         let env = Env::real();
         let workers = Supervisor::new(Arc::clone(&env.clock), stop.clone());
+        let journal = journal::Worker {
+            env: env.clone(),
+            node: Arc::clone(node.service()),
+            metadata: Arc::clone(metadata),
+            view: node.view(),
+            stop: stop.clone(),
+        };
+        workers.spawn("move_journal", move || journal.clone().run());
         let worker = Worker {
             node: Arc::clone(node.service()),
             metadata: Arc::clone(metadata),

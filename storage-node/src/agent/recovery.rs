@@ -5,8 +5,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use enfilade_cluster::api::error::MetadataError;
+use enfilade_cluster::api::journal;
+use enfilade_cluster::api::key::ObjectKey;
+use enfilade_cluster::api::level::Level;
 use enfilade_cluster::api::restore::{FIRST_LIFE, FoundShard, ShardReport};
 use enfilade_cluster::api::root::{RootCommand, RootRefusal};
+use enfilade_cluster::backup::journal::Journal;
+use enfilade_cluster::env;
 use enfilade_placement::{DriveId, Generation};
 
 use super::Context;
@@ -24,6 +29,8 @@ enum ReportError {
     Metadata(#[from] MetadataError),
     #[error("the root group rejected the command: {0}")]
     Refused(#[from] RootRefusal),
+    #[error("the drive's move journal has not been replayed yet")]
+    Journal,
 }
 
 impl Context {
@@ -32,6 +39,18 @@ impl Context {
     pub(super) fn is_recovering(&self) -> bool {
         let view = self.view();
         view.revision == 0 || view.is_recovering()
+    }
+
+    /// Waits until the journal has the moves so far, of one key or of all. A blob that was found
+    /// unreferenced may have been released by one of them.
+    pub(super) async fn moves_recorded(&self, of: Option<&ObjectKey>) -> Result<(), MetadataError> {
+        let view = self.view();
+        if Level::new(view.level) < Level::THIRD {
+            return Ok(());
+        }
+        let partition = of.and_then(|at| view.partition_of(at.row_prefix().as_bytes()));
+        let (partition, clock) = (partition.map(|one| one.id), &*self.node.host().env.clock);
+        journal::await_recorded(self.metadata.work(), clock, partition).await
     }
 
     /// Whether unreferenced data must be kept because it may be newer than the restored backup.
@@ -79,9 +98,20 @@ pub(super) async fn tell(context: Arc<Context>) {
 
 async fn tell_drive(
     context: &Context,
-    engine: &Engine,
+    engine: &Arc<Engine>,
     generation: Generation,
 ) -> Result<(), ReportError> {
+    // The recovery cannot end without the report, and must not end without the journal.
+    if let Some(folder) = engine.backup_folder() {
+        let (incarnation, engine) = (context.node.identity().incarnation, Arc::clone(engine));
+        let waits = env::spawn_blocking(move || {
+            let _keeps_folder_valid = engine;
+            Journal::within(&folder).awaits_replay(incarnation)
+        });
+        if waits.await.unwrap_or(true) {
+            return Err(ReportError::Journal);
+        }
+    }
     let drive = engine.id();
     let found = |shard: &ShardStats| FoundShard {
         volume: shard.key.volume,

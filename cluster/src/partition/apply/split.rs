@@ -15,7 +15,7 @@ use crate::partition::state::{
     self, Clock, CompletedUpload, CondemnedBlob, Division, Range, RetainedVersion, StoredResult,
     child_copy,
 };
-use crate::partition::{outbox, tasks};
+use crate::partition::{journal, outbox, tasks};
 use crate::rows::{Row, Rows as _, RowsError, Table, Txn};
 use crate::typed;
 
@@ -157,6 +157,7 @@ pub(in crate::partition) fn split(
     typed::store(txn, Table::Side, side.single(Kind::Range), &kept);
     tasks::divide(txn, side, child)?;
     outbox::divide(txn, side, child)?;
+    journal::divide(txn, side, child)?;
     txn.delete(Table::Side, side.single(Kind::Division));
     let child = division.child;
     Ok(KeyReply::Split { child })

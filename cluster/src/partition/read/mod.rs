@@ -26,6 +26,7 @@ use crate::api::query::{BlobAt, FetchedObject, PartsPage, PartsQuery, StoredPart
 use crate::api::record::{Blob, ObjectRecord, Place, UploadRecord, VersionId};
 use crate::partition::apply::ack_garbage::bit;
 use crate::partition::content;
+use crate::partition::journal;
 use crate::partition::keyed::older_null;
 use crate::partition::keys::{self, Kind, Side};
 use crate::partition::part::PartRow;
@@ -352,7 +353,8 @@ pub fn garbage(
     let side = Side::new(query.partition);
     let now = state::clock(rows, side)?.now;
     let spare_ms = u64::try_from(query.spare.as_millis()).unwrap_or(u64::MAX);
-    let grace_ms = grace_ms.max(spare_ms);
+    // What a move has released waits for the journal (PROTOCOLS 9).
+    let grace_ms = grace_ms.max(spare_ms).max(journal::hold_ms(rows, side)?);
     let limit = usize::try_from(query.limit).unwrap_or(usize::MAX);
     let mut due = Vec::new();
     for &(volume, member) in &query.shards {

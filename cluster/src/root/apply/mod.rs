@@ -180,6 +180,7 @@ pub(super) fn command(
         RootCommand::NoteRoom { tight } => Ok(state.note_room(*tight)),
         RootCommand::RaiseLevel { to } => raise_level::apply(state, *to),
         RootCommand::ReportShards(report) => restore::report(state, report),
+        RootCommand::AdoptVolumes(volumes) => restore::adopt_volumes(state, volumes),
         RootCommand::EndRecovery { without } => restore::end(state, without),
         RootCommand::ForgetRecovery => restore::forget(state),
         RootCommand::SetChain { id, closed } => set_chain::apply(state, *id, *closed),

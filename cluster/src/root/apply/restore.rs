@@ -3,12 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use enfilade_placement::{DriveId, DriveState, Epoch, Volume, VolumeId, VolumeState};
+use enfilade_placement::{DriveId, DriveState, Epoch, Profile, Volume, VolumeId, VolumeState};
 
 use super::flip_member::violated;
 use super::ledger::{self, Shard};
 use crate::api::command::GroupTime;
 use crate::api::document::Scope;
+use crate::api::level::Level;
 use crate::api::restore::{KEPT_MS, Recovery, ShardReport};
 use crate::api::root::{LedgerRange, LedgerRow, RootCommand, RootRefusal, RootReply};
 use crate::root::keys::{self, Kind};
@@ -54,6 +55,7 @@ pub(super) fn admit(state: &State<'_, '_>, command: &RootCommand) -> Result<(), 
             | RootCommand::PauseMoves(_)
             | RootCommand::Tune(_)
             | RootCommand::ReportShards(_)
+            | RootCommand::AdoptVolumes(_)
             | RootCommand::EndRecovery { .. }
             | RootCommand::ForgetRecovery
     );
@@ -123,15 +125,54 @@ pub(super) fn report(
     Ok(RootReply::Done)
 }
 
+/// Notes volumes that are newer than the backup, with all members vacant. Each enters the volume
+/// table with its first reported shard, and none does if it was retired since.
+pub(super) fn adopt_volumes(
+    state: &mut State<'_, '_>,
+    volumes: &[(VolumeId, Profile)],
+) -> Result<RootReply, ApplyError> {
+    recovering(state)?;
+    state.set_level(state.head.level.max(Level::THIRD));
+    for &(id, profile) in volumes {
+        if state::volume(state.rows(), profile, id)?.is_some() {
+            continue;
+        }
+        let vacant = Volume {
+            epoch: Epoch::new(EPOCHS),
+            state: VolumeState::Sealed,
+            ..Volume::retired(id, profile)
+        };
+        state.set(keys::restored(id), &vacant)?;
+        state.pass_over_volume(id)?;
+        adopt(state, id)?;
+        let span = keys::found_of_volume(id);
+        let found = typed::keys(state.rows(), Table::Root, &span, usize::MAX)?;
+        let doubt = |key: &Vec<u8>| {
+            let (volume, member, _) = keys::found_parts(key)?;
+            let what = LedgerRange::Whole;
+            Some(LedgerRow {
+                volume,
+                member,
+                what,
+            })
+        };
+        let doubts: Vec<LedgerRow> = found.iter().filter_map(doubt).collect();
+        ledger::change(state, &doubts, Shard::add)?;
+    }
+    Ok(RootReply::Done)
+}
+
 /// Assigns a volume's members to drives from the reports so far. The final result is independent of
 /// the report order.
 fn adopt(state: &mut State<'_, '_>, id: VolumeId) -> Result<(), ApplyError> {
+    let before = state.load::<Volume>(&keys::restored(id))?;
     let volume = state.load::<Volume>(&keys::volume(id))?;
-    // An unknown volume is newer than the backup, so no record references it.
+    let volume = volume.or_else(|| before.clone());
+    // Any other volume is newer than the backup and not in the journal, so no record references it.
     let Some(volume) = volume.filter(|volume| volume.state != VolumeState::Retired) else {
         return Ok(());
     };
-    let before = match state.load::<Volume>(&keys::restored(id))? {
+    let before = match before {
         Some(before) => before,
         None => {
             state.set(keys::restored(id), &volume)?;
@@ -158,6 +199,11 @@ fn adopt(state: &mut State<'_, '_>, id: VolumeId) -> Result<(), ApplyError> {
         new.violation = violated(state, &new)?;
     }
     new.epoch = new.epoch.max(seen);
+    // Only the journal's volumes have this epoch. The backup has the size of the others.
+    if before.epoch.get() == EPOCHS {
+        let fullest = held.iter().map(|(.., found)| found.bytes).max();
+        new.bytes = fullest.unwrap_or_default();
+    }
     if new != volume {
         state.set_volume(&new)?;
     }
@@ -255,6 +301,9 @@ pub(super) fn forget(state: &mut State<'_, '_>) -> Result<RootReply, ApplyError>
     for kind in [Kind::Found, Kind::Restored] {
         let span = keys::all(kind);
         for key in typed::keys(state.rows(), Table::Root, &span, left)? {
+            if matches!(kind, Kind::Restored) {
+                retire_unreported(state, &key)?;
+            }
             state.unset(key)?;
             left -= 1;
         }
@@ -263,6 +312,17 @@ pub(super) fn forget(state: &mut State<'_, '_>) -> Result<RootReply, ApplyError>
         state.set_recovery(None);
     }
     Ok(RootReply::Done)
+}
+
+/// Retires a volume of the journal that no drive has, which releases the garbage addressed to it.
+fn retire_unreported(state: &mut State<'_, '_>, key: &[u8]) -> Result<(), RowsError> {
+    if let Some(volume) = state.load::<Volume>(key)?
+        && state::volume(state.rows(), volume.profile, volume.id)?.is_none()
+    {
+        state.set_volume(&volume)?;
+        state.retire_volume(volume.id)?;
+    }
+    Ok(())
 }
 
 /// Whether the ledger lists any shard as a whole. Fragment rows do not count: some remain for as

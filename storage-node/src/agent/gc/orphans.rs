@@ -188,11 +188,15 @@ async fn judge(
         bucket: owner.at.bucket,
         // Condemning does not write to the bucket, so its revision is not checked.
         revision: 0,
-        key: owner.at.key,
+        key: owner.at.key.clone(),
         op: KeyOp::Condemn { blob },
     };
     match context.metadata.write(request).await {
         Ok(Ok(KeyReply::Condemned)) => {
+            if let Err(error) = context.moves_recorded(Some(&owner.at)).await {
+                tracing::debug!(%error, %blob, "failed to wait for the move journal");
+                return Ok(false);
+            }
             if let Err(error) = faults::forget(context, &BTreeSet::from([(key.volume, blob)])).await
             {
                 tracing::debug!(%error, %blob, "failed to remove dead blob from the ledger");

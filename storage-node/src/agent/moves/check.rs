@@ -71,6 +71,7 @@ pub(super) async fn look_through(
     let all = dead.len() < DEAD_MAX;
     let host = context.node.host();
     context.reads_ended(host.settings.move_dead_grace).await;
+    context.moves_recorded(None).await?;
     // Delete concurrently, to share blocks and syncs.
     let drops = dead.into_iter().map(|blob| async move {
         engine.delete(key, blob, Vec::new()).await?;
