@@ -109,7 +109,7 @@ fn is_in_use(address: SocketAddr) -> bool {
 }
 
 /// The folder in which the cluster last ran, if that is another one and still holds a cluster.
-fn original(layout: &Layout) -> Option<String> {
+pub(super) fn original(layout: &Layout) -> Option<String> {
     let root = RunFile::read(layout).ok()??.root?;
     let last = Layout::new(Path::new(&root));
     (last.description().exists() && last.canonical_root() != layout.canonical_root())

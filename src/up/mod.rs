@@ -9,6 +9,7 @@ mod first_volumes;
 pub(crate) mod layout;
 pub(crate) mod lock;
 mod one_process;
+mod origin;
 mod plan;
 mod ports;
 mod prepare;
@@ -25,6 +26,7 @@ use anyhow::{Context as _, Result};
 use enfilade_cluster::env::Env;
 use enfilade_cluster::workers::Supervisor;
 use enfilade_formats::External;
+use enfilade_gateway::{Gateway, remotes};
 use parking_lot::Mutex;
 use prometheus::Registry;
 
@@ -87,6 +89,10 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
     let (credentials, token) = (prepared.credentials.clone(), prepared.token.clone());
     let transport = Transport::open_embedded(&prepared.layout, token, tls)?;
     let admin = Admin::new(credentials, transport, args.access, registry);
+    if let Some(id) = &prepared.copy {
+        // Cannot fail: this is the only `set`.
+        let _ = admin.copy.set(id.clone());
+    }
     admin.start_audit(audit.as_ref())?;
     let keys = KeyService::start(vault, admin.keyring.clone(), &env)?;
     let startup = Startup {
@@ -209,6 +215,7 @@ async fn start(startup: &Startup, prepared: PreparedFolder) -> Result<RunningClu
         let shape = one.shape();
         (Backend::One(one), gateway, shape)
     };
+    disown_tiers(&startup.admin, &gateway).await?;
     let extraction = matches!(backend, Backend::One(_)).then(|| {
         let (name, external) = (s3_address.to_string(), startup.extractor.clone());
         let reader = Reader::Shared(Box::new(gateway.clone()));
@@ -237,6 +244,25 @@ async fn start(startup: &Startup, prepared: PreparedFolder) -> Result<RunningClu
         backend,
         _lock: lock,
     })
+}
+
+/// Ends a copy's ownership of the tiers of its original. It must precede the gateway's jobs.
+async fn disown_tiers(admin: &Admin, gateway: &Gateway) -> Result<()> {
+    if admin.copy.get().is_none() {
+        return Ok(());
+    }
+    let view = gateway.view();
+    let disown = async {
+        let (root, documents) = (view.refresh().await?, view.documents());
+        let tiers = remotes::all(&documents);
+        if tiers.iter().any(|tier| tier.is_owned(&root, &documents)) {
+            admin.record_copy().await?;
+            view.refresh().await?;
+        }
+        anyhow::Ok(())
+    };
+    let result = disown.await;
+    result.context("cannot record that the cluster is a copy")
 }
 
 impl RunningCluster {

@@ -16,7 +16,7 @@ use crate::up::banner::CredentialSource;
 use crate::up::description::{Description, TopologyFlags};
 use crate::up::layout::Layout;
 use crate::up::lock::{FolderLock, refuse_survivors};
-use crate::up::{copies, restore};
+use crate::up::{copies, origin, restore};
 
 /// Files that an interrupted first start may leave in a folder that holds no cluster yet.
 const EARLY: [&str; 5] = ["lock", "credentials", "token", "run.json", "cluster.toml"];
@@ -44,6 +44,8 @@ pub(crate) struct PreparedFolder {
     pub(crate) lock: FolderLock,
     pub(crate) description: Description,
     pub(crate) token: Token,
+    /// The id of the folder, if it is a copy.
+    pub(crate) copy: Option<String>,
     pub(crate) credentials: RootCredentials,
     /// Determines whether the banner shows the password.
     pub(crate) credential_source: CredentialSource,
@@ -117,6 +119,7 @@ pub(crate) async fn prepare(args: &UpArgs, env: &Env) -> Result<PreparedFolder> 
     description.write(&layout)?;
     restore::apply_incarnation(&layout, &description)?;
     Ok(PreparedFolder {
+        copy: origin::record(&layout, env)?,
         layout,
         lock,
         description,

@@ -1,5 +1,8 @@
 //! `tier audit`, and `tier recover` after the loss of a whole cluster.
 
+#[path = "tier_recovery/procedures.rs"]
+mod procedures;
+
 use std::fs;
 
 use aws_sdk_s3::primitives::ByteStream;

@@ -5,11 +5,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::document::Documents;
+use enfilade_cluster::api::document::{DocumentEdit, Documents};
 use enfilade_cluster::api::residency::RemoteId;
+use enfilade_cluster::api::root::RootCommand;
 use enfilade_cluster::env::{self, Env};
 use enfilade_cluster::workers::Supervisor;
 use enfilade_crypto::Keyring;
+use enfilade_placement::RequestId;
 use enfilade_remote::s3::S3Client;
 use enfilade_remote::webhook::Webhook;
 use enfilade_remote::{RemoteError, TierStore};
@@ -19,13 +21,13 @@ use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
 
 use super::metrics::RemoteMetrics;
-use super::{Remote, RemoteKind, owner_of};
+use super::{Remote, RemoteKind, identity};
 use crate::view::View;
 
 /// The time between checks of each tier. A check is one small read.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// The time for which a marker's owner is trusted. A former owner stops writing after it.
-const OWNER_LEASE: Duration = Duration::from_secs(2);
+pub const OWNER_LEASE: Duration = Duration::from_secs(2);
 
 /// The remotes as this gateway sees them.
 pub struct Remotes {
@@ -52,6 +54,36 @@ struct Entry {
     /// The marker's owner, and the start of the read that found it.
     owner: Mutex<Option<(String, Duration)>>,
     fault: Mutex<Option<String>>,
+}
+
+impl Entry {
+    async fn read_owner(&self, env: &Env, store: &TierStore) -> Result<String, RemoteError> {
+        let start = env.clock.now();
+        let owner = store.expected_marker().await?.owner;
+        *self.owner.lock() = Some((owner.clone(), start));
+        Ok(owner)
+    }
+
+    /// The owner in the document, unless that is `us`; then the owner in the marker.
+    async fn owner(&self, env: &Env, store: &TierStore, us: &str) -> Result<String, RemoteError> {
+        let (known, now) = (self.owner.lock().clone(), env.clock.now());
+        match known {
+            _ if self.remote.owner != us => Ok(self.remote.owner.clone()),
+            Some((owner, at)) if now.saturating_sub(at) < OWNER_LEASE => Ok(owner),
+            _ => self.read_owner(env, store).await,
+        }
+    }
+
+    fn require(&self, owner: &str, us: &str) -> Result<(), RemoteError> {
+        let name = &self.remote.name;
+        match owner == us {
+            true => Ok(()),
+            false => Err(RemoteError::Denied(format!(
+                "tier {name} is read-only: it belongs to {owner}, and this cluster is {us}; take \
+                 it over with `enfilade tier claim {name}`"
+            ))),
+        }
+    }
 }
 
 #[derive(Clone)]
@@ -130,7 +162,7 @@ impl Remotes {
     }
 
     /// The client of a tier, for writes and deletes. Both the document and the marker must name
-    /// this cluster and incarnation.
+    /// this cluster, and the client checks the marker again before each change.
     ///
     /// Call it after committing the intent of a copy: either the call then sees the tier's removal,
     /// or the removal sees the copy.
@@ -141,27 +173,35 @@ impl Remotes {
             (entry, Client::Tier(store)) => (entry, store),
             (entry, _) => return Err(wrong_kind(&entry.remote, RemoteKind::Tier)),
         };
-        let (name, us) = (&entry.remote.name, owner_of(&root));
+        let (name, us) = (&entry.remote.name, identity(&root, &self.view.documents()));
         if entry.remote.removing {
             let text = format!("tier {name} is being removed");
             return Err(RemoteError::Unavailable(text));
         }
-        let now = self.env.clock.now();
-        let known = entry.owner.lock().clone();
-        let owner = match known {
-            _ if entry.remote.owner != us => entry.remote.owner.clone(),
-            Some((owner, at)) if now.saturating_sub(at) < OWNER_LEASE => owner,
-            _ => self.read_owner(&entry, &store).await.inspect_err(|error| {
-                self.report(id, Err(&error.to_string()));
-            })?,
-        };
-        if owner != us {
-            return Err(RemoteError::Denied(format!(
-                "tier {name} is read-only: it belongs to {owner}, and this cluster is {us}; take \
-                 it over with `enfilade tier claim {name}`"
-            )));
-        }
+        let owner = entry.owner(&self.env, &store, &us).await;
+        let owner = owner.inspect_err(|error| self.report(id, Err(&error.to_string())))?;
+        entry.require(&owner, &us)?;
         Ok(store)
+    }
+
+    /// Whether the cached document of a tier names this cluster as its owner.
+    pub(crate) fn owns(&self, id: RemoteId) -> bool {
+        let is_owned = |tier: Arc<Remote>| tier.is_owned(&self.view.root(), &self.view.documents());
+        self.get(id).is_some_and(is_owned)
+    }
+
+    /// As [`Self::owns`], from the latest document and marker.
+    pub(crate) async fn confirm_owner(&self, id: RemoteId) -> Result<bool, RemoteError> {
+        let refreshed = self.view.refresh().await;
+        refreshed.map_err(|error| RemoteError::Unavailable(error.to_string()))?;
+        let (entry, client) = self.client(id).await?;
+        match client {
+            Client::Tier(store) if self.owns(id) => {
+                let owned = self.check_owner(&entry, &store).await;
+                owned.inspect_err(|error| self.report(id, Err(&error.to_string())))
+            }
+            _ => Ok(false),
+        }
     }
 
     /// The client of a remote bucket.
@@ -250,11 +290,34 @@ impl Remotes {
         Ok((entry, client))
     }
 
-    async fn read_owner(&self, entry: &Entry, store: &TierStore) -> Result<String, RemoteError> {
-        let start = self.env.clock.now();
-        let owner = store.expected_marker().await?.owner;
-        *entry.owner.lock() = Some((owner.clone(), start));
-        Ok(owner)
+    /// Reads the marker, and returns whether this cluster owns the tier. If another cluster has
+    /// claimed it, the document records that, so that only a new claim ends the read-only state.
+    async fn check_owner(&self, entry: &Entry, store: &TierStore) -> Result<bool, RemoteError> {
+        // A claim writes the marker before the document, so they are read in the opposite order.
+        let documents = self.view.documents();
+        let owner = entry.read_owner(&self.env, store).await?;
+        let tier = super::by_id(&documents, entry.remote.id);
+        let Some(mut tier) = tier.filter(|tier| tier.is_owned(&self.view.root(), &documents))
+        else {
+            return Ok(false);
+        };
+        if tier.owner == owner {
+            return Ok(true);
+        }
+        tracing::warn!(tier = tier.name, owner, "another cluster claimed a tier");
+        tier.owner = owner;
+        let revision = documents.get(&tier.key()).map_or(0, |one| one.revision);
+        let edits = vec![DocumentEdit::put(tier.key(), tier.encode()).expecting(revision)];
+        let (request, expected) = (RequestId::new(self.env.random.next_u128()), None);
+        let command = RootCommand::EditDocuments { edits, expected };
+        let stored = self.metadata.root(request, command).await;
+        match stored.and(self.view.refresh().await) {
+            Ok(_) if !self.owns(tier.id) => Ok(false),
+            _ => Err(RemoteError::Unavailable(format!(
+                "the owner of tier {} is changing; retry shortly",
+                tier.name
+            ))),
+        }
     }
 
     pub(super) async fn check_all(&self) {
@@ -281,14 +344,8 @@ impl Remotes {
         self.metrics.errors.with_label_values(&name).inc_by(0);
         let outcome = match self.client(remote.id).await {
             Ok((entry, Client::Tier(store))) => {
-                self.read_owner(&entry, &store).await.map(|owner| {
-                    let us = owner_of(&self.view.root());
-                    let owned = owner == us && remote.owner == us;
-                    self.metrics
-                        .owned
-                        .with_label_values(&name)
-                        .set(owned.into());
-                })
+                let (owned, gauge) = (self.check_owner(&entry, &store).await, &self.metrics.owned);
+                owned.map(|owned| gauge.with_label_values(&name).set(owned.into()))
             }
             Ok((entry, Client::Bucket(client))) if entry.fault.lock().is_some() => {
                 client.probe().await

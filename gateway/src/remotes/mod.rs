@@ -5,6 +5,7 @@
 
 mod clients;
 mod metrics;
+mod ownership;
 #[cfg(test)]
 mod tests;
 
@@ -14,13 +15,13 @@ use std::time::Duration;
 
 use enfilade_cluster::api::document::{DocumentKey, Documents};
 use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::root::RootView;
 use enfilade_cluster::api::work::{RemoteUsage, WorkStatus};
 use enfilade_crypto::Keyring;
 use enfilade_remote::{Credentials, Endpoint, RemoteError, TierStore};
 use serde::{Deserialize, Serialize};
 
-pub use self::clients::Remotes;
+pub use self::clients::{OWNER_LEASE, Remotes};
+pub use self::ownership::{copy_key, identity, owner_of};
 
 /// The kind of a remote's document. The document has the remote's name.
 pub const DOCUMENT: &str = "remote";
@@ -75,13 +76,16 @@ pub struct Remote {
     pub endpoint: Endpoint,
     /// The time for which a tier keeps a copy that no version refers to.
     pub keep_deleted_ms: u64,
-    /// The owner in a tier's marker when the tier was added or claimed; see [`owner_of`].
+    /// The last known owner in a tier's marker; see [`identity`].
     pub owner: String,
     /// Set during removal. No new copy or reference may then be made.
     pub removing: bool,
     /// The identity in a tier's marker.
     pub marker: u64,
     credentials: StoredCredentials,
+    /// The term of ownership. There is none if the cluster has owned the tier from its beginning.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    term: Option<u32>,
 }
 
 impl Remote {
@@ -97,6 +101,7 @@ impl Remote {
             removing: false,
             marker: 0,
             credentials: StoredCredentials::None,
+            term: None,
         }
     }
 
@@ -205,12 +210,6 @@ pub fn by_name(documents: &Documents, name: &str) -> Option<Remote> {
 /// Looks up a remote by its id.
 pub fn by_id(documents: &Documents, id: RemoteId) -> Option<Remote> {
     all(documents).into_iter().find(|remote| remote.id == id)
-}
-
-/// The name of this cluster as the owner of a tier. A restore changes it, because the restored
-/// metadata does not know the copies that were made after its backup.
-pub fn owner_of(root: &RootView) -> String {
-    format!("{}/{}", root.cluster, root.incarnation)
 }
 
 /// Sums the counters of all partitions.

@@ -16,9 +16,10 @@ use futures::TryStreamExt;
 use parking_lot::Mutex;
 
 use super::format::{self, Component};
-use super::inventory::{exists, insist};
+use super::inventory::{exists, insist, is_ours, require_owner};
 use super::manifest::{BucketDescription, Manifest};
 use super::read::BlockReader;
+use super::recover::Follower;
 use super::sweep::Sweep;
 use super::{Goal, Local, TierError, contended, place, reload, sync_manifest};
 use crate::jobs::{Handler, JobError, JobSpec, Shape, TaskContext};
@@ -46,6 +47,9 @@ impl Handler for Audit {
     }
 
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
+        if self.repair {
+            require_owner(task.backend(), self.tier).await?;
+        }
         let root = task.backend().view.refresh().await?;
         let pass = Pass {
             job: self,
@@ -186,15 +190,20 @@ impl Pass<'_> {
             .any(|status| status.queue(queue).is_some());
         let finding = match self.check_manifest(subject).await? {
             None => return Ok(()),
-            Some(ManifestFault::Stale) if queued && !self.job.repair => {
-                self.task.progress(|progress| {
-                    progress.skipped += 1;
-                    progress.note("some manifests differ while their updates may be queued");
-                });
-                return Ok(());
+            Some(ManifestFault::Stale) if queued && !self.job.repair => None,
+            Some(ManifestFault::Inherited) if queued => None,
+            Some(ManifestFault::Inherited) => {
+                let text = "the former owner's manifest differs from the record; run `enfilade \
+                            tier recover`";
+                return Err(JobError::Failed(text.to_owned()));
             }
-            Some(ManifestFault::Stale) => "the manifest does not match the record".to_owned(),
-            Some(ManifestFault::Unreadable(cause)) => cause.replace(subject.name, "*"),
+            Some(ManifestFault::Stale) => Some("the manifest does not match the record".to_owned()),
+            Some(ManifestFault::Unreadable(cause)) => Some(cause.replace(subject.name, "*")),
+        };
+        let Some(finding) = finding else {
+            self.task
+                .skip("the manifest differs while its update may be queued");
+            return Ok(());
         };
         if !self.job.repair {
             return Err(JobError::Failed(finding));
@@ -231,7 +240,21 @@ impl Pass<'_> {
                 // A recovered version's manifest names the description of the former cluster.
                 let (bucket, key) = (found.bucket.clone(), &subject.at.key);
                 let wanted = Manifest::of(bucket, key, &record, current, subject.name);
-                Ok((found != wanted).then_some(ManifestFault::Stale))
+                if found == wanted {
+                    return Ok(None);
+                }
+                let follower = Follower {
+                    task: self.task,
+                    tier: self.job.tier,
+                    store: &self.store,
+                    dry_run: true,
+                };
+                let is_behind = follower.is_behind(subject.bucket, &record, current, &found);
+                let is_inherited = !is_ours(self.task.backend(), self.job.tier, subject.name);
+                Ok(Some(match is_inherited && is_behind.await? {
+                    true => ManifestFault::Inherited,
+                    false => ManifestFault::Stale,
+                }))
             }
             Err(TierError::Damaged(cause)) => Ok(Some(ManifestFault::Unreadable(cause))),
             Err(error) => Err(error.into()),
@@ -311,4 +334,6 @@ enum ManifestFault {
     Unreadable(String),
     /// The manifest is intact, but describes an earlier state of the version.
     Stale,
+    /// A former owner wrote the manifest, and a recovery would change the record to match it.
+    Inherited,
 }

@@ -9,7 +9,7 @@ use enfilade_cluster::api::residency::{RemoteId, Restore};
 use enfilade_cluster::api::work::{Item, OutboxEntry, Queue};
 
 use super::format::{Component, delete_copy};
-use super::inventory::outlives_release;
+use super::inventory::{has_lasting, outlives_release};
 use super::upload::put_verified;
 use super::{Goal, find_bucket, moves, place, reload, rules, sync_manifest};
 use crate::jobs::{Handler, JobError, JobSpec, Shape, TaskContext};
@@ -24,6 +24,38 @@ pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
     }
 }
 
+/// Drains a queue of a tier. While the cluster does not own the tier, the entries are discarded.
+///
+/// A claim empties the queues before it changes the document, so an entry is applied only under
+/// the document that was in force before the entry was read.
+async fn drain_owned<F: Future<Output = Result<(), JobError>> + Send>(
+    task: &TaskContext,
+    tier: RemoteId,
+    min_age: Duration,
+    visit: impl Fn(OutboxEntry) -> F + Send + Sync,
+) -> Result<(), JobError> {
+    let backend = task.backend();
+    let owns = backend.remotes.confirm_owner(tier).await?;
+    let document = &backend.remotes.get(tier);
+    let visit = |entry| {
+        let work = visit(entry);
+        async move {
+            if !owns {
+                backend.view.refresh().await?;
+            }
+            if backend.remotes.owns(tier) != owns || backend.remotes.get(tier) != *document {
+                return Err(JobError::Retry("the tier was changed".to_owned()));
+            }
+            if owns {
+                return work.await;
+            }
+            task.skip("discarded, because this cluster does not own the tier");
+            Ok(())
+        }
+    };
+    task.drain(min_age, visit).await
+}
+
 /// Rewrites the manifests of changed versions, and marks released copies.
 struct Manifests(RemoteId);
 
@@ -36,7 +68,7 @@ impl Manifests {
                 sync_manifest(backend, self.0, &at, stamp).await?;
             }
             Item::Released { name, confirmed }
-                if outlives_release(&backend.view.root(), &name, confirmed) => {}
+                if outlives_release(backend, self.0, &name, confirmed) => {}
             Item::Released { name, confirmed } => {
                 let store = backend.remotes.owned_tier(self.0).await?;
                 let tombstone = Component::Tombstone.object(&name);
@@ -67,7 +99,7 @@ impl Handler for Manifests {
                 error => error,
             })
         };
-        task.drain(Duration::ZERO, visit).await
+        drain_owned(task, self.0, Duration::ZERO, visit).await
     }
 }
 
@@ -85,15 +117,21 @@ impl Handler for Garbage {
         let unknown = || JobError::Retry(format!("tier {} is not registered", self.0));
         let keep = remotes.get(self.0).ok_or_else(unknown)?.keep_deleted_ms;
         let visit = |entry: OutboxEntry| async move {
-            if let Item::Released { name, confirmed } = entry.item
-                && !outlives_release(&task.backend().view.root(), &name, confirmed)
+            let Item::Released { name, confirmed } = entry.item else {
+                return Ok(());
+            };
+            let store = remotes.owned_tier(self.0).await?;
+            // Without a tombstone, the release was discarded, or a sweep has deleted the copy.
+            if outlives_release(task.backend(), self.0, &name, confirmed)
+                || (confirmed && !has_lasting(&store, &name, Component::Tombstone).await?)
             {
-                delete_copy(&remotes.owned_tier(self.0).await?, &name).await?;
-                task.progress(|progress| progress.objects += 1);
+                return Ok(());
             }
+            delete_copy(&store, &name).await?;
+            task.progress(|progress| progress.objects += 1);
             Ok(())
         };
-        task.drain(Duration::from_millis(keep), visit).await
+        drain_owned(task, self.0, Duration::from_millis(keep), visit).await
     }
 }
 

@@ -4,16 +4,17 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
 use enfilade_cluster::api::key::ObjectKey;
+use enfilade_cluster::api::record::{ObjectRecord, VersionId};
 use enfilade_cluster::api::residency::{CopyState, RemoteId};
 use enfilade_cluster::api::root::{Bucket, RootView};
 use enfilade_cluster::api::work::{Item, Queue};
-use enfilade_placement::{PartitionId, Stamp};
+use enfilade_placement::{BucketId, PartitionId, Stamp};
 use enfilade_remote::{Listed, RemoteError, TierStore};
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::TierError;
-use super::format::{Component, CopyName, OBJECTS};
+use super::format::{Component, CopyName, OBJECTS, crc64};
 use super::manifest::{BUCKETS, BucketDescription};
+use super::{TierError, name_of};
 use crate::jobs::{JobError, TaskContext};
 use crate::s3::Backend;
 
@@ -22,15 +23,15 @@ use crate::s3::Backend;
 const PAGE: usize = 20_000;
 
 /// Copies that are examined at the same time.
-const IN_FLIGHT: usize = 16;
+pub(super) const IN_FLIGHT: usize = 16;
 
 /// Copies between two checkpoints.
-const CHECKPOINT_EVERY: usize = 256;
+pub(super) const CHECKPOINT_EVERY: usize = 256;
 
 /// Reads of an object before it counts as damaged: bytes may be corrupted in transit.
 const READS: u32 = 3;
 
-/// The most unprocessed releases that a job remembers, at 16 bytes each.
+/// The most queue entries that a job remembers, at 16 bytes each.
 const RELEASES_MAX: usize = 500_000;
 
 /// The listed objects of one copy.
@@ -53,11 +54,52 @@ impl ListedCopy {
     pub(super) const fn is_complete(&self) -> bool {
         self.has_manifest && !self.has_tombstone
     }
+}
 
-    /// Whether this cluster wrote the copy since its last metadata restore. The metadata then has
-    /// the last word on it.
-    pub(super) fn is_ours(&self, root: &RootView) -> bool {
-        (self.id.cluster, self.id.incarnation) == (root.cluster, root.incarnation)
+/// Whether this cluster owns the tier, and wrote a copy in its current term. The metadata then has
+/// the last word on it. All other copies are *inherited*.
+pub(super) fn is_ours(backend: &Backend, tier: RemoteId, name: &str) -> bool {
+    let (Some(remote), Some(id)) = (backend.remotes.get(tier), CopyName::parse(name)) else {
+        return false;
+    };
+    let root = backend.view.root();
+    (id.cluster, id.incarnation) == (root.cluster, root.incarnation)
+        && remote.with_term(id.random) == id.random
+        && remote.is_owned(&root, &backend.view.documents())
+}
+
+/// Whether a version has a confirmed copy that is inherited.
+pub(super) fn has_inherited_copy(backend: &Backend, record: &ObjectRecord) -> bool {
+    let mut copies = record.residency().copies.iter();
+    copies.any(|copy| copy.state.is_confirmed() && !is_ours(backend, copy.remote, &copy.name))
+}
+
+/// Whether a copy is inherited from this cluster as it was before a metadata restore.
+pub(super) fn predates_restore(backend: &Backend, tier: RemoteId, name: &str) -> bool {
+    let root = backend.view.root();
+    let is_earlier = |id: CopyName| id.cluster == root.cluster && id.incarnation < root.incarnation;
+    CopyName::parse(name).is_some_and(is_earlier)
+        || (backend.remotes.get(tier)).is_some_and(|tier| tier.predates_restore(&root))
+}
+
+/// The key's `null` version, unless it has this stamp.
+pub(super) async fn rival(
+    backend: &Backend,
+    at: &ObjectKey,
+    stamp: Stamp,
+) -> Result<Option<ObjectRecord>, JobError> {
+    let found = backend.metadata.record(at, Some(VersionId::Null)).await?;
+    Ok(found.filter(|it| it.stamp != stamp))
+}
+
+/// Fails a repair unless this cluster owns the tier.
+pub(super) async fn require_owner(backend: &Backend, tier: RemoteId) -> Result<(), JobError> {
+    match backend.remotes.confirm_owner(tier).await? {
+        true => Ok(()),
+        false => Err(JobError::Failed(format!(
+            "cannot repair tier {}: another cluster owns it; see `enfilade tier claim --help`",
+            name_of(backend, tier)
+        ))),
     }
 }
 
@@ -68,8 +110,8 @@ pub(super) enum Verdict {
     Passed,
     /// The job acted on this many bytes, or would do so.
     Counted(u64),
-    /// The job left the copy alone.
-    Skipped,
+    /// The job left the copy alone, for this reason.
+    Skipped(&'static str),
 }
 
 /// Visits every copy on the tier from the task's checkpoint on. `Failed` is counted and passed.
@@ -121,7 +163,7 @@ fn count(
 ) -> Result<(), JobError> {
     match result {
         Ok(Verdict::Passed) => {}
-        Ok(Verdict::Skipped) => task.progress(|progress| progress.skipped += 1),
+        Ok(Verdict::Skipped(reason)) => task.skip(reason),
         Ok(Verdict::Counted(bytes)) => task.progress(|progress| {
             progress.objects += 1;
             progress.bytes += bytes;
@@ -220,12 +262,15 @@ pub(super) async fn reference(
     }))
 }
 
-/// Whether a release must leave the copy on the tier. A copy that is pending in restored metadata
-/// may have been confirmed after the backup, and then become the version's only data.
-pub(super) fn outlives_release(root: &RootView, name: &str, confirmed: bool) -> bool {
-    let is_inherited =
-        |id: CopyName| (id.cluster, id.incarnation) != (root.cluster, root.incarnation);
-    !confirmed && CopyName::parse(name).is_some_and(is_inherited)
+/// Whether a release must leave the copy on the tier. An inherited copy that is pending in this
+/// metadata may have been confirmed elsewhere, and then become the version's only data.
+pub(super) fn outlives_release(
+    backend: &Backend,
+    tier: RemoteId,
+    name: &str,
+    confirmed: bool,
+) -> bool {
+    !confirmed && !is_ours(backend, tier, name)
 }
 
 /// The bucket descriptions on a tier. A recovery changes a bucket's id, so a bucket is identified
@@ -282,6 +327,14 @@ impl Descriptions {
         })
     }
 
+    /// The description of a recovered bucket, unless this cluster has since written its own.
+    pub(super) fn inherited(&self, root: &RootView, bucket: &Bucket) -> Option<&BucketDescription> {
+        let own = BucketDescription::name_of(root.cluster, bucket.id);
+        let (latest, _) = self.latest.get(&bucket.name)?;
+        let is_same = latest.created_ms == bucket.created_ms;
+        (is_same && !self.identities.contains_key(&own)).then_some(latest)
+    }
+
     /// The settings with which to create the bucket of a description.
     ///
     /// # Errors
@@ -298,47 +351,46 @@ impl Descriptions {
     }
 }
 
-/// The copies that this cluster has released, but whose tombstones may not be on the tier yet.
+/// The releases and changes that this cluster has queued as the owner, which may not be on the
+/// tier yet. The queue of any other cluster never reaches the tier, and is ignored.
 pub(super) struct Releases {
-    queue: Queue,
+    tier: RemoteId,
     state: tokio::sync::Mutex<(HashMap<PartitionId, u64>, HashSet<u128>)>,
 }
 
 impl Releases {
     pub(super) fn new(tier: RemoteId) -> Self {
-        Self {
-            queue: Queue::Manifests(tier),
-            state: tokio::sync::Mutex::default(),
-        }
+        let state = tokio::sync::Mutex::default();
+        Self { tier, state }
     }
 
     /// Reads the entries that were queued since the last call.
     pub(super) async fn refresh(&self, backend: &Backend) -> Result<(), JobError> {
-        let work = backend.metadata.work();
-        let (partitions, root) = (work.status().await?, backend.view.root());
-        let (cursors, names) = &mut *self.state.lock().await;
-        for status in partitions
-            .iter()
-            .filter(|it| it.queue(self.queue).is_some())
-        {
+        let (work, queue) = (backend.metadata.work(), Queue::Manifests(self.tier));
+        if !backend.remotes.owns(self.tier) {
+            *self.state.lock().await = Default::default();
+            return Ok(());
+        }
+        let partitions = work.status().await?;
+        let (cursors, ids) = &mut *self.state.lock().await;
+        for status in partitions.iter().filter(|it| it.queue(queue).is_some()) {
             let after = cursors.entry(status.partition).or_default();
             loop {
-                let entries = work
-                    .outbox(status.partition, self.queue, *after, 1_000)
-                    .await?;
+                let entries = work.outbox(status.partition, queue, *after, 1_000).await?;
                 let Some(last) = entries.last() else { break };
                 *after = last.sequence;
-                names.extend(entries.iter().filter_map(|entry| match &entry.item {
+                ids.extend(entries.iter().filter_map(|entry| match &entry.item {
                     Item::Released { name, confirmed }
-                        if !outlives_release(&root, name, *confirmed) =>
+                        if !outlives_release(backend, self.tier, name, *confirmed) =>
                     {
                         Some(CopyName::parse(name)?.random)
                     }
+                    Item::Changed { stamp } => Some(version_id(entry.bucket, &entry.key, *stamp)),
                     _ => None,
                 }));
-                if names.len() > RELEASES_MAX {
-                    let text = "too many deletions have yet to reach the tier; if this cluster \
-                                does not own it, run `enfilade tier claim`";
+                if ids.len() > RELEASES_MAX {
+                    let text =
+                        "too many changes have yet to reach the tier; see `enfilade job list`";
                     return Err(JobError::Retry(text.to_owned()));
                 }
             }
@@ -348,6 +400,18 @@ impl Releases {
 
     pub(super) async fn contains(&self, copy: &ListedCopy) -> bool {
         self.state.lock().await.1.contains(&copy.id.random)
+    }
+
+    /// Whether the manifests of a version may lack a change to it.
+    pub(super) async fn has_change(
+        &self,
+        backend: &Backend,
+        at: &ObjectKey,
+        stamp: Stamp,
+    ) -> Result<bool, JobError> {
+        self.refresh(backend).await?;
+        let id = version_id(at.bucket, &at.key, stamp);
+        Ok(self.state.lock().await.1.contains(&id))
     }
 
     /// Whether a copy that was just found unreferenced has been released. A release is in the
@@ -361,13 +425,23 @@ impl Releases {
         self.refresh(backend).await?;
         Ok(self.contains(copy).await
             || exists(store, &copy.name, Component::Tombstone).await?
-            || !has_manifest(store, &copy.name).await?)
+            || !has_lasting(store, &copy.name, Component::Manifest).await?)
     }
 }
 
-/// Whether a copy has a manifest. Only a lasting absence counts.
-pub(super) async fn has_manifest(store: &TierStore, name: &str) -> Result<bool, JobError> {
-    let object = Component::Manifest.object(name);
+/// A hash of a version's key, with its stamp.
+fn version_id(bucket: BucketId, key: &str, stamp: Stamp) -> u128 {
+    let hash = crc64(&[&bucket.get().to_be_bytes(), key.as_bytes()]);
+    (u128::from(hash) << 64) | u128::from(stamp.get())
+}
+
+/// As [`exists`], but only a lasting absence counts.
+pub(super) async fn has_lasting(
+    store: &TierStore,
+    name: &str,
+    component: Component,
+) -> Result<bool, JobError> {
+    let object = component.object(name);
     match insist(|| async { Ok(store.head(&object).await?) }).await {
         Err(TierError::Damaged(_)) => Ok(false),
         result => Ok(result.map(|_| true)?),

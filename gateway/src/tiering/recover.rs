@@ -1,19 +1,38 @@
 //! Recreates buckets and records from the manifests on a tier. It never writes to the tier.
+//!
+//! A walk of the tier imports copies and updates known versions (`follow`). A scan of the records
+//! then removes the copies that were deleted (`prune`).
+
+mod follow;
+mod prune;
+
+use std::collections::HashSet;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use enfilade_cluster::api::command::{ImportAs, KeyOp, Refusal, Versioning};
-use enfilade_cluster::api::document::{DocumentEdit, DocumentKey};
+use enfilade_cluster::api::document::{DocumentEdit, DocumentKey, OBJECT_LOCK};
 use enfilade_cluster::api::extension::KeySource;
 use enfilade_cluster::api::key::{KEY_LEN_MAX, ObjectKey};
 use enfilade_cluster::api::residency::{CopyState, RemoteId};
 use enfilade_cluster::api::root::{Bucket, RootCommand, RootRefusal};
+use enfilade_cluster::api::work::ScanCursor;
 use enfilade_remote::TierStore;
+use tokio::sync::Mutex;
 
-use super::inventory::{self, Descriptions, ListedCopy, Releases, Verdict, insist};
+pub(super) use self::follow::Follower;
+use super::format::crc64;
+use super::inventory::{self, Descriptions, ListedCopy, Releases, Verdict, insist, is_ours};
 use super::manifest::{BucketDescription, Manifest};
 use crate::jobs::{self, Handler, JobError, JobSpec, READ_ONLY, Shape, TaskContext};
 use crate::s3::Backend;
+
+/// The locks that serialize the work on each key: four for every visit in flight.
+const TURNS: usize = 4 * inventory::IN_FLIGHT;
+
+const CONFLICT: &str =
+    "it would replace a version that this cluster holds; delete that and recover again";
 
 /// The handler of a recovery.
 pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
@@ -43,7 +62,7 @@ impl Handler for Recover {
 
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let backend = task.backend();
-        backend.view.refresh().await?;
+        let owns = backend.remotes.confirm_owner(self.tier).await?;
         let store = backend.remotes.tier(self.tier).await?;
         // An unmounted folder or an emptied bucket must not pass as a tier without copies.
         store.expected_marker().await?;
@@ -55,9 +74,21 @@ impl Handler for Recover {
             descriptions: Descriptions::load(&store).await?,
             store: &store,
             releases,
-            changing: tokio::sync::Mutex::default(),
+            created: Mutex::default(),
+            turns: std::array::from_fn(|_| Mutex::default()),
+            removed: Default::default(),
         };
-        inventory::walk(task, &store, |copy| recovery.visit(copy)).await
+        // The walk saves the name of a copy, and the scan its cursor.
+        let cursor: Option<ScanCursor> = serde_json::from_slice(&task.checkpoint()).ok();
+        if cursor.is_none() {
+            if !owns && !self.dry_run {
+                recovery.update_buckets().await?;
+            }
+            inventory::walk(task, &store, |copy| recovery.visit(copy)).await?;
+        }
+        let result = recovery.prune(cursor).await;
+        recovery.note_removals();
+        result
     }
 
     /// Makes the buckets writable, including those of an earlier run that was cancelled.
@@ -82,23 +113,26 @@ struct Recovery<'a> {
     store: &'a TierStore,
     descriptions: Descriptions,
     releases: Releases,
-    /// Serializes changes to buckets.
-    changing: tokio::sync::Mutex<()>,
+    /// The buckets that this run has created. The lock serializes changes to buckets.
+    created: Mutex<HashSet<String>>,
+    turns: [Mutex<()>; TURNS],
+    /// The deleted copies whose versions remain, and those that were the last of their version.
+    removed: [AtomicU64; 2],
 }
 
 impl Recovery<'_> {
     async fn visit(&self, copy: ListedCopy) -> Result<Verdict, JobError> {
         let backend = self.task.backend();
-        let deleted = copy.has_tombstone || self.releases.contains(&copy).await;
-        if deleted || copy.is_ours(&backend.view.root()) {
+        if is_ours(backend, self.job.tier, &copy.name) {
             return Ok(Verdict::Passed);
         }
+        if copy.has_tombstone || self.releases.contains(&copy).await {
+            return Ok(Verdict::Skipped("the copy was deleted"));
+        }
         if !copy.has_manifest {
-            let name = &copy.name;
-            self.note(format!(
-                "copy {name} has no manifest; its upload may not have finished"
-            ));
-            return Ok(Verdict::Skipped);
+            self.note(format!("copy {} has no manifest", copy.name));
+            let reason = "no manifest; the upload may not have finished";
+            return Ok(Verdict::Skipped(reason));
         }
         let manifest = insist(|| Manifest::read(self.store, &copy.name)).await?;
         if !(1..=KEY_LEN_MAX).contains(&manifest.key.len()) {
@@ -106,15 +140,80 @@ impl Recovery<'_> {
                 "its manifest has an invalid key".to_owned(),
             ));
         }
-        if self.is_known(&copy, &manifest).await? {
-            return Ok(Verdict::Passed);
+        let _turn = self.turn(&manifest.key).lock().await;
+        let root = backend.view.root();
+        let Some(bucket) = self.descriptions.bucket(&root, &manifest.bucket) else {
+            return self.add(&copy, &manifest).await;
+        };
+        if self.created.lock().await.contains(&bucket.name) {
+            return self.add(&copy, &manifest).await;
         }
+        // Boxed, because a walk holds many of these futures.
+        Box::pin(self.revisit(bucket, &copy, &manifest)).await
+    }
+
+    /// Visits a copy whose bucket existed before this run.
+    async fn revisit(
+        &self,
+        bucket: &Bucket,
+        copy: &ListedCopy,
+        manifest: &Manifest,
+    ) -> Result<Verdict, JobError> {
+        let (backend, stamp) = (self.task.backend(), manifest.stamp);
+        let at = ObjectKey::new(bucket.id, manifest.key.as_str());
+        let state = inventory::reference(backend, &at, stamp, &copy.name).await?;
+        let mut verdict = Verdict::Passed;
+        if !state.is_some_and(CopyState::is_confirmed) {
+            // Importing a released copy would bring back a version whose data is being collected.
+            if self.releases.explain(backend, self.store, copy).await? {
+                return Ok(Verdict::Skipped("the copy was deleted"));
+            }
+            if manifest.null_version
+                && let Some(rival) = inventory::rival(backend, &at, stamp).await?
+            {
+                // The import releases the older of the two, which is right only if both come from
+                // the tier, and takes effect only for the owner.
+                let (tier, is_newer) = (self.job.tier, rival.stamp > stamp);
+                let is_own = !inventory::has_inherited_copy(backend, &rival);
+                let stays = match is_own {
+                    true => inventory::predates_restore(backend, tier, &copy.name),
+                    false => !backend.remotes.owns(tier),
+                };
+                if is_newer && stays {
+                    return Ok(Verdict::Skipped("a newer version has replaced it"));
+                } else if is_own {
+                    let text = format!("{}/{}: {CONFLICT}", bucket.name, at.key);
+                    return Err(JobError::Failed(text));
+                }
+            }
+            verdict = self.add(copy, manifest).await?;
+            if self.job.dry_run {
+                return Ok(verdict);
+            }
+        } else if jobs::read_only::applies(&backend.view.documents(), bucket) {
+            // The run that imported it has not reported it.
+            verdict = self.add(copy, manifest).await?;
+        }
+        let follower = self.follower();
+        let updated = follower.update(bucket, manifest, &self.releases).await?;
+        if follower.is_overwritten(bucket, manifest).await? {
+            let reason = "not made current, because this cluster has written a newer version";
+            self.task.skip(reason);
+        }
+        Ok(match verdict {
+            Verdict::Passed if updated => Verdict::Counted(0),
+            verdict => verdict,
+        })
+    }
+
+    /// Adds a copy to its version, which it creates if necessary.
+    async fn add(&self, copy: &ListedCopy, manifest: &Manifest) -> Result<Verdict, JobError> {
         let complete = copy.chunks >= copy.id.chunks;
         let bucket = match self.job.dry_run {
-            true => self.preview(&manifest)?,
-            false => self.import(&manifest, complete).await?,
+            true => self.preview(manifest)?,
+            false => self.import(manifest, complete).await?,
         };
-        self.check_key(&manifest).await;
+        self.check_key(manifest).await;
         if !complete {
             return Err(JobError::Failed(format!(
                 "{bucket}/{}: only {} of its {} chunks are on the tier",
@@ -124,23 +223,66 @@ impl Recovery<'_> {
         Ok(Verdict::Counted(manifest.len))
     }
 
+    const fn follower(&self) -> Follower<'_> {
+        Follower {
+            task: self.task,
+            tier: self.job.tier,
+            store: self.store,
+            dry_run: self.job.dry_run,
+        }
+    }
+
+    fn turn(&self, key: &str) -> &Mutex<()> {
+        &self.turns[(crc64(&[key.as_bytes()]) % TURNS as u64) as usize]
+    }
+
     fn note(&self, text: String) {
         self.task.progress(|progress| progress.note(text));
     }
 
-    /// Whether a bucket that clients can change references the copy, or has released it. Importing
-    /// a released copy would bring back a deleted version whose data is about to be collected.
-    async fn is_known(&self, copy: &ListedCopy, manifest: &Manifest) -> Result<bool, JobError> {
+    fn note_removals(&self) {
+        let kinds = [
+            "copies were deleted on the tier; their versions keep their other data",
+            "versions were deleted on the tier, and so in this cluster",
+        ];
+        for (count, kind) in self.removed.iter().zip(kinds) {
+            if let count @ 1.. = count.load(Ordering::Relaxed) {
+                self.note(format!("{count} {kind}"));
+            }
+        }
+    }
+
+    /// Gives the buckets of an earlier recovery their newer settings. A cluster that owns another
+    /// tier may have changed them itself, and only gains object lock.
+    async fn update_buckets(&self) -> Result<(), JobError> {
         let backend = self.task.backend();
         let (root, documents) = (backend.view.root(), backend.view.documents());
-        let bucket = self.descriptions.bucket(&root, &manifest.bucket);
-        let Some(bucket) = bucket.filter(|it| !jobs::read_only::applies(&documents, it)) else {
-            return Ok(false);
-        };
-        let at = ObjectKey::new(bucket.id, manifest.key.as_str());
-        let state = inventory::reference(backend, &at, manifest.stamp, &copy.name).await?;
-        Ok(state.is_some_and(CopyState::is_confirmed)
-            || self.releases.explain(backend, self.store, copy).await?)
+        let tiers = backend.remotes.all();
+        let follows = !tiers.iter().any(|tier| tier.is_owned(&root, &documents));
+        for bucket in root.buckets.values() {
+            let Some(settings) = self.descriptions.inherited(&root, bucket) else {
+                continue;
+            };
+            let mut edits = Vec::new();
+            for (kind, body) in settings.documents() {
+                let key = DocumentKey::bucket(bucket.id, kind);
+                let differs = match documents.get(&key) {
+                    Some(own) => follows && own.body != body,
+                    None => follows || kind == OBJECT_LOCK,
+                };
+                edits.extend(differs.then(|| DocumentEdit::put(key, body)));
+            }
+            let (own, wanted) = (bucket.versioning, settings.versioning);
+            let is_stricter = own == Versioning::Off || wanted == Versioning::Enabled;
+            if own != wanted && is_stricter {
+                set_versioning(backend, bucket, wanted).await?;
+            }
+            if !edits.is_empty() {
+                let expected = None;
+                propose(backend, RootCommand::EditDocuments { edits, expected }).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the name of the bucket that would receive the version.
@@ -179,10 +321,7 @@ impl Recovery<'_> {
         let op = op.publishing(Vec::from_iter(queued));
         let cause = match self.task.write(&bucket, &manifest.key, None, op).await? {
             Ok(_) => return Ok(bucket.name),
-            Err(Refusal::PreconditionFailed) => {
-                "it would replace a version that this cluster holds; delete that and recover again"
-                    .to_owned()
-            }
+            Err(Refusal::PreconditionFailed) => CONFLICT.to_owned(),
             Err(Refusal::InvalidExtension) => "its manifest is inconsistent".to_owned(),
             Err(refusal) => refusal.to_string(),
         };
@@ -207,18 +346,16 @@ impl Recovery<'_> {
         if let Some(bucket) = find().filter(fits) {
             return Ok(bucket);
         }
-        let _changing = self.changing.lock().await;
+        let mut created = self.created.lock().await;
         if find().is_none() {
-            self.create(self.descriptions.settings(&manifest.bucket)?)
-                .await?;
+            let settings = self.descriptions.settings(&manifest.bucket)?;
+            let name = settings.name.clone();
+            self.create(settings).await?;
+            created.insert(name);
         }
         if let Some(bucket) = find().filter(|bucket| !fits(bucket)) {
-            let command = Box::new(RootCommand::SetVersioning {
-                name: bucket.name.clone(),
-                versioning: bucket.pending.unwrap_or(Versioning::Enabled),
-            });
-            let (name, id) = (bucket.name, bucket.id);
-            propose(backend, RootCommand::IfBucket { name, id, command }).await?;
+            let versioning = bucket.pending.unwrap_or(Versioning::Enabled);
+            set_versioning(backend, &bucket, versioning).await?;
         }
         let changing = || JobError::Retry("a recovered bucket is being changed".to_owned());
         find().filter(fits).ok_or_else(changing)
@@ -264,6 +401,19 @@ impl Recovery<'_> {
             ));
         }
     }
+}
+
+async fn set_versioning(
+    backend: &Backend,
+    bucket: &Bucket,
+    versioning: Versioning,
+) -> Result<(), JobError> {
+    let (name, id) = (bucket.name.clone(), bucket.id);
+    let command = Box::new(RootCommand::SetVersioning {
+        name: name.clone(),
+        versioning,
+    });
+    propose(backend, RootCommand::IfBucket { name, id, command }).await
 }
 
 fn name_taken(name: &str) -> JobError {

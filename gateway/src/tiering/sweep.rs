@@ -1,7 +1,7 @@
 //! Finds the objects on a tier that no record references, and deletes those that are garbage.
 //!
-//! A whole copy that another cluster or an earlier incarnation wrote may be the only copy of a
-//! version that the metadata lacks. Unless it has a tombstone, it is reported and never deleted.
+//! A whole copy that is inherited may be the only copy of a version that the metadata lacks.
+//! Unless it has a tombstone, it is reported and never deleted.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use enfilade_remote::TierStore;
 
 use super::TierError;
 use super::format::{self, Component};
-use super::inventory::{self, Descriptions, ListedCopy, Releases, Verdict, insist};
+use super::inventory::{self, Descriptions, ListedCopy, Releases, Verdict, insist, is_ours};
 use super::manifest::{BucketDescription, Manifest};
 use super::upload::put_verified;
 use crate::jobs::{Handler, JobError, Shape, TaskContext};
@@ -30,7 +30,10 @@ impl Handler for Sweep {
 
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let backend = task.backend();
-        backend.view.refresh().await?;
+        match self.repair {
+            true => inventory::require_owner(backend, self.tier).await?,
+            false => drop(backend.remotes.confirm_owner(self.tier).await?),
+        }
         let store = backend.remotes.tier(self.tier).await?;
         store.expected_marker().await?;
         let pass = Pass {
@@ -146,7 +149,7 @@ impl Pass<'_> {
             return Ok(true);
         }
         let root = backend.view.refresh().await?;
-        let anywhere = !copy.is_ours(&root) && !copy.is_complete();
+        let anywhere = !is_ours(backend, self.job.tier, &copy.name) && !copy.is_complete();
         for bucket in root.buckets.values() {
             let own = BucketDescription::name_of(root.cluster, bucket.id) == subject.description;
             if (own || anywhere) && is_in(bucket.id).await?.is_some() {
@@ -163,7 +166,11 @@ impl Pass<'_> {
         if self.releases.explain(backend, self.store, copy).await? {
             return Ok(Verdict::Passed);
         }
-        if !copy.is_ours(&backend.view.root()) {
+        if !is_ours(backend, self.job.tier, &copy.name) {
+            if self.was_overwritten(copy, subject).await? {
+                let reason = "kept an inherited copy whose key was overwritten";
+                return Ok(Verdict::Skipped(reason));
+            }
             return Err(JobError::Failed(format!(
                 "it holds {key:?}, which this cluster has no record of; run `enfilade tier recover`"
             )));
@@ -179,17 +186,38 @@ impl Pass<'_> {
         Ok(Verdict::Counted(copy.bytes))
     }
 
+    /// Whether a newer `null` version keeps a recovery from importing an inherited copy.
+    async fn was_overwritten(
+        &self,
+        copy: &ListedCopy,
+        subject: &Subject,
+    ) -> Result<bool, JobError> {
+        let (backend, stamp) = (self.task.backend(), subject.stamp);
+        let root = backend.view.root();
+        let Some(bucket) = self.descriptions.bucket(&root, &subject.description) else {
+            return Ok(false);
+        };
+        let at = ObjectKey::new(bucket.id, subject.key.as_str());
+        let rival = inventory::rival(backend, &at, stamp).await?;
+        let manifest = || Manifest::read(self.store, &copy.name);
+        Ok(rival.is_some_and(|rival| rival.stamp > stamp) && insist(manifest).await?.null_version)
+    }
+
     /// Handles an old unreferenced copy that has a tombstone, or was never completed.
     async fn garbage(&self, copy: &ListedCopy) -> Result<Verdict, JobError> {
         // A listing may have missed the manifest.
-        if !copy.has_tombstone && inventory::has_manifest(self.store, &copy.name).await? {
-            return Ok(Verdict::Skipped);
+        if !copy.has_tombstone
+            && inventory::has_lasting(self.store, &copy.name, Component::Manifest).await?
+        {
+            return Ok(Verdict::Skipped("finished while the tier was listed"));
         }
         let is_whole = !copy.has_tombstone && copy.chunks >= copy.id.chunks;
-        if is_whole && !copy.is_ours(&self.task.backend().view.root()) {
+        if is_whole && !is_ours(self.task.backend(), self.job.tier, &copy.name) {
             let note = format!("kept copy {}: it lacks only its manifest", copy.name);
             self.task.progress(|progress| progress.note(note));
-            return Ok(Verdict::Skipped);
+            return Ok(Verdict::Skipped(
+                "kept an inherited copy without a manifest",
+            ));
         }
         if self.job.repair {
             let store = self

@@ -127,8 +127,9 @@ pub(super) async fn upload(
     let len = record.stored_len();
     let source = read_stored(backend, &version.at, found, 0..len).await;
     let source = source.map_err(read_failed)?;
+    let (random, remote) = (backend.env.random.next_u128(), backend.remotes.get(tier));
     let name = CopyName {
-        random: backend.env.random.next_u128(),
+        random: remote.map_or(random, |remote| remote.with_term(random)),
         cluster: root.cluster,
         incarnation: root.incarnation,
         job: task.id(),

@@ -25,7 +25,8 @@ async fn audit(
     Json(AuditRequest { quick, repair }): Json<AuditRequest>,
 ) -> Reply<Audit> {
     let (remote, owner) = reachable_tier(&cluster, &name).await?;
-    let us = remotes::owner_of(&*cluster.view().await?);
+    let (root, documents) = (cluster.view().await?, cluster.documents().await?);
+    let us = remotes::identity(&root, &documents);
     if repair && (remote.owner != us || owner != us) {
         return Err(AdminError::conflict(format!(
             "cannot repair tier {name}: it is read-only for this cluster; take it over with \

@@ -39,7 +39,7 @@ async fn start(cluster: Cluster, Json(request): Json<TierMoveRequest>) -> Reply<
         name => Some(find_tier(&documents, name)?),
     };
     if let Some(Remote { name, owner, .. }) = tier.as_ref().filter(|_| !is_recall)
-        && *owner != remotes::owner_of(&view)
+        && *owner != remotes::identity(&view, &documents)
     {
         return Err(AdminError::conflict(format!(
             "tier {name} is read-only, because it belongs to {owner}; take it over with `enfilade \

@@ -27,6 +27,16 @@ pub(crate) struct ClaimRequest {
     pub(crate) restore_marker: bool,
 }
 
+/// The response to `POST tiers/{name}/claim`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Claim {
+    #[serde(flatten)]
+    pub(crate) tier: RemoteJson,
+    /// The queued deletions that the claim discarded. Their copies stay on the tier.
+    #[serde(default)]
+    pub(crate) discarded: u64,
+}
+
 /// The body of `POST tiers/{name}/remove` and `POST remotes/{name}/remove`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]

@@ -160,7 +160,10 @@ pub(super) async fn remove(path: &str, args: &RemoveArgs) -> Result<()> {
     };
     let path = format!("{}/remove", item(path, name));
     let removed: Value = client(admin)?.post(&path, &request).await?;
-    print(admin, &removed, || format!("{name} removed\n"))
+    print(admin, &removed, || match removed["discarded"].as_u64() {
+        Some(count @ 1..) => format!("{name} removed; queued entries discarded: {count}\n"),
+        _ => format!("{name} removed\n"),
+    })
 }
 
 pub(super) fn format_change(remote: &RemoteJson, verb: &str) -> String {

@@ -138,23 +138,29 @@ fn summary(
     repair: bool,
 ) -> String {
     let garbage = if repair { "removed" } else { "found" };
+    let skipped = |count: u64| match count {
+        0 => String::new(),
+        count => format!(", {count} skipped"),
+    };
     let mut text = format!(
-        "checked {} object(s), {}: {} with findings\n",
+        "checked {} object(s), {}: {} with findings{}\n",
         copies.objects,
         ByteSize::bytes(copies.bytes),
         copies.failed,
+        skipped(copies.skipped),
     );
     for note in &copies.notes {
         let _ = writeln!(text, "  {note}");
     }
     let _ = writeln!(
         text,
-        "listed {} on the tier: {} with findings; {garbage} {} of garbage",
+        "listed {} on the tier: {} with findings{}; {garbage} {} of garbage",
         match unreferenced.scanned {
             1 => "1 copy".to_owned(),
             count => format!("{count} copies"),
         },
         unreferenced.failed,
+        skipped(unreferenced.skipped),
         ByteSize::bytes(unreferenced.bytes),
     );
     for note in &unreferenced.notes {

@@ -4,14 +4,15 @@ mod audit;
 mod moves;
 pub(crate) mod rules;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 
 use super::commands::{client, print, show};
 use super::identity::item;
 use super::remote::{self, AddArgs, NameArgs, RemoveArgs, UpdateArgs};
 use super::{AdminArgs, parse};
-use crate::admin::model::remotes::{ClaimRequest, RemoteJson};
+use crate::admin::model::remotes::{Claim, ClaimRequest, RemoteState};
+use crate::plural::counted;
 
 const PATH: &str = "tiers";
 
@@ -41,8 +42,9 @@ pub(crate) enum TierCommand {
     Remove(RemoveArgs),
     /// Makes this cluster the only one that writes to a tier and deletes from it.
     ///
-    /// Use it after a metadata restore or `tier recover`. If the former owner still runs, it can
-    /// then only read, and this cluster may delete copies that it needs.
+    /// Run `tier recover` first. Deletions and changes that were made before the claim never reach
+    /// the tier. If the former owner still runs, it can then only read, and this cluster may delete
+    /// copies that it needs.
     Claim {
         #[command(flatten)]
         target: NameArgs,
@@ -58,7 +60,7 @@ pub(crate) enum TierCommand {
     Recall(moves::RecallArgs),
     /// Finds missing, changed and unreferenced copies on a tier. Exits with 1 on findings.
     Audit(audit::AuditArgs),
-    /// Recreates the buckets and objects that a tier describes, without writing to it.
+    /// Recreates or updates the buckets and objects that a tier describes, without writing to it.
     Recover(audit::RecoverArgs),
     #[command(flatten)]
     Rules(rules::RulesCommand),
@@ -102,6 +104,21 @@ pub(crate) async fn run(command: TierCommand) -> Result<()> {
 
 async fn claim(NameArgs { name, admin }: &NameArgs, request: &ClaimRequest) -> Result<()> {
     let path = format!("{}/claim", item(PATH, name));
-    let tier: RemoteJson = client(admin)?.post(&path, request).await?;
-    print(admin, &tier, || remote::format_change(&tier, "claimed"))
+    let claim: Claim = client(admin)?.post(&path, request).await?;
+    print(admin, &claim, || {
+        let text = remote::format_change(&claim.tier, "claimed");
+        match claim.discarded {
+            0 => text,
+            count => format!(
+                "{text}discarded {} from before the claim; the copies stay on the tier, and \
+                 `enfilade tier audit {name}` reports them\n",
+                counted(count, "queued deletion", "queued deletions")
+            ),
+        }
+    })?;
+    ensure!(
+        !matches!(claim.tier.state, RemoteState::ReadOnly | RemoteState::Down),
+        "cannot confirm the claim of tier {name}; see `enfilade tier show {name}`"
+    );
+    Ok(())
 }

@@ -1,5 +1,7 @@
 //! Recovery of a new cluster from the tiers of a lost one.
 
+mod repeated;
+
 use std::fs;
 use std::time::Duration;
 
@@ -25,6 +27,12 @@ use crate::support::cluster::Cluster;
 async fn successor(fixture: &Fixture, claims: bool) -> Cluster {
     settle(&fixture.cluster).await;
     fixture.cluster.kill_jobs();
+    standby(fixture, claims).await
+}
+
+/// As [`successor`], while the fixture keeps running.
+async fn standby(fixture: &Fixture, claims: bool) -> Cluster {
+    settle(&fixture.cluster).await;
     let cluster = fixture.cluster.successor().await;
     let owner = if claims { &cluster } else { &fixture.cluster };
     let owner = remotes::owner_of(&owner.gateway.view().root());
@@ -87,10 +95,8 @@ async fn every_kind_of_version_is_recovered_with_its_identity() {
     );
     client.head("/data").await.expect(404);
     let report = recover(&cluster, COLD).await;
-    assert_eq!(
-        (report.objects, report.failed, report.notes),
-        (count, 0, Vec::new())
-    );
+    assert_eq!((report.objects, report.failed), (count, 0));
+    assert_eq!(report.notes, ["1 skipped: the copy was deleted"]);
     assert_eq!(identities(&client).await, before);
     for (path, mode, body) in &objects {
         assert!(mode.get(&client, path).await.body == body, "{path}");
@@ -131,7 +137,7 @@ async fn a_version_whose_successor_is_lost_neither_becomes_current_nor_expires()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_later_recovery_adds_copies_and_undoes_no_change() {
+async fn a_later_recovery_adds_copies_and_undoes_no_change_of_the_owner() {
     let fixture = Fixture::start().await;
     for key in ["both", "deleted", "overwritten"] {
         fixture.client.put(&format!("/data/{key}"), key).await;
@@ -143,7 +149,7 @@ async fn a_later_recovery_adds_copies_and_undoes_no_change() {
         ..Options::default()
     };
     fixture.run_with(Premigrate, DEEP, options).await;
-    let cluster = successor(&fixture, false).await;
+    let cluster = successor(&fixture, true).await;
     let client = cluster.client();
     recover(&cluster, COLD).await;
     client.delete("/data/deleted").await.expect(204);

@@ -1,5 +1,6 @@
 //! The routes of tiers (`/tiers`), and of remote buckets and webhooks (`/remotes`).
 
+mod claim;
 mod registration;
 mod removal;
 mod report;
@@ -43,7 +44,7 @@ impl Collection {
 }
 
 pub(super) fn routes() -> Routes {
-    let claim = post(registration::claim);
+    let claim = post(claim::claim);
     let tiers = routes_of(Collection::Tiers).route("/tiers/{name}/claim", claim);
     tiers.merge(routes_of(Collection::Others))
 }

@@ -1,4 +1,4 @@
-//! Adds, updates and claims remotes. Nothing is stored until the remote has passed its probe.
+//! Adds and updates remotes. Nothing is stored until the remote has passed its probe.
 
 use std::path::Path;
 
@@ -8,16 +8,16 @@ use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::residency::RemoteId;
 use enfilade_cluster::api::root::{RootRefusal, RootView};
 use enfilade_cluster::env::Env;
-use enfilade_gateway::remotes::{self, Remote, RemoteKind, owner_of};
+use enfilade_gateway::remotes::{self, Remote, RemoteKind};
 use enfilade_remote::s3::S3Client;
 use enfilade_remote::webhook::Webhook;
 use enfilade_remote::{Credentials, Location, Marker, RemoteError, TierStore};
 use futures::TryStreamExt as _;
 
-use super::{Collection, find, report, store};
+use super::{Collection, claim, find, report, store};
 use crate::admin::api::error::{AdminError, Reply};
-use crate::admin::api::extract::{Cluster, Json, Param};
-use crate::admin::model::remotes::{ClaimRequest, RemoteJson, RemoteSettings};
+use crate::admin::api::extract::Cluster;
+use crate::admin::model::remotes::{RemoteJson, RemoteSettings};
 
 /// Each remote has up to two queues in every partition, and a connection pool in every gateway.
 const REMOTES_MAX: usize = 256;
@@ -50,8 +50,8 @@ pub(super) async fn add(
     let credentials = settings.credentials.clone().unwrap_or_default();
     match kind {
         RemoteKind::Tier => {
-            let root = cluster.view().await?;
-            let marker = adopt(&cluster, &root, &remote, &credentials).await;
+            let (root, us) = (cluster.view().await?, claim::identity(&cluster).await?);
+            let marker = adopt(&cluster, &root, us, &mut remote, &credentials).await;
             let marker = marker.map_err(failed)?;
             (remote.marker, remote.owner) = (marker.tier, marker.owner);
         }
@@ -102,49 +102,8 @@ pub(super) async fn update(
     report::one(&cluster, &remote).await
 }
 
-/// Makes this cluster and incarnation the owner of a tier.
-pub(super) async fn claim(
-    Param(name): Param<String>,
-    cluster: Cluster,
-    Json(request): Json<ClaimRequest>,
-) -> Reply<RemoteJson> {
-    let (mut remote, revision) = find(&*cluster.documents().await?, Collection::Tiers, &name)?;
-    let root = cluster.view().await?;
-    if root.is_recovering() {
-        return Err(AdminError::conflict(format!(
-            "cannot claim tier {name} during recovery; run `enfilade meta restore finish` first"
-        )));
-    }
-    remote.owner = owner_of(&root);
-    let claim = async {
-        let tier = remote.open_tier(&cluster.admin.keyring)?;
-        if !request.restore_marker || tier.marker().await?.is_some() {
-            tier.expected_marker().await?;
-            tier.probe(Env::real().random.next_u128()).await?;
-        } else {
-            let credentials = remote.credentials(&cluster.admin.keyring)?;
-            if !holds_copies(&TierStore::open(&remote.endpoint, &credentials)?).await? {
-                let text = "the place holds no copies, so it may be an empty mount point or \
-                            another bucket; the marker was not written";
-                return Err(RemoteError::Rejected(text.to_owned()));
-            }
-        }
-        let (identity, owner) = (remote.marker, remote.owner.clone());
-        let marker = Marker {
-            tier: identity,
-            owner,
-        };
-        tier.set_marker(&marker).await
-    };
-    let failed = |error: RemoteError| refusal(error.context(format!("cannot claim tier {name}")));
-    claim.await.map_err(failed)?;
-    store(&cluster, &remote, revision).await?;
-    tracing::info!(tier = name, "claimed a tier");
-    report::one(&cluster, &remote).await
-}
-
 /// A failed probe is the request's fault, not the cluster's, so it is never a 5xx.
-fn refusal(error: RemoteError) -> AdminError {
+pub(super) fn refusal(error: RemoteError) -> AdminError {
     match error {
         RemoteError::Rejected(_) => AdminError::bad_request(error),
         RemoteError::Denied(_) => AdminError::conflict(format!(
@@ -271,9 +230,9 @@ async fn probe(cluster: &Cluster, remote: &Remote) -> Result<(), RemoteError> {
     match remote.kind {
         RemoteKind::Tier => {
             let tier = remote.open_tier(keyring)?;
-            let root = cluster.view().await;
-            let root = root.map_err(|_| metadata_unavailable())?;
-            match tier.expected_marker().await?.owner == owner_of(&root) {
+            let facts = tokio::try_join!(cluster.view(), cluster.documents());
+            let (root, documents) = facts.map_err(|_| metadata_unavailable())?;
+            match tier.expected_marker().await?.owner == remotes::identity(&root, &documents) {
                 true => tier.probe(Env::real().random.next_u128()).await,
                 false => holds_copies(&tier).await.map(drop),
             }
@@ -291,7 +250,8 @@ fn metadata_unavailable() -> RemoteError {
 async fn adopt(
     cluster: &Cluster,
     root: &RootView,
-    remote: &Remote,
+    us: String,
+    remote: &mut Remote,
     credentials: &Credentials,
 ) -> Result<Marker, RemoteError> {
     let (location, random) = (&remote.endpoint.location, Env::real().random);
@@ -299,13 +259,17 @@ async fn adopt(
     if let Location::Folder(path) = location {
         check_parent(path).await?;
     }
-    let (marker, us) = (tier.marker().await?, owner_of(root));
+    let marker = tier.marker().await?;
     let used = holds_copies(&tier).await?;
     if marker.as_ref().is_none_or(|marker| marker.owner == us) {
         tier.probe(random.next_u128()).await?;
         check_outside(cluster, root, location, &tier).await?;
     }
     if let Some(marker) = marker {
+        // The cluster may have removed the tier earlier, and left copies on it.
+        if used {
+            remote.begin_term(random.next_u128() as u32);
+        }
         return Ok(marker);
     }
     let marker = Marker {
@@ -355,6 +319,6 @@ async fn check_outside(
     }
 }
 
-async fn holds_copies(tier: &TierStore) -> Result<bool, RemoteError> {
+pub(super) async fn holds_copies(tier: &TierStore) -> Result<bool, RemoteError> {
     Ok(tier.list("objects", None).try_next().await?.is_some())
 }

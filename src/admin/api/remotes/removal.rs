@@ -41,6 +41,10 @@ pub(super) async fn remove(
             tokio::time::sleep(ViewSettings::default().lease.mul_f64(1.2)).await;
             unused = check_unused(&cluster, &remote, &request).await;
         }
+        let discarded = report::queued(
+            &cluster.metadata.work().status().await.unwrap_or_default(),
+            remote.id,
+        );
         if unused.is_ok() {
             unused = empty_queues(&cluster, remote.id).await;
         }
@@ -53,18 +57,22 @@ pub(super) async fn remove(
         let delete = DocumentEdit::delete(remote.key()).expecting(revision);
         commit(&cluster, vec![delete]).await?;
         tracing::info!(remote = name, "removed a remote");
-        Ok(Json(json!({ "name": name })))
+        Ok(Json(json!({ "name": name, "discarded": discarded })))
     });
     task.await.map_err(AdminError::internal)?
 }
 
-/// Drops a remote's queue entries and overflow counts, which no job would ever clear.
-async fn empty_queues(cluster: &Cluster, id: RemoteId) -> Result<(), AdminError> {
+/// Drops the overflow counts of a remote's queues, and at least the entries that they hold now.
+pub(super) async fn empty_queues(cluster: &Cluster, id: RemoteId) -> Result<(), AdminError> {
     let work = cluster.metadata.work();
+    let began = work.status().await?;
     for _ in 0..ROUNDS_MAX {
         let mut empty = true;
         for status in work.status().await? {
+            let before = began.iter().find(|it| it.partition == status.partition);
+            let is_new = |since| before.is_none_or(|before| since > before.now);
             let queues = status.queues.iter();
+            let queues = queues.filter(|found| !found.head.is_some_and(|(_, since)| is_new(since)));
             for found in queues.filter(|found| found.queue.remote() == Some(id)) {
                 empty = false;
                 // Only a task can acknowledge entries. Gateways remove one without a job, so a
@@ -110,6 +118,8 @@ async fn check_unused(
     let Remote { id, name, kind, .. } = remote;
     let usage = remotes::usage(&partitions).remove(id).unwrap_or_default();
     let queued = report::queued(&partitions, *id);
+    // Such a tier's queues are discarded in any case.
+    let is_read_only = *kind == RemoteKind::Tier && !remote.is_owned(&root, &documents);
     let rule = tiering::rules::refers_to(&documents, *id)
         .or_else(|| replication::refers_to(&documents, *id))
         .or_else(|| notification::refers_to(&documents, *id));
@@ -129,7 +139,7 @@ async fn check_unused(
     } else if usage.copies > 0 {
         let count = usage.copies;
         format!("it holds {count} copies; run `enfilade tier recall BUCKET --drop-remote` first")
-    } else if queued > 0 && !request.discard_queue {
+    } else if queued > 0 && !request.discard_queue && !is_read_only {
         let next = match kind {
             RemoteKind::Tier => "wait, shorten --keep-deleted, or leave their objects on the tier",
             _ => "wait, or drop them",

@@ -6,7 +6,7 @@ use std::time::Duration;
 use enfilade_cluster::api::document::Documents;
 use enfilade_cluster::api::residency::RemoteId;
 use enfilade_cluster::api::work::WorkStatus;
-use enfilade_gateway::remotes::{self, Remote, RemoteKind, owner_of};
+use enfilade_gateway::remotes::{self, Remote, RemoteKind};
 use enfilade_remote::RemoteError;
 use enfilade_remote::s3::S3Client;
 use futures::{StreamExt as _, stream};
@@ -40,7 +40,8 @@ pub(super) async fn one(cluster: &Cluster, remote: &Remote) -> Reply<RemoteJson>
 }
 
 async fn describe_all(cluster: &Cluster, all: Vec<Remote>) -> Result<Vec<RemoteJson>, AdminError> {
-    let us = owner_of(&*cluster.view().await?);
+    let (root, documents) = (cluster.view().await?, cluster.documents().await?);
+    let us = remotes::identity(&root, &documents);
     let partitions = cluster.metadata.work().status().await?;
     let described = stream::iter(all).map(|remote| describe(cluster, remote, &us, &partitions));
     Ok(described.buffered(CHECKS_MAX).collect().await)
@@ -138,7 +139,7 @@ pub(in crate::admin) async fn warnings(
         if let Some(fault) = faults.get(name) {
             warnings.push(format!("{kind} {name} is failing: {fault}"));
         }
-        if *kind == RemoteKind::Tier && remote.owner != owner_of(&facts.view) {
+        if *kind == RemoteKind::Tier && !remote.is_owned(&facts.view, documents) {
             warnings.push(format!(
                 "tier {name} is read-only, because it belongs to {}; see `enfilade tier claim \
                  --help`",

@@ -1,0 +1,113 @@
+//! Makes this cluster the owner of a tier (PROTOCOLS G).
+
+use anyhow::Context as _;
+use enfilade_cluster::api::document::DocumentEdit;
+use enfilade_cluster::api::work::Queue;
+use enfilade_cluster::env::Env;
+use enfilade_gateway::remotes::{self, OWNER_LEASE, Remote};
+use enfilade_remote::{Marker, RemoteError, TierStore};
+
+use super::registration::{holds_copies, refusal};
+use super::removal::empty_queues;
+use super::{Collection, find, report, store};
+use crate::admin::api::error::{AdminError, Reply};
+use crate::admin::api::extract::{Cluster, Json, Param};
+use crate::admin::api::routes::Admin;
+use crate::admin::model::remotes::{Claim, ClaimRequest};
+
+impl Admin {
+    /// If the cluster is a copy, stores its id, which ends the ownership that it has inherited.
+    ///
+    /// # Errors
+    /// When the document cannot be written.
+    pub(crate) async fn record_copy(&self) -> anyhow::Result<()> {
+        let Some(id) = self.copy.get() else {
+            return Ok(());
+        };
+        let cache = self.documents().ok().context("the process is starting")?;
+        let (documents, key) = (cache.refresh().await?, remotes::copy_key());
+        if documents.get(&key).is_none_or(|it| it.body != *id) {
+            let edits = vec![DocumentEdit::put(key, id.clone())];
+            cache.edit(&Env::real(), edits, None).await??;
+        }
+        Ok(())
+    }
+}
+
+/// The name under which this cluster may take a tier.
+pub(super) async fn identity(cluster: &Cluster) -> Result<String, AdminError> {
+    cluster.admin.record_copy().await.map_err(|error| {
+        AdminError::unavailable(format!("cannot record that the cluster is a copy: {error}"))
+    })?;
+    let (root, documents) = (cluster.view().await?, cluster.documents().await?);
+    Ok(remotes::identity(&root, &documents))
+}
+
+pub(super) async fn claim(
+    Param(name): Param<String>,
+    cluster: Cluster,
+    Json(request): Json<ClaimRequest>,
+) -> Reply<Claim> {
+    let (mut remote, mut revision) = find(&*cluster.documents().await?, Collection::Tiers, &name)?;
+    if cluster.view().await?.is_recovering() {
+        return Err(AdminError::conflict(format!(
+            "cannot claim tier {name} during recovery; run `enfilade meta restore finish` first"
+        )));
+    }
+    let us = identity(&cluster).await?;
+    let failed = |error: RemoteError| refusal(error.context(format!("cannot claim tier {name}")));
+    let (tier, owner) = inspect(&cluster, &remote, &request).await.map_err(failed)?;
+    // A former owner's document may still name it. Its queues must not resume with the marker.
+    if let Some(owner) = owner.filter(|owner| *owner != us && remote.owner == us) {
+        remote.owner = owner;
+        let documents = store(&cluster, &remote, revision).await?;
+        (remote, revision) = find(&documents, Collection::Tiers, &name)?;
+    }
+    let marker = Marker {
+        tier: remote.marker,
+        owner: us,
+    };
+    tier.set_marker(&marker).await.map_err(failed)?;
+    let mut discarded = 0;
+    if remote.owner != marker.owner {
+        Env::real().clock.sleep(OWNER_LEASE).await;
+        if tier.expected_marker().await.map_err(failed)? != marker {
+            return Err(AdminError::conflict(format!(
+                "cannot claim tier {name}: another cluster claimed it at the same time"
+            )));
+        }
+        let partitions = cluster.metadata.work().status().await?;
+        let deletions = partitions
+            .iter()
+            .map(|it| it.queue(Queue::Garbage(remote.id)));
+        discarded = deletions.flatten().map(|queue| queue.len).sum();
+        empty_queues(&cluster, remote.id).await?;
+        remote.owner = marker.owner;
+        remote.begin_term(Env::real().random.next_u128() as u32);
+        store(&cluster, &remote, revision).await?;
+    }
+    tracing::info!(tier = name, discarded, "claimed a tier");
+    let Json(tier) = report::one(&cluster, &remote).await?;
+    Ok(Json(Claim { tier, discarded }))
+}
+
+/// Probes the tier, and returns its owner; `None` if the marker is lost and may be restored.
+async fn inspect(
+    cluster: &Cluster,
+    remote: &Remote,
+    request: &ClaimRequest,
+) -> Result<(TierStore, Option<String>), RemoteError> {
+    let tier = remote.open_tier(&cluster.admin.keyring)?;
+    if !request.restore_marker || tier.marker().await?.is_some() {
+        let owner = tier.expected_marker().await?.owner;
+        tier.probe(Env::real().random.next_u128()).await?;
+        return Ok((tier, Some(owner)));
+    }
+    let credentials = remote.credentials(&cluster.admin.keyring)?;
+    if !holds_copies(&TierStore::open(&remote.endpoint, &credentials)?).await? {
+        let text = "the place holds no copies, so it may be an empty mount point or another \
+                    bucket; the marker was not written";
+        return Err(RemoteError::Rejected(text.to_owned()));
+    }
+    Ok((tier, None))
+}
