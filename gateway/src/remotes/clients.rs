@@ -162,7 +162,7 @@ impl Remotes {
     }
 
     /// The client of a tier, for writes and deletes. Both the document and the marker must name
-    /// this cluster, and the client checks the marker again before each change.
+    /// this cluster. That holds only for [`OWNER_LEASE`], so call it again before a later change.
     ///
     /// Call it after committing the intent of a copy: either the call then sees the tier's removal,
     /// or the removal sees the copy.

@@ -81,6 +81,7 @@ pub(crate) async fn describe_bucket(
         _ => is_present(BucketDescription::read(store, &name).await, &wanted)?,
     };
     if !present {
+        backend.remotes.owned_tier(tier).await?;
         wanted.write(store, &name).await?;
     }
     *sighting = Sighting::Seen { crc, at: now };
@@ -156,6 +157,8 @@ pub(crate) async fn sync_manifest(
         let mut written = false;
         for manifest in &wanted {
             if !is_present(Manifest::read(&store, &manifest.name).await, manifest)? {
+                // The reads above may have outlasted the ownership.
+                let store = backend.remotes.owned_tier(tier).await?;
                 manifest.write(&store).await?;
                 written = true;
             }

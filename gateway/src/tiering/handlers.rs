@@ -120,14 +120,14 @@ impl Handler for Garbage {
             let Item::Released { name, confirmed } = entry.item else {
                 return Ok(());
             };
-            let store = remotes.owned_tier(self.0).await?;
+            let store = remotes.tier(self.0).await?;
             // Without a tombstone, the release was discarded, or a sweep has deleted the copy.
             if outlives_release(task.backend(), self.0, &name, confirmed)
                 || (confirmed && !has_lasting(&store, &name, Component::Tombstone).await?)
             {
                 return Ok(());
             }
-            delete_copy(&store, &name).await?;
+            delete_copy(&remotes.owned_tier(self.0).await?, &name).await?;
             task.progress(|progress| progress.objects += 1);
             Ok(())
         };

@@ -322,6 +322,8 @@ impl Upload<'_> {
             .iter()
             .flat_map(|(record, _)| &record.residency().copies);
         if copies.into_iter().all(|copy| copy.name != self.name) {
+            // A new owner may have recovered the copy.
+            self.check_owner().await?;
             format::delete_copy(&self.store, &self.name).await?;
         }
         Ok(())

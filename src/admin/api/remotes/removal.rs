@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use enfilade_cluster::api::document::DocumentEdit;
+use enfilade_cluster::api::journal;
 use enfilade_cluster::api::residency::RemoteId;
 use enfilade_cluster::api::work::{JobId, TaskOp};
 use enfilade_cluster::env::Env;
@@ -54,6 +55,8 @@ pub(super) async fn remove(
             }
             return Err(error);
         }
+        // The operator may now empty the remote, so a restore must find what has left it.
+        journal::await_recorded(cluster.metadata.work(), &*Env::real().clock, None).await?;
         let delete = DocumentEdit::delete(remote.key()).expecting(revision);
         commit(&cluster, vec![delete]).await?;
         tracing::info!(remote = name, "removed a remote");
