@@ -142,6 +142,22 @@ impl Caller {
         }
     }
 
+    /// Whether the caller has a permission that administrators may give to any account, such as
+    /// the use of a remote. Outside the root account, neither ownership nor `"Resource": "*"` gives
+    /// it: those are meant for the account's own resources.
+    pub fn is_granted(&self, request: &Request) -> bool {
+        if self.account() == ROOT_ACCOUNT {
+            return self.evaluate(request).is_allowed();
+        }
+        let Ok(policies) = &self.0.policies else {
+            return false;
+        };
+        let denies = |policy: &Arc<Policy>| policy.evaluate(Some(self), request).is_denied();
+        policies.iter().any(|one| one.delegates(self, request))
+            && !policies.iter().any(denies)
+            && self.session_allows(request)
+    }
+
     pub(crate) fn session_allows(&self, request: &Request) -> bool {
         let policy = self.0.session_policy.as_ref();
         policy.is_none_or(|policy| policy.evaluate(Some(self), request).is_allowed())

@@ -37,6 +37,9 @@ const IDLE_MAX: usize = 32;
 pub(crate) const RESPONSE_MAX: usize = 64 << 20;
 const ERROR_BODY_MAX: usize = 64 << 10;
 
+/// A request header that makes the 404 or 405 response for a delete marker a success.
+pub(crate) const ACCEPT_MARKERS: &str = "x-enfilade-accept-markers";
+
 /// Retries bridge a lost connection or brief throttling; jobs and S3 clients retry for longer.
 pub(crate) fn retry_config() -> RetryConfig {
     RetryConfig {
@@ -95,9 +98,16 @@ impl Transport {
         if sends_body {
             headers.entry("content-length").or_insert(len.into());
         }
+        let accepts_markers = headers.contains_key(ACCEPT_MARKERS);
+        let is_success = |response: &Response<Incoming>| {
+            let marker = response.headers().get("x-amz-delete-marker");
+            let is_marker = matches!(response.status().as_u16(), 404 | 405)
+                && marker.is_some_and(|value| value == "true");
+            response.status().is_success() || (accepts_markers && is_marker)
+        };
         let limit = patience + transfer_time(len);
         let cause = match timeout(limit, self.0.request(request)).await {
-            Ok(Ok(response)) if response.status().is_success() => {
+            Ok(Ok(response)) if is_success(&response) => {
                 return Ok(Reply::Success(response.map(|body| paced(body, patience))));
             }
             Ok(Ok(response)) => {

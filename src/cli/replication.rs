@@ -9,6 +9,7 @@ use enfilade_placement::units::ByteSize;
 
 use super::commands::{client, print, show};
 use super::{AdminArgs, job, render};
+use crate::admin::model::jobs::Job;
 use crate::admin::model::replication::{
     BackfillRequest, Destination, ReplicationRule, ReplicationStatus, SetReplication,
 };
@@ -71,7 +72,8 @@ pub(crate) struct StatusArgs {
 pub(crate) struct BackfillArgs {
     /// Bucket name.
     bucket: String,
-    /// Also look for replicated versions at the destinations, and send those that are missing.
+    /// Also look for replicated versions at the destinations, and send those that are missing,
+    /// even back to the bucket that they came from.
     #[arg(long)]
     recheck: bool,
     /// Only count the versions that are not replicated, and name failed ones.
@@ -144,7 +146,7 @@ async fn backfill(args: &BackfillArgs) -> Result<()> {
     if !args.wait || args.dry_run {
         return job::follow(&args.admin, started, false).await;
     }
-    let ended = job::wait(&args.admin, started).await?;
+    let mut ended = job::wait(&args.admin, started).await?;
     let mut reported = None;
     let after = loop {
         let status: ReplicationStatus = client.get(&path).await?;
@@ -158,14 +160,36 @@ async fn backfill(args: &BackfillArgs) -> Result<()> {
         reported = problem;
         tokio::time::sleep(Duration::from_millis(500)).await;
     };
-    job::conclude(&args.admin, &ended)?;
-    let failed = |status: &ReplicationStatus| -> u64 {
-        status.destinations.iter().map(|one| one.failed).sum()
-    };
-    if failed(&after) > failed(&before) {
-        bail!("some versions were not replicated; see `enfilade replication status`");
+    for now in &after.destinations {
+        let earlier = before
+            .destinations
+            .iter()
+            .find(|one| one.remote == now.remote);
+        add_deliveries(&mut ended, earlier, now);
     }
-    Ok(())
+    job::conclude(&args.admin, &ended)
+}
+
+/// Adds what a queue did during a backfill to the result of the job, which only fills the queue.
+fn add_deliveries(job: &mut Job, before: Option<&Destination>, after: &Destination) {
+    let grown =
+        |count: fn(&Destination) -> u64| count(after).saturating_sub(before.map_or(0, count));
+    let (skipped, failed) = (grown(|one| one.skipped), grown(|one| one.failed));
+    job.skipped += skipped;
+    job.failed += failed;
+    let (remote, sent) = (&after.remote, grown(|one| one.replicated));
+    job.notes.push(format!(
+        "{remote}: {sent} sent, {skipped} skipped, {failed} failed"
+    ));
+    // A queue keeps only its first notes, and counts each reason since it exists.
+    let is_new = |note: &&String| before.is_none_or(|before| !before.notes.contains(note));
+    let has_new = after.notes.iter().any(|note| is_new(&note));
+    let notes = after
+        .notes
+        .iter()
+        .filter(|note| is_new(note) || (failed > 0 && !has_new));
+    job.notes
+        .extend(notes.map(|note| format!("{remote}, so far: {note}")));
 }
 
 /// The reason why a queue does not advance.
@@ -185,7 +209,7 @@ fn text(status: &ReplicationStatus) -> String {
         false => render::table(&rules),
     };
     let mut queues = vec![row(&[
-        "REMOTE", "BACKLOG", "OLDEST", "SENT", "BYTES", "FAILED",
+        "REMOTE", "BACKLOG", "OLDEST", "SENT", "BYTES", "FAILED", "SKIPPED",
     ])];
     let mut details = String::new();
     for one in &status.destinations {
@@ -196,6 +220,7 @@ fn text(status: &ReplicationStatus) -> String {
             one.replicated.to_string(),
             ByteSize::bytes(one.bytes).to_string(),
             one.failed.to_string(),
+            one.skipped.to_string(),
         ]);
         let dropped = (one.dropped > 0).then(|| {
             format!(
@@ -216,6 +241,9 @@ fn text(status: &ReplicationStatus) -> String {
             text,
             "backfill {id} of {subject}: {queued} versions queued so far"
         );
+    }
+    for warning in &status.warnings {
+        let _ = writeln!(text, "warning: {warning}");
     }
     text
 }

@@ -1,5 +1,8 @@
 //! Replication to a second cluster, from the command line, across crashes of both.
 
+#[path = "replication/procedures.rs"]
+mod procedures;
+
 use aws_sdk_s3::primitives::ByteStream;
 use serde_json::Value;
 

@@ -165,6 +165,30 @@ impl RequestContext {
         }
     }
 
+    /// Decides whether the caller may point a configuration at a remote bucket or a webhook, which
+    /// the cluster then calls with an administrator's credentials.
+    ///
+    /// # Errors
+    /// `AccessDenied`.
+    pub(crate) fn authorize_remote(&self, backend: &Backend, name: &str) -> S3Result<()> {
+        let caller = self.caller().ok_or_else(signature_required)?;
+        let resource = format!("arn:enfilade:admin:::remotes/{name}");
+        let request = Request {
+            action: "admin:Write",
+            resource: &resource,
+            context: &self.conditions(backend, caller.account()),
+        };
+        if caller.is_granted(&request) {
+            return Ok(());
+        }
+        Err(errors::denied(format!(
+            "Access Denied. {} is not authorized to use the remote {name:?}. Ask an administrator \
+             for a policy that allows admin:Write on {}",
+            caller.arn(),
+            resource.escape_debug()
+        )))
+    }
+
     /// Looks up an object and authorizes `action` on it.
     ///
     /// # Errors

@@ -18,6 +18,7 @@ use self::event::Event;
 pub(crate) use self::subscriptions::Subscriptions;
 use crate::jobs::{Handler, JobError, JobSpec, Shape, TaskContext};
 use crate::remotes;
+use crate::replication::Response;
 use crate::request::RequestContext;
 use crate::s3::Backend;
 use crate::s3::config::BucketConfig;
@@ -83,6 +84,17 @@ pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
     }
 }
 
+/// Whether a webhook refuses this very event. Any other response, such as a redirect to a login
+/// page, would discard all events until an administrator notices.
+fn rejects_event(error: &RemoteError) -> bool {
+    let RemoteError::Rejected(text) = error else {
+        return false;
+    };
+    Response::of(text).is_some_and(|response| {
+        matches!(response.status, 400 | 413 | 415 | 422) && !response.detail.contains("Token")
+    })
+}
+
 struct Drainer(RemoteId);
 
 #[async_trait::async_trait]
@@ -119,7 +131,7 @@ impl Drainer {
         let event = Event::decode(body).ok_or_else(unknown)?;
         let abandoned_for = unsubscribed_at.and_then(|at_ms| at_ms.checked_sub(event.time_ms));
         if abandoned_for.is_some_and(|age_ms| age_ms > UNSUBSCRIBED_AGE_MAX_MS) {
-            task.progress(|progress| progress.skipped += 1);
+            task.skip("no bucket subscribes to the webhook any longer");
             return Ok(());
         }
         let document = event.document(&backend.settings.region, key, entry.sequence, version);
@@ -135,7 +147,7 @@ impl Drainer {
         };
         backend.remotes.report(self.0, Err(&error.to_string()));
         let text = format!("failed to post {}: {error}", event.name);
-        match matches!(error, RemoteError::Rejected(_)) || abandoned_for.is_some() {
+        match rejects_event(&error) || abandoned_for.is_some() {
             true => Err(JobError::Failed(text)),
             false => Err(JobError::Retry(text)),
         }

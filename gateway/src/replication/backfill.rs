@@ -10,7 +10,7 @@ use enfilade_cluster::api::root::Bucket;
 use enfilade_cluster::api::work::{Queue, ScannedVersion};
 use enfilade_placement::BucketId;
 
-use super::delivery::LocalKey;
+use super::local::LocalKey;
 use super::queue::{SHORT_QUEUE, find_bucket, rules_of};
 use super::{Intent, Rules, rule_for, state_of};
 use crate::jobs::{Handler, JobError, Shape, TaskContext};

@@ -1,126 +1,57 @@
 //! Brings one key at one destination up to date.
 //!
-//! S3 makes the last upload a key's current version. An older version that is sent late therefore
-//! covers the newest one, which is queued again before that upload starts.
+//! S3 makes the last upload a key's current version, so a version is sent only while the
+//! destination has no later write. The exception is a later write from this bucket, which is queued
+//! again before the older version covers it.
 
-use enfilade_cluster::api::command::{KeyOp, Refusal};
-use enfilade_cluster::api::extension::{Amendment, ReplicaOrigin};
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::query::{FetchedObject, VersionsQuery};
+use std::collections::BTreeMap;
+
+use enfilade_cluster::api::command::Refusal;
+use enfilade_cluster::api::extension::ReplicaOrigin;
+use enfilade_cluster::api::query::FetchedObject;
 use enfilade_cluster::api::record::{ObjectRecord, VersionKind};
-use enfilade_cluster::api::residency::{RemoteId, ReplicationState};
+use enfilade_cluster::api::residency::ReplicationState;
 use enfilade_cluster::api::root::Bucket;
 use enfilade_cluster::api::work::{Message, VersionSummary};
 use enfilade_placement::Stamp;
+use http::HeaderMap;
 
-use super::destination::{Destination, Replica, marks};
+use super::destination::{Current, Destination, Replica};
+use super::local::LocalKey;
 use super::queue::refused;
-use super::{Intent, Rule, Rules, origin, rule_for, state_of, upload};
+use super::refusal::{RETURNED, SUPERSEDED};
+use super::{Intent, Removal, Rule, Rules, origin, rule_for, state_of, upload};
 use crate::jobs::{JobError, TaskContext};
 use crate::notification;
 use crate::remotes::Remote;
 use crate::s3::backend::AMENDMENTS_MAX;
-use crate::s3::tagging::Tags;
 
-/// The versions in one page of a key's history. Most keys have few, and a page includes other keys.
-const PAGE_LEN: u32 = 64;
+/// The reason for skipping a change whose rule was removed while it waited.
+pub(super) const NO_RULE: &str = "no rule asks for the change any longer";
 
-/// A key whose replication state a task changes.
-pub(super) struct LocalKey<'a> {
-    pub(super) task: &'a TaskContext,
-    pub(super) bucket: &'a Bucket,
-    pub(super) key: &'a str,
-}
-
-impl LocalKey<'_> {
-    pub(super) fn at(&self) -> ObjectKey {
-        ObjectKey::new(self.bucket.id, self.key)
-    }
-
-    /// A version, or the current one.
-    async fn load(&self, stamp: Option<Stamp>) -> Result<Option<FetchedObject>, JobError> {
-        let metadata = &self.task.backend().metadata;
-        Ok(metadata.object(&self.at(), stamp.map(Into::into)).await?)
-    }
-
-    /// The stamps of all versions, newest first.
-    async fn history(&self) -> Result<Vec<Stamp>, JobError> {
-        let (mut stamps, mut after) = (Vec::new(), None);
-        loop {
-            let query = VersionsQuery {
-                prefix: self.key.to_owned(),
-                delimiter: None,
-                after,
-                limit: PAGE_LEN,
-            };
-            let metadata = &self.task.backend().metadata;
-            let page = metadata.versions(self.bucket.id, query).await?;
-            let listed = page.versions.iter().map(|version| &version.object);
-            stamps.extend(
-                listed
-                    .filter(|one| one.key == self.key)
-                    .map(|one| one.stamp),
-            );
-            after = page.next.filter(|(key, _)| key == self.key);
-            if after.is_none() {
-                return Ok(stamps);
-            }
-        }
-    }
-
-    /// Sets a version's state for a remote and publishes `messages`. Returns false, having changed
-    /// nothing, if the version has changed so that `holds` no longer does.
-    pub(super) async fn set_state(
-        &self,
-        record: &ObjectRecord,
-        (remote, state): (RemoteId, Option<ReplicationState>),
-        messages: Vec<Message>,
-        holds: impl Fn(&ObjectRecord) -> bool + Send + Sync,
-    ) -> Result<bool, JobError> {
-        let (stamp, mut revision) = (record.stamp, record.revision());
-        for _ in 0..AMENDMENTS_MAX {
-            let op = KeyOp::Amend {
-                stamp,
-                revision,
-                at_ms: self.task.now_ms(),
-                change: Amendment::Replication { remote, state },
-            };
-            let op = op.publishing(messages.clone());
-            match self.task.write(self.bucket, self.key, None, op).await? {
-                Ok(_) => return Ok(true),
-                Err(Refusal::StaleVersion) => {}
-                Err(refusal) => return Err(refused(refusal)),
-            }
-            match self.load(Some(stamp)).await? {
-                Some(found) if holds(&found.record) => revision = found.record.revision(),
-                Some(_) => return Ok(false),
-                None => return Ok(true),
-            }
-        }
-        Err(refused(Refusal::StaleVersion))
-    }
-
-    /// Makes a version pending and queues a message for it.
-    pub(super) async fn enqueue(
-        &self,
-        record: &ObjectRecord,
-        remote: RemoteId,
-        intent: Intent,
-    ) -> Result<(), JobError> {
-        let pending = (remote, Some(ReplicationState::Pending));
-        let messages = vec![intent.message(remote)];
-        let set = self.set_state(record, pending, messages, |_| true);
-        set.await.map(drop)
-    }
-}
+const OWN_DESTINATION: &str = "a bucket cannot be replicated into itself; choose another remote";
 
 /// The delivery of one message.
 pub(super) struct Delivery<'a> {
-    local: LocalKey<'a>,
-    remote: &'a Remote,
-    rules: &'a Rules,
-    destination: Destination<'a>,
-    source: String,
+    pub(super) local: LocalKey<'a>,
+    pub(super) remote: &'a Remote,
+    pub(super) rules: &'a Rules,
+    pub(super) destination: Destination<'a>,
+    pub(super) source: String,
+}
+
+fn is_replica(record: &ObjectRecord) -> bool {
+    record.extensions().replica().is_some()
+}
+
+/// Whether a refusal only shows that the version is not needed. A client's write that loses a
+/// conflict fails instead, until a backfill has reported it.
+fn is_moot(cause: &str, record: &ObjectRecord, intent: Intent) -> bool {
+    match cause {
+        SUPERSEDED => intent != Intent::Written || is_replica(record),
+        RETURNED => is_replica(record) && intent != Intent::Recheck,
+        _ => false,
+    }
 }
 
 impl<'a> Delivery<'a> {
@@ -137,7 +68,7 @@ impl<'a> Delivery<'a> {
             remote,
             rules,
             destination,
-            source: origin::source(task.backend(), bucket),
+            source: origin::source(task.backend(), bucket.id),
         }
     }
 
@@ -145,10 +76,11 @@ impl<'a> Delivery<'a> {
         &mut self,
         intent: Intent,
         version: &VersionSummary,
+        removal: Option<Removal>,
     ) -> Result<(), JobError> {
         match intent {
             Intent::VersionDeleted | Intent::KeyDeleted if version.removed => {
-                self.delete(intent, version).await
+                self.delete(intent, version, removal).await
             }
             // Versioning was enabled during the request, which then wrote a marker.
             Intent::VersionDeleted | Intent::KeyDeleted => {
@@ -163,8 +95,12 @@ impl<'a> Delivery<'a> {
         rule_for(self.rules, self.remote, self.local.key, record)
     }
 
+    fn state(&self, record: &ObjectRecord) -> Option<ReplicationState> {
+        state_of(record, self.remote.id)
+    }
+
     fn is_pending(&self, record: &ObjectRecord) -> bool {
-        state_of(record, self.remote.id) == Some(ReplicationState::Pending)
+        self.state(record) == Some(ReplicationState::Pending)
     }
 
     /// Replicates the versions of the key, oldest first.
@@ -174,11 +110,27 @@ impl<'a> Delivery<'a> {
         if intent == Intent::Backfill && is_done {
             return Ok(());
         }
+        // A replica that its source sent again belongs where its last copy is.
+        let (mut places, mut order) = (BTreeMap::new(), Vec::new());
+        for stamp in self.local.history().await? {
+            if let Some(found) = self.local.load(Some(stamp)).await? {
+                let write = origin::to_text(&origin::of(&self.source, &found.record));
+                order.push((*places.entry(write).or_insert(stamp), stamp));
+            }
+        }
+        order.sort_unstable();
         let mut result = Ok(());
-        for stamp in self.local.history().await?.into_iter().rev() {
+        for (_, stamp) in order {
             match self.sync(stamp, intent).await {
                 Ok(()) => {}
-                Err(failure @ JobError::Failed(_)) => result = Err(failure),
+                Err(failure @ JobError::Failed(_)) => {
+                    if let Err(JobError::Failed(cause)) =
+                        std::mem::replace(&mut result, Err(failure))
+                    {
+                        let LocalKey { task, bucket, key } = self.local;
+                        task.count_failure(&format!("{}/{key}", bucket.name), &cause);
+                    }
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -192,7 +144,7 @@ impl<'a> Delivery<'a> {
                 return Ok(());
             };
             let record = found.record.clone();
-            let (rule, state) = (self.rule(&record), state_of(&record, self.remote.id));
+            let (rule, state) = (self.rule(&record), self.state(&record));
             let is_due = match intent {
                 _ if self.is_pending(&record) => true,
                 Intent::Backfill => rule.is_some() && state != Some(ReplicationState::Completed),
@@ -206,9 +158,23 @@ impl<'a> Delivery<'a> {
                 Some(rule) => self.transfer(found, rule, intent).await,
                 None => Ok(()),
             };
-            let (state, messages) = match &result {
-                Ok(()) => (rule.map(|_| ReplicationState::Completed), Vec::new()),
-                Err(JobError::Failed(_)) => (Some(ReplicationState::Failed), self.failure_events()),
+            let (state, messages, skip) = match &result {
+                Ok(()) if rule.is_some() => (Some(ReplicationState::Completed), Vec::new(), None),
+                Ok(()) => (
+                    None,
+                    Vec::new(),
+                    (intent != Intent::Recheck).then_some(NO_RULE),
+                ),
+                Err(JobError::Failed(cause)) if is_moot(cause, &record, intent) => {
+                    (None, Vec::new(), Some(cause.as_str()))
+                }
+                Err(JobError::Failed(cause)) => {
+                    if cause != SUPERSEDED {
+                        // This version cannot make up for an older one that covered another.
+                        self.send_newest_again(Some(stamp)).await?;
+                    }
+                    (Some(ReplicationState::Failed), self.failure_events(), None)
+                }
                 Err(_) => return result,
             };
             let is_unchanged = |now: &ObjectRecord| {
@@ -216,7 +182,11 @@ impl<'a> Delivery<'a> {
             };
             let state = (self.remote.id, state);
             if (self.local.set_state(&record, state, messages, is_unchanged)).await? {
-                return result;
+                let Some(reason) = skip else {
+                    return result;
+                };
+                self.local.task.skip(reason);
+                return Ok(());
             }
         }
         Err(refused(Refusal::StaleVersion))
@@ -234,52 +204,160 @@ impl<'a> Delivery<'a> {
         rule: &Rule,
         intent: Intent,
     ) -> Result<(), JobError> {
-        let (record, is_late) = (&found.record, intent != Intent::Written);
+        let record = &found.record;
         let origin = origin::of(&self.source, record);
-        let marks = marks(&origin, is_late);
-        let head = self.destination.head(None).await?;
-        let is_current = |head: &&Replica| head.origin.as_ref() == Some(&origin);
-        if let Some(replica) = head.as_ref().filter(is_current) {
-            return self.destination.update(replica, record, &marks).await;
+        let current = self.current(&origin).await?;
+        let current = current.as_ref();
+        if let Some(write) = current.and_then(|current| current.write.as_ref())
+            && write.origin.as_ref() == Some(&origin)
+        {
+            return self.update(write, record, intent).await;
         }
-        let newer = match is_late {
-            true => self.newest().await?.filter(|top| top.stamp > record.stamp),
-            false => None,
-        };
-        if record.kind == VersionKind::DeleteMarker {
-            // Markers cannot be identified at the destination, so a late one is only written
-            // directly on top of an older version.
-            let is_older = |below: &ReplicaOrigin| origin::precedes(below, &origin);
-            let fits =
-                |head: Replica| newer.is_none() || head.origin.as_ref().is_some_and(is_older);
-            if head.is_some_and(fits) {
-                self.send_again(newer.as_ref()).await?;
-                self.destination.delete(None, marks).await?;
-                self.local.task.progress(|progress| progress.objects += 1);
-            }
+        let is_marker = record.kind == VersionKind::DeleteMarker;
+        if is_marker && current.is_none_or(|current| current.top.is_marker) {
             return Ok(());
         }
-        if newer.is_some() {
-            if !self.destination.keeps_versions().await? {
+        let is_behind = current.is_some_and(|current| current.is_later_than(&origin));
+        let newer = match intent != Intent::Written || is_behind {
+            true => self
+                .newest(None)
+                .await?
+                .filter(|top| top.stamp > record.stamp),
+            false => None,
+        };
+        let newer = newer.filter(|top| origin::of(&self.source, top) != origin);
+        if !is_marker && (is_behind || newer.is_some()) {
+            if !self.destination.keeps_versions().await? && newer.is_some() {
                 return Ok(());
             }
-            let replicas = self.destination.replicas(|one| *one == origin).await?;
-            for replica in &replicas {
-                self.destination.update(replica, record, &marks).await?;
-            }
-            if !replicas.is_empty() {
+            if self.update_noncurrent(record, intent).await? {
                 return Ok(());
             }
         }
-        let headers = upload::headers(record, rule, &origin, self.local.task.now_ms())?;
+        if let Some(current) = current {
+            self.check_rival(current)?;
+        }
+        let next = newer.as_ref().map(|top| origin::of(&self.source, top));
+        let stored = current.and_then(Current::origin);
+        let is_restored = (next.as_ref().zip(stored)).is_some_and(|(n, s)| origin::restores(n, s));
+        // Only this bucket's own version is certain to be accepted again.
+        let next = next.filter(|_| newer.as_ref().is_some_and(|top| !is_replica(top)));
+        match (is_behind, is_marker) {
+            // The marker would hide a later version, and has no data to lose.
+            (true, true) if newer.is_some() => return Ok(()),
+            (true, _) if !is_restored || next.is_none() => {
+                return Err(JobError::Failed(SUPERSEDED.to_owned()));
+            }
+            _ => {}
+        }
+        let marks = origin::marks_of(record, &origin, next.as_ref(), intent);
         self.send_again(newer.as_ref()).await?;
-        upload::send(&self.local, &self.destination, found, headers, marks).await
+        self.write(found, rule, current.map(|current| &current.top), marks)
+            .await
     }
 
-    /// The newest version that the destination should have, or that came from elsewhere.
-    async fn newest(&self) -> Result<Option<ObjectRecord>, JobError> {
-        let counts = |found: &FetchedObject| {
-            self.rule(&found.record).is_some() || found.record.extensions().replica().is_some()
+    /// Makes a version the current one, unless `seen` no longer is.
+    async fn write(
+        &self,
+        found: FetchedObject,
+        rule: &Rule,
+        seen: Option<&Replica>,
+        marks: HeaderMap,
+    ) -> Result<(), JobError> {
+        let (task, origin) = (self.local.task, origin::of(&self.source, &found.record));
+        if found.record.kind == VersionKind::Object {
+            let headers = upload::headers(&found.record, rule, &origin, task.now_ms())?;
+            upload::send(
+                &self.local,
+                &self.destination,
+                found,
+                headers,
+                (seen, marks),
+            )
+            .await?;
+        } else if let Some(seen) = seen {
+            self.destination.delete(seen, None, marks).await?;
+            task.progress(|progress| progress.objects += 1);
+        }
+        // Another cluster may be a peer, a predecessor, or an unrelated source.
+        if let Some(other) = seen
+            .filter(|seen| !seen.is_original)
+            .and_then(|s| s.origin.as_ref())
+            && ![&self.source, &origin.cluster].contains(&&other.cluster)
+        {
+            let (name, other) = (&self.local.bucket.name, &other.cluster);
+            task.progress(|progress| {
+                progress.note(format!("{name} has replaced older replicas from {other}"));
+            });
+        }
+        Ok(())
+    }
+
+    /// The destination's current state, dated well enough for a comparison with `origin`.
+    pub(super) async fn current(
+        &self,
+        origin: &ReplicaOrigin,
+    ) -> Result<Option<Current>, JobError> {
+        let mut current = self.destination.current(origin.modified_ms).await?;
+        let Some(write) = current.as_mut().and_then(|current| current.write.as_mut()) else {
+            return Ok(current);
+        };
+        if write.is_original && write.rank().cluster == self.source {
+            return Err(JobError::Failed(OWN_DESTINATION.to_owned()));
+        }
+        if write.origin.is_none() && write.is_crowded {
+            for stamp in self.local.history().await? {
+                if let Some(FetchedObject { record, .. }) = self.local.load(Some(stamp)).await?
+                    && self.state(&record).is_some()
+                    && write.etag.as_ref() == Some(&record.etag)
+                {
+                    write.origin = Some(origin::of(&self.source, &record));
+                }
+            }
+        }
+        Ok(current)
+    }
+
+    async fn update(
+        &self,
+        replica: &Replica,
+        record: &ObjectRecord,
+        intent: Intent,
+    ) -> Result<(), JobError> {
+        if record.kind == VersionKind::DeleteMarker {
+            return Ok(());
+        }
+        let origin = origin::of(&self.source, record);
+        let marks = origin::marks_of(record, &origin, None, Intent::Recheck);
+        // Unless a client has just changed them, a replica's tags may be older than the others.
+        if !is_replica(record) || intent == Intent::Compare {
+            self.destination
+                .update_tags(replica, record, &marks)
+                .await?;
+        }
+        self.destination.update_lock(replica, record, &marks).await
+    }
+
+    /// Updates the replicas of a version below the current one. Returns whether there are any.
+    async fn update_noncurrent(
+        &mut self,
+        record: &ObjectRecord,
+        intent: Intent,
+    ) -> Result<bool, JobError> {
+        let origin = origin::of(&self.source, record);
+        let replicas = self.destination.replicas(|one| *one == origin).await?;
+        for replica in &replicas {
+            self.update(replica, record, intent).await?;
+        }
+        Ok(!replicas.is_empty())
+    }
+
+    /// The newest version that the destination can have, or that came from elsewhere.
+    async fn newest(&self, except: Option<Stamp>) -> Result<Option<ObjectRecord>, JobError> {
+        let counts = |FetchedObject { record, .. }: &FetchedObject| {
+            (self.rule(record).is_some() || is_replica(record))
+                && self.state(record) != Some(ReplicationState::Failed)
+                && Some(record.stamp) != except
         };
         if let Some(current) = self.local.load(None).await?.filter(counts) {
             return Ok(Some(current.record));
@@ -292,58 +370,31 @@ impl<'a> Delivery<'a> {
         Ok(None)
     }
 
-    /// Ensures that a later message makes `newest` the current version at the destination.
-    async fn send_again(&self, newest: Option<&ObjectRecord>) -> Result<(), JobError> {
-        match newest.filter(|record| self.rule(record).is_some() && !self.is_pending(record)) {
-            Some(record) => (self.local.enqueue(record, self.remote.id, Intent::Compare)).await,
-            None => Ok(()),
-        }
+    fn was_sent(&self, record: &ObjectRecord) -> bool {
+        self.state(record).is_some()
     }
 
-    /// Replicates a permanent delete. Only objects that came from this bucket are deleted.
-    async fn delete(&mut self, intent: Intent, version: &VersionSummary) -> Result<(), JobError> {
-        let rule = self
-            .rules
-            .find(&self.remote.name, self.local.key, &Tags::new());
-        if !rule.is_some_and(|rule| rule.permanent_deletes) {
+    /// Ensures that a later message makes `newest` the current version at the destination.
+    async fn send_again(&self, newest: Option<&ObjectRecord>) -> Result<(), JobError> {
+        let is_idle = |record: &&ObjectRecord| {
+            self.rule(record).is_some()
+                && !self.is_pending(record)
+                && (!is_replica(record) || self.was_sent(record))
+        };
+        let Some(record) = newest.filter(is_idle) else {
             return Ok(());
-        }
-        let origin = ReplicaOrigin {
-            cluster: self.source.clone(),
-            version: version.stamp.to_string(),
-            modified_ms: self.local.task.now_ms(),
         };
-        let is_same = |one: &ReplicaOrigin| {
-            (&one.cluster, &one.version) == (&origin.cluster, &origin.version)
+        let intent = match is_replica(record) {
+            true => Intent::Backfill,
+            false => Intent::Compare,
         };
-        let versions = if intent == Intent::KeyDeleted {
-            let head = self
-                .destination
-                .head(None)
-                .await?
-                .and_then(|head| head.origin);
-            let is_covered = |one: &ReplicaOrigin| is_same(one) || origin::precedes(one, &origin);
-            head.filter(is_covered).map(|_| None).into_iter().collect()
-        } else if version.kind == VersionKind::Object {
-            let replicas = self.destination.replicas(is_same).await?;
-            replicas.into_iter().map(|one| one.version).collect()
-        } else {
-            let current = self.local.load(None).await?;
-            match current.is_some_and(|found| found.record.kind == VersionKind::Object) {
-                true => Vec::from_iter(self.destination.current_marker().await?.map(Some)),
-                false => Vec::new(),
-            }
-        };
-        for version in versions {
-            (self
-                .destination
-                .delete(version.as_deref(), marks(&origin, true)))
-            .await?;
-            self.local.task.progress(|progress| progress.objects += 1);
-        }
-        // The delete may have uncovered a version that the destination no longer has.
-        let newest = self.newest().await?;
-        let was_sent = |record: &ObjectRecord| state_of(record, self.remote.id).is_some();
-        self.send_again(newest.filter(was_sent).as_ref()).await
+        self.local.enqueue(record, self.remote.id, intent).await
+    }
+
+    /// As [`Self::send_again`], for the newest version if it was sent before.
+    pub(super) async fn send_newest_again(&self, except: Option<Stamp>) -> Result<(), JobError> {
+        let newest = self.newest(except).await?;
+        self.send_again(newest.filter(|one| self.was_sent(one)).as_ref())
+            .await
     }
 }

@@ -7,15 +7,23 @@
 mod backfill;
 mod delivery;
 mod destination;
+mod local;
 mod origin;
 mod queue;
+mod refusal;
+mod removal;
 pub(crate) mod replica;
 mod rules;
+mod sharing;
 mod upload;
 
 use bytes::Bytes;
+use enfilade_cluster::api::command::Versioning;
 use enfilade_cluster::api::document::Documents;
-use enfilade_cluster::api::record::{ObjectRecord, VersionKind};
+use enfilade_cluster::api::extension::ReplicaOrigin;
+use enfilade_cluster::api::key::ObjectKey;
+use enfilade_cluster::api::level::Level;
+use enfilade_cluster::api::record::{ObjectRecord, VersionId, VersionKind};
 use enfilade_cluster::api::residency::{RemoteId, ReplicationState};
 use enfilade_cluster::api::root::Bucket;
 use enfilade_cluster::api::work::{Message, Queue};
@@ -23,12 +31,15 @@ use enfilade_placement::BucketId;
 use s3s::S3Result;
 
 pub(crate) use self::origin::METADATA;
+pub(crate) use self::refusal::Response;
+pub(crate) use self::removal::Removal;
 pub use self::rules::{Rule, Rules};
+pub use self::sharing::overlaps;
 use crate::jobs::{Handler, JobSpec};
 use crate::remotes::{self, Remote};
-use crate::s3::Backend;
 use crate::s3::config::BucketConfig;
 use crate::s3::tagging::Tags;
+use crate::s3::{Backend, errors};
 
 /// A client's change that rules may replicate.
 #[derive(Clone, Copy)]
@@ -40,12 +51,12 @@ pub(crate) enum Change<'a> {
     /// A change to the tags or the lock of a version, which then has these tags.
     Attributes(&'a Tags),
     /// The permanent delete of a version.
-    VersionDeleted,
+    VersionDeleted(Option<&'a Removal>),
     /// A delete in a bucket without versioning.
-    KeyDeleted,
+    KeyDeleted(Option<&'a Removal>),
 }
 
-/// The reason for a message. Its number is the message's body, so it never changes.
+/// The reason for a message. Its number starts the message's body, so it never changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Intent {
     /// The version is new, and follows those of the earlier messages.
@@ -61,24 +72,76 @@ enum Intent {
 }
 
 impl Intent {
-    fn message(self, remote: RemoteId) -> Message {
+    fn message(self, remote: RemoteId, removal: Option<&Removal>) -> Message {
+        let mut body = vec![self as u8];
+        body.extend(removal.map(Removal::to_text).unwrap_or_default().bytes());
         Message {
             queue: Queue::Replication(remote),
-            body: Bytes::copy_from_slice(&[self as u8]),
+            body: Bytes::from(body),
         }
     }
 
-    fn parse(body: &[u8]) -> Option<Self> {
-        match body {
-            [1] => Some(Self::Written),
-            [2] => Some(Self::Compare),
-            [3] => Some(Self::Backfill),
-            [4] => Some(Self::Recheck),
-            [5] => Some(Self::VersionDeleted),
-            [6] => Some(Self::KeyDeleted),
-            _ => None,
+    fn parse(body: &[u8]) -> Option<(Self, Option<Removal>)> {
+        let (intent, rest): (_, &[u8]) = match body {
+            [1] => (Self::Written, &[]),
+            [2] => (Self::Compare, &[]),
+            [3] => (Self::Backfill, &[]),
+            [4] => (Self::Recheck, &[]),
+            [5, rest @ ..] => (Self::VersionDeleted, rest),
+            [6, rest @ ..] => (Self::KeyDeleted, rest),
+            _ => return None,
+        };
+        match str::from_utf8(rest).ok()? {
+            "" => Some((intent, None)),
+            text => Some((intent, Some(Removal::parse(text)?))),
         }
     }
+}
+
+/// What replication must know about a delete before it commits.
+pub(crate) struct Deletion {
+    /// Whether the bucket's rules apply to it.
+    pub(crate) is_replicated: bool,
+    pub(crate) removal: Option<Removal>,
+}
+
+/// Prepares the delete of a version, or of the key. A delete from another site is passed on only
+/// by the bucket in which the deleted version was written: that bucket knows all its destinations,
+/// and its queues deliver the delete after the version.
+///
+/// # Errors
+/// As [`Backend::config`]; 503 when the metadata service is unavailable.
+pub(crate) async fn deletion(
+    backend: &Backend,
+    (bucket, key): (&Bucket, &str),
+    version: Option<VersionId>,
+    origin: Option<&ReplicaOrigin>,
+) -> S3Result<Deletion> {
+    let is_permanent = version.is_some() || bucket.versioning == Versioning::Off;
+    let Some(rules) = backend.config::<Rules>(bucket)? else {
+        let (is_replicated, removal) = (origin.is_none(), None);
+        return Ok(Deletion {
+            is_replicated,
+            removal,
+        });
+    };
+    let describes = is_permanent
+        && rules.0.iter().any(|rule| rule.permanent_deletes)
+        && Level::new(backend.view.root().level) >= Level::THIRD;
+    let mut found = None;
+    if describes || origin.is_some() {
+        let at = ObjectKey::new(bucket.id, key);
+        found = (backend.metadata.record(&at, version).await).map_err(errors::metadata)?;
+    }
+    let is_original = |record: &ObjectRecord| record.extensions().replica().is_none();
+    let (source, at_ms) = (
+        origin::source(backend, bucket.id),
+        backend.env.clock.wall_ms(),
+    );
+    Ok(Deletion {
+        is_replicated: origin.is_none() || found.as_ref().is_some_and(is_original),
+        removal: Removal::new(&source, at_ms, found.as_ref()).filter(|_| describes),
+    })
 }
 
 /// The messages to publish with a change.
@@ -99,17 +162,23 @@ pub(crate) fn messages(
         Change::Object(tags) => (Intent::Written, tags, |_| true),
         Change::Attributes(tags) => (Intent::Compare, tags, |_| true),
         Change::Marker => (Intent::Written, &untagged, |rule| rule.delete_markers),
-        Change::VersionDeleted => (Intent::VersionDeleted, &untagged, |r| r.permanent_deletes),
-        Change::KeyDeleted => (Intent::KeyDeleted, &untagged, |r| r.permanent_deletes),
+        Change::VersionDeleted(_) => (Intent::VersionDeleted, &untagged, |r| r.permanent_deletes),
+        Change::KeyDeleted(_) => (Intent::KeyDeleted, &untagged, |r| r.permanent_deletes),
+    };
+    let removal = match change {
+        Change::VersionDeleted(removal) | Change::KeyDeleted(removal) => removal,
+        _ => None,
     };
     let names = rules.remotes().into_iter();
     let names = names.filter(|name| rules.find(name, key, tags).is_some_and(applies));
     let found = names.filter_map(|name| backend.remotes.named(name));
-    Ok(found.map(|remote| intent.message(remote.id)).collect())
+    Ok(found
+        .map(|remote| intent.message(remote.id, removal))
+        .collect())
 }
 
-/// The rule under which a stored version is replicated to a remote. A replica is not passed on,
-/// and an adopted object is not written back to its source.
+/// The rule under which a stored version is replicated to a remote. An adopted object is not
+/// written back to its source.
 fn rule_for<'a>(
     rules: &'a Rules,
     remote: &Remote,
@@ -117,7 +186,7 @@ fn rule_for<'a>(
     record: &ObjectRecord,
 ) -> Option<&'a Rule> {
     let copies = &record.residency().copies;
-    if record.extensions().replica().is_some() || copies.iter().any(|c| c.remote == remote.id) {
+    if copies.iter().any(|c| c.remote == remote.id) {
         return None;
     }
     let rule = rules.find(&remote.name, key, &record.attributes.tags)?;
@@ -179,9 +248,25 @@ mod tests {
             KeyDeleted,
         ];
         for (intent, byte) in all.into_iter().zip(1..) {
-            assert_eq!(intent.message(RemoteId(1)).body[..], [byte]);
-            assert_eq!(Intent::parse(&[byte]), Some(intent));
+            assert_eq!(intent.message(RemoteId(1), None).body[..], [byte]);
+            assert_eq!(Intent::parse(&[byte]), Some((intent, None)));
         }
         assert_eq!(Intent::parse(&[7]), None);
+    }
+
+    #[test]
+    fn the_bodies_of_deletes_are_pinned_at_level_3() {
+        for line in include_str!("level3-deletes.txt").lines() {
+            let (number, text) = line.split_once(' ').unwrap();
+            let body = [&[number.parse::<u8>().unwrap()], text.as_bytes()].concat();
+            let (intent, removal) = Intent::parse(&body).unwrap();
+            assert_eq!(intent.message(RemoteId(1), removal.as_ref()).body, body);
+            for len in 0..body.len() {
+                Intent::parse(&body[..len]);
+            }
+        }
+        for body in [&b"\x01 1"[..], b"\x05x", b"\x061 2", b"\x06\xff"] {
+            assert_eq!(Intent::parse(body), None);
+        }
     }
 }

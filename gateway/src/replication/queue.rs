@@ -56,9 +56,13 @@ impl Drainer {
             jobs::submit(&*backend.metadata, &backend.env, spec).await?;
         }
         let count = found.dropped;
+        let reason =
+            "a full queue dropped the change; a backfill repeats all but permanent deletes";
         let clear = TaskOp::ClearDropped { queue, count };
         let outcome = work.task(task.partition(), task.id(), clear).await?;
-        outcome.map(drop).map_err(refused)
+        outcome.map_err(refused)?;
+        task.progress(|progress| progress.skip(count, reason));
+        Ok(())
     }
 
     async fn deliver(&self, task: &TaskContext, entry: OutboxEntry) -> Result<(), JobError> {
@@ -67,7 +71,7 @@ impl Drainer {
         let Item::Message { version, body } = &entry.item else {
             return Err(unknown());
         };
-        let intent = Intent::parse(body).ok_or_else(unknown)?;
+        let (intent, removal) = Intent::parse(body).ok_or_else(unknown)?;
         // Another gateway may have written under a configuration that this one has yet to see.
         if !self.is_expected(backend, &entry, version) {
             backend.view.refresh().await?;
@@ -77,13 +81,14 @@ impl Drainer {
             backend.remotes.get(self.0),
         );
         let (Some(bucket), Some(remote)) = found else {
+            task.skip("the bucket or the remote was deleted");
             return Ok(());
         };
         let rules = rules_of(backend, &bucket)?;
         let client = backend.remotes.bucket(self.0).await?;
         let destination = Destination::new(backend, self.0, client, key);
         let mut delivery = Delivery::new(task, &bucket, key, &remote, &rules, destination);
-        delivery.run(intent, version).await
+        delivery.run(intent, version, removal).await
     }
 
     /// Whether the cached configuration certainly asks for an entry's delivery.

@@ -5,6 +5,7 @@ use enfilade_cluster::api::extension::ReplicaOrigin;
 use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::record::{ObjectRecord, VersionKind};
 use enfilade_cluster::api::residency::ReplicationState;
+use enfilade_placement::BucketId;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use s3s::S3Result;
 
@@ -31,7 +32,8 @@ pub(crate) fn of_request(
     backend.require_level_2("Receiving replicas")?;
     let malformed = || errors::invalid_argument(format!("{} is malformed", origin::HEADER));
     let origin = origin::parse(value).ok_or_else(malformed)?;
-    if origin.cluster == origin::source(backend, bucket) {
+    let may_return = context.extras.headers.contains_key(origin::RETURN);
+    if origin.cluster == origin::source(backend, bucket.id) && !may_return {
         return Err(errors::invalid_request(
             "A bucket cannot be replicated into itself. Choose another destination",
         ));
@@ -40,36 +42,32 @@ pub(crate) fn of_request(
 }
 
 /// Decides whether a replica may become the current version of its key, and returns the conditions
-/// under which that decision still holds at the commit.
+/// under which that decision still holds at the commit. They imply the `requested` ones.
 ///
 /// # Errors
-/// 412 for a duplicate, which its sender then finds; 400 if a newer version supersedes it.
+/// 412 for a duplicate, which its sender then finds, or if the sender saw another object; 400 if a
+/// later write supersedes it.
 pub(crate) async fn admit(
     backend: &Backend,
     context: &RequestContext,
     at: &ObjectKey,
     incoming: &ReplicaOrigin,
+    requested: &Conditions,
 ) -> S3Result<Conditions> {
-    let found = backend.metadata.object(at, None).await;
-    let current = found.map_err(errors::metadata)?.map(|found| found.record);
+    let current = backend.metadata.record(at, None).await;
+    let current = current.map_err(errors::metadata)?;
     if let Some(current) = &current {
-        let stored = current.extensions().replica();
-        if stored == Some(incoming) {
+        let stored = origin::of(&origin::source(backend, context.bucket()?.id), current);
+        if stored == *incoming {
             return Err(errors::precondition_failed());
         }
-        let is_superseded = match stored {
-            Some(stored) => {
-                let reorders = context.extras.headers.contains_key(origin::REORDER);
-                origin::precedes(incoming, stored) && !reorders
-            }
-            // When buckets replicate to each other, both must choose the same winner.
-            None => {
-                let own = origin::source(backend, context.bucket()?);
-                !current.residency().replication.is_empty()
-                    && (incoming.modified_ms, &incoming.cluster) < (current.modified_ms, &own)
-            }
-        };
-        if is_superseded {
+        let reorder = context.extras.headers.get(origin::REORDER);
+        let may_cover = reorder.is_some_and(|value| match origin::parse(value) {
+            Some(newest) => origin::restores(&newest, &stored),
+            // Version 2 does not name the version that it sends again.
+            None => stored.cluster == incoming.cluster,
+        });
+        if origin::is_later(&stored, incoming) && !may_cover {
             let text = "The destination has a newer version of the key";
             return Err(errors::custom(
                 "ReplicaSuperseded",
@@ -79,10 +77,29 @@ pub(crate) async fn admit(
         }
     }
     let object = current.filter(|record| record.kind == VersionKind::Object);
-    Ok(Conditions {
+    let conditions = Conditions {
         if_none_match: object.is_none().then_some(ETags::Any),
         if_match: object.map(|record| ETags::These(vec![record.etag])),
-    })
+    };
+    match *requested == Conditions::default() || *requested == conditions {
+        true => Ok(conditions),
+        false => Err(errors::precondition_failed()),
+    }
+}
+
+/// Adds the origin of a version that is not a replica, by which other sites recognize and date it.
+pub(crate) fn add_original(
+    backend: &Backend,
+    bucket: BucketId,
+    record: &ObjectRecord,
+    headers: &mut HeaderMap,
+) {
+    if record.extensions().replica().is_none()
+        && let Some(value) =
+            origin::to_header(&origin::of(&origin::source(backend, bucket), record))
+    {
+        headers.insert(origin::ORIGINAL, value);
+    }
 }
 
 /// Adds `x-amz-replication-status`, and the origin of a replica, to the response to a read.

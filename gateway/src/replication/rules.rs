@@ -52,6 +52,15 @@ impl Rule {
     pub fn is_plain(&self) -> bool {
         self.tags.is_empty() && self.storage_class.is_none() && self.kms_key.is_none()
     }
+
+    /// Whether `other` can change nothing at its destination that this rule cannot.
+    pub(crate) fn includes(&self, other: &Self) -> bool {
+        self.remote == other.remote
+            && other.prefix.starts_with(&self.prefix)
+            && (self.enabled || !other.enabled)
+            && (self.delete_markers || !other.delete_markers)
+            && (self.permanent_deletes || !other.permanent_deletes)
+    }
 }
 
 /// The replication configuration of a bucket.

@@ -11,8 +11,8 @@ use http::header::ETAG;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::sync::Semaphore;
 
-use super::delivery::LocalKey;
-use super::destination::Destination;
+use super::destination::{Destination, Replica};
+use super::local::LocalKey;
 use super::{Rule, origin};
 use crate::jobs::JobError;
 use crate::object_io;
@@ -32,7 +32,7 @@ const PART_LEN: u64 = 16 << 20;
 /// S3's limits.
 const PARTS_MAX: u64 = 10_000;
 const PART_MIN: u64 = 5 << 20;
-const METADATA_MAX: usize = 2048;
+pub(super) const METADATA_MAX: usize = 2048;
 
 /// The memory of all uploads of a process, in KiB. Each holds one part; a part that is larger, of
 /// an object above 1.2 TiB, takes the whole budget.
@@ -125,13 +125,14 @@ fn part_lens(len: u64, parts: &[u64]) -> Vec<u64> {
     starts.map(|start| part.min(len - start)).collect()
 }
 
-/// Uploads a version with `headers`. The request that commits it also has `marks`.
+/// Uploads a version with `headers`. The request that commits it also has `marks`, and is
+/// conditional on the version that was `seen`.
 pub(super) async fn send(
     local: &LocalKey<'_>,
     destination: &Destination<'_>,
     found: FetchedObject,
     mut headers: HeaderMap,
-    marks: HeaderMap,
+    (seen, marks): (Option<&Replica>, HeaderMap),
 ) -> Result<(), JobError> {
     let (len, checksum) = (found.record.len, found.record.checksum.clone());
     let parts = part_lens(len, &found.record.parts);
@@ -154,10 +155,11 @@ pub(super) async fn send(
         }
         let body = source.take(len).await?;
         source.finish().await?;
-        destination.checked(client.put(key, headers, vec![body]).await)?
+        let put = |headers| client.put(key, headers, vec![body.clone()]);
+        destination.commit(seen, headers, put).await?
     } else {
         let upload = destination.checked(client.create_upload(key, headers).await)?;
-        let sent = send_parts(source, destination, &upload, &parts, marks).await;
+        let sent = send_parts(source, destination, &upload, &parts, (seen, marks)).await;
         if sent.is_err() {
             // If this fails too, the destination's lifecycle rules must remove the parts.
             drop(client.abort_upload(key, &upload).await);
@@ -185,7 +187,7 @@ async fn send_parts(
     destination: &Destination<'_>,
     upload: &str,
     parts: &[u64],
-    marks: HeaderMap,
+    (seen, marks): (Option<&Replica>, HeaderMap),
 ) -> Result<HeaderMap, JobError> {
     let (client, key) = (&destination.client, source.local.key);
     let mut etags = Vec::with_capacity(parts.len());
@@ -198,8 +200,8 @@ async fn send_parts(
         etags.push(etag.ok_or_else(missing)?.to_owned());
     }
     source.finish().await?;
-    let completed = client.complete_upload(key, upload, &etags, marks).await;
-    Ok(destination.checked(completed)?.0)
+    let complete = |headers| client.complete_upload(key, upload, &etags, headers);
+    Ok(destination.commit(seen, marks, complete).await?.0)
 }
 
 /// The plaintext of a version, wherever it is stored.

@@ -261,7 +261,7 @@ impl Backend {
         };
         match found.map_err(errors::metadata)? {
             Some(found) if found.record.kind == VersionKind::Object => Ok(found),
-            Some(marker) => Err(is_marker(&marker.record, version.is_some())),
+            Some(marker) => Err(is_marker(self, at, &marker.record, version.is_some())),
             None if version.is_some() => Err(no_such_version()),
             None => Err(absent_key()),
         }
@@ -308,7 +308,12 @@ pub(crate) fn response_version_id(bucket: &Bucket, record: &ObjectRecord) -> Opt
 }
 
 /// The error for reading a delete marker: 404 by key, 405 by version ID.
-fn is_marker(record: &ObjectRecord, named: bool) -> s3s::S3Error {
+fn is_marker(
+    backend: &Backend,
+    at: &ObjectKey,
+    record: &ObjectRecord,
+    named: bool,
+) -> s3s::S3Error {
     let mut error = match named {
         true => errors::error(
             S3ErrorCode::MethodNotAllowed,
@@ -322,6 +327,7 @@ fn is_marker(record: &ObjectRecord, named: bool) -> s3s::S3Error {
         headers.insert("x-amz-version-id", version);
     }
     replica::add_headers(record, &mut headers);
+    replica::add_original(backend, at.bucket, record, &mut headers);
     error.set_headers(headers);
     error
 }

@@ -36,6 +36,14 @@ pub(crate) async fn put(
     let webhooks = subscriptions.webhooks();
     if !webhooks.is_empty() {
         backend.require_level_2("Event notification")?;
+        backend.root().await?;
+        let stored = backend.config::<Subscriptions>(bucket).ok().flatten();
+        let subscribed = stored.as_ref().map(|stored| stored.webhooks());
+        for name in &webhooks {
+            if !subscribed.as_ref().is_some_and(|all| all.contains(name)) {
+                context.authorize_remote(backend, name)?;
+            }
+        }
         (backend.require_remotes(RemoteKind::Webhook, &webhooks)).await?;
         backend.put_config(bucket, kind, body.clone()).await?;
     } else if backend.is_level_2() {

@@ -5,7 +5,7 @@ use enfilade_cluster::api::extension::{Amendment, Extensions};
 use enfilade_cluster::api::record::ObjectRecord;
 use s3s::S3Result;
 
-use crate::replication::{self, Change, replica};
+use crate::replication::{self, Change, Deletion, replica};
 use crate::request::RequestContext;
 use crate::s3::Backend;
 use crate::s3::tagging::Tags;
@@ -20,7 +20,10 @@ pub(crate) enum Effect<'a> {
         extensions: &'a Extensions,
     },
     /// Deletes the key, or the version that the request names.
-    Delete { is_named: bool, is_replica: bool },
+    Delete {
+        is_named: bool,
+        deletion: &'a Deletion,
+    },
     /// Changes a version in place.
     Amend(&'a ObjectRecord, &'a Amendment),
 }
@@ -55,20 +58,20 @@ pub(crate) fn publish(
             let change = (!is_replica).then_some(Change::Object(tags));
             (Some(creation_event(context)), change)
         }
-        Effect::Delete {
-            is_named,
-            is_replica,
-        } => {
+        Effect::Delete { is_named, deletion } => {
+            let removal = deletion.removal.as_ref();
             let (event, change) = match (bucket.versioning, is_named) {
-                (Versioning::Off, _) => ("ObjectRemoved:Delete", Change::KeyDeleted),
-                (_, true) => ("ObjectRemoved:Delete", Change::VersionDeleted),
+                (Versioning::Off, _) => ("ObjectRemoved:Delete", Change::KeyDeleted(removal)),
+                (_, true) => ("ObjectRemoved:Delete", Change::VersionDeleted(removal)),
                 (_, false) => ("ObjectRemoved:DeleteMarkerCreated", Change::Marker),
             };
-            (Some(event), (!is_replica).then_some(change))
+            (Some(event), deletion.is_replicated.then_some(change))
         }
         Effect::Amend(record, amendment) => {
             let (event, change) = of_amendment(context, record, amendment);
-            let is_replica = record.extensions().replica().is_some()
+            // After a failback, a replica that a backfill has handled takes its source's place.
+            let is_replica = (record.extensions().replica().is_some()
+                && record.residency().replication.is_empty())
                 || replica::of_request(backend, context, key, "s3:ReplicateTags")?.is_some();
             (event, change.filter(|_| !is_replica))
         }

@@ -1,7 +1,6 @@
 //! The handlers of a bucket's replication configuration. See [`crate::replication`].
 
 use enfilade_cluster::api::document::DocumentKey;
-use enfilade_iam::ROOT_ACCOUNT;
 use http::StatusCode;
 use s3s::dto::{
     DeleteBucketReplicationInput, DeleteBucketReplicationOutput, GetBucketReplicationInput,
@@ -42,17 +41,15 @@ pub(crate) async fn put(
 ) -> S3Result<S3Response<PutBucketReplicationOutput>> {
     let (bucket, body) = (context.bucket()?, &context.extras.body);
     backend.require_level_2("Replication")?;
-    // Replication overwrites and deletes at the destination with an administrator's credentials.
-    if context
-        .caller()
-        .is_none_or(|caller| caller.account() != ROOT_ACCOUNT)
-    {
-        return Err(errors::denied(
-            "Only users of the root account can configure replication. Ask an administrator to \
-             run `enfilade replication set`",
-        ));
-    }
     let rules = Rules::of_xml(body)?;
+    backend.root().await?;
+    let stored = backend.config::<Rules>(bucket).ok().flatten();
+    for rule in &rules.0 {
+        let mut old = stored.iter().flat_map(|stored| &stored.0);
+        if !old.any(|old| old.includes(rule)) {
+            context.authorize_remote(backend, &rule.remote)?;
+        }
+    }
     (backend.require_remotes(RemoteKind::Bucket, &rules.remotes())).await?;
     backend
         .put_config(bucket, Rules::KIND, body.clone())

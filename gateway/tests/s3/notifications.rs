@@ -8,6 +8,7 @@ use bytes::Bytes;
 use enfilade_cluster::api::class::Compression;
 use enfilade_cluster::api::residency::RemoteId;
 use enfilade_cluster::api::work::Queue;
+use enfilade_iam::{User, directory};
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Empty};
 use hyper::body::Incoming;
@@ -18,7 +19,7 @@ use serde_json::Value;
 use tokio::net::TcpListener;
 
 use crate::support::client::{Call, Client, call};
-use crate::support::cluster::Cluster;
+use crate::support::cluster::{Cluster, account_id};
 
 const QUEUE: Queue = Queue::Notifications(RemoteId(1));
 
@@ -219,4 +220,56 @@ async fn writes_and_transitions_report_the_storage_class() {
         data["transitionEventData"]["destinationStorageClass"],
         "SLOW"
     );
+}
+
+#[tokio::test]
+async fn a_refusal_that_is_not_about_the_event_discards_nothing() {
+    let (cluster, client, webhook) = start().await;
+    client.send(subscribe("HOOK")).await.expect(200);
+    for status in [302, 401, 407] {
+        webhook.status.store(status, Ordering::SeqCst);
+        client.put("/bucket/in/k", "").await.expect(200);
+        (cluster.queue_until(QUEUE, |job| job.error.is_some() || job.failed > 0)).await;
+        webhook.status.store(200, Ordering::SeqCst);
+        assert_eq!(cluster.drain(QUEUE).await.failed, 0);
+    }
+    assert_eq!(webhook.all("/s3/object/key").len(), 3);
+}
+
+#[tokio::test]
+async fn only_a_new_subscription_needs_a_grant_and_wildcards_give_tenants_none() {
+    let (cluster, client, _webhook) = start().await;
+    let policy = |action: &str, resource: &str| {
+        let allow = serde_json::json!({"Effect": "Allow", "Action": action, "Resource": resource});
+        serde_json::json!({"Statement": allow}).to_string()
+    };
+    let user = cluster.user("user", Some(&policy("s3:*", "*"))).await;
+    user.send(subscribe("HOOK"))
+        .await
+        .refused(403, "AccessDenied");
+    client.send(subscribe("HOOK")).await.expect(200);
+    user.send(subscribe("HOOK")).await.expect(200);
+
+    let owner = cluster.account("tenant").await;
+    owner.send(call("PUT", "/own")).await.expect(200);
+    let own = Call {
+        path: "/own".to_owned(),
+        ..subscribe("HOOK")
+    };
+    owner.send(own.clone()).await.refused(403, "AccessDenied");
+    for (name, resource, status) in [
+        ("all", "*", 403),
+        ("other", "arn:enfilade:admin:::remotes/OTHER", 403),
+        ("hook", "arn:enfilade:admin:::remotes/HOOK", 200),
+    ] {
+        (cluster.put_document(directory::POLICY, name, policy("*", resource))).await;
+        let user = User {
+            account: account_id("tenant"),
+            owns_account: true,
+            policies: [name.to_owned()].into(),
+            ..User::default()
+        };
+        let user = cluster.add_user(name, user).await;
+        user.send(own.clone()).await.expect(status);
+    }
 }

@@ -1,5 +1,8 @@
 //! Replication between two gateways.
 
+mod conflicts;
+mod foreign;
+
 use std::time::Duration;
 
 use enfilade_cluster::api::class::Compression;
@@ -146,7 +149,7 @@ impl Site {
 }
 
 #[tokio::test]
-async fn the_configuration_names_a_registered_remote_and_needs_the_root_account() {
+async fn the_configuration_names_a_registered_remote_and_needs_a_grant() {
     let (here, _there) = sites([false; 2]).await;
     let (client, at) = (&here.client, |method| {
         here.call(method, "").query("replication", "")

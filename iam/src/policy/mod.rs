@@ -206,6 +206,25 @@ impl Policy {
         })
     }
 
+    /// Whether a statement allows the request and names resources of the admin API explicitly.
+    pub(crate) fn delegates(&self, caller: &Caller, request: &Request) -> bool {
+        let (caller, rest) = (Some(caller), request.context);
+        let context: &dyn Context = &CallerContext { caller, rest };
+        let request = Request {
+            context,
+            ..*request
+        };
+        let is_explicit = |resources: &Selector<Template>| {
+            let is_admin = |item: &Template| item.text().starts_with("arn:enfilade:admin:::");
+            !resources.negated && resources.items.iter().any(is_admin)
+        };
+        self.statements.iter().any(|statement| {
+            statement.allows
+                && statement.resources.as_ref().is_some_and(is_explicit)
+                && statement.reach(caller, &request).is_some()
+        })
+    }
+
     /// Evaluates this policy alone. `caller` is `None` for an anonymous request.
     pub fn evaluate(&self, caller: Option<&Caller>, request: &Request) -> Decision {
         self.evaluate_reach(caller, request).0

@@ -8,6 +8,8 @@ mod listing;
 mod request;
 
 use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,7 +25,7 @@ pub use self::request::content_md5;
 use self::request::{Request, invalid};
 use crate::endpoint::key_prefix;
 use crate::error::printable;
-use crate::transport::{Transport, exactly, retry_config};
+use crate::transport::{ACCEPT_MARKERS, Transport, exactly, retry_config};
 use crate::{ByteStream, Credentials, Endpoint, Location, RemoteError};
 
 /// Some stores copy all parts before they complete an upload.
@@ -42,6 +44,7 @@ pub struct S3Client {
     prefix: String,
     region: String,
     retries: usize,
+    lacks_preconditions: Arc<AtomicBool>,
 }
 
 impl S3Client {
@@ -61,6 +64,7 @@ impl S3Client {
             prefix: key_prefix(prefix),
             region: endpoint.s3_region().to_owned(),
             retries: retry_config().max_retries,
+            lacks_preconditions: Arc::default(),
         })
     }
 
@@ -71,6 +75,12 @@ impl S3Client {
             retries: 0,
             ..self.clone()
         }
+    }
+
+    /// A flag for callers that have found that the store refuses conditional uploads. Clones share
+    /// it, so that only one body is sent in vain.
+    pub fn lacks_preconditions(&self) -> &AtomicBool {
+        &self.lacks_preconditions
     }
 
     /// Creates the bucket in the client's region.
@@ -194,6 +204,19 @@ impl S3Client {
     /// Returns the headers of an object.
     pub async fn head(&self, key: &str, version: Option<&str>) -> Result<HeaderMap, RemoteError> {
         let request = Request::object(self, Method::HEAD, key);
+        request.query("versionId", version).finish().await
+    }
+
+    /// As [`Self::head`], but also returns the headers of a delete marker, which include
+    /// `x-amz-delete-marker: true`.
+    pub async fn head_with_markers(
+        &self,
+        key: &str,
+        version: Option<&str>,
+    ) -> Result<HeaderMap, RemoteError> {
+        let mut headers = HeaderMap::new();
+        headers.insert(ACCEPT_MARKERS, HeaderValue::from_static("true"));
+        let request = Request::object(self, Method::HEAD, key).headers(headers);
         request.query("versionId", version).finish().await
     }
 

@@ -5,7 +5,7 @@ use enfilade_cluster::api::root::RootCommand;
 use enfilade_cluster::api::work::Queue;
 use enfilade_gateway::jobs::{self, JobReport, JobSpec, JobState};
 use enfilade_gateway::remotes::{self, RemoteKind};
-use enfilade_gateway::replication::{Rule, Rules};
+use enfilade_gateway::replication::{self, Rule, Rules};
 use tokio::time::timeout;
 
 use super::buckets::bucket_id;
@@ -34,6 +34,7 @@ async fn of_bucket(Param(name): Param<String>, cluster: Cluster) -> Reply<Replic
 
 async fn status(cluster: &Cluster, only: Option<&str>) -> Reply<ReplicationStatus> {
     let (view, documents) = (cluster.view().await?, cluster.documents().await?);
+    let warnings = replication::overlaps(&view, &documents, only);
     let only = only.map(|name| bucket_id(&view, name)).transpose()?;
     let mut rules = Vec::new();
     let buckets = view.buckets.values();
@@ -64,6 +65,7 @@ async fn status(cluster: &Cluster, only: Option<&str>) -> Reply<ReplicationStatu
         rules,
         destinations,
         backfills,
+        warnings,
     }))
 }
 
@@ -89,6 +91,7 @@ fn destination(remote: String, report: JobReport) -> Destination {
         dropped: backlog.dropped,
         replicated: report.objects,
         bytes: report.bytes,
+        skipped: report.skipped,
         failed: report.failed,
         paused: report.state == JobState::Paused,
         error: report.error,

@@ -12,6 +12,9 @@ pub(crate) struct ReplicationStatus {
     pub(crate) destinations: Vec<Destination>,
     /// The backfills that have not ended.
     pub(crate) backfills: Vec<JobReport>,
+    /// The buckets that replicate to the same keys.
+    #[serde(default)]
+    pub(crate) warnings: Vec<String>,
 }
 
 /// A rule of a bucket.
@@ -39,6 +42,9 @@ pub(crate) struct Destination {
     /// The versions and deletes that were sent.
     pub(crate) replicated: u64,
     pub(crate) bytes: u64,
+    /// The changes that were not needed; `notes` has the reasons.
+    #[serde(default)]
+    pub(crate) skipped: u64,
     pub(crate) failed: u64,
     pub(crate) paused: bool,
     /// The reason why the queue is stalled.

@@ -15,7 +15,7 @@ use s3s::{S3Error, S3ErrorCode, S3Response, S3Result};
 
 use super::conditions::Preconditions;
 use crate::auth::Action;
-use crate::replication::replica;
+use crate::replication::{self, replica};
 use crate::request::RequestContext;
 use crate::s3::backend::{checked_key, version_of, version_text};
 use crate::s3::publish::{Effect, publish};
@@ -58,7 +58,7 @@ async fn delete(
     context: &RequestContext,
     key: &str,
     version: Option<&str>,
-    conditions: Conditions,
+    mut conditions: Conditions,
 ) -> S3Result<DeleteOutcome> {
     checked_key(key)?;
     let bucket = context.bucket()?;
@@ -69,6 +69,12 @@ async fn delete(
         None => false,
     };
     let origin = replica::of_request(backend, context, key, "s3:ReplicateDelete")?;
+    let deletion = replication::deletion(backend, (bucket, key), named, origin.as_ref()).await?;
+    let origin = origin.filter(|_| named.is_none());
+    if let Some(origin) = &origin {
+        let at = ObjectKey::new(bucket.id, key);
+        conditions = replica::admit(backend, context, &at, origin, &conditions).await?;
+    }
     let mut op = match named {
         Some(version) if bypasses => KeyOp::DeleteBypassingGovernance {
             version,
@@ -83,11 +89,9 @@ async fn delete(
     };
     let effect = Effect::Delete {
         is_named: named.is_some(),
-        is_replica: origin.is_some(),
+        deletion: &deletion,
     };
-    if let Some(origin) = origin.filter(|_| named.is_none()) {
-        let at = ObjectKey::new(bucket.id, key);
-        replica::admit(backend, context, &at, &origin).await?;
+    if let Some(origin) = origin {
         op = op.with([Extension::Replica(origin)].into_iter().collect());
     }
     let op = publish(backend, context, key, effect, op)?;

@@ -126,6 +126,9 @@ impl<'a> Read<'a> {
         sse::add_headers(encryption, &context.extras.headers, headers);
         tagging::add_headers(backend, context, bucket, key, record, headers);
         replica::add_headers(record, headers);
+        if context.operation.method == "HEAD" {
+            replica::add_original(backend, bucket.id, record, headers);
+        }
         lock::add_headers(backend, context, bucket, key, record, headers);
         class::add_headers(backend, record, headers);
         restore::add_headers(record, headers);

@@ -24,7 +24,7 @@ use crate::s3::checksum::{Claims, scope_type, set_checksum};
 use crate::s3::publish::{Effect, publish};
 use crate::s3::sse::{self, Cipher, Mode};
 use crate::s3::tagging::{self, Tags};
-use crate::s3::{Backend, acl, errors, lifecycle, lock};
+use crate::s3::{Backend, acl, lifecycle, lock};
 
 pub(crate) async fn put(
     backend: &Backend,
@@ -180,12 +180,7 @@ impl<'a> Target<'a> {
         let requested = requested.on_write(backend, &at, None).await?;
         match extensions.replica() {
             None => Ok(requested),
-            Some(origin) if requested == Conditions::default() => {
-                replica::admit(backend, context, &at, origin).await
-            }
-            Some(_) => Err(errors::invalid_request(
-                "A replica cannot have preconditions",
-            )),
+            Some(origin) => replica::admit(backend, context, &at, origin, &requested).await,
         }
     }
 
