@@ -47,7 +47,7 @@ pub struct Settings {
     /// At most a sixteenth of the drive.
     pub reserve: ByteSize,
     /// The share of dead data in a drive's logs, in percent, that triggers compaction. At 15, logs
-    /// take about 1.2 times the live data.
+    /// take about 1.2 times the live data. Idle logs keep a third of this share.
     pub compact_waste_percent: u8,
     /// Compaction rate per drive, in bytes per second.
     pub compact_rate: ByteSize,

@@ -8,11 +8,11 @@ use std::time::Duration;
 use enfilade_cluster::api::heartbeat::ScrubSummary;
 
 use super::Context;
-use crate::engine::{CompactError, Engine, ShardKey, Throttle};
+use crate::engine::{CompactError, Engine, ShardKey, ShardStats, Throttle};
 use crate::metrics::gauge;
 use crate::settings::Settings;
 
-/// How long to skip a shard after its compaction fails.
+/// How long to skip a shard after its compaction fails or frees nothing.
 const LEAVE: Duration = Duration::from_secs(600);
 
 /// How often a drive checks for shards that are due for scrub.
@@ -25,6 +25,7 @@ const WITHIN: u32 = 4;
 /// Compacts a drive's logs where worthwhile, until it leaves service.
 pub(super) async fn compact(context: Arc<Context>, engine: Weak<Engine>) {
     let mut leave: BTreeMap<ShardKey, Duration> = BTreeMap::new();
+    let mut previous: BTreeMap<ShardKey, ShardStats> = BTreeMap::new();
     let settings = Arc::clone(&context.node.host().settings);
     let throttle = Throttle {
         busy: Some(settings.compact_rate_busy.get()),
@@ -49,7 +50,12 @@ pub(super) async fn compact(context: Arc<Context>, engine: Weak<Engine>) {
             if let Err(error) = engine.reclaim_all().await {
                 tracing::debug!(drive = %engine.id(), %error, "failed to reclaim free space");
             }
-            compact_what_pays(&context, &engine, &mut leave, &throttle).await;
+            // Moves that find no target may be waiting for this space.
+            let is_needed = context.view().moves.plan.unplaced > 0;
+            let is_idle = |shard: &ShardStats| is_needed || previous.get(&shard.key) == Some(shard);
+            compact_what_pays(&context, &engine, &mut leave, is_idle, &throttle).await;
+            let shards = engine.shards().into_iter();
+            previous = shards.map(|shard| (shard.key, shard)).collect();
         };
         context
             .unless_stopped(async {
@@ -63,17 +69,22 @@ async fn compact_what_pays(
     context: &Context,
     engine: &Arc<Engine>,
     leave: &mut BTreeMap<ShardKey, Duration>,
+    is_idle: impl Fn(&ShardStats) -> bool,
     throttle: &Throttle,
 ) {
     loop {
         let now = context.node.host().env.clock.now();
         leave.retain(|_, until| *until > now);
-        let Ok(Some(key)) = engine.wasteful(|key| leave.contains_key(&key)) else {
+        let Ok(Some(key)) = engine.wasteful(|key| leave.contains_key(&key), &is_idle) else {
             return;
         };
         match engine.compact_at(key, throttle).await {
             Ok(done) => {
                 tracing::debug!(drive = %engine.id(), ?key, ?done, "compacted shard log");
+                // The estimate was wrong: records of corruption count as waste, but are copied.
+                if done.after >= done.before {
+                    leave.insert(key, now + LEAVE);
+                }
             }
             Err(CompactError::Engine(error)) if engine.failure().is_some() => {
                 tracing::warn!(drive = %engine.id(), %error, "drive failed during compaction");

@@ -14,6 +14,7 @@
 mod choose;
 mod copy;
 
+use std::collections::btree_map::Entry;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
@@ -25,7 +26,7 @@ use super::log::{Log, LogError, Scan, Stretch};
 use super::record::{BLOCK, Body};
 use super::rows::{LogId, ShardKey};
 use super::throttle::background::Throttle;
-use super::{Engine, EngineError, SHARDS, Shard, lock};
+use super::{Engine, EngineError, SHARDS, Shard, ShardStats, lock};
 use crate::api::Cause;
 use crate::drive::{DriveError, DriveFile};
 
@@ -72,13 +73,14 @@ struct CompactionGuard {
 
 impl CompactionGuard {
     fn take(engine: &Arc<Engine>, key: ShardKey) -> Result<Self, CompactError> {
-        match lock(&engine.compacting).insert(key) {
-            true => Ok(Self {
-                engine: Arc::clone(engine),
-                key,
-            }),
-            false => Err(CompactError::Busy),
-        }
+        match lock(&engine.compacting).entry(key) {
+            Entry::Vacant(entry) => entry.insert(Vec::new()),
+            Entry::Occupied(_) => return Err(CompactError::Busy),
+        };
+        Ok(Self {
+            engine: Arc::clone(engine),
+            key,
+        })
     }
 }
 
@@ -147,8 +149,7 @@ impl Compaction {
             return Err(CompactError::Damaged);
         }
         let needed = log.tail.saturating_sub(log.row.dead + log.row.waste);
-        let fill = engine.fill_now()?;
-        if fill.capacity.saturating_sub(fill.used) < needed {
+        if engine.device_space()?.available < needed {
             return Err(CompactError::NoRoom(needed));
         }
         let turn = CompactionGuard::take(engine, key)?;
@@ -290,6 +291,7 @@ impl Compaction {
         let log = self.current()?;
         let (begun, mut rot) = (self.next.log.tail, CorruptFragments::new());
         self.catch_up(log.tail, u64::MAX, &mut rot)?;
+        self.take_over_unlogged()?;
         self.engine.count_compacted(self.next.log.tail - begun);
         if !rot.is_empty() {
             return Err(CompactError::Unreadable(
@@ -346,19 +348,22 @@ impl Compaction {
 
 impl Engine {
     /// Returns the best shard to compact, skipping those that `leave` matches, or `None` if none is
-    /// worthwhile.
+    /// worthwhile. Logs that `is_idle` matches are not expected to gather more waste soon.
     ///
     /// # Errors
     /// If the drive's free space cannot be read.
     pub(crate) fn wasteful(
         &self,
         leave: impl Fn(ShardKey) -> bool,
+        is_idle: impl Fn(&ShardStats) -> bool,
     ) -> Result<Option<ShardKey>, EngineError> {
         let shards = self.shards().into_iter();
         let shards = shards.filter(|shard| !leave(shard.key));
         let settings = &self.host.settings;
         let limits = (settings.compact_waste_percent, settings.full_percent);
-        Ok(choose::choose(shards, &self.fill_now()?, limits))
+        let device = self.device_space()?;
+        let space = (self.measure(device), device.available);
+        Ok(choose::choose(shards, space, limits, is_idle))
     }
 
     /// Compacts a shard log without throttling.

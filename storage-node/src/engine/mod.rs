@@ -22,8 +22,9 @@ mod reindex;
 mod rows;
 mod scrub;
 pub(crate) mod throttle;
+mod unlogged;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -40,6 +41,7 @@ use self::index::IndexError;
 use self::log::Log;
 use self::recover::Report;
 use self::rows::{FreedRange, LogId, Rows};
+use self::unlogged::{Change, Unlogged};
 use crate::drive::{Drive, DriveError, DriveFile, Open, Space};
 use crate::host::{Budget, Host};
 use crate::sync::lock;
@@ -196,8 +198,9 @@ pub struct Engine {
     shards: Mutex<BTreeMap<ShardKey, Arc<Shard>>>,
     /// Shards without a log that may have had one.
     suspects: health::missing_logs::Suspects,
-    /// Shards whose logs are being compacted.
-    compacting: Mutex<BTreeSet<ShardKey>>,
+    /// Shards whose logs are being compacted, with the unlogged changes since the copy began.
+    compacting: Mutex<BTreeMap<ShardKey, Vec<Change>>>,
+    unlogged: Unlogged,
     failure: OnceLock<String>,
     /// Cancelled when the drive fails or is being released.
     ended: CancellationToken,
@@ -207,10 +210,9 @@ pub struct Engine {
     recovered: Report,
     pulse: IoStats,
     pacer: throttle::moves::Pacer,
-    /// Capacity limit in bytes. `None` uses the whole file system.
+    /// Capacity limit in bytes, which a compaction's copy may exceed. `None` uses the whole file
+    /// system.
     capacity: Option<u64>,
-    /// Bytes of successor logs being written by compaction.
-    successors: AtomicU64,
     /// Bytes of metadata backups on the drive.
     backups: AtomicU64,
     space: Mutex<Option<(Duration, SpaceUsage)>>,
@@ -452,12 +454,15 @@ impl Engine {
 
     /// Measures the drive's space usage, bypassing the cache.
     fn fill_now(&self) -> Result<SpaceUsage, EngineError> {
-        let device = self.drive.space().map_err(|error| self.fail(&error))?;
-        Ok(self.measure(device))
+        Ok(self.measure(self.device_space()?))
+    }
+
+    fn device_space(&self) -> Result<Space, EngineError> {
+        self.drive.space().map_err(|error| self.fail(&error))
     }
 
     fn measure(&self, device: Space) -> SpaceUsage {
-        let (mut ours, mut dead) = (self.successors.load(Ordering::Relaxed), 0u64);
+        let (mut ours, mut dead) = (0u64, 0u64);
         for shard in lock(&self.shards).values() {
             let log = lock(&shard.log);
             ours += log.tail.saturating_sub(log.row.punched);

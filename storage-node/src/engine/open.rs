@@ -17,6 +17,7 @@ use super::index::{Index, IndexError, MemoryIndex};
 use super::log::{HEAD_LEN, Log, LogError, encode_head, find_head, write_record};
 use super::recover::{RecoverError, Report, recover};
 use super::rows::{Rows, ShardKey};
+use super::unlogged::Unlogged;
 use super::{DAMAGED_INDEX, Engine, SHARDS, Shard};
 use crate::drive::{Drive, DriveError, DriveFile, Open, read_up_to};
 use crate::host::{Budget, Host};
@@ -151,6 +152,7 @@ impl Engine {
             shards: Mutex::new(shards),
             suspects: Suspects::default(),
             compacting: Mutex::default(),
+            unlogged: Unlogged::default(),
             failure: OnceLock::new(),
             ended: tokio_util::sync::CancellationToken::new(),
             faults_found: AtomicU64::new(1),
@@ -158,7 +160,6 @@ impl Engine {
             pulse: IoStats::default(),
             pacer: super::throttle::moves::Pacer::default(),
             capacity,
-            successors: AtomicU64::new(0),
             backups: AtomicU64::new(0),
             space: Mutex::default(),
             clock: (base, host.env.clock.now()),

@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 
 use super::commit::{CommitAck, CommitRequest, ExclusiveTask, Work};
 use super::rows::{BlobRow, LogId, ShardKey};
+use super::unlogged::Change;
 use super::{Damage, Engine, EngineError};
 use crate::api::Owner;
 use crate::api::append::{AppendAck, FragmentHeader};
@@ -163,6 +164,9 @@ impl Engine {
         blob: BlobId,
         runs: Vec<(u32, u32)>,
     ) -> Result<(), EngineError> {
+        if runs.is_empty() {
+            return self.change(key, Change::Delete(blob)).await;
+        }
         self.order(key, Work::Delete { blob, runs }).await?;
         Ok(())
     }
@@ -176,8 +180,7 @@ impl Engine {
         key: ShardKey,
         marks: Vec<BlobId>,
     ) -> Result<(), EngineError> {
-        self.order(key, Work::Commit { marks }).await?;
-        Ok(())
+        self.change(key, Change::Commit(marks)).await
     }
 
     /// Permanently rejects epochs below `epoch`, across restarts (PROTOCOLS 12). Creates the

@@ -6,6 +6,7 @@
 //! | `r` log, blob, first stripe | [`RunRow`]: fragments in one record; runs are disjoint |
 //! | `m` log, blob | [`BlobRow`] |
 //! | `b` log, blob, stripe | empty: marks the fragment as corrupt |
+//! | `d` log, blob | empty: the blob was deleted without a log record |
 //! | `v` shard | time of the last scrub, in milliseconds of drive service time |
 //! | `p` | [`ScrubPlace`]: the scrub cursor |
 //! | `c` | the drive's service time, in milliseconds |
@@ -18,6 +19,7 @@ mod edit;
 mod scrubs;
 mod seen;
 mod tally;
+mod unlogged;
 
 use enfilade_cluster::api::encoding;
 use enfilade_placement::{BlobId, Epoch, VolumeId};
@@ -413,7 +415,7 @@ impl Rows<'_> {
     /// Deletes the rows of one log.
     pub(crate) fn clear_log(&self, log: LogId) -> Result<(), IndexError> {
         let mut batch = Batch::default();
-        for tag in *b"srmb" {
+        for tag in *b"srmbd" {
             batch.delete_range(log.row(tag), after_all(log.row(tag)));
         }
         self.0.write(batch)
@@ -422,7 +424,7 @@ impl Rows<'_> {
     /// Deletes the rows of all logs of a shard.
     pub(crate) fn clear(&self, key: ShardKey) -> Result<(), IndexError> {
         let mut batch = Batch::default();
-        for tag in *b"srmbv" {
+        for tag in *b"srmbdv" {
             batch.delete_range(key.rows(tag), after_all(key.rows(tag)));
         }
         self.0.write(batch)

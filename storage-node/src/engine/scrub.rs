@@ -336,6 +336,11 @@ impl Walk {
                 let last = first_stripe.saturating_add(count.saturating_sub(1));
                 let runs = engine.rows().runs(self.log, *blob, (*first_stripe, last));
                 let runs = engine.told(runs)?;
+                if runs.iter().all(|(_, run)| run.record != found.offset)
+                    && engine.told(engine.rows().has_tombstone(self.log, *blob))?
+                {
+                    return Ok(());
+                }
                 for stripe in *first_stripe..=last {
                     // This record supersedes earlier ones of the stripe, and is checked in their
                     // place.

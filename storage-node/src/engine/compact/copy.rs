@@ -1,7 +1,6 @@
 //! The successor log that compaction writes, and the copying of records into it.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use enfilade_placement::{BlobId, Epoch};
@@ -12,7 +11,8 @@ use crate::drive::{DriveError, DriveFile, Open, read_up_to};
 use crate::engine::log::{HEAD_LEN, Log, ScannedRecord, encode_head, read_record, write_record};
 use crate::engine::record::{Body, Record, Run};
 use crate::engine::rows::{FreedRange, LogId, PlacedRecord, RunRow, ShardKey, ShardRow};
-use crate::engine::{Engine, EngineError};
+use crate::engine::unlogged::Change;
+use crate::engine::{Engine, EngineError, lock};
 use crate::erasure::checksum::{FragmentSeed, fragment_checksums, verify};
 
 /// The output log of a compaction in progress.
@@ -23,8 +23,6 @@ pub(super) struct Successor {
     pub(super) log: Log,
     /// Everything below this is synced.
     synced: u64,
-    /// Bytes charged to the engine's space accounting.
-    counted: u64,
     freed: Vec<FreedRange>,
 }
 
@@ -57,17 +55,14 @@ impl Successor {
             named: true,
             ..Log::default()
         };
-        let mut successor = Self {
+        Ok(Self {
             engine: Arc::clone(engine),
             id,
             file,
             log,
             synced: 0,
-            counted: 0,
             freed: Vec::new(),
-        };
-        successor.count();
-        Ok(successor)
+        })
     }
 
     /// Raises the log's epoch to at least `epoch`.
@@ -126,14 +121,7 @@ impl Successor {
         self.log.tail = placed.end();
         self.log.sequence += 1;
         self.log.proven = self.log.proven.max(record.synced);
-        self.count();
         Ok(())
-    }
-
-    fn count(&mut self) {
-        let more = self.log.tail - self.counted;
-        self.engine.successors.fetch_add(more, Ordering::Relaxed);
-        self.counted = self.log.tail;
     }
 
     pub(super) fn sync(&mut self) -> Result<(), CompactError> {
@@ -158,15 +146,6 @@ impl Successor {
         let kept = self.engine.rows().put_shard(self.id, &self.log.row);
         self.engine.told(kept)?;
         Ok((self.log.clone(), std::mem::take(&mut self.freed)))
-    }
-}
-
-impl Drop for Successor {
-    fn drop(&mut self) {
-        // After a switch, these bytes are counted with the shard logs.
-        self.engine
-            .successors
-            .fetch_sub(self.counted, Ordering::Relaxed);
     }
 }
 
@@ -303,6 +282,26 @@ impl Compaction {
                 self.next.write(found.record.body.clone(), &[], 0)
             }
         }
+    }
+
+    /// Writes records for the changes that the log did not get while it was copied.
+    pub(super) fn take_over_unlogged(&mut self) -> Result<(), CompactError> {
+        let engine = Arc::clone(&self.engine);
+        let missed = lock(&engine.compacting).insert(self.old.key, Vec::new());
+        for change in missed.unwrap_or_default() {
+            match change {
+                Change::Commit(marks) => self.mark(&marks)?,
+                Change::Delete(blob) => {
+                    // The blob may have been appended again since.
+                    let is_gone = engine.told(engine.rows().blob(self.old, blob))?.is_none();
+                    if is_gone && self.next.knows(blob)?.is_some() {
+                        let runs = Vec::new();
+                        self.next.write(Body::Delete { blob, runs }, &[], 0)?;
+                    }
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Writes commit marks for the blobs that the successor holds uncommitted.

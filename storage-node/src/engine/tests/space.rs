@@ -52,7 +52,7 @@ async fn put(
 
 async fn compact_what_pays(engine: &Arc<Engine>) -> u32 {
     let mut compacted = 0;
-    while let Some(key) = engine.wasteful(|_| false).unwrap() {
+    while let Some(key) = engine.wasteful(|_| false, |_| false).unwrap() {
         engine.compact(key).await.unwrap();
         compacted += 1;
     }
@@ -253,4 +253,150 @@ async fn compaction_restores_the_reserve_that_single_deletes_take_on_a_full_driv
     let left = drive.used();
     assert!(left < used / 2, "{left} of {used}");
     put(engine, key(2, 0), 1 << 40, 2048).await.unwrap();
+}
+
+/// A device of 2 MiB whose logs are filled with fragments of `len` bytes until it refuses appends.
+/// Returns the blobs that it holds, each in the log `blob % logs + 1`.
+async fn full_device(logs: u64, len: usize) -> (Rig, Vec<u64>) {
+    let rig = Rig::new();
+    rig.drive.set_capacity(2 << 20);
+    let (mut held, mut next) = (Vec::new(), 1);
+    while held.len() as u64 + 1 == next {
+        *lock(&rig.engine.space) = None;
+        let blobs = next..next + 4 * logs;
+        next = blobs.end;
+        let put = |b: u64| put(&rig.engine, key(b % logs + 1, 0), b.into(), len);
+        let results = in_one_group(&rig.engine, blobs.clone().map(put)).await;
+        held.extend(
+            blobs
+                .zip(results)
+                .filter_map(|(b, ack)| ack.ok().map(|_| b)),
+        );
+    }
+    (rig, held)
+}
+
+fn available(rig: &Rig) -> u64 {
+    rig.engine.device_space().unwrap().available
+}
+
+async fn blobs_of(rig: &Rig) -> Vec<u64> {
+    let mut blobs = Vec::new();
+    for shard in rig.engine.shards() {
+        let (found, _) = rig.engine.inventory(shard.key, None, 9999).await.unwrap();
+        blobs.extend(found.iter().map(|one| one.blob.get() as u64));
+    }
+    blobs.sort_unstable();
+    blobs
+}
+
+/// Deletes blobs one by one, so that each record would take a block.
+async fn delete_singly(rig: &Rig, logs: u64, blobs: &[u64]) {
+    for b in blobs {
+        let (shard, blob) = (key(b % logs + 1, 0), BlobId::new((*b).into()));
+        rig.engine.mark(shard, vec![blob]).await.unwrap();
+        rig.engine.delete(shard, blob, Vec::new()).await.unwrap();
+        rig.engine.reclaim_all().await.unwrap();
+    }
+}
+
+/// PROTOCOLS 15. With 2 logs, neither fits into the reserve until most of it is deleted.
+#[tokio::test]
+async fn small_deletes_leave_half_of_the_reserve_and_their_space_comes_back() {
+    for logs in [2, 24] {
+        let (mut rig, held) = full_device(logs, 900).await;
+        let (kept, gone): (Vec<u64>, Vec<u64>) = held.iter().partition(|b| *b % 61 == 0);
+        assert!(gone.len() > 1000, "{}", gone.len());
+        let floor = available(&rig).min(64 * 1024);
+        delete_singly(&rig, logs, &gone).await;
+        assert!(available(&rig) >= floor, "{}", available(&rig));
+        rig.crash(logs).await;
+        assert_eq!(blobs_of(&rig).await, kept);
+        for shard in rig.engine.shards() {
+            let found = rig.engine.scrub(shard.key).await.unwrap();
+            assert_eq!((found.corrupt, found.damaged), (0, 0));
+        }
+        assert_eq!(u64::from(compact_what_pays(&rig.engine).await), logs);
+        assert!(available(&rig) > 3 << 19, "{}", available(&rig));
+        rig.reopen_without_index().await;
+        assert_eq!(blobs_of(&rig).await, kept);
+    }
+}
+
+/// PROTOCOLS 15.
+#[tokio::test]
+async fn a_device_whose_reserve_is_used_up_takes_deletes_and_recovers() {
+    for (len, left) in [(900, 16 * 1024), (20_000, 0)] {
+        let (rig, held) = full_device(4, len).await;
+        while available(&rig) > left {
+            let marks = Vec::new();
+            let record = rig.engine.order(key(1, 0), commit::Work::Commit { marks });
+            record.await.unwrap();
+        }
+        let (kept, gone): (Vec<u64>, Vec<u64>) = held.iter().partition(|b| *b % 32 == 0);
+        delete_singly(&rig, 4, &gone).await;
+        compact_what_pays(&rig.engine).await;
+        assert!(available(&rig) > 3 << 19, "{len}: {}", available(&rig));
+        assert_eq!(blobs_of(&rig).await, kept);
+        put(&rig.engine, key(2, 0), 1 << 40, len).await.unwrap();
+    }
+}
+
+/// PROTOCOLS 15.
+#[tokio::test]
+async fn a_compaction_may_exceed_a_configured_capacity_that_records_have_used_up() {
+    let drive = FullDrive::new().await;
+    let engine = &drive.engine;
+    while drive.used() < 8 << 20 {
+        let marks = Vec::new();
+        let record = engine.order(key(1, 0), commit::Work::Commit { marks });
+        record.await.unwrap();
+    }
+    assert!(compact_what_pays(engine).await >= 1);
+    assert!(drive.used() < 8 << 20);
+}
+
+#[tokio::test]
+async fn unlogged_changes_during_a_compaction_reach_the_new_log() {
+    let (mut rig, shard) = (Rig::new(), key(1, 0));
+    for blob in 1..=4 {
+        rig.append(shard, 1, blob, 0..3).await.unwrap();
+    }
+    let mut compaction = compact::Compaction::begin(&rig.engine, shard).unwrap();
+    assert!(compaction.step(1 << 30).unwrap().copied);
+    for blob in [1, 2] {
+        let space = rig.engine.device_space().unwrap();
+        rig.drive.set_capacity(space.total - space.available);
+        *lock(&rig.engine.space) = None;
+        rig.engine.mark(shard, vec![BlobId::new(3)]).await.unwrap();
+        delete_singly(&rig, 1, &[blob]).await;
+    }
+    rig.drive.set_capacity(1 << 40);
+    *lock(&rig.engine.space) = None;
+    rig.append(shard, 1, 2, 0..3).await.unwrap();
+    rig.settle().await;
+    compaction.prepare().unwrap();
+    compaction.switch().unwrap();
+    drop(compaction);
+    rig.reopen_without_index().await;
+    assert_eq!(blobs_of(&rig).await, [2, 3, 4]);
+    let (blobs, _) = rig.engine.inventory(shard, None, 9).await.unwrap();
+    assert!(blobs[1].committed && !blobs[2].committed);
+    assert_eq!(rig.read(shard, 2, 1).await, Ok(fragment(2, 1)));
+}
+
+/// PROTOCOLS 15.
+#[tokio::test]
+async fn compaction_of_a_full_drive_ends_and_frees_a_twentieth_of_what_it_copies() {
+    for (logs, len) in [(24, 900), (24, 2000)] {
+        let (rig, held) = full_device(logs, len).await;
+        delete_singly(&rig, logs, &held[..held.len() / 3]).await;
+        let mut compacted = std::collections::BTreeSet::new();
+        while let Some(key) = rig.engine.wasteful(|_| false, |_| true).unwrap() {
+            let CompactionStats { before, after } = rig.engine.compact(key).await.unwrap();
+            assert!(before * 20 >= after * 21, "{before} to {after}");
+            assert!(compacted.insert(key), "{key:?} was compacted again");
+        }
+        assert!(!compacted.is_empty(), "{len}");
+    }
 }

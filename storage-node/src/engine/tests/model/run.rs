@@ -382,12 +382,21 @@ impl World {
                 append.epoch = Epoch::new(current);
                 told(self.append(s, append).await)
             }
-            Item::Delete { blob, .. } => told(engine.delete(shard(s), id(*blob), Vec::new()).await),
+            // The model describes the logs, so these write their record even when room is short.
+            Item::Delete { blob, .. } => {
+                let (blob, runs) = (id(*blob), Vec::new());
+                let work = crate::engine::commit::Work::Delete { blob, runs };
+                told(engine.order(shard(s), work).await.map(drop))
+            }
+            Item::Mark { blob, .. } => {
+                let marks = vec![id(*blob)];
+                let work = crate::engine::commit::Work::Commit { marks };
+                told(engine.order(shard(s), work).await.map(drop))
+            }
             Item::DeleteRun(at) => {
                 let run = (at.first, at.first + at.count - 1);
                 told(engine.delete(shard(s), id(at.blob), vec![run]).await)
             }
-            Item::Mark { blob, .. } => told(engine.mark(shard(s), vec![id(*blob)]).await),
             Item::Fence(_) => {
                 let fenced = engine.fence(shard(s), Epoch::new(current + 1)).await;
                 told(fenced.map(|_| ()))
