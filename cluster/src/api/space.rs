@@ -1,9 +1,13 @@
 //! Whether the cluster, or one of its storage classes, has space for new data (PROTOCOLS 15).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use enfilade_placement::choose::is_below_fill_limit;
-use enfilade_placement::{DriveId, DriveState, EnclosureState, Volume, VolumeKind, VolumeState};
+use enfilade_placement::choose::{Fill, choose, complete, is_below_fill_limit};
+use enfilade_placement::intent::enclosures_survived;
+use enfilade_placement::spread::{spread, wanted};
+use enfilade_placement::{
+    Drive, DriveId, DriveState, EnclosureState, Profile, Topology, Volume, VolumeKind, VolumeState,
+};
 
 use super::class::ClassCatalog;
 use super::heartbeat::DriveReport;
@@ -37,9 +41,9 @@ pub fn is_full(view: &RootView, reports: &[DriveReport]) -> bool {
     })
 }
 
-/// Whether the classes of a kind are full: no volume accepts appends, and only lack of space in the
-/// pool prevents a new one. A drive that is temporarily absent counts with its space, because
-/// waiting for it helps.
+/// Whether the classes of a kind are full: no volume accepts appends, and lack of space would
+/// prevent a new one or lower its protection. A drive that is temporarily absent counts with its
+/// space, because waiting for it helps.
 pub fn is_full_for(
     view: &RootView,
     catalog: &ClassCatalog,
@@ -60,19 +64,99 @@ pub fn is_full_for(
             })
     });
     let over_limit: BTreeSet<DriveId> = over_limit.map(|report| report.beat.drive).collect();
+    let is_over_limit = |drive: &Drive| over_limit.contains(&drive.id);
+    shortfall(view, catalog, kind, is_over_limit, |_| true).is_some()
+}
+
+/// The failures that a volume survives.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Protection {
+    members: usize,
+    /// The number of enclosures that may be lost at once.
+    enclosures: usize,
+    /// The most members in one enclosure.
+    in_enclosure: usize,
+    /// The most members in one chain, or the number that the profile allows if that is larger.
+    in_chain: usize,
+}
+
+impl Protection {
+    pub(crate) fn of(topology: &Topology, profile: Profile, members: &[Option<DriveId>]) -> Self {
+        let mut counts = BTreeMap::new();
+        for drive in members.iter().flatten() {
+            let enclosure = topology.enclosure_of(*drive).map(|one| one.id);
+            *counts.entry(enclosure).or_insert(0usize) += 1;
+        }
+        let (present, spread) = (counts.values().sum::<usize>(), spread(topology, members));
+        let spare = present.saturating_sub(profile.k());
+        Self {
+            members: present,
+            enclosures: enclosures_survived(spare, counts.into_values()),
+            in_enclosure: spread.enclosure,
+            in_chain: spread.chain.max(wanted(topology, profile).chain),
+        }
+    }
+
+    /// Whether this is in no respect weaker than `other`.
+    pub(crate) const fn covers(self, other: Self) -> bool {
+        self.members >= other.members
+            && self.enclosures >= other.enclosures
+            && self.in_enclosure <= other.in_enclosure
+            && self.in_chain <= other.in_chain
+    }
+
+    /// The protection of a new volume on `drives`, whatever their state. `None` if they are too
+    /// few.
+    fn on(
+        drives: &BTreeSet<DriveId>,
+        topology: &Topology,
+        catalog: &ClassCatalog,
+        VolumeKind { profile, pool }: VolumeKind,
+    ) -> Option<Self> {
+        let (mut ideal, fill) = (topology.clone(), Fill::default());
+        ideal.drives.retain(|id, drive| {
+            drive.state = DriveState::Healthy;
+            drives.contains(id)
+        });
+        for enclosure in ideal.enclosures.values_mut() {
+            enclosure.state = EnclosureState::Up;
+        }
+        let choice = choose(&catalog.topology_of(&ideal, pool), &fill, profile, 0).ok()?;
+        let choice = complete(&ideal, &fill, profile, choice.members, 0);
+        Some(Self::of(topology, profile, &choice.members))
+    }
+}
+
+/// The protection that a new volume would have if no drive were full, but only if the drives with
+/// space cannot provide it. Of those, only the ones that are in service and `is_usable` count.
+pub(crate) fn shortfall(
+    view: &RootView,
+    catalog: &ClassCatalog,
+    kind: VolumeKind,
+    is_over_limit: impl Fn(&Drive) -> bool,
+    is_usable: impl Fn(DriveId) -> bool,
+) -> Option<Protection> {
+    let topology = &view.topology;
     let draining = view.moves.leaving(topology);
-    let (mut in_service, mut with_space) = (0, 0);
+    let (mut full, mut with_space) = (BTreeSet::new(), BTreeSet::new());
     for drive in topology.drives.values() {
         let enclosure = topology.enclosure_of(drive.id);
         let out = enclosure.is_none_or(|enclosure| enclosure.state == EnclosureState::Out);
-        let serves = drive.state.is_served() && !out && !draining.contains(&drive.id);
-        if serves && catalog.admits(kind.pool, drive.id) {
-            in_service += 1;
-            with_space +=
-                usize::from(drive.state != DriveState::Full && !over_limit.contains(&drive.id));
+        if !drive.state.is_served() || out || draining.contains(&drive.id) {
+            continue;
+        }
+        if drive.state == DriveState::Full || is_over_limit(drive) {
+            full.insert(drive.id);
+        } else if is_usable(drive.id) {
+            with_space.insert(drive.id);
         }
     }
-    with_space < kind.profile.ack_floor() && in_service >= kind.profile.ack_floor()
+    if full.is_empty() {
+        return None;
+    }
+    let required = Protection::on(&(&full | &with_space), topology, catalog, kind)?;
+    let possible = Protection::on(&with_space, topology, catalog, kind);
+    (!possible.is_some_and(|possible| possible.covers(required))).then_some(required)
 }
 
 /// Whether deleted data should be freed early: a drive is full, or `STANDARD` has run out of

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use enfilade_cluster::api::space::is_full;
 use enfilade_placement::units::ByteSize;
-use enfilade_placement::{Drive, DriveId, Profile, Topology};
+use enfilade_placement::{Drive, DriveId, DriveState, Profile, Topology};
 
 use crate::admin::model::Space;
 use crate::admin::status::Facts;
@@ -52,9 +52,12 @@ impl Spaces {
         }
         // Until the division below, `usable` holds raw bytes.
         let leaving = facts.view.moves.leaving(topology);
-        for (id, space) in &mut drives {
+        let stays = |id: &DriveId| {
             let drive = topology.drives.get(id);
-            let drive = drive.filter(|_| topology.takes_volumes(*id) && !leaving.contains(id));
+            drive.filter(|drive| drive.state != DriveState::Returned && !leaving.contains(id))
+        };
+        for (id, space) in &mut drives {
+            let drive = stays(id).filter(|drive| drive.state != DriveState::Full);
             space.usable = drive.map_or(0, |drive| space.free.saturating_sub(reserve(drive)));
         }
         for (available, sharers) in file_systems.into_values() {
@@ -62,7 +65,8 @@ impl Spaces {
         }
         let full = is_full(&facts.view, &facts.reports);
         let profile = facts.view.profile.filter(|_| !full);
-        let rooms: BTreeMap<_, _> = drives.iter().map(|(id, one)| (*id, one.usable)).collect();
+        let staying = drives.iter().filter(|(id, _)| stays(id).is_some());
+        let rooms: BTreeMap<_, _> = staying.map(|(id, one)| (*id, one.usable)).collect();
         for space in drives.values_mut() {
             space.usable = profile.map_or(0, |p| space.usable / p.width() as u64 * p.k() as u64);
         }
@@ -94,10 +98,10 @@ pub(super) const fn reserve(drive: &Drive) -> u64 {
     drive.capacity / 100 * RESERVE_PERCENT
 }
 
-/// The object bytes that fit on drives with `rooms` raw bytes free.
+/// The object bytes that fit on drives with `rooms` raw bytes free. A full drive does not
+/// make stripes narrower (PROTOCOLS 15).
 pub(super) fn object_bytes(rooms: Vec<u64>, profile: Profile) -> u64 {
-    let writable = rooms.iter().filter(|room| **room > 0).count();
-    let width = writable.clamp(profile.ack_floor(), profile.width());
+    let width = rooms.len().clamp(profile.ack_floor(), profile.width());
     stripe_height(rooms, width).saturating_mul(profile.k() as u64)
 }
 
@@ -159,5 +163,12 @@ mod tests {
         assert_eq!(stripe_height(vec![10, 10, 10, 10, 10, 1000], 6), 10);
         assert_eq!(stripe_height(vec![0, 0, 50, 50, 50, 50], 5), 0);
         assert_eq!(stripe_height(vec![50, 50], 5), 0);
+    }
+
+    #[test]
+    fn a_full_drive_limits_the_usable_space_and_a_lost_one_does_not() {
+        let profile = Profile::new(4, 2).unwrap();
+        assert_eq!(object_bytes(vec![0, 50, 50, 50, 50, 50], profile), 0);
+        assert_eq!(object_bytes(vec![50; 5], profile), 200);
     }
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use enfilade_placement::choose::{Fill, choose};
+use enfilade_placement::choose::{Fill, choose, is_below_fill_limit};
 use enfilade_placement::{
     Drive, DriveState, EnclosureId, EnclosureState, Topology, Volume, VolumeId, VolumeKind,
     VolumeState,
@@ -14,6 +14,7 @@ use super::openings::{RESERVE, companion, of_kind, openings};
 use crate::api::class::ClassCatalog;
 use crate::api::heartbeat::Heartbeat;
 use crate::api::root::{RootCommand, RootView};
+use crate::api::space::{self, Protection};
 
 /// The latest heartbeat of each enclosure, with its arrival time.
 pub(crate) type LatestHeartbeats = BTreeMap<EnclosureId, (Duration, Heartbeat)>;
@@ -86,8 +87,11 @@ pub(crate) fn plan(view: &RootView, situation: &VolumeContext<'_>) -> Vec<RootCo
     let everywhere = fit(view, &doubted);
     let topology = (situation.catalog).topology_of(&everywhere, situation.kind.pool);
     let fill = fill(view, situation.beats);
+    let shortfall = shortfall(view, situation, &everywhere, &fill);
     let ground = PlacementInput {
-        others: others_suffice(view, (&topology, &doubted), &fill, situation),
+        others: shortfall.is_none()
+            && others_suffice(view, (&topology, &doubted), &fill, situation),
+        shortfall,
         doubted,
         topology: &topology,
         everywhere: &everywhere,
@@ -97,6 +101,9 @@ pub(crate) fn plan(view: &RootView, situation: &VolumeContext<'_>) -> Vec<RootCo
     let mut commands: Vec<RootCommand> = of_kind(view, situation.kind)
         .filter_map(|volume| change(view, situation, &ground, volume))
         .collect();
+    if shortfall.is_some() {
+        return commands;
+    }
     if situation.new_max > RESERVE {
         let size = |volume: &Volume| ground.sizes.of(volume);
         commands.extend(companion(view, &commands, size, situation.seed));
@@ -106,11 +113,29 @@ pub(crate) fn plan(view: &RootView, situation: &VolumeContext<'_>) -> Vec<RootCo
     commands
 }
 
+/// The protection that lack of space denies to a new volume on the drives of `everywhere`. No
+/// volume is opened while there is one (PROTOCOLS 15).
+pub(super) fn shortfall(
+    view: &RootView,
+    situation: &VolumeContext<'_>,
+    everywhere: &Topology,
+    fill: &Fill,
+) -> Option<Protection> {
+    space::shortfall(
+        view,
+        situation.catalog,
+        situation.kind,
+        |drive| !is_below_fill_limit(fill.used_on(drive.id), drive.capacity),
+        |drive| everywhere.takes_volumes(drive),
+    )
+}
+
 /// Placement data shared by all volumes in one iteration.
 pub(super) struct PlacementInput<'a> {
     /// Whether a complete volume can be opened on healthy drives, so that volumes with a slow
     /// member are not needed.
     others: bool,
+    shortfall: Option<Protection>,
     doubted: BTreeSet<EnclosureId>,
     /// The topology available to new volumes, with only the drives of the pool.
     pub(super) topology: &'a Topology,
@@ -188,8 +213,12 @@ fn change(
     let late = ground.others && (in_doubt || any(DriveState::Slow));
     let in_pool = |(_, drive): &(_, _)| situation.catalog.admits(id.pool(), *drive);
     let left_pool = volume.present().filter(in_pool).count() < volume.profile.ack_floor();
+    // It was opened during an outage, and only lack of space keeps it from being replaced.
+    let is_weak = ground.shortfall.is_some_and(|required| {
+        !Protection::of(&view.topology, volume.profile, &volume.members).covers(required)
+    });
     match volume.state {
-        VolumeState::Open | VolumeState::Suspended if left_pool => Some(seal),
+        VolumeState::Open | VolumeState::Suspended if left_pool || is_weak => Some(seal),
         VolumeState::Open => {
             let absent = volume
                 .present()

@@ -9,7 +9,7 @@ use enfilade_placement::{
 };
 
 use super::openings::{RESERVE, is_automatic, of_kind, replacements, sealing, target};
-use super::planner::{LatestHeartbeats, VolumeContext, fill, fit, plan};
+use super::planner::{LatestHeartbeats, VolumeContext, fill, fit, plan, shortfall};
 use crate::api::class::ClassCatalog;
 use crate::api::root::{RootCommand, RootView};
 use crate::metrics::metrics;
@@ -158,14 +158,19 @@ impl KindState {
         self.opened.retain(|at| now.saturating_sub(*at) < MINUTE);
         let everywhere = fit(view, &BTreeSet::new());
         let topology = situation.catalog.topology_of(&everywhere, kind.pool);
-        let coverage = Coverage::new(&topology, &fill(view, beats));
+        let fill = fill(view, beats);
+        let coverage = Coverage::new(&topology, &fill);
         self.note_drives(view, kind, &coverage, now);
         let allowed = rate.map_or(0, |rate| rate.saturating_add(target(view, kind, &coverage)));
         let opened = u32::try_from(self.opened.len()).unwrap_or(u32::MAX);
         situation.new_max = allowed.saturating_sub(opened);
         let mut commands = plan(view, &situation);
         let spare = situation.new_max.saturating_sub(RESERVE);
-        if commands.is_empty() && spare > 0 && self.may_replace(view, &situation, now) {
+        if commands.is_empty()
+            && spare > 0
+            && self.may_replace(view, &situation, now)
+            && shortfall(view, &situation, &everywhere, &fill).is_none()
+        {
             commands = replacements(view, kind, coverage, spare, situation.seed);
             self.arrived = self.arrived.filter(|_| !commands.is_empty());
         }

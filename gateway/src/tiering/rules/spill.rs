@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use enfilade_cluster::api::heartbeat::DriveReport;
 use enfilade_cluster::api::root::RootCommand;
 use enfilade_cluster::api::space;
 use enfilade_placement::units::ByteSize;
@@ -162,11 +163,25 @@ impl Pressure {
     async fn measure(backend: &Backend, marks: Watermarks) -> Result<Option<Self>, JobError> {
         let reports = backend.metadata.drive_reports().await?;
         let root = backend.view.root();
-        Ok(Fill::of(&root, &reports).map(|fill| Self {
+        let is_full = space::is_full(&root, &reports);
+        Ok(Fill::of(&root, &reports).map(|fill| Self::new(marks, fill, is_full, &reports)))
+    }
+
+    fn new(marks: Watermarks, mut fill: Fill, is_full: bool, reports: &[DriveReport]) -> Self {
+        // A few full drives stop all writes, and the space of the others is then of no use. But
+        // spilling cannot empty a drive that holds mostly other files.
+        let holds_logs = |DriveReport { beat, .. }: &DriveReport| {
+            beat.used.saturating_sub(beat.logs) <= beat.capacity / 100 * u64::from(marks.low)
+        };
+        if is_full && reports.iter().all(holds_logs) {
+            let usable = fill.used / u64::from(FULL_PERCENT) * 100;
+            fill.capacity = usable.clamp(1, fill.capacity);
+        }
+        Self {
             marks,
             fill,
-            is_high: fill.used >= fill.level(marks.high) || space::is_full(&root, &reports),
-        }))
+            is_high: is_full || fill.used >= fill.level(marks.high),
+        }
     }
 
     /// The next state of a cluster that is short of space, and the data that spills in it. `None`
@@ -229,6 +244,35 @@ mod tests {
         assert_eq!(decide(8500, 0, 85).unwrap().colder_than_ms, Some(25));
         assert_eq!(decide(7000, 0, 70).unwrap().colder_than_ms, Some(10));
         assert_eq!(decide(7000, 20, 60), None);
+    }
+
+    #[test]
+    fn a_cluster_that_one_small_drive_makes_full_spills_below_its_low_watermark() {
+        use enfilade_cluster::api::heartbeat::DriveHeartbeat;
+        use enfilade_placement::{DriveId, DriveState, EnclosureId};
+
+        let (high, low, tier) = (80, 60, None);
+        let (capacity, used, other) = (10_000, 4500, 0);
+        for (is_full, logs, level) in [(true, 950, 3000), (true, 0, 6000), (false, 950, 6000)] {
+            let mut beat = DriveHeartbeat::new(DriveId::new(1), DriveState::Full, 1000, 950);
+            beat.logs = logs;
+            let (enclosure, age) = (EnclosureId::new(1), Duration::ZERO);
+            let reports = [DriveReport {
+                enclosure,
+                age,
+                beat,
+            }];
+            let fill = Fill {
+                capacity,
+                used,
+                other,
+            };
+            let pressure = Pressure::new(Watermarks { high, low, tier }, fill, is_full, &reports);
+            assert_eq!(
+                (pressure.is_high, pressure.fill.level(low)),
+                (is_full, level)
+            );
+        }
     }
 
     #[test]

@@ -492,3 +492,61 @@ fn underfilled_sealed_volumes_are_preferred_to_new_ones_when_all_their_members_a
     set_state(&mut view, 4, DriveState::Slow);
     assert_eq!(opened(&plan(&view, &sealed)).len(), 2);
 }
+
+/// PROTOCOLS 15. The first `full` drives are full, by their state or only by their heartbeat.
+#[test]
+fn a_class_is_full_exactly_when_lack_of_space_would_weaken_a_new_volume() {
+    let cases: [(&[&[u32]], u128, bool); 9] = [
+        (&[&[1; 6]], 1, true),
+        (&[&[1; 7]], 1, false),
+        (&[&[1; 7]], 2, true),
+        (&[&[2; 6]], 1, false),
+        // Two members would share an enclosure, then three, then three a chain.
+        (&[&[2; 6]], 2, true),
+        (&[&[4; 4]], 4, false),
+        (&[&[4; 4]], 8, true),
+        (&[&[1; 3], &[1; 3], &[1; 3]], 1, false),
+        (&[&[1; 3], &[1; 3], &[1; 3]], 2, true),
+    ];
+    for (chains, full, is_full) in cases {
+        for state in [DriveState::Full, DriveState::Healthy, DriveState::Slow] {
+            let (mut view, mut beats) = (view(), beats(None));
+            view.topology = enfilade_placement::sample::topology(chains);
+            let mut reports = Vec::new();
+            for drive in view.topology.drives.values_mut().take(full as usize) {
+                drive.state = state;
+                let percent = if state == DriveState::Full { 10 } else { 91 };
+                let used = drive.capacity / 100 * percent;
+                reports.push(crate::api::heartbeat::DriveReport {
+                    enclosure: drive.enclosure,
+                    age: Duration::ZERO,
+                    beat: DriveBeat::new(drive.id, state, drive.capacity, used),
+                });
+            }
+            beats.values_mut().for_each(|(_, beat)| beat.drives.clear());
+            let (_, beat) = beats.values_mut().next().unwrap();
+            beat.drives = reports.iter().map(|one| one.beat.clone()).collect();
+            let case = format!("{chains:?} {full} {state:?}");
+            let commands = plan_with(&view, &beats, &[], &[]);
+            assert_eq!(commands.is_empty(), is_full, "{case}: {commands:?}");
+            assert!(opened(&commands).iter().all(|one| !one.contains(&None)));
+            let reported = crate::api::space::is_full(&view, &reports);
+            assert_eq!(reported, is_full, "{case}");
+        }
+    }
+}
+
+/// PROTOCOLS 15.
+#[test]
+fn a_vacancy_is_accepted_for_a_failed_drive_but_not_for_a_full_one() {
+    let mut view = view();
+    set_state(&mut view, 6, DriveState::Failing);
+    assert_eq!(opened(&plan_with(&view, &beats(None), &[], &[])).len(), 2);
+    let volume = with_volume(&mut view, 1, VolumeState::Open);
+    view.volumes.get_mut(&volume).unwrap().members[5] = None;
+    check(&view, &beats(None), 0, &[]);
+    set_state(&mut view, 6, DriveState::Full);
+    let epoch = Epoch::FIRST;
+    let seal = [RootCommand::SealVolume { volume, epoch }];
+    assert_eq!(plan_with(&view, &beats(None), &[], &[]), seal);
+}
