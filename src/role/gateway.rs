@@ -113,16 +113,25 @@ pub(crate) fn build(
     Ok(gateway)
 }
 
-/// Waits until the gateway's view contains an open volume, or shows that the cluster is recovering
-/// from a restore and is read-only.
+/// Waits until the gateway has a view of the cluster. That of a `fresh` cluster must contain an
+/// open volume; an existing one may be full or recovering, and still serves reads.
 ///
 /// # Errors
 /// When the wait times out.
-pub(crate) async fn wait_ready(gateway: &Gateway) -> Result<()> {
+pub(crate) async fn wait_ready(gateway: &Gateway, fresh: bool) -> Result<()> {
     let mut changes = gateway.view().changes();
-    let heard = changes.wait_for(|root| root.is_recovering() || !root.volumes.is_empty());
+    let heard = changes.wait_for(|root| match fresh {
+        true => root.is_recovering() || !root.volumes.is_empty(),
+        false => root.profile.is_some(),
+    });
     let heard = timeout(VIEW_TIMEOUT, heard).await;
-    let why = "timed out waiting for an open volume: too few drives or metadata replicas are up";
+    let why = match fresh {
+        true => {
+            "timed out waiting for an open volume: too few drives or metadata replicas are up, \
+                 or the drives are more than 90 % full"
+        }
+        false => "timed out waiting for the cluster's state: too few metadata replicas are up",
+    };
     let heard = heard.context(why)?;
     heard.context("the gateway stopped receiving cluster updates")?;
     Ok(())

@@ -121,7 +121,7 @@ impl OneProcess {
             &startup.limits,
         )?;
         let keyring = startup.follow_keyring(&self.custodian);
-        tokio::join!(gateway::wait_ready(&gateway), keyring).0?;
+        tokio::join!(gateway::wait_ready(&gateway, fresh), keyring).0?;
         if fresh {
             super::first_volumes::wait_spread(&gateway, &setup.description).await;
         }

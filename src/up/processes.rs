@@ -145,7 +145,7 @@ impl Processes {
         self.forget_removed(&mut setup, metadata.as_ref(), missing)
             .await?;
         setup.all_joined()?;
-        let gateway = self.start_gateway(startup, metadata).await?;
+        let gateway = self.start_gateway(startup, metadata, fresh).await?;
         if fresh {
             super::first_volumes::wait_spread(&gateway, &setup.description).await;
         }
@@ -157,6 +157,7 @@ impl Processes {
         &self,
         startup: &Startup,
         metadata: Arc<dyn MetadataClient>,
+        fresh: bool,
     ) -> Result<Gateway> {
         let custodian = Custodian::open(&startup.admin, &self.env, None).await?;
         let nodes = Arc::new(DeferredNodes::default());
@@ -172,7 +173,7 @@ impl Processes {
         nodes.follow(gateway.view().changes(), &startup.admin.transport, None);
         let _ = startup.admin.nodes.set(nodes);
         let keyring = startup.follow_keyring(&custodian);
-        tokio::join!(gateway::wait_ready(&gateway), keyring).0?;
+        tokio::join!(gateway::wait_ready(&gateway, fresh), keyring).0?;
         Ok(gateway)
     }
 

@@ -239,15 +239,26 @@ pub(crate) async fn of_drives_are_told_and_lose_nothing() {
 /// PROTOCOLS 15 and 20.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_cluster_says_so_and_accepts_writes_again_soon_after_deletes() {
-    let mut cluster = Cluster::start(&["--drives", "1", "--drive-capacity", "64MiB"]).await;
+    fill_restart_and_delete(&[]).await;
+}
+
+/// PROTOCOLS 15 and 20.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_cluster_of_processes_restarts_and_gets_its_space_back() {
+    fill_restart_and_delete(&["--processes"]).await;
+}
+
+async fn fill_restart_and_delete(flags: &[&str]) {
+    let flags = [flags, &["--drives", "1", "--drive-capacity", "64MiB"]].concat();
+    let mut cluster = Cluster::start(&flags).await;
     let (client, body) = (cluster.client(), bytes(1, 1 << 20));
     client.create_bucket().bucket("full").send().await.unwrap();
-    let put = |key: usize| {
+    let put = |client: &aws_sdk_s3::Client, key: usize| {
         let put = client.put_object().bucket("full").key(key.to_string());
         put.body(body.clone().into()).send()
     };
     let mut stored = 0;
-    while put(stored).await.is_ok() {
+    while put(&client, stored).await.is_ok() {
         stored += 1;
     }
     assert!(stored > 64, "{stored}");
@@ -255,12 +266,26 @@ async fn a_full_cluster_says_so_and_accepts_writes_again_soon_after_deletes() {
     let refusal = refused(copy.copy_source("full/0").send().await);
     assert_eq!(refusal, (507, "InsufficientStorage".to_owned()));
 
+    let volumes = async |cluster: &Cluster| {
+        let listed = eventually(|| cluster.admin(&["volume", "list"])).await;
+        listed.as_array().unwrap().clone()
+    };
+    let is_sealed = |volume: &Value| volume["state"] == "sealed";
+    until(|| async { volumes(&cluster).await.iter().all(is_sealed) }).await;
+    cluster.stop().await;
+    cluster.up().await;
+    let client = cluster.client();
+    eventually(|| client.get_object().bucket("full").key("1").send()).await;
     for key in 1..stored {
-        let delete = client.delete_object().bucket("full").key(key.to_string());
-        delete.send().await.unwrap();
+        let delete = || client.delete_object().bucket("full").key(key.to_string());
+        eventually(|| delete().send()).await;
     }
     // This gives up long before the normal grace period of ten minutes ends.
-    eventually(|| put(1)).await;
+    eventually(|| put(&client, 1)).await;
+    for volume in volumes(&cluster).await {
+        let members = volume["members"].as_array().unwrap();
+        assert!(!members.contains(&Value::Null), "{volume}");
+    }
     let kept = client.get_object().bucket("full").key("0").send().await;
     assert!(kept.unwrap().body.collect().await.unwrap().to_vec() == body);
     cluster.stop().await;
