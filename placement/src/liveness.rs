@@ -269,6 +269,22 @@ fn no_room(topology: &Topology, fill: &Fill, gone: &BTreeSet<EnclosureId>) -> Op
     (used * 100 > room * u128::from(FILL_LIMIT_PERCENT)).then_some(BrakeReason::NoRoom)
 }
 
+/// The capacity of failed drives that may be treated as lost within an hour without an operator:
+/// the largest enclosure's or 5% of the total, whichever is greater.
+pub fn avalanche_limit(topology: &Topology) -> u64 {
+    let mut by_enclosure = BTreeMap::new();
+    for drive in topology.drives.values() {
+        *by_enclosure.entry(drive.enclosure).or_insert(0u64) += drive.capacity;
+    }
+    let all: u64 = by_enclosure.values().sum();
+    by_enclosure
+        .values()
+        .copied()
+        .max()
+        .unwrap_or(0)
+        .max(all / 20)
+}
+
 /// An enclosure whose data could not be rebuilt elsewhere for lack of space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Shortfall {

@@ -33,7 +33,8 @@ pub struct Volume {
     pub epoch: Epoch,
     /// Its lifecycle state.
     pub state: VolumeState,
-    /// Bytes of its fullest shard when last reported; grows only.
+    /// Bytes of a shard. The root state has the most that any shard had when it was sealed, which
+    /// deletes do not lower. Listings and plans have the mean live size instead (PROTOCOLS 15).
     pub bytes: u64,
     /// Whether its members are spread less than the profile wants, because of the topology.
     pub violation: bool,

@@ -37,7 +37,8 @@ pub(crate) use self::local::{
     FileSystem, LocalDrive, LocalQuery, LocalReport, Space, UnreachablePort,
 };
 pub(crate) use self::moves::{
-    Drain, Durability, Move, MoveRequest, MoveResponse, Moves, Plan, PlanSide, Tuning,
+    Blocked, BlockedCause, Drain, Durability, Move, MoveRequest, MoveResponse, Moves, Plan,
+    PlanSide, Tuning,
 };
 pub(crate) use self::roles::{MetaDevice, RoleLevel, Upgrade};
 
@@ -273,10 +274,13 @@ pub(crate) struct Volumes {
 pub(crate) struct MissingData {
     /// Shards that are missing entirely: volume members that are vacant or absent.
     pub(crate) shards: usize,
-    /// An upper bound on the size of those shards.
+    /// The live size of those shards.
     pub(crate) shard_bytes: u64,
     /// Further ranges of fragments that are known to be missing or corrupt.
     pub(crate) ranges: u64,
+    /// The missing shards that are not rebuilt until something changes, by cause.
+    #[serde(default)]
+    pub(crate) blocked: Vec<Blocked>,
 }
 
 /// A Raft group.

@@ -1,6 +1,7 @@
 //! The cluster status. [`gather`] collects [`Facts`], and [`build`] is a pure function of them.
 //! Anything not known to be working makes the cluster unhealthy (promise P10).
 
+pub(super) mod blocked;
 pub(super) mod classes;
 pub(super) mod drives;
 pub(crate) mod durability;
@@ -140,6 +141,7 @@ pub(crate) fn build(facts: &Facts, processes: &[model::Process]) -> model::Statu
     };
     status.reasons = reasons(&status, facts, &reports, processes);
     status.warnings = warnings(&status, facts, &reports);
+    blocked::report(facts, &mut status);
     if let Some(classes) = ClassReview::new(facts, processes) {
         classes.report(&mut status);
     }
@@ -353,6 +355,7 @@ fn missing(facts: &Facts) -> model::MissingData {
         shards: facts.tally.health.missing_members,
         shard_bytes: facts.tally.missing_bytes,
         ranges: facts.view.ledger_rows.max(facts.ledger.len() as u64),
+        blocked: Vec::new(),
     }
 }
 

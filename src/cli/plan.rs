@@ -174,6 +174,9 @@ pub(crate) fn format_plan(plan: &Plan) -> String {
     if plan.overflow_bytes > 0 {
         line("OVER CAPACITY", bytes(plan.overflow_bytes));
     }
+    if let Some(cause) = &plan.unplaced_cause {
+        line("cause", cause.clone());
+    }
     if plan.unreadable > 0 {
         line("UNREADABLE", counted(plan.unreadable, "volume", "volumes"));
     }

@@ -3,17 +3,22 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use enfilade_placement::units::ByteSize;
 
 use super::AdminArgs;
 use super::commands::{client, print, say};
-use crate::admin::model::{MoveRequest, MoveResponse, Moves};
+use crate::admin::model::{Blocked, BlockedCause, MoveRequest, MoveResponse, Moves};
 use crate::plural::counted;
 
 /// The refresh interval of `--watch`.
 const PERIOD: Duration = Duration::from_secs(1);
+
+/// The consecutive refreshes after which `--watch` reports success, and failure. The leader needs a
+/// moment to plan for a change, and plans blocked moves again every 5 seconds.
+const DONE_AFTER: u32 = 4;
+const FAILED_AFTER: u32 = 12;
 
 /// The width of the progress bar, in characters.
 const BAR: usize = 40;
@@ -34,7 +39,7 @@ pub(crate) enum RebalanceCommand {
 /// Flags of `rebalance status`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RebalanceStatusArgs {
-    /// Refreshes every second until all data has moved.
+    /// Refreshes every second until all data has moved. Fails if some cannot move.
     #[arg(long)]
     pub(crate) watch: bool,
     #[command(flatten)]
@@ -82,7 +87,7 @@ async fn act(
 /// Prints a line of progress, as text or JSON, every period until all data has moved.
 async fn watch(args: &AdminArgs) -> Result<()> {
     let client = client(args)?;
-    let mut last: Option<u64> = None;
+    let (mut last, mut idle): (Option<u64>, u32) = (None, 0);
     loop {
         let moves: Moves = client.get("moves").await?;
         let total = moves.rebuilt_bytes_total + moves.moved_bytes_total;
@@ -93,8 +98,16 @@ async fn watch(args: &AdminArgs) -> Result<()> {
         } else {
             say(&format!("{}\n", bar(&moves, rate)))?;
         }
-        if let Some(outcome) = outcome(&moves) {
-            return if args.json { Ok(()) } else { say(&outcome) };
+        idle += 1;
+        match outcome(&moves) {
+            None => idle = 0,
+            Some(Ok(text)) if idle >= DONE_AFTER => {
+                return if args.json { Ok(()) } else { say(&text) };
+            }
+            Some(Err(undone)) if idle >= FAILED_AFTER => {
+                bail!("no further moves are possible: {undone}");
+            }
+            Some(_) => {}
         }
         tokio::time::sleep(PERIOD).await;
     }
@@ -106,25 +119,51 @@ fn copying(moves: &Moves) -> usize {
     all.filter(|one| one.stage == "make").count()
 }
 
-/// The final line of `--watch`, or `None` while data remains that can move.
-fn outcome(moves: &Moves) -> Option<String> {
+/// The final line of `--watch` or the work that is left undone; `None` while data remains that can
+/// move.
+fn outcome(moves: &Moves) -> Option<Result<String, String>> {
     let stuck = moves.unplaced > 0 || moves.unreadable > 0;
     let draining = moves.drains.iter().any(|drain| drain.shards > 0);
-    if copying(moves) > 0 || moves.backlog_bytes > 0 || (draining && !stuck) {
+    let remains = draining || moves.missing_shards > moves.awaited_shards;
+    if copying(moves) > 0 || moves.backlog_bytes > 0 || (remains && !stuck) {
         return None;
     }
+    let undone = undone(moves);
     Some(match moves.under_way.len() {
-        _ if stuck => format!(
-            "no further moves are possible: {} no target drive, {} unreadable\n",
-            counted(moves.unplaced, "shard has", "shards have"),
-            counted(moves.unreadable, "volume is", "volumes are")
-        ),
-        0 => "all data has moved\n".to_owned(),
-        shards => format!(
+        _ if !undone.is_empty() => Err(undone.join(". ")),
+        0 => Ok("all data has moved\n".to_owned()),
+        shards => Ok(format!(
             "all data has moved; {shards} moved shards are checked for deleted objects in the \
              background\n"
-        ),
+        )),
     })
+}
+
+/// The work that no plan covers, with its causes.
+fn undone(moves: &Moves) -> Vec<String> {
+    let mut lines = Vec::new();
+    if moves.unplaced > 0 {
+        let subject = counted(moves.unplaced, "shard has", "shards have");
+        let cause = moves.unplaced_cause.as_deref().unwrap_or("add drives");
+        lines.push(format!("{subject} no target drive: {cause}"));
+    }
+    if moves.unreadable > 0 {
+        let subject = counted(moves.unreadable, "volume", "volumes");
+        lines.push(format!(
+            "{subject} cannot be rebuilt: too few shards are readable"
+        ));
+    }
+    let braked = moves.blocked.iter();
+    let braked = braked.filter(|one| one.cause == BlockedCause::Brake);
+    lines.extend(braked.map(Blocked::sentence));
+    if lines.is_empty() && moves.awaited_shards > 0 && moves.backlog_bytes == 0 {
+        let subject = counted(moves.awaited_shards, "shard is", "shards are");
+        lines.push(format!(
+            "{subject} on absent drives that may still return; `enfilade drive fail` or `enfilade \
+             enclosure out` starts the rebuild now"
+        ));
+    }
+    lines
 }
 
 /// Seconds as `H:MM:SS`.
@@ -171,16 +210,8 @@ fn status(moves: &Moves) -> String {
             let _ = writeln!(text, "recently {what}: {rate}/s");
         }
     }
-    if moves.unplaced > 0 {
-        let subject = counted(moves.unplaced, "shard has", "shards have");
-        let _ = writeln!(text, "{subject} no target drive: add drives");
-    }
-    if moves.unreadable > 0 {
-        let subject = counted(moves.unreadable, "volume", "volumes");
-        let _ = writeln!(
-            text,
-            "{subject} cannot be rebuilt: too few shards are readable"
-        );
+    for line in undone(moves) {
+        let _ = writeln!(text, "{line}");
     }
     for drain in &moves.drains {
         let what = match (&drain.drive, drain.enclosure) {
@@ -223,7 +254,9 @@ mod tests {
         assert_eq!(outcome(&moves), None);
         assert!(bar(&moves, 0).ends_with("waiting for the next plan"));
         moves.unplaced = 1;
-        assert!(outcome(&moves).unwrap().contains("1 shard has no target"));
+        moves.unplaced_cause = Some("no space".to_owned());
+        let undone = "1 shard has no target drive: no space".to_owned();
+        assert_eq!(outcome(&moves), Some(Err(undone)));
         (moves.unplaced, moves.drains[0].shards) = (0, 0);
         moves.under_way.push(Move {
             volume: 1,
@@ -235,7 +268,14 @@ mod tests {
         });
         assert_eq!(outcome(&moves), None);
         moves.under_way[0].stage = "check".to_owned();
-        assert!(outcome(&moves).unwrap().starts_with("all data has moved"));
+        let done = outcome(&moves).unwrap().unwrap();
+        assert!(done.starts_with("all data has moved"));
+        // A rebuild that is not planned yet, and one that waits for a drive.
+        moves.missing_shards = 2;
+        assert_eq!(outcome(&moves), None);
+        moves.awaited_shards = 2;
+        let undone = outcome(&moves).unwrap().unwrap_err();
+        assert!(undone.starts_with("2 shards are on absent drives"));
     }
 
     #[test]

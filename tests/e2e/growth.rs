@@ -136,6 +136,35 @@ pub(crate) async fn and_shrinkage_and_repair(flags: &[&str]) {
     cluster.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repair_that_lacks_drives_says_so_until_one_is_added() {
+    let three = ["--profile", "2+1", "--enclosures", "3", "--drives", "1"];
+    let mut cluster = Cluster::start(&[&SMALL[..2], &three[..]].concat()).await;
+    let (client, body) = (cluster.client(), bytes(1, LEN));
+    client.create_bucket().bucket(BUCKET).send().await.unwrap();
+    put(&client, BUCKET, "object", &body).await;
+    let drives = cluster.admin(&["drive", "list"]).await.unwrap();
+    let id = drives[0]["id"].as_str().unwrap();
+    let cause = "too few drives: 2+1 needs 3, and 2 drives remain";
+    let refused = cluster.admin(&["drive", "drain", id]).await.unwrap_err();
+    assert!(refused.contains(cause), "{refused}");
+
+    let fail = ["drive", "fail", id, "--force"];
+    cluster.admin(&fail).await.unwrap();
+    let watched = cluster.admin(&["rebalance", "status", "--watch"]).await;
+    let undone = watched.unwrap_err();
+    assert!(undone.contains(cause), "{undone}");
+    let status = cluster.status().await;
+    assert_eq!(status["missing"]["blocked"][0]["cause"], "too_few_drives");
+    assert!(status["reasons"].to_string().contains(cause), "{status}");
+
+    cluster.admin(&["enclosure", "add"]).await.unwrap();
+    until(|| async { cluster.status().await["missing"]["shards"] == 0 }).await;
+    watch(&cluster).await;
+    assert!(get(&client, BUCKET, "object").await == body);
+    cluster.stop().await;
+}
+
 /// Progress is shown until nothing is left.
 async fn watch(cluster: &Cluster) {
     let url = format!("http://{}", cluster.admin);

@@ -19,7 +19,7 @@ pub struct Heartbeat {
     pub enclosure: EnclosureId,
     /// Its drives.
     pub drives: Vec<DriveHeartbeat>,
-    /// Its shards of volumes that are not yet sealed.
+    /// Its shards of volumes that are not yet sealed, and [live sizes](ShardHeartbeat::live_size).
     pub shards: Vec<ShardHeartbeat>,
     /// Whether the node is shutting down or its data port is unreachable, so that its volumes must
     /// be taken out of service (PROTOCOLS 14).
@@ -125,6 +125,29 @@ pub struct ShardHeartbeat {
     pub epoch: Epoch,
     /// Bytes of its log.
     pub bytes: u64,
+}
+
+impl ShardHeartbeat {
+    /// No volume has this epoch.
+    const LIVE_SIZE: Epoch = Epoch::new(0);
+
+    /// An entry that gives the bytes that a shard would take without its deleted data, instead of
+    /// its state (PROTOCOLS 15). It needs no level: leaders of earlier releases use only the
+    /// highest epoch and the largest size of an unsealed volume's entries, so it does not affect
+    /// them.
+    pub const fn live_size(volume: VolumeId, member: u8, bytes: u64) -> Self {
+        Self {
+            volume,
+            member,
+            epoch: Self::LIVE_SIZE,
+            bytes,
+        }
+    }
+
+    /// Whether the entry is a [live size](Self::live_size).
+    pub fn is_live_size(&self) -> bool {
+        self.epoch == Self::LIVE_SIZE
+    }
 }
 
 /// The former name of [`ShardHeartbeat`].

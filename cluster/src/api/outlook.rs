@@ -18,6 +18,8 @@ pub struct MoveForecast {
     /// Last reported used bytes per drive, and the part taken by shard logs. The latter is `None`
     /// if the drive is so full that moves onto it may have to wait.
     used: BTreeMap<DriveId, (u64, Option<u64>)>,
+    /// Last reported bytes of shard logs per drive that is served.
+    logs: BTreeMap<DriveId, u64>,
     /// Bytes of a shard of a full volume.
     grain: u64,
 }
@@ -33,7 +35,8 @@ impl MoveForecast {
         drives: impl IntoIterator<Item = &'a DriveHeartbeat>,
     ) -> Self {
         let intents = view.moves.intents.iter().filter(|one| goes_on(one));
-        let drives = drives.into_iter();
+        let drives: Vec<&DriveHeartbeat> = drives.into_iter().collect();
+        let served = drives.iter().filter(|drive| drive.state.is_served());
         let logs = |drive: &DriveHeartbeat| {
             let percent = drive.capacity / 100;
             let shard = view.volume_target.clamp(2 * percent, 10 * percent);
@@ -44,7 +47,9 @@ impl MoveForecast {
             targets: intents
                 .map(|one| ((one.volume, one.member), one.to))
                 .collect(),
+            logs: served.map(|drive| (drive.drive, drive.logs)).collect(),
             used: drives
+                .iter()
                 .map(|drive| (drive.drive, (drive.used, logs(drive))))
                 .collect(),
             grain: view.volume_target.max(1),
@@ -54,6 +59,17 @@ impl MoveForecast {
     /// A drive's last reported used bytes; 0 without a report.
     pub fn used(&self, drive: DriveId) -> u64 {
         self.used.get(&drive).map_or(0, |(used, _)| *used)
+    }
+
+    /// The last reported bytes of a drive's shard logs; `None` if it has no report of any.
+    pub(crate) fn logs(&self, drive: DriveId) -> Option<u64> {
+        self.logs.get(&drive).copied().filter(|logs| *logs > 0)
+    }
+
+    /// The bytes that a drive with `shards` live bytes uses once its dead data is reclaimed.
+    pub fn occupied(&self, drive: DriveId, shards: u64) -> u64 {
+        let other = |logs: &u64| self.used(drive).saturating_sub(shards.max(*logs));
+        shards.saturating_add(self.logs.get(&drive).map_or(0, other))
     }
 
     /// Assigns a volume's moving members to their target drives.

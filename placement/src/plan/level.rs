@@ -47,7 +47,7 @@ pub(crate) struct Goal {
     /// The tolerated range around the target.
     pub(crate) low: Vec<u64>,
     pub(crate) high: Vec<u64>,
-    /// Bytes that fit nowhere.
+    /// Bytes that fit nowhere for lack of space.
     pub(crate) overflow: u64,
 }
 
@@ -86,8 +86,19 @@ pub(crate) fn goal(sites: &Sites, table: &Table, used: &[u64], vacant: u64) -> G
         target,
         low,
         high,
-        overflow,
+        overflow: overflow.saturating_sub(without_drive(sites, table, &sums)),
     }
+}
+
+/// Bytes of the members that no amount of space would place, because fewer drives remain than their
+/// volumes have members.
+fn without_drive(sites: &Sites, table: &Table, sums: &[u64]) -> u64 {
+    let drives = sites.all().filter(|drive| !sites.must_go(*drive)).count();
+    let bytes = |(profile, sum): (&Profile, &u64)| {
+        sum.saturating_mul(profile.width().saturating_sub(drives) as u64)
+    };
+    let profiles = table.profiles.iter().zip(sums);
+    profiles.map(bytes).fold(0, u64::saturating_add)
 }
 
 /// Raises the chain or enclosure limits by one member. Returns whether any changed.

@@ -21,7 +21,8 @@ pub(crate) struct Backlog {
     pub(crate) unreadable: usize,
 }
 
-/// Places vacant, lost and draining members, least redundant volumes first.
+/// Places vacant, lost and draining members, least redundant volumes first. Among those the largest
+/// come first, before small ones divide the space that they need.
 pub(crate) fn must_go(state: &mut State<'_>) -> Backlog {
     let mut work: Vec<(i64, usize)> = Vec::new();
     let mut undone = Backlog::default();
@@ -42,7 +43,10 @@ pub(crate) fn must_go(state: &mut State<'_>) -> Backlog {
         undone.unreadable += usize::from(lost > 0 && spare < 0);
         work.push((spare, volume));
     }
-    work.sort_unstable();
+    work.sort_unstable_by_key(|(spare, volume)| {
+        let bytes = std::cmp::Reverse(state.table.bytes[*volume]);
+        (*spare, bytes, *volume)
+    });
     for (spare, volume) in work {
         // Lost members before draining ones: redundancy comes first.
         for role in [Role::Lost, Role::Leaves] {

@@ -508,10 +508,7 @@ fn a_drain_that_breaks_a_promise_is_refused_with_the_reason() {
     assert_eq!(drain(4, 8, 50), Ok(()));
     assert!(matches!(drain(3, 8, 50), Err(Refusal::OneEnclosureLoses { volumes }) if volumes > 0));
     assert!(matches!(drain(8, 4, 84), Err(Refusal::NoRoom { bytes }) if bytes > 0));
-    assert!(matches!(
-        drain(6, 1, 30),
-        Err(Refusal::TooFewDrives { .. } | Refusal::NoRoom { .. })
-    ));
+    assert!(matches!(drain(6, 1, 30), Err(Refusal::TooFewDrives { .. })));
 }
 
 #[test]

@@ -11,8 +11,8 @@ use super::extract::{Cluster, Json};
 use super::plans::subjects;
 use super::routes::Routes;
 use crate::admin::model;
-use crate::admin::model::{MoveRequest, MoveResponse};
-use crate::admin::status::{Facts, word};
+use crate::admin::model::{Blocked, BlockedCause, MoveRequest, MoveResponse};
+use crate::admin::status::{Facts, blocked, word};
 
 pub(super) fn routes() -> Routes {
     Routes::new()
@@ -95,8 +95,13 @@ fn moves(facts: &Facts) -> model::Moves {
         }
     };
     let drains: Vec<model::Drain> = moves.drains.iter().map(drain).collect();
+    let (unplaced, awaited) = (blocked::unplaced(facts), blocked::awaited(&facts.view));
     model::Moves {
-        waiting_for: waiting_for(&facts.view, &drains),
+        waiting_for: waiting_for(&facts.view, &drains, unplaced.as_ref()),
+        unplaced_cause: unplaced.map(|unplaced| unplaced.detail),
+        missing_shards: facts.tally.health.missing_members,
+        awaited_shards: facts.tally.shards_on(|drive| awaited.contains(&drive)),
+        blocked: blocked::repairs(facts),
         paused: moves.paused,
         plan_bytes: moves.plan.bytes,
         bound_bytes: moves.plan.bound_bytes,
@@ -114,7 +119,11 @@ fn moves(facts: &Facts) -> model::Moves {
 }
 
 /// The conditions that the remaining moves wait for, while none is being copied.
-fn waiting_for(view: &RootView, drains: &[model::Drain]) -> Vec<String> {
+fn waiting_for(
+    view: &RootView,
+    drains: &[model::Drain],
+    unplaced: Option<&Blocked>,
+) -> Vec<String> {
     let moves = &view.moves;
     let remaining = moves.backlog_bytes() > 0 || drains.iter().any(|drain| drain.shards > 0);
     if !remaining || moves.intents.iter().any(|one| one.stage == Stage::Make) {
@@ -134,8 +143,15 @@ fn waiting_for(view: &RootView, drains: &[model::Drain]) -> Vec<String> {
     if volumes.any(|volume| volume.state == VolumeState::Sealing) {
         causes.push("volumes to be sealed".to_owned());
     }
-    if moves.plan.unplaced > 0 {
-        causes.push("free space on other drives".to_owned());
+    if let Some(unplaced) = unplaced {
+        let cause = match unplaced.cause {
+            BlockedCause::NoSpace | BlockedCause::Paused => "free space on other drives",
+            _ => "more drives that accept data",
+        };
+        causes.push(cause.to_owned());
+    }
+    if !blocked::awaited(view).is_disjoint(&moves.leaving(&view.topology)) {
+        causes.push("draining drives that are unreachable".to_owned());
     }
     if causes.is_empty() {
         causes.push("the next plan".to_owned());

@@ -8,7 +8,8 @@ use enfilade_cluster::api::moves::Subject;
 use enfilade_cluster::api::outlook::MoveForecast;
 use enfilade_cluster::api::root::RootView;
 use enfilade_placement::plan::pools::{self, ShardBytes};
-use enfilade_placement::plan::{self, Input, Summary, Violations, Wait};
+use enfilade_placement::plan::{self, Input, Refusal, Summary, Violations, Wait};
+use enfilade_placement::units::ByteSize;
 use enfilade_placement::{
     ChainId, Drive, DriveId, DriveState, Enclosure, EnclosureId, EnclosureState, Generation,
     Topology, Volume, VolumeState,
@@ -21,7 +22,8 @@ use super::routes::Routes;
 use crate::admin::model;
 use crate::admin::model::{MoveRequest, MoveResponse};
 use crate::admin::status::tally::Tally;
-use crate::admin::status::{Facts, durability};
+use crate::admin::status::{Facts, blocked, durability};
+use crate::plural::counted;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
@@ -120,21 +122,19 @@ pub(super) fn subjects(request: &MoveRequest) -> Result<Vec<Subject>, AdminError
 pub(super) struct DryRun {
     plan: plan::Plan,
     pub(super) shown: model::Plan,
-    /// The labels of the draining drives.
-    drained_labels: Vec<String>,
 }
 
 impl DryRun {
     /// The planner's objection to a drain, if any.
     pub(super) fn refusal(&self) -> Option<String> {
-        let reason = self.plan.allowed().err()?;
-        Some(match self.drained_labels.join(" or ").as_str() {
-            "" => reason.to_string(),
-            labels => format!(
-                "{reason} (the data of a pool moves only to drives with its label, here {labels}; \
-                 see `enfilade drive label`)"
-            ),
-        })
+        let refusal = self.plan.allowed().err()?;
+        let amount = match (refusal, self.shown.unplaced) {
+            (Refusal::OneEnclosureLoses { .. }, _) => return Some(refusal.to_string()),
+            (Refusal::NoRoom { bytes }, 0) => format!("{} of shards have", ByteSize::bytes(bytes)),
+            (_, shards) => counted(shards, "shard has", "shards have"),
+        };
+        let cause = self.shown.unplaced_cause.as_deref().unwrap_or_default();
+        Some(format!("{amount} no target drive: {cause}"))
     }
 
     /// The summary of a drain, with `refusals` followed by the planner's own objection, if any.
@@ -163,9 +163,7 @@ pub(super) async fn dry_run(facts: &Facts, change: &Change) -> Result<DryRun, Ad
     let hardware = facts.inspection.hardware();
     let catalog = facts.catalog();
     let labels = catalog.iter().flat_map(ClassCatalog::labels).collect();
-    let drained = catalog.iter().flat_map(ClassCatalog::pools);
-    let drained = drained.filter(|pool| !pool.drives.is_disjoint(&leaving));
-    let drained_labels = drained.map(|pool| pool.label.clone()).collect();
+    let (_, obstacle) = blocked::obstacle(facts, &topology, &leaving);
     let planned = tokio::task::spawn_blocking(move || {
         let safe = |topology: &Topology, volumes: &[Volume]| {
             durability::durability(
@@ -198,16 +196,13 @@ pub(super) async fn dry_run(facts: &Facts, change: &Change) -> Result<DryRun, Ad
         };
         let plan = pools::plan(&input, &labels, bytes, of_pool);
         let mut shown = shown(&plan, view.moves.rate);
+        shown.unplaced_cause = (shown.unplaced > 0 || shown.overflow_bytes > 0).then_some(obstacle);
         shown.before.durability = now;
         let mut after = settled.into_iter().map(|one| (one.id, one)).collect();
         plan::apply(&plan, &mut after);
         let after: Vec<Volume> = after.into_values().collect();
         shown.after.durability = safe(&topology, &after);
-        DryRun {
-            plan,
-            shown,
-            drained_labels,
-        }
+        DryRun { plan, shown }
     });
     planned
         .await
@@ -360,6 +355,7 @@ fn shown(plan: &plan::Plan, rate: u64) -> model::Plan {
         before: side(violations.0, fullest.0, emptiest.0),
         after: side(violations.1, fullest.1, emptiest.1),
         unplaced,
+        unplaced_cause: None,
         unreadable,
         overflow_bytes,
         refusals: Vec::new(),

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::inline::InlineDays;
+use crate::plural::counted;
 
 /// `GET /admin/v1/moves`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -36,6 +37,68 @@ pub(crate) struct Moves {
     /// The conditions that the remaining moves wait for.
     #[serde(default)]
     pub(crate) waiting_for: Vec<String>,
+    /// Why the `unplaced` shards fit on no drive, and the next step.
+    #[serde(default)]
+    pub(crate) unplaced_cause: Option<String>,
+    /// Shards that are vacant or on absent drives.
+    #[serde(default)]
+    pub(crate) missing_shards: usize,
+    /// The missing shards whose drives are not written off, and may return.
+    #[serde(default)]
+    pub(crate) awaited_shards: usize,
+    /// The missing shards that are not rebuilt until something changes, by cause.
+    #[serde(default)]
+    pub(crate) blocked: Vec<Blocked>,
+}
+
+/// Missing shards that are not rebuilt until something changes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Blocked {
+    pub(crate) cause: BlockedCause,
+    pub(crate) shards: u64,
+    /// The cause in words, and the next step.
+    pub(crate) detail: String,
+}
+
+impl Blocked {
+    /// How many shards are affected, and why.
+    pub(crate) fn sentence(&self) -> String {
+        let subject = counted(self.shards, "missing shard is", "missing shards are");
+        format!("{subject} not rebuilt: {}", self.detail)
+    }
+}
+
+/// What keeps shards from being rebuilt or moved.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum BlockedCause {
+    /// The possible targets are at the fill limit.
+    NoSpace,
+    /// Fewer drives remain than a volume has members.
+    TooFewDrives,
+    /// The same, within a pool.
+    Pool,
+    /// The possible targets are slow, unreachable or not reconciled.
+    Unavailable,
+    /// The possible targets are at the fill limit, and moves are paused.
+    Paused,
+    /// Too much failed at once for an automatic rebuild.
+    Brake,
+    /// Fewer than k members are readable.
+    TooFewSources,
+}
+
+impl BlockedCause {
+    /// Every cause, with its name in JSON and in metrics.
+    pub(crate) const ALL: [(Self, &'static str); 7] = [
+        (Self::NoSpace, "no_space"),
+        (Self::TooFewDrives, "too_few_drives"),
+        (Self::Pool, "pool"),
+        (Self::Unavailable, "unavailable"),
+        (Self::Paused, "paused"),
+        (Self::Brake, "brake"),
+        (Self::TooFewSources, "too_few_sources"),
+    ];
 }
 
 /// A shard move in flight.
@@ -121,6 +184,9 @@ pub(crate) struct Plan {
     pub(crate) after: PlanSide,
     /// Shards that must move but fit on no drive.
     pub(crate) unplaced: usize,
+    /// Why shards or bytes do not fit, and the next step.
+    #[serde(default)]
+    pub(crate) unplaced_cause: Option<String>,
     /// Volumes with too few readable shards to rebuild.
     pub(crate) unreadable: usize,
     /// Bytes that do not fit below the fill limit.

@@ -3,8 +3,8 @@
 use prometheus::proto::MetricFamily;
 use prometheus::{GaugeVec, Opts, Registry};
 
-use crate::admin::model::Status;
 use crate::admin::model::classes::ClassInfo;
+use crate::admin::model::{BlockedCause, Status};
 use crate::version::{COMMIT, VERSION};
 
 /// Whether this process is ready, and the status of the cluster if this process exports it.
@@ -70,6 +70,17 @@ fn redundancy(gauges: &Gauges, status: &Status) -> prometheus::Result<()> {
         "enfilade_admin_missing_shards",
         "Members of volumes that are vacant or absent",
         status.missing.shards as f64,
+    )?;
+    let blocked = |(cause, label): (BlockedCause, &'static str)| {
+        let of_cause = status.missing.blocked.iter();
+        let of_cause = of_cause.filter(|one| one.cause == cause);
+        (label, of_cause.map(|one| one.shards).sum::<u64>() as f64)
+    };
+    gauges.by(
+        "enfilade_admin_blocked_shards",
+        "Missing shards that are not rebuilt until something changes",
+        "cause",
+        BlockedCause::ALL.map(blocked),
     )?;
     gauges.one(
         "enfilade_admin_ledger_rows",

@@ -21,6 +21,8 @@ pub(crate) struct Tally {
     pub(crate) least_spare: Option<usize>,
     /// Bytes of shards that are missing.
     pub(crate) missing_bytes: u64,
+    /// The missing shards of volumes that are unreadable.
+    pub(crate) unreadable_shards: u64,
     /// The number and size of the shards on each drive.
     pub(crate) shards: BTreeMap<DriveId, (usize, u64)>,
     /// The input of the durability estimate.
@@ -91,6 +93,9 @@ impl Tally {
         sum.missing_members += one.missing_members;
         let left = survival(topology, volume);
         self.missing_bytes += volume.bytes * left.missing.len() as u64;
+        if left.spare.is_none() {
+            self.unreadable_shards += left.missing.len() as u64;
+        }
         let spare = left.spare.unwrap_or(0);
         self.least_spare = Some(self.least_spare.map_or(spare, |least| least.min(spare)));
         self.violations += usize::from(volume.violation);

@@ -1,3 +1,4 @@
+mod blocked;
 mod hardware;
 mod splits;
 

@@ -1,4 +1,4 @@
-//! Heartbeats, which report liveness, drive states and the sizes of open shards; and drive metrics.
+//! Heartbeats, which report liveness, drive states and the sizes of shards; and drive metrics.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,6 +8,7 @@ use enfilade_cluster::api::heartbeat::{DriveHeartbeat, Heartbeat, ShardHeartbeat
 use enfilade_placement::{DriveId, DriveState, Volume, VolumeState};
 
 use super::Context;
+use super::sizes::SizeReporter;
 use crate::metrics::gauge;
 
 /// How long a stopping node waits for its volumes to leave service. The root leader checks them
@@ -20,11 +21,15 @@ pub(super) async fn beat(context: Arc<Context>) {
     let interval = context.node.host().settings.heartbeat;
     // A restart of this worker must not put an isolated node back in service.
     let mut was_isolated = context.isolation().is_some();
+    let mut sizes = SizeReporter::default();
     loop {
         measure(&context);
         let isolated = context.isolation().is_some();
         if !(isolated && was_isolated) {
-            context.unless_stopped(send(&context, interval * 3)).await;
+            let mut beat = compose(&context);
+            beat.shards.extend(sizes.next(&context));
+            let sent = send(&context, beat, interval * 3);
+            context.unless_stopped(sent).await;
         }
         was_isolated = isolated;
         if !context.pause(interval).await {
@@ -38,9 +43,9 @@ pub(super) async fn beat(context: Arc<Context>) {
     }
 }
 
-async fn send(context: &Context, timeout: Duration) {
+async fn send(context: &Context, beat: Heartbeat, timeout: Duration) {
     let asked = context.now();
-    match tokio::time::timeout(timeout, context.metadata.heartbeat(compose(context))).await {
+    match tokio::time::timeout(timeout, context.metadata.heartbeat(beat)).await {
         Ok(Ok(reply)) => context.set_spare(asked, reply.spare),
         Ok(Err(error)) => tracing::debug!(%error, "failed to send heartbeat"),
         Err(_) => tracing::debug!("heartbeat timed out"),

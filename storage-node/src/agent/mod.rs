@@ -11,6 +11,7 @@ mod own_shards;
 mod reach;
 mod recovery;
 mod repair;
+mod sizes;
 mod verify;
 mod workers;
 

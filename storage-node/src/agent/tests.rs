@@ -203,7 +203,8 @@ async fn drives_are_served_under_the_generation_that_the_root_group_gave() {
     let kept = superblock::load(&rig.drives[0]).unwrap();
     assert_eq!((kept.generation, kept.pending), (Generation::new(1), None));
     until(async || rig.root.beats().iter().any(|beat| beat.drives.len() == 2)).await;
-    until(async || rig.root.beats().iter().any(|beat| beat.shards.len() == 1)).await;
+    // The shard's state, and its live size.
+    until(async || rig.root.beats().iter().any(|beat| beat.shards.len() == 2)).await;
     let Rig {
         root,
         drives,

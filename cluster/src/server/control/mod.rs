@@ -190,6 +190,8 @@ impl ControlLoop {
         if !group.leads() {
             if self.leads.remove(&group.id).is_some() && group.id == PartitionId::ROOT {
                 metrics().replica_changes.set(0);
+                metrics().shortfall.set(0);
+                metrics().braked_enclosures.set(0);
             }
             return false;
         }
@@ -412,6 +414,7 @@ impl ControlLoop {
             view: &view,
             catalog,
             beats: &beats,
+            sizes: &service.0.beats.sizes,
             damaged: Arc::new(damaged),
             braked: &self.braked,
             replicas_leave: &replicas_leave,
@@ -482,7 +485,9 @@ impl ControlLoop {
                 false => view.maintenance.keys().copied().collect(),
             },
         };
-        let fill = planner::fill(view, &beats);
+        // Dead data is not rebuilt, and a silent node cannot report what it holds.
+        let mut fill = planner::fill(view, &beats);
+        fill.used.extend(&self.moves.occupied);
         let verdict = judge(
             &view.topology,
             &fill,

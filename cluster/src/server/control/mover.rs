@@ -17,6 +17,7 @@ use enfilade_placement::plan::{self, MOVE_LIMIT_PERCENT, Move, Plan};
 use enfilade_placement::{
     DriveId, DriveState, EnclosureId, EnclosureState, IntentId, Volume, VolumeId, VolumeKind,
 };
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use self::basis::{AbsentDrives, PlanBasis};
@@ -30,10 +31,14 @@ use crate::api::moves::{Intent, MoveOrder, PlanNote, Reason, Stage};
 use crate::api::root::{RootCommand, RootView};
 use crate::env;
 use crate::metrics::metrics;
+use crate::server::reports::sizes::LiveSizes;
 use crate::settings::KeeperSettings;
 
 /// Multiplier of the planning interval while moves are in flight.
 const PAUSES_UNDER_WAY: u32 = 6;
+
+/// The time in which a new leader hears the size of every shard of a full node.
+const SIZES_WITHIN: Duration = Duration::from_secs(60);
 
 /// The root leader's in-memory move state, reset on a leadership change.
 #[derive(Default)]
@@ -57,6 +62,15 @@ pub(crate) struct MoveScheduler {
     large_kinds: Vec<VolumeKind>,
     /// The time and root revision at which the last plan was requested.
     planned: Option<(Duration, u64)>,
+    /// Whether the last plan used estimates for sizes that were about to be reported.
+    provisional: bool,
+    /// Whether the last survey found space short, or could only estimate it.
+    short_of_space: bool,
+    /// The bytes that each drive used at the last survey, without its dead data.
+    pub(super) occupied: BTreeMap<DriveId, u64>,
+    /// For each target that had no room for a shard larger than its volume's mean, the difference.
+    /// Plans leave that much unused, or they would repeat the move.
+    margins: BTreeMap<DriveId, u64>,
 }
 
 /// The inputs of one scheduler iteration.
@@ -65,6 +79,7 @@ pub(crate) struct MoveContext<'a> {
     pub(crate) view: &'a Arc<RootView>,
     pub(super) catalog: &'a Arc<ClassCatalog>,
     pub(crate) beats: &'a LatestHeartbeats,
+    pub(super) sizes: &'a Arc<Mutex<LiveSizes>>,
     pub(super) damaged: DamageLookup,
     /// Enclosures that only the mass-failure brake keeps from being marked out.
     pub(super) braked: &'a BTreeSet<EnclosureId>,
@@ -118,6 +133,7 @@ impl MoveScheduler {
         let made_for = self.basis.as_ref();
         if !made_for.is_some_and(|made_for| made_for.is_as(&basis)) {
             self.queue.clear();
+            self.margins.clear();
             self.evened = None;
         }
         if self
@@ -132,9 +148,11 @@ impl MoveScheduler {
                 Ok(Ok(_)) if !made_for.is_as(&basis) => {}
                 Ok(Ok(survey)) => {
                     survey.show();
+                    self.note_space(scene, &survey);
                     self.incomplete = survey.incomplete;
                     self.large_kinds = survey.large_kinds();
                     self.underfilled = survey.underfilled;
+                    self.occupied = survey.occupied;
                     self.absent.see(&survey.holds);
                     commands.extend(self.take_up(scene, made_for, survey.plan));
                 }
@@ -146,7 +164,8 @@ impl MoveScheduler {
         if self.is_due(scene, &basis) {
             self.planned = Some((scene.now, scene.view.revision));
             let goes_on = |one: &Intent| !ended.contains(&one.id);
-            let ground = SurveyInput::new(scene, basis.clone(), goes_on);
+            let mut ground = SurveyInput::new(scene, basis.clone(), goes_on);
+            ground.margins.clone_from(&self.margins);
             let pages = Arc::clone(pages);
             let plan = env::spawn_blocking(move || ground.survey(&pages));
             self.planning = Some((basis.clone(), plan));
@@ -164,6 +183,14 @@ impl MoveScheduler {
         Ok(commands)
     }
 
+    /// Records whether the sizes behind a survey call for another one.
+    fn note_space(&mut self, scene: &MoveContext<'_>, survey: &Survey) {
+        let is_recent = |at: Duration| scene.now.saturating_sub(at) < SIZES_WITHIN;
+        let listening = scene.sizes.lock().since().is_some_and(is_recent);
+        self.provisional = survey.has_estimates && listening;
+        self.short_of_space = survey.shortfall > 0 || survey.has_estimates;
+    }
+
     /// Sealed volumes that may be reopened instead of opening new ones (PROTOCOLS 14). Empty while
     /// moves are queued, because those may move these volumes or fill their drives.
     pub(super) fn underfilled(&self) -> Underfilled<'_> {
@@ -178,7 +205,8 @@ impl MoveScheduler {
 
     /// A plan is due when the basis has changed, or when the last plan is done and the root state
     /// has changed since. Lost shards do not wait for an unfinished or blocked plan: volumes may
-    /// have been sealed since, and repairs rejected or cancelled.
+    /// have been sealed since, and repairs rejected or cancelled. Deletes and compaction free space
+    /// without changing the root state, so whatever lacks space is planned again regardless.
     fn is_due(&self, scene: &MoveContext<'_>, basis: &PlanBasis) -> bool {
         if self.planning.is_some() {
             return false;
@@ -192,15 +220,18 @@ impl MoveScheduler {
         let pause = scene.settings.plans;
         let since = scene.now.saturating_sub(at);
         // Offline drives may leave volumes without redundancy.
-        if !made_for.is_just_as(basis) {
+        if !made_for.is_just_as(basis) || self.provisional {
             return since >= pause;
         }
-        if scene.view.revision == revision && !(self.put_off && self.may_even(scene)) {
+        let moves = &scene.view.moves;
+        let waits = self.short_of_space || !self.queue.is_empty() || !scene.braked.is_empty();
+        let retries = moves.plan.unplaced > 0 || (waits && since >= pause * PAUSES_UNDER_WAY);
+        if scene.view.revision == revision && !retries && !(self.put_off && self.may_even(scene)) {
             return false;
         }
-        let moves = &scene.view.moves;
         let done = moves.intents.is_empty();
-        let only_held = done && self.queue.iter().all(|step| scene.holds(step));
+        let is_held = |step: &Move| scene.holds(step) || self.margins.contains_key(&step.to);
+        let only_held = done && self.queue.iter().all(is_held);
         if !self.queue.is_empty() && !only_held && !self.incomplete {
             return false;
         }
@@ -233,11 +264,12 @@ impl MoveScheduler {
         only_evens && !plan.moves.is_empty() && !self.may_even(scene)
     }
 
-    /// Whether the minimum interval since the last rebalancing has passed.
+    /// Whether the sizes are settled, and the minimum interval since the last rebalancing has
+    /// passed.
     fn may_even(&self, scene: &MoveContext<'_>) -> bool {
         let pause = scene.settings.evenings;
         let recent = |at: Duration| scene.now.saturating_sub(at) < pause;
-        !self.evened.is_some_and(recent)
+        !self.provisional && !self.evened.is_some_and(recent)
     }
 
     /// Adopts a plan and returns the commands that precede its moves.
@@ -302,8 +334,11 @@ impl MoveScheduler {
         let (settings, moves) = (scene.settings, &scene.view.moves);
         let (mut repairs, mut others) = (Slots::default(), Slots::default());
         let mut coming: BTreeMap<DriveId, u64> = BTreeMap::new();
+        let size = |id, member| -> Result<Option<u64>, E> {
+            Ok(volume(id)?.map(|volume| scene.sizes.lock().member(&volume, member)))
+        };
         for intent in moves.intents.iter().filter(|one| one.stage == Stage::Make) {
-            let bytes = volume(intent.volume)?.map_or(0, |volume| volume.bytes);
+            let bytes = size(intent.volume, intent.member)?.unwrap_or(0);
             *coming.entry(intent.to).or_default() += bytes;
             match intent.reason {
                 Reason::Repair => repairs.take(&[intent.to]),
@@ -327,11 +362,19 @@ impl MoveScheduler {
                 left.push_back(step);
                 continue;
             }
-            if volume(step.volume)?.is_none() {
+            let Some(bytes) = size(step.volume, step.member)? else {
+                continue;
+            };
+            if *coming + bytes > scene.room(step.to) {
+                if *coming == 0 {
+                    let margin = self.margins.entry(step.to).or_default();
+                    *margin = bytes.saturating_sub(step.bytes).max(*margin);
+                }
+                left.push_back(step);
                 continue;
             }
             slots.take(&drives);
-            *coming += step.bytes;
+            *coming += bytes;
             orders.push(MoveOrder {
                 volume: step.volume,
                 member: step.member,

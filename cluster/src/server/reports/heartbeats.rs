@@ -2,34 +2,44 @@
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_placement::{EnclosureId, VolumeState};
 use parking_lot::Mutex;
 
+use super::sizes::LiveSizes;
 use crate::api::heartbeat::{DriveReport, Heartbeat};
 use crate::call::Answer;
 use crate::server::control::planner;
 
-/// The latest heartbeat of each enclosure, with its arrival time.
+/// What nodes have reported to this leader.
 #[derive(Default)]
-pub(crate) struct HeartbeatTable(Mutex<BTreeMap<EnclosureId, (Duration, Heartbeat)>>);
+pub(crate) struct HeartbeatTable {
+    /// The latest heartbeat of each enclosure, without its live sizes, and its arrival time.
+    latest: Mutex<BTreeMap<EnclosureId, (Duration, Heartbeat)>>,
+    pub(in crate::server) sizes: Arc<Mutex<LiveSizes>>,
+}
 
 impl HeartbeatTable {
     /// Records a heartbeat.
-    pub(crate) fn hear(&self, beat: Heartbeat, now: Duration) {
-        let mut beats = self.0.lock();
-        beats.insert(beat.enclosure, (now, beat));
+    pub(crate) fn hear(&self, mut beat: Heartbeat, now: Duration) {
+        let mut sizes = self.sizes.lock();
+        for shard in beat.shards.extract_if(.., |shard| shard.is_live_size()) {
+            sizes.hear(&shard, now);
+        }
+        drop(sizes);
+        self.latest.lock().insert(beat.enclosure, (now, beat));
     }
 
     /// Returns a copy of the table.
     pub(crate) fn all(&self) -> BTreeMap<EnclosureId, (Duration, Heartbeat)> {
-        self.0.lock().clone()
+        self.latest.lock().clone()
     }
 
     /// Returns each node's latest report on each of its drives.
     pub(crate) fn drives(&self, now: Duration) -> Vec<DriveReport> {
-        let beats = self.0.lock();
+        let beats = self.latest.lock();
         let of_beat = |(heard, beat): &(Duration, Heartbeat)| {
             let (enclosure, age) = (beat.enclosure, now.saturating_sub(*heard));
             let report = |beat| DriveReport {
@@ -42,13 +52,17 @@ impl HeartbeatTable {
         beats.values().flat_map(of_beat).collect()
     }
 
-    /// Updates the unsealed volumes in a response with the sizes that nodes have reported.
+    /// Gives the volumes in a response their live sizes.
     pub(crate) fn measured(&self, mut answer: Answer) -> Answer {
         if let Answer::Volumes(volumes) = &mut answer {
-            let sizes = LazyCell::new(|| planner::VolumeSizes::new(&self.0.lock()));
+            let sizes = LazyCell::new(|| planner::VolumeSizes::new(&self.latest.lock()));
             let grows = |state| !matches!(state, VolumeState::Sealed | VolumeState::Retired);
             for volume in volumes.iter_mut().filter(|one| grows(one.state)) {
                 volume.bytes = sizes.of(volume);
+            }
+            let live = self.sizes.lock();
+            for volume in volumes {
+                volume.bytes = live.mean(volume);
             }
         }
         answer
@@ -56,7 +70,8 @@ impl HeartbeatTable {
 
     /// Discards all heartbeats. Those received in an earlier term are stale.
     pub(crate) fn clear(&self) {
-        self.0.lock().clear();
+        self.latest.lock().clear();
+        *self.sizes.lock() = LiveSizes::default();
     }
 }
 
@@ -90,6 +105,49 @@ impl SilenceTracker {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn listings_have_live_sizes_while_sealing_follows_the_length_of_the_logs() {
+        use enfilade_placement::{
+            ClusterId, DriveId, Epoch, Incarnation, Profile, Volume, VolumeId,
+        };
+
+        use crate::api::heartbeat::ShardHeartbeat;
+
+        let volume = |id, state| Volume {
+            id: VolumeId::new(id),
+            profile: Profile::new(2, 1).unwrap(),
+            members: (1..=3).map(|id| Some(DriveId::new(id))).collect(),
+            epoch: Epoch::FIRST,
+            state,
+            bytes: 1 << 20,
+            violation: false,
+        };
+        let live = |id, member, bytes| ShardHeartbeat::live_size(VolumeId::new(id), member, bytes);
+        let log = ShardHeartbeat {
+            epoch: Epoch::FIRST,
+            ..live(1, 0, 2 << 20)
+        };
+        let small_blobs = [live(2, 0, 3072), live(2, 1, 3072), live(2, 2, 6144)];
+        let beat = Heartbeat {
+            cluster: ClusterId::new(1),
+            incarnation: Incarnation::new(1),
+            enclosure: EnclosureId::new(1),
+            drives: Vec::new(),
+            shards: [&[log.clone(), live(1, 0, 1024)][..], &small_blobs[..]].concat(),
+            leaves: false,
+        };
+        let table = HeartbeatTable::default();
+        table.hear(beat, Duration::ZERO);
+        assert_eq!(table.all()[&EnclosureId::new(1)].1.shards, [log]);
+        let states = [VolumeState::Open, VolumeState::Sealed, VolumeState::Sealed];
+        let volumes = (1..).zip(states).map(|(id, state)| volume(id, state));
+        let Answer::Volumes(volumes) = table.measured(Answer::Volumes(volumes.collect())) else {
+            panic!("not a listing");
+        };
+        let sizes: Vec<u64> = volumes.iter().map(|volume| volume.bytes).collect();
+        assert_eq!(sizes, [1024, 4096, 1 << 20]);
+    }
 
     #[test]
     fn an_enclosure_that_has_just_been_entered_is_not_silent() {

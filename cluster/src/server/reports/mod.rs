@@ -7,3 +7,4 @@ pub(crate) mod pending;
 pub(super) mod reachability;
 pub(super) mod read_watermarks;
 pub(super) mod roles;
+pub(super) mod sizes;

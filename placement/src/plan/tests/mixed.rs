@@ -149,3 +149,32 @@ fn rule_15_smaller_shards_go_only_where_there_is_room_before_any_has_left() {
     }
     assert!(changed > 100, "{changed}");
 }
+
+#[test]
+fn nearly_empty_shards_leave_room_for_a_dense_one() {
+    let mut world = World::new(profile(2, 1), SHARD, 5);
+    for _ in 0..5 {
+        world.add(1, 1, 100 * SHARD);
+    }
+    let drives: Vec<DriveId> = world.topology.drives.keys().copied().collect();
+    let volume = |(id, shards): (u64, u64)| Volume {
+        id: VolumeId::new(id),
+        profile: profile(2, 1),
+        members: drives[..3].iter().copied().map(Some).collect(),
+        epoch: crate::ids::Epoch::FIRST,
+        state: crate::volume::VolumeState::Sealed,
+        bytes: shards * SHARD,
+        violation: false,
+    };
+    let input = Input {
+        topology: &world.topology,
+        leaving: &BTreeSet::from([drives[0]]),
+        waiting: &BTreeMap::new(),
+        damaged: &BTreeSet::new(),
+        // Each target has room for 12.
+        other: &drives[3..].iter().map(|id| (*id, 80 * SHARD)).collect(),
+        seed: 7,
+    };
+    let plan = plan(&input, [(1, 4), (2, 4), (3, 10)].map(volume));
+    assert_eq!((plan.allowed(), plan.moves.len()), (Ok(()), 3));
+}

@@ -55,7 +55,7 @@ async fn drain(facts: &Facts, enclosure: u32) -> DryRun {
 #[tokio::test]
 async fn a_drain_that_leaves_everything_as_safe_as_it_was_is_accepted() {
     let facts = facts(7, 40);
-    let DryRun { plan, shown, .. } = drain(&facts, 2).await;
+    let DryRun { plan, shown } = drain(&facts, 2).await;
     assert_eq!(plan.allowed(), Ok(()));
     let plan = shown;
     assert!(
@@ -74,6 +74,20 @@ async fn a_drain_for_which_there_is_no_room_is_refused_with_the_reason() {
     let plan = drain(&facts, 2).await.plan;
     let reason = plan.allowed().unwrap_err().to_string();
     assert!(reason.contains("add drives"), "{reason}");
+}
+
+#[tokio::test]
+async fn a_drain_that_leaves_too_few_drives_does_not_blame_the_fill_limit() {
+    let mut facts = facts(6, 1);
+    let members = facts.volumes[0].members.clone();
+    let topology = &mut facts.view.topology;
+    topology.drives.retain(|id, _| members.contains(&Some(*id)));
+    facts.tally = Tally::of(topology, &facts.inspection.hardware(), &facts.volumes);
+    let planned = drain(&facts, 2).await;
+    let expected = "1 shard has no target drive: too few drives: 4+2 needs 6, and 5 drives remain; \
+                    add drives or an enclosure";
+    assert_eq!(planned.refusal().as_deref(), Some(expected));
+    assert_eq!(planned.shown.overflow_bytes, 0);
 }
 
 #[tokio::test]
@@ -124,7 +138,7 @@ async fn what_is_emptied_together_gets_nothing_of_each_other() {
     let facts = facts(8, 40);
     let both = [2, 5].map(|id| Subject::Enclosure(EnclosureId::new(id)));
     let change = Change::Drain(both.to_vec());
-    let DryRun { plan, shown, .. } = dry_run(&facts, &change).await.unwrap();
+    let DryRun { plan, shown } = dry_run(&facts, &change).await.unwrap();
     assert_eq!((plan.allowed(), shown.bytes), (Ok(()), 80 * SHARD));
     let goes_to = |id: u32| {
         let topology = &facts.view.topology;

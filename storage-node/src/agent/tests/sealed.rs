@@ -59,3 +59,30 @@ async fn what_is_asked_of_an_open_volume_fences_nothing() {
     assert_eq!(rig.fence_of(1), None);
     rig.append(0, 2).await.unwrap();
 }
+
+/// PROTOCOLS 15.
+#[tokio::test]
+async fn the_reported_size_of_a_sealed_shard_falls_with_its_deletes() {
+    let rig = Rig::new().await;
+    for blob in 1..=4 {
+        rig.append(0, blob).await.unwrap();
+        rig.root.keep_referenced(BlobId::new(blob));
+    }
+    rig.root.set_volume(volume(2, VolumeState::Sealed));
+    let reported_blobs = || {
+        let beat = rig.root.beats().pop()?;
+        let [size] = &beat.shards[..] else {
+            return None;
+        };
+        size.is_live_size().then_some(size.bytes / (4 * 4096))
+    };
+    until(async || reported_blobs() == Some(4)).await;
+    let entry = |sequence: u64| GarbageEntry {
+        sequence,
+        volume: VOLUME,
+        member: 0,
+        blob: BlobId::new(sequence.into()),
+    };
+    rig.root.add_garbage((1..=3).map(entry).collect());
+    until(async || reported_blobs() == Some(1)).await;
+}

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_placement::liveness::avalanche_limit;
 use enfilade_placement::plan::Wait;
 use enfilade_placement::{
     ChainId, Drive, DriveId, DriveState, EnclosureId, EnclosureState, Topology,
@@ -217,20 +218,4 @@ impl AbsentDrives {
         }
         waiting
     }
-}
-
-/// Capacity that may be treated as lost without an operator: the largest enclosure's or 5% of the
-/// total, whichever is greater.
-fn avalanche_limit(topology: &Topology) -> u64 {
-    let mut by_enclosure = BTreeMap::new();
-    for drive in topology.drives.values() {
-        *by_enclosure.entry(drive.enclosure).or_insert(0u64) += drive.capacity;
-    }
-    let all: u64 = by_enclosure.values().sum();
-    by_enclosure
-        .values()
-        .copied()
-        .max()
-        .unwrap_or(0)
-        .max(all / 20)
 }

@@ -14,6 +14,7 @@ use enfilade_placement::liveness::largest_loss;
 use enfilade_placement::plan::pools::{self, ShardBytes};
 use enfilade_placement::plan::{Input, Plan};
 use enfilade_placement::{DriveId, PoolId, Volume, VolumeId, VolumeKind, VolumeState};
+use parking_lot::Mutex;
 
 use super::MoveContext;
 use super::basis::PlanBasis;
@@ -21,6 +22,7 @@ use crate::api::outlook::MoveForecast;
 use crate::metrics::metrics;
 use crate::server::control::openings;
 use crate::server::control::planner::VolumeSizes;
+use crate::server::reports::sizes::{Census, LiveSizes};
 
 /// Volumes per page.
 pub(crate) const PAGE: usize = 10_000;
@@ -40,8 +42,11 @@ pub(super) struct SurveyInput {
     pub(super) basis: PlanBasis,
     outlook: MoveForecast,
     damaged: DamageLookup,
-    /// Last reported shard sizes of unsealed volumes.
+    /// Last reported log lengths of unsealed volumes.
     heard: BTreeMap<VolumeId, u64>,
+    sizes: Arc<Mutex<LiveSizes>>,
+    /// Bytes of each drive that the plan must leave unused.
+    pub(super) margins: BTreeMap<DriveId, u64>,
     seed: u64,
 }
 
@@ -50,7 +55,11 @@ pub(super) struct Survey {
     pub(super) plan: Plan,
     sizes: BTreeMap<VolumeKind, TableSize>,
     /// Bytes that could not be rebuilt for lack of space after losing an enclosure.
-    shortfall: u64,
+    pub(super) shortfall: u64,
+    /// Whether the size of some volume is an estimate, because no member has reported it.
+    pub(super) has_estimates: bool,
+    /// The bytes that each drive uses without its dead data.
+    pub(super) occupied: BTreeMap<DriveId, u64>,
     /// Whether any volume that is not retired has a vacant or absent member.
     pub(super) incomplete: bool,
     /// Sealed volumes that are less than half full, the emptiest of each kind first.
@@ -74,6 +83,8 @@ impl SurveyInput {
             outlook: MoveForecast::new(view, goes_on, drives),
             damaged: Arc::clone(&scene.damaged),
             heard: open.map(|one| (one.id, sizes.of(one))).collect(),
+            sizes: Arc::clone(scene.sizes),
+            margins: BTreeMap::new(),
             seed: scene.seed,
         }
     }
@@ -84,37 +95,44 @@ impl SurveyInput {
     /// When a page cannot be read.
     pub(super) fn survey(&self, pages: &Pages) -> Result<Survey, String> {
         let (topology, failure) = (self.basis.topology(), OnceCell::new());
+        let has_estimates = self.calibrate(pages)?;
         let (mut bytes, mut incomplete) = (ShardBytes::default(), false);
         let mut kinds = BTreeMap::<VolumeKind, KindTally>::new();
         let all = Volumes::new(self, pages, None, &failure);
         for volume in all.filter(|volume| volume.state != VolumeState::Retired) {
             let there = |drive: &Option<DriveId>| drive.is_some_and(|d| topology.is_present(d));
-            incomplete |= !volume.members.iter().all(there);
-            bytes.count(&volume);
+            let planned = self.planned(volume.clone());
+            incomplete |= !planned.members.iter().all(there);
+            bytes.count(&planned);
             let tally = kinds.entry(volume.kind()).or_default();
             tally.count(volume, self.basis.view.volume_target);
         }
         let shards = bytes.totals();
+        let mut other = self.outlook.other(&shards);
+        for (drive, margin) in &self.margins {
+            *other.entry(*drive).or_default() += margin;
+        }
         let input = Input {
             topology,
             leaving: &self.basis.leaving,
             waiting: &self.basis.waiting,
             damaged: &(self.damaged)()?,
-            other: &self.outlook.other(&shards),
+            other: &other,
             seed: self.seed,
         };
         let of_pool = |pool: PoolId| {
             let after = (pool != PoolId::ANY).then_some(VolumeId::before_pool(pool));
             let rest = Volumes::new(self, pages, after, &failure);
-            rest.take_while(move |volume| volume.id.pool() == pool)
+            let volumes = rest.take_while(move |volume| volume.id.pool() == pool);
+            volumes.map(|volume| self.planned(volume))
         };
         let plan = pools::plan(&input, &self.basis.catalog.labels(), bytes, of_pool);
         if let Some(error) = failure.into_inner() {
             return Err(error);
         }
         let used = |drive: DriveId| {
-            let heard = self.outlook.used(drive);
-            heard.max(shards.get(&drive).copied().unwrap_or(0))
+            let own = shards.get(&drive).copied().unwrap_or(0);
+            self.outlook.occupied(drive, own)
         };
         let underfilled = kinds.values().flat_map(|tally| tally.underfilled.values());
         Ok(Survey {
@@ -122,9 +140,34 @@ impl SurveyInput {
             underfilled: underfilled.cloned().collect(),
             sizes: self.sizes(kinds),
             shortfall: largest_loss(topology, used).map_or(0, |short| short.bytes),
+            occupied: topology.drives.keys().map(|id| (*id, used(*id))).collect(),
+            has_estimates,
             incomplete,
             holds: shards.into_keys().collect(),
         })
+    }
+
+    /// Fits the estimates for unreported volumes to the drives' usage. Returns whether there are
+    /// any.
+    fn calibrate(&self, pages: &Pages) -> Result<bool, String> {
+        let (mut census, failure) = (Census::default(), OnceCell::new());
+        for volume in Volumes::new(self, pages, None, &failure) {
+            census.count(&self.sizes.lock(), &volume);
+        }
+        if let Some(error) = failure.into_inner() {
+            return Err(error);
+        }
+        let logs = |drive| self.outlook.logs(drive);
+        let mut sizes = self.sizes.lock();
+        sizes.calibrate(&census, self.basis.topology(), logs);
+        Ok(census.has_estimates())
+    }
+
+    /// A volume with its live size, as it will be once the moves in flight complete.
+    fn planned(&self, mut volume: Volume) -> Volume {
+        volume.bytes = self.sizes.lock().mean(&volume);
+        self.outlook.settle(&mut volume);
+        volume
     }
 
     /// The actual and the ideal number of volumes of each kind.
@@ -145,7 +188,8 @@ impl SurveyInput {
     }
 }
 
-/// The volumes of one kind.
+/// The volumes of one kind, by the bytes written to them: deletes do not make a full volume take
+/// appends again.
 #[derive(Default)]
 struct KindTally {
     volumes: u64,
@@ -195,7 +239,7 @@ impl Survey {
     }
 }
 
-/// Iterates over the volumes after an id, as they will be once the moves in flight complete.
+/// Iterates over the volumes after an id, each with the bytes written to its fullest shard.
 struct Volumes<'a> {
     ground: &'a SurveyInput,
     pages: &'a Pages,
@@ -220,12 +264,6 @@ impl<'a> Volumes<'a> {
             failure,
         }
     }
-
-    fn settle(&self, volume: &mut Volume) {
-        let heard = self.ground.heard.get(&volume.id).copied();
-        volume.bytes = volume.bytes.max(heard.unwrap_or(0));
-        self.ground.outlook.settle(volume);
-    }
 }
 
 impl Iterator for Volumes<'_> {
@@ -235,7 +273,8 @@ impl Iterator for Volumes<'_> {
         loop {
             if let Some(mut volume) = self.page.next() {
                 self.after = Some(volume.id);
-                self.settle(&mut volume);
+                let heard = self.ground.heard.get(&volume.id).copied();
+                volume.bytes = volume.bytes.max(heard.unwrap_or(0));
                 return Some(volume);
             }
             if self.failure.get().is_some() {

@@ -24,6 +24,7 @@ struct Leader {
     requests: u128,
     flipped: u64,
     beats: LatestHeartbeats,
+    sizes: Arc<Mutex<LiveSizes>>,
     /// Bytes of a shard when it has been moved.
     moved: u64,
     /// Intents are begun but not carried out.
@@ -62,6 +63,7 @@ impl Leader {
             requests: 0,
             flipped: 0,
             beats: LatestHeartbeats::default(),
+            sizes: Arc::default(),
             moved: SHARD,
             stuck: false,
             braked: BTreeSet::new(),
@@ -161,6 +163,7 @@ impl Leader {
             view: &view,
             catalog: &self.catalog,
             beats: &self.beats,
+            sizes: &self.sizes,
             damaged: Arc::new(|| Ok(BTreeSet::new())),
             braked: &self.braked,
             replicas_leave: &self.replicas_leave,
@@ -641,3 +644,4 @@ mod crashes;
 mod drains;
 mod large;
 mod pools;
+mod sizes;

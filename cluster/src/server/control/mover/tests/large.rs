@@ -115,6 +115,7 @@ fn a_million_volumes_are_planned_for_in_half_a_gibibyte() {
             [],
         )),
         beats: &beats,
+        sizes: &Arc::default(),
         damaged: Arc::new(|| Ok(BTreeSet::new())),
         braked: &braked,
         replicas_leave: &replicas_leave,
