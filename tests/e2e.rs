@@ -7,6 +7,8 @@
 
 #[path = "e2e/audit.rs"]
 mod audit;
+#[path = "e2e/backup_manual.rs"]
+mod backup_manual;
 #[path = "e2e/bench.rs"]
 mod bench;
 #[path = "e2e/buckets.rs"]

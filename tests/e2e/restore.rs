@@ -148,7 +148,7 @@ pub(crate) async fn loses_nothing_that_is_on_drives(flags: &[&str]) {
 }
 
 /// Waits until all drives have told what they hold.
-async fn until_told(cluster: &Cluster) {
+pub(crate) async fn until_told(cluster: &Cluster) {
     until(|| async {
         let told = cluster.admin(&["meta", "restore", "status"]).await.unwrap();
         assert_eq!(told["state"], "recovering");
@@ -157,7 +157,7 @@ async fn until_told(cluster: &Cluster) {
     .await;
 }
 
-fn volume_of(log: &Path) -> String {
+pub(crate) fn volume_of(log: &Path) -> String {
     let name = log.file_name().unwrap().to_str().unwrap();
     name.split_once('-').unwrap().0.to_owned()
 }
@@ -181,7 +181,7 @@ async fn check(client: &Client, objects: &BTreeMap<String, Vec<u8>>) {
 }
 
 /// What `enfilade meta restore status` lists.
-async fn report(cluster: &Cluster, which: &str) -> Vec<Value> {
+pub(crate) async fn report(cluster: &Cluster, which: &str) -> Vec<Value> {
     let url = format!("http://{}", cluster.admin);
     let ask = [
         "meta", "restore", "status", which, "--json", "--admin", &url,
@@ -196,7 +196,7 @@ async fn report(cluster: &Cluster, which: &str) -> Vec<Value> {
     lines.collect()
 }
 
-fn keys(blobs: &[Value]) -> Vec<&str> {
+pub(crate) fn keys(blobs: &[Value]) -> Vec<&str> {
     let mut keys: Vec<&str> = blobs
         .iter()
         .map(|blob| blob["key"].as_str().unwrap())
@@ -206,7 +206,7 @@ fn keys(blobs: &[Value]) -> Vec<&str> {
 }
 
 /// The logs of all shards, and how long they are.
-fn logs(data: &Path) -> BTreeMap<PathBuf, u64> {
+pub(crate) fn logs(data: &Path) -> BTreeMap<PathBuf, u64> {
     let (mut found, mut folders) = (BTreeMap::new(), vec![data.to_owned()]);
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(folder).unwrap() {
@@ -225,7 +225,7 @@ fn logs(data: &Path) -> BTreeMap<PathBuf, u64> {
 }
 
 /// The scheduled backups of a cluster, newest first.
-async fn scheduled(data: &Path) -> Vec<PathBuf> {
+pub(crate) async fn scheduled(data: &Path) -> Vec<PathBuf> {
     let output = run(&["meta", "list", "--json", "--data", data.to_str().unwrap()]).await;
     let listed: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
     let folder = |backup: &Value| PathBuf::from(backup["folder"].as_str().unwrap());

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_placement::{
-    Drive, DriveId, DriveState, EnclosureState, Incarnation, PartitionId, Profile, Stamp, VolumeId,
+    Drive, DriveId, DriveState, EnclosureState, Incarnation, PartitionId, Stamp, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -106,14 +106,11 @@ impl Location {
     }
 
     /// The volumes of its blobs, possibly with repetitions.
-    pub fn volumes(&self) -> Vec<(VolumeId, Profile)> {
+    pub fn volumes(&self) -> Vec<VolumeId> {
         let mut volumes = Vec::new();
         for local in self.local.iter().flatten() {
-            if let Place::Striped {
-                profile, extents, ..
-            } = &local.blob.place
-            {
-                volumes.extend(extents.iter().map(|extent| (extent.volume, *profile)));
+            if let Place::Striped { extents, .. } = &local.blob.place {
+                volumes.extend(extents.iter().map(|extent| extent.volume));
             }
         }
         volumes

@@ -403,7 +403,7 @@ pub enum RootCommand {
     /// After a restore, adds the volumes that the move journal names and the backup lacks, as their
     /// shards are reported (PROTOCOLS 9). It also raises the cluster to level 3, and so needs no
     /// level itself: a journal exists only where every process has supported that one.
-    AdoptVolumes(Vec<(VolumeId, Profile)>),
+    AdoptVolumes(Vec<Volume>),
 }
 
 impl RootCommand {

@@ -10,7 +10,7 @@ use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use enfilade_placement::Incarnation;
+use enfilade_placement::{Incarnation, Volume};
 use serde::{Deserialize, Serialize};
 
 use super::BackupError;
@@ -28,6 +28,9 @@ pub enum Frame {
     Locations(Vec<Location>),
     /// The classes, pools and remotes that the following locations may name.
     Documents(Vec<(DocumentKey, Document)>),
+    /// The volumes that the following locations name first. A member that never got a fragment has
+    /// no shard to report.
+    Volumes(Vec<Volume>),
 }
 
 /// The journal of one drive.

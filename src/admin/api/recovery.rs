@@ -7,8 +7,9 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use enfilade_cluster::api::encoding::{decode, encode};
 use enfilade_cluster::api::restore::ExportQuery;
-use enfilade_cluster::api::root::RootCommand;
-use tokio::time::timeout;
+use enfilade_cluster::api::root::{RootCommand, RootView};
+use enfilade_placement::{Drive, EnclosureState};
+use tokio::time::{Instant, timeout};
 
 use super::buckets::bucket_id;
 use super::error::{AdminError, Reply};
@@ -21,6 +22,10 @@ use crate::admin::{model, status};
 
 /// The timeout for a page, which queries drives for hundreds of blobs.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long a listing waits for the reports of the drives, and the pause between two looks.
+const REPORTS_TIMEOUT: Duration = Duration::from_secs(20);
+const REPORTS_POLL: Duration = Duration::from_millis(200);
 
 pub(super) fn routes() -> Routes {
     Routes::new()
@@ -47,6 +52,7 @@ async fn progress(cluster: Cluster) -> Reply<Recovery> {
 
 /// Lists blobs on drives that no record references.
 async fn newer(cluster: Cluster, Json(request): Json<NewerRequest>) -> Reply<NewerPage> {
+    await_reports(&cluster).await?;
     let inventory = inventory(&cluster).await?;
     Ok(Json(
         timeout(PAGE_TIMEOUT, inventory.newer(request.after)).await??,
@@ -59,6 +65,7 @@ async fn gone(
     cluster: Cluster,
     Json(request): Json<model::extents::ExtentsRequest>,
 ) -> Reply<GonePage> {
+    await_reports(&cluster).await?;
     let inventory = inventory(&cluster).await?;
     let bucket = bucket_id(&inventory.view, &name)?;
     let page = async {
@@ -82,6 +89,31 @@ async fn finish(cluster: Cluster, Json(request): Json<FinishRequest>) -> Reply<R
     };
     cluster.submit(RootCommand::EndRecovery { without }).await?;
     progress(cluster).await
+}
+
+/// Whether a drive in service has yet to replay its journal and report its shards. Data that has
+/// moved since the backup looks lost until then.
+pub(super) fn awaits_reports(view: &RootView) -> bool {
+    let in_service = |drive: &&Drive| {
+        let enclosure = view.topology.enclosures.get(&drive.enclosure);
+        drive.state.is_served() && enclosure.is_some_and(|one| one.state < EnclosureState::Down)
+    };
+    let drives = view.topology.drives.values().filter(in_service).count();
+    view.is_recovering() && status::recovery(view).drives_told < drives
+}
+
+async fn await_reports(cluster: &Cluster) -> Result<(), AdminError> {
+    let deadline = Instant::now() + REPORTS_TIMEOUT;
+    while awaits_reports(&*cluster.view().await?) {
+        if Instant::now() > deadline {
+            return Err(AdminError::unavailable(
+                "cannot compare the drives with the metadata: some have not reported their shards \
+                 yet; watch `enfilade meta restore status`, then retry",
+            ));
+        }
+        tokio::time::sleep(REPORTS_POLL).await;
+    }
+    Ok(())
 }
 
 pub(super) async fn inventory(cluster: &Cluster) -> Result<Inventory, AdminError> {

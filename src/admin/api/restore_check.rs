@@ -27,9 +27,8 @@ use super::error::AdminError;
 use super::extents::{blobs_of, place};
 use super::extract::Cluster;
 use super::inventory::Inventory;
-use super::recovery::inventory;
+use super::recovery::{awaits_reports, inventory};
 use super::routes::Admin;
-use crate::admin::status;
 use crate::plural::counted;
 use crate::versions::VersionWalk;
 
@@ -154,9 +153,8 @@ fn is_due(admin: &Admin, view: &RootView) -> bool {
     }
     let first = holders(view).first().copied();
     let first = first.and_then(|drive| view.topology.drives.get(&drive));
-    let recovery = status::recovery(view);
     first.is_some_and(|drive| admin.local.enclosures().contains(&drive.enclosure.get()))
-        && (!view.is_recovering() || recovery.drives_told >= recovery.drives)
+        && !awaits_reports(view)
 }
 
 /// Checks every version, from where the last attempt stopped.

@@ -7,6 +7,7 @@ mod extracted;
 mod garbage;
 mod harness;
 mod heavy;
+mod journal;
 mod listing;
 mod model;
 mod multipart;

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use enfilade_placement::{DriveId, DriveState, Epoch, Profile, Volume, VolumeId, VolumeState};
+use enfilade_placement::{DriveId, DriveState, Epoch, Volume, VolumeId, VolumeState};
 
 use super::flip_member::violated;
 use super::ledger::{self, Shard};
@@ -125,39 +125,25 @@ pub(super) fn report(
     Ok(RootReply::Done)
 }
 
-/// Notes volumes that are newer than the backup, with all members vacant. Each enters the volume
-/// table with its first reported shard, and none does if it was retired since.
+/// Notes volumes that are newer than the backup, with their members as the journal knew them. Each
+/// enters the volume table with its first reported shard, and none does if it was retired since.
 pub(super) fn adopt_volumes(
     state: &mut State<'_, '_>,
-    volumes: &[(VolumeId, Profile)],
+    volumes: &[Volume],
 ) -> Result<RootReply, ApplyError> {
     recovering(state)?;
     state.set_level(state.head.level.max(Level::THIRD));
-    for &(id, profile) in volumes {
-        if state::volume(state.rows(), profile, id)?.is_some() {
-            continue;
+    for volume in volumes {
+        if state::volume(state.rows(), volume.profile, volume.id)?.is_none() {
+            let sealed = Volume {
+                epoch: Epoch::new(EPOCHS),
+                state: VolumeState::Sealed,
+                ..volume.clone()
+            };
+            state.set(keys::restored(volume.id), &sealed)?;
+            state.pass_over_volume(volume.id)?;
+            adopt(state, volume.id)?;
         }
-        let vacant = Volume {
-            epoch: Epoch::new(EPOCHS),
-            state: VolumeState::Sealed,
-            ..Volume::retired(id, profile)
-        };
-        state.set(keys::restored(id), &vacant)?;
-        state.pass_over_volume(id)?;
-        adopt(state, id)?;
-        let span = keys::found_of_volume(id);
-        let found = typed::keys(state.rows(), Table::Root, &span, usize::MAX)?;
-        let doubt = |key: &Vec<u8>| {
-            let (volume, member, _) = keys::found_parts(key)?;
-            let what = LedgerRange::Whole;
-            Some(LedgerRow {
-                volume,
-                member,
-                what,
-            })
-        };
-        let doubts: Vec<LedgerRow> = found.iter().filter_map(doubt).collect();
-        ledger::change(state, &doubts, Shard::add)?;
     }
     Ok(RootReply::Done)
 }
@@ -188,7 +174,21 @@ fn adopt(state: &mut State<'_, '_>, id: VolumeId) -> Result<(), ApplyError> {
             Some((member, drive, found))
         })
         .collect();
-    let members = choose(&before, &held);
+    let mut members = choose(&before, &held);
+    // Only the journal's volumes have this epoch. They may name drives that the backup lacks.
+    let is_of_journal = before.epoch.get() == EPOCHS;
+    if is_of_journal {
+        if held.is_empty() {
+            return Ok(());
+        }
+        for member in &mut members {
+            if let Some(drive) = *member
+                && state.load::<DriveRow>(&keys::drive(drive))?.is_none()
+            {
+                *member = None;
+            }
+        }
+    }
     let seen = held.iter().map(|(.., found)| found.epoch.get()).max();
     let seen = Epoch::new(seen.unwrap_or_default().saturating_add(1));
     let mut new = volume.clone();
@@ -199,15 +199,33 @@ fn adopt(state: &mut State<'_, '_>, id: VolumeId) -> Result<(), ApplyError> {
         new.violation = violated(state, &new)?;
     }
     new.epoch = new.epoch.max(seen);
-    // Only the journal's volumes have this epoch. The backup has the size of the others.
-    if before.epoch.get() == EPOCHS {
-        let fullest = held.iter().map(|(.., found)| found.bytes).max();
-        new.bytes = fullest.unwrap_or_default();
+    if is_of_journal {
+        return enter(state, new, &held);
     }
     if new != volume {
         state.set_volume(&new)?;
     }
     Ok(())
+}
+
+/// Stores a volume of the journal. Its members may have changed since the entry, so those without
+/// a report are in doubt too.
+fn enter(
+    state: &mut State<'_, '_>,
+    mut volume: Volume,
+    held: &[(u8, DriveId, FoundShardRow)],
+) -> Result<(), ApplyError> {
+    let fullest = held.iter().map(|(.., found)| found.bytes).max();
+    volume.bytes = fullest.unwrap_or_default();
+    state.set_volume(&volume)?;
+    let present = (0u8..).zip(&volume.members).filter(|(_, at)| at.is_some());
+    let doubt = |(member, _)| LedgerRow {
+        volume: volume.id,
+        member,
+        what: LedgerRange::Whole,
+    };
+    let doubts: Vec<LedgerRow> = present.map(doubt).collect();
+    Ok(ledger::change(state, &doubts, Shard::add)?)
 }
 
 /// Picks, for each member, the drive that holds most of its shard. A partly built copy thus does

@@ -254,3 +254,38 @@ fn members_follow_their_shards_and_all_of_them_are_in_doubt() {
     assert_eq!(rows, [whole]);
     assert_eq!(root.view().incarnation, Incarnation::new(2));
 }
+
+/// PROTOCOLS 9.
+#[test]
+fn a_volume_of_the_journal_is_adopted_before_or_after_its_shards_are_reported() {
+    let mut old = Root::with_drives();
+    let backup = restore(&old);
+    let (newer, retired) = (old.volume(), old.volume());
+    let named = vec![newer.clone(), retired.clone()];
+    // Only the first two members ever got a fragment.
+    for reports_before in [0, 3, 12] {
+        let mut root = Root::unborn();
+        root.rows = backup.rows.clone();
+        root.skip_requests(1_000_000);
+        for drive in 1..=12 {
+            assert!(come_back(&mut root, drive, 1).is_ok());
+        }
+        for drive in 1..=13 {
+            if drive == reports_before + 1 {
+                let adopt = RootCommand::AdoptVolumes(named.clone());
+                assert_eq!(root.command(adopt), Ok(RootReply::Done));
+            }
+            if drive <= 12 {
+                let member = newer.member_of(DriveId::new(drive));
+                let member = member.filter(|member| *member < 2);
+                let shard = member.map(|member| (newer.id, member as u8, 4, 70));
+                root.command(told(drive, 2, shard.as_slice())).unwrap();
+            }
+        }
+        let adopted = volume(&root, newer.id);
+        assert_eq!((&adopted.members, adopted.bytes), (&newer.members, 70));
+        assert_eq!(root.view().ledger_rows, newer.members.len() as u64);
+        assert_eq!(read::volumes(&root.rows, &[retired.id]).unwrap(), []);
+        assert!(root.view().level >= 3);
+    }
+}

@@ -4,7 +4,7 @@
 //! The journal thus has at most about three entries for each moved version that still exists, and
 //! serves a backup of any age. A new holder starts with a snapshot, and needs no other's journal.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use enfilade_cluster::api::query::PAGE_MAX;
 use enfilade_cluster::api::record::Place;
 use enfilade_cluster::api::work::{Item, Queue, ScannedVersion};
 use enfilade_cluster::backup::journal::{Frame, Journal, Segment};
-use enfilade_placement::{BucketId, PartitionId};
+use enfilade_placement::{BucketId, PartitionId, VolumeId, VolumeState};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
 use super::{DriveJournal, POLL, RETRY};
@@ -46,6 +46,9 @@ const UNHINTED_PERIOD: Duration = Duration::from_secs(30);
 /// Pages of one queue in a round, so that a busy partition does not hold up the others.
 const PAGES_PER_ROUND: usize = 16;
 
+/// Volumes per frame, which one command adopts.
+const VOLUMES_MAX: usize = 500;
+
 /// Concurrent metadata requests.
 const CONCURRENCY: usize = 16;
 
@@ -55,6 +58,8 @@ struct Output {
     segment: Option<Segment>,
     /// The documents that the segment has.
     documents: Vec<(DocumentKey, Document)>,
+    /// The volumes that the segment has.
+    volumes: BTreeSet<VolumeId>,
     /// The length of the segment.
     bytes: u64,
 }
@@ -170,7 +175,7 @@ impl DriveJournal {
         Ok(through)
     }
 
-    /// Appends locations after the documents that they may name. With `publish`, all is durable.
+    /// Appends locations after the documents and volumes that they name. `publish` syncs them.
     async fn write(&self, to: &mut Output, locations: Vec<Location>, publish: bool) -> Result<()> {
         let current = self.documents.refresh().await?;
         let documents: Vec<_> = (current.iter())
@@ -179,6 +184,18 @@ impl DriveJournal {
         let mut frames = Vec::new();
         if to.segment.is_none() || documents != to.documents {
             frames.push(Frame::Documents(documents.clone()));
+        }
+        if to.segment.is_none() {
+            to.volumes.clear();
+        }
+        let mut ids: Vec<VolumeId> = locations.iter().flat_map(Location::volumes).collect();
+        ids.retain(|id| !to.volumes.contains(id));
+        ids.sort_unstable();
+        ids.dedup();
+        for page in ids.chunks(VOLUMES_MAX) {
+            let mut volumes = self.worker.metadata.volumes(page).await?;
+            volumes.retain(|volume| volume.state != VolumeState::Retired);
+            frames.push(Frame::Volumes(volumes));
         }
         frames.extend((!locations.is_empty()).then_some(Frame::Locations(locations)));
         if frames.is_empty() {
@@ -199,6 +216,7 @@ impl DriveJournal {
         };
         (to.segment, to.bytes) = self.blocking(append).await?;
         to.documents = documents;
+        to.volumes.extend(ids);
         Ok(())
     }
 

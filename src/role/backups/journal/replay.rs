@@ -1,20 +1,17 @@
 //! Gives a restored cluster the entries of a drive's journal. Partitions keep the newest entry of
 //! each version, so the drives replay independently, and an interrupted replay is repeated.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
 use enfilade_cluster::api::journal::{JournalOp, Location};
 use enfilade_cluster::api::root::{RootCommand, RootRefusal};
 use enfilade_cluster::backup::journal::{Frame, Frames, Journal};
 use enfilade_cluster::client::documents::DocumentCache;
-use enfilade_placement::{PartitionId, RequestId, VolumeId};
+use enfilade_placement::{PartitionId, RequestId, Volume};
 
 use super::DriveJournal;
 use super::documents::{KINDS_AND_ORIGINS, Targets};
-
-/// Volumes per command.
-const VOLUMES_MAX: usize = 500;
 
 impl DriveJournal {
     /// Replays the journal, unless that was done. The drive reports its shards only afterwards.
@@ -28,7 +25,7 @@ impl DriveJournal {
             return Ok(());
         };
         segments.retain(|file| Journal::incarnation_of(file).is_some());
-        let (mut targets, mut adopted, mut entries) = (Targets::default(), None, 0);
+        let (mut targets, mut entries) = (Targets::default(), 0usize);
         for segment in segments {
             let mut frames = self.blocking(move |_| Ok(Frames::open(&segment)?)).await?;
             loop {
@@ -37,10 +34,14 @@ impl DriveJournal {
                 frames = rest;
                 match frame {
                     Some(Frame::Documents(documents)) => targets.learn(documents),
+                    Some(Frame::Volumes(volumes)) => self.adopt(volumes).await?,
                     Some(Frame::Locations(locations)) => {
+                        if entries == 0 {
+                            // Even without a volume, this raises the level of an older backup.
+                            self.adopt(Vec::new()).await?;
+                        }
                         entries += locations.len();
                         locations.iter().for_each(|one| targets.need(one));
-                        self.adopt_volumes(&locations, &mut adopted).await?;
                         self.reattach(locations).await?;
                     }
                     None => break,
@@ -74,24 +75,10 @@ impl DriveJournal {
         }
     }
 
-    /// Tells root the volumes that are not among the `adopted` yet. The first command is sent even
-    /// without any, because it raises the level of an older backup.
-    async fn adopt_volumes(
-        &self,
-        locations: &[Location],
-        adopted: &mut Option<BTreeSet<VolumeId>>,
-    ) -> Result<()> {
-        let is_first = adopted.is_none();
-        let adopted = adopted.get_or_insert_default();
-        let mut volumes: Vec<_> = locations.iter().flat_map(Location::volumes).collect();
-        volumes.retain(|(id, _)| adopted.insert(*id));
-        let mut pages: Vec<_> = volumes.chunks(VOLUMES_MAX).map(<[_]>::to_vec).collect();
-        pages.extend(is_first.then(Vec::new));
-        for page in pages {
-            let request = RequestId::new(self.worker.env.random.next_u128());
-            let command = RootCommand::AdoptVolumes(page);
-            self.worker.metadata.root(request, command).await??;
-        }
+    async fn adopt(&self, volumes: Vec<Volume>) -> Result<()> {
+        let request = RequestId::new(self.worker.env.random.next_u128());
+        let command = RootCommand::AdoptVolumes(volumes);
+        self.worker.metadata.root(request, command).await??;
         Ok(())
     }
 
