@@ -83,6 +83,17 @@ impl Sealer {
         }
     }
 
+    /// Continues a whole object at frame `index`, with a fixed salt, so that every call gives the
+    /// same frames. The key must never seal other bytes this way, because its nonces would repeat.
+    pub fn repeatable(key: &DataKey, index: u64) -> Self {
+        let salt = Salt::default();
+        Self {
+            key: blob_key(key, &salt),
+            salt,
+            next: index,
+        }
+    }
+
     /// Returns the frames of the next bytes of the blob: a multiple of [`PLAIN_LEN`], or any
     /// positive number if they are the `last`.
     ///

@@ -19,7 +19,7 @@ mod xml;
 pub use self::credentials::Credentials;
 pub use self::endpoint::{Endpoint, Location};
 pub use self::error::RemoteError;
-pub use self::tier::{Listed, MARKER, Marker, TierStore};
+pub use self::tier::{Expiry, Listed, MARKER, Marker, TierStore};
 
 /// The body of an object. It must not be polled again after an error.
 pub type ByteStream = futures::stream::BoxStream<'static, Result<bytes::Bytes, RemoteError>>;

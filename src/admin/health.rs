@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use enfilade_cluster::api::root::RootView;
-use enfilade_gateway::tiering::rules::Shortage;
+use enfilade_gateway::tiering::rules::{self, Shortage};
 use enfilade_placement::Profile;
 use prometheus::proto::MetricFamily;
 use tokio::time::timeout;
@@ -100,6 +100,9 @@ impl Admin {
                 let remotes = remotes::warnings(self, facts, &documents.current()).await;
                 status.warnings.extend(remotes);
             }
+            status
+                .warnings
+                .extend(rules::warnings(&documents.current()));
             status.warnings.extend(jobs::warnings(&documents.current()));
             status
                 .warnings

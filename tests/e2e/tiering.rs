@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use aws_sdk_s3::primitives::ByteStream;
+use aws_sdk_s3::types::ObjectLockLegalHoldStatus;
 
 use crate::cluster::{Cluster, bytes, files_in, until};
 
@@ -103,5 +104,37 @@ async fn objects_move_to_a_folder_and_back_across_a_restart() {
     until(|| async { objects_on(tier.path()) == 0 }).await;
     assert!(download.body.collect().await.unwrap().to_vec() == objects[0].1);
     check(None).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_locked_version_spills_only_if_allowed_and_is_a_warning_once_that_is_withdrawn() {
+    let (mut cluster, tier) = (Cluster::start(&[]).await, tempfile::tempdir().unwrap());
+    let client = cluster.client();
+    let create = client.create_bucket().bucket("data");
+    let create = create.object_lock_enabled_for_bucket(true);
+    create.send().await.unwrap();
+    let put = client.put_object().bucket("data").key("held");
+    let put = put.object_lock_legal_hold_status(ObjectLockLegalHoldStatus::On);
+    put.body(bytes(1, 300_000).into()).send().await.unwrap();
+    let admin = async |line: &str| {
+        let arguments: Vec<_> = line.split(' ').collect();
+        cluster.admin(&arguments).await.unwrap()
+    };
+    let add = ["tier", "add", "COLD", tier.path().to_str().unwrap()];
+    cluster.admin(&add).await.unwrap();
+    let preview = "tier watermarks --high 1 --low 0 --to COLD --dry-run";
+    let notes = admin(preview).await["notes"].to_string();
+    assert!(notes.contains("; 0 objects with"), "{notes}");
+    assert_eq!(admin("tier migrate data --wait").await["skipped"], 1);
+    assert_eq!(admin("tier allow COLD --locked").await["locked"], true);
+    let notes = admin(preview).await["notes"].to_string();
+    assert!(notes.contains("; 1 objects with"), "{notes}");
+    assert_eq!(admin("tier migrate data --wait").await["objects"], 1);
+    admin("tier allow COLD --locked=false").await;
+    assert_eq!(admin("tier allow COLD").await["locked"], false);
+    let warns = async || cluster.status().await["warnings"].to_string();
+    until(|| async { warns().await.contains("legal hold") }).await;
+    cluster.await_health(true).await;
     cluster.stop().await;
 }

@@ -6,7 +6,9 @@
 
 mod job;
 mod keys;
+mod protection;
 mod read;
+mod seal;
 mod version;
 
 use std::time::Duration;
@@ -28,7 +30,7 @@ pub(crate) use self::read::read_source;
 use crate::jobs::{self, JobError, JobSpec, READ_ONLY};
 use crate::s3::bucket::owner;
 
-/// The parameters of an import. They are the body of the bucket's [`READ_ONLY`] document.
+/// The options of an import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportOptions {
     /// The remote bucket.
@@ -37,7 +39,27 @@ pub struct ImportOptions {
     pub skip_unreadable: bool,
 }
 
-impl ImportOptions {
+/// The parameters of an import. They are the body of the bucket's [`READ_ONLY`] document.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Parameters {
+    source: RemoteId,
+    skip_unreadable: bool,
+    /// Whether the import finishes without the locks and the encryption that it cannot keep.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    accept_loss: bool,
+}
+
+impl From<ImportOptions> for Parameters {
+    fn from(options: ImportOptions) -> Self {
+        Self {
+            source: options.source,
+            skip_unreadable: options.skip_unreadable,
+            accept_loss: false,
+        }
+    }
+}
+
+impl Parameters {
     /// The unfinished import of a bucket, with the revision of its document.
     fn of(documents: &Documents, bucket: BucketId) -> Option<(Self, u64)> {
         let Document { revision, body } = documents.get(&DocumentKey::bucket(bucket, READ_ONLY))?;
@@ -45,7 +67,7 @@ impl ImportOptions {
     }
 
     fn encode(self) -> Vec<u8> {
-        serde_json::to_vec(&self).expect("the options are a number and a flag")
+        serde_json::to_vec(&self).expect("the parameters are a number and flags")
     }
 }
 
@@ -74,9 +96,38 @@ pub async fn start(
     name: &str,
     options: ImportOptions,
 ) -> Result<JobId, JobError> {
+    submit(metadata, env, documents, name, options.into()).await
+}
+
+/// Like [`start`], but the import gives up the locks and the encryption that it cannot keep,
+/// instead of failing.
+///
+/// # Errors
+/// As for [`start`].
+pub async fn start_accepting_loss(
+    metadata: &dyn MetadataClient,
+    env: &Env,
+    documents: &DocumentCache,
+    name: &str,
+    options: ImportOptions,
+) -> Result<JobId, JobError> {
+    let options = Parameters {
+        accept_loss: true,
+        ..options.into()
+    };
+    submit(metadata, env, documents, name, options).await
+}
+
+async fn submit(
+    metadata: &dyn MetadataClient,
+    env: &Env,
+    documents: &DocumentCache,
+    name: &str,
+    options: Parameters,
+) -> Result<JobId, JobError> {
     let id = create_bucket(metadata, env, name, options).await?.id;
     let documents = documents.refresh().await?;
-    let revision = match ImportOptions::of(&documents, id) {
+    let revision = match Parameters::of(&documents, id) {
         Some((earlier, revision)) if earlier.source == options.source => revision,
         Some(_) => {
             return Err(JobError::Failed(format!(
@@ -110,7 +161,7 @@ async fn create_bucket(
     metadata: &dyn MetadataClient,
     env: &Env,
     name: &str,
-    options: ImportOptions,
+    options: Parameters,
 ) -> Result<Bucket, JobError> {
     let command = RootCommand::CreateBucketWith {
         name: name.to_owned(),

@@ -11,17 +11,37 @@ use enfilade_remote::{ByteStream, RemoteError};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::HeaderMap;
 
+use super::seal::{plain_range, seal};
 use crate::digest::md5::Md5;
 use crate::path::types::{ReadError, ReadStream};
 use crate::s3::Backend;
 use crate::tiering::TierError;
 
-/// Reads a range, pinned by version id and ETag. A read of the whole object is compared with an
-/// ETag that is an MD5, before its last bytes are returned.
+/// Reads a range of a version's stored bytes from its original.
 ///
 /// # Errors
 /// `Damaged` when the original was changed or deleted.
 pub(crate) async fn read_source(
+    backend: &Backend,
+    at: &ObjectKey,
+    record: &ObjectRecord,
+    copy: &RemoteCopy,
+    range: Range<u64>,
+) -> Result<ReadStream, TierError> {
+    let Some(encryption) = record.extensions().encryption() else {
+        return read_original(backend, at, record, copy, range).await;
+    };
+    let key = Box::pin(backend.kms.unwrap_key(encryption)).await;
+    let key = key.map_err(|error| {
+        TierError::Unavailable(format!("cannot encrypt the source of the import: {error}"))
+    })?;
+    let plain = read_original(backend, at, record, copy, plain_range(&range, record.len));
+    Ok(seal(plain.await?, &key, range, record.len))
+}
+
+/// Reads a range, pinned by version id and ETag. A read of the whole object is compared with an
+/// ETag that is an MD5, before its last bytes are returned.
+async fn read_original(
     backend: &Backend,
     at: &ObjectKey,
     record: &ObjectRecord,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use enfilade_cluster::api::extension::{Extensions, StoredClass};
+use enfilade_cluster::api::extension::{Extension, Extensions, StoredClass};
 use enfilade_cluster::api::key::KEY_LEN_MAX;
 use enfilade_cluster::api::record::{Attributes, Content, ObjectRecord, VersionKind};
 use enfilade_cluster::api::residency::{CopyState, RemoteCopy, RemoteId, Residency};
@@ -12,19 +12,19 @@ use enfilade_remote::s3::{Entry, S3Client};
 use http::HeaderMap;
 use http::header::ETAG;
 
+use super::protection;
 use crate::jobs::{JobError, TaskContext};
 use crate::s3::object::attributes;
 
 /// The storage classes in which S3 keeps objects offline.
 const ARCHIVE_CLASSES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
 
-/// The headers of a version under object lock.
-const LOCK_HEADERS: [&str; 2] = ["x-amz-object-lock-mode", "x-amz-object-lock-legal-hold"];
-
 /// The bucket that is imported.
 pub(super) struct Source {
     pub(super) id: RemoteId,
     pub(super) client: S3Client,
+    /// Whether it has object lock, and the new bucket therefore too.
+    pub(super) has_lock: bool,
 }
 
 /// Only an outage is worth a retry: the source does not change its other responses.
@@ -41,7 +41,8 @@ fn unreadable<T>(cause: &str) -> Result<T, JobError> {
 
 impl Source {
     /// The record of a listed version, with its attributes and a reference to its original.
-    /// `class` is the class into which its data will be copied.
+    /// `class` is the class into which its data will be copied. The protections that the
+    /// record lacks are added to `losses`.
     ///
     /// # Errors
     /// `Failed` when the version is unreadable.
@@ -50,14 +51,23 @@ impl Source {
         task: &TaskContext,
         entry: &Entry,
         class: StoredClass,
+        losses: &mut Vec<String>,
     ) -> Result<ObjectRecord, JobError> {
         if entry.key.len() > KEY_LEN_MAX {
             return unreadable("the key is longer than 1,024 bytes");
         }
-        let (kind, attributes) = match entry.marker {
-            true => (VersionKind::DeleteMarker, Attributes::default()),
-            false => (VersionKind::Object, self.attributes(task, entry).await?),
-        };
+        let (mut kind, mut attributes) = (VersionKind::DeleteMarker, Attributes::default());
+        let mut extensions = Extensions::default();
+        if !entry.marker {
+            let headers = self.head(entry).await?;
+            kind = VersionKind::Object;
+            attributes = self.attributes(task, entry, &headers).await?;
+            let source = (&self.client, self.has_lock);
+            attributes.lock = protection::lock(source, entry, &headers, losses).await?;
+            let encryption = protection::encryption(task.backend(), &headers, losses).await?;
+            extensions = encryption.map(Extension::Encryption).into_iter().collect();
+            extensions.set_class(class);
+        }
         let record = ObjectRecord {
             // The partition assigns the version id.
             stamp: Stamp::new(0),
@@ -81,14 +91,11 @@ impl Source {
             copies: vec![original],
             ..Residency::default()
         };
-        let mut extensions = Extensions::default();
-        if !entry.marker {
-            extensions.set_class(class);
-        }
         Ok(record.into_remote(extensions, residency))
     }
 
-    async fn attributes(&self, task: &TaskContext, entry: &Entry) -> Result<Attributes, JobError> {
+    /// The headers of a version that is readable.
+    async fn head(&self, entry: &Entry) -> Result<HeaderMap, JobError> {
         let (key, version) = (entry.key.as_str(), entry.version.as_deref());
         if entry.etag.is_empty() {
             return unreadable("the listing gives no ETag, so reads could not detect a change");
@@ -107,10 +114,16 @@ impl Source {
                 Err(_) => return unreadable("it is archived; restore it at the source"),
             }
         }
-        let is_locked = |name: &&str| headers.get(*name).is_some_and(|value| value != "OFF");
-        if LOCK_HEADERS.iter().any(is_locked) {
-            task.progress(|progress| progress.note("object locks of the source are not imported"));
-        }
+        Ok(headers)
+    }
+
+    async fn attributes(
+        &self,
+        task: &TaskContext,
+        entry: &Entry,
+        headers: &HeaderMap,
+    ) -> Result<Attributes, JobError> {
+        let (key, version) = (entry.key.as_str(), entry.version.as_deref());
         let count = headers.get("x-amz-tagging-count");
         let is_tagged = count.is_some_and(|count| count != "0");
         let tags = match self.client.tags(key, version).await {
@@ -122,7 +135,7 @@ impl Source {
             }
             Err(error) => return Err(classify(error)),
         };
-        let attributes = of_response(&headers).map_err(JobError::Failed)?;
+        let attributes = of_response(headers).map_err(JobError::Failed)?;
         Ok(Attributes { tags, ..attributes })
     }
 }

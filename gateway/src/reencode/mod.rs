@@ -2,8 +2,10 @@
 //!
 //! `version` moves one version, `target` chooses the volumes and `tolerance` judges their spread.
 //! `job` converts a bucket, and the versions that are written in its former class afterwards.
+//! `redundancy` applies the same standard to recalled data.
 
 mod job;
+mod redundancy;
 mod target;
 mod tolerance;
 mod version;
@@ -17,6 +19,7 @@ use enfilade_cluster::api::work::{Message, Queue};
 use enfilade_placement::{BucketId, Profile, VolumeKind};
 
 pub(crate) use self::job::handler;
+pub(crate) use self::redundancy::check_redundancy;
 pub(crate) use self::target::{Obstacle, Route, Targets};
 pub(crate) use self::version::move_to_class;
 use crate::settings::PathSettings;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_cluster::api::extension::{Amendment, Extension, NewContent, StoredClass};
-use enfilade_cluster::api::query::{BlobAt, PAGE_MAX};
+use enfilade_cluster::api::query::BlobAt;
 use enfilade_cluster::api::record::{Blob, ObjectRecord, VersionKind};
 use enfilade_cluster::api::root::Bucket;
 use enfilade_cluster::api::work::Message;
@@ -17,6 +17,7 @@ use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::redundancy::blobs_of;
 use super::{Obstacle, Route, class_of, kind_of, needs_rewrite};
 use crate::jobs::{JobError, TaskContext};
 use crate::path::types::{ReadContent, ReadStream, WriteBody};
@@ -126,26 +127,7 @@ impl Transition<'_> {
 
     /// The blobs that are not yet in the class, and the number of all blobs.
     async fn blobs_left(&self, record: &ObjectRecord) -> Result<(Vec<BlobAt>, usize), JobError> {
-        let (mut all, mut offset) = (Vec::new(), 0);
-        if let Some(blobs) = record.content.in_record() {
-            for blob in blobs.iter().cloned() {
-                let start = offset;
-                offset += blob.len;
-                all.push(BlobAt {
-                    offset: start,
-                    blob,
-                });
-            }
-        }
-        let (metadata, at) = (&self.task.backend().metadata, &self.version.at);
-        while offset < record.stored_len() {
-            let page = metadata.blobs(at, record.content_stamp(), offset, PAGE_MAX as usize);
-            let page = page.await?;
-            let missing = || JobError::Retry("the location of its blobs has changed".to_owned());
-            let last = page.last().ok_or_else(missing)?;
-            offset = last.offset + last.blob.len;
-            all.extend(page);
-        }
+        let mut all = blobs_of(self.task, &self.version.at, record).await?;
         let total = all.len();
         all.retain(|one| needs_rewrite(&one.blob, self.kind));
         Ok((all, total))

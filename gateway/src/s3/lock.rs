@@ -58,6 +58,25 @@ pub(crate) fn enabled_document() -> Bytes {
     )
 }
 
+/// The stored form of another server's configuration.
+pub(crate) fn imported_document(xml: &[u8]) -> S3Result<Bytes> {
+    Ok(Configuration::from_xml(xml)?.to_xml()?.0)
+}
+
+/// The lock in another server's response about a version. A retention may have ended.
+pub(crate) fn of_response(headers: &HeaderMap) -> S3Result<Lock> {
+    let mut headers = headers.clone();
+    for name in [MODE, RETAIN_UNTIL, LEGAL_HOLD] {
+        if headers.get(name).is_some_and(HeaderValue::is_empty) {
+            headers.remove(name);
+        }
+    }
+    Ok(Lock {
+        retain_until: retention_of_headers(&headers, 0)?,
+        legal_hold: keyword(&headers, LEGAL_HOLD, "ON", "OFF")? == Some(true),
+    })
+}
+
 fn not_enabled() -> S3Error {
     errors::invalid_request(
         "The bucket is missing an Object Lock configuration. Enable versioning, then call \

@@ -1,17 +1,21 @@
 //! The job that premigrates, migrates or recalls versions on request.
 
 use async_trait::async_trait;
-use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::record::{ObjectRecord, VersionKind};
 use enfilade_cluster::api::residency::{CopyState, RemoteCopy, RemoteId};
 use enfilade_cluster::api::root::Bucket;
 use enfilade_cluster::api::search::Condition;
 use enfilade_cluster::api::work::ScannedVersion;
 use enfilade_placement::BucketId;
+use futures::TryStreamExt as _;
 
-use super::place::check_local;
-use super::{Goal, Local, copy_in, drop_copies, find_bucket, place, rules};
+use super::place::{PlaceOutcome, REQUIRED_LOCALLY, migrates};
+use super::{Goal, Local, Version, copy_in, fetch, find_bucket, read_failed, rules};
 use crate::jobs::{Handler, JobError, JobSpec, MoveAction, Selection, Shape, TaskContext};
+use crate::reencode::check_redundancy;
+
+/// The reason why `--drop-remote` leaves a copy.
+const REQUIRED_REMOTELY: &str = "a tiering rule requires the copy on the tier";
 
 /// The handler of a move.
 pub(super) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
@@ -91,32 +95,69 @@ impl Move {
         ScannedVersion { key, record, .. }: ScannedVersion,
         goal: &Goal,
     ) -> Result<(), JobError> {
-        let (len, stamp, was_local) = (record.len, record.stamp, record.is_local());
         let required = rules::requirement(task.backend(), &bucket, &key)?;
-        let moved = if self.action == MoveAction::Migrate && required.local {
-            false
-        } else if self.dry_run {
-            true
-        } else {
-            let placed = place(task, &bucket, &key, record, goal).await?;
-            let spare = |record: &ObjectRecord, copy: &RemoteCopy| {
-                record.is_local() && record.residency().class.is_none() && self.concerns(copy)
-            };
-            let drops = self.drop_remote && self.action == MoveAction::Recall;
-            if drops && was_local {
-                check_local(task, &ObjectKey::new(bucket.id, &key), stamp).await?;
+        let mut version = Version::new(task, &bucket, &key, record.stamp);
+        let is_required = |copy: &RemoteCopy| required.copies.contains(&copy.remote);
+        let mut copies = record.residency().copies.iter();
+        let drops = self.drop_remote && self.action == MoveAction::Recall;
+        version.leaves_tier = drops && copies.any(|it| self.concerns(it) && !is_required(it));
+        let mut outcome = match goal.local {
+            _ if !self.dry_run => version.bring_to(goal, &record).await?,
+            Local::Drop { class } if migrates(&record, class) => {
+                let pinned = required.local.then(|| REQUIRED_LOCALLY.to_owned());
+                let now_ms = task.now_ms();
+                let kept =
+                    pinned.or_else(|| rules::objection(task.backend(), class, &record, now_ms));
+                kept.map_or(PlaceOutcome::Changed, PlaceOutcome::Kept)
             }
-            (drops && drop_copies(task, &bucket, &key, stamp, spare).await?) || placed
+            _ => PlaceOutcome::Changed,
         };
-        task.progress(|progress| match moved {
-            true => {
-                progress.objects += 1;
-                progress.bytes += len;
+        if version.leaves_tier && !self.dry_run {
+            if record.is_local() {
+                check_local(&version).await?;
             }
-            false => progress.skipped += 1,
-        });
+            let spare = |record: &ObjectRecord, copy: &RemoteCopy| {
+                rules::is_resident(record) && self.concerns(copy)
+            };
+            if version.drop_copies(spare).await? {
+                outcome = PlaceOutcome::Changed;
+            }
+        }
+        let mut copies = record.residency().copies.iter();
+        let keeps_copy = drops && copies.any(|it| self.concerns(it) && is_required(it));
+        let was_done = keeps_copy && !version.leaves_tier && rules::is_resident(&record);
+        match outcome {
+            _ if was_done => {}
+            PlaceOutcome::Changed => task.progress(|progress| {
+                progress.objects += 1;
+                progress.bytes += record.len;
+            }),
+            PlaceOutcome::Unchanged if keeps_copy => {}
+            PlaceOutcome::Unchanged => task.skip("deleted, or moved by another job meanwhile"),
+            PlaceOutcome::Kept(reason) => task.skip(reason),
+        }
+        if keeps_copy {
+            task.skip(REQUIRED_REMOTELY);
+        }
         Ok(())
     }
+}
+
+/// Reads the local data of a version in full, before it becomes the only copy.
+async fn check_local(version: &Version<'_>) -> Result<(), JobError> {
+    let (task, at) = (version.task, &version.at);
+    let found = fetch(task.backend(), at, version.stamp).await?;
+    let Some((found, _)) = found.filter(|(found, _)| found.record.is_local()) else {
+        return Ok(());
+    };
+    // First, so that a job that waits for a repair does not read the data in each attempt.
+    check_redundancy(task, at, &found.record).await?;
+    let len = found.record.stored_len();
+    task.pace(len).await;
+    let bytes = task.backend().path.read(at.clone(), found.into(), 0..len);
+    let mut bytes = bytes.await.map_err(read_failed)?;
+    while bytes.try_next().await.map_err(read_failed)?.is_some() {}
+    Ok(())
 }
 
 #[async_trait]
@@ -130,7 +171,7 @@ impl Handler for Move {
         // Rules that were set before the job was submitted apply to it.
         task.backend().view.refresh().await?;
         let Some(bucket) = find_bucket(task.backend(), self.bucket).await? else {
-            return Ok(());
+            return Err(JobError::Failed("the bucket was deleted".to_owned()));
         };
         let selection = self.condition.as_ref();
         let selection = selection.map(|condition| Selection::resume(task, condition));

@@ -11,7 +11,7 @@ use enfilade_cluster::api::residency::{CopyState, RemoteCopy, RemoteId, Restore}
 use enfilade_cluster::api::root::Bucket;
 use enfilade_cluster::api::work::Message;
 use enfilade_placement::{RequestId, Stamp};
-use enfilade_remote::RemoteError;
+use enfilade_remote::{RemoteError, TierStore};
 use futures::TryStreamExt;
 
 use super::format::{self, Component};
@@ -21,6 +21,7 @@ use super::upload::upload;
 use super::{TierError, contended, copy_in, fetch, read_copy, reload, sync_manifest};
 use crate::jobs::{self, JobError, TaskContext};
 use crate::path::types::ReadError;
+use crate::reencode::check_redundancy;
 use crate::s3::Backend;
 use crate::s3::backend::AMENDMENTS_MAX;
 
@@ -68,6 +69,19 @@ impl Goal {
     }
 }
 
+/// The result of a placement.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum PlaceOutcome {
+    Changed,
+    /// The version was at its goal, or was deleted.
+    Unchanged,
+    /// The version must not migrate, for this reason. It has the copies that the goal lists.
+    Kept(String),
+}
+
+/// The reason why a version does not migrate if [`Requirement::local`] is set.
+pub(super) const REQUIRED_LOCALLY: &str = "a pin or a tiering rule keeps the data local";
+
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
     Upload(RemoteId),
@@ -76,6 +90,11 @@ enum Step {
     /// Changes how long local data stays.
     Keep(Option<Restore>),
     Done,
+}
+
+/// Whether a version has yet to come to depend on the tier `class`.
+pub(super) fn migrates(record: &ObjectRecord, class: RemoteId) -> bool {
+    record.is_local() || record.residency().class != Some(class)
 }
 
 /// The next step towards the goal.
@@ -92,11 +111,10 @@ fn next_step(record: &ObjectRecord, goal: &Goal, required: &Requirement) -> Step
             }
         }
         Local::Drop { class } if !required.local => {
-            let moves = record.is_local() || residency.class != Some(class);
             let mut needed = required.copies.iter().copied().chain([class]);
             match needed.find(lacks) {
                 Some(tier) => Step::Upload(tier),
-                None if moves => Step::DropLocal(class),
+                None if migrates(record, class) => Step::DropLocal(class),
                 None => Step::Done,
             }
         }
@@ -109,8 +127,9 @@ fn next_step(record: &ObjectRecord, goal: &Goal, required: &Requirement) -> Step
         .map_or(step, Step::Upload)
 }
 
-/// Brings a version to the goal, as far as the bucket's rules allow: pinned data and required
-/// copies are never dropped. Returns whether anything changed; `false` for a deleted version.
+/// Brings a version to the goal, as far as the bucket's rules and the safeguards allow: pinned or
+/// protected data and required copies are never dropped. Returns whether the version changed and is
+/// at its goal.
 ///
 /// # Errors
 /// `Retry` when a tier or the cluster is unavailable; `Failed` when no intact copy can be read.
@@ -133,16 +152,9 @@ pub(crate) async fn place_publishing(
     goal: &Goal,
     on_migration: Vec<Message>,
 ) -> Result<bool, JobError> {
-    if record.kind != VersionKind::Object {
-        return Ok(false);
-    }
     let mut version = Version::new(task, bucket, key, record.stamp);
     version.on_migration = on_migration;
-    // Boxed, because scans hold many of these futures.
-    match Box::pin(version.place(goal, record.residency().restore)).await {
-        Err(JobError::Failed(_)) if version.reload().await?.is_none() => Ok(false),
-        result => result,
-    }
+    Ok(version.bring_to(goal, &record).await? == PlaceOutcome::Changed)
 }
 
 /// Releases the copies of a version that `select` chooses, except those that a rule requires and
@@ -159,30 +171,14 @@ pub(crate) async fn drop_copies(
         .await
 }
 
-/// Reads the local data of a version in full, before it becomes the only copy.
-pub(super) async fn check_local(
-    task: &TaskContext,
-    at: &ObjectKey,
-    stamp: Stamp,
-) -> Result<(), JobError> {
-    let found = fetch(task.backend(), at, stamp).await?;
-    let Some((found, _)) = found.filter(|(found, _)| found.record.is_local()) else {
-        return Ok(());
-    };
-    let len = found.record.stored_len();
-    task.pace(len).await;
-    let bytes = task.backend().path.read(at.clone(), found.into(), 0..len);
-    let mut bytes = bytes.await.map_err(read_failed)?;
-    while bytes.try_next().await.map_err(read_failed)?.is_some() {}
-    Ok(())
-}
-
 /// A version that a task works on.
 pub(crate) struct Version<'a> {
     pub(super) task: &'a TaskContext,
     pub(super) bucket: &'a Bucket,
     pub(crate) at: ObjectKey,
     pub(super) stamp: Stamp,
+    /// Whether the caller will release the remote copies after a recall.
+    pub(super) leaves_tier: bool,
     on_migration: Vec<Message>,
 }
 
@@ -193,21 +189,50 @@ impl<'a> Version<'a> {
             bucket,
             at: ObjectKey::new(bucket.id, key),
             stamp,
+            leaves_tier: false,
             on_migration: Vec::new(),
+        }
+    }
+
+    /// As [`place`], with the reason why a version stays. `known` is the record from which the goal
+    /// was chosen.
+    pub(crate) async fn bring_to(
+        &self,
+        goal: &Goal,
+        known: &ObjectRecord,
+    ) -> Result<PlaceOutcome, JobError> {
+        if known.kind != VersionKind::Object {
+            return Ok(PlaceOutcome::Unchanged);
+        }
+        // Boxed, because scans hold many of these futures.
+        match Box::pin(self.place(goal, known.residency().restore)).await {
+            Err(JobError::Failed(_)) if self.reload().await?.is_none() => {
+                Ok(PlaceOutcome::Unchanged)
+            }
+            result => result,
         }
     }
 
     /// `restore` is the state from which the goal was chosen. A client that has restored the
     /// version since keeps its local data.
-    async fn place(&self, goal: &Goal, restore: Option<Restore>) -> Result<bool, JobError> {
+    async fn place(&self, goal: &Goal, restore: Option<Restore>) -> Result<PlaceOutcome, JobError> {
         let backend = self.task.backend();
         // The tiers whose copies this call has read in full, and the tier that the version left.
         let (mut checked, mut left, mut changed) = (Vec::new(), None, false);
+        let mut expiries = None;
         for _ in 0..STEPS_MAX {
             let Some((found, _)) = fetch(backend, &self.at, self.stamp).await? else {
-                return Ok(false);
+                return Ok(PlaceOutcome::Unchanged);
             };
-            let (record, required) = (&found.record, self.requirement()?);
+            let (record, mut required) = (&found.record, self.requirement()?);
+            let kept = match goal.local {
+                Local::Drop { class } if migrates(record, class) => match required.local {
+                    true => Some(REQUIRED_LOCALLY.to_owned()),
+                    false => self.objection(record, class, &mut expiries).await?,
+                },
+                _ => None,
+            };
+            required.local |= kept.is_some();
             changed |= match next_step(record, goal, &required) {
                 Step::Upload(tier) => {
                     let written = upload(self, found, tier).await?;
@@ -217,7 +242,7 @@ impl<'a> Version<'a> {
                 Step::DropLocal(_)
                     if record.is_local() && record.residency().restore != restore =>
                 {
-                    return Ok(changed);
+                    return Ok(PlaceOutcome::Kept("restored meanwhile".to_owned()));
                 }
                 Step::DropLocal(class) if !checked.contains(&class) => {
                     let intact = self.check_copy(record, class).await?;
@@ -237,11 +262,43 @@ impl<'a> Version<'a> {
                     let superseded = |record: &_, copy: &_| is_superseded(record, copy, left);
                     let mut copies = record.residency().copies.iter();
                     let any = copies.any(|copy| superseded(record, copy));
-                    return Ok((any && self.drop_copies(superseded).await?) || changed);
+                    changed |= any && self.drop_copies(superseded).await?;
+                    return Ok(match kept {
+                        Some(reason) => PlaceOutcome::Kept(reason),
+                        None if changed => PlaceOutcome::Changed,
+                        None => PlaceOutcome::Unchanged,
+                    });
                 }
             };
         }
         Err(contended(&self.at.key))
+    }
+
+    /// Asks the safeguards about the very `record` that the next step amends, so that a later lock
+    /// makes that step stale. `expiries` is the tier's client and its count of announcements before
+    /// the previous step.
+    async fn objection(
+        &self,
+        record: &ObjectRecord,
+        tier: RemoteId,
+        expiries: &mut Option<(TierStore, u64)>,
+    ) -> Result<Option<String>, JobError> {
+        let backend = self.task.backend();
+        let store = backend.remotes.tier(tier).await?;
+        let count = store.expiry_count();
+        if let Some((store, before)) = expiries.replace((store, count))
+            && store.expiry_count() > before
+            && let Some(expiry) = store.last_expiry()
+        {
+            rules::record_expiry(backend, tier, &expiry).await?;
+        }
+        let mut now_ms = self.task.now_ms();
+        let retention = record.attributes.lock.retain_until;
+        // One wrong clock must not end a retention.
+        if retention.is_some_and(|(end, _)| end <= now_ms) {
+            now_ms = self.task.agreed_ms().await?;
+        }
+        Ok(rules::objection(backend, tier, record, now_ms))
     }
 
     /// Reads an existing copy in full before the version comes to depend on it, and brings its
@@ -296,12 +353,16 @@ impl<'a> Version<'a> {
             let mut chosen = None;
             for copy in &record.residency().copies {
                 if select(&record, copy) && !is_required(copy)? {
-                    chosen = Some((copy.remote, copy.name.clone()));
+                    chosen = Some(copy);
                 }
             }
-            let Some((remote, name)) = chosen else {
+            let Some(copy) = chosen else {
                 return Ok(changed);
             };
+            if copy.state != CopyState::Pending {
+                check_redundancy(self.task, &self.at, &record).await?;
+            }
+            let (remote, name) = (copy.remote, copy.name.clone());
             let keep = Vec::new();
             let op = self.amendment(&record, Amendment::DropCopy { remote, name, keep });
             match self.write(None, op).await? {

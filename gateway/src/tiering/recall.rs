@@ -4,11 +4,12 @@ use bytes::Bytes;
 use enfilade_cluster::api::command::KeyOp;
 use enfilade_cluster::api::extension::{Amendment, Extension, NewContent};
 use enfilade_cluster::api::query::FetchedObject;
-use enfilade_cluster::api::record::{Attributes, ObjectRecord, PartRecord};
+use enfilade_cluster::api::record::{Attributes, Blob, ObjectRecord, PartRecord};
+use enfilade_cluster::api::residency::CopyState;
 use enfilade_cluster::api::work::Message;
 use enfilade_placement::{RequestId, UploadId, VolumeKind};
 use enfilade_storage_node::api::Owner;
-use futures::{StreamExt, TryFutureExt, TryStreamExt};
+use futures::{StreamExt, TryStreamExt};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -18,8 +19,9 @@ use super::read_stored;
 use crate::class;
 use crate::jobs::JobError;
 use crate::notification;
-use crate::path::types::{ReadStream, WriteBody, Written};
-use crate::reencode;
+use crate::path::types::{ReadStream, WriteBody};
+use crate::reencode::{self, Obstacle, Route};
+use crate::settings::PathSettings;
 
 /// The longest blob: the largest PUT, with room for its frames.
 const BLOB_MAX: u64 = 6 << 30;
@@ -50,17 +52,23 @@ pub(super) async fn recall(
         return Ok(false);
     }
     let (lens, len) = (blob_lens(&found.record), found.record.stored_len());
+    let route = route_of_last_copy(version, &found.record, storage.kind)?;
+    if let Some(route) = route {
+        let targets = version.task.targets();
+        targets.check(backend, route).await.map_err(blocked)?;
+    }
     let bytes = read_stored(backend, &version.at, found, 0..len).await;
     let mut recall = Recall {
         version,
         kind: storage.kind,
+        route,
         bytes: bytes.map_err(read_failed)?,
         rest: Bytes::new(),
         offset: 0,
         len,
     };
     if lens.len() <= 1 {
-        let Written { blob, inline, .. } = recall.write_blob(len, None).await?;
+        let (blob, inline) = recall.write_blob(len, None).await?;
         return attach(version, NewContent::Blob { blob, inline }, until_ms).await;
     }
     let upload = UploadId::new(backend.env.random.next_u128());
@@ -73,6 +81,26 @@ pub(super) async fn recall(
         let _outcome = version.write(None, KeyOp::AbortUpload { upload }).await?;
     }
     result
+}
+
+/// The route of a recall after which a remote copy is released, so that the new blobs need full
+/// redundancy. `None` if the copies stay, or if the data is stored with its record.
+fn route_of_last_copy(
+    version: &Version<'_>,
+    record: &ObjectRecord,
+    kind: Option<VolumeKind>,
+) -> Result<Option<Route>, JobError> {
+    let is_adopted = record.residency().in_state(CopyState::Source).count() > 0;
+    let is_inline = record.stored_len() <= PathSettings::default().inline_limit;
+    if is_inline || !(is_adopted || version.leaves_tier) {
+        return Ok(None);
+    }
+    let to = kind.unwrap_or(version.task.catalog()?.standard().kind());
+    Ok(Some(Route { from: None, to }))
+}
+
+fn blocked(obstacle: Obstacle) -> JobError {
+    JobError::Retry(format!("failed to recall with full redundancy: {obstacle}"))
 }
 
 /// The lengths of the new blobs: one for each part, or for several that are short. Only an adopted
@@ -99,6 +127,8 @@ struct Recall<'a> {
     version: &'a Version<'a>,
     /// The volumes of the version's class.
     kind: Option<VolumeKind>,
+    /// See [`route_of_last_copy`].
+    route: Option<Route>,
     bytes: ReadStream,
     /// The bytes of the last piece that belong to the next blob.
     rest: Bytes,
@@ -121,8 +151,7 @@ impl Recall<'_> {
         let create = create.with([Extension::Staging].into_iter().collect());
         version.write(None, create).await?.map_err(refused)?;
         for (number, len) in (1..=u16::MAX).zip(lens) {
-            let written = self.write_blob(*len, Some((upload, number))).await?;
-            let Written { blob, inline, .. } = written;
+            let (blob, inline) = self.write_blob(*len, Some((upload, number))).await?;
             let part = PartRecord {
                 number,
                 etag: String::new(),
@@ -142,12 +171,12 @@ impl Recall<'_> {
         Ok(())
     }
 
-    /// Writes the next `len` bytes as a blob.
+    /// Writes the next `len` bytes as a blob, and returns it with its inline bytes.
     async fn write_blob(
         &mut self,
         len: u64,
         upload: Option<(UploadId, u16)>,
-    ) -> Result<Written, JobError> {
+    ) -> Result<(Blob, Bytes), JobError> {
         let version = self.version;
         let (sender, receiver) = mpsc::channel(PIECES_AHEAD);
         let body = WriteBody {
@@ -161,8 +190,17 @@ impl Recall<'_> {
             digest: None,
             md5: false,
         };
-        let write = version.task.backend().path.write_as(self.kind, body);
-        let write = write.map_err(|error| JobError::Retry(format!("failed to recall: {error}")));
+        let (backend, kind, route) = (version.task.backend(), self.kind, self.route);
+        let write = async move {
+            if let Some(route) = route {
+                let blob = version.task.targets().write(backend, route, body).await;
+                return Ok::<_, JobError>((blob.map_err(blocked)?, Bytes::new()));
+            }
+            match backend.path.write_as(kind, body).await {
+                Ok(written) => Ok((written.blob, written.inline)),
+                Err(error) => Err(JobError::Retry(format!("failed to recall: {error}"))),
+            }
+        };
         let ((), written) = futures::try_join!(self.feed(len, sender), write)?;
         Ok(written)
     }

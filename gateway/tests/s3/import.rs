@@ -10,8 +10,10 @@ use enfilade_cluster::api::work::JobId;
 use enfilade_cluster::client::documents::DocumentCache;
 use enfilade_cluster::env::Env;
 use enfilade_gateway::import::{self, ImportOptions};
-use enfilade_gateway::jobs::{self, JobError, JobReport, JobState};
+use enfilade_gateway::jobs::{self, JobError, JobReport, JobSpec, JobState};
+use enfilade_gateway::kms::KEY_KIND;
 
+use crate::encryption::fixture::{FRAME, Mode, SSE, noise};
 use crate::support::classes::kinds_of;
 use crate::support::client::{Client, call};
 use crate::support::cluster::Cluster;
@@ -19,6 +21,13 @@ use crate::support::cluster::Cluster;
 const SOURCE: RemoteId = RemoteId(1);
 const VERSIONING: &str =
     "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+
+const LOCK: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule>\
+    <DefaultRetention><Mode>COMPLIANCE</Mode><Days>9</Days></DefaultRetention></Rule>\
+    </ObjectLockConfiguration>";
+const ENCRYPTION: &str = "<ServerSideEncryptionConfiguration><Rule>\
+    <ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm>\
+    </ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>";
 
 /// A cluster that imports into `new`, and one with the bucket `old`.
 struct Sites {
@@ -83,6 +92,39 @@ impl Sites {
             let job = self.ended(id).await;
             assert_eq!((job.state, job.failed), (JobState::Done, 0), "{job:?}");
         }
+    }
+
+    /// The results of a dry run and of the listing, which must agree.
+    async fn preview_and_list(&self, accept_loss: bool) -> JobReport {
+        let (source, skip_unreadable) = (SOURCE, true);
+        let preview = JobSpec::ImportPreview {
+            source,
+            skip_unreadable,
+            accept_loss,
+        };
+        let preview = self.here.job(preview).await;
+        let options = ImportOptions {
+            source,
+            skip_unreadable,
+        };
+        let (metadata, env) = (&*self.here.metadata, Env::real());
+        let documents = DocumentCache::new(self.here.metadata.clone());
+        let id = match accept_loss {
+            true => import::start_accepting_loss(metadata, &env, &documents, "new", options).await,
+            false => import::start(metadata, &env, &documents, "new", options).await,
+        };
+        let job = self.ended(id.unwrap()).await;
+        let result = |job: &JobReport| {
+            let counts = [job.objects, job.skipped, job.failed];
+            (job.state, counts, job.notes.clone(), job.error.clone())
+        };
+        assert_eq!(result(&preview), result(&job));
+        job
+    }
+
+    async fn configure(&self, name: &str, xml: &'static str) {
+        let put = call("PUT", "/old").query(name, "").body(xml);
+        self.old.send(put).await.expect(200);
     }
 
     async fn version_count(&self, key: &str) -> usize {
@@ -214,4 +256,98 @@ async fn imported_objects_get_the_class_of_the_bucket() {
         .unwrap()
         .unwrap();
     assert_eq!(kinds_of(&found.record), [slow.kind()].into());
+}
+
+#[tokio::test]
+async fn locks_encryption_and_their_defaults_are_kept_before_and_after_the_copy() {
+    let sites = Sites::start("s3://old", true).await;
+    sites.configure("object-lock", LOCK).await;
+    let objects = [
+        (Mode::Plain, 100),
+        (Mode::S3, 0),
+        (Mode::S3, 100),
+        (Mode::S3, 2 * FRAME),
+        (Mode::Kms, 7 * FRAME + 9),
+    ];
+    for (number, (mode, len)) in objects.into_iter().enumerate() {
+        let put = call("PUT", &format!("/old/{number}")).body(noise(len, 1));
+        let put = put.header("x-amz-object-lock-legal-hold", ["ON", "OFF"][number % 2]);
+        sites.old.send(mode.create(put)).await.expect(200);
+    }
+    sites.configure("encryption", ENCRYPTION).await;
+    // An unreadable key fails the listing, so that nothing is copied yet.
+    sites.old.put("/old/secret", "").await.expect(200);
+    sites.allow_reads_except("secret").await;
+    assert_eq!(sites.list(false).await.objects, 5);
+    let check = async || {
+        for (number, (mode, len)) in objects.into_iter().enumerate() {
+            let (path, body) = (format!("/new/{number}"), noise(len, 1));
+            let old = sites.old.head(&format!("/old/{number}")).await;
+            let new = mode.get(&sites.new, &path).await;
+            assert!(new.body == body, "{path}");
+            assert_eq!(new.header("x-amz-object-lock-mode"), "COMPLIANCE");
+            for name in ["retain-until-date", "legal-hold"] {
+                let name = format!("x-amz-object-lock-{name}");
+                assert_eq!(new.header(&name), old.header(&name), "{path}");
+            }
+            if len > FRAME {
+                let range = format!("bytes={}-{}", FRAME + 1, len - 3);
+                let get = call("GET", &path).header("range", &range);
+                assert!(sites.new.send(get).await.body == body[FRAME + 1..len - 2]);
+            }
+        }
+    };
+    check().await;
+    assert_eq!(sites.preview_and_list(false).await.state, JobState::Done);
+    sites.await_copy().await;
+    sites.allow_reads_except("*").await;
+    check().await;
+    assert_eq!(sites.version_count("").await, 5);
+    sites.new.put("/new/later", "later").await.expect(200);
+    let later = Mode::S3.get(&sites.new, "/new/later").await;
+    assert_eq!(later.header("x-amz-object-lock-mode"), "COMPLIANCE");
+    let delete = call("DELETE", "/new/1");
+    let id = sites.new.head("/new/1").await;
+    let delete = delete.query("versionId", id.header("x-amz-version-id"));
+    sites.new.send(delete).await.expect(403);
+}
+
+#[tokio::test]
+async fn a_missing_key_stops_the_import_until_its_loss_is_accepted() {
+    let sites = Sites::start("s3://old", false).await;
+    sites.there.put_document(KEY_KIND, "legal", "{}").await;
+    let put = Mode::Kms.create(call("PUT", "/old/key").body("text"));
+    let put = put.header(&format!("{SSE}-aws-kms-key-id"), "legal");
+    sites.old.send(put).await.expect(200);
+    let job = sites.preview_and_list(false).await;
+    assert_eq!((job.state, job.failed), (JobState::Failed, 1));
+    assert!(job.notes[0].contains("\"legal\" does not exist"), "{job:?}");
+    sites.new.head("/new/key").await.expect(404);
+    let job = sites.preview_and_list(true).await;
+    assert_eq!((job.state, job.objects), (JobState::Done, 1));
+    assert!(job.notes[0].starts_with("1 skipped: the encryption key"));
+    assert_eq!(Mode::S3.get(&sites.new, "/new/key").await.text(), "text");
+}
+
+#[tokio::test]
+async fn locks_that_the_credentials_may_not_see_stop_the_import() {
+    let sites = Sites::start("s3://old", true).await;
+    sites.configure("object-lock", LOCK).await;
+    sites.old.put("/old/key", "text").await.expect(200);
+    for action in [
+        "s3:GetBucketObjectLockConfiguration",
+        "s3:GetObjectRetention",
+        "s3:GetObjectLegalHold",
+    ] {
+        let policy = format!(
+            r#"{{"Version":"2012-10-17","Statement":[
+            {{"Effect":"Allow","Action":["s3:Get*","s3:List*"],"Resource":"*"}},
+            {{"Effect":"Deny","Action":"{action}","Resource":"*"}}]}}"#
+        );
+        sites.there.user("reader", Some(&policy)).await;
+        let job = sites.preview_and_list(false).await;
+        assert_eq!((job.state, job.objects), (JobState::Failed, 0));
+        assert!(format!("{job:?}").contains(action), "{job:?}");
+    }
+    assert_eq!(sites.preview_and_list(true).await.state, JobState::Done);
 }

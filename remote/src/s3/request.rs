@@ -30,6 +30,28 @@ const QUERY: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'~');
 const PATH: &AsciiSet = &QUERY.remove(b'/');
 
+/// The longest document of a subresource. Those of locks and encryption have a few lines.
+const SUBRESOURCE_MAX: usize = 64 << 10;
+
+impl S3Client {
+    /// Reads an XML subresource of the bucket, such as `object-lock`.
+    pub async fn bucket_subresource(&self, name: &str) -> Result<Bytes, RemoteError> {
+        let request = Request::bucket(self, &format!("read the {name} configuration of"));
+        request.query(name, "").document().await
+    }
+
+    /// Reads an XML subresource of an object, such as `retention`.
+    pub async fn subresource(
+        &self,
+        key: &str,
+        version: Option<&str>,
+        name: &str,
+    ) -> Result<Bytes, RemoteError> {
+        let request = Request::object(self, Method::GET, key).query(name, "");
+        request.query("versionId", version).document().await
+    }
+}
+
 pub(super) struct Request<'a> {
     client: &'a S3Client,
     method: Method,
@@ -105,6 +127,12 @@ impl<'a> Request<'a> {
     /// Sends the request and returns the headers of the response.
     pub(super) async fn finish(self) -> Result<HeaderMap, RemoteError> {
         Ok(self.send().await?.into_parts().0.headers)
+    }
+
+    /// Sends the request and returns a short body.
+    async fn document(self) -> Result<Bytes, RemoteError> {
+        self.retry(|| async { collect(self.attempt().await?.into_body(), SUBRESOURCE_MAX).await })
+            .await
     }
 
     /// Sends the request and parses a response whose root element has one of the `names`.

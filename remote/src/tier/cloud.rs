@@ -7,6 +7,7 @@ use object_store::aws::AmazonS3Builder;
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::GoogleCloudStorageBuilder;
 
+use super::expiry::TierTransport;
 use crate::error::root_cause;
 use crate::transport::{Transport, retry_config};
 use crate::{Credentials, Endpoint, RemoteError};
@@ -33,7 +34,10 @@ pub(super) fn s3(endpoint: &Endpoint, bucket: &str, credentials: &Credentials) -
         Some(provider) => builder.with_credentials(provider),
         None => builder.with_skip_signature(true),
     };
-    match builder.with_http_connector(transport).build() {
+    match builder
+        .with_http_connector(TierTransport(transport))
+        .build()
+    {
         Ok(store) => Ok(Arc::new(store)),
         Err(error) => Err(rejected(&root_cause(&error))),
     }
@@ -64,7 +68,7 @@ pub(super) fn gcs(endpoint: &Endpoint, bucket: &str, credentials: &Credentials) 
                 .unwrap_or("https://storage.googleapis.com"),
         )
         .with_retry(retry_config())
-        .with_http_connector(Transport::new(endpoint)?)
+        .with_http_connector(TierTransport(Transport::new(endpoint)?))
         .build();
     // The parser's error can quote the key.
     let invalid = "the Google credentials are not a readable JSON key of a service account";
@@ -102,7 +106,7 @@ pub(super) fn azure(endpoint: &Endpoint, container: &str, credentials: &Credenti
     let store = builder
         .with_container_name(container)
         .with_retry(retry_config())
-        .with_http_connector(Transport::new(endpoint)?)
+        .with_http_connector(TierTransport(Transport::new(endpoint)?))
         .build();
     // The decoder's error can quote a part of the key.
     let invalid = "the Azure credentials are invalid; an account key is base64 text";

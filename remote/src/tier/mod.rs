@@ -1,6 +1,7 @@
 //! A tier: a place for objects whose names Enfilade chooses.
 
 mod cloud;
+mod expiry;
 mod folder;
 mod marker;
 
@@ -16,7 +17,10 @@ use object_store::path::Path;
 use object_store::{
     GetOptions, GetResultPayload, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutPayload,
 };
+use parking_lot::Mutex;
 
+use self::expiry::Expiries;
+pub use self::expiry::Expiry;
 use self::folder::Folder;
 pub use self::marker::{MARKER, Marker};
 use crate::endpoint::key_prefix;
@@ -49,6 +53,7 @@ pub struct TierStore {
     prefix: Arc<str>,
     folder: Option<Folder>,
     expected: Option<u64>,
+    expiries: Arc<Mutex<Expiries>>,
 }
 
 impl fmt::Debug for TierStore {
@@ -96,6 +101,7 @@ impl TierStore {
             prefix: key_prefix(prefix).into(),
             folder,
             expected: None,
+            expiries: Arc::default(),
         })
     }
 
@@ -120,7 +126,10 @@ impl TierStore {
                 .call(async move { store.put(&path, payload).await })
                 .await
             {
-                Ok(_) => self.check_mount().await,
+                Ok(written) => {
+                    self.note_expiry(name, &written.extensions);
+                    self.check_mount().await
+                }
                 // The bucket is missing, not the object.
                 Err(RemoteError::NotFound(text)) => Err(RemoteError::Unavailable(text)),
                 Err(error) => Err(error),
@@ -153,7 +162,8 @@ impl TierStore {
 
     /// Returns the length and time of an object.
     pub async fn head(&self, name: &str) -> Result<Listed, RemoteError> {
-        self.finish("find", name, self.stat(name).await).await
+        let found = self.stat(name).await.map(|(listed, _)| listed);
+        self.finish("find", name, found).await
     }
 
     /// Deletes an object durably; a missing one is no error.
@@ -332,11 +342,17 @@ impl TierStore {
         }
     }
 
-    async fn stat(&self, name: &str) -> Result<Listed, RemoteError> {
+    async fn stat(&self, name: &str) -> Result<(Listed, Option<Expiry>), RemoteError> {
         let (store, path) = (Arc::clone(&self.store), self.path(name)?);
-        let meta = self.call(async move { store.head(&path).await }).await?;
+        let head = async move {
+            let options = GetOptions::new().with_head(true);
+            let found = store.get_opts(&path, options).await?;
+            Ok((found.meta, found.extensions))
+        };
+        let (meta, response) = self.call(head).await?;
         let listed = self.listed(&meta);
-        listed.ok_or_else(|| RemoteError::Rejected("the name is empty".to_owned()))
+        let listed = listed.ok_or_else(|| RemoteError::Rejected("the name is empty".to_owned()))?;
+        Ok((listed, self.note_expiry(name, &response)))
     }
 
     async fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<ByteStream, RemoteError> {
@@ -355,6 +371,7 @@ impl TierStore {
         let found = self
             .call(async move { store.get_opts(&path, options).await })
             .await?;
+        self.note_expiry(name, &found.extensions);
         let len = found.meta.size;
         let range = range.unwrap_or(0..len);
         if range.end > len {

@@ -27,10 +27,10 @@ pub(super) async fn start(
         )));
     };
     if request.dry_run {
-        let spec = JobSpec::Import {
-            bucket: None,
+        let spec = JobSpec::ImportPreview {
             source,
-            dry_run: true,
+            skip_unreadable: request.skip_unreadable,
+            accept_loss: request.accept_loss,
         };
         return Ok(Json(jobs::start(&cluster, spec).await?));
     }
@@ -42,6 +42,10 @@ pub(super) async fn start(
         skip_unreadable: request.skip_unreadable,
     };
     let (metadata, documents) = (&*cluster.metadata, cluster.admin.documents()?);
-    let id = import::start(metadata, &Env::real(), documents, &name, options).await?;
+    let env = Env::real();
+    let id = match request.accept_loss {
+        true => import::start_accepting_loss(metadata, &env, documents, &name, options).await?,
+        false => import::start(metadata, &env, documents, &name, options).await?,
+    };
     Ok(Json(jobs::describe(&cluster, id).await?))
 }

@@ -1,4 +1,4 @@
-//! Tiering rules, pins and watermarks.
+//! Tiering rules, pins, allowances and watermarks.
 
 use axum::routing::{get, post};
 use enfilade_cluster::api::class::{BucketStorage, ClassCatalog, STANDARD};
@@ -9,13 +9,13 @@ use enfilade_cluster::env::Env;
 use enfilade_gateway::LIFECYCLE_KIND;
 use enfilade_gateway::jobs::{self, JobSpec};
 use enfilade_gateway::remotes::{self, RemoteKind};
-use enfilade_gateway::tiering::rules::{Fill, Policy, Rule, Shortage, Watermarks};
+use enfilade_gateway::tiering::rules::{Allowance, Fill, Policy, Rule, Shortage, Watermarks};
 use enfilade_placement::{BucketId, RequestId};
 use tokio::time::timeout;
 
 use super::buckets::bucket_id;
 use super::error::{AdminError, Reply};
-use super::extract::{Cluster, Json};
+use super::extract::{Cluster, Json, Param};
 use super::routes::Routes;
 use crate::admin::health::FACTS_TIMEOUT;
 use crate::admin::model::jobs::Job;
@@ -30,6 +30,7 @@ const HIGH_ADVISED_MAX: u8 = 85;
 pub(super) fn routes() -> Routes {
     Routes::new()
         .route("/tiering/rules", get(list).post(change))
+        .route("/tiering/allowances/{tier}", get(allowance).post(allow))
         .route("/tiering/watermarks", get(watermarks).post(set_watermarks))
         .route("/tiering/watermarks/preview", post(preview_watermarks))
         .route("/tiering/watermarks/remove", post(remove_watermarks))
@@ -72,6 +73,9 @@ async fn change(
     let job = if request.dry_run {
         Some(super::jobs::start(&cluster, spec(Some(policy.to_json()))).await?)
     } else if request.start_job {
+        if matches!(request.change, Change::Pin(_)) {
+            super::restore_check::settle(&cluster, bucket, prefix).await?;
+        }
         // One command, so that the standing job never sees the rule without this job.
         let edit = policy.edit(bucket);
         let revision = documents.get(&edit.key).map_or(0, |old| old.revision);
@@ -295,6 +299,27 @@ pub(super) fn show_rule(
         spill: rule.spill,
         recall_on_read: rule.recall_on_read,
     }
+}
+
+async fn allowance(Param(name): Param<String>, cluster: Cluster) -> Reply<Allowance> {
+    let documents = cluster.documents().await?;
+    Ok(Json(Allowance::load(&documents, tier(&documents, &name)?)))
+}
+
+async fn allow(
+    Param(name): Param<String>,
+    cluster: Cluster,
+    Json(request): Json<model::SetAllowance>,
+) -> Reply<Allowance> {
+    let edits = |now: &Documents| {
+        let id = tier(now, &name)?;
+        let mut allowance = Allowance::load(now, id);
+        allowance.locked = request.locked.unwrap_or(allowance.locked);
+        allowance.expiry = request.expiry.unwrap_or(allowance.expiry);
+        Ok(vec![allowance.edit(id)])
+    };
+    store(&cluster, edits).await?;
+    allowance(Param(name), cluster).await
 }
 
 async fn watermarks(cluster: Cluster) -> Reply<model::Watermarks> {

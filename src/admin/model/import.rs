@@ -8,10 +8,13 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct ImportRequest {
     /// The name of a registered remote bucket.
     pub(crate) from: String,
-    /// Counts the source's objects and bytes, and creates nothing.
+    /// Examines the source as the import would, and creates nothing.
     #[serde(default)]
     pub(crate) dry_run: bool,
     /// Finishes without the versions that cannot be read.
     #[serde(default)]
     pub(crate) skip_unreadable: bool,
+    /// Finishes without the object locks and the encryption that cannot be kept.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) accept_loss: bool,
 }

@@ -153,3 +153,13 @@ pub(crate) struct ObjectCopy {
     /// The layout of the local copy, or the URL of a remote one.
     pub(crate) location: String,
 }
+
+/// The body of `POST tiering/allowances/{tier}`. An absent setting stays as it is.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct SetAllowance {
+    /// Whether versions under retention or a legal hold may migrate to the tier.
+    pub(crate) locked: Option<bool>,
+    /// Whether versions may migrate although the tier announces that it will expire them.
+    pub(crate) expiry: Option<bool>,
+}

@@ -26,10 +26,13 @@ pub(crate) struct ImportArgs {
     /// Finishes without the versions that cannot be read, such as archived ones.
     #[arg(long)]
     skip_unreadable: bool,
+    /// Finishes without the object locks and the encryption that cannot be kept.
+    #[arg(long)]
+    accept_loss: bool,
     /// Waits until all data has been copied.
     #[arg(long)]
     wait: bool,
-    /// Counts the source's objects and bytes, and creates no bucket.
+    /// Examines every version, reports what the import would, and creates no bucket.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -67,6 +70,7 @@ pub(super) async fn run(args: &ImportArgs) -> Result<()> {
         from,
         dry_run: args.dry_run,
         skip_unreadable: args.skip_unreadable,
+        accept_loss: args.accept_loss,
     };
     let path = format!("buckets/{name}/import");
     let listing: Job = client.post(&path, &request).await?;

@@ -1,15 +1,17 @@
-//! `enfilade tier rule`, `pin`, `unpin` and `watermarks`.
+//! `enfilade tier rule`, `pin`, `unpin`, `allow` and `watermarks`.
 
 use std::fmt::Write as _;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
+use enfilade_gateway::tiering::rules::Allowance;
 use enfilade_placement::units::ByteSize;
 
 use crate::admin::model::tiering::{
-    Change, ChangeRules, Prefix, Rule, Rules, RulesChanged, SetWatermarks, Watermarks,
+    Change, ChangeRules, Prefix, Rule, Rules, RulesChanged, SetAllowance, SetWatermarks, Watermarks,
 };
 use crate::cli::commands::{client, print, say};
+use crate::cli::identity::item;
 use crate::cli::{AdminArgs, job, parse, render};
 
 /// The subcommands of `tier` that state where data belongs.
@@ -22,6 +24,11 @@ pub(crate) enum RulesCommand {
     Pin(TargetArgs),
     /// Removes a pin, so that rules and watermarks apply again.
     Unpin(TargetArgs),
+    /// Lets locked objects migrate to a tier, or objects whose copies the tier will expire.
+    ///
+    /// By default they keep their local data, because the tier would not protect their only copy.
+    /// Without a flag, the command shows the settings.
+    Allow(AllowArgs),
     /// Shows or sets the fill levels between which the cluster spills its coldest data.
     Watermarks(WatermarksArgs),
 }
@@ -35,6 +42,25 @@ pub(crate) enum RuleCommand {
     List(ListArgs),
     /// Removes a rule. Existing copies stay where they are.
     Remove(TargetArgs),
+}
+
+/// Flags of `tier allow`.
+#[derive(Debug, Args)]
+pub(crate) struct AllowArgs {
+    /// The tier.
+    name: String,
+    /// Versions under retention or a legal hold may migrate, although whoever can write to the
+    /// tier can then destroy them. `--locked=false` withdraws that.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true")]
+    locked: Option<bool>,
+    /// Versions may migrate, although the tier announces that it will delete their copies.
+    /// `--expiry=false` withdraws that.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true")]
+    expiry: Option<bool>,
+    #[command(flatten)]
+    admin: AdminArgs,
 }
 
 /// The flags of every change to rules and pins.
@@ -135,6 +161,7 @@ pub(crate) async fn run(command: &RulesCommand) -> Result<()> {
         RulesCommand::Rule(RuleCommand::Remove(args)) => change(args, Change::Remove).await,
         RulesCommand::Pin(args) => change(args, Change::Pin).await,
         RulesCommand::Unpin(args) => change(args, Change::Unpin).await,
+        RulesCommand::Allow(args) => allow(args).await,
         RulesCommand::Watermarks(args) => watermarks(args).await,
     }
 }
@@ -168,6 +195,23 @@ async fn list(args: &ListArgs) -> Result<()> {
         all.pins.retain(|pin| pin.bucket == *name);
     }
     print(&args.admin, &all, || rules_text(&all))
+}
+
+async fn allow(args: &AllowArgs) -> Result<()> {
+    let (client, locked, expiry) = (client(&args.admin)?, args.locked, args.expiry);
+    let path = item("tiering/allowances", &args.name);
+    let allowance: Allowance = match locked.or(expiry) {
+        Some(_) => client.post(&path, &SetAllowance { locked, expiry }).await?,
+        None => client.get(&path).await?,
+    };
+    let effect = |is_allowed: bool| match is_allowed {
+        true => "may migrate",
+        false => "keep their local data",
+    };
+    print(&args.admin, &allowance, || {
+        let (locked, expiring) = (effect(allowance.locked), effect(allowance.expiry));
+        format!("locked versions {locked}\nversions whose copies would expire {expiring}\n")
+    })
 }
 
 async fn watermarks(args: &WatermarksArgs) -> Result<()> {

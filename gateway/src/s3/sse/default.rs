@@ -33,8 +33,16 @@ pub(crate) struct DefaultEncryption {
 }
 
 impl DefaultEncryption {
+    /// The configuration that encrypts with SSE-S3.
+    pub(crate) fn with_cluster_key() -> Self {
+        Self {
+            algorithm: Some(AES256),
+            ..Self::default()
+        }
+    }
+
     /// The key of objects whose request names no encryption.
-    pub(super) fn source(&self) -> Option<KeySource> {
+    pub(crate) fn source(&self) -> Option<KeySource> {
         self.algorithm.map(|algorithm| match algorithm {
             AWS_KMS => KeySource::Kms {
                 key_id: self.key_id.as_deref().unwrap_or(DEFAULT_KEY).to_owned(),
@@ -48,7 +56,7 @@ impl DefaultEncryption {
         self.blocked == Some("SSE-C")
     }
 
-    fn from_xml(xml: &[u8]) -> S3Result<Self> {
+    pub(crate) fn from_xml(xml: &[u8]) -> S3Result<Self> {
         let root = Element::parse(xml, ROOT)?;
         let rule = root.only(&["Rule"])?.required("Rule")?;
         rule.only(&[BY_DEFAULT, BUCKET_KEY, BLOCKED])?;
@@ -81,7 +89,7 @@ impl DefaultEncryption {
         Ok(parsed)
     }
 
-    fn to_xml(&self) -> S3Result<Document> {
+    pub(crate) fn to_xml(&self) -> S3Result<Document> {
         Document::new(ROOT, |xml| {
             xml.element("Rule", |xml| {
                 if let Some(algorithm) = self.algorithm {

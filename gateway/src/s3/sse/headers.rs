@@ -105,7 +105,7 @@ pub(super) fn is_key_id(id: &str) -> bool {
 }
 
 /// The SSE-S3 or SSE-KMS key that a request names.
-pub(super) fn managed_source(headers: &HeaderMap) -> S3Result<Option<KeySource>> {
+pub(crate) fn managed_source(headers: &HeaderMap) -> S3Result<Option<KeySource>> {
     let text = |name| {
         let value = headers.get(name).map(HeaderValue::to_str).transpose();
         value.map_err(|_| invalid(name, "must be ASCII"))

@@ -13,7 +13,7 @@ use http::HeaderMap;
 use s3s::S3Result;
 
 use self::default::DefaultEncryption;
-pub(crate) use self::headers::{CustomerKey, add_headers};
+pub(crate) use self::headers::{CustomerKey, add_headers, managed_source};
 use crate::request::RequestContext;
 use crate::s3::{Backend, errors};
 

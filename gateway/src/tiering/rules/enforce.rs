@@ -12,11 +12,12 @@ use enfilade_cluster::api::work::{Item, OutboxEntry, Queue, ScannedVersion};
 use enfilade_placement::{BucketId, Stamp};
 
 use super::goal::{Calendar, class_after_read, class_goal, goal, last_use_ms, spill_tier};
-use super::{Policy, Shortage, Watermarks, buckets, policy_of, staging};
+use super::{Policy, Shortage, Watermarks, buckets, objection, policy_of, staging};
 use crate::jobs::{self, Handler, JobError, JobSpec, Shape, TaskContext};
 use crate::s3::config::BucketConfig as _;
+use crate::tiering::place::PlaceOutcome;
 use crate::tiering::{
-    Goal, Local, drop_copies, find_bucket, is_uploading, place, refresh_descriptions, reload,
+    Goal, Local, Version, drop_copies, find_bucket, is_uploading, refresh_descriptions, reload,
 };
 use crate::{class, reencode};
 
@@ -41,6 +42,10 @@ impl Handler for StandingPass {
             let ScannedVersion { key, record, .. } = version;
             drop_abandoned_copies(task, &bucket, &key, &record).await?;
             if has_own_job(task, &bucket, &key) || has_queued_restore(task, &record).await? {
+                return Ok(());
+            }
+            let policy = policy_of(task.backend(), &bucket)?;
+            if skips(task, goal(&policy, &key, &record, calendar(task)), &record) {
                 return Ok(());
             }
             enforce(task, &bucket, &key, record.stamp).await
@@ -84,12 +89,19 @@ impl Handler for BucketPass {
         let select = |bucket: &Bucket, version: &ScannedVersion| {
             let stored = || policy_of(task.backend(), bucket);
             let policy = proposed.clone().map_or_else(stored, Ok);
-            policy
-                .map(|policy| has_work(task, &policy, &version.key, &version.record).then_some(()))
-                .transpose()
+            let (key, record) = (&version.key, &version.record);
+            let wanted = |policy: Arc<Policy>| {
+                let has_work = has_work(task, &policy, key, record);
+                has_work.then(|| goal(&policy, key, record, calendar(task)))
+            };
+            policy.map(wanted).transpose()
         };
-        let visit = |bucket: Bucket, version: ScannedVersion, found: Result<(), _>| async move {
-            found?;
+        let visit = |bucket: Bucket,
+                     version: ScannedVersion,
+                     goal: Result<Option<Goal>, JobError>| async move {
+            if skips(task, goal?, &version.record) {
+                return Ok(());
+            }
             if self.dry_run {
                 count(task, version.record.len);
                 return Ok(());
@@ -127,8 +139,11 @@ impl Handler for SpillPass {
             let policy = policy_of(task.backend(), bucket).ok()?;
             decide(&policy, &version.key, &version.record, calendar(task))
         };
-        let visit = |bucket: Bucket, version: ScannedVersion, _| async move {
+        let visit = |bucket: Bucket, version: ScannedVersion, goal: Goal| async move {
             let ScannedVersion { key, record, .. } = version;
+            if skips(task, Some(goal), &record) {
+                return Ok(());
+            }
             if let Some(len) = place_by(task, &bucket, &key, record.stamp, decide).await? {
                 count(task, len);
             }
@@ -215,6 +230,17 @@ fn has_work(task: &TaskContext, policy: &Policy, key: &str, record: &ObjectRecor
         || class_goal(policy, key, record, calendar).is_some()
 }
 
+/// Counts a skip if a scanned version only has to migrate, and a safeguard refuses that. Such
+/// versions then cost a pass no request.
+fn skips(task: &TaskContext, goal: Option<Goal>, record: &ObjectRecord) -> bool {
+    let local = goal.filter(|goal| goal.copies.is_empty());
+    let Some(Local::Drop { class }) = local.map(|goal| goal.local) else {
+        return false;
+    };
+    let reason = objection(task.backend(), class, record, task.now_ms());
+    reason.map(|reason| task.skip(reason)).is_some()
+}
+
 /// Enforces the rules on a version. Its copies come first, so that a full class delays none.
 async fn enforce(
     task: &TaskContext,
@@ -241,12 +267,7 @@ pub(crate) async fn promote(
 ) -> Result<bool, JobError> {
     match reclassify_by(task, bucket, key, stamp, class_after_read).await {
         Err(JobError::Retry(cause)) => {
-            task.progress(|progress| {
-                progress.skipped += 1;
-                progress.note(format!(
-                    "objects that were read stay in their class: {cause}"
-                ));
-            });
+            task.skip(format!("read, but left in its class: {cause}"));
             Ok(false)
         }
         result => result.map(|len| len.is_some()),
@@ -271,9 +292,15 @@ async fn place_by(
     let Some(goal) = decide(&policy, key, &record, calendar(task)) else {
         return Ok(None);
     };
-    Ok(place(task, bucket, key, record, &goal)
-        .await?
-        .then_some(len))
+    let version = Version::new(task, bucket, key, stamp);
+    Ok(match version.bring_to(&goal, &record).await? {
+        PlaceOutcome::Changed => Some(len),
+        PlaceOutcome::Unchanged => None,
+        PlaceOutcome::Kept(reason) => {
+            task.skip(reason);
+            None
+        }
+    })
 }
 
 /// As [`place_by`], for the storage class.

@@ -1,15 +1,18 @@
 //! Tiering rules: which copies of a version must exist, and when it leaves its class or the drives.
 //!
 //! [`Policy`] holds a bucket's rules and pins, and [`Watermarks`] the cluster's fill limits. `goal`
-//! decides from them where a version belongs, and the jobs in `enforce` move it there.
+//! decides from them where a version belongs, and the jobs in `enforce` move it there. Whatever asks
+//! for a migration, the `safeguards` can refuse it.
 
 mod access;
 mod enforce;
 mod goal;
 mod policy;
+mod safeguards;
 mod spill;
 mod staging;
 mod survey;
+mod watch;
 mod watermarks;
 
 use std::sync::Arc;
@@ -24,6 +27,8 @@ pub(crate) use self::access::{AccessRecorder, on_read};
 pub(crate) use self::enforce::promote;
 pub(crate) use self::goal::{is_resident, last_use_ms};
 pub use self::policy::{KIND, Policy, Rule};
+pub use self::safeguards::{Allowance, forget_tier, warnings};
+pub(crate) use self::safeguards::{objection, record_expiry};
 pub use self::watermarks::{Fill, Shortage, Watermarks};
 pub(crate) use self::watermarks::{expects_space, spill_revision};
 use crate::jobs::{Handler, JobError, JobSpec};
@@ -123,6 +128,7 @@ pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
             rules,
             dry_run,
         }),
+        JobSpec::Safeguards => Box::new(watch::Watch),
         JobSpec::Watermarks => Box::new(spill::Controller),
         JobSpec::SpillPreview { high, low, tier } => {
             Box::new(spill::Preview(Watermarks { high, low, tier }))

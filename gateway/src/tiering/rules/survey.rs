@@ -8,11 +8,11 @@ use enfilade_cluster::api::key::RowPrefix;
 use enfilade_cluster::api::query::PAGE_MAX;
 use enfilade_cluster::api::record::{Blob, Layout, ObjectRecord, Place};
 use enfilade_cluster::api::root::{Bucket, Partition};
-use enfilade_cluster::api::work::ScanQuery;
+use enfilade_cluster::api::work::{ScanQuery, ScannedVersion};
 use enfilade_placement::{PartitionId, Profile};
 
 use super::goal::{last_use_ms, spill_tier};
-use super::{Watermarks, buckets, policy_of};
+use super::{Watermarks, buckets, objection, policy_of};
 use crate::jobs::{JobError, TaskContext};
 
 /// The most bins: 2 MiB or so. They resolve ten years of continuous writes to 2.3 hours.
@@ -95,24 +95,36 @@ impl Survey {
             let settings = BucketStorage::of(&backend.view.documents(), bucket.id);
             let profile = profile_of(&catalog, settings.class_name());
             survey.live = survey.live.saturating_add(striped_len(profile, parts));
-            let root = backend.view.root();
-            for partition in root.partitions.values().filter(|one| covers(one, &bucket)) {
-                let scope = (&bucket, partition.id);
-                survey.scan(task, scope, marks, &catalog).await?;
-            }
+            // Nothing spills from a bucket whose rules cannot be read.
+            let (policy, now_ms) = (policy_of(backend, &bucket).ok(), task.now_ms());
+            let add = |ScannedVersion { key, record, .. }: &ScannedVersion| {
+                let tally = Tally {
+                    objects: 1,
+                    bytes: record.len,
+                    raw: raw_len(record, &catalog),
+                };
+                survey.live = survey.live.saturating_add(tally.raw);
+                let tier = (policy.as_ref()).and_then(|it| spill_tier(marks, it, key, record));
+                if tier.is_some_and(|tier| objection(backend, tier, record, now_ms).is_none()) {
+                    survey.movable.add(last_use_ms(record), tally);
+                }
+            };
+            for_each_version(task, &bucket, add).await?;
         }
         Ok(survey)
     }
+}
 
-    async fn scan(
-        &mut self,
-        task: &TaskContext,
-        (bucket, partition): (&Bucket, PartitionId),
-        marks: Watermarks,
-        catalog: &ClassCatalog,
-    ) -> Result<(), JobError> {
-        // Nothing spills from a bucket whose rules cannot be read.
-        let policy = policy_of(task.backend(), bucket).ok();
+/// Visits the versions of a bucket in all partitions, and counts them as scanned.
+pub(super) async fn for_each_version(
+    task: &TaskContext,
+    bucket: &Bucket,
+    mut visit: impl FnMut(&ScannedVersion) + Send,
+) -> Result<(), JobError> {
+    let (root, work) = (task.backend().view.root(), task.backend().metadata.work());
+    let partitions = root.partitions.values().filter(|one| covers(one, bucket));
+    let partitions: Vec<PartitionId> = partitions.map(|one| one.id).collect();
+    for partition in partitions {
         let mut after = None;
         loop {
             let query = ScanQuery {
@@ -122,29 +134,18 @@ impl Survey {
                 limit: PAGE_MAX,
                 inline_min: 0,
             };
-            let work = task.backend().metadata.work();
             let page = work.scan(partition, query).await?;
             task.progress(|progress| progress.scanned += page.versions.len() as u64);
-            for version in &page.versions {
-                let (key, record) = (&version.key, &version.record);
-                let tally = Tally {
-                    objects: 1,
-                    bytes: record.len,
-                    raw: raw_len(record, catalog),
-                };
-                self.live = self.live.saturating_add(tally.raw);
-                let tier =
-                    (policy.as_ref()).and_then(|rules| spill_tier(marks, rules, key, record));
-                if tier.is_some() {
-                    self.movable.add(last_use_ms(record), tally);
-                }
-            }
+            page.versions.iter().for_each(&mut visit);
             after = page.next;
             if after.is_none() {
-                return Ok(());
+                break;
             }
+            // An in-process client may never yield, and the lease is renewed on this task.
+            tokio::task::yield_now().await;
         }
     }
+    Ok(())
 }
 
 fn covers(partition: &Partition, bucket: &Bucket) -> bool {

@@ -77,7 +77,8 @@ impl Shortage {
     /// A message for the operator if spilling cannot get below the high watermark.
     pub fn problem(documents: &Documents) -> Option<String> {
         let text = "the cluster is above its high watermark, and too little data is allowed to \
-                    spill: review `enfilade tier rule list`, or add drives";
+                    spill: review `enfilade tier rule list` and `enfilade tier allow --help`, or \
+                    add drives";
         let blocked = Self::load(documents).is_some_and(|shortage| shortage.blocked);
         blocked.then(|| text.to_owned())
     }

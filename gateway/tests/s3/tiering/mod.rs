@@ -4,6 +4,7 @@ mod audit;
 mod faults;
 pub(crate) mod fixture;
 mod recover;
+mod safeguards;
 
 use bytes::Bytes;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate, Recall};

@@ -1,0 +1,132 @@
+//! Checks that the local data of a version has full redundancy, before a remote copy is released.
+
+use std::collections::BTreeSet;
+
+use enfilade_cluster::api::key::ObjectKey;
+use enfilade_cluster::api::query::{BlobAt, PAGE_MAX};
+use enfilade_cluster::api::record::{ObjectRecord, Place};
+use enfilade_cluster::api::root::{LedgerQuery, LedgerRange};
+use enfilade_placement::spread::violations;
+use enfilade_placement::{BlobId, Volume, VolumeId};
+
+use super::tolerance::Tolerance;
+use crate::jobs::{JobError, TaskContext};
+
+/// The most ledger rows that are examined. Those of the volume in question come first.
+const LEDGER_ROWS: u32 = 1000;
+
+/// Checks every volume of a version's blobs. A version without local data passes.
+///
+/// # Errors
+/// `Retry` while fragments are missing, which repair ends by itself; `Failed` for a volume that is
+/// spread over too few enclosures.
+pub(crate) async fn check_redundancy(
+    task: &TaskContext,
+    at: &ObjectKey,
+    record: &ObjectRecord,
+) -> Result<(), JobError> {
+    if !record.is_local() {
+        return Ok(());
+    }
+    let (mut blobs, mut volumes) = (BTreeSet::new(), BTreeSet::new());
+    for BlobAt { blob, .. } in blobs_of(task, at, record).await? {
+        if let Place::Striped { extents, .. } = &blob.place {
+            blobs.insert(blob.id);
+            volumes.extend(extents.iter().map(|extent| extent.volume));
+        }
+    }
+    for id in volumes {
+        // Not from the view, which does not follow the members of sealed volumes.
+        let found = task.backend().metadata.volumes(&[id]).await?;
+        let volume = found.iter().find(|volume| volume.id == id);
+        let volume = volume.ok_or_else(|| incomplete(id))?;
+        check_members(task, volume).await?;
+        check_ledger(task, volume, &blobs).await?;
+    }
+    Ok(())
+}
+
+/// All blobs of a version that has local data.
+pub(super) async fn blobs_of(
+    task: &TaskContext,
+    at: &ObjectKey,
+    record: &ObjectRecord,
+) -> Result<Vec<BlobAt>, JobError> {
+    let (mut all, mut offset) = (Vec::new(), 0);
+    if let Some(blobs) = record.content.in_record() {
+        for blob in blobs.iter().cloned() {
+            let start = offset;
+            offset += blob.len;
+            all.push(BlobAt {
+                offset: start,
+                blob,
+            });
+        }
+    }
+    let metadata = &task.backend().metadata;
+    while offset < record.stored_len() {
+        let page = metadata.blobs(at, record.content_stamp(), offset, PAGE_MAX as usize);
+        let page = page.await?;
+        let missing = || JobError::Retry("the location of its blobs has changed".to_owned());
+        let last = page.last().ok_or_else(missing)?;
+        offset = last.offset + last.blob.len;
+        all.extend(page);
+    }
+    Ok(all)
+}
+
+async fn check_members(task: &TaskContext, volume: &Volume) -> Result<(), JobError> {
+    let root = task.backend().view.wait_fresh().await?;
+    let (topology, members) = (&root.topology, &volume.members);
+    if volume.vacant() > 0
+        || !volume
+            .present()
+            .all(|(_, drive)| topology.is_present(drive))
+    {
+        return Err(incomplete(volume.id));
+    }
+    if violations(topology, volume.profile, members).is_empty() {
+        return Ok(());
+    }
+    // The hardware may allow nothing better.
+    let best = Tolerance::of_kind(&root, &*task.catalog()?, volume.kind()).unwrap_or_default();
+    match Tolerance::of(topology, volume.profile, members).covers(best) {
+        true => Ok(()),
+        false => Err(JobError::Failed(format!(
+            "the remote copy stays, because volume {} with the local data spans too few failure \
+             domains; see `enfilade rebalance --help`, then repeat the recall",
+            volume.id
+        ))),
+    }
+}
+
+/// Checks that no fragment of the blobs is known to be missing or corrupt (PROTOCOLS 22).
+async fn check_ledger(
+    task: &TaskContext,
+    volume: &Volume,
+    blobs: &BTreeSet<BlobId>,
+) -> Result<(), JobError> {
+    let previous = volume.id.get().checked_sub(1);
+    let query = LedgerQuery {
+        drives: volume.present().map(|(_, drive)| drive).collect(),
+        after: previous.map(|id| (VolumeId::new(id), u8::MAX)),
+        limit: LEDGER_ROWS,
+    };
+    let rows = task.backend().metadata.ledger_of(query).await?;
+    let mut rows = rows.iter().filter(|row| row.volume == volume.id);
+    let is_damaged = rows.any(|row| match &row.what {
+        LedgerRange::Whole => true,
+        LedgerRange::Stripes { blob, .. } => blobs.contains(blob),
+    });
+    match is_damaged {
+        true => Err(incomplete(volume.id)),
+        false => Ok(()),
+    }
+}
+
+fn incomplete(volume: VolumeId) -> JobError {
+    JobError::Retry(format!(
+        "the remote copy stays until volume {volume} with the local data has all its fragments; \
+         see `enfilade status`"
+    ))
+}

@@ -1,0 +1,299 @@
+//! The last copy of a version: locks, tiers that expire their objects, and recalls.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use enfilade_cluster::api::record::Place;
+use enfilade_cluster::api::residency::RemoteId;
+use enfilade_cluster::api::root::{LedgerRange, LedgerRow, RootCommand};
+use enfilade_cluster::api::work::JobId;
+use enfilade_cluster::env::Env;
+use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate, Recall};
+use enfilade_gateway::jobs::{self, JobReport, JobSpec};
+use enfilade_gateway::remotes::{self, Remote, RemoteKind};
+use enfilade_gateway::tiering::rules::{self, Allowance, Policy, Rule};
+use enfilade_placement::{EnclosureId, EnclosureState};
+use enfilade_remote::{Credentials, Endpoint, Location, Marker};
+use tokio::sync::Barrier;
+
+use super::fixture::{COLD, DEEP, Fixture, Options};
+use crate::encryption::fixture::{FRAME, noise};
+use crate::support::client::{Call, Client, call};
+use crate::support::cluster::Cluster;
+use crate::support::scripted::Turn;
+use crate::support::until;
+
+const CLOUD: RemoteId = RemoteId(3);
+const LEN: usize = 4 * FRAME;
+const KEYS: [&str; 4] = ["compliance", "governance", "held", "plain"];
+
+fn hold(key: &str, status: &str) -> Call {
+    let put = call("PUT", &format!("/data/{key}")).query("legal-hold", "");
+    put.body(format!("<LegalHold><Status>{status}</Status></LegalHold>"))
+}
+
+fn lifecycle(bucket: &str, filter: &str, action: &str) -> Call {
+    call("PUT", bucket).query("lifecycle", "").body(format!(
+        "<LifecycleConfiguration><Rule><Filter>{filter}</Filter><Status>Enabled</Status>\
+         {action}</Rule></LifecycleConfiguration>"
+    ))
+}
+
+/// A bucket with object lock, and the unlocked version `plain`.
+async fn vault() -> Fixture {
+    let fixture = Fixture::start().await;
+    let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>\
+                </ObjectLockConfiguration>";
+    for (name, xml) in [("versioning", versioning), ("object-lock", lock)] {
+        let put = call("PUT", "/data").query(name, "").body(xml);
+        fixture.client.send(put).await.expect(200);
+    }
+    let put = fixture.client.put("/data/plain", noise(LEN, 1));
+    put.await.expect(200);
+    fixture
+}
+
+/// The same with all [`KEYS`].
+async fn vault_with_locks() -> Fixture {
+    let fixture = vault().await;
+    for key in &KEYS[..3] {
+        let put = call("PUT", &format!("/data/{key}")).body(noise(LEN, 1));
+        let put = match *key {
+            "held" => put.header("x-amz-object-lock-legal-hold", "ON"),
+            mode => put
+                .header("x-amz-object-lock-mode", &mode.to_uppercase())
+                .header(
+                    "x-amz-object-lock-retain-until-date",
+                    "2099-01-01T00:00:00Z",
+                ),
+        };
+        fixture.client.send(put).await.expect(200);
+    }
+    fixture
+}
+
+impl Fixture {
+    async fn are_local(&self) -> Vec<bool> {
+        let mut all = Vec::new();
+        for key in KEYS {
+            all.push(self.record(key).await.is_local());
+        }
+        all
+    }
+
+    async fn allow(&self, tier: RemoteId, locked: bool, expiry: bool) {
+        let mut allowance = Allowance::default();
+        (allowance.locked, allowance.expiry) = (locked, expiry);
+        self.cluster.edit(vec![allowance.edit(tier)]).await;
+    }
+
+    /// Makes standing jobs run twice a second.
+    async fn hurry(&self) {
+        let edit = jobs::set_day(Duration::from_secs(1)).unwrap();
+        self.cluster.edit(vec![edit]).await;
+        self.cluster.run_jobs();
+    }
+
+    fn warnings(&self) -> String {
+        rules::warnings(&self.cluster.gateway.view().documents()).concat()
+    }
+
+    async fn submit(&self, spec: JobSpec) -> JobId {
+        let id = jobs::submit(&*self.cluster.metadata, &Env::real(), spec).await;
+        self.cluster.run_jobs();
+        id.unwrap()
+    }
+
+    /// Adds the bucket `cold` of another cluster as the tier `CLOUD`.
+    async fn add_cloud(&self, peer: &Client) {
+        let mut endpoint = Endpoint::from("s3://cold".parse::<Location>().unwrap());
+        endpoint.endpoint = Some(format!("http://{}", peer.address));
+        let mut tier = Remote::new(CLOUD, "CLOUD", RemoteKind::Tier, endpoint);
+        let (keyring, signer) = (&self.cluster.keyring, &peer.signer);
+        let credentials = Credentials::Keys {
+            access_key: signer.access_key.clone(),
+            secret_key: signer.secret_key.clone(),
+        };
+        tier.set_credentials(keyring, &credentials).unwrap();
+        tier.marker = CLOUD.0;
+        tier.owner = remotes::owner_of(&self.cluster.gateway.view().root());
+        let marker = Marker {
+            tier: tier.marker,
+            owner: tier.owner.clone(),
+        };
+        let store = tier.open_tier(keyring).unwrap();
+        store.set_marker(&marker).await.unwrap();
+        let body = String::from_utf8(tier.encode()).unwrap();
+        (self.cluster.put_document(remotes::DOCUMENT, "CLOUD", body)).await;
+    }
+}
+
+fn skips(job: &JobReport, count: u64, reason: &str) -> bool {
+    let start = format!("{count} skipped: ");
+    let explains = |note: &String| note.starts_with(&start) && note.contains(reason);
+    job.skipped == count && job.notes.iter().any(explains)
+}
+
+#[tokio::test]
+async fn locked_versions_migrate_only_to_a_tier_that_allows_it() {
+    let fixture = vault_with_locks().await;
+    fixture.run(Premigrate, COLD).await;
+    for dry_run in [true, false] {
+        let options = Options {
+            dry_run,
+            ..Options::default()
+        };
+        let job = fixture.run_with(Migrate, COLD, options).await;
+        let reason = "tier allow COLD --locked";
+        assert!(job.objects == 1 && skips(&job, 3, reason), "{job:#?}");
+    }
+    assert_eq!(fixture.are_local().await, [true, true, true, false]);
+    fixture.allow(COLD, true, false).await;
+    assert_eq!(fixture.run(Migrate, COLD).await.objects, 3);
+    assert_eq!(fixture.are_local().await, [false; 4]);
+    assert!(skips(&fixture.run(Migrate, DEEP).await, 3, "tier DEEP"));
+    assert_eq!(fixture.record("held").await.residency().class, Some(COLD));
+}
+
+#[tokio::test]
+async fn lifecycle_and_tiering_rules_leave_locked_versions_until_the_lock_ends() {
+    for spec in [JobSpec::Lifecycle, JobSpec::Tiering] {
+        let fixture = vault_with_locks().await;
+        if spec == JobSpec::Lifecycle {
+            let action = "<Transition><Days>1</Days><StorageClass>COLD</StorageClass></Transition>";
+            let put = fixture.client.send(lifecycle("/data", "", action));
+            put.await.expect(200);
+        } else {
+            let (mut policy, mut rule) = (Policy::default(), Rule::default());
+            (rule.tier, rule.after_seconds) = (Some(COLD), Some(0));
+            policy.set_rule("", rule).unwrap();
+            (fixture.cluster.edit(vec![policy.edit(fixture.bucket())])).await;
+        }
+        fixture.hurry().await;
+        let is_done = |job: &JobReport| (job.objects, job.skipped) == (1, 3);
+        (fixture
+            .cluster
+            .job_until(spec.standing_id().unwrap(), is_done))
+        .await;
+        assert_eq!(fixture.are_local().await, [true, true, true, false]);
+        fixture.client.send(hold("held", "OFF")).await.expect(200);
+        let has_moved = async || fixture.are_local().await == [true, true, false, false];
+        until("the released version migrates", has_moved).await;
+    }
+}
+
+#[tokio::test]
+async fn a_lock_that_arrives_just_before_the_drop_keeps_the_local_data() {
+    let fixture = vault().await;
+    fixture.run(Premigrate, COLD).await;
+    let barrier = Arc::new(Barrier::new(2));
+    (fixture.cluster.metadata).next([Turn::Held(Arc::clone(&barrier))]);
+    let spec = fixture.spec(Migrate, COLD, Options::default());
+    let id = fixture.submit(spec).await;
+    barrier.wait().await;
+    fixture.client.send(hold("plain", "ON")).await.expect(200);
+    barrier.wait().await;
+    let job = (fixture.cluster.job_until(id, |job| job.state.has_ended())).await;
+    assert!(skips(&job, 1, "legal hold"), "{job:#?}");
+    assert!(fixture.record("plain").await.is_local());
+}
+
+#[tokio::test]
+async fn a_migrated_version_that_is_locked_later_is_a_warning_and_its_restore_does_not_expire() {
+    let fixture = vault().await;
+    fixture.run(Migrate, COLD).await;
+    fixture.client.send(hold("plain", "ON")).await.expect(200);
+    fixture.hurry().await;
+    let warns = async || fixture.warnings().contains("(1, in data)");
+    until("the lock is reported", warns).await;
+    assert!(!fixture.record("plain").await.is_local());
+    let request = "<RestoreRequest><Days>1</Days></RestoreRequest>";
+    fixture.restore("plain", request).await.expect(202);
+    let id = JobSpec::Tiering.standing_id().unwrap();
+    (fixture
+        .cluster
+        .job_until(id, |job| skips(job, 1, "legal hold")))
+    .await;
+    assert!(fixture.record("plain").await.is_local());
+    until("the warning ends", async || fixture.warnings().is_empty()).await;
+    fixture.client.send(hold("plain", "OFF")).await.expect(200);
+    let has_expired = async || !fixture.record("plain").await.is_local();
+    until("the restore expires", has_expired).await;
+}
+
+#[tokio::test]
+async fn an_expiry_that_is_announced_on_a_write_or_a_later_read_keeps_the_local_data() {
+    for is_premigrated in [false, true] {
+        let (fixture, cloud) = (vault().await, Cluster::start().await);
+        let peer = cloud.bucket("cold").await;
+        fixture.add_cloud(&peer).await;
+        if is_premigrated {
+            fixture.run(Premigrate, CLOUD).await;
+        }
+        // Only chunks are that large, so neither the marker nor a manifest shows the rule.
+        let filter = "<ObjectSizeGreaterThan>100000</ObjectSizeGreaterThan>";
+        let rule = lifecycle("/cold", filter, "<Expiration><Days>30</Days></Expiration>");
+        peer.send(rule).await.expect(200);
+        let job = fixture.run(Migrate, CLOUD).await;
+        assert!(skips(&job, 1, "will expire"), "{job:#?}");
+        assert!(fixture.record("plain").await.is_local());
+        assert!(fixture.warnings().contains("expiry-date"));
+        if is_premigrated {
+            fixture.allow(CLOUD, false, true).await;
+        } else {
+            let delete = call("DELETE", "/cold").query("lifecycle", "");
+            peer.send(delete).await.expect(204);
+            fixture.hurry().await;
+        }
+        until("the warning ends", async || fixture.warnings().is_empty()).await;
+        assert_eq!(fixture.run(Migrate, CLOUD).await.objects, 1);
+    }
+}
+
+#[tokio::test]
+async fn a_remote_copy_is_released_only_once_the_local_data_has_every_fragment() {
+    let set = |state| RootCommand::SetEnclosure {
+        id: EnclosureId::new(2),
+        state,
+    };
+    for (action, is_corrupt) in [(Migrate, false), (Premigrate, false), (Premigrate, true)] {
+        let fixture = vault().await;
+        let cluster = &fixture.cluster;
+        fixture.run(action, COLD).await;
+        let (mut fault, mut repair) = (set(EnclosureState::Down), set(EnclosureState::Up));
+        if is_corrupt {
+            let record = fixture.record("plain").await;
+            let blob = &record.content.in_record().unwrap()[0];
+            let Place::Striped { extents, .. } = &blob.place else {
+                panic!("the blob is inline");
+            };
+            let rows = vec![LedgerRow {
+                volume: extents[0].volume,
+                member: 5,
+                what: LedgerRange::stripes(blob.id, 0..=0),
+            }];
+            let drives = Vec::new();
+            fault = RootCommand::ReportFaults(rows.clone());
+            repair = RootCommand::CloseFaults { rows, drives };
+        }
+        cluster.apply(fault).await;
+        let options = Options {
+            drop_remote: true,
+            ..Options::default()
+        };
+        let id = fixture.submit(fixture.spec(Recall, COLD, options)).await;
+        let job = (cluster.job_until(id, |job| job.error.is_some() || job.state.has_ended())).await;
+        assert!(job.error.is_some_and(|it| it.contains("all its")));
+        assert_eq!(fixture.record("plain").await.residency().copies.len(), 1);
+        cluster.apply(repair).await;
+        let has_ended = |job: &JobReport| {
+            fixture.tick();
+            job.state.has_ended()
+        };
+        let job = cluster.job_until(id, has_ended).await;
+        assert_eq!((job.objects, job.failed), (1, 0), "{job:#?}");
+        assert!(fixture.record("plain").await.residency().copies.is_empty());
+        assert!(fixture.client.get("/data/plain").await.body == noise(LEN, 1));
+    }
+}
