@@ -6,7 +6,6 @@
 
 use anyhow::Result;
 use enfilade_formats::Limits as ChildLimits;
-use enfilade_gateway::path::{SEALING_MEMORY, SLOW_UPLOAD_MEMORY};
 use enfilade_gateway::select::{QUERY_MEMORY, queries_max};
 use enfilade_gateway::tiering::UPLOAD_MEMORY;
 use enfilade_placement::units::ByteSize;
@@ -211,11 +210,15 @@ fn gateway_parts(limits: &Limits, clients: u64) -> Vec<Part> {
     let volumes = view.volumes_max as u64 * VIEWED_VOLUME;
     vec![
         part("bodies being written", path.write_budget, "write_budget"),
-        part("slow uploads", SLOW_UPLOAD_MEMORY, "fixed"),
+        part(
+            "slow uploads",
+            path.slow_upload_memory(),
+            "write_budget x 3/4, at least 256 MiB",
+        ),
         part(
             "bodies being compressed or encrypted",
-            SEALING_MEMORY,
-            "fixed",
+            path.framing_memory(),
+            "write_budget / 2, at least 256 MiB",
         ),
         part("uploads to tiers", UPLOAD_MEMORY as u64, "fixed"),
         part("bodies being read", path.read_budget, "read_budget"),

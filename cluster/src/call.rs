@@ -28,6 +28,7 @@ use crate::api::query::{
     BlobAt, FetchedObject, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, StoredParts,
     UploadsPage, UploadsQuery, Usage, VersionsPage, VersionsQuery,
 };
+use crate::api::reads::{ReadReport, Retention};
 use crate::api::record::{Blob, ObjectRecord, UploadRecord, VersionId};
 use crate::api::restore::{ExportPart, ExportQuery, FoundQuery, FoundShard};
 use crate::api::roles::{MetaHeartbeat, RoleReport};
@@ -270,6 +271,10 @@ pub enum Call {
     },
     /// Reports the demand of a gateway's tenants.
     Demand(DemandReport),
+    /// Like [`Call::GatewayBeat`], with the data that the gateway's reads need.
+    Reads(ReadReport),
+    /// Reads the data that the reads of all gateways need.
+    Retention,
 }
 
 /// The response to a [`Call`].
@@ -319,7 +324,7 @@ pub enum Answer {
     Usage(Usage),
     /// The response to [`Call::DriveReports`].
     DriveReports(Vec<DriveReport>),
-    /// The response to [`Call::GatewayBeat`].
+    /// The response to [`Call::GatewayBeat`] and [`Call::Reads`].
     GatewayBeat(()),
     /// The response to [`Call::Middle`].
     Middle(Option<RowPrefix>),
@@ -351,6 +356,8 @@ pub enum Answer {
     StoredParts(Option<StoredParts>),
     /// The response to [`Call::Demand`].
     Demand(Allotments),
+    /// The response to [`Call::Retention`].
+    Retention(Retention),
 }
 
 impl Answer {
@@ -397,6 +404,8 @@ impl Call {
             | Self::LedgerOf(_)
             | Self::Heartbeat(_)
             | Self::GatewayBeat(_)
+            | Self::Reads(_)
+            | Self::Retention
             | Self::MetaBeat(_)
             | Self::Roles
             | Self::Pending(_)
@@ -425,6 +434,7 @@ impl Call {
             | Self::Usages { .. }
             | Self::Record { .. } => Level::SECOND,
             Self::Pending(_) | Self::Demand(_) => Level::SECOND,
+            Self::Reads(_) | Self::Retention => Level::THIRD,
             _ => Level::FIRST,
         }
     }
@@ -462,7 +472,8 @@ impl Call {
             Self::Versions { .. } => "versions",
             Self::Usage { .. } | Self::Usages { .. } => "usage",
             Self::DriveReports => "drive_reports",
-            Self::GatewayBeat(_) => "gateway_beat",
+            Self::GatewayBeat(_) | Self::Reads(_) => "gateway_beat",
+            Self::Retention => "retention",
             Self::Middle { .. } => "middle",
             Self::MetaBeat(_) => "meta_beat",
             Self::Roles => "roles",

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use enfilade_placement::Profile;
 
-use crate::path::SHARED_CHUNKS;
+use crate::path::{SEALING_MEMORY, SHARED_CHUNKS, SLOW_UPLOAD_MEMORY};
 
 /// Settings of the data path.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,6 +93,22 @@ impl PathSettings {
     pub fn sending_memory(&self) -> u64 {
         let least = self.short_read_bytes() * SHARED_CHUNKS as u64;
         least.max(self.read_budget / 2)
+    }
+
+    /// The memory, in addition to the write budget, for the incomplete stripes of slow uploads.
+    pub fn slow_upload_memory(&self) -> u64 {
+        SLOW_UPLOAD_MEMORY.max(self.write_budget / 4 * 3)
+    }
+
+    /// The memory of compressed or encrypted uploads before the write budget covers them.
+    pub fn framing_memory(&self) -> u64 {
+        SEALING_MEMORY.max(self.write_budget / 2)
+    }
+
+    /// How long an upload waits in a queue that does not advance, behind slow uploads. The default
+    /// outlasts the timeout of a client that sends nothing.
+    pub(crate) const fn slow_wait(&self) -> Duration {
+        self.budget_wait.saturating_mul(12)
     }
 
     /// The most fragment bytes that a read with a small share of the budget requests from one

@@ -76,6 +76,7 @@ impl LocalDrives {
                 enclosure,
                 file_system: file_system(&engine),
                 reclaimable: reclaimable.on(&engine),
+                retained: reclaimable.retained_on(&engine),
                 backups: engine.backup_bytes(),
                 folder: folder(&engine).map(|path| path.to_string_lossy().into_owned()),
             };

@@ -101,12 +101,16 @@ fn data(text: &mut String, status: &Status) {
         "drives",
         &format!("{} ({conditions}), {capacity}", drives.total),
     );
-    if status.space.is_some() {
+    if let Some(Space { retained, .. }) = status.space {
         let [used, free, usable, reclaimable] = space_cells(status.space);
         let space = format!(
             "{used} used, {free} free, {usable} usable for objects, {reclaimable} reclaimable"
         );
-        line(text, "space", &space);
+        let retained = match retained {
+            0 => String::new(),
+            bytes => format!(" ({} of it retained for reads)", ByteSize::bytes(bytes)),
+        };
+        line(text, "space", &(space + &retained));
     }
     if let Some(scrub) = &drives.scrub {
         line(text, "scrub", &scrub_line(scrub));

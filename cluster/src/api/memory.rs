@@ -17,6 +17,7 @@ use super::heartbeat::HeartbeatReply;
 use super::level::Level;
 use super::pending::{PendingAnswer, PendingCall, PendingReport};
 use super::query::{GroupStatus, Usage};
+use super::reads::Retention;
 use super::root::{BootstrapParams, RootCommand, RootEnvelope};
 use super::split::Split;
 use super::watch::WatchQuery;
@@ -40,6 +41,7 @@ pub struct MemoryGroups {
     rows: Mutex<MemoryRows>,
     beats: HeartbeatTable,
     qos: QosTable,
+    retention: Mutex<Retention>,
     revision: watch::Sender<u64>,
     told: Mutex<ChangeHistory>,
     env: Env,
@@ -67,6 +69,7 @@ impl MemoryMetadata {
             rows: Mutex::default(),
             beats: HeartbeatTable::default(),
             qos: QosTable::default(),
+            retention: Mutex::default(),
             revision: watch::Sender::new(0),
             told: Mutex::default(),
             env: env.clone(),
@@ -82,6 +85,11 @@ impl MemoryMetadata {
         born.expect("in-memory rows are always readable")
             .expect("a new cluster accepts the bootstrap command");
         Self::new(groups, env, ClientSettings::default())
+    }
+
+    /// Sets what nodes are told about running reads.
+    pub fn set_retention(&self, retention: Retention) {
+        *self.transport.retention.lock() = retention;
     }
 
     /// Advances the time of all groups, as leader ticks do.
@@ -270,12 +278,14 @@ impl Transport for MemoryGroups {
             Call::Watch(query) => self.watch(query).await,
             Call::Heartbeat(beat) => {
                 self.beats.hear(beat.clone(), Duration::ZERO);
+                let Retention { spare, needs } = &*self.retention.lock();
                 Ok(Answer::Heartbeat(HeartbeatReply {
                     revision: *self.revision.borrow(),
-                    spare: Duration::ZERO,
+                    spare: *needs.values().fold(spare, Ord::max),
                 }))
             }
-            Call::GatewayBeat(_) => Ok(Answer::GatewayBeat(())),
+            Call::GatewayBeat(_) | Call::Reads(_) => Ok(Answer::GatewayBeat(())),
+            Call::Retention => Ok(Answer::Retention(self.retention.lock().clone())),
             Call::Demand(report) => {
                 let now = self.env.clock.now();
                 Ok(Answer::Demand(self.qos.allot(report, 1, now)))

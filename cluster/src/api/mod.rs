@@ -29,6 +29,7 @@ pub mod pending;
 pub mod pools;
 pub mod qos;
 pub mod query;
+pub mod reads;
 pub mod record;
 pub mod replicas;
 pub mod residency;
@@ -249,6 +250,17 @@ pub trait MetadataClient: Send + Sync + 'static {
     /// Reports a gateway's liveness and its oldest in-flight read to the root leader, which keeps
     /// the report in memory.
     async fn gateway_beat(&self, beat: GatewayHeartbeat) -> Result<()>;
+
+    /// Like [`Self::gateway_beat`], with the data that the reads need. Requires level 3.
+    async fn report_reads(&self, report: reads::ReadReport) -> Result<()> {
+        self.gateway_beat(report.beat).await
+    }
+
+    /// Returns the dead blobs that running reads may need. `None` if that is unknown, as below
+    /// level 3: only [`HeartbeatReply::spare`] then tells what must be kept.
+    async fn retention(&self) -> Result<Option<reads::Retention>> {
+        Ok(None)
+    }
 
     /// Reports the demand of a gateway's tenants to the root leader, which keeps the report in
     /// memory, and returns the gateway's rates. Requires level 2.

@@ -26,6 +26,7 @@ use crate::api::query::{
     BlobAt, FetchedObject, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, StoredParts,
     UploadsPage, UploadsQuery, Usage, VersionsPage, VersionsQuery,
 };
+use crate::api::reads::{ReadReport, Retention};
 use crate::api::record::{Blob, ObjectRecord, UploadRecord, VersionId};
 use crate::api::restore::{ExportPart, ExportQuery, FoundQuery, FoundShard};
 use crate::api::roles::{MetaHeartbeat, RoleReport};
@@ -65,6 +66,12 @@ impl<T: Transport> Client<T> {
     /// Sends a request to the root group.
     async fn ask_root(&self, call: &Call) -> Result<Answer> {
         self.perform(call, &mut self.effort()).await
+    }
+
+    /// Reads the data that running reads need. The cluster must be at level 3.
+    pub(crate) async fn ask_retention(&self) -> Result<Retention> {
+        let call = Call::Retention;
+        expect!(&call, self.ask_root(&call).await?, Answer::Retention)
     }
 
     /// Sends a metadata service's heartbeat and device status to the root leader.
@@ -421,6 +428,19 @@ impl<T: Transport> MetadataClient for Client<T> {
     async fn gateway_beat(&self, beat: GatewayHeartbeat) -> Result<()> {
         let call = Call::GatewayBeat(beat);
         expect!(&call, self.ask_root(&call).await?, Answer::GatewayBeat)
+    }
+
+    async fn report_reads(&self, report: ReadReport) -> Result<()> {
+        let call = Call::Reads(report);
+        expect!(&call, self.ask_root(&call).await?, Answer::GatewayBeat)
+    }
+
+    async fn retention(&self) -> Result<Option<Retention>> {
+        let since = Call::Retention.since();
+        if self.level(since, &mut self.effort()).await? < since {
+            return Ok(None);
+        }
+        self.ask_retention().await.map(Some)
     }
 
     async fn report_demand(&self, report: DemandReport) -> Result<Allotments> {

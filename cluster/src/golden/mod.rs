@@ -10,6 +10,7 @@ mod compression;
 mod journal;
 mod level2;
 mod pools;
+mod reads;
 mod records;
 mod residency;
 mod root;

@@ -10,6 +10,7 @@ mod classes;
 mod control;
 mod device;
 mod exports;
+mod garbage;
 pub mod grpc;
 mod memo;
 pub(crate) mod qos;
@@ -211,6 +212,8 @@ impl MetadataService {
             Call::Watch(query) => self.watch(query).await.map(Answer::News),
             Call::Heartbeat(beat) => self.heartbeat(beat, newest).map(Answer::Heartbeat),
             Call::GatewayBeat(beat) => self.gateway_beat(beat, newest).map(Answer::GatewayBeat),
+            Call::Reads(report) => self.hear_reads(report, newest).map(Answer::GatewayBeat),
+            Call::Retention => self.retention().map(Answer::Retention),
             Call::MetaBeat(beat) => self.meta_beat(beat, newest).map(Answer::MetaBeat),
             Call::Pending(call) => self.pending(call).map(Answer::Pending),
             Call::Demand(report) => self.allot(report).map(Answer::Demand),
@@ -224,9 +227,9 @@ impl MetadataService {
             Call::Middle { partition } => self.middle(*partition).await.map(Answer::Middle),
             Call::Export { group, query } => self.export(*group, query).await.map(Answer::Export),
             // Garbage collection is suspended during a recovery.
-            Call::Garbage(_) => {
+            Call::Garbage(query) => {
                 self.check_recovered()?;
-                self.question(call).await
+                self.garbage(query).await.map(Answer::Garbage)
             }
             Call::Work {
                 partition,
@@ -485,7 +488,6 @@ const fn pages(call: &Call) -> bool {
             | Call::Parts { .. }
             | Call::StoredParts { .. }
             | Call::IsEmpty { .. }
-            | Call::Garbage(_)
             | Call::AllVolumes { .. }
             | Call::Ledger { .. }
             | Call::LedgerOf(_)

@@ -6,6 +6,7 @@ mod device;
 mod failover;
 mod harness;
 mod levels;
+mod reads;
 mod recovery;
 mod replicas;
 mod restart;

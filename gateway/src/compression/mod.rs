@@ -91,11 +91,6 @@ impl Encoder {
         }
     }
 
-    /// The memory that an encoder for `len_max` client bytes holds between calls.
-    pub(crate) const fn memory(len_max: u64) -> u64 {
-        frame_count(len_max) * size_of::<u32>() as u64
-    }
-
     /// Appends the frames of the next bytes to `out`, and the table if they are the `last`. Their
     /// number must otherwise be a multiple of [`FRAME_LEN`].
     pub(crate) fn encode(&mut self, plain: &[u8], last: bool, out: &mut Vec<u8>) {

@@ -3,6 +3,7 @@
 //! A [`Lease`] enforces the bound. A [`Share`] is advice: it tells a request how much to lease so
 //! that all requests fit, and shrinks in proportion as their number grows.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -25,13 +26,15 @@ pub(super) struct Budget {
     sharers: Arc<AtomicU64>,
     peak: AtomicU64,
     waiters: AtomicU64,
-    gauge: IntGauge,
+    /// The number of leases that [`Budget::lease_in_turn`] has granted.
+    turns: AtomicU64,
+    gauge: Option<IntGauge>,
 }
 
 /// Bytes taken from a budget; released when dropped.
 pub(super) struct Lease {
     permit: Mutex<OwnedSemaphorePermit>,
-    gauge: IntGauge,
+    gauge: Option<IntGauge>,
 }
 
 /// A request's claim to an equal part of a budget; withdrawn when dropped.
@@ -43,6 +46,14 @@ pub(super) struct Share {
 impl Budget {
     /// Creates a budget. `gauge` tracks the leased bytes.
     pub(super) fn new(bytes: u64, gauge: IntGauge) -> Self {
+        Self {
+            gauge: Some(gauge),
+            ..Self::private(bytes)
+        }
+    }
+
+    /// Creates a budget of one request, for bytes that it has leased from a shared one.
+    pub(super) fn private(bytes: u64) -> Self {
         let permits = usize::try_from(bytes).unwrap_or(usize::MAX);
         let permits = permits.min(Semaphore::MAX_PERMITS);
         Self {
@@ -51,7 +62,8 @@ impl Budget {
             sharers: Arc::default(),
             peak: AtomicU64::new(0),
             waiters: AtomicU64::new(0),
-            gauge,
+            turns: AtomicU64::new(0),
+            gauge: None,
         }
     }
 
@@ -68,8 +80,7 @@ impl Budget {
     }
 
     /// The capacity in bytes.
-    #[cfg(test)]
-    pub(super) fn total(&self) -> u64 {
+    pub(super) const fn total(&self) -> u64 {
         self.total
     }
 
@@ -120,6 +131,28 @@ impl Budget {
         let acquire = Arc::clone(&self.free).acquire_many_owned(self.clamp(bytes));
         let permit = within(clock, wait, acquire).await?.ok()?;
         Some(self.leased(permit))
+    }
+
+    /// As [`Self::lease`], but gives up only when the queue has not advanced for `wait`. For
+    /// requests whose holders proceed at the pace of slow clients.
+    pub(super) async fn lease_in_turn(
+        &self,
+        clock: &dyn Clock,
+        bytes: u64,
+        wait: Duration,
+    ) -> Option<Lease> {
+        let _waiter = Waiter::new(&self.waiters);
+        let mut acquire = pin!(Arc::clone(&self.free).acquire_many_owned(self.clamp(bytes)));
+        loop {
+            let turns = self.turns.load(Ordering::Relaxed);
+            if let Some(permit) = within(clock, wait, &mut acquire).await {
+                self.turns.fetch_add(1, Ordering::Relaxed);
+                return Some(self.leased(permit.ok()?));
+            }
+            if self.turns.load(Ordering::Relaxed) == turns {
+                return None;
+            }
+        }
     }
 
     /// Limits a request to the capacity of the budget, and to the 4 GiB that one lease can hold.
@@ -186,11 +219,17 @@ pub(super) fn guarded(bytes: Bytes, guard: impl Send + 'static) -> Bytes {
 }
 
 impl Lease {
-    fn new(permit: OwnedSemaphorePermit, gauge: IntGauge) -> Self {
-        gauge.add(count(permit.num_permits()));
-        Self {
-            permit: Mutex::new(permit),
-            gauge,
+    fn new(permit: OwnedSemaphorePermit, gauge: Option<IntGauge>) -> Self {
+        let bytes = count(permit.num_permits());
+        let permit = Mutex::new(permit);
+        let lease = Self { permit, gauge };
+        lease.add_to_gauge(bytes);
+        lease
+    }
+
+    fn add_to_gauge(&self, bytes: i64) {
+        if let Some(gauge) = &self.gauge {
+            gauge.add(bytes);
         }
     }
 
@@ -213,7 +252,7 @@ impl Lease {
             .unwrap_or(usize::MAX)
             .min(permit.num_permits());
         let part = permit.split(bytes)?;
-        self.gauge.sub(count(bytes));
+        self.add_to_gauge(-count(bytes));
         Some(Self::new(part, self.gauge.clone()))
     }
 }
@@ -221,7 +260,7 @@ impl Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         let held = self.permit.lock().num_permits();
-        self.gauge.sub(count(held));
+        self.add_to_gauge(-count(held));
     }
 }
 
@@ -231,7 +270,10 @@ fn count(bytes: usize) -> i64 {
 
 #[cfg(test)]
 mod tests {
+    use futures::future::join_all;
+
     use super::*;
+    use crate::path::tests::clock::pausable_env;
 
     fn budget(bytes: u64) -> Budget {
         Budget::new(bytes, IntGauge::new("leased", "Leased bytes").unwrap())
@@ -248,6 +290,20 @@ mod tests {
         }
         others.clear();
         assert_eq!(first.bytes(), 1200);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_waits_for_its_turn_as_long_as_the_queue_advances() {
+        let (budget, env) = (budget(1), pausable_env(1));
+        let second = Duration::from_secs(1);
+        let request = || async {
+            let lease = budget.lease_in_turn(&*env.clock, 1, 3 * second).await;
+            env.clock.sleep(2 * second).await;
+            lease.is_some()
+        };
+        assert_eq!(join_all((0..20).map(|_| request())).await, [true; 20]);
+        let _stuck = budget.lease_now(1).unwrap();
+        assert!(!request().await);
     }
 
     #[test]

@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use enfilade_cluster::api::MetadataClient;
 use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::record::Blob;
+use enfilade_cluster::api::record::{Blob, Content};
 use enfilade_cluster::env::{Clock, Env};
 use enfilade_cluster::workers::Supervisor;
 use enfilade_placement::{DriveId, Generation, Volume, VolumeId, VolumeKind};
@@ -57,10 +57,10 @@ use types::{
     Framing, ReadContent, ReadError, ReadStream, StoredBlob, WriteBody, WriteError, Written,
 };
 
-/// Bytes that slow uploads may hold outside the write budget: 1,000 incomplete stripes at 4+2.
+/// The least value of [`PathSettings::slow_upload_memory`].
 pub const SLOW_UPLOAD_MEMORY: u64 = 256 << 20;
 
-/// Bytes that compressed or encrypted uploads may hold before the write budget covers them.
+/// The least value of [`PathSettings::framing_memory`].
 pub const SEALING_MEMORY: u64 = 256 << 20;
 
 /// The least number of members' responses, of up to 512 KiB each, that downloads can hand to
@@ -97,7 +97,7 @@ struct Inner {
     latency: Latency,
     /// The latency of appends.
     appends: Latency,
-    /// Admits runs of more than one stripe.
+    /// Admits runs of more than one stripe, and those of slow uploads.
     write_turns: Admission,
     /// Admits the fetches of large pieces.
     read_turns: Admission,
@@ -105,7 +105,7 @@ struct Inner {
     read_budget: Budget,
     /// The part of the configured read budget that only parity may use; see [`read::hedge`].
     parity_budget: Budget,
-    /// For the incomplete stripes of slow uploads, and the offset tables of compressed ones.
+    /// For the incomplete stripes of slow uploads.
     slow_budget: Budget,
     /// For the batches of compressed or encrypted uploads; see [`write::framing`].
     framing_budget: Budget,
@@ -149,8 +149,8 @@ impl DataPath {
             write_budget: Budget::new(settings.write_budget, metrics.write_budget.clone()),
             read_budget: Budget::new(settings.read_budget - parity, metrics.read_budget.clone()),
             parity_budget: Budget::new(parity, metrics.read_budget.clone()),
-            slow_budget: Budget::new(SLOW_UPLOAD_MEMORY, metrics.write_budget.clone()),
-            framing_budget: Budget::new(SEALING_MEMORY, metrics.write_budget.clone()),
+            slow_budget: Budget::new(settings.slow_upload_memory(), metrics.write_budget.clone()),
+            framing_budget: Budget::new(settings.framing_memory(), metrics.write_budget.clone()),
             sending: SendingMemory::new(settings.sending_memory()),
             metrics,
             settings,
@@ -245,8 +245,9 @@ impl DataPath {
 
     /// Counts as a read in flight until the result is dropped, for a caller that opens several
     /// reads of one version (PROTOCOLS 20).
-    pub(crate) fn begin_read(&self) -> ReadGuard {
-        self.inner.reads.begin(self.inner.env.clock.now())
+    pub(crate) fn begin_read(&self, at: &ObjectKey, content: &Content) -> ReadGuard {
+        let now = self.inner.env.clock.now();
+        self.inner.reads.begin(now, (at, content), &(0..u64::MAX))
     }
 
     /// Records that the blob is now referenced. Later appends pass this on to its nodes, which

@@ -115,10 +115,10 @@ pub(crate) async fn object_content(
 ) -> S3Result<S3Response<SelectObjectContentOutput>> {
     let (bucket, action) = (context.bucket()?, context.operation.action);
     let customer = CustomerKey::of_target(context)?;
-    // A query opens many reads, and the version must outlive them all (PROTOCOLS 20).
-    let reading = backend.path.begin_read();
     let found = context.readable(backend, action, bucket, &input.key, None);
-    let found = found.await?;
+    let (found, at) = (found.await?, ObjectKey::new(bucket.id, &input.key));
+    // A query opens many reads, and the version must outlive them all (PROTOCOLS 20).
+    let reading = backend.path.begin_read(&at, &found.record.content);
     let mut parameters = request::parse(&context.extras.body, found.record.len)?;
     parameters.request.now_millis = backend.env.clock.wall_ms().cast_signed();
     let encryption = found.record.extensions().encryption();
@@ -129,7 +129,7 @@ pub(crate) async fn object_content(
     tiering::rules::on_read(backend, bucket, &input.key, &found.record);
     let object = Object {
         backend: backend.clone(),
-        at: ObjectKey::new(bucket.id, &input.key),
+        at,
         found,
         key: cipher.map(|cipher| cipher.key),
     };

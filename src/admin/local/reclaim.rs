@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use enfilade_cluster::api::MetadataClient;
+use enfilade_cluster::api::reads::Retention;
 use enfilade_cluster::api::root::RootView;
 use enfilade_placement::{BlobId, DriveId, VolumeId};
 use enfilade_storage_node::engine::{Engine, ShardKey, ShardStats};
@@ -38,6 +39,8 @@ struct Measurement {
     held: u64,
     /// The part of them that was deleted or moved away.
     obsolete: u64,
+    /// The part of those that running reads may need.
+    retained: u64,
 }
 
 impl Measurement {
@@ -70,9 +73,18 @@ impl Reclaimable {
         let measured = turn.partition_point(|(id, _)| Some(*id) <= self.cursor);
         turn.rotate_left(measured);
         let measure = async {
+            let retention = metadata
+                .retention()
+                .await
+                .ok()
+                .flatten()
+                .unwrap_or_default();
             for (id, shards) in &turn {
                 self.cursor = Some(*id);
-                if let Err(error) = self.measure(metadata, view, *id, shards).await {
+                if let Err(error) = self
+                    .measure(metadata, (view, &retention), *id, shards)
+                    .await
+                {
                     tracing::debug!(volume = %id, %error, "failed to measure reclaimable space");
                 }
             }
@@ -84,7 +96,7 @@ impl Reclaimable {
     async fn measure(
         &mut self,
         metadata: &dyn MetadataClient,
-        view: &RootView,
+        (view, retention): (&RootView, &Retention),
         id: VolumeId,
         shards: &[Shard<'_>],
     ) -> Result<()> {
@@ -99,13 +111,16 @@ impl Reclaimable {
                 let arrives = view.moves.intent(id, member).is_some_and(|m| m.to == drive);
                 !arrives && volume.members.get(usize::from(member)) != Some(&Some(drive))
             });
-            let obsolete = match moved {
-                true => shard.live,
-                false => bytes_of(engine, shard.key, &deleted).await?,
+            let (obsolete, retained) = match moved {
+                true => (shard.live, 0),
+                false => bytes_of(engine, shard.key, &deleted, retention).await?,
             };
-            let held = shard.live;
-            self.shards
-                .insert((drive, shard.key), Measurement { held, obsolete });
+            let measurement = Measurement {
+                held: shard.live,
+                obsolete,
+                retained,
+            };
+            self.shards.insert((drive, shard.key), measurement);
         }
         Ok(())
     }
@@ -118,22 +133,42 @@ impl Reclaimable {
         };
         engine.shards().iter().map(of_shard).sum()
     }
+
+    /// The part of [`Self::on`] that running reads may need.
+    pub(super) fn retained_on(&self, engine: &Engine) -> u64 {
+        let of_shard = |shard: &ShardStats| {
+            let measured = self.shards.get(&(engine.id(), shard.key));
+            measured.map_or(0, |one| one.retained.min(one.remaining(shard.live)))
+        };
+        engine.shards().iter().map(of_shard).sum()
+    }
 }
 
-/// The bytes that a shard holds of `blobs`.
-async fn bytes_of(engine: &Arc<Engine>, key: ShardKey, blobs: &BTreeSet<BlobId>) -> Result<u64> {
-    let (mut bytes, mut next) = (0, blobs.first().copied());
+/// The bytes that a shard holds of `blobs`, and the part of them that reads may need.
+async fn bytes_of(
+    engine: &Arc<Engine>,
+    key: ShardKey,
+    blobs: &BTreeSet<BlobId>,
+    retention: &Retention,
+) -> Result<(u64, u64)> {
+    let (mut bytes, mut retained, mut next) = (0, 0, blobs.first().copied());
     while let Some(first) = next {
         let after = first.get().checked_sub(1).map(BlobId::new);
         let (page, more) = engine.inventory(key, after, PAGE).await?;
         for blob in page.iter().filter(|one| blobs.contains(&one.blob)) {
             let runs = blob.lens.iter();
-            bytes += runs
+            let len: u64 = runs
                 .map(|(count, len)| u64::from(*count) * u64::from(*len))
-                .sum::<u64>();
+                .sum();
+            bytes += len;
+            let row = blob.owner.as_ref().map(|owner| owner.at.row_prefix());
+            let is_needed = |row| retention.is_needed(blob.blob, &row, Duration::ZERO);
+            if !retention.spare.is_zero() || row.is_some_and(is_needed) {
+                retained += len;
+            }
         }
         let last = page.last().filter(|_| more).map(|last| last.blob);
         next = last.and_then(|last| blobs.range(last..).copied().find(|blob| *blob > last));
     }
-    Ok(bytes)
+    Ok((bytes, retained))
 }

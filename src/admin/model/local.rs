@@ -18,6 +18,9 @@ pub(crate) struct Space {
     pub(crate) usable: u64,
     /// The part of `used` that belongs to deleted or moved data and is freed in the background.
     pub(crate) reclaimable: u64,
+    /// The part of `reclaimable` that running reads may need, and that is freed after they end.
+    #[serde(default)]
+    pub(crate) retained: u64,
 }
 
 impl std::iter::Sum for Space {
@@ -27,6 +30,7 @@ impl std::iter::Sum for Space {
             free: sum.free.saturating_add(one.free),
             usable: sum.usable.saturating_add(one.usable),
             reclaimable: sum.reclaimable.saturating_add(one.reclaimable),
+            retained: sum.retained.saturating_add(one.retained),
         })
     }
 }
@@ -86,6 +90,9 @@ pub(crate) struct LocalDrive {
     pub(crate) file_system: Option<FileSystem>,
     /// See [`Space::reclaimable`].
     pub(crate) reclaimable: u64,
+    /// See [`Space::retained`].
+    #[serde(default)]
+    pub(crate) retained: u64,
     /// The size of the metadata backups on the drive.
     #[serde(default)]
     pub(crate) backups: u64,

@@ -105,13 +105,14 @@ fn drives(gauges: &Gauges, status: &Status) -> prometheus::Result<()> {
     let space = status.space.unwrap_or_default();
     gauges.by(
         "enfilade_admin_space_bytes",
-        "Used, free, usable and reclaimable space of the cluster",
+        "Used, free, usable, reclaimable and retained space of the cluster",
         "kind",
         [
             ("used", space.used as f64),
             ("free", space.free as f64),
             ("usable", space.usable as f64),
             ("reclaimable", space.reclaimable as f64),
+            ("retained", space.retained as f64),
         ],
     )?;
     gauges.one(

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use enfilade_cluster::api::level::Level;
 use enfilade_cluster::api::space::is_full;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{Drive, DriveId, DriveState, Profile, Topology};
@@ -41,6 +42,7 @@ impl Spaces {
                 free: report.beat.capacity.saturating_sub(report.beat.used),
                 usable: 0,
                 reclaimable: local.map_or(0, |one| one.reclaimable.min(report.beat.logs)),
+                retained: local.map_or(0, |one| one.retained.min(report.beat.logs)),
             };
             drives.insert(drive.id, space);
             if let Some((local, shared)) = local.and_then(|l| Some((l, l.file_system.as_ref()?))) {
@@ -138,14 +140,23 @@ fn stripe_height(mut rooms: Vec<u64>, mut width: usize) -> u64 {
 }
 
 /// The reason for `status` when the cluster is full.
-pub(crate) fn full_reason(space: &Space) -> String {
-    let pending = match space.reclaimable {
-        0 => String::new(),
-        bytes => format!(
-            "{} of deleted or moved data will be freed, usually within a minute; ",
-            ByteSize::bytes(bytes)
-        ),
+pub(crate) fn full_reason(space: &Space, level: Level) -> String {
+    let when = match level >= Level::THIRD {
+        true => "usually within a minute",
+        false => "after all reads that are running have ended",
     };
+    let parts = [
+        (space.reclaimable.saturating_sub(space.retained), when),
+        (
+            space.retained,
+            "after the reads that may need it have ended",
+        ),
+    ];
+    let parts = parts.iter().filter(|(bytes, _)| *bytes > 0);
+    let pending = parts.fold(String::new(), |text, (bytes, when)| {
+        let bytes = ByteSize::bytes(*bytes);
+        format!("{text}{bytes} of deleted or moved data will be freed, {when}; ")
+    });
     format!(
         "the cluster is full and refuses writes: {pending}delete objects or add drives; space \
          used by refused uploads is reclaimed automatically"
@@ -155,6 +166,23 @@ pub(crate) fn full_reason(space: &Space) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn space_that_reads_retain_is_not_promised_within_a_minute() {
+        let reason = |reclaimable, retained, level| {
+            let space = Space {
+                reclaimable,
+                retained,
+                ..Space::default()
+            };
+            let text = full_reason(&space, level);
+            (text.contains("within a minute"), text.contains("reads"))
+        };
+        assert_eq!(reason(9, 0, Level::THIRD), (true, false));
+        assert_eq!(reason(9, 4, Level::THIRD), (true, true));
+        assert_eq!(reason(9, 9, Level::THIRD), (false, true));
+        assert_eq!(reason(9, 0, Level::SECOND), (false, true));
+    }
 
     #[test]
     fn a_drive_takes_one_member_of_each_stripe_at_most() {

@@ -1,5 +1,6 @@
 //! The reasons and warnings of the status, as shown to operators.
 
+use enfilade_cluster::api::level::Level;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{Drive, DriveState, Enclosure, EnclosureState, Profile};
 
@@ -21,7 +22,7 @@ pub(super) fn reasons(
     let mut reasons: Vec<String> = processes.iter().filter_map(process_reason).collect();
     let view = &facts.view;
     if let Some(space) = status.space.filter(|_| status.full) {
-        reasons.push(space::full_reason(&space));
+        reasons.push(space::full_reason(&space, Level::new(view.level)));
     }
     reasons.extend(status.unreachable_ports.iter().map(ports::reason));
     reasons.extend(facts.unreported.reasons(&view.topology));

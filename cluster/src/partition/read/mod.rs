@@ -13,6 +13,8 @@ mod uploads;
 mod versions;
 mod work;
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use enfilade_placement::{
     BlobId, BucketId, Epoch, IntentId, PartitionId, Stamp, UploadId, VolumeId,
@@ -23,6 +25,7 @@ use crate::api::extension::{Extensions, OwnedBy};
 use crate::api::garbage::{GarbageEntry, GarbageQuery};
 use crate::api::key::{ObjectKey, RowPrefix};
 use crate::api::query::{BlobAt, FetchedObject, PartsPage, PartsQuery, StoredParts, Usage};
+use crate::api::reads::Retention;
 use crate::api::record::{Blob, ObjectRecord, Place, UploadRecord, VersionId};
 use crate::partition::apply::ack_garbage::bit;
 use crate::partition::content;
@@ -350,9 +353,25 @@ pub fn garbage(
     query: &GarbageQuery,
     grace_ms: u64,
 ) -> Result<Vec<GarbageEntry>, RowsError> {
+    unread_garbage(rows, query, grace_ms, None)
+}
+
+/// As [`garbage`]. With a `retention`, blobs younger than the query's `spare` are also due, unless
+/// a read needs them.
+pub(crate) fn unread_garbage(
+    rows: &dyn Rows,
+    query: &GarbageQuery,
+    grace_ms: u64,
+    retention: Option<&Retention>,
+) -> Result<Vec<GarbageEntry>, RowsError> {
     let side = Side::new(query.partition);
     let now = state::clock(rows, side)?.now;
-    let spare_ms = u64::try_from(query.spare.as_millis()).unwrap_or(u64::MAX);
+    let is_needed = |garbage: &Garbage| {
+        let age = Duration::from_millis(now.0.saturating_sub(garbage.since.0));
+        age < query.spare && retention.is_some_and(|r| r.is_needed(garbage.blob, &garbage.row, age))
+    };
+    let spare = retention.map_or(query.spare, |retention| retention.spare.min(query.spare));
+    let spare_ms = u64::try_from(spare.as_millis()).unwrap_or(u64::MAX);
     // What a move has released waits for the journal (PROTOCOLS 9).
     let grace_ms = grace_ms.max(spare_ms).max(journal::hold_ms(rows, side)?);
     let limit = usize::try_from(query.limit).unwrap_or(usize::MAX);
@@ -369,7 +388,7 @@ pub fn garbage(
             let Some((_, sequence)) = Side::garbage_id(key).filter(|_| !waits) else {
                 return Ok(typed::go_on_while(false));
             };
-            if garbage.pending & bit(member) != 0 {
+            if garbage.pending & bit(member) != 0 && !is_needed(&garbage) {
                 due.push(GarbageEntry {
                     sequence,
                     volume,

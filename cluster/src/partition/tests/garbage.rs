@@ -6,12 +6,13 @@ use enfilade_placement::{BlobId, Epoch, Stamp, VolumeId};
 
 use crate::api::command::{KeyReply, PartitionCommand, Refusal, Versioning};
 use crate::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
+use crate::api::reads::{DataId, Retention};
 use crate::api::record::{Blob, Place};
 use crate::partition::{GARBAGE_GRACE_MS, read};
 use crate::rows::Table;
 
 use super::harness::{
-    GROUP, Machine, condemn, create_upload, delete, inline, put, put_part, striped,
+    GROUP, Machine, at, condemn, create_upload, delete, inline, put, put_part, striped,
 };
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -94,6 +95,41 @@ fn what_is_younger_than_the_oldest_read_waits_longer_than_the_grace() {
     assert_eq!(due(&machine, &[(4, 0)], 10).len(), 1);
     machine.tick(1);
     assert_eq!(due_but(&machine, &[(4, 0)], 10, read).len(), 1);
+}
+
+/// PROTOCOLS 20.
+#[test]
+fn garbage_behind_the_blobs_that_reads_need_is_collected() {
+    let (mut machine, hour) = (Machine::new(), Duration::from_secs(3600));
+    for (id, key) in (1..).zip(["old", "film", "film", "parts", "other"]) {
+        machine.put(key, striped(id, 9, &[4]));
+        machine.put(key, inline(100 + id, 1));
+    }
+    machine.tick(GARBAGE_GRACE_MS);
+    let key = |key: &str| DataId::of_key(&at(key).row_prefix());
+    let needs = [
+        // This read began after the blob had died.
+        (key("old"), Duration::from_secs(1)),
+        (DataId::of_blob(BlobId::new(2)), hour),
+        (key("parts"), hour),
+    ];
+    let query = GarbageQuery {
+        partition: GROUP,
+        shards: vec![(VolumeId::new(4), 0)],
+        limit: 3,
+        spare: hour,
+    };
+    let unread = |machine: &Machine, spare| {
+        let needs = needs.into();
+        let retention = Retention { spare, needs };
+        read::unread_garbage(&machine.rows, &query, GARBAGE_GRACE_MS, Some(&retention)).unwrap()
+    };
+    assert_eq!(unread(&machine, hour), []);
+    let entries = unread(&machine, Duration::ZERO);
+    assert_eq!(blobs(&entries), [1, 3, 5]);
+    ack(&mut machine, &entries, &[0]);
+    assert_eq!(unread(&machine, Duration::ZERO), []);
+    assert_eq!(blobs(&due(&machine, &[(4, 0)], 10)), [2, 4]);
 }
 
 #[test]

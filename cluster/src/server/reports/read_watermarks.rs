@@ -1,14 +1,19 @@
-//! The oldest running read of each gateway, kept in the root leader's memory. Blobs deleted after
-//! that read began are retained for it (PROTOCOLS 20). The grace period, also defined here, covers
-//! reads that no gateway has reported yet.
+//! The running reads of each gateway, kept in the root leader's memory. A dead blob is retained for
+//! the reads that need it, and for all earlier reads whose needs are unknown (PROTOCOLS 20). The
+//! grace period, also defined here, covers reads that no gateway has reported yet.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_placement::GatewayId;
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::api::Result;
 use crate::api::heartbeat::GatewayHeartbeat;
+use crate::api::level::Level;
+use crate::api::reads::{DataId, ReadReport, Retention};
+use crate::api::roles::Role;
 use crate::server::MetadataService;
 
 /// A gateway with running reads reports every few seconds. After this much silence it is presumed
@@ -35,11 +40,20 @@ const OVERDUE: Duration = Duration::from_secs(15);
 /// How long garbage collection waits for such a read. Usually the gateway has simply stopped.
 const OVERDUE_MAX: Duration = Duration::from_secs(60);
 
+/// The most needs of a cluster: 32 full reports, in a response of 5 MiB. The reads of further
+/// gateways count as unknown.
+const NEEDS_MAX: usize = 1 << 18;
+
+/// When the root leader was asked what reads need, and its response if it gave one.
+type FetchedRetention = (Duration, Option<Arc<Retention>>);
+
 /// The latest reports of gateways, and whether space is short.
 #[derive(Default)]
 pub(crate) struct ReadWatermarks {
     heard: Mutex<GatewayReads>,
     shortage: Mutex<Option<Shortage>>,
+    /// The copy of a process that leads partitions.
+    pub(in crate::server) fetched: tokio::sync::Mutex<Option<FetchedRetention>>,
 }
 
 /// A period in which the cluster was short of space.
@@ -51,10 +65,36 @@ struct Shortage {
 
 #[derive(Default)]
 struct GatewayReads {
-    /// The term of these reports, and when it was first observed.
+    /// The term of these reports, and when all gateways have had the time to send one.
     lead: Option<(u64, Duration)>,
-    /// The age of each gateway's oldest read, if any, and when it was reported.
-    gateways: BTreeMap<GatewayId, (Option<Duration>, Duration)>,
+    gateways: BTreeMap<GatewayId, Reads>,
+}
+
+/// The latest report of one gateway; see [`ReadReport`].
+struct Reads {
+    at: Duration,
+    oldest: Option<Duration>,
+    unnamed: Option<Duration>,
+    needs: BTreeMap<DataId, Duration>,
+}
+
+impl Reads {
+    /// The age at `now` of a read that was reported with `age`.
+    fn aged(&self, age: Duration, now: Duration) -> Duration {
+        age.saturating_add(now.saturating_sub(self.at))
+    }
+
+    /// The age of a read that an overdue gateway may have begun right after its report.
+    fn unreported(&self, now: Duration) -> Option<Duration> {
+        let silence = now.saturating_sub(self.at);
+        let is_awaited = self.oldest.is_some() || silence < OVERDUE_MAX;
+        (silence >= OVERDUE && is_awaited).then_some(silence)
+    }
+}
+
+/// The age below which a dead blob is retained for a read of this age.
+fn spare_for(read: Duration) -> Duration {
+    read.saturating_add(MARGIN).min(WAIT_MAX)
 }
 
 impl ReadWatermarks {
@@ -63,39 +103,86 @@ impl ReadWatermarks {
         let mut heard = self.heard.lock();
         if heard.lead.is_none_or(|(of, _)| of != term) {
             *heard = GatewayReads {
-                lead: Some((term, now)),
+                lead: Some((term, now + SETTLE)),
                 gateways: BTreeMap::new(),
             };
         }
         heard
     }
 
-    /// Records a gateway's report.
+    /// Records the heartbeat of a gateway that does not tell what its reads need.
     pub(crate) fn hear(&self, beat: &GatewayHeartbeat, term: u64, now: Duration) {
-        let mut heard = self.heard(term, now);
-        heard.gateways.insert(beat.gateway, (beat.oldest_read, now));
+        let report = ReadReport {
+            beat: beat.clone(),
+            unnamed: beat.oldest_read,
+            needs: BTreeMap::new(),
+        };
+        self.hear_report(report, term, now);
     }
 
-    /// Returns the age below which dead blobs may still be read and must be retained.
-    pub(crate) fn spare(&self, term: u64, now: Duration) -> Duration {
+    fn hear_report(&self, report: ReadReport, term: u64, now: Duration) {
+        let reads = Reads {
+            at: now,
+            oldest: report.beat.oldest_read,
+            unnamed: report.unnamed,
+            needs: report.needs,
+        };
         let mut heard = self.heard(term, now);
-        let since = heard.lead.map_or(now, |(_, since)| since);
-        if now.saturating_sub(since) < SETTLE {
-            return WAIT_MAX;
+        heard.gateways.insert(report.beat.gateway, reads);
+    }
+
+    /// Locks the reports of the gateways that are waited for; `None` while some may be missing.
+    fn settled(&self, term: u64, now: Duration) -> Option<MutexGuard<'_, GatewayReads>> {
+        let mut heard = self.heard(term, now);
+        let is_settled = heard.lead.is_some_and(|(_, settles)| now >= settles);
+        (heard.gateways).retain(|_, reads| now.saturating_sub(reads.at) < SILENCE_MAX);
+        is_settled.then_some(heard)
+    }
+
+    /// Ends the wait of a new leader.
+    #[cfg(test)]
+    pub(crate) fn skip_settling(&self) {
+        if let Some((_, settles)) = &mut self.heard.lock().lead {
+            *settles = Duration::ZERO;
         }
-        let silence = |last: &Duration| now.saturating_sub(*last);
-        let gateways = &mut heard.gateways;
-        gateways.retain(|_, (_, last)| silence(last) < SILENCE_MAX);
-        let ages = gateways.values().filter_map(|(age, last)| {
-            let unreported = (OVERDUE..OVERDUE_MAX)
-                .contains(&silence(last))
-                .then_some(Duration::ZERO);
-            Some(age.or(unreported)?.saturating_add(silence(last)))
+    }
+
+    /// Returns the age below which some dead blobs may still be read.
+    pub(crate) fn spare(&self, term: u64, now: Duration) -> Duration {
+        let Some(heard) = self.settled(term, now) else {
+            return WAIT_MAX;
+        };
+        let ages = heard.gateways.values().filter_map(|reads| {
+            let oldest = reads.oldest.map(|age| reads.aged(age, now));
+            oldest.or_else(|| reads.unreported(now))
         });
-        let oldest = ages.max();
-        oldest.map_or(Duration::ZERO, |age| {
-            age.saturating_add(MARGIN).min(WAIT_MAX)
-        })
+        ages.max().map_or(Duration::ZERO, spare_for)
+    }
+
+    /// Returns which dead blobs those are.
+    fn retention(&self, term: u64, now: Duration) -> Retention {
+        let mut retention = Retention::default();
+        let Some(heard) = self.settled(term, now) else {
+            retention.spare = WAIT_MAX;
+            return retention;
+        };
+        for reads in heard.gateways.values() {
+            let mut unnamed = reads.oldest;
+            if retention.needs.len() + reads.needs.len() <= NEEDS_MAX {
+                unnamed = reads.unnamed;
+                for (id, age) in &reads.needs {
+                    let spare = retention.needs.entry(*id).or_default();
+                    *spare = spare_for(reads.aged(*age, now)).max(*spare);
+                }
+            }
+            // The grace period covers a young read, as it does one that began after the report.
+            let unnamed = unnamed.map(|age| reads.aged(age, now));
+            let unknown = unnamed.filter(|age| *age >= OVERDUE);
+            if let Some(age) = unknown.or_else(|| reads.unreported(now)) {
+                retention.spare = retention.spare.max(spare_for(age));
+            }
+        }
+        retention
     }
 
     /// Records whether space is short now, and returns whether a shortage is in effect. Partitions
@@ -126,6 +213,22 @@ impl ReadWatermarks {
 }
 
 impl MetadataService {
+    /// Records a gateway's report, if this replica leads the root group.
+    pub(in crate::server) fn hear_reads(&self, report: &ReadReport, newest: Level) -> Result<()> {
+        self.check_identity(report.beat.cluster, report.beat.incarnation)?;
+        let (term, now) = (self.check_root_leader()?, self.0.env.clock.now());
+        self.0.reads.hear_report(report.clone(), term, now);
+        let role = Role::Gateway(report.beat.gateway);
+        self.0.roles.hear(role, newest, None, (term, now));
+        Ok(())
+    }
+
+    /// The data that running reads need, if this replica leads the root group.
+    pub(in crate::server) fn retention(&self) -> Result<Retention> {
+        let term = self.check_root_leader()?;
+        Ok(self.0.reads.retention(term, self.0.env.clock.now()))
+    }
+
     /// The minimum retention of a dead blob before nodes may delete it (PROTOCOLS 20).
     pub(crate) fn garbage_grace(&self) -> Duration {
         let normal = self.0.settings.keeper.garbage_grace;
@@ -136,7 +239,7 @@ impl MetadataService {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use enfilade_placement::{ClusterId, Incarnation};
+    use enfilade_placement::{BlobId, ClusterId, Incarnation};
 
     const fn seconds(seconds: u64) -> Duration {
         Duration::from_secs(seconds)
@@ -149,6 +252,58 @@ mod tests {
             gateway: GatewayId::new(gateway),
             oldest_read,
         }
+    }
+
+    fn blob(id: u128) -> DataId {
+        DataId::of_blob(BlobId::new(id))
+    }
+
+    /// A report of reads of `blobs` that are 100 seconds old, and of a read that has just begun.
+    fn report(gateway: u128, blobs: std::ops::Range<u128>) -> ReadReport {
+        ReadReport {
+            beat: beat(gateway, Some(seconds(100))),
+            unnamed: Some(seconds(4)),
+            needs: blobs.map(|id| (blob(id), seconds(100))).collect(),
+        }
+    }
+
+    /// The reports of a leader that has been in office long enough at [`SETTLE`].
+    fn settled() -> ReadWatermarks {
+        let reads = ReadWatermarks::default();
+        assert_eq!(reads.retention(1, Duration::ZERO).spare, WAIT_MAX);
+        reads
+    }
+
+    /// PROTOCOLS 20.
+    #[test]
+    fn named_reads_retain_only_their_data_until_their_gateway_is_overdue() {
+        let (reads, now) = (settled(), SETTLE);
+        reads.hear_report(report(1, 7..8), 1, now);
+        let after = |time| {
+            let Retention { spare, needs } = reads.retention(1, now + seconds(time));
+            (spare, needs.get(&blob(7)).copied())
+        };
+        assert_eq!(after(10), (Duration::ZERO, Some(seconds(110) + MARGIN)));
+        assert_eq!(reads.spare(1, now), seconds(100) + MARGIN);
+        // The young read may still run, and is no longer covered by the grace period.
+        assert_eq!(after(11).0, seconds(15) + MARGIN);
+        let silent = (seconds(603) + MARGIN, Some(seconds(699) + MARGIN));
+        assert_eq!(after(599), silent);
+        assert_eq!(after(600), (Duration::ZERO, None));
+        assert_eq!(reads.retention(2, now + SILENCE_MAX).spare, WAIT_MAX);
+    }
+
+    /// PROTOCOLS 20.
+    #[test]
+    fn reads_that_are_not_named_retain_everything() {
+        let (reads, now) = (settled(), SETTLE);
+        reads.hear(&beat(1, Some(seconds(50))), 1, now);
+        assert_eq!(reads.retention(1, now).spare, seconds(50) + MARGIN);
+        reads.hear_report(report(1, 0..NEEDS_MAX as u128), 1, now);
+        assert_eq!(reads.retention(1, now).spare, Duration::ZERO);
+        reads.hear_report(report(2, 1 << 30..(1 << 30) + 1), 1, now);
+        let Retention { spare, needs } = reads.retention(1, now);
+        assert_eq!((spare, needs.len()), (seconds(100) + MARGIN, NEEDS_MAX));
     }
 
     /// PROTOCOLS 20.

@@ -72,7 +72,9 @@ impl FilteredRead {
             return None;
         }
         let rounds = Arc::new(Rounds::new(Arc::clone(&inner), at.clone(), query));
+        let now = inner.env.clock.now();
         let reader = Reader {
+            _running: inner.reads.begin(now, (&at, &content.content), &range),
             rounds: Arc::clone(&rounds),
             at,
             content,
@@ -80,7 +82,6 @@ impl FilteredRead {
             window: None,
             waste: 0,
             skip: 2 * WASTE_READS * inner.settings.read_bytes,
-            _running: inner.reads.begin(inner.env.clock.now()),
             inner: Arc::clone(&inner),
         };
         Some(Self {

@@ -87,7 +87,9 @@ impl Reader {
         content: ReadContent,
         range: Range<u64>,
     ) -> Self {
+        let now = inner.env.clock.now();
         Self {
+            _running: inner.reads.begin(now, (&at, &content.content), &range),
             pace: Pace::new(Arc::clone(&inner), range.end.saturating_sub(range.start)),
             pieces: Pieces::new(Arc::clone(&inner.metadata), at, &content, range),
             inline: content.inline,
@@ -95,7 +97,6 @@ impl Reader {
             current: None,
             crc: Crc64::default(),
             begun: false,
-            _running: inner.reads.begin(inner.env.clock.now()),
             inner,
         }
     }

@@ -11,6 +11,7 @@ mod owners;
 mod pacing;
 mod pipeline;
 mod random;
+mod slow;
 mod speed;
 pub(crate) mod switched;
 

@@ -1,8 +1,10 @@
 //! Compresses and encrypts a body on its way into a blob, and digests the client's bytes.
 //!
-//! The body is read in batches of a few frames, each under a lease of the framing budget. A stalled
-//! client holds only what it has sent, rounded up to a frame. The framing stage runs beside the
-//! write instead of inside its body stream, so it never keeps a compute slot while the write waits.
+//! A body first reserves the memory for one frame in the framing budget, and keeps it to its end.
+//! It leases batches of several frames only while there is ample room, so it never waits for other
+//! bodies once it has begun. A stalled client holds only its reservation and what it has sent. The
+//! framing stage runs beside the write instead of inside its body stream, so it never keeps a
+//! compute slot while the write waits.
 //!
 //! MD5, SHA and compression run on other threads. Encryption alone and CRCs run here, while the
 //! batch is in this core's cache: they take about 100 us, and handing the batch to another thread
@@ -32,7 +34,7 @@ use crate::digest::Digests;
 use crate::digest::crc::Crc;
 use crate::digest::crc64::Crc64;
 use crate::path::Inner;
-use crate::path::budget::{CONTENDED_PATIENCE, Lease, Share, guarded};
+use crate::path::budget::{Budget, CONTENDED_PATIENCE, Lease, Share, guarded};
 use crate::path::types::{BodyDigests, Framing, StoredBlob, WriteBody, WriteError};
 
 const FRAME: usize = PLAIN_LEN as usize;
@@ -59,19 +61,26 @@ pub(crate) async fn write(
     }
     let source = Source::new(body.body, body.len, body.len_max)?;
     let mut stage = FramingStage::new(&inner, source, (body.digest, body.md5), &framing);
+    let len_max = body.len.unwrap_or(body.len_max);
+    let reserved = stage.reserve(len_max).await?;
     let first = match (stage.probe().await?, stage.compresses || stage.encrypts) {
         (Some((start, lease)), false) => {
             lease.shrink_to(start.len() as u64);
+            let start = guarded(start, (lease, reserved));
             let plain = WriteBody {
-                body: stage.into_source().into_body(guarded(start, lease)),
+                body: stage.into_source().into_body(start),
                 ..body
             };
             return Ok(put::write(inner, kind, plain, true).await?.into());
         }
         (first, _) => first,
     };
-    let transform = stage.transform(framing.sealer, body.len.unwrap_or(body.len_max));
-    let transform = transform.await?;
+    let transform = Transform {
+        encoder: stage.compresses.then(|| Encoder::new(len_max)),
+        sealer: framing.sealer,
+        pending: Vec::new(),
+        compressed_len: 0,
+    };
     let (sender, receiver) = mpsc::channel(1);
     // A write that is refused at once must not have asked the client for its body.
     let (start, started) = oneshot::channel::<()>();
@@ -121,8 +130,6 @@ struct Transform {
     /// Compressed bytes that do not fill an encrypted frame yet.
     pending: Vec<u8>,
     compressed_len: u64,
-    /// Covers the memory that is held between batches.
-    _lease: Option<Lease>,
 }
 
 impl Transform {
@@ -162,6 +169,8 @@ struct FramingStage {
     crc64: Option<Crc64>,
     /// For MD5 and SHA.
     digests: DigestChain,
+    /// The body's reservation for one frame.
+    own: Budget,
     /// Absent while the body is slow.
     share: Option<Share>,
     /// The deadline for the whole body.
@@ -189,9 +198,25 @@ impl FramingStage {
             crc: crc.map(|crc| (crc, crc.begin())),
             crc64: framing.crc64.then(Crc64::default),
             digests: DigestChain::new(wanted, inner.digesting.clone()),
+            own: Budget::private(0),
             share: None,
             until: inner.env.clock.now() + inner.settings.body_time_max,
         }
+    }
+
+    /// Leases all that a body of up to `len_max` bytes needs to proceed a frame at a time. This is
+    /// its only wait for the framing budget.
+    async fn reserve(&mut self, len_max: u64) -> Result<Lease, WriteError> {
+        let frame = self.cost(len_max.min(PLAIN_LEN) as usize);
+        let mut bytes = frame;
+        if self.compresses && len_max > PLAIN_LEN {
+            // The table, which is built in less memory than it is stored in, and `pending`.
+            bytes += compression::table_len(len_max) + if self.encrypts { PLAIN_LEN } else { 0 };
+        }
+        self.own = Budget::private(frame);
+        let (inner, wait) = (&self.inner, self.inner.settings.slow_wait());
+        let lease = (inner.framing_budget).lease_in_turn(&*inner.env.clock, bytes, wait);
+        lease.await.ok_or(WriteError::Busy)
     }
 
     /// If the body may be compressed, reads its first batch and decides from that.
@@ -211,29 +236,6 @@ impl FramingStage {
     /// Releases everything but the unread part of the body.
     fn into_source(self) -> Source {
         self.source
-    }
-
-    /// Prepares to transform up to `len_max` client bytes.
-    async fn transform(
-        &mut self,
-        sealer: Option<Sealer>,
-        len_max: u64,
-    ) -> Result<Transform, WriteError> {
-        let mut lease = None;
-        if self.compresses && len_max > PLAIN_LEN {
-            let bytes = Encoder::memory(len_max) + if self.encrypts { PLAIN_LEN } else { 0 };
-            // Not from the framing budget, for which a body must wait without holding any.
-            let (clock, wait) = (&*self.inner.env.clock, self.inner.settings.budget_wait);
-            let granted = self.inner.slow_budget.lease(clock, bytes, wait).await;
-            lease = Some(granted.ok_or(WriteError::Busy)?);
-        }
-        Ok(Transform {
-            encoder: self.compresses.then(|| Encoder::new(len_max)),
-            sealer,
-            pending: Vec::new(),
-            compressed_len: 0,
-            _lease: lease,
-        })
     }
 
     /// Sends all stored bytes, and returns the length and the digests of the client's bytes.
@@ -296,7 +298,7 @@ impl FramingStage {
     /// Reads up to `batch` bytes: whole frames, unless the body ends.
     async fn next_batch(&mut self, batch: u64) -> Result<Batch, WriteError> {
         let want = self.source.left().map_or(batch, |left| left.min(batch)) as usize;
-        let lease = self.lease(self.cost(want)).await?;
+        let (mut lease, want) = self.lease(want).await?;
         let clock = &*self.inner.env.clock;
         let mut plain = Buffer::with_capacity(want);
         let slow_at = clock.now() + CONTENDED_PATIENCE;
@@ -315,6 +317,11 @@ impl FramingStage {
         drop(plain);
         lease.shrink_to(self.cost(want));
         self.digests.settle().await?;
+        if want <= FRAME
+            && let Some(own) = self.own.lease_now(self.own.total())
+        {
+            lease = own;
+        }
         let filled = self.source.fill(&mut frames, want, clock, self.until);
         if filled.await? == FillOutcome::Slow {
             return Err(took_too_long());
@@ -322,16 +329,20 @@ impl FramingStage {
         Ok((frames.freeze(), Arc::new(lease)))
     }
 
-    /// Waits for budget only after the digests have released this body's earlier batches.
-    async fn lease(&mut self, bytes: u64) -> Result<Lease, WriteError> {
-        let budget = &self.inner.framing_budget;
-        if let Some(lease) = budget.lease_now(bytes) {
-            return Ok(lease);
+    /// Leases memory for `want` client bytes, or else for one frame, and returns which.
+    async fn lease(&mut self, want: usize) -> Result<(Lease, usize), WriteError> {
+        let bytes = self.own.total();
+        let own = (want <= FRAME).then(|| self.own.lease_now(bytes)).flatten();
+        let shared = || self.inner.framing_budget.lease_ample(self.cost(want));
+        if let Some(lease) = own.or_else(shared) {
+            return Ok((lease, want));
         }
+        // Only the digests and the write of this body can hold its previous frame.
         self.digests.settle().await?;
-        let (clock, wait) = (&*self.inner.env.clock, self.inner.settings.budget_wait);
-        let lease = budget.lease(clock, bytes, wait).await;
-        lease.ok_or(WriteError::Busy)
+        let clock = &*self.inner.env.clock;
+        let left = self.until.saturating_sub(clock.now());
+        let lease = self.own.lease(clock, bytes, left).await;
+        Ok((lease.ok_or_else(took_too_long)?, want.min(FRAME)))
     }
 
     /// The memory for `plain` client bytes and everything that is made from them.

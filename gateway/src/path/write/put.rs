@@ -2,8 +2,11 @@
 //!
 //! Memory is leased for a whole run before its bytes are read; `pace` derives the length and number
 //! of runs from the body's share of the budget. A slow body releases its lease and is buffered
-//! stripe by stripe under a separate budget (PROTOCOLS 16). A stripe is encoded where it was
-//! filled, while it is in that core's cache, unless it is large. MD5 and SHA run on other threads.
+//! stripe by stripe under a separate budget (PROTOCOLS 16). When that is crowded, it queues there
+//! for a whole stripe with its parity, and then needs no other lease to write it.
+//!
+//! A stripe is encoded where it was filled, while it is in that core's cache, unless it is large.
+//! MD5 and SHA run on other threads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,6 +91,8 @@ pub(crate) async fn write_blob(
         partial: Buffer::default(),
         share: None,
         slow: false,
+        was_slow: false,
+        parked: None,
     };
     let mut window = Window::new(inner, body.owner, kind, volume);
     loop {
@@ -122,12 +127,16 @@ struct Assembler {
     share: Option<Share>,
     /// Whether the body is too slow to be read under a lease of the write budget.
     slow: bool,
+    /// Whether it has been slow at any time.
+    was_slow: bool,
+    /// Write budget for an incomplete stripe that found no room in the slow budget.
+    parked: Option<Lease>,
 }
 
 enum AssemblyStep {
     /// The complete body, small enough to store inline.
     Inline(Bytes),
-    /// The next stripes, with their turn if there are several.
+    /// The next stripes, with their turn if they need one.
     Run(Run, Option<Turn>),
     /// The body became slow before it filled a stripe.
     Stalled,
@@ -161,10 +170,7 @@ impl Assembler {
         if self.source.is_ended() && self.next_stripe > 0 && self.partial.is_empty() {
             return Ok(AssemblyStep::End);
         }
-        if self.slow {
-            self.await_stripe(window).await?;
-        }
-        let (lease, capacity) = self.lease(window).await?;
+        let (lease, capacity) = self.begin_run(window).await?;
         let stripes = Vec::with_capacity(capacity);
         let mut open = OpenRun {
             lease,
@@ -184,24 +190,17 @@ impl Assembler {
             let until = slow_at
                 .min(clock.now() + CONTENDED_PATIENCE)
                 .min(self.until);
-            let filled = self
-                .source
-                .fill_unless_paused(&mut self.partial, want, &*clock, until)
-                .await?;
-            if filled == FillOutcome::Slow {
+            if self.fill(want, until).await? == FillOutcome::Slow {
                 if clock.now() >= self.until {
                     return Err(took_too_long());
                 }
                 let is_slow = clock.now() >= slow_at || self.source.is_paused();
                 if is_slow || self.inner.write_budget.is_contended() {
                     open.turn = None;
-                    self.slow_down().await?;
+                    self.slow_down(&open.lease);
                     break;
                 }
                 continue;
-            }
-            if filled == FillOutcome::Full {
-                self.end_if_complete(&mut open).await?;
             }
             if let Some(bytes) = self.whole_inline() {
                 return Ok(AssemblyStep::Inline(bytes));
@@ -220,17 +219,33 @@ impl Assembler {
         self.close_run(open).await
     }
 
-    /// Waits for the end of a body whose bytes have all arrived. A client that withholds the end
-    /// loses its turn.
-    async fn end_if_complete(&mut self, open: &mut OpenRun) -> Result<(), WriteError> {
-        let mut end = std::pin::pin!(self.source.end_if_complete());
-        if open.turn.is_some() {
-            match within(&*self.inner.env.clock, TURN_MAX, &mut end).await {
-                Some(ended) => return ended,
-                None => open.turn = None,
-            }
+    /// Returns the lease of the next run and its most stripes, with a buffer for the first.
+    async fn begin_run(&mut self, window: &mut Window) -> Result<(Lease, usize), WriteError> {
+        let whole = match self.slow {
+            true => self.await_stripe(window).await?,
+            false => None,
+        };
+        let run = match whole {
+            Some(lease) => (lease, 1),
+            None => self.lease(window).await?,
+        };
+        self.source.release();
+        self.reserve();
+        Ok(run)
+    }
+
+    /// Fills the current stripe. A client that withholds the end of its body, such as the last
+    /// signed chunk, is as slow as one that withholds bytes.
+    async fn fill(&mut self, want: usize, until: Duration) -> Result<FillOutcome, WriteError> {
+        let (source, clock) = (&mut self.source, &*self.inner.env.clock);
+        let filled = source.fill_unless_paused(&mut self.partial, want, clock, until);
+        let filled = filled.await?;
+        if filled != FillOutcome::Full || !source.awaits_end() {
+            return Ok(filled);
         }
-        end.await
+        let left = until.saturating_sub(clock.now());
+        let ended = within(clock, left, source.end_if_complete()).await;
+        ended.map_or(Ok(FillOutcome::Slow), |ended| ended.map(|()| filled))
     }
 
     /// The length to which the current stripe is filled.
@@ -250,27 +265,23 @@ impl Assembler {
         let wanted = self.admit_run(window).await?;
         let budget = &self.inner.write_budget;
         let stripe = self.stripe_bytes();
-        let one = self
-            .source
-            .left()
-            .map_or(stripe, |left| self.bytes_for(left));
+        let one = self.next_stripe_bytes();
         let lease = std::iter::successors(Some(wanted), |stripes| Some(stripes / 2))
             .take_while(|stripes| *stripes > 1)
             .find_map(|stripes| Some((budget.lease_ample(stripe * stripes as u64)?, stripes)))
             .or_else(|| budget.lease_now(one).map(|lease| (lease, 1)));
-        if let Some((lease, stripes)) = lease {
-            self.reserve();
-            return Ok((lease, stripes));
+        if let Some(run) = lease {
+            return Ok(run);
         }
         window.settle().await?;
         self.digests.settle().await?;
         let (clock, wait) = (&*self.inner.env.clock, self.inner.settings.budget_wait);
-        let lease = budget
-            .lease(clock, one, wait)
-            .await
-            .ok_or(WriteError::Busy)?;
-        self.reserve();
-        Ok((lease, 1))
+        // A refusal would cost a slow client all the time that it has spent.
+        let lease = match self.was_slow {
+            true => (budget.lease_in_turn(clock, one, self.settings().slow_wait())).await,
+            false => budget.lease(clock, one, wait).await,
+        };
+        Ok((lease.ok_or(WriteError::Busy)?, 1))
     }
 
     /// Waits until the body's share has room for another run, and returns its most stripes.
@@ -312,9 +323,11 @@ impl Assembler {
         self.profile.width() as u64 * u64::from(self.profile.unit())
     }
 
-    /// The most memory that the next stripe needs in any layout, with `left` bytes of the body
-    /// remaining.
-    fn bytes_for(&self, left: u64) -> u64 {
+    /// The most memory that the next stripe needs in any layout.
+    fn next_stripe_bytes(&self) -> u64 {
+        let Some(left) = self.source.left() else {
+            return self.stripe_bytes();
+        };
         let data_len = left.min(self.profile.stripe_len());
         let fragments = |layout| {
             let shape = self.shape(layout);
@@ -358,31 +371,48 @@ impl Assembler {
 
     /// Ends a run that takes too long. Its complete stripes will be appended, and the incomplete
     /// one moves from the write budget to the slow budget.
-    async fn slow_down(&mut self) -> Result<(), WriteError> {
-        self.slow = true;
-        self.share = None;
+    fn slow_down(&mut self, run: &Lease) {
+        (self.slow, self.was_slow, self.share) = (true, true, None);
         let partial = std::mem::take(&mut self.partial);
-        let budget = (&self.inner.slow_budget, self.inner.settings.run_fill_time);
-        let clock = &*self.inner.env.clock;
-        self.source.put_back(&partial, budget, clock).await
+        if !self.source.put_back(&partial, &self.inner.slow_budget) {
+            self.parked = run.split(partial.len() as u64);
+        }
     }
 
-    /// Waits, without any write budget, until the next stripe of a slow body has arrived.
-    async fn await_stripe(&mut self, window: &mut Window) -> Result<(), WriteError> {
-        let clock = &*self.inner.env.clock;
+    /// Waits until the next stripe of a slow body has arrived. Returns a lease for its run if the
+    /// slow budget was too crowded to lease the stripe as it arrived.
+    async fn await_stripe(&mut self, window: &mut Window) -> Result<Option<Lease>, WriteError> {
         window.settle().await?;
         self.digests.settle().await?;
-        let settled = clock.now();
+        let inner = Arc::clone(&self.inner);
+        let (clock, budget) = (&*inner.env.clock, &inner.slow_budget);
         let len = self.profile.stripe_len();
         let want = self.source.left().map_or(len, |left| left.min(len));
         let want = usize::try_from(want).expect("a stripe is at most 100 MiB");
-        let budget = (&self.inner.slow_budget, self.inner.settings.budget_wait);
-        if self.source.buffer(want, budget, clock, self.until).await? == FillOutcome::Slow {
+        let (mut began, mut filled, mut whole) = (clock.now(), None, None);
+        if self.parked.is_none() {
+            filled = (self.source.buffer(want, Some(budget), clock, self.until)).await?;
+        }
+        if filled.is_none() {
+            // Parts of stripes never take the last quarter, so this queue always advances.
+            let bytes = self.next_stripe_bytes().min(budget.total() / 4);
+            let lease = budget.lease_in_turn(clock, bytes, inner.settings.slow_wait());
+            whole = Some(lease.await.ok_or(WriteError::Busy)?);
+            self.parked = None;
+            self.source.release();
+            began = clock.now();
+            filled = self.source.buffer(want, None, clock, self.until).await?;
+        }
+        if filled == Some(FillOutcome::Slow) {
             return Err(took_too_long());
         }
         self.source.end_if_complete().await?;
-        self.slow = clock.now().saturating_sub(settled) >= CONTENDED_PATIENCE;
-        Ok(())
+        // Bytes pile up in the socket of a body that queued, so it only seems to be fast. If it is
+        // not, it parks a stripe in the write budget, half of which is kept for the others.
+        let is_scarce = inner.write_budget.used() > inner.write_budget.total() / 2;
+        let is_late = clock.now().saturating_sub(began) >= CONTENDED_PATIENCE;
+        self.slow = is_late || (whole.is_some() && is_scarce);
+        Ok(whole)
     }
 
     /// The whole body, if it has ended and is small enough to store inline.
@@ -467,7 +497,8 @@ impl Assembler {
         let parity = self.profile.m() as u64 * run.member_bytes();
         run.lease.shrink_to(parity);
         let turn = match (open.turn, run.stripes.len()) {
-            (_, 1) => None,
+            // The stripes of a crowd of slow bodies would overflow the queues of the drives.
+            (_, 1) if !self.was_slow => None,
             (None, stripes) => Some(self.turn(stripes).await),
             (turn, _) => turn,
         };

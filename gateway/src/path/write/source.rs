@@ -9,7 +9,7 @@ use enfilade_cluster::env::Clock;
 use enfilade_storage_node::pool::Buffer;
 use futures::{StreamExt, stream};
 
-use crate::path::budget::{Budget, guarded};
+use crate::path::budget::{Budget, Lease};
 use crate::path::types::{Body, BodyError, WriteError};
 use crate::path::within;
 
@@ -21,8 +21,10 @@ pub(crate) struct Source {
     body: Body,
     /// Received bytes that have not been consumed yet.
     rest: Bytes,
-    /// Bytes buffered under a lease of the slow budget. They precede `rest`.
+    /// The incomplete stripe of a slow body. It precedes `rest`.
     buffered: VecDeque<Bytes>,
+    /// Covers `buffered`, unless the caller does.
+    leases: Vec<Lease>,
     announced: Option<u64>,
     len_max: u64,
     received: u64,
@@ -75,6 +77,7 @@ impl Source {
             body,
             rest: Bytes::new(),
             buffered: VecDeque::new(),
+            leases: Vec::new(),
             announced,
             len_max,
             received: 0,
@@ -162,48 +165,53 @@ impl Source {
         }
     }
 
-    /// Takes back the last bytes that [`Source::fill`] returned, and buffers them under `budget`.
-    ///
-    /// # Errors
-    /// [`WriteError::Busy`] when no lease is granted within `wait`.
-    pub(crate) async fn put_back(
-        &mut self,
-        bytes: &[u8],
-        (budget, wait): (&Budget, Duration),
-        clock: &dyn Clock,
-    ) -> Result<(), WriteError> {
-        let lease = budget.lease(clock, bytes.len() as u64, wait).await;
-        let lease = lease.ok_or(WriteError::Busy)?;
-        if !bytes.is_empty() {
-            let block = guarded(Bytes::copy_from_slice(bytes), lease);
-            self.buffered.push_front(block);
+    /// Takes back the last bytes that [`Source::fill`] returned. Returns `false` if `budget` has no
+    /// room for them, so that the caller must cover them.
+    pub(super) fn put_back(&mut self, bytes: &[u8], budget: &Budget) -> bool {
+        if bytes.is_empty() {
+            return true;
         }
-        Ok(())
+        self.buffered.push_front(Bytes::copy_from_slice(bytes));
+        self.cover(bytes.len(), budget)
     }
 
-    /// As [`Source::fill`], but keeps the bytes here and leases `budget` for them as they arrive.
+    /// As [`Source::fill`], but keeps the bytes here. With a `budget`, it leases for them as they
+    /// arrive, and returns `None` if there is no room. It never waits for the budget, because
+    /// bodies that hold parts of stripes would wait for each other.
     ///
     /// # Errors
-    /// As [`Source::fill`] and [`Source::put_back`].
-    pub(crate) async fn buffer(
+    /// As [`Source::fill`].
+    pub(super) async fn buffer(
         &mut self,
         want: usize,
-        (budget, wait): (&Budget, Duration),
+        budget: Option<&Budget>,
         clock: &dyn Clock,
         until: Duration,
-    ) -> Result<FillOutcome, WriteError> {
+    ) -> Result<Option<FillOutcome>, WriteError> {
         let mut filled = FillOutcome::Full;
         while filled == FillOutcome::Full && self.buffered_len() < want {
             let len = (want - self.buffered_len()).min(BLOCK_BYTES);
-            let lease = budget.lease(clock, len as u64, wait).await;
-            let lease = lease.ok_or(WriteError::Busy)?;
+            if budget.is_some_and(|budget| !self.cover(len, budget)) {
+                return Ok(None);
+            }
             let mut block = BytesMut::with_capacity(len);
             filled = self.receive(&mut block, len, clock, (until, until)).await?;
             if !block.is_empty() {
-                self.buffered.push_back(guarded(block.freeze(), lease));
+                self.buffered.push_back(block.freeze());
             }
         }
-        Ok(filled)
+        Ok(Some(filled))
+    }
+
+    /// Leases `len` more bytes, unless that takes from the last quarter of `budget`.
+    fn cover(&mut self, len: usize, budget: &Budget) -> bool {
+        let lease = budget.lease_ample(len as u64);
+        lease.map(|lease| self.leases.push(lease)).is_some()
+    }
+
+    /// Releases the leases of the buffered bytes, which the caller covers from now on.
+    pub(super) fn release(&mut self) {
+        self.leases.clear();
     }
 
     fn buffered_len(&self) -> usize {
@@ -243,13 +251,18 @@ impl Source {
         }
     }
 
+    /// Whether all declared bytes have arrived, but not the end of the body.
+    pub(super) fn awaits_end(&self) -> bool {
+        !self.ended && self.announced == Some(self.received)
+    }
+
     /// Once all declared bytes have arrived, waits for the end of the body, where verification may
     /// still fail.
     ///
     /// # Errors
     /// As [`Source::fill`].
     pub(super) async fn end_if_complete(&mut self) -> Result<(), WriteError> {
-        while !self.ended && self.announced == Some(self.received) {
+        while self.awaits_end() {
             let piece = self.body.next().await;
             self.accept(piece)?;
         }

@@ -28,6 +28,7 @@ fn placed(used: u64, machine: impl Fn(u32) -> u32) -> Facts {
                 available: 600 * MIB,
             }),
             reclaimable: MIB,
+            retained: 0,
             backups: 0,
             folder: Some(format!("/mnt/{id}")),
         };

@@ -161,7 +161,8 @@ async fn condemn_shard(
     let mut after = None;
     loop {
         let age = full_at.map_or(orphan_age, |at| context.now().saturating_sub(at));
-        let (orphans, next) = engine.orphans(key, age, after).await?;
+        let (mut orphans, next) = engine.orphans(key, age, after).await?;
+        context.spare_needed(&mut orphans).await;
         let asked = stream::iter(orphans).map(|orphan| judge(context, engine, key, orphan));
         let mut answered = asked.buffered(ASKED_AT_ONCE);
         while let Some(answered) = answered.next().await {

@@ -3,7 +3,10 @@
 
 use std::time::Duration;
 
+use enfilade_cluster::api::reads::Retention;
+
 use crate::agent::Context;
+use crate::engine::Orphan;
 
 /// The longest that a dead blob is kept for reads.
 const SPARE_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -32,14 +35,34 @@ impl Context {
         Some(age.saturating_add(since).min(SPARE_MAX))
     }
 
-    /// Waits until blobs that are dead now can be deleted: the grace period has passed and all
-    /// earlier reads have finished.
-    pub(crate) async fn reads_ended(&self, grace: Duration) {
+    /// Waits until the grace period of blobs that are dead now has passed, and all earlier reads
+    /// have ended or named their data. Returns the data that must still be kept.
+    pub(crate) async fn reads_known(&self, grace: Duration) -> Retention {
         let (host, dead) = (self.node.host(), self.now());
         host.env.clock.sleep(grace).await;
         let age = || self.now().saturating_sub(dead);
         while self.spare().is_none_or(|spare| spare > age()) && age() < SPARE_MAX {
+            let asked = age();
+            if let Ok(Some(retention)) = self.metadata.retention().await
+                && retention.spare <= asked
+            {
+                return retention;
+            }
             host.env.clock.sleep(host.settings.garbage_interval).await;
+        }
+        Retention::default()
+    }
+
+    /// Leaves the candidates that reads need to a later round. A blob that never got its commit
+    /// mark looks like an orphan once its object is deleted.
+    pub(crate) async fn spare_needed(&self, orphans: &mut Vec<Orphan>) {
+        if orphans.is_empty() {
+            return;
+        }
+        if let Ok(Some(retention)) = self.metadata.retention().await {
+            orphans.retain(|Orphan { blob, owner }| {
+                !retention.is_needed(*blob, &owner.at.row_prefix(), Duration::ZERO)
+            });
         }
     }
 }

@@ -2,7 +2,9 @@
 //! deleted and acknowledged only by the source drive.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use enfilade_cluster::api::key::RowPrefix;
 use enfilade_cluster::api::record::Place;
 use enfilade_placement::{BlobId, Volume};
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -23,7 +25,7 @@ const DROPS_AT_ONCE: usize = 128;
 const DEAD_MAX: usize = 100_000;
 
 /// Looks up every blob of a shard. Referenced blobs get their commit mark. Marked blobs that are no
-/// longer referenced are deleted once earlier reads have finished. Unmarked, unreferenced blobs may
+/// longer referenced are deleted unless a read may need them. Unmarked, unreferenced blobs may
 /// still be committed, so they are left to orphan collection.
 pub(super) async fn look_through(
     context: &Context,
@@ -55,7 +57,7 @@ pub(super) async fn look_through(
             match answer? {
                 ReferenceStatus::Fine => {}
                 ReferenceStatus::Mark(blob) => marks.push(blob),
-                ReferenceStatus::Dead(blob) => dead.push(blob),
+                ReferenceStatus::Dead(blob, row) => dead.push((blob, row)),
             }
         }
         if !marks.is_empty() {
@@ -70,10 +72,12 @@ pub(super) async fn look_through(
     }
     let all = dead.len() < DEAD_MAX;
     let host = context.node.host();
-    context.reads_ended(host.settings.move_dead_grace).await;
+    let retention = context.reads_known(host.settings.move_dead_grace).await;
+    // A blob that a read needs is still queued as garbage, so the check need not wait for it.
+    dead.retain(|(blob, row)| !retention.is_needed(*blob, row, Duration::ZERO));
     context.moves_recorded(None).await?;
     // Delete concurrently, to share blocks and syncs.
-    let drops = dead.into_iter().map(|blob| async move {
+    let drops = dead.into_iter().map(|(blob, _)| async move {
         engine.delete(key, blob, Vec::new()).await?;
         host.metrics.garbage.inc();
         Ok::<(), RepairError>(())
@@ -93,8 +97,8 @@ enum ReferenceStatus {
     Fine,
     /// The blob is referenced but has no commit mark.
     Mark(BlobId),
-    /// The blob is no longer referenced.
-    Dead(BlobId),
+    /// The blob is no longer referenced by its key.
+    Dead(BlobId, RowPrefix),
 }
 
 /// Looks up one blob.
@@ -122,7 +126,7 @@ async fn one(
         }
         // The blob may be newer than the backup that the cluster was restored from.
         None if context.keeps_unnamed() => Ok(ReferenceStatus::Fine),
-        None if held.committed => Ok(ReferenceStatus::Dead(held.blob)),
+        None if held.committed => Ok(ReferenceStatus::Dead(held.blob, owner.at.row_prefix())),
         None => Ok(ReferenceStatus::Fine),
     }
 }

@@ -49,3 +49,24 @@ async fn garbage_that_no_hint_names_is_collected_too() {
     until(async || rig.root.garbage_left() == 0).await;
     assert_eq!(rig.stripes(0, 1).await, []);
 }
+
+/// PROTOCOLS 20.
+#[tokio::test]
+async fn a_deleted_blob_without_a_mark_is_no_orphan_while_it_is_read() {
+    use enfilade_cluster::api::reads::{DataId, Retention};
+
+    let rig = Rig::new().await;
+    rig.root.set_retention(Retention {
+        spare: Duration::ZERO,
+        needs: [(DataId::of_blob(BlobId::new(1)), Duration::from_secs(60))].into(),
+    });
+    for blob in 1..=2 {
+        rig.root
+            .answer_condemn(BlobId::new(blob), KeyReply::Condemned);
+        rig.append(0, blob).await.unwrap();
+    }
+    until(async || rig.stripes(0, 2).await.is_empty()).await;
+    assert_eq!(rig.root.condemns(BlobId::new(1)), 0);
+    rig.root.set_retention(Retention::default());
+    until(async || rig.stripes(0, 1).await.is_empty()).await;
+}

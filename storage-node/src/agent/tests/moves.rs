@@ -422,6 +422,43 @@ async fn what_was_made_for_a_move_that_was_cancelled_is_dropped() {
 
 /// PROTOCOLS 20.
 #[tokio::test]
+async fn a_reference_check_keeps_only_the_dead_blobs_that_a_long_read_needs() {
+    use enfilade_cluster::api::reads::{DataId, Retention};
+
+    let (ward, _) = sealed().await;
+    let (engine, key) = (engine_of(&ward, 1), ward.key(0));
+    let [read, unread] = [98, 99].map(BlobId::new);
+    ward.metadata.set_retention(Retention {
+        spare: Duration::ZERO,
+        needs: [(DataId::of_blob(read), Duration::from_secs(3600))].into(),
+    });
+    let context = &ward.stations[&1].agent.context;
+    let hour = Some(Duration::from_secs(3600));
+    until("the node knows", || async { context.spare() >= hour }).await;
+    for blob in [read, unread] {
+        let header = append_of(ward.at(0).await, blob, 0, &sample(0..1, 4096));
+        let append = Append {
+            epoch: now(&ward).await.epoch,
+            blob,
+            first_stripe: 0,
+            fragments: header.header.fragments,
+            owner: Some(ward.owner(99)),
+            marks: vec![blob],
+            payload: header.fragments,
+        };
+        let admission = engine.admit(4096).unwrap();
+        engine.append(key, append, admission).await.unwrap();
+    }
+    let is_dropped = async |blob| engine.stripes(key, blob).await.unwrap().is_empty();
+    until("the other is dropped", || is_dropped(unread)).await;
+    assert!(!is_dropped(read).await);
+    ward.metadata.set_retention(Retention::default());
+    until("it is dropped after the read", || is_dropped(read)).await;
+    ward.stop().await;
+}
+
+/// PROTOCOLS 20.
+#[tokio::test]
 async fn a_dead_blob_whose_garbage_was_lost_is_dropped_within_the_period() {
     let (ward, written) = sealed().await;
     let engine = engine_of(&ward, 1);

@@ -18,6 +18,7 @@ use enfilade_cluster::api::query::{
     BlobAt, Found, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
     UploadsQuery, Usage, VersionsPage, VersionsQuery,
 };
+use enfilade_cluster::api::reads::Retention;
 use enfilade_cluster::api::record::{Blob, VersionId};
 use enfilade_cluster::api::roles::{Role, RoleReport};
 use enfilade_cluster::api::root::{
@@ -55,6 +56,7 @@ struct State {
     reported: Vec<LedgerRow>,
     spare: Duration,
     spared: Duration,
+    retention: Option<Retention>,
     enclosures: BTreeMap<EnclosureId, Enclosure>,
     /// With hints, the cluster is at level 2.
     hints: Option<DueGarbage>,
@@ -175,6 +177,10 @@ impl FakeRoot {
     /// Reads run that began so long ago.
     pub(super) fn set_spare(&self, spare: Duration) {
         self.state().spare = spare;
+    }
+
+    pub(super) fn set_retention(&self, retention: Retention) {
+        self.state().retention = Some(retention);
     }
 
     /// What the last question for garbage was to leave.
@@ -342,6 +348,10 @@ impl MetadataClient for FakeRoot {
             device: None,
         };
         Ok(self.state().enclosures.keys().map(report).collect())
+    }
+
+    async fn retention(&self) -> Result<Option<Retention>> {
+        Ok(self.state().retention.clone())
     }
 
     async fn gateway_beat(&self, _: GatewayBeat) -> Result<()> {

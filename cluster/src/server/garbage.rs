@@ -1,0 +1,57 @@
+//! Lists the garbage that is due, without the blobs that running reads need (PROTOCOLS 20).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::api::Result;
+use crate::api::error::MetadataError;
+use crate::api::garbage::{GarbageEntry, GarbageQuery};
+use crate::api::level::Level;
+use crate::api::reads::Retention;
+use crate::client::in_process;
+use crate::server::{MetadataService, read};
+use crate::{env, partition};
+
+/// How long after a request its response may be used. The short grace period allows for this, as
+/// it does for a node's heartbeat.
+const FRESH: Duration = Duration::from_secs(3);
+
+impl MetadataService {
+    /// Serves a node's query. Its `spare` covers all reads of the cluster, so it is safe whenever
+    /// the root leader cannot tell what they need.
+    pub(super) async fn garbage(&self, query: &GarbageQuery) -> Result<Vec<GarbageEntry>> {
+        let group = self.group(query.partition)?;
+        if !group.is_current() {
+            Box::pin(group.linearize()).await?;
+        }
+        let grace = self.garbage_grace();
+        let retention = match query.spare > grace && self.levels().cluster() >= Level::THIRD {
+            true => Box::pin(self.recent_retention()).await,
+            false => None,
+        };
+        let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
+        let query = query.clone();
+        let listed = env::spawn_blocking(move || {
+            group.with_rows(|rows| {
+                partition::read::unread_garbage(rows, &query, grace_ms, retention.as_deref())
+                    .map_err(read::failed)
+            })
+        });
+        (listed.await).map_err(|error| MetadataError::Unavailable(error.to_string()))?
+    }
+
+    /// Asks the root leader, once for all queries that arrive within [`FRESH`].
+    async fn recent_retention(&self) -> Option<Arc<Retention>> {
+        let (mut last, clock) = (self.0.reads.fetched.lock().await, &self.0.env.clock);
+        let now = clock.now();
+        if last.as_ref().is_none_or(|(asked, _)| now >= *asked + FRESH) {
+            let client = in_process::client(self);
+            *last = Some(tokio::select! {
+                biased;
+                () = clock.sleep(FRESH) => (clock.now(), None),
+                retention = client.ask_retention() => (now, retention.ok().map(Arc::new)),
+            });
+        }
+        last.as_ref().and_then(|(_, retention)| retention.clone())
+    }
+}

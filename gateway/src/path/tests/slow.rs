@@ -1,0 +1,112 @@
+//! More slow uploads than their budgets hold at once.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use enfilade_crypto::DataKey;
+use enfilade_crypto::frame::Sealer;
+use enfilade_placement::UploadId;
+use futures::{StreamExt, future, stream};
+use s3s::crypto::{Checksum as _, Md5};
+use tokio_util::sync::CancellationToken;
+
+use super::{Cluster, content, noise, pieces, profile, until};
+use crate::compression::tests::text;
+use crate::path::budget::Budget;
+use crate::path::types::{Body, Framing};
+
+/// All fragments of a stripe at 16+4.
+const STRIPE: u64 = 20 * 4096;
+
+/// A cluster whose budgets hold a few stripes and frames.
+async fn cramped() -> Cluster {
+    let mut cluster = Cluster::start(profile("16+4"), 20, |settings| {
+        settings.write_budget = 8 * STRIPE;
+        settings.run_fill_time = Duration::from_millis(1);
+    })
+    .await;
+    let inner = Arc::get_mut(&mut cluster.path.inner).unwrap();
+    inner.slow_budget = Budget::private(8 * STRIPE);
+    inner.framing_budget = Budget::private(4 << 20);
+    cluster
+}
+
+/// Sends a piece every 60 ms. Pieces that are not read pile up, as they do in a socket.
+fn trickle(bytes: &[u8]) -> Body {
+    let began = tokio::time::Instant::now();
+    let paced = move |(index, piece)| async move {
+        tokio::time::sleep_until(began + Duration::from_millis(60 * index as u64)).await;
+        piece
+    };
+    pieces(bytes, 20_000).enumerate().then(paced).boxed()
+}
+
+async fn assert_released(cluster: &Cluster) {
+    let inner = &cluster.path.inner;
+    let budgets = [
+        &inner.write_budget,
+        &inner.slow_budget,
+        &inner.framing_budget,
+    ];
+    until(|| budgets.iter().all(|budget| budget.used() == 0)).await;
+}
+
+/// PROTOCOLS 16.
+#[tokio::test]
+async fn slow_uploads_that_exceed_their_budget_all_succeed() {
+    let cluster = &cramped().await;
+    let upload = |index: usize| async move {
+        let bytes = noise(150_000 + index, index as u64);
+        let mut body = cluster.body("key", trickle(&bytes));
+        body.len = (index % 4 > 0).then_some(bytes.len() as u64);
+        let written = cluster.path.write(body).await.unwrap();
+        let read = cluster.read(&content(&written), 0..u64::MAX).await;
+        assert!(read.unwrap() == bytes, "upload {index}");
+    };
+    future::join_all((0..48).map(upload)).await;
+    assert_released(cluster).await;
+}
+
+/// PROTOCOLS 16.
+#[tokio::test]
+async fn slow_compressed_and_encrypted_parts_that_exceed_their_budgets_all_succeed() {
+    let (cluster, key) = (&cramped().await, &DataKey::generate());
+    let upload = |index: usize| async move {
+        let (compress, encrypt) = [(true, true), (true, false), (false, true)][index % 3];
+        let bytes = match index % 2 {
+            0 => text(300_000, index as u64),
+            _ => noise(300_000, index as u64),
+        };
+        let mut body = cluster.body("key", trickle(&bytes));
+        (body.len, body.len_max) = ((index % 5 > 0).then_some(300_000), 1 << 30);
+        body.owner.upload = Some((UploadId::new(1), 1));
+        let framing = Framing {
+            compress,
+            sealer: encrypt.then(|| Sealer::new(key, 1)),
+            crc64: false,
+        };
+        let stored = cluster.path.write_framed(None, body, framing).await;
+        assert_eq!(stored.unwrap().digests.md5, Some(Md5::checksum(&bytes)));
+    };
+    future::join_all((0..48).map(upload)).await;
+    assert_released(cluster).await;
+}
+
+/// PROTOCOLS 16.
+#[tokio::test]
+async fn a_body_that_withholds_its_end_holds_no_write_budget() {
+    let (cluster, resume) = (cramped().await, CancellationToken::new());
+    let bytes = noise(100_000, 1);
+    let end = stream::once(resume.clone().cancelled_owned()).map(|()| Ok(Bytes::new()));
+    let mut body = cluster.body("key", pieces(&bytes, 50_000).chain(end).boxed());
+    body.len = Some(bytes.len() as u64);
+    let inner = &cluster.path.inner;
+    let watch = async {
+        until(|| inner.slow_budget.used() > 0 && inner.write_budget.used() == 0).await;
+        resume.cancel();
+    };
+    let (written, ()) = tokio::join!(cluster.path.write(body), watch);
+    let read = cluster.read(&content(&written.unwrap()), 0..u64::MAX).await;
+    assert!(read.unwrap() == bytes);
+}
