@@ -69,19 +69,20 @@ impl Handler for BucketScan {
         }
         backend.view.refresh().await?;
         let setting = Setting::of(&backend.view.documents(), self.bucket);
+        // Skips are counted by the visit, because a page that is repeated is selected again.
         let select = |_: &Bucket, version: &ScannedVersion| {
-            if self.step == Step::Extract && !setting.permits(version.record.extensions()) {
-                task.progress(|progress| {
-                    progress.skipped += 1;
-                    progress.note(
-                        "skipped encrypted objects: SSE-S3 and SSE-KMS need \
-                         `--extract-encrypted on`, and SSE-C is never extracted",
-                    );
-                });
-            }
-            (setting.step(&version.record) == Some(self.step)).then_some(())
+            let is_left =
+                self.step == Step::Extract && !setting.permits(version.record.extensions());
+            (is_left || setting.step(&version.record) == Some(self.step)).then_some(is_left)
         };
-        let visit = |bucket: Bucket, version: ScannedVersion, ()| async move {
+        let visit = |bucket: Bucket, version: ScannedVersion, is_left: bool| async move {
+            if is_left {
+                task.skip(
+                    "encrypted: SSE-S3 and SSE-KMS need `--extract-encrypted on`, and SSE-C is \
+                     never extracted",
+                );
+                return Ok(());
+            }
             let at = ObjectKey::new(bucket.id, version.key);
             Box::pin(settle(task, &bucket, &at, version.record.stamp)).await
         };

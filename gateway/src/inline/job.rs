@@ -102,12 +102,9 @@ impl InlineJob {
                 progress.objects += 1;
                 progress.bytes += old.blob.len;
             }),
-            Ok(false) => task.progress(|progress| progress.skipped += 1),
+            Ok(false) => task.skip("overwritten, deleted or moved meanwhile"),
             // The standing job tries again in its next pass.
-            Err(obstacle) if self.days.is_none() => task.progress(|progress| {
-                progress.skipped += 1;
-                progress.note(obstacle);
-            }),
+            Err(obstacle) if self.days.is_none() => task.skip(obstacle),
             Err(obstacle) => return Err(JobError::Retry(obstacle.to_string())),
         }
         Ok(())

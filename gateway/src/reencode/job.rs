@@ -7,7 +7,7 @@ use bytes::Bytes;
 use enfilade_cluster::api::class::BucketStorage;
 use enfilade_cluster::api::extension::StoredClass;
 use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::record::ObjectRecord;
+use enfilade_cluster::api::record::{ObjectRecord, VersionKind};
 use enfilade_cluster::api::root::Bucket;
 use enfilade_cluster::api::work::{Item, OutboxEntry, Queue, ScannedVersion};
 use enfilade_placement::{BucketId, VolumeKind};
@@ -85,10 +85,13 @@ impl Conversion {
 
     /// The blobs count too, because a conversion that was superseded may have moved some of them.
     fn may_have_work(&self, record: &ObjectRecord, kind: VolumeKind) -> bool {
+        if !is_convertible(record, self.all) {
+            // The visit reports the skip.
+            return record.kind == VersionKind::Object && class_of(record).name != self.class.name;
+        }
         let blobs = record.content.in_record();
-        is_convertible(record, self.all)
-            && (class_of(record) != self.class
-                || blobs.is_none_or(|blobs| blobs.iter().any(|blob| needs_rewrite(blob, kind))))
+        class_of(record) != self.class
+            || blobs.is_none_or(|blobs| blobs.iter().any(|blob| needs_rewrite(blob, kind)))
     }
 
     async fn visit(
@@ -157,6 +160,10 @@ async fn convert(
     let (at, stamp, len) = (ObjectKey::new(bucket.id, key), record.stamp, record.len);
     for _ in 0..ATTEMPTS_MAX {
         if !is_convertible(&record, all) {
+            task.skip(match record.is_local() {
+                true => "a request or a rule chose the class; `--all` converts these too",
+                false => "no local data; recall these, then convert the bucket again",
+            });
             return Ok(());
         }
         let class = bucket_class(task, bucket.id);

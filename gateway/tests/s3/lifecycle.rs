@@ -137,7 +137,9 @@ async fn a_short_day_does_not_shorten_object_lock() {
     client.send(rules(&[("", &actions)])).await.expect(200);
     cluster.run_jobs();
     let spared = |job: &JobReport| job.skipped == 2 && job.scanned == 4;
-    cluster.job_until(id(), spared).await;
+    let job = cluster.job_until(id(), spared).await;
+    let reason = "2 skipped: under retention or a legal hold, so not expired";
+    assert_eq!(job.notes, [reason]);
     let left = listed(&client, "versions", "Size").await;
     assert_eq!(left, ["0", "4"]);
     client.get("/bucket/retained").await.expect(404);

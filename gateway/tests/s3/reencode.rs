@@ -219,7 +219,9 @@ async fn chosen_classes_stay_unless_all_are_converted() {
     client.send(put.body(noise(99_000, 1))).await.expect(200);
     client.put("/data/key", noise(99_000, 2)).await.expect(200);
 
-    assert_eq!(convert(&cluster, WIDE, false).await.objects, 1);
+    let job = convert(&cluster, WIDE, false).await;
+    assert_eq!((job.objects, job.skipped), (1, 1));
+    assert!(job.notes[0].contains("`--all`"), "{job:?}");
     assert_eq!(placement(&cluster, "chosen").await, "NARROW 2+1");
     assert_eq!(placement(&cluster, "key").await, "WIDE 3+3");
     assert_eq!(convert(&cluster, STANDARD, true).await.objects, 2);

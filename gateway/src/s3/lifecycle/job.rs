@@ -176,7 +176,7 @@ impl Pass<'_> {
     ) -> Result<bool, JobError> {
         let (task, record, at_ms) = (self.task, &version.record, self.now_ms());
         if self.has_lost_successor(bucket, version).await? {
-            task.progress(|progress| progress.skipped += 1);
+            task.skip("a recovery lost the time at which the version became noncurrent");
             return Ok(true);
         }
         let marks = position == Position::Current && bucket.versioning != Versioning::Off;
@@ -201,8 +201,12 @@ impl Pass<'_> {
         };
         match outcome {
             Ok(_) => self.count(record.len),
-            Err(Refusal::Locked | Refusal::ReplicationPending) => {
-                task.progress(|progress| progress.skipped += 1);
+            Err(Refusal::Locked) => {
+                task.skip("under retention or a legal hold, so not expired");
+                return Ok(true);
+            }
+            Err(Refusal::ReplicationPending) => {
+                task.skip("not replicated yet, so not expired");
                 return Ok(true);
             }
             Err(Refusal::StaleVersion | Refusal::BucketFenced) => {}
@@ -243,11 +247,16 @@ impl Pass<'_> {
         }
         let len = record.len;
         let failures = self.failures.lock().get(class).copied();
+        if failures.is_some_and(|count| count >= FAILURES_MAX) {
+            task.skip(format!(
+                "transitions to {class} keep failing; the next pass tries again"
+            ));
+            return Ok(());
+        }
         let event = notification::TRANSITION;
         let events =
             notification::messages_with_class(backend, bucket, key, event, None, Some(class));
         let result = match destination {
-            _ if failures.is_some_and(|count| count >= FAILURES_MAX) => Ok(false),
             Destination::Tier(tier) => {
                 let goal = Goal {
                     copies: vec![tier],
@@ -267,7 +276,10 @@ impl Pass<'_> {
                 self.failures.lock().remove(class);
                 self.count(len);
             }
-            Ok(false) => task.progress(|progress| progress.skipped += 1),
+            Ok(false) => task.skip(format!(
+                "not moved to {class}: kept in place by a pin, a tiering rule or a lock, or changed \
+                 meanwhile"
+            )),
             Err(JobError::Retry(_)) => {
                 *self.failures.lock().entry(class.to_owned()).or_default() += 1;
             }
