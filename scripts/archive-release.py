@@ -63,10 +63,10 @@ class Cluster:
             }
         )
 
-    def put(self, bucket: str, key: str, size: int) -> None:
+    def put(self, bucket: str, key: str, size: int, **more: Any) -> None:
         content = body(f"{bucket}/{key}/{size}", size)
         # Version 1 mishandles the `Expect: 100-continue` that boto3 sends with an empty body.
-        arguments = headers(bucket) | ({"Body": content} if content else {})
+        arguments = headers(bucket) | more | ({"Body": content} if content else {})
         response = self.s3.put_object(Bucket=bucket, Key=key, **arguments)
         self.record(bucket, key, response, content)
 
@@ -122,6 +122,26 @@ def populate(cluster: Cluster) -> None:
         time.sleep(0.2)
 
 
+def populate_level_2(cluster: Cluster, tier: Path) -> None:
+    s3, size = cluster.s3, SIZES["small"]
+    cluster.admin("user", "add", "reader", "--access-key", "reader", "--secret-key", PASSWORD)
+    cluster.admin("policy", "attach", "readonly", "--user", "reader")
+    cluster.admin("class", "add", "NARROW", "--profile", "2+1")
+    s3.create_bucket(Bucket="guarded", ObjectLockEnabledForBucket=True)
+    cluster.admin("bucket", "set", "guarded", "--compression", "zstd")
+    retention = {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": "2100-01-01"}
+    cluster.put("guarded", "retained", size, Tagging="reel=1", **retention)
+    cluster.put("guarded", "narrow", size, StorageClass="NARROW")
+    for key in ("local", "migrated", "premigrated"):
+        cluster.put("guarded", f"{key}/plain", size)
+        cluster.put("guarded", f"{key}/encrypted", size, ServerSideEncryption="AES256")
+    cluster.put("guarded", "migrated/held", size, ObjectLockLegalHoldStatus="ON")
+    tier.mkdir()
+    cluster.admin("tier", "add", "COLD", str(tier))
+    for action in ("migrate", "premigrate"):
+        cluster.admin("tier", action, f"guarded/{action}d/", "--to", "COLD", "--wait")
+
+
 def main() -> None:
     if len(sys.argv) != 3:
         sys.exit(__doc__)
@@ -134,6 +154,8 @@ def main() -> None:
         # The restart moves the first writes into RocksDB's tables; the later ones stay in its log.
         with running(program, folder, versions) as cluster:
             populate(cluster)
+            if cluster.admin("upgrade", "status")["level"] >= 2:
+                populate_level_2(cluster, folder / "tier")
         with running(program, folder, versions) as cluster:
             for key in ("inline", "stripe"):
                 cluster.put("plain", f"after the restart/{key}", SIZES[key])

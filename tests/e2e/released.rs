@@ -13,7 +13,8 @@ use md5::{Digest as _, Md5};
 use serde::Deserialize;
 use tempfile::TempDir;
 
-use crate::cluster::{Cluster, bytes, eventually, run};
+use crate::cluster::{Cluster, PASSWORD, bytes, client, eventually, run};
+use crate::refused;
 
 /// The writes that the release acknowledged.
 #[derive(Deserialize)]
@@ -76,8 +77,41 @@ async fn a_folder_of_version_1_is_whole_before_and_after_the_upgrade() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_folder_of_version_2_is_whole_before_and_after_the_upgrade() {
+    let (folder, manifest) = unpack("version-2.tar.gz");
+    let mut cluster = Cluster::start_in(folder, &[]).await;
+    cluster.await_health(true).await;
+    let levels = cluster.admin(&["upgrade", "status"]).await.unwrap();
+    assert_eq!(levels["level"], 2, "only an operator raises the level");
+    verify_level_2(&cluster, &manifest).await;
+
+    let levels = cluster.admin(&["upgrade", "finish"]).await.unwrap();
+    assert_eq!(levels["level"], Level::NEWEST.get());
+    cluster.stop().await;
+    cluster.up().await;
+    cluster.await_health(true).await;
+    verify_level_2(&cluster, &manifest).await;
+    write(&cluster.client(), &manifest.upload).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_of_version_1_restores_every_object() {
-    let (folder, manifest) = unpack("version-1.tar.gz");
+    let (mut cluster, manifest) = restore("version-1.tar.gz", 1).await;
+    verify(&cluster.client(), &manifest).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_of_version_2_restores_every_object() {
+    let (mut cluster, manifest) = restore("version-2.tar.gz", 2).await;
+    verify_level_2(&cluster, &manifest).await;
+    cluster.stop().await;
+}
+
+/// Starts the cluster of an archive from its backup, which has the given level.
+async fn restore(archive: &str, level: u32) -> (Cluster, Manifest) {
+    let (folder, manifest) = unpack(archive);
     let [backup, data] = ["backup", "data"].map(|name| folder.path().join(name));
     let (backup, data) = (backup.to_str().unwrap(), data.to_str().unwrap());
     let restore = [
@@ -93,13 +127,37 @@ async fn a_backup_of_version_1_restores_every_object() {
         let output = run(command).await;
         assert!(output.status.success(), "{output:?}");
     }
-    let mut cluster = Cluster::start_in(folder, &[]).await;
+    let cluster = Cluster::start_in(folder, &[]).await;
     eventually(|| cluster.admin(&["meta", "restore", "finish"])).await;
     cluster.await_health(true).await;
     let levels = cluster.admin(&["upgrade", "status"]).await.unwrap();
-    assert_eq!(levels["level"], 1, "a restore keeps the backup's level");
-    verify(&cluster.client(), &manifest).await;
-    cluster.stop().await;
+    assert_eq!(levels["level"], level, "a restore keeps the backup's level");
+    (cluster, manifest)
+}
+
+/// Points the tier to its unpacked folder. Then checks every version as the release's user, and
+/// the features that the release gave them.
+async fn verify_level_2(cluster: &Cluster, manifest: &Manifest) {
+    let tier = cluster.data().with_file_name("tier");
+    let update = ["tier", "update", "COLD", "--url", tier.to_str().unwrap()];
+    cluster.admin(&update).await.unwrap();
+    let root = cluster.client();
+    let get = |key: &str| root.get_object().bucket("guarded").key(key).send();
+    let migrated = eventually(|| get("migrated/encrypted")).await;
+    assert_eq!(migrated.storage_class().unwrap().as_str(), "COLD");
+    assert!(migrated.server_side_encryption().is_some());
+    verify(&root, manifest).await;
+
+    let reader = client(cluster.s3, "reader", PASSWORD);
+    let narrow = reader.get_object().bucket("guarded").key("narrow");
+    let narrow = narrow.send().await.unwrap();
+    assert_eq!(narrow.storage_class().unwrap().as_str(), "NARROW");
+    assert_eq!(get("retained").await.unwrap().tag_count(), Some(1));
+    for key in ["retained", "migrated/held"] {
+        let id = get(key).await.unwrap().version_id;
+        let delete = root.delete_object().bucket("guarded").key(key);
+        assert_eq!(refused(delete.set_version_id(id).send().await).0, 403);
+    }
 }
 
 /// Tags a bucket and an object of the release, and writes and deletes an encrypted object. Leaves
