@@ -47,7 +47,7 @@ test-arm: setup
 # chaos scenarios on real processes: killing every pair of replica holders once and all processes
 # ten times; fifty power cuts on a file system that drops unsynced writes; 512 concurrent clients;
 # growing and shrinking under load, measuring the impact on clients; gray failures; a faulty tier;
-# and re-encoding. FROM adds a rolling upgrade from an older binary: make soak FROM=/path/to/enfilade
+# re-encoding; and ageing. FROM adds a rolling upgrade from an older binary: make soak FROM=/path/to/enfilade
 soak: setup
 	@seed=$${PROPTEST_RNG_SEED:-$$RANDOM}; echo "PROPTEST_RNG_SEED=$$seed"; \
 	  ENFILADE_SOAK=1 PROPTEST_RNG_SEED=$$seed scripts/test.sh $(TEST_FLAGS) $(ARGS)
@@ -67,6 +67,7 @@ soak: setup
 	cargo run $(CARGO_FLAGS) -p chaos -- run lost-metadata
 	cargo run $(CARGO_FLAGS) -p chaos -- run tiering --rounds 6
 	cargo run $(CARGO_FLAGS) -p chaos -- run reencode
+	cargo run $(CARGO_FLAGS) -p chaos -- run ageing
 	$(if $(FROM),cargo run $(CARGO_FLAGS) -p chaos -- run rolling-upgrade --from "$(FROM)")
 
 # Everything that the gate checks.

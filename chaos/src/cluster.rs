@@ -120,14 +120,42 @@ impl Cluster {
 
     /// Declares the memory of the machine, from the next start on.
     pub(crate) fn declare_memory(&mut self, bytes: u64) {
-        self.limits
-            .push(format!("--limit=memory={}MiB", bytes >> 20));
+        self.limit(&format!("memory={}MiB", bytes >> 20));
+    }
+
+    /// Adds a `NAME=VALUE` of `--limit`, from the next start on.
+    pub(crate) fn limit(&mut self, setting: &str) {
+        self.limits.push(format!("--limit={setting}"));
     }
 
     /// Starts the cluster, creating it if necessary, and waits until it is healthy.
     pub(crate) async fn up(&mut self, patience: Duration) -> anyhow::Result<()> {
         self.launch()?;
-        self.ready(patience).await
+        self.ready(patience, |status| status.healthy).await
+    }
+
+    /// Kills the cluster, replaces its metadata by a backup, and starts it with that many
+    /// enclosures. Returns when it answers; the restore is not finished then.
+    pub(crate) async fn restore(
+        &mut self,
+        backup: &Path,
+        enclosures: u32,
+        patience: Duration,
+    ) -> anyhow::Result<()> {
+        let id = self.status().await?.cluster;
+        self.kill_all().await?;
+        let mut command = Command::new(&self.binary);
+        command.args(["meta", "restore", "--replace", &id]);
+        let output = command.arg(backup).arg("--data").arg(&self.data).output();
+        let output = output.await.context("`enfilade meta restore`")?;
+        let complaint = String::from_utf8_lossy(&output.stderr);
+        ensure!(
+            output.status.success(),
+            "`enfilade meta restore`: {complaint}"
+        );
+        self.shape.enclosures = enclosures;
+        self.launch()?;
+        self.ready(patience, |status| status.cluster == id).await
     }
 
     /// Starts the cluster, and does not wait.
@@ -173,8 +201,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until the cluster that was launched is healthy.
-    async fn ready(&mut self, patience: Duration) -> anyhow::Result<()> {
+    /// Waits until the cluster that was launched has the wanted status.
+    async fn ready(
+        &mut self,
+        patience: Duration,
+        wanted: impl Fn(&Status) -> bool,
+    ) -> anyhow::Result<()> {
         let parent = self.parent.as_ref().and_then(Child::id);
         let pid = parent.context("the cluster ended at once")?;
         let began = Instant::now();
@@ -189,13 +221,13 @@ impl Cluster {
             let run = RunFile::read(&self.data).unwrap_or_default();
             if run.pid == pid && run.admin.is_some() {
                 self.run = run;
-                if self.status().await.is_ok_and(|status| status.healthy) {
+                if self.status().await.is_ok_and(|status| wanted(&status)) {
                     return Ok(());
                 }
             }
             if began.elapsed() > patience {
                 let tail = self.log_tail();
-                bail!("the cluster is not healthy after {patience:?}:\n{tail}");
+                bail!("the cluster is not ready after {patience:?}:\n{tail}");
             }
             tokio::time::sleep(LOOK).await;
         }

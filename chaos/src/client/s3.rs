@@ -1,5 +1,6 @@
 //! The store over S3, through the AWS SDK.
 
+mod ageing;
 mod versions;
 
 use std::future::Future;

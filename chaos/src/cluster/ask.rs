@@ -34,6 +34,8 @@ pub(crate) struct Ask {
 pub(crate) struct Status {
     pub(crate) healthy: bool,
     #[serde(default)]
+    pub(crate) cluster: String,
+    #[serde(default)]
     pub(crate) reasons: Vec<String>,
     #[serde(default)]
     pub(crate) missing: Missing,

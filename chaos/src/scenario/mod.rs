@@ -1,5 +1,6 @@
 //! The fault scenarios and their flags.
 
+mod ageing;
 mod buckets;
 mod enclosure_loss;
 mod gray;
@@ -69,6 +70,9 @@ pub(crate) enum Scenario {
     Reencode,
     /// Measures limits and guaranteed shares through two gateways.
     Qos,
+    /// Writes ten times the capacity of a small cluster with every job at work. Then fails a
+    /// drive, adds and drains enclosures, measures the used space, and restores a backup.
+    Ageing,
 }
 
 impl Scenario {
@@ -107,6 +111,7 @@ impl Scenario {
             Scenario::Tiering => "tiering",
             Scenario::Reencode => "reencode",
             Scenario::Qos => "qos",
+            Scenario::Ageing => "ageing",
         }
     }
 }
@@ -139,6 +144,9 @@ pub(crate) struct Options {
     /// Pace: measurements with moves. One without moves precedes and follows each.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) turns: u32,
+    /// Ageing: how many times the capacity of the cluster is written.
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=1000))]
+    pub(crate) turnover: u64,
     /// Enclosures of the cluster.
     #[arg(long, default_value_t = 6)]
     pub(crate) enclosures: u32,
@@ -288,6 +296,7 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<Vec<Verdict>> {
         Scenario::StalledShutdown => Ok(vec![gray::run(options, gray::stall_shutdown).await?]),
         Scenario::LostMetadata => Ok(vec![gray::run(options, gray::lose_metadata).await?]),
         Scenario::RollingUpgrade => Ok(vec![rolling_upgrade::run(options).await?]),
+        Scenario::Ageing => Ok(vec![ageing::run(options).await?]),
         Scenario::Qos => Ok(vec![qos::run(options).await?]),
         Scenario::Tiering => Ok(vec![tiering::run(options).await?]),
         Scenario::Reencode => Ok(vec![reencode::run(options).await?]),
