@@ -145,7 +145,7 @@ pub(crate) struct RestoreStatusArgs {
     /// Lists blobs on drives that no record references, because they are newer than the backup.
     #[arg(long)]
     pub(crate) newer: bool,
-    /// Lists referenced blobs whose fragments are gone, and of which no tier is known to hold a copy.
+    /// Lists referenced blobs whose fragments are gone, and of which no tier has a known copy.
     #[arg(long, conflicts_with = "newer")]
     pub(crate) gone: bool,
     #[command(flatten)]

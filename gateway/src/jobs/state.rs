@@ -40,7 +40,7 @@ pub struct Progress {
     pub skipped: u64,
     /// Objects on which the job failed.
     pub failed: u64,
-    /// At most 20 lines: the reasons for skips with their counts, then the first findings or errors.
+    /// At most 20 lines: the reasons for skips with their counts, then the first findings.
     pub notes: Vec<String>,
 }
 
