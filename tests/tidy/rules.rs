@@ -65,6 +65,7 @@ const DOORS: [(&str, &str, &[&str]); 3] = [
         "enfilade_cluster",
         &[
             "api",
+            "backup",
             "client",
             "connections",
             "descriptors",
