@@ -334,6 +334,18 @@ groups:
             the rebuild with `enfilade enclosure out`.
           runbook_url: docs/operations/alerts.md#enfiladebrake
 
+      - alert: EnfiladeRepairBlocked
+        expr: max by (job, cause) (enfilade_admin_blocked_shards) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} missing shards cannot be rebuilt: {{ $labels.cause }}"
+          description: >-
+            Redundancy stays reduced until the cause is removed. `enfilade status` explains it and
+            gives the next step.
+          runbook_url: docs/operations/alerts.md#enfiladerepairblocked
+
       - alert: EnfiladeNoRoomForRepair
         expr: max by (job) (enfilade_cluster_shortfall_bytes) > 0
         for: 5m

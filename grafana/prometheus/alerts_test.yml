@@ -1098,3 +1098,30 @@ tests:
               summary: "QoS keeps refusing requests of bucket/logs"
               description: "Its clients send more than its limit or its share allows."
               runbook_url: docs/operations/alerts.md#enfiladeqosrefusals
+
+  - name: a blocked repair alarms with its cause until it proceeds, and a brief one does not
+    interval: 15s
+    input_series:
+      - series: 'enfilade_admin_blocked_shards{job="enfilade", instance="a", cause="no_space"}'
+        values: "39x19 0x10"
+      - series: 'enfilade_admin_blocked_shards{job="enfilade", instance="b", cause="no_space"}'
+        values: "39x19 0x10"
+      - series: 'enfilade_admin_blocked_shards{job="enfilade", instance="a", cause="unavailable"}'
+        values: "0x7 5x5 0x16"
+    alert_rule_test:
+      - eval_time: 90s
+        alertname: EnfiladeRepairBlocked
+        exp_alerts: []
+      - eval_time: 3m
+        alertname: EnfiladeRepairBlocked
+        exp_alerts:
+          - exp_labels: {severity: critical, job: enfilade, cause: no_space}
+            exp_annotations:
+              summary: "39 missing shards cannot be rebuilt: no_space"
+              description: >-
+                Redundancy stays reduced until the cause is removed. `enfilade status` explains it
+                and gives the next step.
+              runbook_url: docs/operations/alerts.md#enfiladerepairblocked
+      - eval_time: 6m
+        alertname: EnfiladeRepairBlocked
+        exp_alerts: []
