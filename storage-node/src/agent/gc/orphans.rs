@@ -161,9 +161,12 @@ async fn condemn_shard(
     let mut after = None;
     loop {
         let age = full_at.map_or(orphan_age, |at| context.now().saturating_sub(at));
-        let (mut orphans, next) = engine.orphans(key, age, after).await?;
-        context.spare_needed(&mut orphans).await;
-        let asked = stream::iter(orphans).map(|orphan| judge(context, engine, key, orphan));
+        let (orphans, next) = engine.orphans(key, age, after).await?;
+        let read = context.being_read(&orphans).await;
+        let asked = stream::iter(orphans).map(|orphan| {
+            let is_read = read.contains(&orphan.blob);
+            judge(context, engine, key, orphan, is_read)
+        });
         let mut answered = asked.buffered(ASKED_AT_ONCE);
         while let Some(answered) = answered.next().await {
             if !answered? {
@@ -183,6 +186,7 @@ async fn judge(
     engine: &Arc<Engine>,
     key: ShardKey,
     Orphan { blob, owner }: Orphan,
+    is_read: bool,
 ) -> Result<bool, EngineError> {
     let request = WriteRequest {
         request: context.request(),
@@ -193,6 +197,8 @@ async fn judge(
         op: KeyOp::Condemn { blob },
     };
     match context.metadata.write(request).await {
+        // A later round or garbage collection drops it (PROTOCOLS 20).
+        Ok(Ok(KeyReply::Condemned)) if is_read => {}
         Ok(Ok(KeyReply::Condemned)) => {
             if let Err(error) = context.moves_recorded(Some(&owner.at)).await {
                 tracing::debug!(%error, %blob, "failed to wait for the move journal");

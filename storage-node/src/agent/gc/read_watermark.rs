@@ -1,9 +1,11 @@
 //! The read watermark from the root leader: which dead blobs in-flight reads may still need
 //! (PROTOCOLS 20).
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use enfilade_cluster::api::reads::Retention;
+use enfilade_placement::BlobId;
 
 use crate::agent::Context;
 use crate::engine::Orphan;
@@ -53,16 +55,20 @@ impl Context {
         Retention::default()
     }
 
-    /// Leaves the candidates that reads need to a later round. A blob that never got its commit
-    /// mark looks like an orphan once its object is deleted.
-    pub(crate) async fn spare_needed(&self, orphans: &mut Vec<Orphan>) {
+    /// The candidates that running reads may need: all of them while some reads are unknown, as
+    /// after a change of the root leader. A blob that never got its commit mark looks like an
+    /// orphan once its object is deleted.
+    pub(crate) async fn being_read(&self, orphans: &[Orphan]) -> BTreeSet<BlobId> {
         if orphans.is_empty() {
-            return;
+            return BTreeSet::new();
         }
-        if let Ok(Some(retention)) = self.metadata.retention().await {
-            orphans.retain(|Orphan { blob, owner }| {
-                !retention.is_needed(*blob, &owner.at.row_prefix(), Duration::ZERO)
-            });
-        }
+        let retention = self.metadata.retention().await;
+        let retention = retention.ok().map(Option::unwrap_or_default);
+        let known = retention.filter(|retention| retention.spare.is_zero());
+        let read = orphans.iter().filter(|orphan| {
+            let row = orphan.owner.at.row_prefix();
+            (known.as_ref()).is_none_or(|known| known.is_needed(orphan.blob, &row, Duration::ZERO))
+        });
+        read.map(|orphan| orphan.blob).collect()
     }
 }

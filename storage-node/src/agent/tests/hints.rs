@@ -66,7 +66,14 @@ async fn a_deleted_blob_without_a_mark_is_no_orphan_while_it_is_read() {
         rig.append(0, blob).await.unwrap();
     }
     until(async || rig.stripes(0, 2).await.is_empty()).await;
-    assert_eq!(rig.root.condemns(BlobId::new(1)), 0);
+    // A new root leader does not know the reads yet.
+    rig.root.set_retention(Retention {
+        spare: Duration::from_secs(24 * 3600),
+        ..Retention::default()
+    });
+    let asked = rig.root.condemns(BlobId::new(1));
+    until(async || rig.root.condemns(BlobId::new(1)) > asked + 2).await;
+    assert_eq!(rig.stripes(0, 1).await, [(0, 3)]);
     rig.root.set_retention(Retention::default());
     until(async || rig.stripes(0, 1).await.is_empty()).await;
 }
