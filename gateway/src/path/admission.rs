@@ -4,10 +4,14 @@
 //! each would need either small requests, whose fixed costs add up, or more buffers than the pool
 //! and the CPU caches hold.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_cluster::env::Clock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::within;
 
 /// A turn that waits this long for a client or a slow drive is given up.
 pub(super) const TURN_MAX: Duration = Duration::from_millis(200);
@@ -39,13 +43,38 @@ impl Admission {
     }
 }
 
+/// Awaits `future`, and gives up `turn` if that takes longer than [`TURN_MAX`].
+pub(super) async fn wait_in_turn<T>(
+    clock: &dyn Clock,
+    turn: &mut Option<Turn>,
+    future: impl Future<Output = T>,
+) -> T {
+    let mut future = pin!(future);
+    if turn.is_some()
+        && let Some(output) = within(clock, TURN_MAX, &mut future).await
+    {
+        return output;
+    }
+    *turn = None;
+    future.await
+}
+
 #[cfg(test)]
 mod tests {
-    use std::pin::pin;
-
     use futures::{FutureExt, poll};
 
     use super::*;
+    use crate::path::tests::clock::pausable_env;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_transfer_that_waits_long_passes_its_turn_on() {
+        let (admission, env) = (Admission::new(), pausable_env(1));
+        let mut turn = Some(admission.admit(100, 100).await);
+        wait_in_turn(&*env.clock, &mut turn, env.clock.sleep(TURN_MAX / 2)).await;
+        assert!(turn.is_some());
+        let next = within(&*env.clock, 100 * TURN_MAX, admission.admit(100, 100));
+        assert!(wait_in_turn(&*env.clock, &mut turn, next).await.is_some());
+    }
 
     #[tokio::test]
     async fn transfers_beyond_the_capacity_wait_and_start_in_order() {

@@ -19,7 +19,7 @@ use super::append::{AppendFailure, append_run};
 use super::run::Run;
 use super::space;
 use crate::path::Inner;
-use crate::path::admission::Turn;
+use crate::path::admission::{Turn, wait_in_turn};
 use crate::path::types::WriteError;
 use crate::volumes::Fault;
 
@@ -138,12 +138,18 @@ impl Window {
         Ok(())
     }
 
-    /// Starts appending a run. Its `turn` ends with the first attempt.
+    /// Starts appending a run. Its `turn` ends with the first attempt, or if it waits long for a
+    /// volume: other classes need the turn meanwhile.
     ///
     /// # Errors
     /// When no volume becomes available in time.
-    pub(crate) async fn push(&mut self, run: Run, turn: Option<Turn>) -> Result<(), WriteError> {
-        let volume = self.target().await?;
+    pub(crate) async fn push(
+        &mut self,
+        run: Run,
+        mut turn: Option<Turn>,
+    ) -> Result<(), WriteError> {
+        let inner = Arc::clone(&self.inner);
+        let volume = wait_in_turn(&*inner.env.clock, &mut turn, self.target()).await?;
         self.submit(Arc::new(run), volume, turn).await
     }
 
