@@ -8,6 +8,7 @@ use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::residency::{RemoteId, Restore};
 use enfilade_cluster::api::work::{Item, OutboxEntry, Queue};
 
+use super::describe::is_retained_on_tier;
 use super::format::{Component, delete_copy};
 use super::inventory::{has_lasting, outlives_release};
 use super::upload::put_verified;
@@ -62,14 +63,18 @@ struct Manifests(RemoteId);
 impl Manifests {
     async fn visit(&self, task: &TaskContext, entry: OutboxEntry) -> Result<(), JobError> {
         let backend = task.backend();
+        let at = ObjectKey::new(entry.bucket, entry.key);
         match entry.item {
             Item::Changed { stamp } => {
-                let at = ObjectKey::new(entry.bucket, entry.key);
                 sync_manifest(backend, self.0, &at, stamp).await?;
             }
             Item::Released { name, confirmed }
                 if outlives_release(backend, self.0, &name, confirmed) => {}
             Item::Released { name, confirmed } => {
+                if is_retained_on_tier(backend, self.0, &at, &name).await? {
+                    task.skip("kept under a former owner's retention; run `enfilade tier recover`");
+                    return Ok(());
+                }
                 let store = backend.remotes.owned_tier(self.0).await?;
                 let tombstone = Component::Tombstone.object(&name);
                 match confirmed {

@@ -1,5 +1,6 @@
 //! Recovery of a new cluster from the tiers of a lost one.
 
+mod claims;
 mod repeated;
 
 use std::fs;
@@ -35,13 +36,18 @@ async fn standby(fixture: &Fixture, claims: bool) -> Cluster {
     settle(&fixture.cluster).await;
     let cluster = fixture.cluster.successor().await;
     let owner = if claims { &cluster } else { &fixture.cluster };
+    add_tiers(fixture, &cluster, owner).await;
+    cluster
+}
+
+/// Gives `cluster` the fixture's tiers, and makes `owner` their owner.
+async fn add_tiers(fixture: &Fixture, cluster: &Cluster, owner: &Cluster) {
     let owner = remotes::owner_of(&owner.gateway.view().root());
     for (id, name) in [(COLD, "COLD"), (DEEP, "DEEP")] {
         let tier = Remote::folder(id, name, fixture.root(id), owner.clone()).await;
         let body = String::from_utf8(tier.encode()).unwrap();
         cluster.put_document(remotes::DOCUMENT, name, body).await;
     }
-    cluster
 }
 
 async fn recover(cluster: &Cluster, tier: RemoteId) -> JobReport {
