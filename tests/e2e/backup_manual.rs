@@ -235,3 +235,46 @@ async fn without_a_journal_nothing_claims_local_data_that_is_gone() {
     until(|| async { !names_unreadable(&cluster, "data/moved").await }).await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_status_names_versions_whose_copies_have_left_the_tier() {
+    const DELETED: [&str; 2] = ["old/migrated", "old/premigrated"];
+    let (mut cluster, safe) = (Cluster::start(&FLAGS).await, tempfile::tempdir().unwrap());
+    let (data, safe, backup) = (cluster.data(), safe.path(), safe.path().join("backup"));
+    let (client, body) = (cluster.client(), bytes(1, LEN));
+    client.create_bucket().bucket(BUCKET).send().await.unwrap();
+    for key in ["kept", DELETED[0], DELETED[1]] {
+        put(&client, BUCKET, key, &body).await;
+    }
+    add_tier(&cluster, "COLD", safe).await;
+    for line in [
+        "tier update COLD --keep-deleted 1s",
+        "tier premigrate data --wait",
+        "tier migrate data/kept --wait",
+        "tier migrate data/old/migrated --wait",
+    ] {
+        admin(&cluster, line).await;
+    }
+    let made = admin(&cluster, &format!("meta backup {}", backup.display())).await;
+    let volumes = logs(&data).keys().map(|log| volume_of(log)).collect();
+    for key in DELETED {
+        let delete = client.delete_object().bucket(BUCKET).key(key);
+        delete.send().await.unwrap();
+    }
+    until(|| async { admin(&cluster, "tier show COLD").await["queued"] == 0 }).await;
+    cluster.stop().await;
+    collect(&data, &volumes);
+    restore(&data, &backup, made["cluster"].as_str().unwrap()).await;
+    cluster.up().await;
+    until_told(&cluster).await;
+    admin(&cluster, "meta restore finish").await;
+    for key in DELETED {
+        until(|| names_unreadable(&cluster, key)).await;
+        assert!(!names_unreadable(&cluster, "data/kept").await);
+        let delete = cluster.client().delete_object().bucket(BUCKET).key(key);
+        until(|| async { delete.clone().send().await.is_ok() }).await;
+        until(|| async { !names_unreadable(&cluster, key).await }).await;
+    }
+    assert!(get(&cluster.client(), BUCKET, "kept").await == body);
+    cluster.stop().await;
+}

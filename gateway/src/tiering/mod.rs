@@ -30,7 +30,7 @@ use enfilade_cluster::api::record::ObjectRecord;
 use enfilade_cluster::api::residency::{CopyState, RemoteCopy, RemoteId};
 use enfilade_cluster::api::root::Bucket;
 use enfilade_placement::{BucketId, Stamp};
-use enfilade_remote::RemoteError;
+use enfilade_remote::{RemoteError, TierStore};
 use tokio::sync::Semaphore;
 
 pub(crate) use self::describe::{describe_bucket, refresh_descriptions, sync_manifest};
@@ -119,6 +119,19 @@ fn copy_in(record: &ObjectRecord, tier: RemoteId, state: CopyState) -> Option<&R
 /// The path of a copy's manifest below the root of its tier.
 pub fn manifest_path(copy: &str) -> String {
     format::Component::Manifest.object(copy)
+}
+
+/// Checks that a tier has the first chunk of a copy. An empty version has no data to lose.
+///
+/// # Errors
+/// `NotFound` if the chunk is gone; others if the tier fails.
+pub async fn find_copy(store: &TierStore, copy: &str) -> Result<(), RemoteError> {
+    if format::CopyName::parse(copy).is_some_and(|name| name.chunks > 0) {
+        store
+            .head(&format::Component::Chunk(0).object(copy))
+            .await?;
+    }
+    Ok(())
 }
 
 /// The name of a remote, for messages and as a storage class.

@@ -1,7 +1,9 @@
-//! The check of all versions after a restore (PROTOCOLS 9). It finds those whose local data is
-//! gone, turns them into migrated ones if a tier has a copy, and names the others in the status.
+//! The check of all versions after a restore (PROTOCOLS 9). It finds those whose data is gone,
+//! turns them into migrated ones if a tier still has a copy, and names the others in the status.
 //!
 //! It is no job, because it must run during the recovery. Passes repeat until one finds nothing.
+
+mod copies;
 
 use std::collections::BTreeSet;
 use std::sync::Weak;
@@ -13,7 +15,7 @@ use enfilade_cluster::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_cluster::api::extension::Amendment;
 use enfilade_cluster::api::journal::holders;
 use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::record::ObjectRecord;
+use enfilade_cluster::api::record::{ObjectRecord, VersionKind};
 use enfilade_cluster::api::residency::CopyState;
 use enfilade_cluster::api::restore::FIRST_LIFE;
 use enfilade_cluster::api::root::{Bucket, RootView};
@@ -21,8 +23,10 @@ use enfilade_cluster::api::work::{ScanCursor, ScannedVersion};
 use enfilade_cluster::env::Env;
 use enfilade_gateway::jobs;
 use enfilade_placement::{BucketId, RequestId};
+use futures::stream::{self, StreamExt as _};
 use serde::{Deserialize, Serialize};
 
+use self::copies::Copies;
 use super::error::AdminError;
 use super::extents::{blobs_of, place};
 use super::extract::Cluster;
@@ -47,7 +51,10 @@ const CHECKPOINT: Duration = Duration::from_secs(60);
 /// The time that a request spends on [`settle`].
 const SETTLE_MAX: Duration = Duration::from_secs(15);
 
-/// The versions whose local data is gone.
+/// Concurrent requests to remotes.
+const CONCURRENCY: usize = 16;
+
+/// The versions whose data is gone.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Findings {
@@ -57,6 +64,9 @@ struct Findings {
     names: BTreeSet<String>,
     /// Those with a copy on a tier that are not marked as migrated yet.
     on_tiers: u64,
+    /// The migrated versions whose copies are gone, and the versions whose remote did not respond.
+    /// Without any, later passes ask about no migrated version.
+    unconfirmed: u64,
 }
 
 impl Findings {
@@ -65,8 +75,8 @@ impl Findings {
             let names: Vec<String> = self.names.iter().map(|one| format!("{one:?}")).collect();
             format!(
                 "the restore left {} unreadable, such as {}: `enfilade meta restore status --gone` \
-                 lists all; run `enfilade tier recover` for each tier, and delete or upload again \
-                 only what stays listed",
+                 and `enfilade tier audit` list them; run `enfilade tier recover` for each tier, \
+                 and delete or upload again only what stays listed",
                 counted(self.unreadable, "object version", "object versions"),
                 names.join(", ")
             )
@@ -168,6 +178,8 @@ async fn pass(cluster: &Cluster, env: &Env) -> Result<()> {
     let mut buckets: Vec<BucketId> = view.buckets.values().map(|bucket| bucket.id).collect();
     buckets.sort_unstable();
     drop((view, documents));
+    let covers_migrated = check.last.as_ref().is_none_or(|last| last.unconfirmed > 0);
+    let copies = Copies::open(cluster, covers_migrated).await?;
     let (cursor, findings) = check.running.clone().unzip();
     let (mut findings, mut stored) = (findings.unwrap_or_default(), env.clock.now());
     for bucket in buckets {
@@ -177,7 +189,7 @@ async fn pass(cluster: &Cluster, env: &Env) -> Result<()> {
             _ => VersionWalk::new(bucket, ""),
         };
         while let Some(versions) = walk.next(&*cluster.metadata).await? {
-            examine(cluster, bucket, &versions, &mut findings).await?;
+            examine(cluster, &copies, bucket, &versions, &mut findings).await?;
             if let Some(last) = versions.last()
                 && env.clock.now() > stored + CHECKPOINT
             {
@@ -198,11 +210,11 @@ async fn pass(cluster: &Cluster, env: &Env) -> Result<()> {
     }
 }
 
-/// The state of the local data of a version.
+/// The state of the local data of a version, or of its copies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum LocalData {
+enum DataState {
     Readable,
-    /// Members that do not respond may have what is missing.
+    /// Members or remotes that do not respond may have what is missing.
     Unreachable,
     Gone,
 }
@@ -212,7 +224,7 @@ async fn probe(
     inventory: &Inventory,
     bucket: BucketId,
     versions: &[(&str, &ObjectRecord)],
-) -> Result<Vec<LocalData>> {
+) -> Result<Vec<DataState>> {
     let (mut places, mut owners) = (Vec::new(), std::collections::BTreeMap::new());
     for (index, (key, record)) in versions.iter().enumerate() {
         let blobs = blobs_of(&*inventory.metadata, bucket, key, record).await?;
@@ -221,14 +233,14 @@ async fn probe(
             places.push(place);
         }
     }
-    let mut states = vec![LocalData::Readable; versions.len()];
+    let mut states = vec![DataState::Readable; versions.len()];
     if places.is_empty() {
         return Ok(states);
     }
     for blob in inventory.gone("", &places).await? {
         let found = match blob.silent {
-            0 => LocalData::Gone,
-            _ => LocalData::Unreachable,
+            0 => DataState::Gone,
+            _ => DataState::Unreachable,
         };
         if let Some(index) = owners.get(&blob.blob) {
             states[*index] = found.max(states[*index]);
@@ -239,6 +251,7 @@ async fn probe(
 
 async fn examine(
     cluster: &Cluster,
+    copies: &Copies,
     bucket: BucketId,
     versions: &[ScannedVersion],
     findings: &mut Findings,
@@ -252,13 +265,26 @@ async fn examine(
         .map(|one| (one.key.as_str(), &one.record))
         .collect();
     let states = probe(&inventory, bucket.id, &records).await?;
+    let (mut doubtful, mut requests) = (Vec::new(), Vec::new());
     for (version, state) in versions.iter().zip(states) {
+        let is_migrated = version.record.kind == VersionKind::Object && !version.record.is_local();
+        if state != DataState::Readable || (is_migrated && copies.covers_migrated) {
+            doubtful.push((version, is_migrated, state));
+            requests.push(copies.state(version));
+        }
+    }
+    let responses = stream::iter(requests).buffered(CONCURRENCY).boxed();
+    let responses: Vec<DataState> = responses.collect().await;
+    for ((version, is_migrated, state), remote) in doubtful.into_iter().zip(responses) {
         let has = |state| version.record.residency().in_state(state).next().is_some();
-        if state == LocalData::Readable || has(CopyState::Source) {
+        let has_copy = remote != DataState::Gone;
+        findings.unconfirmed +=
+            u64::from(remote == DataState::Unreachable || (is_migrated && !has_copy));
+        if has_copy && (is_migrated || has(CopyState::Source)) {
             continue;
         }
-        if has(CopyState::Verified) {
-            let may_change = state == LocalData::Gone && !inventory.view.is_recovering();
+        if has_copy && has(CopyState::Verified) {
+            let may_change = state == DataState::Gone && !inventory.view.is_recovering();
             let is_marked = may_change && mark_migrated(cluster, bucket, version).await?;
             findings.on_tiers += u64::from(!is_marked);
             continue;
@@ -307,7 +333,7 @@ pub(super) async fn has_lost_local(
         return Ok(false);
     }
     let states = probe(&inventory(cluster).await?, bucket, &[(key, record)]).await;
-    Ok(states.map_err(AdminError::unavailable)? == [LocalData::Gone])
+    Ok(states.map_err(AdminError::unavailable)? == [DataState::Gone])
 }
 
 /// Checks a prefix ahead of a recall or a pin, whose job passes over versions that count as local.
@@ -323,8 +349,9 @@ pub(super) async fn settle(
     if is_in_doubt(&documents, &view) && !view.is_recovering() {
         let mut walk = VersionWalk::new(bucket, prefix);
         let check = async {
+            let copies = Copies::open(cluster, false).await?;
             while let Some(versions) = walk.next(&*cluster.metadata).await? {
-                examine(cluster, bucket, &versions, &mut findings).await?;
+                examine(cluster, &copies, bucket, &versions, &mut findings).await?;
             }
             anyhow::Ok(())
         };
