@@ -11,10 +11,10 @@ use enfilade_gateway::jobs::JobState;
 use enfilade_placement::units::ByteSize;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::AdminArgs;
 use super::commands::{client, print, show};
 use super::rebalance::time;
 use super::render::{printable, table};
+use super::{AdminArgs, replication};
 use crate::admin::model::jobs::Job;
 use crate::plural::counted;
 
@@ -75,6 +75,9 @@ pub(crate) async fn run(command: &JobCommand) -> Result<()> {
                 "cannot wait for job {}: it never ends",
                 job.id
             );
+            if job.kind == "backfill" && !job.dry_run {
+                return replication::await_backfill(&args.admin, job).await;
+            }
             return follow(&args.admin, job, true).await;
         }
         JobCommand::Pause(job) => (job, "pause"),

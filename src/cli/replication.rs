@@ -3,8 +3,9 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use clap::{Args, Subcommand};
+use enfilade_gateway::jobs::JobState;
 use enfilade_placement::units::ByteSize;
 
 use super::commands::{client, print, show};
@@ -146,10 +147,33 @@ async fn backfill(args: &BackfillArgs) -> Result<()> {
     if !args.wait || args.dry_run {
         return job::follow(&args.admin, started, false).await;
     }
-    let mut ended = job::wait(&args.admin, started).await?;
+    await_deliveries(&args.admin, &path, &before, started).await
+}
+
+/// Waits for a backfill that another command started, and for its deliveries from now on.
+pub(super) async fn await_backfill(admin: &AdminArgs, started: Job) -> Result<()> {
+    let Ok(path) = path_of(&started.subject) else {
+        // The bucket was deleted.
+        return job::follow(admin, started, true).await;
+    };
+    let before: ReplicationStatus = client(admin)?.get(&path).await?;
+    await_deliveries(admin, &path, &before, started).await
+}
+
+async fn await_deliveries(
+    admin: &AdminArgs,
+    path: &str,
+    before: &ReplicationStatus,
+    started: Job,
+) -> Result<()> {
+    let client = client(admin)?;
+    let mut ended = job::wait(admin, started).await?;
+    if ended.state != JobState::Done {
+        return job::conclude(admin, &ended);
+    }
     let mut reported = None;
     let after = loop {
-        let status: ReplicationStatus = client.get(&path).await?;
+        let status: ReplicationStatus = client.get(path).await?;
         let Some(busy) = status.destinations.iter().find(|one| one.backlog > 0) else {
             break status;
         };
@@ -167,7 +191,14 @@ async fn backfill(args: &BackfillArgs) -> Result<()> {
             .find(|one| one.remote == now.remote);
         add_deliveries(&mut ended, earlier, now);
     }
-    job::conclude(&args.admin, &ended)
+    job::conclude(admin, &ended)?;
+    for Destination { remote, .. } in &before.destinations {
+        ensure!(
+            after.destinations.iter().any(|one| one.remote == *remote),
+            "the backfill is incomplete: the rule for {remote} was removed, with its backlog"
+        );
+    }
+    Ok(())
 }
 
 /// Adds what a queue did during a backfill to the result of the job, which only fills the queue.
@@ -181,7 +212,7 @@ fn add_deliveries(job: &mut Job, before: Option<&Destination>, after: &Destinati
     job.notes.push(format!(
         "{remote}: {sent} sent, {skipped} skipped, {failed} failed"
     ));
-    // A queue keeps only its first notes, and counts each reason since it exists.
+    // A queue keeps only a few notes, and counts each reason since it exists.
     let is_new = |note: &&String| before.is_none_or(|before| !before.notes.contains(note));
     let has_new = after.notes.iter().any(|note| is_new(&note));
     let notes = after

@@ -55,6 +55,18 @@ impl Progress {
         }
     }
 
+    /// As [`Self::note`], but the oldest finding makes room. The notes of a queue are never reset.
+    pub(crate) fn note_latest(&mut self, text: impl Display) {
+        let text = printable(&text.to_string());
+        if self.notes.len() >= NOTES_MAX
+            && !self.notes.contains(&text)
+            && let Some(oldest) = self.notes.iter().position(|note| tally_of(note).is_none())
+        {
+            self.notes.remove(oldest);
+        }
+        self.note(text);
+    }
+
     /// Counts objects that the job had to leave. `reason` must not name an object, because skips
     /// with the same reason share the note `COUNT skipped: REASON`.
     pub(crate) fn skip(&mut self, count: u64, reason: impl Display) {
@@ -208,6 +220,15 @@ mod tests {
         let tallies = first.notes.iter().filter_map(|note| tally_of(note));
         assert_eq!(tallies.map(|(count, _)| count).sum::<u64>(), 106);
         assert_eq!(first.notes[REASONS_MAX], "94 skipped: other reasons");
+    }
+
+    #[test]
+    fn the_latest_note_replaces_the_oldest_finding_and_no_skip() {
+        let mut progress = Progress::default();
+        progress.skip(1, "locked");
+        (0..30).chain([29]).for_each(|n| progress.note_latest(n));
+        assert_eq!(progress.notes[..2], ["1 skipped: locked", "11"]);
+        assert_eq!(progress.notes[NOTES_MAX - 1], "29");
     }
 
     #[test]

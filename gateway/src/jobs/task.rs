@@ -311,7 +311,11 @@ impl TaskContext {
         tracing::warn!(kind, ?object, ?cause, "a job failed on an object");
         self.progress(|progress| {
             progress.failed += 1;
-            progress.note(format_args!("{object}: {cause}"));
+            let text = format!("{object}: {cause}");
+            match self.shape {
+                Shape::Drain(_) => progress.note_latest(text),
+                Shape::Scan | Shape::Single => progress.note(text),
+            }
         });
     }
 

@@ -162,7 +162,7 @@ impl Drainer {
             tracing::error!(webhook = %self.0, count, "a full queue dropped events");
             task.progress(|progress| {
                 progress.failed += count;
-                progress.note(format!(
+                progress.note_latest(format!(
                     "{count} events were lost because the queue was full"
                 ));
             });

@@ -123,6 +123,9 @@ impl Backfill {
                 progress.note(format!("version {} of {key:?} has failed", record.stamp));
             }
             if !plan.queued.is_empty() {
+                if !self.dry_run {
+                    progress.note("the objects were queued; see `enfilade replication status`");
+                }
                 progress.objects += 1;
                 progress.bytes += record.len;
             }

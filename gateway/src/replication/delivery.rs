@@ -287,7 +287,7 @@ impl<'a> Delivery<'a> {
         {
             let (name, other) = (&self.local.bucket.name, &other.cluster);
             task.progress(|progress| {
-                progress.note(format!("{name} has replaced older replicas from {other}"));
+                progress.note_latest(format!("{name} has replaced older replicas from {other}"));
             });
         }
         Ok(())

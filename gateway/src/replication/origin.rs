@@ -56,7 +56,7 @@ pub(super) fn restores(newest: &ReplicaOrigin, current: &ReplicaOrigin) -> bool 
 }
 
 /// Whether both are versions from the same source, and `this` was written first. The times must
-/// agree, because a restore from a backup rewinds stamps.
+/// agree, because stamps repeat after a return to a snapshot, or a second restore of a backup.
 fn precedes(this: &ReplicaOrigin, other: &ReplicaOrigin) -> bool {
     let stamp = |origin: &ReplicaOrigin| origin.version.parse::<Stamp>().ok();
     this != other

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_cluster::api::command::Refusal;
+use enfilade_cluster::api::document::{DocumentKey, Documents};
 use enfilade_cluster::api::record::VersionKind;
 use enfilade_cluster::api::residency::RemoteId;
 use enfilade_cluster::api::root::Bucket;
@@ -14,11 +15,16 @@ use super::delivery::Delivery;
 use super::destination::Destination;
 use super::{Intent, Rules, sources};
 use crate::jobs::{self, Handler, JobError, JobSpec, Shape, TaskContext};
+use crate::remotes;
 use crate::s3::Backend;
+use crate::s3::config::BucketConfig;
 use crate::s3::tagging::Tags;
 
 /// The length of a partition's queue below which a backfill may add to it.
 pub(super) const SHORT_QUEUE: u64 = 10_000;
+
+const INHERITED: &str = "this cluster is a copy, and the rule is its original's; if the copy \
+     replaces the original, set the rule again and run `enfilade replication backfill`";
 
 pub(super) struct Drainer(pub(super) RemoteId);
 
@@ -73,8 +79,13 @@ impl Drainer {
         };
         let (intent, removal) = Intent::parse(body).ok_or_else(unknown)?;
         // Another gateway may have written under a configuration that this one has yet to see.
-        if !self.is_expected(backend, &entry, version) {
+        let inherits = || is_inherited(&backend.view.documents(), entry.bucket);
+        if !self.is_expected(backend, &entry, version) || inherits() {
             backend.view.refresh().await?;
+        }
+        // If the entry waited, setting the rule again would deliver the deletes of a rehearsal.
+        if inherits() {
+            return Err(JobError::Failed(INHERITED.to_owned()));
         }
         let found = (
             find_bucket(backend, entry.bucket),
@@ -110,6 +121,15 @@ impl Drainer {
         };
         expected().unwrap_or(false)
     }
+}
+
+/// Whether the bucket's rules were copied with the cluster's folder. The destination cannot tell
+/// such a copy from its original, whose replicas it would replace and delete.
+fn is_inherited(documents: &Documents, bucket: BucketId) -> bool {
+    let revision = |key: DocumentKey| documents.get(&key).map(|document| document.revision);
+    let rules = revision(DocumentKey::bucket(bucket, Rules::KIND));
+    let both = rules.zip(revision(remotes::copy_key()));
+    both.is_some_and(|(rules, copy)| rules < copy)
 }
 
 pub(super) fn find_bucket(backend: &Backend, id: BucketId) -> Option<Bucket> {

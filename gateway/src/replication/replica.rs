@@ -67,7 +67,11 @@ pub(crate) async fn admit(
             // Version 2 does not name the version that it sends again.
             None => stored.cluster == incoming.cluster,
         });
-        if origin::is_later(&stored, incoming) && !may_cover {
+        // Stamps repeat after a return to a snapshot, so times decide against a returning version.
+        let is_rewritten = current.extensions().replica().is_none()
+            && stored.cluster == incoming.cluster
+            && stored.modified_ms > incoming.modified_ms;
+        if (is_rewritten || origin::is_later(&stored, incoming)) && !may_cover {
             let text = "The destination has a newer version of the key";
             return Err(errors::custom(
                 "ReplicaSuperseded",

@@ -15,6 +15,8 @@ const LEN: usize = 300_000;
 /// The start of 2100.
 const RETAIN_UNTIL: i64 = 4_102_444_800;
 
+const FLAGS: [&str; 6] = ["--profile", "2+1", "--enclosures", "4", "--drives", "1"];
+
 const SET: &str = "--delete-markers --permanent-deletes";
 
 async fn ok(site: &Cluster, line: &str) -> Value {
@@ -23,7 +25,7 @@ async fn ok(site: &Cluster, line: &str) -> Value {
 }
 
 async fn start() -> Cluster {
-    let site = Cluster::start(&["--profile", "2+1", "--enclosures", "4", "--drives", "1"]).await;
+    let site = Cluster::start(&FLAGS).await;
     let client = site.client();
     let create = || client.create_bucket().bucket(BUCKET);
     eventually(|| create().object_lock_enabled_for_bucket(true).send()).await;
@@ -96,14 +98,15 @@ async fn check(site: &Cluster, objects: &[(&str, u64)]) {
     }
 }
 
+async fn queue(site: &Cluster) -> Value {
+    let status = eventually(|| admin(site, "replication status photos")).await;
+    status["destinations"][0].clone()
+}
+
 /// Waits until the queue is empty, and returns its status.
 async fn drained(site: &Cluster) -> Value {
-    let queue = async || {
-        let status = eventually(|| admin(site, "replication status photos")).await;
-        status["destinations"][0].clone()
-    };
-    until(|| async { queue().await["backlog"] == 0 }).await;
-    queue().await
+    until(|| async { queue(site).await["backlog"] == 0 }).await;
+    queue(site).await
 }
 
 async fn delete(site: &Cluster, key: &str) {
@@ -120,6 +123,52 @@ async fn restore(site: &mut Cluster, id: &str) {
     site.up().await;
     let site = &*site;
     eventually(|| admin(site, "meta restore finish")).await;
+}
+
+/// Overwrites and deletes in a copy of a stopped site.
+async fn rehearse(site: &Cluster) {
+    let folder = tempfile::tempdir().unwrap();
+    let mut copy = tokio::process::Command::new("cp");
+    copy.arg("-a")
+        .arg(site.data())
+        .arg(folder.path().join("data"));
+    assert!(copy.status().await.unwrap().success());
+    let mut copy = Cluster::start_in(folder, &FLAGS).await;
+    put(&copy, "edited", 99).await;
+    delete(&copy, "cold").await;
+    until(|| async { queue(&copy).await["failed"].as_u64() >= Some(2) }).await;
+    let notes = drained(&copy).await["notes"].to_string();
+    assert!(notes.contains("is a copy"), "{notes}");
+    copy.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rehearsal_spares_the_replicas_and_an_abandoned_backfill_fails() {
+    let (mut main, mut second) = tokio::join!(start(), start());
+    let objects = [("cold", 1), ("edited", 2), ("locked", 3)];
+    for (key, seed) in objects {
+        put(&main, key, seed).await;
+    }
+    ok(&main, "tier migrate photos/cold --wait").await;
+    replicate(&main, "DR", &second).await;
+    let started = ok(&main, "replication backfill photos").await;
+    let id = started["id"].as_str().unwrap();
+    ok(&main, &format!("job show {id} --wait")).await;
+    check(&second, &objects).await;
+    main.stop().await;
+    rehearse(&main).await;
+    check(&second, &objects).await;
+
+    main.up().await;
+    eventually(|| admin(&main, "job pause replication-DR")).await;
+    let remove = async {
+        until(|| async { queue(&main).await["backlog"] != 0 }).await;
+        ok(&main, "replication remove photos").await;
+    };
+    let backfill = admin(&main, "replication backfill photos --recheck --wait");
+    let (result, ()) = tokio::join!(backfill, remove);
+    assert!(result.unwrap_err().contains("the rule for DR was removed"));
+    tokio::join!(main.stop(), second.stop());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

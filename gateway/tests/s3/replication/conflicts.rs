@@ -130,6 +130,42 @@ async fn tags_and_rechecks_spare_later_writes_and_a_recheck_brings_them_back() {
 }
 
 #[tokio::test]
+async fn a_returning_version_with_a_higher_stamp_spares_a_later_write() {
+    let (here, there) = sites([false; 2]).await;
+    here.put("k", "new").await;
+    let lost = here.lost_origin("k").await;
+    let (stamp, _) = lost.rsplit_once('/').unwrap();
+    let put = there.call("PUT", "k").header(ORIGIN, &format!("{stamp}/1"));
+    there.ok(put.body("old")).await;
+    there.replicate("").await;
+    there.backfill(true, false).await;
+    assert_eq!(here.read("k").await.unwrap(), "new");
+    assert_eq!(there.drain().await.skipped, 1);
+}
+
+#[tokio::test]
+async fn a_copied_cluster_replicates_only_under_its_own_rules() {
+    let (here, there) = sites([false; 2]).await;
+    here.replicate(DELETES).await;
+    for key in ["deleted", "edited"] {
+        here.put(key, "original").await;
+    }
+    here.drain().await;
+    here.cluster.put_document("cluster-copy", "", "1").await;
+    here.ok(here.call("DELETE", "deleted")).await;
+    here.put("edited", "copy").await;
+    let report = here.drain().await;
+    assert_eq!(report.failed, 2);
+    assert!(report.notes[0].contains("is a copy"), "{report:?}");
+    assert_eq!(there.read("edited").await.unwrap(), "original");
+
+    here.replicate(DELETES).await;
+    here.backfill(false, false).await;
+    assert_eq!(there.read("edited").await.unwrap(), "copy");
+    assert_eq!(there.read("deleted").await.unwrap(), "original");
+}
+
+#[tokio::test]
 async fn a_lagging_link_does_not_undo_the_write_of_a_third_site() {
     let (here, there) = sites([false; 2]).await;
     let third = third([&here, &there]).await;
