@@ -383,7 +383,7 @@ pub(crate) struct Volume {
     /// The erasure code, `k+m`.
     pub(crate) profile: String,
     pub(crate) epoch: u64,
-    /// The size of the largest shard when last reported.
+    /// The mean live size of its shards when last reported.
     pub(crate) bytes: u64,
     /// Whether the volume spans fewer failure domains than its profile requires.
     pub(crate) violation: bool,

@@ -23,10 +23,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use enfilade_cluster::api::level::Level;
 use enfilade_cluster::env::Env;
 use enfilade_cluster::workers::Supervisor;
 use enfilade_formats::External;
-use enfilade_gateway::{Gateway, remotes};
+use enfilade_gateway::Gateway;
 use parking_lot::Mutex;
 use prometheus::Registry;
 
@@ -215,7 +216,7 @@ async fn start(startup: &Startup, prepared: PreparedFolder) -> Result<RunningClu
         let shape = one.shape();
         (Backend::One(one), gateway, shape)
     };
-    disown_tiers(&startup.admin, &gateway).await?;
+    disown(&startup.admin, &gateway).await?;
     let extraction = matches!(backend, Backend::One(_)).then(|| {
         let (name, external) = (s3_address.to_string(), startup.extractor.clone());
         let reader = Reader::Shared(Box::new(gateway.clone()));
@@ -246,22 +247,22 @@ async fn start(startup: &Startup, prepared: PreparedFolder) -> Result<RunningClu
     })
 }
 
-/// Ends a copy's ownership of the tiers of its original. It must precede the gateway's jobs.
-async fn disown_tiers(admin: &Admin, gateway: &Gateway) -> Result<()> {
+/// Ends a copy's ownership of the tiers of its original, and its replication. It must precede the
+/// gateway's jobs.
+async fn disown(admin: &Admin, gateway: &Gateway) -> Result<()> {
     if admin.copy.get().is_none() {
         return Ok(());
     }
     let view = gateway.view();
-    let disown = async {
-        let (root, documents) = (view.refresh().await?, view.documents());
-        let tiers = remotes::all(&documents);
-        if tiers.iter().any(|tier| tier.is_owned(&root, &documents)) {
+    let record = async {
+        // Level 1 has no documents, and so no tiers or rules.
+        if Level::new(view.refresh().await?.level) >= Level::SECOND {
             admin.record_copy().await?;
             view.refresh().await?;
         }
         anyhow::Ok(())
     };
-    let result = disown.await;
+    let result = record.await;
     result.context("cannot record that the cluster is a copy")
 }
 

@@ -130,6 +130,7 @@ impl Handler for Garbage {
             if outlives_release(task.backend(), self.0, &name, confirmed)
                 || (confirmed && !has_lasting(&store, &name, Component::Tombstone).await?)
             {
+                task.skip("the copy is not this cluster's to delete, or is gone already");
                 return Ok(());
             }
             delete_copy(&remotes.owned_tier(self.0).await?, &name).await?;
