@@ -23,7 +23,7 @@ use crate::workload::ops::Plan;
 
 const ENCLOSURES: u32 = 5;
 const DRIVES: u32 = 2;
-const DRIVE_MIB: u64 = 48;
+const DRIVE_MIB: u64 = 64;
 
 /// The bytes of objects that fit on the drives at 2+1.
 const CAPACITY: u64 = (ENCLOSURES * DRIVES) as u64 * (DRIVE_MIB << 20) * 2 / 3;
@@ -141,7 +141,7 @@ impl Run {
         // These keys hold most of the capacity, so that the cluster has to spill.
         let plan = Plan {
             writers: 4,
-            keys: 150,
+            keys: 200,
             largest: 8 << 20,
             ..self.stage.options.plan(self.stage.verdict.seed, 1)
         };
