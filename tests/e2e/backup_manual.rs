@@ -62,7 +62,7 @@ async fn fill(cluster: &Cluster) -> Objects {
     objects
 }
 
-/// Moves every version at least once, to a class, a tier and volumes that are newer than the backup.
+/// Moves every version at least once, to a class, a tier and volumes newer than the backup.
 async fn move_everything(cluster: &Cluster, safe: &Path) {
     admin(cluster, "partition split 1 --at data/class/secret").await;
     until(|| async { admin(cluster, "partition list").await[2] != Value::Null }).await;

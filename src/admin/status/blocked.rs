@@ -102,7 +102,8 @@ pub(crate) fn obstacle(
         if count < width {
             let remain = remain(count);
             let text = format!(
-                "too few drives in the pool: {profile} needs {width}, and {remain}; add drives{hint}"
+                "too few drives in the pool: {profile} needs {width}, and {remain}; \
+                 add drives{hint}"
             );
             return (BlockedCause::Pool, text);
         }

@@ -103,13 +103,18 @@ fn volume(epoch: u64, state: VolumeState) -> Volume {
 }
 
 impl Rig {
+    /// The volume is older than the node, so its logs are in doubt (PROTOCOLS 22).
     async fn new() -> Self {
+        let root = Arc::new(FakeRoot::default());
+        root.set_volume(volume(1, VolumeState::Open));
+        Self::formatted(root).await
+    }
+
+    async fn formatted(root: Arc<FakeRoot>) -> Self {
         let drives = [MemoryDrive::default(), MemoryDrive::default()];
         for (drive, id) in drives.iter().zip(DRIVES) {
             superblock::store(drive, &block(id)).unwrap();
         }
-        let root = Arc::new(FakeRoot::default());
-        root.set_volume(volume(1, VolumeState::Open));
         Self::start(root, drives, fast()).await
     }
 
@@ -203,8 +208,7 @@ async fn drives_are_served_under_the_generation_that_the_root_group_gave() {
     let kept = superblock::load(&rig.drives[0]).unwrap();
     assert_eq!((kept.generation, kept.pending), (Generation::new(1), None));
     until(async || rig.root.beats().iter().any(|beat| beat.drives.len() == 2)).await;
-    // The shard's state, and its live size.
-    until(async || rig.root.beats().iter().any(|beat| beat.shards.len() == 2)).await;
+    until(async || rig.root.beats().iter().any(|beat| beat.shards.len() == 1)).await;
     let Rig {
         root,
         drives,

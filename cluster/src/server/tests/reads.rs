@@ -72,8 +72,7 @@ async fn due(client: &Remote) -> Vec<u128> {
 }
 
 /// Reports a read of the blobs `kept`, which must never be due, until `expected` are.
-async fn read_until_due(cluster: &Cluster, kept: &[u128], expected: &[u128]) {
-    let client = cluster.client();
+async fn read_until_due(cluster: &Cluster, client: &Remote, kept: &[u128], expected: &[u128]) {
     let need = |id: &u128| (DataId::of_blob(BlobId::new(*id)), HOUR);
     let report = ReadReport {
         beat: GatewayHeartbeat {
@@ -89,7 +88,7 @@ async fn read_until_due(cluster: &Cluster, kept: &[u128], expected: &[u128]) {
         loop {
             client.report_reads(report.clone()).await.unwrap();
             (cluster.services()).for_each(|(_, service)| service.0.reads.skip_settling());
-            let due = due(&client).await;
+            let due = due(client).await;
             assert!(kept.iter().all(|blob| !due.contains(blob)));
             if due == expected {
                 return;
@@ -113,8 +112,8 @@ async fn a_long_read_retains_only_its_blobs_from_level_3() {
         let retention = client.retention().await.unwrap();
         assert_eq!(retention.is_some(), level == Level::THIRD);
         if level == Level::THIRD {
-            read_until_due(&cluster, &[1], &[2]).await;
-            read_until_due(&cluster, &[], &[1, 2]).await;
+            read_until_due(&cluster, &client, &[1], &[2]).await;
+            read_until_due(&cluster, &client, &[], &[1, 2]).await;
         }
         cluster.stop().await;
     }

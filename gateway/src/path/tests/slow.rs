@@ -59,7 +59,7 @@ async fn slow_uploads_that_exceed_their_budget_all_succeed() {
     let upload = |index: usize| async move {
         let bytes = noise(150_000 + index, index as u64);
         let mut body = cluster.body("key", trickle(&bytes));
-        body.len = (index % 4 > 0).then_some(bytes.len() as u64);
+        body.len = (!index.is_multiple_of(4)).then_some(bytes.len() as u64);
         let written = cluster.path.write(body).await.unwrap();
         let read = cluster.read(&content(&written), 0..u64::MAX).await;
         assert!(read.unwrap() == bytes, "upload {index}");
@@ -79,7 +79,7 @@ async fn slow_compressed_and_encrypted_parts_that_exceed_their_budgets_all_succe
             _ => noise(300_000, index as u64),
         };
         let mut body = cluster.body("key", trickle(&bytes));
-        (body.len, body.len_max) = ((index % 5 > 0).then_some(300_000), 1 << 30);
+        (body.len, body.len_max) = ((!index.is_multiple_of(5)).then_some(300_000), 1 << 30);
         body.owner.upload = Some((UploadId::new(1), 1));
         let framing = Framing {
             compress,

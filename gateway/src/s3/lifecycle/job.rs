@@ -277,8 +277,8 @@ impl Pass<'_> {
                 self.count(len);
             }
             Ok(false) => task.skip(format!(
-                "not moved to {class}: kept in place by a pin, a tiering rule or a lock, or changed \
-                 meanwhile"
+                "not moved to {class}: kept in place by a pin, a tiering rule or a lock, or \
+                 changed meanwhile"
             )),
             Err(JobError::Retry(_)) => {
                 *self.failures.lock().entry(class.to_owned()).or_default() += 1;

@@ -1,8 +1,8 @@
 //! Tiering rules: which copies of a version must exist, and when it leaves its class or the drives.
 //!
 //! [`Policy`] holds a bucket's rules and pins, and [`Watermarks`] the cluster's fill limits. `goal`
-//! decides from them where a version belongs, and the jobs in `enforce` move it there. Whatever asks
-//! for a migration, the `safeguards` can refuse it.
+//! decides from them where a version belongs, and the jobs in `enforce` move it there. Whatever
+//! asks for a migration, the `safeguards` can refuse it.
 
 mod access;
 mod enforce;

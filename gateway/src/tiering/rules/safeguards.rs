@@ -1,7 +1,7 @@
 //! Keeps local data where a tier would not protect the last copy.
 //!
 //! A tier does not enforce object locks, and may announce that it will expire its objects. Either
-//! stops a migration unless the tier's [`Allowance`] accepts it. `watch` keeps the findings current.
+//! stops a migration unless the tier's [`Allowance`] accepts it. `watch` updates the findings.
 
 use enfilade_cluster::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_cluster::api::record::ObjectRecord;

@@ -18,7 +18,7 @@ use crate::admin::api::extract::Cluster;
 #[derive(Clone)]
 enum Client {
     Tier(TierStore),
-    Source(S3Client),
+    Source(Box<S3Client>),
 }
 
 /// The clients of one pass. A remote that fails is not asked again, so an outage costs one timeout.
@@ -37,7 +37,8 @@ impl Copies {
                 RemoteKind::Tier => Client::Tier(remote.open_tier(&keyring).ok()?),
                 RemoteKind::Bucket => {
                     let credentials = remote.credentials(&keyring).ok()?;
-                    Client::Source(S3Client::open(&remote.endpoint, &credentials).ok()?)
+                    let client = S3Client::open(&remote.endpoint, &credentials).ok()?;
+                    Client::Source(Box::new(client))
                 }
                 RemoteKind::Webhook => return None,
             };

@@ -63,7 +63,9 @@ async fn what_is_asked_of_an_open_volume_fences_nothing() {
 /// PROTOCOLS 15.
 #[tokio::test]
 async fn the_reported_size_of_a_sealed_shard_falls_with_its_deletes() {
-    let rig = Rig::new().await;
+    // A log that is in doubt reports no size.
+    let rig = Rig::formatted(Arc::default()).await;
+    rig.root.set_volume(volume(1, VolumeState::Open));
     for blob in 1..=4 {
         rig.append(0, blob).await.unwrap();
         rig.root.keep_referenced(BlobId::new(blob));

@@ -81,8 +81,9 @@ impl Leader {
 
     /// Runs for two minutes, in which no drive may exceed the limit.
     async fn run(&mut self, size: Size) {
-        for _ in 0..20 {
-            assert!(self.hear_usage(size, 0).await <= LIMIT);
+        for turn in 0..20 {
+            let fullest = self.hear_usage(size, 0).await;
+            assert!(fullest <= LIMIT, "{fullest} bytes before turn {turn}");
             self.turn().await;
         }
     }
