@@ -176,6 +176,9 @@ pub enum Extension {
     Compressed(Compressed),
     /// The fields that were extracted from its bytes. Only [`Amendment::Extracted`] sets them.
     Extracted(Extracted),
+    /// The time at which a client last changed its tags, at any site, in milliseconds of Unix
+    /// time. Needs level 3.
+    Tagged(u64),
 }
 
 impl Extension {
@@ -191,6 +194,7 @@ impl Extension {
             Self::Compressed(_) => 6,
             Self::Class(_) => 7,
             Self::Extracted(_) => 8,
+            Self::Tagged(_) => 9,
         }
     }
 }
@@ -270,6 +274,21 @@ impl Extensions {
     pub fn set_extracted(&mut self, extracted: Option<Extracted>) {
         self.0.retain(|one| !matches!(one, Extension::Extracted(_)));
         self.0.extend(extracted.map(Extension::Extracted));
+        self.0.sort_by_key(Extension::rank);
+    }
+
+    /// The time of the last change to the tags, if it was dated.
+    pub fn tagged_ms(&self) -> Option<u64> {
+        self.0.iter().find_map(|extension| match extension {
+            Extension::Tagged(changed_ms) => Some(*changed_ms),
+            _ => None,
+        })
+    }
+
+    /// Sets or removes the time of the last change to the tags.
+    pub fn set_tagged_ms(&mut self, changed_ms: Option<u64>) {
+        self.0.retain(|one| !matches!(one, Extension::Tagged(_)));
+        self.0.extend(changed_ms.map(Extension::Tagged));
         self.0.sort_by_key(Extension::rank);
     }
 
@@ -467,6 +486,13 @@ pub enum Amendment {
     /// Sets or removes the extracted fields. The revision stays the same, so no other change is
     /// refused as stale because of this one; every other amendment keeps the fields.
     Extracted(Option<Extracted>),
+    /// Replaces the tags, and dates the change. Needs level 3.
+    DatedTags {
+        /// The new tags.
+        tags: BTreeMap<String, String>,
+        /// As [`Extension::Tagged`].
+        changed_ms: u64,
+    },
 }
 
 /// A version or an upload of a key, whose owner is requested.

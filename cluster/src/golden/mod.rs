@@ -16,6 +16,7 @@ mod residency;
 mod root;
 mod rows;
 mod samples;
+mod tags;
 mod work;
 
 use std::collections::BTreeSet;

@@ -62,7 +62,10 @@ fn adds(command: &PartitionCommand) -> bool {
         KeyOp::Amend { change, .. } => {
             matches!(
                 change,
-                Amendment::Tags(_) | Amendment::Replace { .. } | Amendment::Extracted(Some(_))
+                Amendment::Tags(_)
+                    | Amendment::DatedTags { .. }
+                    | Amendment::Replace { .. }
+                    | Amendment::Extracted(Some(_))
             )
         }
         _ => false,

@@ -29,6 +29,9 @@ use crate::s3::backend::AMENDMENTS_MAX;
 /// The reason for skipping a change whose rule was removed while it waited.
 pub(super) const NO_RULE: &str = "no rule asks for the change any longer";
 
+const STRONGER_LOCK: &str =
+    "the destination has a stronger lock, which replication never weakens; change it there";
+
 const OWN_DESTINATION: &str = "a bucket cannot be replicated into itself; choose another remote";
 
 /// The delivery of one message.
@@ -86,7 +89,9 @@ impl<'a> Delivery<'a> {
             Intent::VersionDeleted | Intent::KeyDeleted => {
                 self.sync(version.stamp, Intent::Written).await
             }
-            Intent::Written | Intent::Compare => self.sync(version.stamp, intent).await,
+            Intent::Written | Intent::Compare | Intent::Verify => {
+                self.sync(version.stamp, intent).await
+            }
             Intent::Backfill | Intent::Recheck => self.sync_history(intent, version.stamp).await,
         }
     }
@@ -149,6 +154,8 @@ impl<'a> Delivery<'a> {
                 _ if self.is_pending(&record) => true,
                 Intent::Backfill => rule.is_some() && state != Some(ReplicationState::Completed),
                 Intent::Recheck => rule.is_some(),
+                // An earlier message may have completed the version, and spared undated tags.
+                Intent::Compare => rule.is_some() && state == Some(ReplicationState::Completed),
                 _ => false,
             };
             if !is_due {
@@ -329,11 +336,11 @@ impl<'a> Delivery<'a> {
         }
         let origin = origin::of(&self.source, record);
         let marks = origin::marks_of(record, &origin, None, Intent::Recheck);
-        // Unless a client has just changed them, a replica's tags may be older than the others.
-        if !is_replica(record) || intent == Intent::Compare {
-            self.destination
-                .update_tags(replica, record, &marks)
-                .await?;
+        (self.update_tags(replica, record, intent, marks.clone())).await?;
+        if matches!(intent, Intent::Verify | Intent::Recheck)
+            && replica.has_stronger_lock(record, self.local.task.now_ms())
+        {
+            self.local.task.skip(STRONGER_LOCK);
         }
         self.destination.update_lock(replica, record, &marks).await
     }
@@ -386,7 +393,7 @@ impl<'a> Delivery<'a> {
         };
         let intent = match is_replica(record) {
             true => Intent::Backfill,
-            false => Intent::Compare,
+            false => Intent::verify(self.local.task.backend()),
         };
         self.local.enqueue(record, self.remote.id, intent).await
     }

@@ -12,9 +12,9 @@ use http::header::{CONTENT_LENGTH, IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderValue};
 use s3s::S3Result;
 
-use super::origin;
 use super::refusal::{self, Response};
 use super::upload::METADATA_MAX;
+use super::{origin, tags};
 use crate::jobs::JobError;
 use crate::s3::document::iso8601;
 use crate::s3::lock::mode_name;
@@ -39,6 +39,8 @@ pub(super) struct Replica {
     pub(super) len: Option<u64>,
     /// Without quotes.
     pub(super) etag: Option<String>,
+    /// The time of its tags: 0 if they are undated, `None` if the destination dates no changes.
+    pub(super) tagged_ms: Option<u64>,
     /// The time at which the destination stored it.
     modified_ms: u64,
     retain_until: Option<(u64, bool)>,
@@ -65,10 +67,21 @@ impl Replica {
             is_marker: text("x-amz-delete-marker") == Some("true"),
             len: text(CONTENT_LENGTH.as_str()).and_then(|len| len.parse().ok()),
             etag: text("etag").map(|etag| etag.trim_matches('"').to_owned()),
+            tagged_ms: tags::time_of(headers),
             modified_ms: modified.map_or(0, |time| time.as_secs() * 1000),
             retain_until: until_ms.map(|until_ms| (until_ms, compliance)),
             legal_hold: text("x-amz-object-lock-legal-hold") == Some("ON"),
         }
+    }
+
+    /// Whether it has a legal hold, or a retention in force, beyond that of `record`.
+    pub(super) fn has_stronger_lock(&self, record: &ObjectRecord, now_ms: u64) -> bool {
+        let lock = &record.attributes.lock;
+        let ours = lock.retain_until.unwrap_or_default();
+        let outlasts = |(until_ms, compliance): (u64, bool)| {
+            until_ms > now_ms && (until_ms / 1000 > ours.0 / 1000 || (compliance && !ours.1))
+        };
+        (self.legal_hold && !lock.legal_hold) || self.retain_until.is_some_and(outlasts)
     }
 
     /// Its place in the order of writes.
@@ -346,22 +359,24 @@ impl<'a> Destination<'a> {
         self.checked(sent.await)
     }
 
-    /// Gives a replica the tags of `record`.
-    pub(super) async fn update_tags(
+    /// The tags of a replica. If they `are_optional`, the store need not implement tags.
+    pub(super) async fn tags(
         &self,
         replica: &Replica,
-        record: &ObjectRecord,
+        are_optional: bool,
+    ) -> Result<Tags, JobError> {
+        match self.client.tags(self.key, replica.version.as_deref()).await {
+            Err(error) if are_optional && refusal::lacks_feature(&error) => Ok(Tags::new()),
+            result => Ok(self.checked(result)?.into_iter().collect()),
+        }
+    }
+
+    pub(super) async fn put_tags(
+        &self,
+        replica: &Replica,
+        tags: &Tags,
         marks: &HeaderMap,
     ) -> Result<(), JobError> {
-        let tags = &record.attributes.tags;
-        let stored = match self.client.tags(self.key, replica.version.as_deref()).await {
-            // Some stores do not implement tags.
-            Err(error) if tags.is_empty() && refusal::lacks_feature(&error) => Vec::new(),
-            result => self.checked(result)?,
-        };
-        if stored.into_iter().collect::<Tags>() == *tags {
-            return Ok(());
-        }
         (self.put_subresource(replica, "tagging", tagging::to_document(tags), marks)).await
     }
 

@@ -15,6 +15,7 @@ mod removal;
 pub(crate) mod replica;
 mod rules;
 mod sharing;
+pub(crate) mod tags;
 mod upload;
 
 use bytes::Bytes;
@@ -48,8 +49,10 @@ pub(crate) enum Change<'a> {
     Object(&'a Tags),
     /// A new delete marker.
     Marker,
-    /// A change to the tags or the lock of a version, which then has these tags.
-    Attributes(&'a Tags),
+    /// These new tags of a version.
+    Tags(&'a Tags),
+    /// A change to the lock of a version with these tags.
+    Lock(&'a Tags),
     /// The permanent delete of a version.
     VersionDeleted(Option<&'a Removal>),
     /// A delete in a bucket without versioning.
@@ -61,7 +64,8 @@ pub(crate) enum Change<'a> {
 enum Intent {
     /// The version is new, and follows those of the earlier messages.
     Written = 1,
-    /// The version may be at the destination already, or belong below others that are.
+    /// The version may be at the destination already, or belong below others that are. Its tags
+    /// have changed, or below level 3 may have.
     Compare = 2,
     /// The key has versions that were not replicated.
     Backfill = 3,
@@ -69,9 +73,23 @@ enum Intent {
     Recheck = 4,
     VersionDeleted = 5,
     KeyDeleted = 6,
+    /// As [`Self::Compare`], without a change to the tags. Needs level 3.
+    Verify = 7,
+}
+
+fn is_level_3(backend: &Backend) -> bool {
+    Level::new(backend.view.root().level) >= Level::THIRD
 }
 
 impl Intent {
+    /// [`Self::Verify`], if the cluster's level allows it.
+    fn verify(backend: &Backend) -> Self {
+        match is_level_3(backend) {
+            true => Self::Verify,
+            false => Self::Compare,
+        }
+    }
+
     fn message(self, remote: RemoteId, removal: Option<&Removal>) -> Message {
         let mut body = vec![self as u8];
         body.extend(removal.map(Removal::to_text).unwrap_or_default().bytes());
@@ -89,6 +107,7 @@ impl Intent {
             [4] => (Self::Recheck, &[]),
             [5, rest @ ..] => (Self::VersionDeleted, rest),
             [6, rest @ ..] => (Self::KeyDeleted, rest),
+            [7] => (Self::Verify, &[]),
             _ => return None,
         };
         match str::from_utf8(rest).ok()? {
@@ -125,9 +144,8 @@ pub(crate) async fn deletion(
             removal,
         });
     };
-    let describes = is_permanent
-        && rules.0.iter().any(|rule| rule.permanent_deletes)
-        && Level::new(backend.view.root().level) >= Level::THIRD;
+    let describes =
+        is_permanent && rules.0.iter().any(|rule| rule.permanent_deletes) && is_level_3(backend);
     let mut found = None;
     if describes || origin.is_some() {
         let at = ObjectKey::new(bucket.id, key);
@@ -160,7 +178,8 @@ pub(crate) fn messages(
     let untagged = Tags::new();
     let (intent, tags, applies): (_, _, fn(&Rule) -> bool) = match change {
         Change::Object(tags) => (Intent::Written, tags, |_| true),
-        Change::Attributes(tags) => (Intent::Compare, tags, |_| true),
+        Change::Tags(tags) => (Intent::Compare, tags, |_| true),
+        Change::Lock(tags) => (Intent::verify(backend), tags, |_| true),
         Change::Marker => (Intent::Written, &untagged, |rule| rule.delete_markers),
         Change::VersionDeleted(_) => (Intent::VersionDeleted, &untagged, |r| r.permanent_deletes),
         Change::KeyDeleted(_) => (Intent::KeyDeleted, &untagged, |r| r.permanent_deletes),
@@ -238,7 +257,7 @@ mod tests {
 
     #[test]
     fn the_bodies_of_messages_are_pinned() {
-        use Intent::{Backfill, Compare, KeyDeleted, Recheck, VersionDeleted, Written};
+        use Intent::{Backfill, Compare, KeyDeleted, Recheck, Verify, VersionDeleted, Written};
         let all = [
             Written,
             Compare,
@@ -246,12 +265,13 @@ mod tests {
             Recheck,
             VersionDeleted,
             KeyDeleted,
+            Verify,
         ];
         for (intent, byte) in all.into_iter().zip(1..) {
             assert_eq!(intent.message(RemoteId(1), None).body[..], [byte]);
             assert_eq!(Intent::parse(&[byte]), Some((intent, None)));
         }
-        assert_eq!(Intent::parse(&[7]), None);
+        assert_eq!(Intent::parse(&[8]), None);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use enfilade_placement::BucketId;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use s3s::S3Result;
 
-use super::origin;
+use super::{is_level_3, origin, tags};
 use crate::request::RequestContext;
 use crate::s3::{Backend, errors};
 
@@ -91,13 +91,18 @@ pub(crate) async fn admit(
     }
 }
 
-/// Adds the origin of a version that is not a replica, by which other sites recognize and date it.
+/// Adds what other sites recognize and date a version by: the time of its tags, and its origin if
+/// it is not a replica.
 pub(crate) fn add_original(
     backend: &Backend,
     bucket: BucketId,
     record: &ObjectRecord,
     headers: &mut HeaderMap,
 ) {
+    if is_level_3(backend) {
+        let changed_ms = record.extensions().tagged_ms().unwrap_or(0);
+        headers.insert(tags::HEADER, changed_ms.into());
+    }
     if record.extensions().replica().is_none()
         && let Some(value) =
             origin::to_header(&origin::of(&origin::source(backend, bucket), record))

@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 
 use super::destination::{Destination, Replica};
 use super::local::LocalKey;
-use super::{Rule, origin};
+use super::{Rule, origin, tags};
 use crate::jobs::JobError;
 use crate::object_io;
 use crate::path::types::{ReadError, ReadStream};
@@ -70,6 +70,9 @@ pub(super) fn headers(
     }
     if !stored.tags.is_empty() {
         add("x-amz-tagging", &tagging::to_header(&stored.tags));
+    }
+    if let Some(changed_ms) = record.extensions().tagged_ms() {
+        add(tags::HEADER, &changed_ms.to_string());
     }
     if stored.lock.legal_hold {
         add("x-amz-object-lock-legal-hold", "ON");

@@ -23,7 +23,7 @@ use crate::path::DataPath;
 use crate::qos::Qos;
 use crate::quota::{self, Addition, Enforcer};
 use crate::remotes::Remotes;
-use crate::replication::replica;
+use crate::replication::{replica, tags};
 use crate::request::{Operation, RequestContext};
 use crate::s3::S3Settings;
 use crate::s3::config::ConfigCache;
@@ -222,7 +222,7 @@ impl Backend {
         let at = ObjectKey::new(bucket.id, key);
         for _ in 0..AMENDMENTS_MAX {
             let record = self.found(&at, version, context.operation).await?.record;
-            let change = change(&record)?;
+            let change = tags::dated(self, context, key, &record, change(&record)?)?;
             self.require_level_2("Changing a stored object")?;
             let op = KeyOp::Amend {
                 stamp: record.stamp,

@@ -69,10 +69,13 @@ pub(crate) fn publish(
         }
         Effect::Amend(record, amendment) => {
             let (event, change) = of_amendment(context, record, amendment);
+            let is_original = record.extensions().replica().is_none();
+            // Dates end any cycle, so the original passes tags on to its other destinations.
+            let passes_on = is_original && matches!(amendment, Amendment::DatedTags { .. });
             // After a failback, a replica that a backfill has handled takes its source's place.
-            let is_replica = (record.extensions().replica().is_some()
-                && record.residency().replication.is_empty())
-                || replica::of_request(backend, context, key, "s3:ReplicateTags")?.is_some();
+            let is_replica = (!is_original && record.residency().replication.is_empty())
+                || (replica::of_request(backend, context, key, "s3:ReplicateTags")?.is_some()
+                    && !passes_on);
             (event, change.filter(|_| !is_replica))
         }
     };
@@ -111,15 +114,15 @@ fn of_amendment<'a>(
     amendment: &'a Amendment,
 ) -> (Option<&'static str>, Option<Change<'a>>) {
     match amendment {
-        Amendment::Tags(tags) => {
+        Amendment::Tags(tags) | Amendment::DatedTags { tags, .. } => {
             let event = match context.operation.method {
                 "DELETE" => "ObjectTagging:Delete",
                 _ => "ObjectTagging:Put",
             };
-            (Some(event), Some(Change::Attributes(tags)))
+            (Some(event), Some(Change::Tags(tags)))
         }
         Amendment::LegalHold(_) | Amendment::Retention { .. } => {
-            (None, Some(Change::Attributes(&record.attributes.tags)))
+            (None, Some(Change::Lock(&record.attributes.tags)))
         }
         Amendment::Extension(_) => (Some("ObjectAcl:Put"), None),
         _ => (None, None),

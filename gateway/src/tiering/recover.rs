@@ -23,7 +23,7 @@ use tokio::sync::Mutex;
 
 pub(super) use self::follow::Follower;
 use super::format::crc64;
-use super::inventory::{self, Descriptions, ListedCopy, Releases, Verdict, insist, is_ours};
+use super::inventory::{self, Descriptions, ListedCopy, Releases, Verdict, is_ours};
 use super::manifest::{BucketDescription, Manifest};
 use crate::jobs::{self, Handler, JobError, JobSpec, READ_ONLY, Shape, TaskContext};
 use crate::s3::Backend;
@@ -134,7 +134,7 @@ impl Recovery<'_> {
             let reason = "no manifest; the upload may not have finished";
             return Ok(Verdict::Skipped(reason));
         }
-        let manifest = insist(|| Manifest::read(self.store, &copy.name)).await?;
+        let manifest = follow::read_manifest(self.task, self.store, &copy.name).await?;
         if !(1..=KEY_LEN_MAX).contains(&manifest.key.len()) {
             return Err(JobError::Failed(
                 "its manifest has an invalid key".to_owned(),

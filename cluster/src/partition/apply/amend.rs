@@ -82,6 +82,10 @@ fn amend(
     let mut result = record.extensions().clone();
     match change {
         Amendment::Tags(tags) => record.attributes.tags.clone_from(tags),
+        Amendment::DatedTags { tags, changed_ms } => {
+            record.attributes.tags.clone_from(tags);
+            result.set_tagged_ms(Some(*changed_ms));
+        }
         Amendment::LegalHold(on) => record.attributes.lock.legal_hold = *on,
         Amendment::Retention {
             retain_until,

@@ -95,6 +95,8 @@ pub(crate) struct Properties {
     pub(crate) acl: Option<Acl>,
     /// Set if another cluster sends the object as a replica.
     pub(crate) origin: Option<ReplicaOrigin>,
+    /// The time of a replica's tags.
+    tagged_ms: Option<u64>,
     pub(crate) storage: Storage,
 }
 
@@ -109,6 +111,7 @@ impl Properties {
         if let Some(origin) = &self.origin {
             extensions.set(Extension::Replica(origin.clone()));
         }
+        extensions.set_tagged_ms(self.tagged_ms);
         if let Some(encryption) = encryption {
             extensions.set(Extension::Encryption(encryption.clone()));
         }
@@ -158,6 +161,10 @@ impl<'a> Target<'a> {
         if let (Some(_), Some(metadata)) = (&origin, &mut metadata) {
             metadata.remove(replication::METADATA);
         }
+        let tagged_ms = match &origin {
+            Some(_) => replication::tags::of_request(backend, context)?,
+            None => None,
+        };
         let mut attributes = attributes::of_request(&context.extras.headers, metadata)?;
         attributes.lock = lock::of_request(backend, context, self.bucket, self.key)?;
         let acl = acl::of_new_object(backend, context, self.bucket, self.key)?;
@@ -166,6 +173,7 @@ impl<'a> Target<'a> {
             attributes,
             acl,
             origin,
+            tagged_ms,
             storage,
         })
     }

@@ -3,6 +3,7 @@
 use enfilade_cluster::api::command::{Conditions, ImportAs, KeyOp, Refusal, Versioning};
 use enfilade_cluster::api::extension::{Amendment, Extension, Extensions};
 use enfilade_cluster::api::key::ObjectKey;
+use enfilade_cluster::api::level::Level;
 use enfilade_cluster::api::query::VersionsQuery;
 use enfilade_cluster::api::record::{Attributes, Content, Lock, ObjectRecord, VersionKind};
 use enfilade_cluster::api::residency::{RemoteCopy, RemoteId, Residency};
@@ -51,7 +52,7 @@ impl Follower<'_> {
                 self.task.skip("changed by this cluster since its claim");
                 return Ok(false);
             }
-            let latest = insist(|| Manifest::read(self.store, &manifest.name)).await?;
+            let latest = read_manifest(self.task, self.store, &manifest.name).await?;
             if latest != *manifest {
                 plan = self.plan(bucket, &record, current, &latest).await?;
             }
@@ -75,7 +76,8 @@ impl Follower<'_> {
         if predates_restore(self.task.backend(), self.tier, &manifest.name) {
             return Ok(self.lock(record, manifest).await != record.attributes.lock);
         }
-        let plan = self.plan(bucket, record, current, manifest).await?;
+        let manifest = storable(self.task, manifest.clone());
+        let plan = self.plan(bucket, record, current, &manifest).await?;
         Ok(!plan.is_empty())
     }
 
@@ -246,11 +248,29 @@ impl Follower<'_> {
 
     /// The manifest of a copy, unless it is missing or corrupt.
     pub(super) async fn manifest(&self, name: &str) -> Result<Option<Manifest>, JobError> {
-        match insist(|| Manifest::read(self.store, name)).await {
+        match read_manifest(self.task, self.store, name).await {
             Err(TierError::Damaged(_)) => Ok(None),
             result => Ok(Some(result?)),
         }
     }
+}
+
+/// The manifest of the copy `name`, as far as the cluster can store it.
+pub(super) async fn read_manifest(
+    task: &TaskContext,
+    store: &TierStore,
+    name: &str,
+) -> Result<Manifest, TierError> {
+    let manifest = insist(|| Manifest::read(store, name)).await?;
+    Ok(storable(task, manifest))
+}
+
+/// Drops the time of the tags below level 3.
+fn storable(task: &TaskContext, mut manifest: Manifest) -> Manifest {
+    if Level::new(task.backend().view.root().level) < Level::THIRD {
+        manifest.extensions.set_tagged_ms(None);
+    }
+    manifest
 }
 
 /// An amendment that follows `earlier` others of the same record.
@@ -274,6 +294,7 @@ fn changes(record: &ObjectRecord, manifest: &Manifest, was_replaced: bool) -> Ve
         for extension in acl.into_iter().chain(encryption.map(Extension::Encryption)) {
             extensions.set(extension);
         }
+        extensions.set_tagged_ms(manifest.extensions.tagged_ms());
         return vec![Amendment::Replace {
             attributes: manifest.attributes.clone(),
             extensions,
@@ -281,7 +302,13 @@ fn changes(record: &ObjectRecord, manifest: &Manifest, was_replaced: bool) -> Ve
         }];
     }
     let tags = &manifest.attributes.tags;
-    let tags = (*tags != record.attributes.tags).then(|| Amendment::Tags(tags.clone()));
+    let tags = match manifest.extensions.tagged_ms() {
+        Some(changed_ms) if record.extensions().tagged_ms() != Some(changed_ms) => {
+            let tags = tags.clone();
+            Some(Amendment::DatedTags { tags, changed_ms })
+        }
+        _ => (*tags != record.attributes.tags).then(|| Amendment::Tags(tags.clone())),
+    };
     let acl = acl.map(Amendment::Extension);
     tags.into_iter().chain(acl).collect()
 }

@@ -44,7 +44,7 @@ impl Site {
 }
 
 /// A third site, to which `peers` have the remote `THIRD`.
-async fn third(peers: [&Site; 2]) -> Site {
+pub(super) async fn third(peers: [&Site; 2]) -> Site {
     let cluster = Cluster::start().await;
     for name in ["first", "second"] {
         cluster.bucket(name).await;
@@ -60,12 +60,12 @@ async fn third(peers: [&Site; 2]) -> Site {
     site
 }
 
-async fn replicate_to_third(site: &Site, options: &str) {
+pub(super) async fn replicate_to_third(site: &Site, options: &str) {
     let put = site.call("PUT", "").query("replication", "");
     site.ok(put.body(rules("THIRD", options))).await;
 }
 
-const TO_THIRD: Queue = Queue::Replication(RemoteId(2));
+pub(super) const TO_THIRD: Queue = Queue::Replication(RemoteId(2));
 
 #[tokio::test]
 async fn a_backlog_replaces_and_hides_no_write_after_a_failover() {

@@ -62,7 +62,7 @@ impl Cluster {
         Self::create(identity, Level::NEWEST, |_| {}).await
     }
 
-    async fn at(level: Level, change: impl FnOnce(&mut GatewaySettings)) -> Self {
+    pub(crate) async fn at(level: Level, change: impl FnOnce(&mut GatewaySettings)) -> Self {
         Self::create((ClusterId::new(1), Keyring::ephemeral()), level, change).await
     }
 
