@@ -158,6 +158,10 @@ pub(crate) struct RestoreFinishArgs {
     /// Finishes without waiting for absent drives.
     #[arg(long)]
     pub(crate) force: bool,
+    /// Lets data newer than the backup be erased now instead of in a week; also works after an
+    /// earlier finish. A later restore cannot bring that data back.
+    #[arg(long)]
+    pub(crate) discard_newer: bool,
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
@@ -308,7 +312,10 @@ async fn status(args: &RestoreStatusArgs) -> Result<()> {
 }
 
 async fn finish(args: &RestoreFinishArgs) -> Result<()> {
-    let how = FinishRequest { force: args.force };
+    let how = FinishRequest {
+        force: args.force,
+        discard_newer: args.discard_newer,
+    };
     let now: Recovery = client(&args.admin)?.post("restore/finish", &how).await?;
     print(&args.admin, &now, || text(&now))
 }
@@ -316,6 +323,9 @@ async fn finish(args: &RestoreFinishArgs) -> Result<()> {
 fn text(recovery: &Recovery) -> String {
     let (told, drives) = (recovery.drives_told, recovery.drives);
     match recovery.kept_seconds {
+        Some(0) => "recovery is complete: the cluster accepts writes\n\
+                    unreferenced data is freed once every shard has been compared\n"
+            .to_owned(),
         Some(seconds) => format!(
             "recovery is complete: the cluster accepts writes\n\
              unreferenced data stays on the drives for another {}\n",

@@ -312,8 +312,11 @@ async fn a_corrupt_lone_store_is_restored_with_the_command_in_its_error() {
     assert_eq!(scheduled(&data).await, backups);
     cluster.admin(&["meta", "restore", "finish"]).await.unwrap();
     await_new_backups(&cluster).await;
-    cluster.stop().await;
     assert!(backups.iter().all(|backup| backup.exists()), "kept a week");
+    let discard = ["meta", "restore", "finish", "--discard-newer"];
+    cluster.admin(&discard).await.unwrap();
+    until(|| async { cluster.status().await["recovery"]["state"] == "none" }).await;
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -18,6 +18,7 @@ use super::level::Level;
 use super::pending::{PendingAnswer, PendingCall, PendingReport};
 use super::query::{GroupStatus, Usage};
 use super::reads::Retention;
+use super::restore::Recovery;
 use super::root::{BootstrapParams, RootCommand, RootEnvelope};
 use super::split::Split;
 use super::watch::WatchQuery;
@@ -90,6 +91,16 @@ impl MemoryMetadata {
     /// Sets what nodes are told about running reads.
     pub fn set_retention(&self, retention: Retention) {
         *self.transport.retention.lock() = retention;
+    }
+
+    /// Sets the state of recovery, as if the cluster had been restored.
+    ///
+    /// # Panics
+    /// Never: in-memory rows are always readable.
+    pub fn set_recovery(&self, recovery: Recovery) {
+        self.transport
+            .commit(|txn| root::set_recovery(txn, recovery))
+            .expect("in-memory rows are always readable");
     }
 
     /// Advances the time of all groups, as leader ticks do.

@@ -404,6 +404,9 @@ pub enum RootCommand {
     /// shards are reported (PROTOCOLS 9). It also raises the cluster to level 3, and so needs no
     /// level itself: a journal exists only where every process has supported that one.
     AdoptVolumes(Vec<Volume>),
+    /// Ends the retention period for unreferenced data that [`RootCommand::EndRecovery`] began
+    /// (PROTOCOLS 9).
+    EndRetention,
 }
 
 impl RootCommand {
@@ -414,6 +417,7 @@ impl RootCommand {
             | Self::CreateBucketWith { .. }
             | Self::IfBucket { .. }
             | Self::OpenPoolVolume { .. } => Level::SECOND,
+            Self::EndRetention => Level::THIRD,
             _ => Level::FIRST,
         }
     }

@@ -13,6 +13,7 @@ mod pools;
 mod reads;
 mod records;
 mod residency;
+mod restore;
 mod root;
 mod rows;
 mod samples;

@@ -83,6 +83,20 @@ pub fn apply(txn: &mut Txn<'_>, envelope: &RootEnvelope) -> Result<RootOutcome, 
     Ok(outcome)
 }
 
+/// Sets the state of recovery without a restore.
+#[cfg(any(test, feature = "test-util"))]
+pub(crate) fn set_recovery(
+    txn: &mut Txn<'_>,
+    recovery: crate::api::restore::Recovery,
+) -> Result<(), RowsError> {
+    if let Some(head) = state::head(txn)? {
+        let mut state = State::new(txn, head);
+        state.set_recovery(Some(recovery));
+        state.finish();
+    }
+    Ok(())
+}
+
 fn act(txn: &mut Txn<'_>, envelope: &RootEnvelope) -> Result<RootReply, ApplyError> {
     let head = state::head(txn)?;
     let init = match &envelope.command {

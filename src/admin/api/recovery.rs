@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use enfilade_cluster::api::encoding::{decode, encode};
+use enfilade_cluster::api::level::Level;
 use enfilade_cluster::api::restore::ExportQuery;
 use enfilade_cluster::api::root::{RootCommand, RootView};
 use enfilade_placement::{Drive, EnclosureState};
@@ -82,12 +83,21 @@ async fn gone(
 /// Ends recovery, so that the cluster accepts writes again.
 async fn finish(cluster: Cluster, Json(request): Json<FinishRequest>) -> Reply<Recovery> {
     let view = cluster.view().await?;
+    if request.discard_newer && Level::new(view.level) < Level::THIRD {
+        return Err(AdminError::conflict(
+            "cannot discard data newer than the backup below cluster level 3: finish without \
+             --discard-newer, run `enfilade upgrade finish`, then retry",
+        ));
+    }
     // The root group still waits for the listed drives that are present.
     let without = match request.force {
         true => view.topology.drives.keys().copied().collect(),
         false => Vec::new(),
     };
     cluster.submit(RootCommand::EndRecovery { without }).await?;
+    if request.discard_newer {
+        cluster.submit(RootCommand::EndRetention).await?;
+    }
     progress(cluster).await
 }
 

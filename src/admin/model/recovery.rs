@@ -25,6 +25,9 @@ pub(crate) struct FinishRequest {
     /// Finishes without waiting for absent drives.
     #[serde(default)]
     pub(crate) force: bool,
+    /// Also ends the retention of unreferenced data. Omitted if unset, for older servers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) discard_newer: bool,
 }
 
 /// `POST /admin/v1/restore/newer`.

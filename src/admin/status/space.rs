@@ -8,6 +8,7 @@ use enfilade_placement::units::ByteSize;
 use enfilade_placement::{Drive, DriveId, DriveState, Profile, Topology};
 
 use crate::admin::model::Space;
+use crate::admin::model::recovery::Recovery;
 use crate::admin::status::Facts;
 use crate::admin::status::drives::DriveReports;
 
@@ -139,9 +140,26 @@ fn stripe_height(mut rooms: Vec<u64>, mut width: usize) -> u64 {
     0
 }
 
+/// What a restore keeps from being freed, and the next step.
+fn restore_hold(recovery: &Recovery) -> Option<&'static str> {
+    match recovery.kept_seconds {
+        None if recovery.state == "recovering" => {
+            Some("nothing is freed until `enfilade meta restore finish`")
+        }
+        None => None,
+        Some(0) => Some("the restore keeps unreferenced data until every shard has been compared"),
+        Some(_) => Some(
+            "the restore keeps unreferenced data for a week, such as refused uploads and \
+             some old shards; `enfilade meta restore finish --discard-newer` frees it now",
+        ),
+    }
+}
+
 /// The reason for `status` when the cluster is full.
-pub(crate) fn full_reason(space: &Space, level: Level) -> String {
+pub(crate) fn full_reason(space: &Space, level: Level, recovery: &Recovery) -> String {
+    let hold = restore_hold(recovery);
     let when = match level >= Level::THIRD {
+        _ if hold.is_some() => "unless the restore keeps it",
         true => "usually within a minute",
         false => "after all reads that are running have ended",
     };
@@ -157,10 +175,8 @@ pub(crate) fn full_reason(space: &Space, level: Level) -> String {
         let bytes = ByteSize::bytes(*bytes);
         format!("{text}{bytes} of deleted or moved data will be freed, {when}; ")
     });
-    format!(
-        "the cluster is full and refuses writes: {pending}delete objects or add drives; space \
-         used by refused uploads is reclaimed automatically"
-    )
+    let rest = hold.unwrap_or("space used by refused uploads is reclaimed automatically");
+    format!("the cluster is full and refuses writes: {pending}delete objects or add drives; {rest}")
 }
 
 #[cfg(test)]
@@ -175,13 +191,35 @@ mod tests {
                 retained,
                 ..Space::default()
             };
-            let text = full_reason(&space, level);
+            let text = full_reason(&space, level, &Recovery::default());
             (text.contains("within a minute"), text.contains("reads"))
         };
         assert_eq!(reason(9, 0, Level::THIRD), (true, false));
         assert_eq!(reason(9, 4, Level::THIRD), (true, true));
         assert_eq!(reason(9, 9, Level::THIRD), (false, true));
         assert_eq!(reason(9, 0, Level::SECOND), (false, true));
+    }
+
+    #[test]
+    fn a_restore_that_keeps_space_is_named_with_the_next_step() {
+        let space = Space {
+            reclaimable: 9,
+            ..Space::default()
+        };
+        for (state, kept_seconds, step) in [
+            ("recovering", None, "`enfilade meta restore finish`"),
+            ("kept", Some(60), "--discard-newer"),
+            ("kept", Some(0), "has been compared"),
+        ] {
+            let recovery = Recovery {
+                state: state.to_owned(),
+                kept_seconds,
+                ..Recovery::default()
+            };
+            let text = full_reason(&space, Level::THIRD, &recovery);
+            assert!(text.contains(step), "{text}");
+            assert!(!text.contains("within a minute"), "{text}");
+        }
     }
 
     #[test]

@@ -22,7 +22,8 @@ pub(super) fn reasons(
     let mut reasons: Vec<String> = processes.iter().filter_map(process_reason).collect();
     let view = &facts.view;
     if let Some(space) = status.space.filter(|_| status.full) {
-        reasons.push(space::full_reason(&space, Level::new(view.level)));
+        let level = Level::new(view.level);
+        reasons.push(space::full_reason(&space, level, &status.recovery));
     }
     reasons.extend(status.unreachable_ports.iter().map(ports::reason));
     reasons.extend(facts.unreported.reasons(&view.topology));

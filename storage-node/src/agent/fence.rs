@@ -127,13 +127,18 @@ async fn reconcile_once(context: &Context, later: &mut RecheckTimes, left: &mut 
         if let Some(volume) = volume.filter(|volume| is_left(&engine, &shard, volume)) {
             context.claims.note_left(engine.id(), shard.key, true);
             let since = *left.entry((engine.id(), shard.key)).or_insert(now);
-            // After a restore, this copy may be the only complete one.
-            let over = now.saturating_sub(since) >= context.node.host().settings.move_grace;
-            if over && !context.keeps_unnamed() {
+            if now.saturating_sub(since) >= context.node.host().settings.move_grace {
                 super::moves::drop_left(context, &engine, shard.key, volume).await;
+                // After a restore, each attempt compares whole inventories.
+                if context.keeps_unnamed() {
+                    left.insert((engine.id(), shard.key), context.now());
+                }
             }
             continue;
         }
+        let member = volume.is_some_and(|volume| volume.state == VolumeState::Sealed);
+        let restored = member && context.keeps_unnamed();
+        context.claims.note_member(drive, shard.key, restored);
         context.claims.note_left(engine.id(), shard.key, false);
         left.remove(&(engine.id(), shard.key));
         if settle(context, &engine, &shard, volume).await {

@@ -8,6 +8,7 @@
 mod check;
 mod claims;
 mod copy;
+mod superseded;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -182,6 +182,7 @@ pub(super) fn command(
         RootCommand::ReportShards(report) => restore::report(state, report),
         RootCommand::AdoptVolumes(volumes) => restore::adopt_volumes(state, volumes),
         RootCommand::EndRecovery { without } => restore::end(state, without),
+        RootCommand::EndRetention => restore::end_retention(state),
         RootCommand::ForgetRecovery => restore::forget(state),
         RootCommand::SetChain { id, closed } => set_chain::apply(state, *id, *closed),
         RootCommand::EditDocuments { edits, expected } => {

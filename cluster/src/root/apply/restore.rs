@@ -293,8 +293,8 @@ pub(super) fn end(state: &mut State<'_, '_>, without: &[DriveId]) -> Result<Root
     if let Some(first) = silent.next() {
         let (count, id) = (1 + silent.count(), first.drive.id);
         let text = format!(
-            "{count} drives have not told their shards, such as {id}: wait for them, or do without \
-             those that are gone for good"
+            "{count} drives have not reported their shards, such as {id}: wait for them, or skip \
+             those that are gone for good with `enfilade meta restore finish --force`"
         );
         return Err(RootRefusal::Unfit(text).into());
     }
@@ -304,6 +304,17 @@ pub(super) fn end(state: &mut State<'_, '_>, without: &[DriveId]) -> Result<Root
         kept_until,
         ..recovery
     }));
+    Ok(RootReply::Done)
+}
+
+/// Ends the retention period now. [`forget`] still waits while any shard is in doubt.
+pub(super) fn end_retention(state: &mut State<'_, '_>) -> Result<RootReply, ApplyError> {
+    let now = state::clock(state.rows())?.now;
+    let ended = |one: Recovery| Recovery {
+        kept_until: one.kept_until.map(|until| until.min(now)),
+        ..one
+    };
+    state.set_recovery(state.head.recovery.map(ended));
     Ok(RootReply::Done)
 }
 

@@ -149,6 +149,30 @@ fn nothing_is_written_moved_or_dropped_until_the_recovery_is_ended() {
 }
 
 #[test]
+fn the_retention_ends_on_request_but_not_while_a_shard_is_in_doubt() {
+    for in_doubt in [false, true] {
+        let mut old = Root::with_drives();
+        let sealed = old.sealed();
+        let mut root = restore(&old);
+        let early = root.idle(RootCommand::EndRetention);
+        assert_eq!(early, Err(RootRefusal::Recovering));
+        if in_doubt {
+            let drive = sealed.members[0].unwrap().get();
+            assert!(come_back(&mut root, drive, 1).is_ok());
+            let report = told(drive, 2, &[(sealed.id, 0, 1, 5)]);
+            root.command(report).unwrap();
+        }
+        let refused = root.idle(RootCommand::EndRecovery { without: vec![] });
+        assert!(matches!(refused, Err(RootRefusal::Unfit(text)) if text.contains("--force")));
+        let without = (1..=12).map(DriveId::new).collect();
+        root.command(RootCommand::EndRecovery { without }).unwrap();
+        root.command(RootCommand::EndRetention).unwrap();
+        root.command(RootCommand::ForgetRecovery).unwrap();
+        assert_eq!(root.view().keeps_unnamed(), in_doubt);
+    }
+}
+
+#[test]
 fn ids_that_were_given_after_the_backup_are_not_given_again() {
     let mut old = Root::with_drives();
     let mut root = restore(&old);

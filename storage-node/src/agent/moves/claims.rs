@@ -8,6 +8,7 @@ use enfilade_cluster::api::root::LedgerRange;
 use enfilade_placement::{BlobId, DriveId, Volume, VolumeState};
 use parking_lot::{Mutex, MutexGuard};
 
+use super::superseded::is_superseded;
 use crate::agent::Context;
 use crate::agent::repair::RepairError;
 use crate::api::read::InventoryBlob;
@@ -23,6 +24,8 @@ struct ClaimTable {
     worked: BTreeMap<(DriveId, ShardKey), bool>,
     /// Shards known to have been left behind by a move.
     left: BTreeSet<(DriveId, ShardKey)>,
+    /// Shards that this process has seen as members since a restore was finished.
+    members: BTreeSet<(DriveId, ShardKey)>,
 }
 
 /// Exclusive access to a shard, released on drop.
@@ -58,6 +61,21 @@ impl Claims {
         } else {
             held.left.remove(&(drive, key));
         }
+    }
+
+    /// Records whether a shard has been a member since a restore was finished.
+    pub(in crate::agent) fn note_member(&self, drive: DriveId, key: ShardKey, member: bool) {
+        let mut held = self.held();
+        if member {
+            held.members.insert((drive, key));
+        } else {
+            held.members.remove(&(drive, key));
+        }
+    }
+
+    /// Whether a shard is known to have been a member since a restore was finished.
+    pub(in crate::agent) fn was_member(&self, drive: DriveId, key: ShardKey) -> bool {
+        self.held().members.contains(&(drive, key))
     }
 
     /// The shards that are marked as left behind by a move.
@@ -117,15 +135,18 @@ pub(in crate::agent) async fn drop_left(
     // Readers with an old epoch must get `Moved`, not `Missing`.
     context.node.learn_volume(volume);
     match engine.drop_shard(key).await {
-        Ok(()) => tracing::info!(drive = %engine.id(), ?key, "dropped old copy of moved shard"),
+        Ok(()) => {
+            context.claims.note_member(engine.id(), key, false);
+            tracing::info!(drive = %engine.id(), ?key, "dropped old copy of moved shard");
+        }
         Err(error) => {
             tracing::warn!(drive = %engine.id(), ?key, %error, "failed to drop shard");
         }
     }
 }
 
-/// Whether a shard left behind may hold fragments that the ledger lists for its member. They may
-/// exist nowhere else.
+/// Whether a shard left behind may hold fragments that exist nowhere else: those that the ledger
+/// lists for its member and, after a restore, any that the member lacks (PROTOCOLS 9).
 async fn is_needed(
     context: &Context,
     engine: &Arc<Engine>,
@@ -144,6 +165,12 @@ async fn is_needed(
             stripes.any(|stripe| (first..=last).contains(&stripe) && !held.bad.contains(&stripe))
         };
         if held.iter().any(|held| held.blob == blob && has(held)) {
+            return Ok(true);
+        }
+    }
+    if context.keeps_unnamed() {
+        let in_doubt = rows.iter().any(|row| row.what == LedgerRange::Whole);
+        if in_doubt || !is_superseded(context, engine, key, volume).await? {
             return Ok(true);
         }
     }

@@ -3,8 +3,10 @@
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
+use enfilade_cluster::api::command::GroupTime;
 use enfilade_cluster::api::moves::{Flip, Intent, MoveOrder, Reason};
 use enfilade_cluster::api::record::{Blob, Layout};
+use enfilade_cluster::api::restore::Recovery;
 use enfilade_cluster::api::root::{Addresses, LedgerRange, RootCommand, RootReply};
 use enfilade_placement::ChainId;
 use tokio::sync::Barrier;
@@ -553,5 +555,62 @@ async fn a_shard_that_was_left_behind_is_kept_while_it_holds_what_the_member_lac
     .await;
     crate::agent::moves::drop_left(context, &old, ward.key(1), &now(&ward).await).await;
     assert!(old.shard_stats(ward.key(1)).is_some());
+    ward.stop().await;
+}
+
+/// Starts the week that follows a restore, and waits until the node of member 1 has noticed.
+async fn finish_restore(ward: &Ward) {
+    ward.metadata.set_recovery(Recovery {
+        backup_ms: 0,
+        told: 0,
+        kept_until: Some(GroupTime(u64::MAX)),
+    });
+    let claims = &ward.stations[&2].agent.context.claims;
+    until("its node knows", || async {
+        claims.was_member(DriveId::new(2), ward.key(1))
+    })
+    .await;
+}
+
+/// PROTOCOLS 9.
+#[tokio::test]
+async fn a_move_after_a_restore_frees_its_source_and_keeps_unreferenced_blobs() {
+    let (ward, written) = sealed().await;
+    finish_restore(&ward).await;
+    begin(&ward, 1, Reason::Rebalance).await;
+    until_moved(&ward, 1).await;
+    until("the old shard is dropped", || async {
+        engine_of(&ward, 2).shard_stats(ward.key(1)).is_none()
+    })
+    .await;
+    assert_whole(&ward, 1, &written).await;
+    ward.stop().await;
+}
+
+/// PROTOCOLS 9.
+#[tokio::test]
+async fn after_a_restore_a_source_is_kept_for_what_the_member_lacks_unless_that_was_deleted() {
+    let (ward, written) = sealed().await;
+    finish_restore(&ward).await;
+    let (context, old) = (&ward.stations[&2].agent.context, engine_of(&ward, 2));
+    // Only this test tries to drop the source.
+    context.stop.cancel();
+    begin(&ward, 1, Reason::Rebalance).await;
+    until_moved(&ward, 1).await;
+    ward.until_clear().await;
+    let (key, volume, unreferenced) = (ward.key(1), now(&ward).await, written[3].0.id);
+    let is_dropped = || async {
+        crate::agent::moves::drop_left(context, &old, key, &volume).await;
+        old.shard_stats(key).is_none()
+    };
+    for (number, member) in [(SPARE, 1), (1, 0), (3, 2), (4, 3)] {
+        let (engine, key) = (engine_of(&ward, number), ward.key(member));
+        engine.delete(key, unreferenced, Vec::new()).await.unwrap();
+        assert!(number == 4 || !is_dropped().await, "a member has the blob");
+    }
+    context.claims.note_member(old.id(), key, false);
+    assert!(!is_dropped().await, "the members may never have had it");
+    context.claims.note_member(old.id(), key, true);
+    until("the old shard is dropped", is_dropped).await;
     ward.stop().await;
 }
