@@ -2,7 +2,8 @@
 //! by the backed-up partitions (PROTOCOLS 9).
 //!
 //! The ids allocated after the backup are unknown, so every counter skips more than could have been
-//! used. Moves, splits and membership changes in progress are discarded.
+//! used. Moves, splits and membership changes in progress are discarded. So is the ledger: every
+//! shard is compared again, and an entry for a blob that was dropped since could never be closed.
 
 use std::collections::BTreeMap;
 
@@ -109,6 +110,7 @@ impl RootRestorer {
             Kind::Live,
             Kind::Partition,
             Kind::Intent,
+            Kind::Ledger,
             Kind::Replicas,
             Kind::Leftover,
             Kind::Split,
@@ -188,6 +190,7 @@ impl RootRestorer {
         head.revision += 1;
         head.incarnation = self.life.incarnation;
         head.sealed_volumes = self.sealed;
+        head.ledger_rows = 0;
         head.root_replicas = (replicas.clone(), change);
         head.recovery = Some(Recovery {
             backup_ms: self.life.backup_ms,

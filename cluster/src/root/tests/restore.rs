@@ -81,6 +81,21 @@ fn volume(root: &Root, id: VolumeId) -> Volume {
 }
 
 #[test]
+fn the_ledger_of_the_backup_is_discarded() {
+    let mut old = Root::with_drives();
+    let row = LedgerRow {
+        volume: old.sealed().id,
+        member: 0,
+        what: LedgerRange::stripes(enfilade_placement::BlobId::new(7), 0..=3),
+    };
+    old.command(RootCommand::ReportFaults(vec![row])).unwrap();
+    assert_eq!(old.view().ledger_rows, 1);
+    let root = restore(&old);
+    assert_eq!(root.view().ledger_rows, 0);
+    assert_eq!(read::ledger(&root.rows, 10).unwrap(), []);
+}
+
+#[test]
 fn nothing_is_written_moved_or_dropped_until_the_recovery_is_ended() {
     let mut old = Root::with_drives();
     let sealed = old.sealed();

@@ -4,9 +4,13 @@
 //! A stripe with enough fragments on other members is rebuilt as if it were referenced. A stripe
 //! that a member with a complete inventory never received was not acknowledged (PROTOCOLS 11), and
 //! never will be once the volume is sealed, so it needs no repair. The rest stay in the ledger.
+//!
+//! After a restore, all members are in the ledger at once, so none can prove anything to another,
+//! and orphan collection is off for a week. A blob with too few fragments is then condemned here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use enfilade_cluster::api::command::{KeyOp, KeyReply, WriteRequest};
 use enfilade_cluster::api::record::Layout;
 use enfilade_cluster::api::root::LedgerRange;
 use enfilade_placement::{BlobId, VolumeState};
@@ -48,9 +52,13 @@ impl ShardRepair {
         if !self.is_as_it_was(context).await? {
             return waits(owner);
         }
+        let member = usize::from(self.target.key.member);
+        let others = self.volume.present().filter(|(other, _)| *other != member);
+        // An absent member may hold what a running upload needs.
+        let may_condemn = others.count() == holdings.len() && context.view().keeps_unnamed();
         let judge = StripeClassifier {
             shape: self.shape(id, Layout::Full),
-            member: usize::from(self.target.key.member),
+            member,
             holdings,
             listed,
         };
@@ -63,6 +71,11 @@ impl ShardRepair {
                 Verdict::Nothing => {}
                 Verdict::Waits => all = false,
             }
+        }
+        // The remains of a deleted full stripe can look like a shortened one.
+        let has_too_few = !all || !short.is_empty();
+        if has_too_few && may_condemn && condemn(context, id, &owner).await? {
+            return Ok(());
         }
         for (layout, stripes) in [(Layout::Full, full), (Layout::Shortened, short)] {
             let shape = self.shape(id, layout);
@@ -114,6 +127,21 @@ impl ShardRepair {
         }
         Ok(listed)
     }
+}
+
+/// Bars a blob from being committed (PROTOCOLS 19), and leaves its fragments to orphan collection.
+/// `false` if it has been committed meanwhile, or the partition refuses.
+async fn condemn(context: &Context, blob: BlobId, owner: &Owner) -> Result<bool, RepairError> {
+    let request = WriteRequest {
+        request: context.request(),
+        bucket: owner.at.bucket,
+        // Not checked for this operation.
+        revision: 0,
+        key: owner.at.key.clone(),
+        op: KeyOp::Condemn { blob },
+    };
+    let outcome = context.metadata.write(request).await?;
+    Ok(matches!(outcome, Ok(KeyReply::Condemned)))
 }
 
 /// The ledger entries of one shard that concern one blob.

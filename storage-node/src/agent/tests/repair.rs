@@ -1,6 +1,7 @@
 //! Repair by the agents of a small cluster.
 
 mod absent;
+mod restored;
 mod returned;
 mod wrong;
 

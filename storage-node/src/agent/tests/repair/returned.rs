@@ -19,7 +19,7 @@ async fn set_enclosure(ward: &Ward, id: u32, state: EnclosureState) {
     root(&ward.metadata, RootCommand::SetEnclosure { id, state }).await;
 }
 
-async fn seal(ward: &Ward) {
+pub(super) async fn seal(ward: &Ward) {
     let (volume, epoch) = (ward.volume.id, ward.volume.epoch);
     root(&ward.metadata, RootCommand::SealVolume { volume, epoch }).await;
     until("the volume is sealed", || async {
