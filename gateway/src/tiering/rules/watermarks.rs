@@ -130,12 +130,17 @@ pub struct Fill {
 
 impl Fill {
     /// Sums the drives' reports; `None` if there are none. A drive that is temporarily absent
-    /// counts as being as full as the others, so that a reboot makes nothing spill.
+    /// counts as being as full as the others, so that a reboot makes nothing spill. A drained
+    /// drive takes no data, so it does not count.
     pub fn of(root: &RootView, reports: &[DriveReport]) -> Option<Self> {
         let topology = &root.topology;
+        let leaving = root.moves.leaving(topology);
         let in_service = |id| {
             let enclosure = topology.enclosure_of(id)?;
-            let drive = topology.drives.get(&id)?;
+            let drive = topology
+                .drives
+                .get(&id)
+                .filter(|_| !leaving.contains(&id))?;
             (drive.state.is_served() && enclosure.state != EnclosureState::Out).then_some(drive)
         };
         let (mut reported, mut used, mut other) = (0u128, 0u128, 0u128);
@@ -173,5 +178,41 @@ impl Fill {
     /// A percentage of the capacity, in bytes.
     pub(super) fn level(self, percent: u8) -> u64 {
         self.capacity / 100 * u64::from(percent)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use enfilade_cluster::api::heartbeat::DriveHeartbeat;
+    use enfilade_cluster::api::moves::Subject;
+    use enfilade_placement::{Drive, sample};
+
+    use super::*;
+
+    #[test]
+    fn drained_drives_do_not_count_in_the_fill_level() {
+        let mut root = RootView {
+            topology: sample::topology(&[&[1, 1]]),
+            ..RootView::default()
+        };
+        for drive in root.topology.drives.values_mut() {
+            drive.capacity = 1000;
+        }
+        let report = |(drive, used): (&Drive, u64)| DriveReport {
+            enclosure: drive.enclosure,
+            age: Duration::ZERO,
+            beat: DriveHeartbeat::new(drive.id, drive.state, 1000, used),
+        };
+        let drives = root.topology.drives.values();
+        let reports: Vec<DriveReport> = drives.zip([0, 800]).map(report).collect();
+        let fill = |root: &RootView| Fill::of(root, &reports).map(|one| (one.used, one.capacity));
+        assert_eq!(fill(&root), Some((800, 2000)));
+        let (drive, enclosure) = (reports[0].beat.drive, reports[0].enclosure);
+        for subject in [Subject::Drive(drive), Subject::Enclosure(enclosure)] {
+            root.moves.drains = [subject].into();
+            assert_eq!(fill(&root), Some((800, 1000)));
+        }
     }
 }
