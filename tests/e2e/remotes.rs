@@ -228,3 +228,18 @@ async fn only_the_owner_of_a_tier_writes_to_it() {
     run(&second, remove).await.unwrap();
     assert_eq!(run(&second, "tier list").await, Ok(json!([])));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_removal_names_the_job_by_its_id() {
+    let (cluster, folder) = (Cluster::start(SMALL).await, tempfile::tempdir().unwrap());
+    let (cold, client) = (folder.path().join("cold"), cluster.client());
+    client.create_bucket().bucket("data").send().await.unwrap();
+    put(&cluster, "a").await;
+    let add = format!("tier add COLD {}", cold.display());
+    run(&cluster, &add).await.unwrap();
+    // The job waits for its tier.
+    fs::rename(&cold, folder.path().join("away")).unwrap();
+    let job = run(&cluster, "tier migrate data").await.unwrap();
+    let cause = format!("job {} uses it", job["id"].as_str().unwrap());
+    refuse(&cluster, "tier remove COLD", &cause).await;
+}

@@ -127,14 +127,15 @@ async fn check_unused(
         .or_else(|| replication::refers_to(&documents, *id))
         .or_else(|| notification::refers_to(&documents, *id));
     let transition = transitions_to(&documents, name).filter(|_| *kind == RemoteKind::Tier);
-    let mut jobs = jobs::unfinished(&documents).into_iter();
+    let mut running = jobs::unfinished(&documents).into_iter();
     let cause = if let Some(rule) = rule {
         format!("it is used by {rule}; change that first")
     } else if let Some(bucket) = transition {
         let named = root.buckets.values().find(|one| one.id == bucket);
         let bucket = named.map_or_else(|| bucket.to_string(), |one| one.name.clone());
         format!("a lifecycle rule of bucket {bucket} uses it; change that first")
-    } else if let Some((job, _)) = jobs.find(|(_, spec)| spec.remote() == Some(*id)) {
+    } else if let Some((job, _)) = running.find(|(_, spec)| spec.remote() == Some(*id)) {
+        let job = jobs::submitted_name(job);
         format!("job {job} uses it; wait for the job, or cancel it")
     } else if usage.sources > 0 {
         let count = usage.sources;
