@@ -111,11 +111,7 @@ pub(crate) async fn prepare(args: &UpArgs, env: &Env) -> Result<PreparedFolder> 
     }
     token.write(&layout.token())?;
     copies::separate(&layout, &description, &mut token, env)?;
-    if !description.born && description.drive_bytes.is_none() {
-        let count = description.drive_count().max(1) as u64;
-        let size = os::file_system_size(layout.root()).ok();
-        description.drive_bytes = size.map(|size| size / count);
-    }
+    size_drives(&layout, &mut description);
     description.write(&layout)?;
     restore::apply_incarnation(&layout, &description)?;
     Ok(PreparedFolder {
@@ -129,6 +125,15 @@ pub(crate) async fn prepare(args: &UpArgs, env: &Env) -> Result<PreparedFolder> 
         s3,
         admin,
     })
+}
+
+/// Divides the file system among the drives of a new cluster, unless their size was given.
+fn size_drives(layout: &Layout, description: &mut Description) {
+    if !description.born && description.drive_bytes.is_none() {
+        let count = description.drive_count().max(1) as u64;
+        let size = os::file_system_size(layout.root()).ok();
+        description.drive_bytes = size.map(|size| size / count);
+    }
 }
 
 /// Refuses to create a cluster in a folder that contains unrelated files.
