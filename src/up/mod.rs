@@ -247,8 +247,8 @@ async fn start(startup: &Startup, prepared: PreparedFolder) -> Result<RunningClu
     })
 }
 
-/// Ends a copy's ownership of the tiers of its original, and its replication. It must precede the
-/// gateway's jobs.
+/// Ends a copy's ownership of the tiers of its original, and its replication, and separates their
+/// identifiers. It must precede the gateway's requests and jobs.
 async fn disown(admin: &Admin, gateway: &Gateway) -> Result<()> {
     if admin.copy.get().is_none() {
         return Ok(());
@@ -256,8 +256,9 @@ async fn disown(admin: &Admin, gateway: &Gateway) -> Result<()> {
     let view = gateway.view();
     let record = async {
         // Level 1 has no documents, and so no tiers or rules.
-        if Level::new(view.refresh().await?.level) >= Level::SECOND {
-            admin.record_copy().await?;
+        let level = Level::new(view.refresh().await?.level);
+        if level >= Level::SECOND {
+            admin.record_copy(level).await?;
             view.refresh().await?;
         }
         anyhow::Ok(())

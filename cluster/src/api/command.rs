@@ -125,6 +125,9 @@ pub enum PartitionCommand {
     },
     /// Acknowledges or replays entries of the move journal (PROTOCOLS 9).
     Journal(JournalOp),
+    /// Leaves this many stamps unused, so that a copied cluster issues none that its original does
+    /// (PROTOCOLS 4). A repetition only skips more.
+    SkipStamps(u64),
 }
 
 impl PartitionCommand {
@@ -133,7 +136,7 @@ impl PartitionCommand {
         match self {
             Self::Key { op, .. } => op.since(),
             Self::Task { .. } => Level::SECOND,
-            Self::Journal(_) => Level::THIRD,
+            Self::Journal(_) | Self::SkipStamps(_) => Level::THIRD,
             _ => Level::FIRST,
         }
     }

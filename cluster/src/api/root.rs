@@ -407,6 +407,9 @@ pub enum RootCommand {
     /// Ends the retention period for unreferenced data that [`RootCommand::EndRecovery`] began
     /// (PROTOCOLS 9).
     EndRetention,
+    /// Leaves this many bucket ids unused, so that a copied cluster issues none that its original
+    /// does (PROTOCOLS 4).
+    SkipBucketIds(u64),
 }
 
 impl RootCommand {
@@ -417,7 +420,7 @@ impl RootCommand {
             | Self::CreateBucketWith { .. }
             | Self::IfBucket { .. }
             | Self::OpenPoolVolume { .. } => Level::SECOND,
-            Self::EndRetention => Level::THIRD,
+            Self::EndRetention | Self::SkipBucketIds(_) => Level::THIRD,
             _ => Level::FIRST,
         }
     }

@@ -461,6 +461,11 @@ pub trait WorkClient: Send + Sync + 'static {
         unsupported()
     }
 
+    /// Leaves at least `count` stamps unused in every partition. Requires level 3.
+    async fn skip_stamps(&self, _count: u64) -> Result<()> {
+        unsupported()
+    }
+
     /// Returns a queue's entries with sequence numbers above `after`, in order: at most `limit`,
     /// [`super::query::PAGE_MAX`] and about 1 MiB. Only an empty result means that none remain.
     async fn outbox(

@@ -102,12 +102,13 @@ pub(super) fn fill(
             root.row(key, value).map_err(unfit)
         })?;
     }
+    let elapsed = target.incarnation.get() - manifest.incarnation.get();
     let mut partitions = Vec::new();
     for file in manifest.files.iter().filter(|file| !is_root(file)) {
         rows += file.rows;
         let buckets = root.buckets();
         importer.group(file, &mut |table, key, value| {
-            partition::restored::row(buckets, table, key, value).map_err(unfit)
+            partition::restored::row(buckets, elapsed, table, key, value).map_err(unfit)
         })?;
         let id = file.head.group;
         let (info, settings) = importer.look(id, buckets)?;

@@ -1,5 +1,7 @@
 //! [`WorkClient`] over any transport.
 
+use std::collections::BTreeSet;
+
 use async_trait::async_trait;
 use enfilade_placement::{BucketId, PartitionId};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -120,6 +122,27 @@ impl<T: Transport> WorkClient for Client<T> {
         self.require(command.since(), &mut effort).await?;
         self.reach(partition, &mut effort).await?;
         self.propose(partition, command, &mut effort).await
+    }
+
+    async fn skip_stamps(&self, count: u64) -> Result<()> {
+        let command = PartitionCommand::SkipStamps(count);
+        self.require(command.since(), &mut self.effort()).await?;
+        let mut done = BTreeSet::new();
+        // Repeats, because the child of a split may have left before its parent skipped.
+        loop {
+            let mut left = self.status().await?;
+            left.retain(|status| done.insert(status.partition));
+            if left.is_empty() {
+                return Ok(());
+            }
+            for WorkStatus { partition, .. } in left {
+                let mut effort = self.effort();
+                let outcome = self
+                    .propose(partition, command.clone(), &mut effort)
+                    .await?;
+                outcome.map_err(|refusal| MetadataError::Unavailable(refusal.to_string()))?;
+            }
+        }
     }
 
     async fn outbox(

@@ -174,7 +174,7 @@ const fn command_name(command: &PartitionCommand) -> &'static str {
         PartitionCommand::AckGarbage(_) => "ack-garbage",
         PartitionCommand::Tick { .. } => "tick",
         PartitionCommand::Task { .. } => "level-2",
-        PartitionCommand::Journal(_) => "level-3",
+        PartitionCommand::Journal(_) | PartitionCommand::SkipStamps(_) => "level-3",
     }
 }
 

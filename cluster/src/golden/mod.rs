@@ -7,6 +7,7 @@
 mod backup;
 mod commands;
 mod compression;
+mod copies;
 mod journal;
 mod level2;
 mod pools;

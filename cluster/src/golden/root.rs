@@ -382,7 +382,9 @@ const fn command_name(command: &RootCommand) -> &'static str {
         | RootCommand::CreateBucketWith { .. }
         | RootCommand::IfBucket { .. }
         | RootCommand::OpenPoolVolume { .. } => "level-2",
-        RootCommand::AdoptVolumes(_) | RootCommand::EndRetention => "level-3",
+        RootCommand::AdoptVolumes(_)
+        | RootCommand::EndRetention
+        | RootCommand::SkipBucketIds(_) => "level-3",
     }
 }
 

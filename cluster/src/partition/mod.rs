@@ -54,9 +54,9 @@ const READS_MAX_MS: u64 = 24 * 60 * 60 * 1000;
 /// either. [`Refusal::StaleRoute`] and [`Refusal::Expired`] are not stored as results; the former
 /// may be retried with the same request id.
 ///
-/// Ticks, garbage acks, journal commands, membership changes and split steps ignore deadline and
-/// epoch and are not deduplicated: a leader proposes each tick once, and the others are
-/// idempotent.
+/// Ticks, garbage acks, journal commands, stamp skips, membership changes and split steps ignore
+/// deadline and epoch and are not deduplicated: a leader proposes each tick once, and the others
+/// are safe to repeat.
 ///
 /// [`Refusal::StaleRoute`]: crate::api::command::Refusal::StaleRoute
 /// [`Refusal::Expired`]: crate::api::command::Refusal::Expired
@@ -115,6 +115,7 @@ pub fn apply(
             validator.pass(txn, |_, _| true, act)
         }
         PartitionCommand::Journal(op) => journal::apply(txn, side, op),
+        PartitionCommand::SkipStamps(count) => apply::skip_stamps::apply(txn, side, *count),
         PartitionCommand::AckGarbage(acks) => {
             apply::ack_garbage::apply(txn, side, acks)?;
             Ok(Ok(KeyReply::Done))
@@ -123,12 +124,7 @@ pub fn apply(
             apply::tick::apply(txn, side, *elapsed_ms)?;
             Ok(Ok(KeyReply::Done))
         }
-        PartitionCommand::Replicas { change } => {
-            let last = state::counter(txn, side, Kind::Replicas)?;
-            let key = side.single(Kind::Replicas);
-            typed::store(txn, Table::Side, key, &last.max(change.get()));
-            Ok(Ok(KeyReply::Done))
-        }
+        PartitionCommand::Replicas { change } => note_replicas(txn, side, change.get()),
         PartitionCommand::Divide { split, child, at } => {
             apply::split::divide(txn, side, *split, *child, at)?;
             Ok(Ok(KeyReply::Done))
@@ -139,6 +135,13 @@ pub fn apply(
         }
         PartitionCommand::Split { split } => apply::split::split(txn, side, *split).map(Ok),
     }
+}
+
+/// Records the latest membership change that a leader has acted on.
+fn note_replicas(txn: &mut Txn<'_>, side: Side, change: u64) -> Result<Outcome, RowsError> {
+    let last = state::counter(txn, side, Kind::Replicas)?.max(change);
+    typed::store(txn, Table::Side, side.single(Kind::Replicas), &last);
+    Ok(Ok(KeyReply::Done))
 }
 
 /// Whether a key of [`Table::Side`] belongs to a whole partition or bucket, so that the commands

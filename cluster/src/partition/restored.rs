@@ -18,12 +18,18 @@ use crate::typed;
 /// a year at a million writes per second.
 const STAMPS: u64 = 1 << 44;
 
-/// Transforms a partition row; `None` if it is dropped.
+/// Further stamp increment per incarnation. Incarnations count seconds, so a second restore of a
+/// backup starts above the stamps of the first.
+const STAMPS_PER_INCARNATION: u64 = 1 << 20;
+
+/// Transforms a partition row; `None` if it is dropped. `elapsed` is the difference between the new
+/// incarnation and that of the backup.
 ///
 /// Drops the keys of buckets deleted during the backup, and any split in progress. Ends all leases.
 /// Bucket settings come from the root state instead ([`settings`]).
 pub(crate) fn row(
     buckets: &BTreeMap<BucketId, Bucket>,
+    elapsed: u32,
     table: Table,
     key: &[u8],
     value: Vec<u8>,
@@ -46,7 +52,11 @@ pub(crate) fn row(
     }
     if is(&[Kind::Stamp, Kind::OutboxSequence]) {
         let last: u64 = typed::decode(table, key, &value)?;
-        return Ok(Some(encode(&last.saturating_add(STAMPS))));
+        let skipped = match is(&[Kind::Stamp]) {
+            true => STAMPS + u64::from(elapsed) * STAMPS_PER_INCARNATION,
+            false => STAMPS,
+        };
+        return Ok(Some(encode(&last.saturating_add(skipped))));
     }
     if is(&[Kind::Task]) {
         let task = tasks::revoked(typed::decode(table, key, &value)?);

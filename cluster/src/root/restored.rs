@@ -27,6 +27,9 @@ pub(super) const EPOCHS: u64 = 1 << 20;
 /// Increment for volume, bucket and intent ids and document revisions:
 /// a thousand per second for weeks.
 const IDS: u64 = 1 << 32;
+/// Further increment for bucket ids, per incarnation. Incarnations count seconds, so a second
+/// restore of a backup starts above the ids of the first.
+const BUCKETS_PER_INCARNATION: u64 = 1 << 10;
 /// Increment for enclosure and partition ids: small, because operators see them.
 const FEW_IDS: u32 = 1000;
 
@@ -178,12 +181,14 @@ impl RootRestorer {
         }
         check_ranges(partitions)?;
         let last = partitions.iter().map(|one| one.id.get()).max();
+        let (old, new) = (head.incarnation.get(), self.life.incarnation.get());
+        let buckets = IDS + u64::from(new.saturating_sub(old)) * BUCKETS_PER_INCARNATION;
         let next = &mut head.next;
         next.enclosure = next.enclosure.saturating_add(FEW_IDS);
         next.partition = next.partition.max(last.unwrap_or_default());
         next.partition = next.partition.saturating_add(FEW_IDS);
         next.volume = next.volume.saturating_add(IDS);
-        next.bucket = next.bucket.saturating_add(IDS);
+        next.bucket = next.bucket.saturating_add(buckets);
         let change = IntentId::new(next.intent.saturating_add(IDS));
         next.intent = change.get().saturating_add(1);
         let replicas = vec![self.life.replica];

@@ -272,6 +272,13 @@ impl<'t, 'a> State<'t, 'a> {
         RootReply::Done
     }
 
+    /// Leaves `count` bucket ids unused.
+    pub(super) const fn skip_bucket_ids(&mut self, count: u64) -> RootReply {
+        self.changed = true;
+        self.head.next.bucket = self.head.next.bucket.saturating_add(count);
+        RootReply::Done
+    }
+
     /// Raises the cluster's level.
     pub(super) fn set_level(&mut self, level: Level) {
         self.changed |= self.head.level != level;

@@ -270,10 +270,10 @@ impl MetadataService {
             ));
         }
         self.allow("the command", envelope.command.since())?;
-        // The replay of the move journal is part of the recovery.
+        // The replay of the move journal is part of the recovery, and a skip changes no object.
         if !matches!(
             envelope.command,
-            PartitionCommand::Journal(JournalOp::Replay(_))
+            PartitionCommand::Journal(JournalOp::Replay(_)) | PartitionCommand::SkipStamps(_)
         ) {
             self.check_recovered()?;
         }
@@ -474,6 +474,7 @@ const fn is_of_leaders(command: &PartitionCommand) -> bool {
         | PartitionCommand::Bucket { .. }
         | PartitionCommand::Task { .. }
         | PartitionCommand::Journal(_)
+        | PartitionCommand::SkipStamps(_)
         | PartitionCommand::AckGarbage(_) => false,
     }
 }

@@ -231,6 +231,16 @@ impl DataPath {
         read::download::open(Arc::clone(&self.inner), at, content, range).await
     }
 
+    /// Whether every member that stores a fragment of a stripe serves it now.
+    pub(crate) async fn is_complete(
+        &self,
+        at: &ObjectKey,
+        volume: Arc<Volume>,
+        stripe: (shape::Shape, u32),
+    ) -> bool {
+        read::probe::is_complete(&self.inner, at, volume, stripe).await
+    }
+
     /// Has the nodes evaluate `query` on the byte range `range`, which must be within the object.
     /// Returns `None` below cluster level 2, and if the query is too large to send to nodes.
     pub(crate) fn filter(

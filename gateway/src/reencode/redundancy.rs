@@ -1,13 +1,15 @@
 //! Checks that the local data of a version has full redundancy, before a remote copy is released.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::query::{BlobAt, PAGE_MAX};
 use enfilade_cluster::api::record::{ObjectRecord, Place};
 use enfilade_cluster::api::root::{LedgerQuery, LedgerRange};
 use enfilade_placement::spread::violations;
-use enfilade_placement::{BlobId, Volume, VolumeId};
+use enfilade_placement::{BlobId, DriveId, EnclosureState, Volume, VolumeId};
+use enfilade_storage_node::api::shape::Shape;
 
 use super::tolerance::Tolerance;
 use crate::jobs::{JobError, TaskContext};
@@ -28,20 +30,29 @@ pub(crate) async fn check_redundancy(
     if !record.is_local() {
         return Ok(());
     }
-    let (mut blobs, mut volumes) = (BTreeSet::new(), BTreeSet::new());
+    let (mut blobs, mut volumes) = (BTreeSet::new(), BTreeMap::new());
     for BlobAt { blob, .. } in blobs_of(task, at, record).await? {
-        if let Place::Striped { extents, .. } = &blob.place {
+        if let Place::Striped { extents, .. } = &blob.place
+            && let Some(shape) = Shape::of(&blob)
+        {
             blobs.insert(blob.id);
-            volumes.extend(extents.iter().map(|extent| extent.volume));
+            for extent in extents {
+                volumes.insert(extent.volume, (shape, extent.first_stripe));
+            }
         }
     }
-    for id in volumes {
+    for (id, stripe) in volumes {
         // Not from the view, which does not follow the members of sealed volumes.
         let found = task.backend().metadata.volumes(&[id]).await?;
         let volume = found.iter().find(|volume| volume.id == id);
         let volume = volume.ok_or_else(|| incomplete(id))?;
         check_members(task, volume).await?;
         check_ledger(task, volume, &blobs).await?;
+        // An enclosure that has stopped counts as up until its heartbeat is late.
+        let path = &task.backend().path;
+        if !path.is_complete(at, Arc::new(volume.clone()), stripe).await {
+            return Err(incomplete(id));
+        }
     }
     Ok(())
 }
@@ -78,11 +89,11 @@ pub(super) async fn blobs_of(
 async fn check_members(task: &TaskContext, volume: &Volume) -> Result<(), JobError> {
     let root = task.backend().view.wait_fresh().await?;
     let (topology, members) = (&root.topology, &volume.members);
-    if volume.vacant() > 0
-        || !volume
-            .present()
-            .all(|(_, drive)| topology.is_present(drive))
-    {
+    let is_up = |drive: DriveId| {
+        let state = topology.enclosure_of(drive).map(|it| it.state);
+        topology.is_present(drive) && state == Some(EnclosureState::Up)
+    };
+    if volume.vacant() > 0 || !volume.present().all(|(_, drive)| is_up(drive)) {
         return Err(incomplete(volume.id));
     }
     if violations(topology, volume.profile, members).is_empty() {

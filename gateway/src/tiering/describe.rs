@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use super::format::{Component, CopyName, crc64};
 use super::inventory::{insist, is_ours};
 use super::manifest::{self, BUCKETS, BucketDescription, Manifest};
-use super::{TierError, contended, find_bucket, reload};
+use super::{TierError, contended, find_bucket, name_of, reload};
 use crate::jobs::JobError;
 use crate::remotes::RemoteKind;
 use crate::s3::Backend;
@@ -61,11 +61,14 @@ impl Descriptions {
 }
 
 /// Ensures that the tier holds the current description of a bucket, and returns its name.
+///
+/// The inner error means that the name describes another bucket, to which a copy or an earlier
+/// incarnation of this cluster gave the same id. Its manifests need that description, so it stays.
 pub(crate) async fn describe_bucket(
     backend: &Backend,
     (tier, store): (RemoteId, &TierStore),
     bucket: &Bucket,
-) -> Result<String, TierError> {
+) -> Result<Result<String, JobError>, TierError> {
     let slot = backend.transfers.descriptions.slot(tier, bucket.id);
     let mut sighting = slot.lock().await;
     let root = backend.view.root();
@@ -77,17 +80,29 @@ pub(crate) async fn describe_bucket(
         crc64(&[&manifest::encode(&wanted)]),
         backend.env.clock.now(),
     );
-    let present = match *sighting {
-        Sighting::Seen { crc: seen, at } if seen == crc && now < at + TRUSTED => return Ok(name),
-        Sighting::Failed => false,
-        _ => is_present(BucketDescription::read(store, &name).await, &wanted)?,
-    };
+    if matches!(*sighting, Sighting::Seen { crc: seen, at } if seen == crc && now < at + TRUSTED) {
+        return Ok(Ok(name));
+    }
+    let found = BucketDescription::read(store, &name).await;
+    if let Ok(other) = &found
+        && (&other.name, other.created_ms) != (&wanted.name, wanted.created_ms)
+    {
+        return Ok(Err(JobError::Failed(format!(
+            "cannot describe bucket {} on tier {}: {} belongs to another bucket, named {}, of a \
+             copied or restored cluster; use another tier, or copy the objects to a new bucket",
+            wanted.name,
+            name_of(backend, tier),
+            BucketDescription::object(&name),
+            other.name
+        ))));
+    }
+    let present = is_present(found, &wanted)? && !matches!(*sighting, Sighting::Failed);
     if !present {
         backend.remotes.owned_tier(tier).await?;
         wanted.write(store, &name).await?;
     }
     *sighting = Sighting::Seen { crc, at: now };
-    Ok(name)
+    Ok(Ok(name))
 }
 
 fn is_present<T: PartialEq>(found: Result<T, TierError>, wanted: &T) -> Result<bool, TierError> {
@@ -116,8 +131,11 @@ async fn refresh_tier(backend: &Backend, tier: RemoteId) -> Result<(), TierError
     let buckets: HashMap<_, _> = buckets.map(|bucket| (object(bucket.id), bucket)).collect();
     let mut listing = store.list(BUCKETS, None);
     while let Some(listed) = listing.try_next().await? {
-        if let Some(bucket) = buckets.get(&listed.name) {
-            describe_bucket(backend, (tier, &store), bucket).await?;
+        if let Some(bucket) = buckets.get(&listed.name)
+            && let Err(error) = describe_bucket(backend, (tier, &store), bucket).await?
+        {
+            // The jobs that need the description report this.
+            tracing::debug!(%error, "skipped a bucket description");
         }
     }
     Ok(())
@@ -155,7 +173,7 @@ pub(crate) async fn sync_manifest(
         if wanted.is_empty() || wanted == synced {
             return Ok(changed);
         }
-        describe_bucket(backend, (tier, &store), &bucket).await?;
+        describe_bucket(backend, (tier, &store), &bucket).await??;
         let mut written = false;
         for manifest in &wanted {
             let mut manifest = manifest.clone();

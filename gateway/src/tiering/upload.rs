@@ -122,7 +122,7 @@ pub(super) async fn upload(
     }
     let store = backend.remotes.owned_tier(tier).await?;
     let description = describe_bucket(backend, (tier, &store), version.bucket).await;
-    let description = description.map_err(|error| write_failed(version, tier, &error))?;
+    let description = description.map_err(|error| write_failed(version, tier, &error))??;
     let (record, root) = (found.record.clone(), backend.view.root());
     let len = record.stored_len();
     let source = read_stored(backend, &version.at, found, 0..len).await;

@@ -264,6 +264,37 @@ async fn a_copied_cluster_reads_until_it_claims_and_a_moved_one_stays_the_owner(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_and_its_original_issue_different_bucket_and_version_ids() {
+    let (_site, mut original) = Site::start().await;
+    original.stop().await;
+    let copied = tempfile::tempdir().unwrap();
+    let mut cp = std::process::Command::new("cp");
+    let cp = cp.arg("-a").arg(original.data()).arg(copied.path());
+    assert!(cp.status().unwrap().success());
+    original.up().await;
+    let mut copy = Cluster::start_in(copied, SMALL).await;
+    for (cluster, name) in [(&original, "first"), (&copy, "second")] {
+        put(cluster, "vault", "both", body(name)).await;
+        let create = cluster.client().create_bucket().bucket(name);
+        create.send().await.unwrap();
+        put(cluster, name, "key", body(name)).await;
+    }
+    run(&original, "tier migrate vault --wait").await;
+    run(&original, "tier migrate first --wait").await;
+    settle(&original).await;
+    original.stop().await;
+
+    // Equal stamps would fail the recovery, and equal bucket ids the migration.
+    run(&copy, "tier recover COLD").await;
+    run(&copy, "tier claim COLD").await;
+    run(&copy, "tier migrate second --wait").await;
+    let list = copy.client().list_object_versions().bucket("vault");
+    let list = list.prefix("both").send().await.unwrap();
+    assert_eq!(list.versions().len(), 2);
+    copy.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_audit_repairs_the_tier_and_a_restored_cluster_takes_it_back() {
     let (site, mut cluster) = Site::start().await;
     put(&cluster, "data", "local", body("local")).await;

@@ -14,6 +14,7 @@ mod publish;
 pub(super) mod put;
 pub(super) mod put_part;
 mod residency;
+pub(super) mod skip_stamps;
 pub(super) mod split;
 pub(super) mod tick;
 

@@ -181,6 +181,7 @@ pub(super) fn command(
         RootCommand::RaiseLevel { to } => raise_level::apply(state, *to),
         RootCommand::ReportShards(report) => restore::report(state, report),
         RootCommand::AdoptVolumes(volumes) => restore::adopt_volumes(state, volumes),
+        RootCommand::SkipBucketIds(count) => Ok(state.skip_bucket_ids(*count)),
         RootCommand::EndRecovery { without } => restore::end(state, without),
         RootCommand::EndRetention => restore::end_retention(state),
         RootCommand::ForgetRecovery => restore::forget(state),

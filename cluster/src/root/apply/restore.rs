@@ -56,6 +56,7 @@ pub(super) fn admit(state: &State<'_, '_>, command: &RootCommand) -> Result<(), 
             | RootCommand::Tune(_)
             | RootCommand::ReportShards(_)
             | RootCommand::AdoptVolumes(_)
+            | RootCommand::SkipBucketIds(_)
             | RootCommand::EndRecovery { .. }
             | RootCommand::ForgetRecovery
     );

@@ -177,3 +177,62 @@ async fn a_backup_of_many_replicas_is_taken_while_clients_write_and_grows_to_as_
     }
     cluster.stop().await;
 }
+
+/// Creates a bucket, and returns its id and the stamps of writes to the given keys of `to`.
+async fn issue(client: &Remote, name: &str, to: BucketId, keys: &[u32]) -> Vec<u64> {
+    let mut issued = Vec::new();
+    for number in keys {
+        let (key, id) = (key(*number), Env::real().random.next_u128());
+        let reply = loop {
+            match put(client, to, &key, id, bytes(1)).await {
+                Err(MetadataError::Recovering) => {}
+                written => break written.unwrap().unwrap(),
+            }
+        };
+        let KeyReply::Put { stamp, .. } = reply else {
+            panic!("{reply:?}");
+        };
+        issued.push(stamp.get());
+    }
+    issued.push(bucket(client, name).await.get());
+    issued
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn skips_reach_every_partition_and_each_restore_of_a_backup_issues_higher_ids() {
+    let mut cluster = Cluster::start(1).await;
+    cluster.enter(1).await;
+    let client = cluster.client();
+    let data = bucket(&*client, "data").await;
+    write_all(&client, data, 0..20).await;
+    split(&cluster, &client, data, &key(10)).await;
+    let request = || RequestId::new(Env::real().random.next_u128());
+    client.work().skip_stamps(5000).await.unwrap();
+    let skip = RootCommand::SkipBucketIds(5000);
+    client.root(request(), skip).await.unwrap().unwrap();
+    let dir = TempDir::new().unwrap();
+    let folder = dir.path().join("backup");
+    write(&*client, &folder, &Env::real()).await.unwrap();
+    let mut last = issue(&client, "new", data, &[0, 19]).await;
+    assert!(last.iter().all(|id| *id > 5000), "{last:?}");
+
+    for _ in 0..2 {
+        cluster.kill(1).await;
+        cluster.wipe(1).await;
+        restored(&folder, &cluster.next_life(1)).await;
+        cluster.revive(1).await;
+        let client = cluster.client();
+        // A copied folder may start during a recovery.
+        client.work().skip_stamps(0).await.unwrap();
+        let without = Vec::new();
+        let end = RootCommand::EndRecovery { without };
+        for command in [RootCommand::SkipBucketIds(0), end] {
+            client.root(request(), command).await.unwrap().unwrap();
+        }
+        let next = issue(&client, "new", data, &[0, 19]).await;
+        let is_higher = next.iter().zip(&last).all(|(next, last)| next > last);
+        assert!(is_higher, "{next:?} after {last:?}");
+        last = next;
+    }
+    cluster.stop().await;
+}

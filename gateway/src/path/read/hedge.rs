@@ -344,7 +344,7 @@ impl GroupRead {
 }
 
 /// Reads from one member, retrying once if the shard or the drive has moved (PROTOCOLS 21).
-async fn ask_member(
+pub(super) async fn ask_member(
     inner: &Inner,
     mut volume: Arc<Volume>,
     member: usize,

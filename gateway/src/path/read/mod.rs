@@ -10,6 +10,7 @@ mod pace;
 mod pause;
 pub(super) mod pieces;
 pub(super) mod plan;
+pub(super) mod probe;
 mod round;
 pub(super) mod stripe;
 pub(super) mod watermark;

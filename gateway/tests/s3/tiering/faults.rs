@@ -3,9 +3,11 @@
 use std::fs;
 
 use enfilade_cluster::api::residency::CopyState;
+use enfilade_cluster::api::root::RootCommand;
 use enfilade_cluster::env::Env;
 use enfilade_gateway::jobs;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate, Recall};
+use enfilade_placement::{EnclosureId, EnclosureState};
 
 use super::fixture::{COLD, DEEP, Fixture, Options, flip_byte};
 use crate::encryption::fixture::{FRAME, noise};
@@ -161,4 +163,65 @@ async fn concurrent_jobs_leave_one_copy_of_each_version() {
         assert!(record.is_local() && states == [CopyState::Verified]);
         assert!(fixture.client.get(&format!("/data/{seed}")).await.body == noise(LEN, seed));
     }
+}
+
+#[tokio::test]
+async fn a_remote_copy_stays_while_an_enclosure_is_silent_or_suspect() {
+    for is_suspect in [false, true] {
+        let fixture = with_object().await;
+        fixture.run(Premigrate, COLD).await;
+        let (cluster, id) = (&fixture.cluster, EnclosureId::new(6));
+        let judge = |state| RootCommand::SetEnclosure { id, state };
+        match is_suspect {
+            true => cluster.apply(judge(EnclosureState::Suspect)).await,
+            false => cluster.nodes.at(6).stop(),
+        }
+        let options = Options {
+            drop_remote: true,
+            ..Options::default()
+        };
+        let (spec, env) = (fixture.spec(Recall, COLD, options), Env::real());
+        let job = jobs::submit(&*cluster.metadata, &env, spec).await.unwrap();
+        cluster.run_jobs();
+        let error = cluster
+            .job_until(job, |job| job.error.is_some())
+            .await
+            .error;
+        assert!(error.unwrap().contains("the remote copy stays"));
+        assert_eq!(fixture.record("key").await.residency().copies.len(), 1);
+
+        match is_suspect {
+            true => cluster.apply(judge(EnclosureState::Up)).await,
+            false => cluster.nodes.at(6).start(),
+        }
+        let has_ended = |job: &jobs::JobReport| {
+            fixture.tick();
+            job.state.has_ended()
+        };
+        assert_eq!(cluster.job_until(job, has_ended).await.failed, 0);
+        assert!(fixture.record("key").await.residency().copies.is_empty());
+    }
+}
+
+#[tokio::test]
+async fn the_description_of_another_bucket_with_the_same_id_is_never_replaced() {
+    let description = |fixture: &Fixture| {
+        let mut files = fs::read_dir(fixture.root(COLD).join("buckets")).unwrap();
+        files.next().unwrap().unwrap().path()
+    };
+    let original = with_object().await;
+    original.run(Migrate, COLD).await;
+    let file = description(&original);
+    let before = fs::read(&file).unwrap();
+
+    // The same cluster id, bucket id and name, but a later creation time.
+    let copy = with_object().await;
+    let folder = copy.root(COLD).join("buckets");
+    fs::create_dir_all(&folder).unwrap();
+    fs::write(folder.join(file.file_name().unwrap()), &before).unwrap();
+    let job = copy.run_with(Migrate, COLD, Options::default()).await;
+    assert_eq!(job.failed, 1);
+    assert!(format!("{job:?}").contains("belongs to another bucket"));
+    assert_eq!(fs::read(description(&copy)).unwrap(), before);
+    assert!(copy.record("key").await.is_local() && copy.manifests(COLD).is_empty());
 }

@@ -1,7 +1,6 @@
 //! Makes this cluster the owner of a tier (PROTOCOLS G).
 
-use anyhow::Context as _;
-use enfilade_cluster::api::document::DocumentEdit;
+use enfilade_cluster::api::level::Level;
 use enfilade_cluster::api::work::Queue;
 use enfilade_cluster::env::Env;
 use enfilade_gateway::remotes::{self, OWNER_LEASE, Remote};
@@ -12,31 +11,12 @@ use super::removal::empty_queues;
 use super::{Collection, find, report, store};
 use crate::admin::api::error::{AdminError, Reply};
 use crate::admin::api::extract::{Cluster, Json, Param};
-use crate::admin::api::routes::Admin;
 use crate::admin::model::remotes::{Claim, ClaimRequest};
-
-impl Admin {
-    /// If the cluster is a copy, stores its id, which ends the ownership that it has inherited.
-    ///
-    /// # Errors
-    /// When the document cannot be written.
-    pub(crate) async fn record_copy(&self) -> anyhow::Result<()> {
-        let Some(id) = self.copy.get() else {
-            return Ok(());
-        };
-        let cache = self.documents().ok().context("the process is starting")?;
-        let (documents, key) = (cache.refresh().await?, remotes::copy_key());
-        if documents.get(&key).is_none_or(|it| it.body != *id) {
-            let edits = vec![DocumentEdit::put(key, id.clone())];
-            cache.edit(&Env::real(), edits, None).await??;
-        }
-        Ok(())
-    }
-}
 
 /// The name under which this cluster may take a tier.
 pub(super) async fn identity(cluster: &Cluster) -> Result<String, AdminError> {
-    cluster.admin.record_copy().await.map_err(|error| {
+    let level = Level::new(cluster.view().await?.level);
+    cluster.admin.record_copy(level).await.map_err(|error| {
         AdminError::unavailable(format!("cannot record that the cluster is a copy: {error}"))
     })?;
     let (root, documents) = (cluster.view().await?, cluster.documents().await?);

@@ -1,6 +1,7 @@
 //! The routes of tiers (`/tiers`), and of remote buckets and webhooks (`/remotes`).
 
 mod claim;
+mod copy;
 mod registration;
 mod removal;
 mod report;

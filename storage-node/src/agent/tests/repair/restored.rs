@@ -2,7 +2,7 @@
 
 use enfilade_cluster::api::command::{GroupTime, NewObject, Refusal, WriteRequest};
 use enfilade_cluster::api::record::Attributes;
-use enfilade_cluster::api::root::Recovery;
+use enfilade_cluster::api::restore::Recovery;
 
 use super::returned::seal;
 use super::*;

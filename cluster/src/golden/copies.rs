@@ -1,0 +1,17 @@
+//! The commands that separate the identifiers of a copied cluster from those of its original.
+
+use super::Lines;
+use crate::api::command::PartitionCommand;
+use crate::api::level::Level;
+use crate::api::root::RootCommand;
+
+#[test]
+fn skips_keep_their_encoding() {
+    let mut lines = Lines::default();
+    let stamps = PartitionCommand::SkipStamps(300);
+    let buckets = RootCommand::SkipBucketIds(301);
+    assert_eq!([stamps.since(), buckets.since()], [Level::THIRD; 2]);
+    lines.add("skip-stamps", &stamps);
+    lines.add("skip-bucket-ids", &buckets);
+    lines.compare("level3-copies.txt");
+}
