@@ -162,7 +162,7 @@ pub(crate) fn import(source: &Source) -> Vec<Finding> {
                 "a wildcard hides what is used",
             ));
         }
-        if statement.contains("super::super") {
+        if statement.contains("super::super::") || statement.contains("super::super;") {
             findings.push(Finding::new(
                 &source.path,
                 number,

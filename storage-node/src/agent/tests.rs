@@ -103,18 +103,13 @@ fn volume(epoch: u64, state: VolumeState) -> Volume {
 }
 
 impl Rig {
-    /// The volume is older than the node, so its logs are in doubt (PROTOCOLS 22).
     async fn new() -> Self {
-        let root = Arc::new(FakeRoot::default());
-        root.set_volume(volume(1, VolumeState::Open));
-        Self::formatted(root).await
-    }
-
-    async fn formatted(root: Arc<FakeRoot>) -> Self {
         let drives = [MemoryDrive::default(), MemoryDrive::default()];
         for (drive, id) in drives.iter().zip(DRIVES) {
             superblock::store(drive, &block(id)).unwrap();
         }
+        let root = Arc::new(FakeRoot::default());
+        root.set_volume(volume(1, VolumeState::Open));
         Self::start(root, drives, fast()).await
     }
 

@@ -63,13 +63,18 @@ async fn what_is_asked_of_an_open_volume_fences_nothing() {
 /// PROTOCOLS 15.
 #[tokio::test]
 async fn the_reported_size_of_a_sealed_shard_falls_with_its_deletes() {
-    // A log that is in doubt reports no size.
-    let rig = Rig::formatted(Arc::default()).await;
-    rig.root.set_volume(volume(1, VolumeState::Open));
+    let rig = Rig::new().await;
     for blob in 1..=4 {
         rig.append(0, blob).await.unwrap();
         rig.root.keep_referenced(BlobId::new(blob));
     }
+    // The volume is older than the node, and a log in doubt reports no size.
+    let key = ShardKey {
+        volume: VOLUME,
+        member: 0,
+    };
+    let engine = rig.node.engine_of(DRIVES[0]).unwrap();
+    engine.trust(key).await.unwrap();
     rig.root.set_volume(volume(2, VolumeState::Sealed));
     let reported_blobs = || {
         let beat = rig.root.beats().pop()?;

@@ -14,9 +14,9 @@ const LOST: DriveId = DriveId::new(100);
 /// The live size of a member.
 type Size = fn(VolumeId, usize) -> u64;
 
-/// One volume in ten is dense, and the others are nearly empty.
+/// Three volumes are dense, which fits on one drive, and the others are nearly empty.
 fn uneven(volume: VolumeId, _: usize) -> u64 {
-    match volume.get() % 10 {
+    match volume.get() % 13 {
         0 => WRITTEN,
         _ => SHARD,
     }
@@ -110,7 +110,7 @@ async fn a_drive_that_died_before_the_deletes_is_rebuilt_at_the_size_of_the_othe
         assert!(leader.is_rebuilt().await);
         assert_eq!(leader.view().await.moves.plan.unplaced, 0);
         let occupied = leader.keeper.occupied.values().sum::<u64>();
-        assert_eq!(occupied, 6 * (4 * WRITTEN + 36 * SHARD));
+        assert_eq!(occupied, 6 * (3 * WRITTEN + 37 * SHARD));
     }
 }
 
