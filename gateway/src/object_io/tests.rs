@@ -238,7 +238,7 @@ async fn a_stalled_upload_holds_little_memory_and_resumes() {
     let rest = stream::once(async move { resumed.await.map(|()| rest).unwrap() });
     let body = pieces(&bytes[..100], 10).chain(rest.flatten()).boxed();
     let stall = async {
-        let one_frame = i64::try_from(PLAIN_LEN + STORED_LEN).unwrap();
+        let one_frame = i64::try_from(STORED_LEN).unwrap();
         // The gauge also counts the incomplete stripe, which is smaller than a frame here.
         until(|| (one_frame..2 * one_frame).contains(&fixture.leased())).await;
         resume.send(()).unwrap();

@@ -26,7 +26,7 @@ pub(super) struct Budget {
     sharers: Arc<AtomicU64>,
     peak: AtomicU64,
     waiters: AtomicU64,
-    /// The number of leases that [`Budget::lease_in_turn`] has granted.
+    /// Counts the leases that [`Budget::lease_in_turn`] has granted, and other signs of progress.
     turns: AtomicU64,
     gauge: Option<IntGauge>,
 }
@@ -146,13 +146,18 @@ impl Budget {
         loop {
             let turns = self.turns.load(Ordering::Relaxed);
             if let Some(permit) = within(clock, wait, &mut acquire).await {
-                self.turns.fetch_add(1, Ordering::Relaxed);
+                self.note_progress();
                 return Some(self.leased(permit.ok()?));
             }
             if self.turns.load(Ordering::Relaxed) == turns {
                 return None;
             }
         }
+    }
+
+    /// Tells the requests in [`Self::lease_in_turn`] that their queue is not stuck.
+    pub(super) fn note_progress(&self) {
+        self.turns.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Limits a request to the capacity of the budget, and to the 4 GiB that one lease can hold.

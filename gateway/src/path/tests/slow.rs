@@ -11,10 +11,13 @@ use futures::{StreamExt, future, stream};
 use s3s::crypto::{Checksum as _, Md5};
 use tokio_util::sync::CancellationToken;
 
+use super::clock::pausable_env;
 use super::{Cluster, content, noise, pieces, profile, until};
 use crate::compression::tests::text;
+use crate::path::DataPath;
 use crate::path::budget::Budget;
 use crate::path::types::{Body, Framing};
+use crate::settings::PathSettings;
 
 /// All fragments of a stripe at 16+4.
 const STRIPE: u64 = 20 * 4096;
@@ -40,6 +43,50 @@ fn trickle(bytes: &[u8]) -> Body {
         piece
     };
     pieces(bytes, 20_000).enumerate().then(paced).boxed()
+}
+
+/// A cluster with the default budgets, in virtual time.
+async fn paused() -> Cluster {
+    let mut cluster = Cluster::start(profile("16+4"), 20, |_| {}).await;
+    cluster.path = DataPath::new(
+        PathSettings::default(),
+        pausable_env(1),
+        cluster.metadata.clone(),
+        cluster.nodes.clone(),
+        Arc::clone(&cluster.view),
+    );
+    tokio::time::pause();
+    cluster
+}
+
+/// Sends 8 KiB every 10 s, which is a frame every 80 s.
+fn crawl(bytes: &Bytes) -> Body {
+    let send = |mut rest: Bytes| async move {
+        if rest.is_empty() {
+            return None;
+        }
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let piece = rest.split_to(rest.len().min(8 << 10));
+        Some((Ok(piece), rest))
+    };
+    stream::unfold(bytes.clone(), send).boxed()
+}
+
+/// Compresses a part that may have up to 256 MiB, and returns its length.
+async fn write_part(cluster: &Cluster, body: Body, key: Option<&DataKey>) -> u64 {
+    let mut body = cluster.body("key", body);
+    // Virtual time does not wait for the threads of MD5.
+    (body.len_max, body.md5) = (256 << 20, false);
+    body.owner.upload = Some((UploadId::new(1), 1));
+    let framing = Framing {
+        compress: true,
+        sealer: key.map(|key| Sealer::new(key, 1)),
+        crc64: false,
+    };
+    let write = Box::pin(cluster.path.write_framed(None, body, framing));
+    let stored = write.await.unwrap();
+    assert!(stored.compressed_len.is_some());
+    stored.len
 }
 
 async fn assert_released(cluster: &Cluster) {
@@ -90,6 +137,40 @@ async fn slow_compressed_and_encrypted_parts_that_exceed_their_budgets_all_succe
         assert_eq!(stored.unwrap().digests.md5, Some(Md5::checksum(&bytes)));
     };
     future::join_all((0..48).map(upload)).await;
+    assert_released(cluster).await;
+}
+
+/// PROTOCOLS 16.
+#[tokio::test]
+async fn long_slow_compressed_and_encrypted_uploads_all_proceed_and_admit_a_fast_one() {
+    let (cluster, key) = (&paused().await, &DataKey::generate());
+    let bytes = &Bytes::from(vec![7; 140_000]);
+    let fast_ended = &CancellationToken::new();
+    let slow = |_| async move {
+        let end = stream::once(fast_ended.clone().cancelled_owned()).map(|()| Ok(Bytes::new()));
+        let body = crawl(bytes).chain(end).boxed();
+        assert_eq!(write_part(cluster, body, Some(key)).await, 140_000);
+    };
+    let fast = async {
+        tokio::time::sleep(cluster.path.inner.settings.slow_wait() * 5 / 4).await;
+        let body = pieces(&text(1 << 20, 1), 50_000);
+        assert_eq!(write_part(cluster, body, Some(key)).await, 1 << 20);
+        fast_ended.cancel();
+    };
+    future::join(future::join_all((0..1500).map(slow)), fast).await;
+    assert_released(cluster).await;
+}
+
+/// PROTOCOLS 16.
+#[tokio::test]
+async fn uploads_keep_their_place_behind_compressed_ones_that_fill_a_stripe_in_minutes() {
+    let mut cluster = paused().await;
+    Arc::get_mut(&mut cluster.path.inner).unwrap().slow_budget = Budget::private(4 * STRIPE);
+    let (cluster, bytes) = (&cluster, &Bytes::from(text(400_000, 1)));
+    let upload = |_| async move {
+        assert_eq!(write_part(cluster, crawl(bytes), None).await, 400_000);
+    };
+    future::join_all((0..16).map(upload)).await;
     assert_released(cluster).await;
 }
 

@@ -2,7 +2,8 @@
 //!
 //! A body first reserves the memory for one frame in the framing budget, and keeps it to its end.
 //! It leases batches of several frames only while there is ample room, so it never waits for other
-//! bodies once it has begun. A stalled client holds only its reservation and what it has sent. The
+//! bodies once it has begun. A single frame is transformed without yielding, so its stored form
+//! takes its place in the reservation, and its working memory exists only once per thread. The
 //! framing stage runs beside the write instead of inside its body stream, so it never keeps a
 //! compute slot while the write waits.
 //!
@@ -75,6 +76,9 @@ pub(crate) async fn write(
         }
         (first, _) => first,
     };
+    if !stage.compresses {
+        reserved.shrink_to(stored_len(PLAIN_LEN));
+    }
     let transform = Transform {
         encoder: stage.compresses.then(|| Encoder::new(len_max)),
         sealer: framing.sealer,
@@ -207,13 +211,17 @@ impl FramingStage {
     /// Leases all that a body of up to `len_max` bytes needs to proceed a frame at a time. This is
     /// its only wait for the framing budget.
     async fn reserve(&mut self, len_max: u64) -> Result<Lease, WriteError> {
-        let frame = self.cost(len_max.min(PLAIN_LEN) as usize);
-        let mut bytes = frame;
-        if self.compresses && len_max > PLAIN_LEN {
-            // The table, which is built in less memory than it is stored in, and `pending`.
-            bytes += compression::table_len(len_max) + if self.encrypts { PLAIN_LEN } else { 0 };
+        let mut frame = len_max.min(PLAIN_LEN);
+        if self.compresses {
+            // This includes the table, which is built in less memory than it is stored in.
+            frame = compressed_len_max(frame, len_max);
+            if self.encrypts && len_max > PLAIN_LEN {
+                // For `Transform::pending`.
+                frame += PLAIN_LEN;
+            }
         }
-        self.own = Budget::private(frame);
+        let bytes = stored_len(frame);
+        self.own = Budget::private(bytes);
         let (inner, wait) = (&self.inner, self.inner.settings.slow_wait());
         let lease = (inner.framing_budget).lease_in_turn(&*inner.env.clock, bytes, wait);
         lease.await.ok_or(WriteError::Busy)
@@ -253,9 +261,7 @@ impl FramingStage {
                 None => self.next_batch(BATCH_LEN).await?,
             };
             last = self.source.is_exhausted().await?;
-            self.digests
-                .push(plain.clone(), Some(Arc::clone(&lease)))
-                .await?;
+            self.digest(&plain, &lease).await?;
             self.crc64.iter_mut().for_each(|crc| crc.update(&plain));
             self.crc.iter_mut().for_each(|(_, crc)| crc.update(&plain));
             let (len, held) = (plain.len(), Arc::clone(&lease));
@@ -295,6 +301,21 @@ impl FramingStage {
         Ok((len, digests))
     }
 
+    /// Queues a batch for MD5 and SHA. The `lease` of one frame may not cover both its forms,
+    /// so the digests get a lease of their own, or else finish before the frame is transformed.
+    async fn digest(&mut self, plain: &Bytes, lease: &Arc<Lease>) -> Result<(), WriteError> {
+        let budget = &self.inner.framing_budget;
+        let held = match plain.len() > FRAME {
+            true => Some(Arc::clone(lease)),
+            false => budget.lease_ample(plain.len() as u64).map(Arc::new),
+        };
+        if held.is_some() {
+            return self.digests.push(plain.clone(), held).await;
+        }
+        self.digests.push(plain.clone(), None).await?;
+        self.digests.settle().await
+    }
+
     /// Reads up to `batch` bytes: whole frames, unless the body ends.
     async fn next_batch(&mut self, batch: u64) -> Result<Batch, WriteError> {
         let want = self.source.left().map_or(batch, |left| left.min(batch)) as usize;
@@ -326,6 +347,8 @@ impl FramingStage {
         if filled.await? == FillOutcome::Slow {
             return Err(took_too_long());
         }
+        // A body that compresses well takes minutes to fill the stripe that others queue for.
+        self.inner.slow_budget.note_progress();
         Ok((frames.freeze(), Arc::new(lease)))
     }
 
@@ -337,8 +360,8 @@ impl FramingStage {
         if let Some(lease) = own.or_else(shared) {
             return Ok((lease, want));
         }
-        // Only the digests and the write of this body can hold its previous frame.
         self.digests.settle().await?;
+        // Only the write of this body can hold its reservation.
         let clock = &*self.inner.env.clock;
         let left = self.until.saturating_sub(clock.now());
         let lease = self.own.lease(clock, bytes, left).await;
