@@ -241,6 +241,9 @@ pub(crate) struct Drive {
     /// The label of the drive's pool.
     #[serde(default)]
     pub(crate) label: Option<String>,
+    /// Whether an operator has drained or failed the drive or its enclosure. It takes no new data.
+    #[serde(default)]
+    pub(crate) draining: bool,
 }
 
 /// `POST /admin/v1/drives/UUID/replace`.

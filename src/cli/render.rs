@@ -254,17 +254,13 @@ pub(crate) fn drives(drives: &[Drive]) -> String {
     ];
     let mut rows = vec![header.map(str::to_owned).to_vec()];
     for drive in drives {
-        let state = match drive.present {
-            true => drive.state.clone(),
-            false => format!("{} (absent)", drive.state),
-        };
         let [used, free, usable, reclaimable] = space_cells(drive.space);
         rows.push(vec![
             drive.id.clone(),
             format!("{}.{}", drive.enclosure, drive.slot),
             drive.host.clone().unwrap_or_else(|| "-".to_owned()),
             drive.folder.clone().unwrap_or_else(|| "-".to_owned()),
-            state,
+            drive_state(drive),
             ByteSize::bytes(drive.capacity).to_string(),
             used,
             free,
@@ -278,6 +274,21 @@ pub(crate) fn drives(drives: &[Drive]) -> String {
         ]);
     }
     table(&rows)
+}
+
+/// A drive's state, and whether it is absent or drained.
+fn drive_state(drive: &Drive) -> String {
+    let drain = match drive.shards {
+        0 => "drained",
+        _ => "draining",
+    };
+    let state = &drive.state;
+    match (drive.present, drive.draining) {
+        (true, false) => state.clone(),
+        (true, true) => format!("{state} ({drain})"),
+        (false, false) => format!("{state} (absent)"),
+        (false, true) => format!("{state} (absent, {drain})"),
+    }
 }
 
 /// Formats the age of a drive's last full scrub, and the share that is up to date.

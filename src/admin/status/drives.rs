@@ -20,6 +20,7 @@ pub(crate) fn list(facts: &Facts, processes: &[model::Process]) -> Vec<model::Dr
     drives.sort_by_key(|drive| (drive.enclosure, drive.slot, drive.id));
     let catalog = facts.catalog();
     let pool = |drive| catalog.as_ref()?.pool_of(drive);
+    let leaving = facts.view.moves.leaving(topology);
     let show = |drive: &Drive| model::Drive {
         id: drive.id.to_string(),
         enclosure: drive.enclosure.get(),
@@ -36,6 +37,7 @@ pub(crate) fn list(facts: &Facts, processes: &[model::Process]) -> Vec<model::Dr
         host: facts.inspection.hosts.get(&drive.enclosure).cloned(),
         folder: facts.inspection.folder_of(drive).map(str::to_owned),
         label: pool(drive.id).map(|pool| pool.label.clone()),
+        draining: leaving.contains(&drive.id),
     };
     drives.into_iter().map(show).collect()
 }

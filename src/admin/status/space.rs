@@ -160,7 +160,8 @@ pub(crate) fn full_reason(space: &Space, level: Level, recovery: &Recovery) -> S
     let hold = restore_hold(recovery);
     let when = match level >= Level::THIRD {
         _ if hold.is_some() => "unless the restore keeps it",
-        true => "usually within a minute",
+        // The source of a move notices it after `orphan_interval`, and then waits `move_grace`.
+        true => "usually within a minute of a delete and about 11 minutes of a move",
         false => "after all reads that are running have ended",
     };
     let parts = [
@@ -198,6 +199,21 @@ mod tests {
         assert_eq!(reason(9, 4, Level::THIRD), (true, true));
         assert_eq!(reason(9, 9, Level::THIRD), (false, true));
         assert_eq!(reason(9, 0, Level::SECOND), (false, true));
+    }
+
+    #[test]
+    fn the_time_promised_for_moved_data_is_that_of_the_default_settings() {
+        let node = enfilade_storage_node::settings::Settings::default();
+        let minutes = (node.orphan_interval + node.move_grace).as_secs() / 60;
+        let space = Space {
+            reclaimable: 9,
+            ..Space::default()
+        };
+        let text = full_reason(&space, Level::THIRD, &Recovery::default());
+        assert!(
+            text.contains(&format!("{minutes} minutes of a move")),
+            "{text}"
+        );
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Space, shared hardware and drives that their node does not report.
 
+use enfilade_cluster::api::moves::Subject;
+
 use super::*;
 use crate::admin::model::{FileSystem, LocalDrive};
 
@@ -49,6 +51,17 @@ fn hosts_and_folders_are_listed_where_they_were_reported() {
     let drives = crate::admin::status::drives::list(&facts, &[]);
     let folders = [0, 1].map(|index| drives[index].folder.as_deref());
     assert_eq!(folders, [Some("/mnt/1"), None]);
+}
+
+#[test]
+fn a_drive_is_listed_as_draining_if_it_or_its_enclosure_is_drained() {
+    let mut facts = placed(MIB, |id| id);
+    let drains = &mut facts.view.moves.drains;
+    drains.insert(Subject::Drive(drive(1).id));
+    drains.insert(Subject::Enclosure(EnclosureId::new(3)));
+    let drives = crate::admin::status::drives::list(&facts, &[]);
+    let draining = [0, 1, 2].map(|index| drives[index].draining);
+    assert_eq!(draining, [true, false, true]);
 }
 
 #[test]
