@@ -314,6 +314,8 @@ impl Pass<'_> {
             copies: vec![remote],
             local: Local::Unchanged,
         };
+        // A placement would pass over a tier that was claimed since the audit began.
+        self.task.backend().remotes.owned_tier(remote).await?;
         place(self.task, subject.bucket, &subject.at.key, record, &goal).await?;
         // The damaged copy remains if the tier already had a second, verified one.
         let keep = vec![remote];

@@ -61,6 +61,14 @@ impl Goal {
         }
     }
 
+    /// Gives up a copy on `tier`, or else the migration that needs one.
+    fn forgo(&mut self, tier: RemoteId) {
+        match self.copies.contains(&tier) {
+            true => self.copies.retain(|other| *other != tier),
+            false => self.local = Local::Unchanged,
+        }
+    }
+
     /// The end of a restore for `days` that completes now.
     pub(crate) fn restore_end(backend: &Backend, days: u32) -> Option<u64> {
         let time = jobs::day(&backend.view.documents()).saturating_mul(days);
@@ -75,7 +83,8 @@ pub(crate) enum PlaceOutcome {
     Changed,
     /// The version was at its goal, or was deleted.
     Unchanged,
-    /// The version must not migrate, for this reason. It has the copies that the goal lists.
+    /// The version must not migrate, or lacks a copy on a read-only tier, for this reason. It has
+    /// the other copies that the goal lists.
     Kept(String),
 }
 
@@ -219,7 +228,7 @@ impl<'a> Version<'a> {
         let backend = self.task.backend();
         // The tiers whose copies this call has read in full, and the tier that the version left.
         let (mut checked, mut left, mut changed) = (Vec::new(), None, false);
-        let mut expiries = None;
+        let (mut goal, mut expiries, mut barred) = (goal.clone(), None, None);
         for _ in 0..STEPS_MAX {
             let Some((found, _)) = fetch(backend, &self.at, self.stamp).await? else {
                 return Ok(PlaceOutcome::Unchanged);
@@ -233,8 +242,13 @@ impl<'a> Version<'a> {
                 _ => None,
             };
             required.local |= kept.is_some();
-            changed |= match next_step(record, goal, &required) {
+            changed |= match next_step(record, &goal, &required) {
                 Step::Upload(tier) => {
+                    if let Some(reason) = rules::read_only(backend, tier) {
+                        goal.forgo(tier);
+                        barred = Some(reason);
+                        continue;
+                    }
                     let written = upload(self, found, tier).await?;
                     checked.extend(written.then_some(tier));
                     written
@@ -263,7 +277,7 @@ impl<'a> Version<'a> {
                     let mut copies = record.residency().copies.iter();
                     let any = copies.any(|copy| superseded(record, copy));
                     changed |= any && self.drop_copies(superseded).await?;
-                    return Ok(match kept {
+                    return Ok(match barred.or(kept) {
                         Some(reason) => PlaceOutcome::Kept(reason),
                         None if changed => PlaceOutcome::Changed,
                         None => PlaceOutcome::Unchanged,

@@ -258,6 +258,10 @@ impl Pass<'_> {
             notification::messages_with_class(backend, bucket, key, event, None, Some(class));
         let result = match destination {
             Destination::Tier(tier) => {
+                if let Some(reason) = tiering::rules::read_only(backend, tier) {
+                    task.skip(reason);
+                    return Ok(());
+                }
                 let goal = Goal {
                     copies: vec![tier],
                     local: Local::Drop { class: tier },

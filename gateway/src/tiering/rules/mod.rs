@@ -28,7 +28,7 @@ pub(crate) use self::enforce::promote;
 pub(crate) use self::goal::{is_resident, last_use_ms};
 pub use self::policy::{KIND, Policy, Rule};
 pub use self::safeguards::{Allowance, forget_tier, warnings};
-pub(crate) use self::safeguards::{objection, record_expiry};
+pub(crate) use self::safeguards::{objection, read_only, record_expiry};
 pub use self::watermarks::{Fill, Shortage, Watermarks};
 pub(crate) use self::watermarks::{expects_space, spill_revision};
 use crate::jobs::{Handler, JobError, JobSpec};

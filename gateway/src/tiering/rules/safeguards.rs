@@ -59,6 +59,18 @@ pub(super) fn is_locked(record: &ObjectRecord, now_ms: u64) -> bool {
     lock.legal_hold || lock.retain_until.is_some_and(|(end, _)| end > now_ms)
 }
 
+/// The reason of a skip if a tier is registered, but belongs to another cluster.
+pub(crate) fn read_only(backend: &Backend, tier: RemoteId) -> Option<String> {
+    let remote = backend.remotes.get(tier)?;
+    let name = &remote.name;
+    (!backend.remotes.owns(tier)).then(|| {
+        format!(
+            "tier {name} is read-only; to take it over, run `enfilade tier recover {name}` and \
+             `enfilade tier claim {name}`"
+        )
+    })
+}
+
 /// The reason why a version must not come to depend on a tier, as the reason of a skip.
 pub(crate) fn objection(
     backend: &Backend,
@@ -82,7 +94,7 @@ pub(crate) fn objection(
              override with `enfilade tier allow {name} --expiry`"
         ));
     }
-    None
+    read_only(backend, tier)
 }
 
 /// Stores that a tier expires its objects, unless that is known. The view has it on return.

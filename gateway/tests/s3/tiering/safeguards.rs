@@ -6,7 +6,7 @@ use std::time::Duration;
 use enfilade_cluster::api::record::Place;
 use enfilade_cluster::api::residency::RemoteId;
 use enfilade_cluster::api::root::{LedgerRange, LedgerRow, RootCommand};
-use enfilade_cluster::api::work::JobId;
+use enfilade_cluster::api::work::{JobId, Queue};
 use enfilade_cluster::env::Env;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate, Recall};
 use enfilade_gateway::jobs::{self, JobReport, JobSpec};
@@ -181,6 +181,50 @@ async fn lifecycle_and_tiering_rules_leave_locked_versions_until_the_lock_ends()
         let has_moved = async || fixture.are_local().await == [true, true, false, false];
         until("the released version migrates", has_moved).await;
     }
+}
+
+#[tokio::test]
+async fn rules_skip_a_read_only_tier_and_catch_up_after_its_claim() {
+    let fixture = Fixture::start().await;
+    let set_owner = async |owner: String| {
+        let tier = Remote::folder(COLD, "COLD", fixture.root(COLD), owner).await;
+        let body = String::from_utf8(tier.encode()).unwrap();
+        (fixture
+            .cluster
+            .put_document(remotes::DOCUMENT, "COLD", body))
+        .await;
+    };
+    set_owner("another".to_owned()).await;
+    let mut policy = Policy::default();
+    for (prefix, tier) in [("cold", COLD), ("deep", DEEP)] {
+        let mut rule = Rule::default();
+        (rule.tier, rule.after_seconds) = (Some(tier), Some(0));
+        policy.set_rule(prefix, rule).unwrap();
+    }
+    let mut rule = Rule::default();
+    (rule.local, rule.copies) = (true, vec![COLD, DEEP]);
+    policy.set_rule("both", rule).unwrap();
+    (fixture.cluster.edit(vec![policy.edit(fixture.bucket())])).await;
+    let action = "<Transition><Days>1</Days><StorageClass>COLD</StorageClass></Transition>";
+    let aged = lifecycle("/data", "<Prefix>aged</Prefix>", action);
+    fixture.client.send(aged).await.expect(200);
+    for key in ["aged", "both", "cold", "deep"] {
+        let path = format!("/data/{key}");
+        fixture.client.put(&path, noise(LEN, 1)).await.expect(200);
+    }
+
+    fixture.hurry().await;
+    assert_eq!(fixture.cluster.drain(Queue::Placement).await.failed, 0);
+    for (spec, count) in [(JobSpec::Tiering, 2), (JobSpec::Lifecycle, 1)] {
+        let explains = |job: &JobReport| job.failed == 0 && skips(job, count, "tier claim COLD");
+        let id = spec.standing_id().unwrap();
+        fixture.cluster.job_until(id, explains).await;
+    }
+    let has_copies = |tier: RemoteId, count: usize| fixture.manifests(tier).len() == count;
+    until("the other tier is served", async || has_copies(DEEP, 2)).await;
+    assert!(fixture.files(COLD, "").is_empty());
+    set_owner(remotes::owner_of(&fixture.cluster.gateway.view().root())).await;
+    until("the rules catch up", async || has_copies(COLD, 3)).await;
 }
 
 #[tokio::test]
