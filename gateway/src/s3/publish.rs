@@ -69,6 +69,9 @@ pub(crate) fn publish(
         }
         Effect::Amend(record, amendment) => {
             let (event, change) = of_amendment(context, record, amendment);
+            if matches!(change, Some(Change::Lock(_))) {
+                messages = tiering::lifts(backend, record);
+            }
             let is_original = record.extensions().replica().is_none();
             // Dates end any cycle, so the original passes tags on to its other destinations.
             let passes_on = is_original && matches!(amendment, Amendment::DatedTags { .. });

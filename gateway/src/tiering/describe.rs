@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::record::Lock;
 use enfilade_cluster::api::residency::RemoteId;
 use enfilade_cluster::api::root::Bucket;
 use enfilade_placement::{BucketId, Stamp};
@@ -14,7 +13,8 @@ use futures::TryStreamExt;
 use parking_lot::Mutex;
 
 use super::format::{Component, CopyName, crc64};
-use super::inventory::{insist, is_ours};
+use super::inventory::is_ours;
+use super::locks::{beyond, stronger};
 use super::manifest::{self, BUCKETS, BucketDescription, Manifest};
 use super::{TierError, contended, find_bucket, name_of, reload};
 use crate::jobs::JobError;
@@ -180,9 +180,11 @@ pub(crate) async fn sync_manifest(
             let found = Manifest::read(&store, &manifest.name).await;
             if let Ok(found) = &found
                 && !is_ours(backend, tier, &found.name)
-                && retains_longer(backend, found, &manifest.attributes.lock)
             {
-                manifest.attributes.lock.retain_until = found.attributes.lock.retain_until;
+                // The rest of its lock stays until a recovery adopts it, or a lift removes it.
+                let (own, now_ms) = (&manifest.attributes.lock, backend.env.clock.wall_ms());
+                let unknown = beyond(&found.attributes.lock, own, now_ms);
+                manifest.attributes.lock = stronger(own, &unknown, now_ms);
             }
             if !is_present(found, &manifest)? {
                 // The reads above may have outlasted the ownership.
@@ -197,41 +199,6 @@ pub(crate) async fn sync_manifest(
         (synced, changed) = (wanted, true);
     }
     Err(contended(&at.key))
-}
-
-/// Whether a manifest has compliance retention that `lock` lacks. Nothing shortens that, so a
-/// former owner has set it, and the manifest must keep it until a recovery brings it to the record.
-fn retains_longer(backend: &Backend, manifest: &Manifest, lock: &Lock) -> bool {
-    let end = |lock: &Lock| match lock.retain_until {
-        Some((until_ms, true)) => until_ms,
-        _ => 0,
-    };
-    end(&manifest.attributes.lock) > end(lock).max(backend.env.clock.wall_ms())
-}
-
-/// Whether a copy was released in ignorance of compliance retention that a former owner has set.
-pub(super) async fn is_retained_on_tier(
-    backend: &Backend,
-    tier: RemoteId,
-    at: &ObjectKey,
-    name: &str,
-) -> Result<bool, JobError> {
-    if is_ours(backend, tier, name) {
-        return Ok(false);
-    }
-    let store = backend.remotes.tier(tier).await?;
-    let manifest = match insist(|| Manifest::read(&store, name)).await {
-        Err(TierError::Damaged(_)) => return Ok(false),
-        result => result?,
-    };
-    let mut lock = Lock::default();
-    if retains_longer(backend, &manifest, &lock)
-        && find_bucket(backend, at.bucket).await?.is_some()
-        && let Some((record, _)) = reload(backend, at, manifest.stamp).await?
-    {
-        lock = record.attributes.lock;
-    }
-    Ok(retains_longer(backend, &manifest, &lock))
 }
 
 /// Deletes a manifest that was written after garbage collection had removed its released copy.

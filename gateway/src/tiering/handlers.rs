@@ -8,12 +8,16 @@ use enfilade_cluster::api::key::ObjectKey;
 use enfilade_cluster::api::residency::{RemoteId, Restore};
 use enfilade_cluster::api::work::{Item, OutboxEntry, Queue};
 
-use super::describe::is_retained_on_tier;
 use super::format::{Component, delete_copy};
 use super::inventory::{has_lasting, outlives_release};
+use super::locks::{apply_lift, is_locked_on_tier};
 use super::upload::put_verified;
 use super::{Goal, find_bucket, moves, place, reload, rules, sync_manifest};
 use crate::jobs::{Handler, JobError, JobSpec, Shape, TaskContext};
+
+/// The reason why a released copy stays on its tier.
+const LOCKED_ON_TIER: &str =
+    "kept under a former owner's retention or legal hold; run `enfilade tier recover`";
 
 /// The handler of a move, or of a queue of manifests, garbage or recalls.
 pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
@@ -63,16 +67,16 @@ struct Manifests(RemoteId);
 impl Manifests {
     async fn visit(&self, task: &TaskContext, entry: OutboxEntry) -> Result<(), JobError> {
         let backend = task.backend();
-        let at = ObjectKey::new(entry.bucket, entry.key);
-        match entry.item {
+        match entry.item.clone() {
             Item::Changed { stamp } => {
+                let at = ObjectKey::new(entry.bucket, entry.key);
                 sync_manifest(backend, self.0, &at, stamp).await?;
             }
             Item::Released { name, confirmed }
                 if outlives_release(backend, self.0, &name, confirmed) => {}
             Item::Released { name, confirmed } => {
-                if is_retained_on_tier(backend, self.0, &at, &name).await? {
-                    task.skip("kept under a former owner's retention; run `enfilade tier recover`");
+                if is_locked_on_tier(task, self.0, &entry, &name).await? {
+                    task.skip(LOCKED_ON_TIER);
                     return Ok(());
                 }
                 let store = backend.remotes.owned_tier(self.0).await?;
@@ -83,7 +87,7 @@ impl Manifests {
                     false => delete_copy(&store, &name).await?,
                 }
             }
-            Item::Message { .. } => {}
+            Item::Message { .. } => apply_lift(task, self.0, &entry).await?,
         }
         task.progress(|progress| progress.objects += 1);
         Ok(())

@@ -386,7 +386,10 @@ impl Releases {
                         Some(CopyName::parse(name)?.random)
                     }
                     Item::Changed { stamp } => Some(version_id(entry.bucket, &entry.key, *stamp)),
-                    _ => None,
+                    Item::Message { version, .. } => {
+                        Some(version_id(entry.bucket, &entry.key, version.stamp))
+                    }
+                    Item::Released { .. } => None,
                 }));
                 if ids.len() > RELEASES_MAX {
                     let text =

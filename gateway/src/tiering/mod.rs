@@ -9,6 +9,7 @@ mod describe;
 pub(crate) mod format;
 mod handlers;
 mod inventory;
+mod locks;
 pub(crate) mod manifest;
 mod moves;
 mod place;
@@ -35,6 +36,7 @@ use tokio::sync::Semaphore;
 
 pub(crate) use self::describe::{describe_bucket, refresh_descriptions, sync_manifest};
 pub(crate) use self::handlers::handler;
+pub(crate) use self::locks::lifts;
 pub(crate) use self::place::{
     Goal, Local, Version, drop_copies, place, place_publishing, read_failed,
 };

@@ -20,6 +20,7 @@ use crate::request::RequestContext;
 use crate::s3::backend::{checked_key, version_of, version_text};
 use crate::s3::publish::{Effect, publish};
 use crate::s3::{Backend, errors, lock};
+use crate::tiering;
 
 /// The most objects of one multi-delete, as in S3.
 const OBJECTS_MAX: usize = 1000;
@@ -93,6 +94,13 @@ async fn delete(
     };
     if let Some(origin) = origin {
         op = op.with([Extension::Replica(origin)].into_iter().collect());
+    }
+    if bypasses {
+        let at = ObjectKey::new(bucket.id, key);
+        let found = backend.metadata.record(&at, named).await;
+        if let Some(record) = found.map_err(errors::metadata)? {
+            op = op.publishing(tiering::lifts(backend, &record));
+        }
     }
     let op = publish(backend, context, key, effect, op)?;
     match backend.commit(bucket, key, backend.request(), op).await? {

@@ -14,6 +14,7 @@ use enfilade_remote::TierStore;
 use crate::jobs::{JobError, TaskContext};
 use crate::s3::backend::AMENDMENTS_MAX;
 use crate::tiering::inventory::{Releases, has_inherited_copy, insist, predates_restore};
+use crate::tiering::locks::stronger;
 use crate::tiering::manifest::Manifest;
 use crate::tiering::{TierError, contended, place, reload};
 
@@ -331,14 +332,5 @@ fn cover(record: &ObjectRecord) -> KeyOp {
     KeyOp::Import {
         record: Box::new(marker.into_remote(extensions, Residency::default())),
         placement: ImportAs::Original { current: true },
-    }
-}
-
-/// Combines two locks. Compliance retention that still applies outranks a later date.
-fn stronger(one: &Lock, other: &Lock, now_ms: u64) -> Lock {
-    let both = one.retain_until.into_iter().chain(other.retain_until);
-    Lock {
-        retain_until: both.max_by_key(|it| (it.1 && it.0 > now_ms, *it)),
-        legal_hold: one.legal_hold || other.legal_hold,
     }
 }

@@ -1,63 +1,146 @@
 //! Claims that come at a bad time: without a recovery, or during the former owner's upload.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use enfilade_cluster::api::work::Queue;
 use enfilade_cluster::env::Env;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate};
 use enfilade_gateway::jobs::{self, JobReport};
 use tokio::sync::Barrier;
 
 use super::{add_tiers, enable_versioning, recover, standby};
-use crate::support::client::call;
+use crate::support::client::{Call, call};
+use crate::support::cluster::Cluster;
 use crate::support::scripted::Turn;
 use crate::tiering::audit::settle;
 use crate::tiering::fixture::{COLD, Fixture, Options};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn compliance_retention_on_the_tier_survives_an_owner_that_does_not_know_it() {
+const BYPASS: &str = "x-amz-bypass-governance-retention";
+
+fn hold(path: &str, status: &str) -> Call {
+    let body = format!("<LegalHold><Status>{status}</Status></LegalHold>");
+    call("PUT", path).query("legal-hold", "").body(body)
+}
+
+fn retain(path: &str, mode: &str, year: u32) -> Call {
+    call("PUT", path).query("retention", "").body(format!(
+        "<Retention><Mode>{mode}</Mode>\
+         <RetainUntilDate>{year}-01-01T00:00:00Z</RetainUntilDate></Retention>"
+    ))
+}
+
+/// Migrates a version for each path, and returns their ids and a standby that has recovered them.
+async fn rehearsed(paths: &[&str]) -> (Fixture, Vec<String>, Cluster) {
     const LOCK: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>\
                         </ObjectLockConfiguration>";
-    const RETENTION: &str = "<Retention><Mode>COMPLIANCE</Mode>\
-                             <RetainUntilDate>2099-01-01T00:00:00Z</RetainUntilDate></Retention>";
-    const TAGS: &str =
-        "<Tagging><TagSet><Tag><Key>k</Key><Value>v</Value></Tag></TagSet></Tagging>";
-    let live = Fixture::start().await;
+    let (live, mut ids) = (Fixture::start().await, Vec::new());
     enable_versioning(&live.client).await;
     let lock = call("PUT", "/data").query("object-lock", "").body(LOCK);
     live.client.send(lock).await.expect(200);
-    let (paths, mut ids) = (["/data/tagged", "/data/deleted", "/data/free"], Vec::new());
     for path in paths {
-        let put = live.client.put(path, path).await;
+        let put = live.client.put(path, (*path).to_owned()).await;
         ids.push(put.header("x-amz-version-id").to_owned());
     }
-    let delete = |index: usize| call("DELETE", paths[index]).query("versionId", &ids[index]);
     live.run(Migrate, COLD).await;
     let cluster = standby(&live, false).await;
     recover(&cluster, COLD).await;
-    for path in &paths[..2] {
-        let retain = call("PUT", path).query("retention", "").body(RETENTION);
-        live.client.send(retain).await.expect(200);
+    (live, ids, cluster)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lock_on_the_tier_survives_an_owner_that_does_not_know_it() {
+    const TAGS: &str =
+        "<Tagging><TagSet><Tag><Key>k</Key><Value>v</Value></Tag></TagSet></Tagging>";
+    for mode in [Some("COMPLIANCE"), Some("GOVERNANCE"), None] {
+        let paths = [
+            "/data/tagged",
+            "/data/deleted",
+            "/data/bypassed",
+            "/data/free",
+        ];
+        let (live, ids, cluster) = rehearsed(&paths).await;
+        let delete = |index: usize| call("DELETE", paths[index]).query("versionId", &ids[index]);
+        for path in &paths[..3] {
+            let lock = mode.map_or_else(|| hold(path, "ON"), |mode| retain(path, mode, 2099));
+            live.client.send(lock).await.expect(200);
+        }
+        settle(&live.cluster).await;
+        live.cluster.kill_jobs();
+
+        add_tiers(&live, &cluster, &cluster).await;
+        let client = cluster.client();
+        let tag = call("PUT", paths[0]).query("tagging", "").body(TAGS);
+        for change in [
+            tag,
+            hold(paths[0], "OFF"),
+            retain(paths[2], "GOVERNANCE", 2098),
+        ] {
+            client.send(change).await.expect(200);
+        }
+        for request in [delete(1), delete(2).header(BYPASS, "true"), delete(3)] {
+            client.send(request).await.expect(204);
+        }
+        let queue = cluster.drain(Queue::Manifests(COLD)).await;
+        assert!(queue.notes.concat().contains("tier recover"), "{queue:#?}");
+        assert_eq!(live.files(COLD, ".deleted").len(), 1, "{mode:?}");
+        assert_eq!(recover(&cluster, COLD).await.failed, 0);
+        for (index, path) in paths[..3].iter().enumerate() {
+            client.send(delete(index)).await.expect(403);
+            assert_eq!(client.get(path).await.text(), *path);
+        }
+        let tags = call("GET", paths[0]).query("tagging", "");
+        assert_eq!(client.send(tags).await.elements("Value"), ["v"]);
+        client.get(paths[3]).await.expect(404);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_owner_lifts_the_locks_that_it_has_recovered_or_set() {
+    let paths = ["/data/held", "/data/bypassed", "/data/own", "/data/eased"];
+    let (live, ids, cluster) = rehearsed(&paths).await;
+    let delete = |index: usize| call("DELETE", paths[index]).query("versionId", &ids[index]);
+    for lock in [
+        hold(paths[0], "ON"),
+        retain(paths[1], "GOVERNANCE", 2099),
+        retain(paths[3], "GOVERNANCE", 2099),
+        hold(paths[3], "ON"),
+    ] {
+        live.client.send(lock).await.expect(200);
     }
     settle(&live.cluster).await;
     live.cluster.kill_jobs();
-
+    recover(&cluster, COLD).await;
     add_tiers(&live, &cluster, &cluster).await;
     let client = cluster.client();
-    let tag = call("PUT", paths[0]).query("tagging", "").body(TAGS);
-    client.send(tag).await.expect(200);
-    for index in [1, 2] {
-        client.send(delete(index)).await.expect(204);
-    }
+    client.send(hold(paths[2], "ON")).await.expect(200);
     settle(&cluster).await;
-    assert_eq!(live.files(COLD, ".deleted").len(), 1);
-    assert_eq!(recover(&cluster, COLD).await.failed, 0);
-    for (index, path) in paths[..2].iter().enumerate() {
-        client.send(delete(index)).await.expect(403);
-        assert_eq!(client.get(path).await.text(), *path);
+
+    // The versions are gone before the queue delivers the ends of their holds.
+    cluster.kill_jobs();
+    for index in [0, 2, 3] {
+        client.send(hold(paths[index], "OFF")).await.expect(200);
     }
-    let tags = call("GET", paths[0]).query("tagging", "");
-    assert_eq!(client.send(tags).await.elements("Value"), ["v"]);
-    client.get(paths[2]).await.expect(404);
+    let shorten = retain(paths[3], "GOVERNANCE", 2098).header(BYPASS, "true");
+    client.send(shorten).await.expect(200);
+    for request in [delete(0), delete(1).header(BYPASS, "true"), delete(2)] {
+        client.send(request).await.expect(204);
+    }
+    cluster.run_jobs();
+    let is_delivered = |job: &JobReport| {
+        cluster.metadata.inner.advance(Duration::from_millis(100));
+        job.backlog.unwrap().entries == 0
+    };
+    cluster
+        .queue_until(Queue::Manifests(COLD), is_delivered)
+        .await;
+    assert_eq!(live.files(COLD, ".deleted").len(), 3);
+    let report = recover(&cluster, COLD).await;
+    assert_eq!((report.objects, report.failed), (0, 0), "{report:#?}");
+    let head = client.head(paths[3]).await;
+    assert_ne!(head.header("x-amz-object-lock-legal-hold"), "ON");
+    let until = head.header("x-amz-object-lock-retain-until-date");
+    assert!(until.starts_with("2098"), "{until}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
