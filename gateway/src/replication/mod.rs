@@ -117,7 +117,7 @@ impl Intent {
     }
 }
 
-/// What replication must know about a delete before it commits.
+/// The facts about a delete that replication needs before the commit.
 pub(crate) struct Deletion {
     /// Whether the bucket's rules apply to it.
     pub(crate) is_replicated: bool,

@@ -68,7 +68,7 @@ impl Blocked {
     }
 }
 
-/// What keeps shards from being rebuilt or moved.
+/// A cause that keeps shards from being rebuilt or moved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum BlockedCause {

@@ -140,7 +140,7 @@ fn stripe_height(mut rooms: Vec<u64>, mut width: usize) -> u64 {
     0
 }
 
-/// What a restore keeps from being freed, and the next step.
+/// Describes the data that a restore keeps from being freed, and the next step.
 fn restore_hold(recovery: &Recovery) -> Option<&'static str> {
     match recovery.kept_seconds {
         None if recovery.state == "recovering" => {

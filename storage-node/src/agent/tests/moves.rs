@@ -598,6 +598,9 @@ async fn after_a_restore_a_source_is_kept_for_what_the_member_lacks_unless_that_
     begin(&ward, 1, Reason::Rebalance).await;
     until_moved(&ward, 1).await;
     ward.until_clear().await;
+    // The last view that the stopped agent took may still have the intent.
+    let ended = ward.metadata.watch(0, Duration::ZERO).await.unwrap();
+    context.view.send_replace(Arc::new(ended));
     let (key, volume, unreferenced) = (ward.key(1), now(&ward).await, written[3].0.id);
     let is_dropped = || async {
         crate::agent::moves::drop_left(context, &old, key, &volume).await;

@@ -79,9 +79,14 @@ impl Leader {
         }
     }
 
-    /// Runs for two minutes, in which no drive may exceed the limit.
+    /// Runs for two minutes, in which no drive may exceed the limit. Nodes that have reported sizes
+    /// keep doing so.
     async fn run(&mut self, size: Size) {
+        let reports = self.sizes.lock().since().is_some();
         for turn in 0..20 {
+            if reports {
+                self.hear_sizes(size).await;
+            }
             let fullest = self.hear_usage(size, 0).await;
             assert!(fullest <= LIMIT, "{fullest} bytes before turn {turn}");
             self.turn().await;
