@@ -1,4 +1,5 @@
-//! Recreates buckets and records from the manifests on a tier. It never writes to the tier.
+//! Recreates buckets and records from the manifests on a tier. Only the tier's owner writes to it,
+//! and only manifests.
 //!
 //! A walk of the tier imports copies and updates known versions (`follow`). A scan of the records
 //! then removes the copies that were deleted (`prune`).
@@ -25,6 +26,7 @@ pub(super) use self::follow::Follower;
 use super::format::crc64;
 use super::inventory::{self, Descriptions, ListedCopy, Releases, Verdict, is_ours};
 use super::manifest::{BucketDescription, Manifest};
+use super::sync_manifest;
 use crate::jobs::{self, Handler, JobError, JobSpec, READ_ONLY, Shape, TaskContext};
 use crate::s3::Backend;
 
@@ -162,7 +164,8 @@ impl Recovery<'_> {
         let (backend, stamp) = (self.task.backend(), manifest.stamp);
         let at = ObjectKey::new(bucket.id, manifest.key.as_str());
         let state = inventory::reference(backend, &at, stamp, &copy.name).await?;
-        let mut verdict = Verdict::Passed;
+        let (mut verdict, mut is_reconciled) = (Verdict::Passed, false);
+        let follower = self.follower();
         if !state.is_some_and(CopyState::is_confirmed) {
             // Importing a released copy would bring back a version whose data is being collected.
             if self.releases.explain(backend, self.store, copy).await? {
@@ -186,6 +189,9 @@ impl Recovery<'_> {
                     return Err(JobError::Failed(text));
                 }
             }
+            if backend.remotes.owns(self.job.tier) && !self.job.dry_run {
+                is_reconciled = follower.reconcile(bucket, manifest).await?;
+            }
             verdict = self.add(copy, manifest).await?;
             if self.job.dry_run {
                 return Ok(verdict);
@@ -194,8 +200,11 @@ impl Recovery<'_> {
             // The run that imported it has not reported it.
             verdict = self.add(copy, manifest).await?;
         }
-        let follower = self.follower();
-        let updated = follower.update(bucket, manifest, &self.releases).await?;
+        let updated = match is_reconciled {
+            // A client may have changed the version just before it got the copy.
+            true => sync_manifest(backend, self.job.tier, &at, stamp).await?,
+            false => follower.update(bucket, manifest, &self.releases).await?,
+        };
         if follower.is_overwritten(bucket, manifest).await? {
             let reason = "not made current, because this cluster has written a newer version";
             self.task.skip(reason);

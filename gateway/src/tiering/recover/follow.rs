@@ -65,6 +65,34 @@ impl Follower<'_> {
         Err(contended(&at.key))
     }
 
+    /// Prepares a copy that the owner is about to add to a version that it holds. The manifest has
+    /// missed the owner's changes, so both take the [`merged`] state before any recovery follows
+    /// it. Returns whether the cluster holds the version.
+    pub(super) async fn reconcile(
+        &self,
+        bucket: &Bucket,
+        manifest: &Manifest,
+    ) -> Result<bool, JobError> {
+        let backend = self.task.backend();
+        let at = ObjectKey::new(bucket.id, manifest.key.as_str());
+        for _ in 0..AMENDMENTS_MAX {
+            let found = reload(backend, &at, manifest.stamp).await?;
+            let Some((record, current)) = found.filter(|(it, _)| it.etag == manifest.etag) else {
+                return Ok(false);
+            };
+            let merged = merged(&record, current, manifest, self.task.now_ms());
+            let plan = self.plan(bucket, &record, current, &merged).await?;
+            if self.apply(bucket, &at.key, plan).await? {
+                if merged != *manifest {
+                    let store = backend.remotes.owned_tier(self.tier).await?;
+                    merged.write(&store).await?;
+                }
+                return Ok(true);
+            }
+        }
+        Err(contended(&at.key))
+    }
+
     /// Whether rewriting an inherited manifest would undo what a recovery takes from it. A restored
     /// cluster continues its own history, and only defers to a stronger lock.
     pub(in crate::tiering) async fn is_behind(
@@ -272,6 +300,22 @@ fn storable(task: &TaskContext, mut manifest: Manifest) -> Manifest {
         manifest.extensions.set_tagged_ms(None);
     }
     manifest
+}
+
+/// A manifest with the state of the record, except for a stronger lock and later tags.
+fn merged(record: &ObjectRecord, current: bool, manifest: &Manifest, now_ms: u64) -> Manifest {
+    let (mut merged, own) = (manifest.clone(), record.extensions());
+    merged.current = current;
+    merged.attributes.lock = stronger(&manifest.attributes.lock, &record.attributes.lock, now_ms);
+    let was_replaced = manifest.modified_ms > record.modified_ms;
+    if !was_replaced && manifest.extensions.tagged_ms() <= own.tagged_ms() {
+        merged.attributes.tags.clone_from(&record.attributes.tags);
+        merged.extensions.set_tagged_ms(own.tagged_ms());
+    }
+    if let Some(acl) = own.acl() {
+        merged.extensions.set(Extension::Acl(acl.clone()));
+    }
+    merged
 }
 
 /// An amendment that follows `earlier` others of the same record.

@@ -23,6 +23,8 @@ use crate::tiering::inventory::{
 };
 use crate::tiering::{contended, reload};
 
+const LOCKED: &str = "deleted on the tier, but locked; recall it";
+
 impl Recovery<'_> {
     /// Checks every inherited copy from `after` on, except in the buckets that this run created.
     pub(super) async fn prune(&self, after: Option<ScanCursor>) -> Result<(), JobError> {
@@ -145,11 +147,15 @@ impl Recovery<'_> {
             let others = Vec::from_iter(copies.iter().filter(|copy| copy.name != name));
             let is_last = !record.is_local() && others.is_empty();
             let plan = if is_last {
+                if self.is_owners_lock(&record.attributes.lock) {
+                    self.task.skip(LOCKED);
+                    return Ok(());
+                }
                 let lock = self.last_lock(&record, name).await?;
                 let mut plan = follower.relock(&record, &lock);
                 if self.protects(&lock) || self.is_retained(&record.attributes.lock) {
                     follower.apply(bucket, &at.key, plan).await?;
-                    self.task.skip("deleted on the tier, but locked; recall it");
+                    self.task.skip(LOCKED);
                     return Ok(());
                 }
                 plan.push(follower.delete(stamp));
@@ -184,6 +190,12 @@ impl Recovery<'_> {
                 legal_hold: false,
             },
         })
+    }
+
+    /// Whether this cluster may have set a lock as the owner, and so after the copy's deletion.
+    fn is_owners_lock(&self, lock: &Lock) -> bool {
+        let is_retained = (lock.retain_until).is_some_and(|(end, _)| end > self.task.now_ms());
+        (lock.legal_hold || is_retained) && self.task.backend().remotes.owns(self.job.tier)
     }
 
     fn protects(&self, lock: &Lock) -> bool {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use enfilade_cluster::api::work::Queue;
 use enfilade_cluster::env::Env;
-use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate};
+use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate, Recall};
 use enfilade_gateway::jobs::{self, JobReport};
 use tokio::sync::Barrier;
 
@@ -92,6 +92,70 @@ async fn a_lock_on_the_tier_survives_an_owner_that_does_not_know_it() {
         let tags = call("GET", paths[0]).query("tagging", "");
         assert_eq!(client.send(tags).await.elements("Value"), ["v"]);
         client.get(paths[3]).await.expect(404);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_that_the_owner_did_not_know_undoes_none_of_its_changes() {
+    let paths = [
+        "/data/held",
+        "/data/retained",
+        "/data/theirs",
+        "/data/last",
+        "/data/gone",
+    ];
+    let (live, ids, cluster) = rehearsed(&paths).await;
+    let tag = |path: &str, value: &str| {
+        let tag = format!("<Tag><Key>k</Key><Value>{value}</Value></Tag>");
+        let body = format!("<Tagging><TagSet>{tag}</TagSet></Tagging>");
+        call("PUT", path).query("tagging", "").body(body)
+    };
+    // The former owner replaces or deletes every copy.
+    let options = Options {
+        drop_remote: true,
+        ..Options::default()
+    };
+    assert_eq!(live.run_with(Recall, COLD, options).await.objects, 5);
+    let delete = |index: usize| call("DELETE", paths[index]).query("versionId", &ids[index]);
+    live.client.send(delete(3)).await.expect(204);
+    for change in [
+        retain(paths[1], "GOVERNANCE", 2098),
+        hold(paths[2], "ON"),
+        tag(paths[2], "theirs"),
+    ] {
+        live.client.send(change).await.expect(200);
+    }
+    live.run(Premigrate, COLD).await;
+    settle(&live.cluster).await;
+    live.cluster.kill_jobs();
+
+    add_tiers(&live, &cluster, &cluster).await;
+    let client = cluster.client();
+    for change in [
+        hold(paths[0], "ON"),
+        tag(paths[0], "ours"),
+        retain(paths[1], "GOVERNANCE", 2099),
+        retain(paths[3], "GOVERNANCE", 2099),
+    ] {
+        client.send(change).await.expect(200);
+    }
+    client.delete(paths[4]).await.expect(204);
+    // The second recovery follows the manifests that the first has added.
+    for _ in 0..2 {
+        settle(&cluster).await;
+        assert_eq!(recover(&cluster, COLD).await.failed, 0);
+        for (index, path) in paths[..4].iter().enumerate() {
+            client.send(delete(index)).await.expect(403);
+            assert_eq!(client.get(path).await.text(), *path);
+        }
+        let head = client.head(paths[1]).await;
+        let until = head.header("x-amz-object-lock-retain-until-date");
+        assert!(until.starts_with("2099"), "{until}");
+        for (path, value) in [(paths[0], "ours"), (paths[2], "theirs")] {
+            let tags = client.send(call("GET", path).query("tagging", "")).await;
+            assert_eq!(tags.elements("Value"), [value]);
+        }
+        client.get(paths[4]).await.expect(404);
     }
 }
 
