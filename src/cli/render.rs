@@ -1,15 +1,17 @@
 //! Formats admin API responses as text.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use comfy_table::{Table, presets};
 use enfilade_placement::units::ByteSize;
 
+use crate::admin::model::directory::ProcessVersion;
 use crate::admin::model::{
     BucketUsage, Drive, Enclosure, Fault, Group, Scrub, Space, Status, Volume,
 };
 use crate::admin::status::durability;
-use crate::admin::status::{duration, group_name};
+use crate::admin::status::{duration, group_name, word};
 
 /// The text of `enfilade status`.
 pub(crate) fn status(status: &Status) -> String {
@@ -29,7 +31,7 @@ pub(crate) fn status(status: &Status) -> String {
         .iter()
         .for_each(|warning| line(&mut text, "warning", warning));
     if !status.metadata {
-        return text;
+        return text + &versions(&status.processes);
     }
     line(
         &mut text,
@@ -56,6 +58,7 @@ pub(crate) fn status(status: &Status) -> String {
         line(&mut text, "metadata", &what);
     }
     leaders(&mut text, status);
+    text.push_str(&versions(&status.processes));
     text.push('\n');
     text.push_str(&enclosures(&status.enclosures));
     // The lines above describe a cluster that has only the built-in class.
@@ -65,6 +68,29 @@ pub(crate) fn status(status: &Status) -> String {
     }
     text.push_str(&super::class::format_suggestions(&status.class_suggestions));
     text
+}
+
+/// One row for each build, with the processes that run it.
+fn versions(processes: &[ProcessVersion]) -> String {
+    let mut builds: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for one in processes {
+        let build = match (&one.version, &one.commit) {
+            (Some(version), Some(commit)) => format!("{version} ({commit})"),
+            _ => "unknown: not responding, or 0.1.0".to_owned(),
+        };
+        builds.entry(build).or_default().push(match one.enclosure {
+            Some(id) => format!("enclosure {id}"),
+            None => format!("{} {}", word(one.role), one.address),
+        });
+    }
+    if builds.is_empty() {
+        return String::new();
+    }
+    let mut rows = vec![vec!["VERSION".to_owned(), "PROCESSES".to_owned()]];
+    for (build, names) in builds {
+        rows.push(vec![build, names.join(", ")]);
+    }
+    format!("\n{}", table(&rows))
 }
 
 /// How many more losses the cluster survives now.
