@@ -144,6 +144,7 @@ impl Cluster {
     ) -> anyhow::Result<()> {
         let id = self.status().await?.cluster;
         self.kill_all().await?;
+        self.await_unlocked(patience).await?;
         let mut command = Command::new(&self.binary);
         command.args(["meta", "restore", "--replace", &id]);
         let output = command.arg(backup).arg("--data").arg(&self.data).output();
@@ -156,6 +157,24 @@ impl Cluster {
         self.shape.enclosures = enclosures;
         self.launch()?;
         self.ready(patience, |status| status.cluster == id).await
+    }
+
+    /// Waits until no enclosure's folder is locked. A killed process counts as gone once its main
+    /// thread has ended, but keeps its lock until all threads have.
+    async fn await_unlocked(&self, patience: Duration) -> anyhow::Result<()> {
+        let began = Instant::now();
+        for folder in std::fs::read_dir(self.data.join("enclosures"))? {
+            let path = folder?.path().join("lock");
+            let Ok(lock) = File::open(&path) else {
+                continue;
+            };
+            while lock.try_lock().is_err() {
+                let path = path.display();
+                ensure!(began.elapsed() < patience, "{path} stays locked");
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        }
+        Ok(())
     }
 
     /// Starts the cluster, and does not wait.
