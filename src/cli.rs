@@ -223,7 +223,7 @@ pub(crate) struct UpArgs {
     /// Metadata space limit per process [default: the whole file system].
     #[arg(long, value_name = "SIZE")]
     pub(crate) meta_capacity: Option<ByteSize>,
-    /// Sets a per-process limit, such as `write_budget=512MiB`; see docs/settings.md.
+    /// Sets a per-process limit, such as `write_budget=512MiB`; see docs/reference/settings.md.
     #[arg(long = "limit", value_name = "NAME=VALUE", value_parser = named_value)]
     pub(crate) limits: Vec<(String, String)>,
     /// Scheduled metadata backups.
@@ -269,7 +269,7 @@ pub(crate) struct MemoryArgs {
     /// Uses the limits in this node configuration instead of the defaults.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Sets a limit, such as `memory=1GiB`; see docs/settings.md.
+    /// Sets a limit, such as `memory=1GiB`; see docs/reference/settings.md.
     #[arg(long = "limit", value_name = "NAME=VALUE", value_parser = named_value)]
     #[arg(conflicts_with = "config")]
     pub(crate) limits: Vec<(String, String)>,

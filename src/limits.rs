@@ -1,7 +1,7 @@
 //! Per-process limits that an operator can set: memory, rates, queues and open files.
 //!
 //! Each crate owns its defaults. [`table`] names, bounds and describes the limits, and generates
-//! the table in docs/settings.md. All limits are validated before anything is opened.
+//! the table in docs/reference/settings.md. All limits are validated before anything is opened.
 
 mod machine;
 mod shares;

@@ -1,4 +1,4 @@
-//! The SQL dialect of S3 Select, which search shares. `docs/sql.md` is its reference.
+//! The SQL dialect of S3 Select, which search shares. `docs/reference/sql.md` is its reference.
 //!
 //! [`Query`] is a `SELECT` statement and [`Predicate`] is a condition alone. Both read their input
 //! through [`Row`], one column at a time, and both are deterministic: the current time is fixed

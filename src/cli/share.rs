@@ -86,7 +86,7 @@ pub(crate) struct SmbArgs {
 pub(crate) struct NfsArgs {
     #[command(flatten)]
     share: ShareArgs,
-    /// Accepts writes. They are acknowledged before they are durable; see docs/nas.md.
+    /// Accepts writes. They are acknowledged before they are durable; see docs/guides/nas.md.
     #[arg(long)]
     writable: bool,
 }

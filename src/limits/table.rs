@@ -16,7 +16,7 @@ pub(super) struct Setting {
     pub(super) unit: Unit,
     /// The inclusive minimum and maximum.
     pub(super) bounds: (u64, u64),
-    /// The description in docs/settings.md and in errors.
+    /// The description in docs/reference/settings.md and in errors.
     pub(super) note: &'static str,
     /// The field that stores it.
     field: fn(&mut Limits) -> &mut dyn Amount,
@@ -31,7 +31,7 @@ impl Setting {
         (self.field)(&mut Limits::default()).amount()
     }
 
-    /// The default as docs/settings.md and errors show it.
+    /// The default as docs/reference/settings.md and errors show it.
     pub(super) fn default_text(&self) -> String {
         match self.name {
             "memory" => "detected".to_owned(),
@@ -272,7 +272,7 @@ mod tests {
 
     use super::*;
 
-    /// The tables of docs/settings.md.
+    /// The tables of docs/reference/settings.md.
     fn tables() -> [String; 2] {
         let mut limits =
             "| name | default | minimum | maximum | description |\n|---|---|---|---|---|\n"
@@ -343,7 +343,7 @@ mod tests {
     /// `GOLDEN=write` writes the tables anew.
     #[test]
     fn the_document_says_what_the_code_does() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/settings.md");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/settings.md");
         let mut text = std::fs::read_to_string(&path).unwrap();
         for table in tables() {
             let header = table.lines().next().unwrap();

@@ -1,5 +1,5 @@
 //! `run.json`: the processes of a cluster and their addresses. It is replaced atomically on every
-//! change, and documented in docs/cli.md.
+//! change, and documented in docs/reference/cli.md.
 
 use std::net::SocketAddr;
 

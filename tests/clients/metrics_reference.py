@@ -1,11 +1,11 @@
-"""Generates the tables of docs/metrics.md from the /metrics pages of running processes."""
+"""Generates the tables of docs/reference/metrics.md from the /metrics pages of running processes."""
 
 import re
 from dataclasses import dataclass, field
 
 from monitoring import ROOT
 
-PATH = ROOT / "docs/metrics.md"
+PATH = ROOT / "docs/reference/metrics.md"
 MARKER = "<!-- The rest of this page is generated. -->\n"
 # A metric belongs to the first section whose prefix it has.
 SECTIONS = {

@@ -12,7 +12,7 @@ import pytest
 
 import cluster
 
-MANUAL = Path(__file__).parents[2] / "docs/extracted-fields.md"
+MANUAL = Path(__file__).parents[2] / "docs/reference/extracted-fields.md"
 TRUNCATED = [*media_files.IMAGES, "h264.mp4", "moov-first.mp4", "fragments.mp4", "prores.mov"]
 TRUNCATED += ["h264.mkv", "vp9.webm", "variable.mp3", "rf64.wav"]
 TRUNCATED += [f"song.{extension}" for extension in ("flac", "wav", "ogg", "opus", "m4a", "aiff")]

@@ -253,7 +253,7 @@ def test_every_alert_query_runs(watched):
 
 @pytest.mark.usefixtures("drive_loss", "outage")
 def test_the_metrics_reference_is_current(watched):
-    """With UPDATE_METRICS_REFERENCE=1, rewrites docs/metrics.md first."""
+    """With UPDATE_METRICS_REFERENCE=1, rewrites docs/reference/metrics.md first."""
     use_s3(watched)
     panels = json.dumps(monitoring.dashboards())
     shown = {re.sub("_(bucket|count|sum)$", "", one) for one in re.findall(r"enfilade_\w+", panels)}
@@ -263,4 +263,4 @@ def test_the_metrics_reference_is_current(watched):
     current = metrics_reference.render(rare | watched.metrics)
     if os.environ.get("UPDATE_METRICS_REFERENCE"):
         metrics_reference.PATH.write_text(current)
-    assert metrics_reference.PATH.read_text() == current, "docs/metrics.md says how to update it"
+    assert metrics_reference.PATH.read_text() == current, "docs/reference/metrics.md says how to update it"

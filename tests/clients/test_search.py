@@ -96,7 +96,7 @@ def test_mistakes_are_explained(server, bucket):
 
 
 def test_every_field_of_the_manual_is_accepted(server, s3, bucket):
-    manual = (Path(__file__).parents[2] / "docs/extracted-fields.md").read_text()
+    manual = (Path(__file__).parents[2] / "docs/reference/extracted-fields.md").read_text()
     table = manual.split("## Fields")[1].split("## Formats")[0]
     names = set(re.findall(r"`([a-z]+\.[a-z_]+)`", table))
     assert len(names) >= 35

@@ -14,7 +14,7 @@ const DOCUMENTS: [&str; 7] = [
     "GLOSSARY.md",
     "LICENSE",
     "README.md",
-    "docs/protocols.md",
+    "docs/internals/protocols.md",
 ];
 
 const COMMANDS: [&str; 2] = ["make test", "make up"];
@@ -93,20 +93,22 @@ pub(crate) fn machine_paths(root: &Path) -> Vec<Finding> {
     findings
 }
 
-/// Citations (`PROTOCOLS 11`) of rules that docs/protocols.md does not have.
+/// Citations (`PROTOCOLS 11`) of rules that docs/internals/protocols.md does not have.
 pub(crate) fn citations(root: &Path) -> Vec<Finding> {
-    let text = fs::read_to_string(root.join("docs/protocols.md")).unwrap_or_default();
+    let text = fs::read_to_string(root.join("docs/internals/protocols.md")).unwrap_or_default();
     let rules: BTreeSet<u32> = text.lines().filter_map(rule_number).collect();
     let mut findings = Vec::new();
     if rules != (1..=26).collect() {
         let text = format!("must hold the rules 1 to 26; it holds {rules:?}");
-        findings.push(Finding::new("docs/protocols.md", 0, text));
+        findings.push(Finding::new("docs/internals/protocols.md", 0, text));
     }
     for extension in ["md", "proto", "rs"] {
         for (path, text) in source::files(root, extension) {
             for (index, line) in text.lines().enumerate() {
                 for cited in cited(line).filter(|number| !rules.contains(number)) {
-                    let text = format!("cites rule {cited}, which docs/protocols.md does not have");
+                    let text = format!(
+                        "cites rule {cited}, which docs/internals/protocols.md does not have"
+                    );
                     findings.push(Finding::new(&path, index + 1, text));
                 }
             }

@@ -12,7 +12,7 @@ const PREFIX: &str = "enfilade_";
 const HISTOGRAM_PARTS: [&str; 3] = ["_bucket", "_count", "_sum"];
 
 /// The generated reference. `tests/clients/test_monitoring.py` checks its other columns.
-const REFERENCE: &str = "docs/metrics.md";
+const REFERENCE: &str = "docs/reference/metrics.md";
 
 /// Where each metric name first occurs: path and line.
 type Places = BTreeMap<String, (String, usize)>;
@@ -29,7 +29,11 @@ pub(crate) fn shown(root: &Path) -> Vec<Finding> {
     let panels = named_in("json", "grafana/dashboards/");
     let reference = named_in("md", REFERENCE);
     let mut findings = missing(&declared, &panels, "on no dashboard of grafana/");
-    findings.extend(missing(&declared, &reference, "not in docs/metrics.md"));
+    findings.extend(missing(
+        &declared,
+        &reference,
+        "not in docs/reference/metrics.md",
+    ));
     for used in [panels, reference, named_in("yml", "grafana/")] {
         findings.extend(undeclared(&declared, &used));
     }

@@ -26,7 +26,7 @@ impl Level {
     pub const FIRST: Self = Self(1);
     /// Adds [documents](super::document) and [extensions](super::extension).
     pub const SECOND: Self = Self(2);
-    /// Not released yet. docs/compatibility.md lists what it adds.
+    /// Not released yet. docs/concepts/compatibility.md lists what it adds.
     pub const THIRD: Self = Self(3);
     /// The highest level that this binary supports, and the level of new clusters. The binary also
     /// supports all lower ones.

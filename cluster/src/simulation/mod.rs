@@ -2,7 +2,7 @@
 //! ones; network, devices, clocks and dice follow from one seed.
 //!
 //! One thread runs all hosts in turn, on turmoil. What a failing seed did it does again, also on
-//! another machine: `ENFILADE_SEED=N` runs one alone. docs/testing.md says what is simulated and
+//! another machine: `ENFILADE_SEED=N` runs one alone. docs/internals/testing.md says what is simulated and
 //! what is checked.
 
 mod agree;

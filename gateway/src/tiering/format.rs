@@ -1,4 +1,4 @@
-//! The names and the layout of the objects on a tier; see docs/tier-format.md.
+//! The names and the layout of the objects on a tier; see docs/internals/tier-format.md.
 
 use std::fmt;
 use std::ops::Range;

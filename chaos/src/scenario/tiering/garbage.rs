@@ -1,4 +1,4 @@
-//! Finds garbage on a tier from the object names of docs/tier-format.md.
+//! Finds garbage on a tier from the object names of docs/internals/tier-format.md.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Executes the partition splits that root has ordered (PROTOCOLS 5, docs/splits.md).
+//! Executes the partition splits that root has ordered (PROTOCOLS 5, docs/internals/splits.md).
 //!
 //! The parent's leader performs every step up to the child's election, and root is notified once
 //! the child has a leader. Progress is stored in the parent's rows and each step is idempotent, so

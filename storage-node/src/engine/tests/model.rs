@@ -4,7 +4,7 @@
 //! The reference (`reference`) knows of everything that an engine can be asked what the answer may
 //! be: one thing after an ack, several after a fault, until the engine has answered once. Sequences
 //! (`ops`) follow from a seed, the schedule of the engine's threads and the faults of its drive
-//! (`run`) as well: `ENFILADE_SEED=N` runs one again, see docs/testing.md.
+//! (`run`) as well: `ENFILADE_SEED=N` runs one again, see docs/internals/testing.md.
 
 mod ops;
 mod reference;
