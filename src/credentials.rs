@@ -7,7 +7,7 @@ use std::path::Path;
 use std::str::FromStr;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use enfilade_placement::ClusterId;
 
 use crate::files::{self, Secrecy};

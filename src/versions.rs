@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use enfilade_cluster::api::error::MetadataError;
-use enfilade_cluster::api::key::{ObjectKey, RowPrefix};
-use enfilade_cluster::api::work::{ScanCursor, ScanQuery, ScannedVersion};
-use enfilade_cluster::api::{MetadataClient, Result};
+use enfilade_core::api::error::MetadataError;
+use enfilade_core::api::key::{ObjectKey, RowPrefix};
+use enfilade_core::api::work::{ScanCursor, ScanQuery, ScannedVersion};
+use enfilade_core::api::{MetadataClient, Result};
 use enfilade_placement::{BucketId, PartitionId};
 
 /// Versions per page.

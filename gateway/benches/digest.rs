@@ -5,7 +5,7 @@
 use std::hint::black_box;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use enfilade_cluster::api::record::ChecksumAlgorithm;
+use enfilade_core::api::record::ChecksumAlgorithm;
 use enfilade_gateway::digest::Sha;
 use enfilade_gateway::digest::bench::{BODIES, BODY, hash, noise};
 use enfilade_gateway::digest::crc::Crc;

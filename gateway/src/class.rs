@@ -1,9 +1,9 @@
 //! Chooses the storage class of a write, and with it the volumes and the compression.
 
-use enfilade_cluster::api::class::{BucketStorage, Class, Compression, STANDARD};
-use enfilade_cluster::api::document::Documents;
-use enfilade_cluster::api::extension::{Extensions, StoredClass};
-use enfilade_cluster::api::root::Bucket;
+use enfilade_core::api::class::{BucketStorage, Class, Compression, STANDARD};
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::extension::{Extensions, StoredClass};
+use enfilade_core::api::root::Bucket;
 use enfilade_placement::VolumeKind;
 
 use crate::remotes::RemoteKind;

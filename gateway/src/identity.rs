@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use enfilade_cluster::api::document::{DocumentKey, Documents, Scope};
-use enfilade_cluster::api::snapshots::Snapshots;
+use enfilade_core::api::document::{DocumentKey, Documents, Scope};
+use enfilade_core::api::snapshots::Snapshots;
 use enfilade_crypto::{CryptoError, Keyring};
 use enfilade_iam::directory::KINDS;
 use enfilade_iam::{Caller, Directory, Session, SessionError, SessionSource, secret_context};
@@ -351,9 +351,9 @@ fn is_declared(documents: &Documents, id: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_cluster::api::document::DocumentEdit;
-    use enfilade_cluster::client::documents::DocumentCache;
-    use enfilade_cluster::env::Env;
+    use enfilade_core::api::document::DocumentEdit;
+    use enfilade_core::client::documents::DocumentCache;
+    use enfilade_core::env::Env;
     use enfilade_iam::User;
     use enfilade_iam::directory::USER;
 

@@ -9,8 +9,8 @@ mod vault;
 
 use std::sync::Arc;
 
-use enfilade_cluster::api::document::{DocumentKey, Documents};
-use enfilade_cluster::api::extension::{Encryption, KeySource};
+use enfilade_core::api::document::{DocumentKey, Documents};
+use enfilade_core::api::extension::{Encryption, KeySource};
 use enfilade_crypto::{CryptoError, DataKey, Keyring};
 
 use vault::Vault;

@@ -11,11 +11,11 @@ mod viewer;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use enfilade_cluster::api::document::Documents;
-use enfilade_cluster::api::key::{KEY_LEN_MAX, ObjectKey, RowPrefix};
-use enfilade_cluster::api::query::PAGE_MAX;
-use enfilade_cluster::api::search::{Condition, Filter, SearchQuery};
-use enfilade_cluster::env;
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::key::{KEY_LEN_MAX, ObjectKey, RowPrefix};
+use enfilade_core::api::query::PAGE_MAX;
+use enfilade_core::api::search::{Condition, Filter, SearchQuery};
+use enfilade_core::env;
 use enfilade_iam::Caller;
 use http::{HeaderMap, StatusCode};
 use s3s::{S3Error, S3Result};

@@ -10,15 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::class::ClassCatalog;
-use enfilade_cluster::api::document::Documents;
-use enfilade_cluster::api::error::MetadataError;
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::root::{Bucket, RootView};
-use enfilade_cluster::client::documents::DocumentCache;
-use enfilade_cluster::env::Env;
-use enfilade_cluster::workers::Supervisor;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::class::ClassCatalog;
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::error::MetadataError;
+use enfilade_core::api::level::Level;
+use enfilade_core::api::root::{Bucket, RootView};
+use enfilade_core::client::documents::DocumentCache;
+use enfilade_core::env::Env;
+use enfilade_core::workers::Supervisor;
 use enfilade_placement::{BucketId, Epoch, Volume, VolumeId, VolumeState};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -325,8 +325,8 @@ impl VolumeCache {
 mod tests {
     use super::*;
     use crate::path::tests::{Cluster, profile, until};
-    use enfilade_cluster::api::document::{DocumentEdit, DocumentKey};
-    use enfilade_cluster::api::root::RootCommand;
+    use enfilade_core::api::document::{DocumentEdit, DocumentKey};
+    use enfilade_core::api::root::RootCommand;
     use enfilade_placement::Profile;
     use std::sync::atomic::Ordering;
 
@@ -363,7 +363,7 @@ mod tests {
                 owner: String::new(),
                 created_ms: 0,
                 revision: 1,
-                versioning: enfilade_cluster::api::command::Versioning::Off,
+                versioning: enfilade_core::api::command::Versioning::Off,
                 deleting: false,
                 etag: Default::default(),
                 pending: None,

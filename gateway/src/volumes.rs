@@ -17,9 +17,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
-use enfilade_cluster::api::root::{RootCommand, RootView};
-use enfilade_cluster::api::{MetadataClient, space};
-use enfilade_cluster::env::Env;
+use enfilade_core::api::root::{RootCommand, RootView};
+use enfilade_core::api::{MetadataClient, space};
+use enfilade_core::env::Env;
 use enfilade_placement::{
     DriveId, Generation, Profile, RequestId, Volume, VolumeId, VolumeKind, VolumeState,
 };

@@ -16,7 +16,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_cluster::env::Clock;
+use enfilade_core::env::Clock;
 use enfilade_gateway::access::{AccessObserver, AccessRecord};
 use serde::{Deserialize, Serialize};
 

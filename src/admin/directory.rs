@@ -15,9 +15,9 @@ use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
 use anyhow::Result;
-use enfilade_cluster::api::root::RootView;
-use enfilade_cluster::env::Env;
-use enfilade_cluster::workers::Supervisor;
+use enfilade_core::api::root::RootView;
+use enfilade_core::env::Env;
+use enfilade_core::workers::Supervisor;
 use enfilade_placement::{ChainId, Enclosure, EnclosureId, Topology};
 use futures::StreamExt as _;
 use futures::future::join_all;

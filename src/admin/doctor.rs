@@ -9,8 +9,8 @@ pub(crate) mod judge;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use enfilade_cluster::api::root::RootView;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::root::RootView;
+use enfilade_core::env::Env;
 use enfilade_placement::{Enclosure, EnclosureState};
 use futures::StreamExt as _;
 

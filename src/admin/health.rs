@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::root::RootView;
 use enfilade_gateway::tiering::rules::{self, Shortage};
 use enfilade_placement::Profile;
 use prometheus::proto::MetricFamily;

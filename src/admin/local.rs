@@ -8,8 +8,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
 
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::root::RootView;
 use enfilade_storage_node::engine::Engine;
 use enfilade_storage_node::server::StorageNode;
 use parking_lot::Mutex;

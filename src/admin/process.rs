@@ -1,6 +1,6 @@
 //! Metrics of the process itself, under the names that Prometheus's own libraries give them.
 
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;

@@ -19,14 +19,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use enfilade_cluster::api::class::ClassCatalog;
-use enfilade_cluster::api::device::DeviceStatus;
-use enfilade_cluster::api::document::Documents;
-use enfilade_cluster::api::heartbeat::DriveReport;
-use enfilade_cluster::api::key::RowPrefix;
-use enfilade_cluster::api::query::{GroupStatus, Usage};
-use enfilade_cluster::api::roles::{RoleReport, SILENCE};
-use enfilade_cluster::api::root::{LedgerRow, RootView};
+use enfilade_core::api::class::ClassCatalog;
+use enfilade_core::api::device::DeviceStatus;
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::heartbeat::DriveReport;
+use enfilade_core::api::key::RowPrefix;
+use enfilade_core::api::query::{GroupStatus, Usage};
+use enfilade_core::api::roles::{RoleReport, SILENCE};
+use enfilade_core::api::root::{LedgerRow, RootView};
 use enfilade_placement::health::{Survival, survival};
 use enfilade_placement::replicas::tolerates;
 use enfilade_placement::{

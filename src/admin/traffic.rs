@@ -9,8 +9,8 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use enfilade_cluster::env::Env;
-use enfilade_cluster::workers::Supervisor;
+use enfilade_core::env::Env;
+use enfilade_core::workers::Supervisor;
 use parking_lot::Mutex;
 use prometheus::Registry;
 use prometheus::proto::Metric;

@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use enfilade_cluster::file_lock::FileLock;
+use enfilade_core::file_lock::FileLock;
 
 use super::line::PREFIX;
 use crate::files;

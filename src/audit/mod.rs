@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use enfilade_gateway::access::{AccessObserver, AccessRecord};
 use prometheus::Registry;
 

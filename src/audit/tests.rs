@@ -3,7 +3,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use enfilade_gateway::access::AccessRecord;
 use enfilade_placement::EnclosureId;
 use prometheus::Registry;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 
 use super::AuditLog;
 use super::file::RotatingFile;

@@ -3,7 +3,7 @@
 use std::hint::black_box;
 
 use anyhow::Result;
-use enfilade_cluster::api::record::ChecksumAlgorithm;
+use enfilade_core::api::record::ChecksumAlgorithm;
 use enfilade_gateway::digest::Sha;
 use enfilade_gateway::digest::bench::{BODIES, BODY, hash};
 use enfilade_gateway::digest::crc::Crc;

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::{ArgGroup, Args, Subcommand};
-use enfilade_cluster::api::class::Compression;
+use enfilade_core::api::class::Compression;
 use enfilade_placement::Profile;
 use enfilade_placement::units::ByteSize;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{ArgGroup, Args, Subcommand};
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use enfilade_placement::DriveId;
 use enfilade_storage_node::drive::file::FileDrive;
 use enfilade_storage_node::engine::Engine;

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use anyhow::Result;
 use clap::Args;
-use enfilade_cluster::api::query::PAGE_MAX;
+use enfilade_core::api::query::PAGE_MAX;
 use enfilade_gateway::search::SearchRequest;
 use enfilade_placement::units::ByteSize;
 use serde::Deserialize;

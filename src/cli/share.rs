@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use http::Uri;
 use serde_json::json;
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use enfilade_crypto::tls::peer::Mode;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ChainId, Profile};

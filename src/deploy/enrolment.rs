@@ -213,7 +213,7 @@ impl ServerCertVerifier for PinnedAuthority {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_cluster::env::Env;
+    use enfilade_core::env::Env;
     use enfilade_crypto::tls::peer::{Mode, PeerTls};
 
     use super::*;

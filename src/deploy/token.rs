@@ -142,7 +142,7 @@ pub(super) fn hmac_sha256(key: &[u8], message: &[u8]) -> [u8; 32] {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_cluster::env::Env;
+    use enfilade_core::env::Env;
 
     use super::*;
 

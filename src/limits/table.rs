@@ -268,7 +268,7 @@ mod tests {
     use std::fmt::Write as _;
     use std::path::Path;
 
-    use enfilade_cluster::api::tuning::{PACE_FLOOR_MIN, Tuning};
+    use enfilade_core::api::tuning::{PACE_FLOOR_MIN, Tuning};
 
     use super::*;
 

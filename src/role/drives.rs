@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context as _, Result, ensure};
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::restore::FIRST_LIFE;
-use enfilade_cluster::api::root::RootView;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::restore::FIRST_LIFE;
+use enfilade_core::api::root::RootView;
+use enfilade_core::env::Env;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ClusterId, DriveId, EnclosureId, Generation, Incarnation};
 use enfilade_storage_node::agent::{Agent, DriveSpec, Shelf};

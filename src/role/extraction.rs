@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use enfilade_formats::{External, Limits as SandboxLimits, Sandbox};
 use enfilade_gateway::extraction::{self, Extractor};
 use enfilade_gateway::kms::Kms;

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
-use enfilade_cluster::api::restore::FIRST_LIFE;
+use enfilade_core::api::restore::FIRST_LIFE;
 use enfilade_placement::Incarnation;
 
 use crate::files;

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use enfilade_placement::Profile;
 use enfilade_placement::units::ByteSize;
 use serde::{Deserialize, Serialize};

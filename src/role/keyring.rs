@@ -18,9 +18,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use async_trait::async_trait;
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::client::documents::DocumentCache;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::client::documents::DocumentCache;
+use enfilade_core::env::Env;
 use enfilade_crypto::{KeyId, Keyring};
 use enfilade_placement::{ClusterId, EnclosureId};
 use parking_lot::Mutex;

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use async_trait::async_trait;
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::root::BootstrapParams;
-use enfilade_cluster::call::{Answer, Call};
-use enfilade_cluster::client::{ClientSettings, in_process, remote};
-use enfilade_cluster::env::Env;
 use enfilade_cluster::server::{MetadataService, Replica};
 use enfilade_cluster::settings::Settings;
-use enfilade_cluster::wire::{Identity, Peers, dial_tcp};
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::root::BootstrapParams;
+use enfilade_core::call::{Answer, Call};
+use enfilade_core::client::{ClientSettings, in_process, remote};
+use enfilade_core::env::Env;
+use enfilade_core::wire::{Identity, Peers, dial_tcp};
 use enfilade_crypto::tls::peer::{Mode, PeerTls};
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation, PartitionId, Profile};
 use tokio::net::TcpListener;
@@ -24,7 +24,7 @@ use crate::credentials::Token;
 use crate::role::identity;
 
 /// The default of `open_volumes`, with which their number follows the number of drives.
-pub(crate) const OPEN_VOLUMES: u32 = enfilade_cluster::api::root::AUTOMATIC_OPEN_VOLUMES;
+pub(crate) const OPEN_VOLUMES: u32 = enfilade_core::api::root::AUTOMATIC_OPEN_VOLUMES;
 
 /// A running metadata service.
 pub(crate) struct Meta {

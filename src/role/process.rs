@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::root::{Addresses, RootView};
-use enfilade_cluster::client::remote;
-use enfilade_cluster::env::Env;
 use enfilade_cluster::server::{Replica, StartError};
 use enfilade_cluster::settings::Settings;
-use enfilade_cluster::wire::Peers;
-use enfilade_cluster::workers::Supervisor;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::root::{Addresses, RootView};
+use enfilade_core::client::remote;
+use enfilade_core::env::Env;
+use enfilade_core::wire::Peers;
+use enfilade_core::workers::Supervisor;
 use enfilade_gateway::Gateway;
 use enfilade_placement::{EnclosureId, Incarnation};
 use prometheus::Registry;
@@ -447,7 +447,7 @@ impl Process {
                     )
                 }
                 Ok(_) => {}
-                Err(enfilade_cluster::api::error::MetadataError::Forbidden(why)) => {
+                Err(enfilade_core::api::error::MetadataError::Forbidden(why)) => {
                     if let Some(life) = newer_incarnation(&self.peers, &self.identity).await {
                         return Err(StaleIncarnation(life).into());
                     }

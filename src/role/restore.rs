@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use enfilade_cluster::backup::{self, Restored, Target};
-use enfilade_cluster::client::remote;
-use enfilade_cluster::env::Env;
+use enfilade_core::client::remote;
+use enfilade_core::env::Env;
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation};
 
 use crate::cli::commands::say;

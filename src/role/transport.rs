@@ -14,9 +14,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use enfilade_cluster::env::Env;
-use enfilade_cluster::wire::Peers;
-use enfilade_cluster::workers::Supervisor;
+use enfilade_core::env::Env;
+use enfilade_core::wire::Peers;
+use enfilade_core::workers::Supervisor;
 use enfilade_crypto::Keyring;
 use enfilade_crypto::tls::connector::PeerConnector;
 use enfilade_crypto::tls::peer::{Mode, PeerTls};

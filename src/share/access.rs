@@ -4,7 +4,7 @@
 //! latter thus tell every server whether another share writes.
 
 use anyhow::{Result, bail};
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};

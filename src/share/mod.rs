@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-use enfilade_cluster::file_lock::FileLock;
+use enfilade_core::file_lock::FileLock;
 use serde::{Deserialize, Serialize};
 
 use crate::files::{self, Secrecy};

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context as _, Result, ensure};
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::root::{Addresses, RootCommand, RootRefusal, RootReply};
-use enfilade_cluster::env::Env;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::root::{Addresses, RootCommand, RootRefusal, RootReply};
+use enfilade_core::env::Env;
 use enfilade_formats::External;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ChainId, DriveId, EnclosureId, RequestId};

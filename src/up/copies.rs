@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 
 use crate::credentials::Token;
 use crate::files::{self, Secrecy};

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ChainId, ClusterId, DriveId, EnclosureId, Incarnation, Profile};
 use serde::{Deserialize, Serialize};

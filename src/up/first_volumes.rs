@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::root::RootView;
 use enfilade_gateway::Gateway;
 use enfilade_placement::spread::spread;
 use enfilade_placement::{Volume, VolumeState};

@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
-use enfilade_cluster::file_lock::FileLock;
+use enfilade_core::file_lock::FileLock;
 use enfilade_storage_node::drive::file::FileDrive;
 
 use crate::up::layout::Layout;

@@ -23,9 +23,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::env::Env;
-use enfilade_cluster::workers::Supervisor;
+use enfilade_core::api::level::Level;
+use enfilade_core::env::Env;
+use enfilade_core::workers::Supervisor;
 use enfilade_formats::External;
 use enfilade_gateway::Gateway;
 use parking_lot::Mutex;

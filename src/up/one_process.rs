@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use async_trait::async_trait;
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::root::{Addresses, BootstrapParams};
-use enfilade_cluster::env::Env;
 use enfilade_cluster::server::Replica;
 use enfilade_cluster::settings::Settings;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::root::{Addresses, BootstrapParams};
+use enfilade_core::env::Env;
 use enfilade_gateway::Gateway;
 use enfilade_placement::EnclosureId;
 use enfilade_storage_node::api::Nodes;

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use anyhow::{Context as _, Result};
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use serde::{Deserialize, Serialize};
 
 use crate::files::{self, Secrecy};

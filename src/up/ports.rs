@@ -6,7 +6,7 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{self as unix, UnixDatagram};
 
 use anyhow::{Result, bail};
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use parking_lot::Mutex;
 
 use crate::os;

@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 
 use anyhow::{Context as _, Result, bail};
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use tokio::net::TcpListener;
 
 use crate::admin::server::bind;

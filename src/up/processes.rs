@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use async_trait::async_trait;
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::root::Addresses;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::root::Addresses;
+use enfilade_core::env::Env;
 use enfilade_gateway::Gateway;
 use enfilade_placement::EnclosureId;
 

@@ -113,7 +113,7 @@ fn apply_to_process(layout: &Layout, description: &Description, member: &Member)
 mod tests {
     use std::fs;
 
-    use enfilade_cluster::env::Env;
+    use enfilade_core::env::Env;
     use enfilade_placement::{EnclosureId, Incarnation};
 
     use super::*;

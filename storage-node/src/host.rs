@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::engine::commit::Committers;

@@ -23,7 +23,7 @@ mod preamble;
 
 use bytes::{Bytes, BytesMut};
 use crc_fast::CrcAlgorithm;
-use enfilade_cluster::api::encoding;
+use enfilade_core::api::encoding;
 use enfilade_placement::EnclosureId;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};

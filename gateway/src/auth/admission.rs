@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use enfilade_cluster::api::extension::{Extensions, Grantee, KeySource, Permission};
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::root::Bucket;
+use enfilade_core::api::extension::{Extensions, Grantee, KeySource, Permission};
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::root::Bucket;
 use enfilade_iam::Caller;
 use http::header::{IF_MATCH, IF_NONE_MATCH, REFERER, USER_AGENT};
 use http::{HeaderMap, HeaderValue};

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use enfilade_cluster::api::record::{ObjectRecord, VersionId};
+use enfilade_core::api::record::{ObjectRecord, VersionId};
 use enfilade_iam::Context;
 use percent_encoding::percent_decode_str;
 use time::OffsetDateTime;

@@ -6,10 +6,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::query::FetchedObject;
-use enfilade_cluster::api::record::ObjectRecord;
-use enfilade_cluster::api::root::Bucket;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::FetchedObject;
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::root::Bucket;
 use enfilade_iam::{Decision, Request, decide};
 use s3s::{S3Error, S3ErrorCode, S3Result};
 

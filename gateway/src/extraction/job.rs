@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use enfilade_cluster::api::document::Documents;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::root::Bucket;
-use enfilade_cluster::api::work::{Item, OutboxEntry, Queue, ScannedVersion, TaskOp};
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::{Item, OutboxEntry, Queue, ScannedVersion, TaskOp};
 use enfilade_placement::BucketId;
 
 use super::setting::{KIND, Setting, Step};

@@ -8,9 +8,9 @@ mod setting;
 mod version;
 
 use bytes::Bytes;
-use enfilade_cluster::api::document::Documents;
-use enfilade_cluster::api::extension::Extensions;
-use enfilade_cluster::api::work::{Message, Queue};
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::extension::Extensions;
+use enfilade_core::api::work::{Message, Queue};
 use enfilade_formats::{External, Sandbox};
 use enfilade_placement::BucketId;
 use tokio::sync::Mutex;

@@ -1,12 +1,12 @@
 //! The extraction setting of a bucket, and the jobs that a change to it starts and ends.
 
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_cluster::api::extension::{Extensions, KeySource};
-use enfilade_cluster::api::extracted::Extracted;
-use enfilade_cluster::api::record::{ObjectRecord, VersionKind};
-use enfilade_cluster::api::work::JobId;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_core::api::extension::{Extensions, KeySource};
+use enfilade_core::api::extracted::Extracted;
+use enfilade_core::api::record::{ObjectRecord, VersionKind};
+use enfilade_core::api::work::JobId;
+use enfilade_core::env::Env;
 use enfilade_formats::EXTRACTOR_VERSION;
 use enfilade_placement::BucketId;
 use serde::{Deserialize, Serialize};

@@ -1,12 +1,12 @@
 //! The job that lists a source bucket into records.
 
 use async_trait::async_trait;
-use enfilade_cluster::api::command::{ImportAs, KeyOp, Versioning};
-use enfilade_cluster::api::document::{DocumentEdit, DocumentKey, OBJECT_LOCK};
-use enfilade_cluster::api::extension::StoredClass;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::record::{Lock, ObjectRecord};
-use enfilade_cluster::api::root::{Bucket, RootCommand};
+use enfilade_core::api::command::{ImportAs, KeyOp, Versioning};
+use enfilade_core::api::document::{DocumentEdit, DocumentKey, OBJECT_LOCK};
+use enfilade_core::api::extension::StoredClass;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::record::{Lock, ObjectRecord};
+use enfilade_core::api::root::{Bucket, RootCommand};
 use enfilade_placement::BucketId;
 use enfilade_remote::s3::{Cursor, Entry, S3Client};
 use futures::{StreamExt as _, TryStreamExt as _, stream};

@@ -13,14 +13,14 @@ mod version;
 
 use std::time::Duration;
 
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::command::Versioning;
-use enfilade_cluster::api::document::{Document, DocumentEdit, DocumentKey, Documents};
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::root::{Bucket, RootCommand, RootRefusal};
-use enfilade_cluster::api::work::JobId;
-use enfilade_cluster::client::documents::DocumentCache;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::command::Versioning;
+use enfilade_core::api::document::{Document, DocumentEdit, DocumentKey, Documents};
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::root::{Bucket, RootCommand, RootRefusal};
+use enfilade_core::api::work::JobId;
+use enfilade_core::client::documents::DocumentCache;
+use enfilade_core::env::Env;
 use enfilade_iam::ROOT_ACCOUNT;
 use enfilade_placement::{BucketId, RequestId};
 use serde::{Deserialize, Serialize};

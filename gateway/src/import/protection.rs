@@ -4,10 +4,10 @@
 //! lacks. A loss names no object, so that equal ones are counted together.
 
 use bytes::Bytes;
-use enfilade_cluster::api::document::OBJECT_LOCK;
-use enfilade_cluster::api::extension::{Encryption, KeySource};
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::record::Lock;
+use enfilade_core::api::document::OBJECT_LOCK;
+use enfilade_core::api::extension::{Encryption, KeySource};
+use enfilade_core::api::level::Level;
+use enfilade_core::api::record::Lock;
 use enfilade_crypto::DataKey;
 use enfilade_remote::RemoteError;
 use enfilade_remote::s3::{Entry, S3Client};

@@ -4,9 +4,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::record::ObjectRecord;
-use enfilade_cluster::api::residency::RemoteCopy;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::residency::RemoteCopy;
 use enfilade_remote::{ByteStream, RemoteError};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::HeaderMap;

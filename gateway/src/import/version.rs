@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use enfilade_cluster::api::extension::{Extension, Extensions, StoredClass};
-use enfilade_cluster::api::key::KEY_LEN_MAX;
-use enfilade_cluster::api::record::{Attributes, Content, ObjectRecord, VersionKind};
-use enfilade_cluster::api::residency::{CopyState, RemoteCopy, RemoteId, Residency};
+use enfilade_core::api::extension::{Extension, Extensions, StoredClass};
+use enfilade_core::api::key::KEY_LEN_MAX;
+use enfilade_core::api::record::{Attributes, Content, ObjectRecord, VersionKind};
+use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId, Residency};
 use enfilade_placement::Stamp;
 use enfilade_remote::RemoteError;
 use enfilade_remote::s3::{Entry, S3Client};

@@ -2,12 +2,12 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use enfilade_cluster::api::extension::{Amendment, NewContent};
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::query::BlobAt;
-use enfilade_cluster::api::record::{Blob, ObjectRecord, Place};
-use enfilade_cluster::api::root::Bucket;
-use enfilade_cluster::api::work::ScannedVersion;
+use enfilade_core::api::extension::{Amendment, NewContent};
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::BlobAt;
+use enfilade_core::api::record::{Blob, ObjectRecord, Place};
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::ScannedVersion;
 use enfilade_placement::BucketId;
 use enfilade_storage_node::api::Owner;
 use futures::{StreamExt as _, stream};

@@ -4,9 +4,9 @@
 
 mod job;
 
-use enfilade_cluster::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_core::api::level::Level;
+use enfilade_core::api::root::RootView;
 
 pub(crate) use self::job::handler;
 use crate::jobs;

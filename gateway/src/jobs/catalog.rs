@@ -1,11 +1,11 @@
 //! The documents of jobs, and the changes that operators and runners make to them.
 
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::class::CLASS_KIND;
-use enfilade_cluster::api::document::{Document, DocumentEdit, DocumentKey, Documents};
-use enfilade_cluster::api::root::{RootCommand, RootOutcome, RootRefusal};
-use enfilade_cluster::api::work::{JobId, Queue, TaskOp, WorkStatus};
-use enfilade_cluster::env::Env;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::class::CLASS_KIND;
+use enfilade_core::api::document::{Document, DocumentEdit, DocumentKey, Documents};
+use enfilade_core::api::root::{RootCommand, RootOutcome, RootRefusal};
+use enfilade_core::api::work::{JobId, Queue, TaskOp, WorkStatus};
+use enfilade_core::env::Env;
 use enfilade_placement::RequestId;
 use serde::{Deserialize, Serialize};
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use enfilade_cluster::api::document::Documents;
-use enfilade_cluster::api::work::{OutboxEntry, Queue};
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::work::{OutboxEntry, Queue};
 
 use super::task::Lease;
 use super::{JobError, Shape, TaskContext, lanes, schedule};

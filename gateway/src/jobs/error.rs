@@ -1,6 +1,6 @@
 //! The errors of jobs.
 
-use enfilade_cluster::api::error::MetadataError;
+use enfilade_core::api::error::MetadataError;
 use enfilade_remote::RemoteError;
 
 use crate::tiering::TierError;

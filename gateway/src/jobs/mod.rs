@@ -28,8 +28,8 @@ mod task;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use enfilade_cluster::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_cluster::api::work::Queue;
+use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_core::api::work::Queue;
 use enfilade_placement::BucketId;
 
 pub(crate) use self::catalog::replace;

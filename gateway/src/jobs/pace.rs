@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use enfilade_cluster::env::Clock;
+use enfilade_core::env::Clock;
 
 /// Jobs always run in the first part of each period, which is their QoS share. Periods follow the
 /// wall clock, so that all gateways leave the drives to clients at the same time.

@@ -1,7 +1,7 @@
 //! Refuses S3 writes to a bucket that an import or a recovery has not listed completely.
 
-use enfilade_cluster::api::document::{DocumentKey, Documents};
-use enfilade_cluster::api::root::Bucket;
+use enfilade_core::api::document::{DocumentKey, Documents};
+use enfilade_core::api::root::Bucket;
 use http::StatusCode;
 use s3s::S3Result;
 

@@ -1,10 +1,10 @@
 //! Descriptions of jobs for operators.
 
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::document::Documents;
-use enfilade_cluster::api::error::MetadataError;
-use enfilade_cluster::api::root::RootView;
-use enfilade_cluster::api::work::{JobId, Queue, WorkStatus};
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::error::MetadataError;
+use enfilade_core::api::root::RootView;
+use enfilade_core::api::work::{JobId, Queue, WorkStatus};
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{self, Job};

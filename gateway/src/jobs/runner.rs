@@ -5,10 +5,10 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_cluster::api::document::Documents;
-use enfilade_cluster::api::root::RootView;
-use enfilade_cluster::api::work::{JobId, TaskOp};
-use enfilade_cluster::workers::Supervisor;
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::root::RootView;
+use enfilade_core::api::work::{JobId, TaskOp};
+use enfilade_core::workers::Supervisor;
 use tokio::task::{self, JoinSet};
 use tokio_util::sync::CancellationToken;
 

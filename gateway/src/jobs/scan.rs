@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use enfilade_cluster::api::root::Bucket;
-use enfilade_cluster::api::work::{ScanCursor, ScanPage, ScanQuery, ScannedVersion};
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::{ScanCursor, ScanPage, ScanQuery, ScannedVersion};
 
 use super::{JobError, TaskContext, lanes};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use enfilade_cluster::api::command::GroupTime;
-use enfilade_cluster::api::work::{JobId, Queue, Task, WorkStatus};
+use enfilade_core::api::command::GroupTime;
+use enfilade_core::api::work::{JobId, Queue, Task, WorkStatus};
 use enfilade_placement::PartitionId;
 
 use super::catalog::Job;

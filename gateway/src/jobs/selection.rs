@@ -6,8 +6,8 @@
 
 use std::collections::VecDeque;
 
-use enfilade_cluster::api::search::{Condition, Filter};
-use enfilade_cluster::api::work::ScannedVersion;
+use enfilade_core::api::search::{Condition, Filter};
+use enfilade_core::api::work::ScannedVersion;
 use enfilade_placement::Stamp;
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};

@@ -1,10 +1,10 @@
 //! The kinds of jobs and their parameters.
 
-use enfilade_cluster::api::document::Documents;
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::root::RootView;
-use enfilade_cluster::api::search::Condition;
-use enfilade_cluster::api::work::{JobId, Queue};
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::root::RootView;
+use enfilade_core::api::search::Condition;
+use enfilade_core::api::work::{JobId, Queue};
 use enfilade_placement::BucketId;
 use serde::{Deserialize, Serialize};
 

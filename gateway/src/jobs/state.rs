@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_cluster::api::work::Task;
+use enfilade_core::api::work::Task;
 use serde::{Deserialize, Serialize};
 
 /// With [`TEXT_MAX`], keeps a state below the row's limit of 32 KiB: JSON at most doubles the 21

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use enfilade_cluster::api::Result;
-use enfilade_cluster::api::work::{WorkClient, WorkStatus};
+use enfilade_core::api::Result;
+use enfilade_core::api::work::{WorkClient, WorkStatus};
 
 /// After a change, every round reads all partitions for this long. That finds new entries sooner
 /// than their leaders report them.
@@ -90,15 +90,15 @@ impl Statuses {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use enfilade_cluster::api::MetadataClient;
-    use enfilade_cluster::api::command::{Conditions, KeyOp, NewObject, WriteRequest};
-    use enfilade_cluster::api::key::RowPrefix;
-    use enfilade_cluster::api::memory::MemoryMetadata;
-    use enfilade_cluster::api::record::{Attributes, Blob, Place};
-    use enfilade_cluster::api::root::{BootstrapParams, RootCommand};
-    use enfilade_cluster::api::work::{Message, Queue};
-    use enfilade_cluster::env::Env;
+    use enfilade_core::api::MetadataClient;
+    use enfilade_core::api::command::{Conditions, KeyOp, NewObject, WriteRequest};
+    use enfilade_core::api::key::RowPrefix;
+    use enfilade_core::api::record::{Attributes, Blob, Place};
+    use enfilade_core::api::root::{BootstrapParams, RootCommand};
+    use enfilade_core::api::work::{Message, Queue};
+    use enfilade_core::env::Env;
     use enfilade_placement::{BlobId, BucketId, ClusterId, EnclosureId, Profile, RequestId};
+    use enfilade_state::memory::MemoryMetadata;
 
     use super::*;
 

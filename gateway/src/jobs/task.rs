@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_cluster::api::class::ClassCatalog;
-use enfilade_cluster::api::command::{KeyOp, Outcome, Refusal, WriteRequest};
-use enfilade_cluster::api::key::RowPrefix;
-use enfilade_cluster::api::root::{Bucket, RootView};
-use enfilade_cluster::api::work::{JobId, Queue, ScanCursor, TaskOp};
+use enfilade_core::api::class::ClassCatalog;
+use enfilade_core::api::command::{KeyOp, Outcome, Refusal, WriteRequest};
+use enfilade_core::api::key::RowPrefix;
+use enfilade_core::api::root::{Bucket, RootView};
+use enfilade_core::api::work::{JobId, Queue, ScanCursor, TaskOp};
 use enfilade_placement::{PartitionId, RequestId};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;

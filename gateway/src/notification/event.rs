@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use enfilade_cluster::api::command::Versioning;
-use enfilade_cluster::api::record::VersionKind;
-use enfilade_cluster::api::root::Bucket;
-use enfilade_cluster::api::work::VersionSummary;
+use enfilade_core::api::command::Versioning;
+use enfilade_core::api::record::VersionKind;
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::VersionSummary;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

@@ -8,10 +8,10 @@ mod subscriptions;
 
 use std::time::Duration;
 
-use enfilade_cluster::api::document::Documents;
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::root::Bucket;
-use enfilade_cluster::api::work::{Item, Message, OutboxEntry, Queue, TaskOp};
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::{Item, Message, OutboxEntry, Queue, TaskOp};
 use enfilade_remote::RemoteError;
 
 use self::event::Event;

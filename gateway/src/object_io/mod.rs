@@ -13,9 +13,9 @@ mod tests;
 
 use std::ops::Range;
 
-use enfilade_cluster::api::extension::{Compressed, Extension, Extensions};
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::query::FetchedObject;
+use enfilade_core::api::extension::{Compressed, Extension, Extensions};
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::FetchedObject;
 use enfilade_crypto::DataKey;
 use enfilade_crypto::frame::{Opener, Sealer};
 use enfilade_placement::VolumeKind;

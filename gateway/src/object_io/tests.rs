@@ -3,8 +3,8 @@
 mod compressed;
 
 use bytes::Bytes;
-use enfilade_cluster::api::extension::{Encryption, ExtendedContent, KeySource};
-use enfilade_cluster::api::record::{
+use enfilade_core::api::extension::{Encryption, ExtendedContent, KeySource};
+use enfilade_core::api::record::{
     Attributes, Blob, ChecksumAlgorithm, Content, ObjectRecord, VersionKind,
 };
 use enfilade_crypto::frame::{FrameError, PLAIN_LEN, STORED_LEN, plain_len, stored_len};
@@ -81,7 +81,7 @@ fn object(blobs: &[Blob]) -> FetchedObject {
         revision: 0,
         extensions: [encryption].into_iter().collect(),
         content: Content::Blobs(blobs.to_vec()),
-        residency: enfilade_cluster::api::residency::Residency::default(),
+        residency: enfilade_core::api::residency::Residency::default(),
     };
     let record = ObjectRecord {
         stamp: Stamp::new(1),

@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_cluster::env::Clock;
+use enfilade_core::env::Clock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::within;

@@ -28,11 +28,11 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::record::{Blob, Content};
-use enfilade_cluster::env::{Clock, Env};
-use enfilade_cluster::workers::Supervisor;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::record::{Blob, Content};
+use enfilade_core::env::{Clock, Env};
+use enfilade_core::workers::Supervisor;
 use enfilade_placement::{DriveId, Generation, Volume, VolumeId, VolumeKind};
 use enfilade_query::select::Request;
 use enfilade_storage_node::api::error::ShardError;

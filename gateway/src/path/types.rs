@@ -1,9 +1,9 @@
 //! The inputs, outputs and errors of the data path.
 
 use bytes::Bytes;
-use enfilade_cluster::api::error::MetadataError;
-use enfilade_cluster::api::query::FetchedObject;
-use enfilade_cluster::api::record::{Blob, ChecksumAlgorithm, Content};
+use enfilade_core::api::error::MetadataError;
+use enfilade_core::api::query::FetchedObject;
+use enfilade_core::api::record::{Blob, ChecksumAlgorithm, Content};
 use enfilade_crypto::frame::Sealer;
 use enfilade_placement::Stamp;
 use enfilade_storage_node::api::Owner;

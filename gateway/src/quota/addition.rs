@@ -1,11 +1,11 @@
 //! The usage that a write adds, and the usage that it replaces.
 
-use enfilade_cluster::api::command::Versioning;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::query::PartsQuery;
-use enfilade_cluster::api::record::{VersionId, VersionKind};
-use enfilade_cluster::api::root::Bucket;
-use enfilade_cluster::api::{MetadataClient, Result};
+use enfilade_core::api::command::Versioning;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::PartsQuery;
+use enfilade_core::api::record::{VersionId, VersionKind};
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::{MetadataClient, Result};
 use enfilade_placement::UploadId;
 
 use super::Amount;

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_cluster::api::Result;
-use enfilade_cluster::api::command::{Outcome, WriteRequest};
-use enfilade_cluster::api::root::Bucket;
+use enfilade_core::api::Result;
+use enfilade_core::api::command::{Outcome, WriteRequest};
+use enfilade_core::api::root::Bucket;
 use futures::{StreamExt as _, stream};
 use http_body::Frame;
 use http_body_util::StreamBody;

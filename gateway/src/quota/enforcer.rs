@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use enfilade_cluster::api::document::Documents;
-use enfilade_cluster::api::root::Bucket;
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::root::Bucket;
 use enfilade_placement::units::ByteSize;
 use http::StatusCode;
 use parking_lot::Mutex;

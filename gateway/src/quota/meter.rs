@@ -17,7 +17,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_cluster::api::Result;
+use enfilade_core::api::Result;
 use tokio::sync::{Mutex, watch};
 
 use super::{Amount, Excess, Quota};

@@ -6,8 +6,8 @@
 use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
-use enfilade_cluster::api::document::{DocumentKey, Documents};
-use enfilade_cluster::api::root::{Bucket, RootView};
+use enfilade_core::api::document::{DocumentKey, Documents};
+use enfilade_core::api::root::{Bucket, RootView};
 use enfilade_iam::{Caller, Directory, ROOT_ACCOUNT};
 use enfilade_placement::BucketId;
 

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use enfilade_cluster::api::class::BucketStorage;
-use enfilade_cluster::api::extension::StoredClass;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::record::{ObjectRecord, VersionKind};
-use enfilade_cluster::api::root::Bucket;
-use enfilade_cluster::api::work::{Item, OutboxEntry, Queue, ScannedVersion};
+use enfilade_core::api::class::BucketStorage;
+use enfilade_core::api::extension::StoredClass;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::record::{ObjectRecord, VersionKind};
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::{Item, OutboxEntry, Queue, ScannedVersion};
 use enfilade_placement::{BucketId, VolumeKind};
 
 use super::{class_of, is_convertible, move_to_class, needs_rewrite};

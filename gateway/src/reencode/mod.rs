@@ -11,11 +11,11 @@ mod tolerance;
 mod version;
 
 use bytes::Bytes;
-use enfilade_cluster::api::class::BucketStorage;
-use enfilade_cluster::api::document::Documents;
-use enfilade_cluster::api::extension::{Extensions, StoredClass};
-use enfilade_cluster::api::record::{Blob, Layout, ObjectRecord, Place, VersionKind};
-use enfilade_cluster::api::work::{Message, Queue};
+use enfilade_core::api::class::BucketStorage;
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::extension::{Extensions, StoredClass};
+use enfilade_core::api::record::{Blob, Layout, ObjectRecord, Place, VersionKind};
+use enfilade_core::api::work::{Message, Queue};
 use enfilade_placement::{BucketId, Profile, VolumeKind};
 
 pub(crate) use self::job::handler;

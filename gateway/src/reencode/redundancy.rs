@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::query::{BlobAt, PAGE_MAX};
-use enfilade_cluster::api::record::{ObjectRecord, Place};
-use enfilade_cluster::api::root::{LedgerQuery, LedgerRange};
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::{BlobAt, PAGE_MAX};
+use enfilade_core::api::record::{ObjectRecord, Place};
+use enfilade_core::api::root::{LedgerQuery, LedgerRange};
 use enfilade_placement::spread::violations;
 use enfilade_placement::{BlobId, DriveId, EnclosureState, Volume, VolumeId};
 use enfilade_storage_node::api::shape::Shape;

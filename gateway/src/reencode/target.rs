@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_cluster::api::record::{Blob, Place};
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::record::{Blob, Place};
+use enfilade_core::api::root::RootView;
 use enfilade_placement::choose::is_below_fill_limit;
 use enfilade_placement::{Volume, VolumeKind, VolumeState};
 use tokio::sync::Mutex;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use enfilade_cluster::api::class::ClassCatalog;
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::class::ClassCatalog;
+use enfilade_core::api::root::RootView;
 use enfilade_placement::choose::{Fill, choose};
 use enfilade_placement::spread::spread;
 use enfilade_placement::topology::{DriveState, EnclosureState, Topology};

@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_cluster::api::extension::{Amendment, Extension, NewContent, StoredClass};
-use enfilade_cluster::api::query::BlobAt;
-use enfilade_cluster::api::record::{Blob, ObjectRecord, VersionKind};
-use enfilade_cluster::api::root::Bucket;
-use enfilade_cluster::api::work::Message;
+use enfilade_core::api::extension::{Amendment, Extension, NewContent, StoredClass};
+use enfilade_core::api::query::BlobAt;
+use enfilade_core::api::record::{Blob, ObjectRecord, VersionKind};
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::Message;
 use enfilade_placement::VolumeKind;
 use enfilade_storage_node::api::Owner;
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _};

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::document::{DocumentEdit, Documents};
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::root::RootCommand;
-use enfilade_cluster::env::{self, Env};
-use enfilade_cluster::workers::Supervisor;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::document::{DocumentEdit, Documents};
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::root::RootCommand;
+use enfilade_core::env::{self, Env};
+use enfilade_core::workers::Supervisor;
 use enfilade_crypto::Keyring;
 use enfilade_placement::RequestId;
 use enfilade_remote::s3::S3Client;

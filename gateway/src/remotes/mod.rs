@@ -13,9 +13,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use enfilade_cluster::api::document::{DocumentKey, Documents};
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::work::{RemoteUsage, WorkStatus};
+use enfilade_core::api::document::{DocumentKey, Documents};
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::work::{RemoteUsage, WorkStatus};
 use enfilade_crypto::Keyring;
 use enfilade_remote::{Credentials, Endpoint, RemoteError, TierStore};
 use serde::{Deserialize, Serialize};

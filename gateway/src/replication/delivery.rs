@@ -6,13 +6,13 @@
 
 use std::collections::BTreeMap;
 
-use enfilade_cluster::api::command::Refusal;
-use enfilade_cluster::api::extension::ReplicaOrigin;
-use enfilade_cluster::api::query::FetchedObject;
-use enfilade_cluster::api::record::{ObjectRecord, VersionKind};
-use enfilade_cluster::api::residency::ReplicationState;
-use enfilade_cluster::api::root::Bucket;
-use enfilade_cluster::api::work::{Message, VersionSummary};
+use enfilade_core::api::command::Refusal;
+use enfilade_core::api::extension::ReplicaOrigin;
+use enfilade_core::api::query::FetchedObject;
+use enfilade_core::api::record::{ObjectRecord, VersionKind};
+use enfilade_core::api::residency::ReplicationState;
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::{Message, VersionSummary};
 use enfilade_placement::Stamp;
 use http::HeaderMap;
 

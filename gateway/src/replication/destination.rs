@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::UNIX_EPOCH;
 
-use enfilade_cluster::api::extension::ReplicaOrigin;
-use enfilade_cluster::api::record::ObjectRecord;
-use enfilade_cluster::api::residency::RemoteId;
+use enfilade_core::api::extension::ReplicaOrigin;
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::residency::RemoteId;
 use enfilade_remote::RemoteError;
 use enfilade_remote::s3::S3Client;
 use http::header::{CONTENT_LENGTH, IF_MATCH, IF_NONE_MATCH};

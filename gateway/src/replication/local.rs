@@ -1,13 +1,13 @@
 //! One key of a source bucket: its versions, and their replication states.
 
-use enfilade_cluster::api::command::{KeyOp, Refusal};
-use enfilade_cluster::api::extension::Amendment;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::query::{FetchedObject, VersionsQuery};
-use enfilade_cluster::api::record::ObjectRecord;
-use enfilade_cluster::api::residency::{RemoteId, ReplicationState};
-use enfilade_cluster::api::root::Bucket;
-use enfilade_cluster::api::work::Message;
+use enfilade_core::api::command::{KeyOp, Refusal};
+use enfilade_core::api::extension::Amendment;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::{FetchedObject, VersionsQuery};
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::residency::{RemoteId, ReplicationState};
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::Message;
 use enfilade_placement::Stamp;
 
 use super::Intent;

@@ -19,15 +19,15 @@ pub(crate) mod tags;
 mod upload;
 
 use bytes::Bytes;
-use enfilade_cluster::api::command::Versioning;
-use enfilade_cluster::api::document::Documents;
-use enfilade_cluster::api::extension::ReplicaOrigin;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::record::{ObjectRecord, VersionId, VersionKind};
-use enfilade_cluster::api::residency::{RemoteId, ReplicationState};
-use enfilade_cluster::api::root::Bucket;
-use enfilade_cluster::api::work::{Message, Queue};
+use enfilade_core::api::command::Versioning;
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::extension::ReplicaOrigin;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::level::Level;
+use enfilade_core::api::record::{ObjectRecord, VersionId, VersionKind};
+use enfilade_core::api::residency::{RemoteId, ReplicationState};
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::{Message, Queue};
 use enfilade_placement::BucketId;
 use s3s::S3Result;
 

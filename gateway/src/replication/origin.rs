@@ -1,7 +1,7 @@
 //! The origin of a version, as it travels in headers, and the order of writes across sites.
 
-use enfilade_cluster::api::extension::ReplicaOrigin;
-use enfilade_cluster::api::record::ObjectRecord;
+use enfilade_core::api::extension::ReplicaOrigin;
+use enfilade_core::api::record::ObjectRecord;
 use enfilade_placement::{BucketId, Stamp};
 use http::{HeaderMap, HeaderValue};
 

@@ -3,9 +3,9 @@
 //! The record of a deleted version is gone when its message is delivered, so from cluster level 3
 //! the message says which write the version was.
 
-use enfilade_cluster::api::extension::ReplicaOrigin;
-use enfilade_cluster::api::record::{ObjectRecord, VersionKind};
-use enfilade_cluster::api::work::VersionSummary;
+use enfilade_core::api::extension::ReplicaOrigin;
+use enfilade_core::api::record::{ObjectRecord, VersionKind};
+use enfilade_core::api::work::VersionSummary;
 use enfilade_placement::Stamp;
 
 use super::delivery::Delivery;

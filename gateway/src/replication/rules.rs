@@ -1,6 +1,6 @@
 //! The replication configuration of a bucket. The stored document is the XML that was sent.
 
-use enfilade_cluster::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_placement::BucketId;
 use s3s::{S3ErrorCode, S3Result};
 

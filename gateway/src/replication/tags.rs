@@ -3,8 +3,8 @@
 //! From level 3, a change is dated by the site that a client sent it to, and the date travels with
 //! the tags. Undated tags count as time 0. The greater pair of time and tags wins at every site.
 
-use enfilade_cluster::api::extension::Amendment;
-use enfilade_cluster::api::record::ObjectRecord;
+use enfilade_core::api::extension::Amendment;
+use enfilade_core::api::record::ObjectRecord;
 use http::HeaderMap;
 use s3s::S3Result;
 

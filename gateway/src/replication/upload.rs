@@ -3,9 +3,9 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
-use enfilade_cluster::api::extension::{KeySource, ReplicaOrigin};
-use enfilade_cluster::api::query::FetchedObject;
-use enfilade_cluster::api::record::{ChecksumAlgorithm, ChecksumScope, ObjectRecord};
+use enfilade_core::api::extension::{KeySource, ReplicaOrigin};
+use enfilade_core::api::query::FetchedObject;
+use enfilade_core::api::record::{ChecksumAlgorithm, ChecksumScope, ObjectRecord};
 use futures::StreamExt as _;
 use http::header::ETAG;
 use http::{HeaderMap, HeaderName, HeaderValue};

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use enfilade_cluster::api::root::Bucket;
+use enfilade_core::api::root::Bucket;
 use enfilade_iam::Caller;
 use s3s::{S3Request, S3Result};
 use tracing::Span;

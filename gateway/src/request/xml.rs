@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_cluster::env::Clock;
+use enfilade_core::env::Clock;
 use futures::{Stream, StreamExt};
 use quick_xml::escape::partial_escape;
 use quick_xml::events::{BytesText, Event};
@@ -117,7 +117,7 @@ fn too_large() -> S3Error {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_cluster::env::Env;
+    use enfilade_core::env::Env;
     use futures::stream;
     use http::Request;
 

@@ -1,7 +1,7 @@
 //! Authorized changes to the tags and the lock of a stored version.
 
-use enfilade_cluster::api::extension::Amendment;
-use enfilade_cluster::api::record::ObjectRecord;
+use enfilade_core::api::extension::Amendment;
+use enfilade_core::api::record::ObjectRecord;
 use http::HeaderValue;
 use s3s::{S3Error, S3Result};
 

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use enfilade_cluster::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_cluster::api::root::{Bucket, RootCommand};
+use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_core::api::root::{Bucket, RootCommand};
 use parking_lot::RwLock;
 use s3s::S3Result;
 
@@ -161,7 +161,7 @@ impl Backend {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_cluster::api::document::Document;
+    use enfilade_core::api::document::Document;
     use enfilade_placement::BucketId;
 
     use super::*;

@@ -6,9 +6,9 @@
 
 use std::sync::Arc;
 
-use enfilade_cluster::api::command::Refusal;
-use enfilade_cluster::api::error::MetadataError;
-use enfilade_cluster::api::root::RootRefusal;
+use enfilade_core::api::command::Refusal;
+use enfilade_core::api::error::MetadataError;
+use enfilade_core::api::root::RootRefusal;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use parking_lot::Mutex;
 use s3s::{S3Error, S3ErrorCode};

@@ -10,12 +10,12 @@ mod write;
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use enfilade_cluster::api::class::STANDARD;
-use enfilade_cluster::api::document::{Documents, Scope};
-use enfilade_cluster::api::extension::StoredClass;
-use enfilade_cluster::api::record::ObjectRecord;
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::root::Bucket;
+use enfilade_core::api::class::STANDARD;
+use enfilade_core::api::document::{Documents, Scope};
+use enfilade_core::api::extension::StoredClass;
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::root::Bucket;
 use enfilade_placement::BucketId;
 use http::{HeaderMap, StatusCode};
 use s3s::dto::{

@@ -6,10 +6,10 @@
 mod configuration;
 
 use bytes::Bytes;
-use enfilade_cluster::api::extension::Amendment;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::record::{Lock, ObjectRecord};
-use enfilade_cluster::api::root::Bucket;
+use enfilade_core::api::extension::Amendment;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::record::{Lock, ObjectRecord};
+use enfilade_core::api::root::Bucket;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use s3s::dto::{
     GetObjectLegalHoldInput, GetObjectLegalHoldOutput, GetObjectLockConfigurationInput,

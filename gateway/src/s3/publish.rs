@@ -1,8 +1,8 @@
 //! Attaches outbox messages to a client's write, so that both commit or neither does.
 
-use enfilade_cluster::api::command::{KeyOp, Versioning};
-use enfilade_cluster::api::extension::{Amendment, Extensions};
-use enfilade_cluster::api::record::ObjectRecord;
+use enfilade_core::api::command::{KeyOp, Versioning};
+use enfilade_core::api::extension::{Amendment, Extensions};
+use enfilade_core::api::record::ObjectRecord;
 use s3s::S3Result;
 
 use crate::replication::{self, Change, Deletion, replica};

@@ -1,6 +1,6 @@
 //! The handlers of a bucket's replication configuration. See [`crate::replication`].
 
-use enfilade_cluster::api::document::DocumentKey;
+use enfilade_core::api::document::DocumentKey;
 use http::StatusCode;
 use s3s::dto::{
     DeleteBucketReplicationInput, DeleteBucketReplicationOutput, GetBucketReplicationInput,

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use enfilade_cluster::api::extension::Amendment;
-use enfilade_cluster::api::record::ObjectRecord;
-use enfilade_cluster::api::root::Bucket;
+use enfilade_core::api::extension::Amendment;
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::root::Bucket;
 use http::{HeaderMap, StatusCode};
 use s3s::dto::{
     DeleteBucketTaggingInput, DeleteBucketTaggingOutput, DeleteObjectTaggingInput,

@@ -3,7 +3,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use enfilade_cluster::api::key::{KEY_LEN_MAX, RowPrefix};
+use enfilade_core::api::key::{KEY_LEN_MAX, RowPrefix};
 use enfilade_crypto::CryptoError;
 use enfilade_placement::BucketId;
 use s3s::S3Result;

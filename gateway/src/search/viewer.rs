@@ -1,9 +1,9 @@
 //! The permissions of a search: those of a listing, and of a read of each result.
 
-use enfilade_cluster::api::extension::KeySource;
-use enfilade_cluster::api::record::ObjectRecord;
-use enfilade_cluster::api::root::Bucket;
-use enfilade_cluster::api::search::Filter;
+use enfilade_core::api::extension::KeySource;
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::search::Filter;
 use http::header::{REFERER, USER_AGENT};
 use s3s::S3Result;
 

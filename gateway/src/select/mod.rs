@@ -16,8 +16,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::query::FetchedObject;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::FetchedObject;
 use enfilade_crypto::DataKey;
 use enfilade_formats::{Limits, Sandbox};
 use enfilade_iam::Caller;

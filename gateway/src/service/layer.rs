@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use enfilade_cluster::connections::Call;
+use enfilade_core::connections::Call;
 use enfilade_iam::Caller;
 use futures::{StreamExt, TryStreamExt};
 use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, ORIGIN, SERVER};

@@ -15,10 +15,10 @@ use std::future::Future;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::connections::Acceptor;
-use enfilade_cluster::descriptors::Port;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::connections::Acceptor;
+use enfilade_core::descriptors::Port;
+use enfilade_core::env::Env;
 use enfilade_crypto::keyring::Keyring;
 use enfilade_crypto::tls::server::ServerTls;
 use enfilade_storage_node::api::Nodes;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_cluster::connections::{Activity, Connection, Stream};
+use enfilade_core::connections::{Activity, Connection, Stream};
 use enfilade_crypto::tls::server::ServerTls;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use enfilade_cluster::connections::Call;
+use enfilade_core::connections::Call;
 use enfilade_crypto::key::random;
 use enfilade_iam::session::CLAIMS;
 use enfilade_iam::{AssumedRole, Caller, Directory, Role, Session, SessionSource, WebIdentity};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use enfilade_cluster::env::{Env, spawn_blocking};
+use enfilade_core::env::{Env, spawn_blocking};
 use enfilade_crypto::tls::http::HttpsClient;
 use http::{Request, StatusCode, Uri};
 use http_body_util::Full;
@@ -190,7 +190,7 @@ fn protected(text: &str) -> Result<Uri, String> {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_cluster::env::Clock;
+    use enfilade_core::env::Clock;
     use serde_json::json;
 
     use super::*;

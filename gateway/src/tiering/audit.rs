@@ -3,13 +3,13 @@
 use std::collections::HashSet;
 
 use async_trait::async_trait;
-use enfilade_cluster::api::command::{KeyOp, Refusal};
-use enfilade_cluster::api::extension::Amendment;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::record::ObjectRecord;
-use enfilade_cluster::api::residency::{CopyState, RemoteCopy, RemoteId};
-use enfilade_cluster::api::root::Bucket;
-use enfilade_cluster::api::work::{Queue, ScannedVersion};
+use enfilade_core::api::command::{KeyOp, Refusal};
+use enfilade_core::api::extension::Amendment;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId};
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::{Queue, ScannedVersion};
 use enfilade_placement::Stamp;
 use enfilade_remote::TierStore;
 use futures::TryStreamExt;

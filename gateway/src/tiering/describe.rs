@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::root::Bucket;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::root::Bucket;
 use enfilade_placement::{BucketId, Stamp};
 use enfilade_remote::{RemoteError, TierStore};
 use futures::TryStreamExt;

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::residency::{RemoteId, Restore};
-use enfilade_cluster::api::work::{Item, OutboxEntry, Queue};
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::residency::{RemoteId, Restore};
+use enfilade_core::api::work::{Item, OutboxEntry, Queue};
 
 use super::format::{Component, delete_copy};
 use super::inventory::{has_lasting, outlives_release};

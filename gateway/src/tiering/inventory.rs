@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::record::{ObjectRecord, VersionId};
-use enfilade_cluster::api::residency::{CopyState, RemoteId};
-use enfilade_cluster::api::root::{Bucket, RootView};
-use enfilade_cluster::api::work::{Item, Queue};
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::record::{ObjectRecord, VersionId};
+use enfilade_core::api::residency::{CopyState, RemoteId};
+use enfilade_core::api::root::{Bucket, RootView};
+use enfilade_core::api::work::{Item, Queue};
 use enfilade_placement::{BucketId, PartitionId, Stamp};
 use enfilade_remote::{Listed, RemoteError, TierStore};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -453,7 +453,7 @@ pub(super) async fn has_lasting(
 
 #[cfg(test)]
 mod tests {
-    use enfilade_cluster::api::work::JobId;
+    use enfilade_core::api::work::JobId;
     use enfilade_placement::{ClusterId, Incarnation};
     use enfilade_remote::{Credentials, Location};
 

@@ -3,10 +3,10 @@
 //! A record without the lock of its manifest has either missed what a former owner set, or was
 //! unlocked by a client. Only the second comes with a [`Lift`] in the queue of manifests.
 
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::record::{Lock, ObjectRecord};
-use enfilade_cluster::api::residency::{RemoteCopy, RemoteId};
-use enfilade_cluster::api::work::{Item, Message, OutboxEntry, Queue};
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::record::{Lock, ObjectRecord};
+use enfilade_core::api::residency::{RemoteCopy, RemoteId};
+use enfilade_core::api::work::{Item, Message, OutboxEntry, Queue};
 use enfilade_placement::Stamp;
 use serde::{Deserialize, Serialize};
 

@@ -24,12 +24,12 @@ mod upload;
 
 use std::sync::Arc;
 
-use enfilade_cluster::api::error::MetadataError;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::query::FetchedObject;
-use enfilade_cluster::api::record::ObjectRecord;
-use enfilade_cluster::api::residency::{CopyState, RemoteCopy, RemoteId};
-use enfilade_cluster::api::root::Bucket;
+use enfilade_core::api::error::MetadataError;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::FetchedObject;
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId};
+use enfilade_core::api::root::Bucket;
 use enfilade_placement::{BucketId, Stamp};
 use enfilade_remote::{RemoteError, TierStore};
 use tokio::sync::Semaphore;

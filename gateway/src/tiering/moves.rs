@@ -1,11 +1,11 @@
 //! The job that premigrates, migrates or recalls versions on request.
 
 use async_trait::async_trait;
-use enfilade_cluster::api::record::{ObjectRecord, VersionKind};
-use enfilade_cluster::api::residency::{CopyState, RemoteCopy, RemoteId};
-use enfilade_cluster::api::root::Bucket;
-use enfilade_cluster::api::search::Condition;
-use enfilade_cluster::api::work::ScannedVersion;
+use enfilade_core::api::record::{ObjectRecord, VersionKind};
+use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId};
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::search::Condition;
+use enfilade_core::api::work::ScannedVersion;
 use enfilade_placement::BucketId;
 use futures::TryStreamExt as _;
 

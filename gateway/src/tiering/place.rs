@@ -3,13 +3,13 @@
 //! Every step is chosen from the latest record, so a placement can be interrupted anywhere and can
 //! run beside clients and other jobs.
 
-use enfilade_cluster::api::command::{KeyOp, Outcome, Refusal};
-use enfilade_cluster::api::extension::{Amendment, NewContent};
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::record::{ObjectRecord, VersionKind};
-use enfilade_cluster::api::residency::{CopyState, RemoteCopy, RemoteId, Restore};
-use enfilade_cluster::api::root::Bucket;
-use enfilade_cluster::api::work::Message;
+use enfilade_core::api::command::{KeyOp, Outcome, Refusal};
+use enfilade_core::api::extension::{Amendment, NewContent};
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::record::{ObjectRecord, VersionKind};
+use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId, Restore};
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::Message;
 use enfilade_placement::{RequestId, Stamp};
 use enfilade_remote::{RemoteError, TierStore};
 use futures::TryStreamExt;

@@ -5,10 +5,10 @@
 use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::query::FetchedObject;
-use enfilade_cluster::api::record::ObjectRecord;
-use enfilade_cluster::api::residency::{CopyState, RemoteCopy, RemoteId};
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::FetchedObject;
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId};
 use enfilade_remote::{RemoteError, TierStore};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};

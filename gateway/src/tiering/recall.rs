@@ -1,12 +1,12 @@
 //! Writes the stored bytes of a remote version to new blobs and attaches them to its record.
 
 use bytes::Bytes;
-use enfilade_cluster::api::command::KeyOp;
-use enfilade_cluster::api::extension::{Amendment, Extension, NewContent};
-use enfilade_cluster::api::query::FetchedObject;
-use enfilade_cluster::api::record::{Attributes, Blob, ObjectRecord, PartRecord};
-use enfilade_cluster::api::residency::CopyState;
-use enfilade_cluster::api::work::Message;
+use enfilade_core::api::command::KeyOp;
+use enfilade_core::api::extension::{Amendment, Extension, NewContent};
+use enfilade_core::api::query::FetchedObject;
+use enfilade_core::api::record::{Attributes, Blob, ObjectRecord, PartRecord};
+use enfilade_core::api::residency::CopyState;
+use enfilade_core::api::work::Message;
 use enfilade_placement::{RequestId, UploadId, VolumeKind};
 use enfilade_storage_node::api::Owner;
 use futures::{StreamExt, TryStreamExt};

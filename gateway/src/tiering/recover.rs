@@ -12,13 +12,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use enfilade_cluster::api::command::{ImportAs, KeyOp, Refusal, Versioning};
-use enfilade_cluster::api::document::{DocumentEdit, DocumentKey, OBJECT_LOCK};
-use enfilade_cluster::api::extension::KeySource;
-use enfilade_cluster::api::key::{KEY_LEN_MAX, ObjectKey};
-use enfilade_cluster::api::residency::{CopyState, RemoteId};
-use enfilade_cluster::api::root::{Bucket, RootCommand, RootRefusal};
-use enfilade_cluster::api::work::ScanCursor;
+use enfilade_core::api::command::{ImportAs, KeyOp, Refusal, Versioning};
+use enfilade_core::api::document::{DocumentEdit, DocumentKey, OBJECT_LOCK};
+use enfilade_core::api::extension::KeySource;
+use enfilade_core::api::key::{KEY_LEN_MAX, ObjectKey};
+use enfilade_core::api::residency::{CopyState, RemoteId};
+use enfilade_core::api::root::{Bucket, RootCommand, RootRefusal};
+use enfilade_core::api::work::ScanCursor;
 use enfilade_remote::TierStore;
 use tokio::sync::Mutex;
 

@@ -5,8 +5,8 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::residency::RemoteId;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::residency::RemoteId;
 use enfilade_placement::Stamp;
 use enfilade_remote::TierStore;
 

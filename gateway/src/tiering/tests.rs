@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use enfilade_cluster::api::residency::{CopyState, RemoteId};
-use enfilade_cluster::api::work::JobId;
+use enfilade_core::api::residency::{CopyState, RemoteId};
+use enfilade_core::api::work::JobId;
 use enfilade_placement::{BucketId, ClusterId, Incarnation, Stamp};
 use enfilade_remote::{Credentials, Location, TierStore};
 use futures::TryStreamExt;

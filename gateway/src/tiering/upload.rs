@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_cluster::api::extension::Amendment;
-use enfilade_cluster::api::query::FetchedObject;
-use enfilade_cluster::api::record::ObjectRecord;
-use enfilade_cluster::api::residency::{CopyState, RemoteCopy, RemoteId};
+use enfilade_core::api::extension::Amendment;
+use enfilade_core::api::query::FetchedObject;
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId};
 use enfilade_remote::{RemoteError, TierStore};
 use futures::TryStreamExt;
 use tokio::sync::OwnedSemaphorePermit;

@@ -1,7 +1,7 @@
 //! Accounts: their buckets, and owner IDs across upgrades and renames.
 
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::root::RootCommand;
+use enfilade_core::api::level::Level;
+use enfilade_core::api::root::RootCommand;
 use enfilade_iam::ROOT_ACCOUNT;
 
 use crate::policies::{put_policy, statement};

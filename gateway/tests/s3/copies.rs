@@ -2,8 +2,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::command::Refusal;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::command::Refusal;
 use enfilade_placement::RequestId;
 use s3s::crypto::{Checksum, Sha256};
 

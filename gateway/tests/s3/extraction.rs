@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_cluster::api::extracted::{Extracted, FieldValue};
-use enfilade_cluster::api::work::{JobId, Queue};
-use enfilade_cluster::env::Env;
+use enfilade_core::api::extracted::{Extracted, FieldValue};
+use enfilade_core::api::work::{JobId, Queue};
+use enfilade_core::env::Env;
 use enfilade_formats::{Limits, Sandbox};
 use enfilade_gateway::extraction::{Change, Extractor};
 use enfilade_gateway::jobs::{

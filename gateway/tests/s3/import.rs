@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::class::Compression;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::work::JobId;
-use enfilade_cluster::client::documents::DocumentCache;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::class::Compression;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::work::JobId;
+use enfilade_core::client::documents::DocumentCache;
+use enfilade_core::env::Env;
 use enfilade_gateway::import::{self, ImportOptions};
 use enfilade_gateway::jobs::{self, JobError, JobReport, JobSpec, JobState};
 use enfilade_gateway::kms::KEY_KIND;

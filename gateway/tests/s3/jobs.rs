@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::command::Refusal;
-use enfilade_cluster::api::document::{DocumentEdit, DocumentKey};
-use enfilade_cluster::api::error::MetadataError;
-use enfilade_cluster::api::key::RowPrefix;
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::root::RootCommand;
-use enfilade_cluster::api::work::{JobId, ScanCursor, TaskOp};
-use enfilade_cluster::env::Env;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::command::Refusal;
+use enfilade_core::api::document::{DocumentEdit, DocumentKey};
+use enfilade_core::api::error::MetadataError;
+use enfilade_core::api::key::RowPrefix;
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::root::RootCommand;
+use enfilade_core::api::work::{JobId, ScanCursor, TaskOp};
+use enfilade_core::env::Env;
 use enfilade_gateway::jobs::{self, Control, JobError, JobSpec, JobState, MoveAction};
 use enfilade_gateway::remotes::{self, Remote};
 use enfilade_placement::{BucketId, PartitionId};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use enfilade_cluster::api::error::MetadataError;
-use enfilade_cluster::api::root::RootCommand;
-use enfilade_cluster::api::work::JobId;
+use enfilade_core::api::error::MetadataError;
+use enfilade_core::api::root::RootCommand;
+use enfilade_core::api::work::JobId;
 use enfilade_gateway::jobs::{self, JobReport, JobSpec};
 
 use crate::jobs::{add_tier, split};

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use enfilade_cluster::api::class::Compression;
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::work::Queue;
+use enfilade_core::api::class::Compression;
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::work::Queue;
 use enfilade_iam::{User, directory};
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Empty};

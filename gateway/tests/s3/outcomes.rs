@@ -1,8 +1,8 @@
 //! What clients hear when the metadata service fails or refuses.
 
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::command::{KeyOp, KeyReply, Refusal, WriteRequest};
-use enfilade_cluster::api::error::MetadataError;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::command::{KeyOp, KeyReply, Refusal, WriteRequest};
+use enfilade_core::api::error::MetadataError;
 
 use crate::support::client::call;
 use crate::support::cluster::Cluster;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::document::DocumentEdit;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::document::DocumentEdit;
 use enfilade_gateway::quota::Quota;
 use enfilade_gateway::subject::{QUOTA, Subject};
 use enfilade_placement::BucketId;

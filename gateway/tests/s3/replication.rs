@@ -6,9 +6,9 @@ mod tags;
 
 use std::time::Duration;
 
-use enfilade_cluster::api::class::Compression;
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::work::Queue;
+use enfilade_core::api::class::Compression;
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::work::Queue;
 use enfilade_gateway::jobs::{JobReport, JobSpec};
 
 use crate::support::client::{Call, Client, call};

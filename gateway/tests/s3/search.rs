@@ -1,6 +1,6 @@
 //! Search: paging, permissions, and jobs that an expression selects.
 
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use enfilade_gateway::identity::Identities;
 use enfilade_gateway::jobs::{self, JobReport, JobSpec, MoveAction};
 use enfilade_gateway::search::{self, Requester, SearchError, SearchRequest, SearchResults};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use enfilade_gateway::access::{AccessObserver as _, AccessRecord};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};

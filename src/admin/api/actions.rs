@@ -1,7 +1,7 @@
 //! Draining and removal, which drives and enclosures share.
 
-use enfilade_cluster::api::moves::Subject;
-use enfilade_cluster::api::root::RootCommand;
+use enfilade_core::api::moves::Subject;
+use enfilade_core::api::root::RootCommand;
 use enfilade_placement::DriveId;
 
 use super::error::{AdminError, Reply};

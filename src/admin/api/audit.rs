@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use enfilade_gateway::access::AccessRecord;
 use enfilade_iam::Caller;
 use http::header::USER_AGENT;

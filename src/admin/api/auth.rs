@@ -9,7 +9,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use clap::ArgAction::SetFalse;
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use enfilade_gateway::identity::{Credential, IdentityError};
 use enfilade_iam::{Caller, Decision};
 use http::request::Parts;

@@ -1,11 +1,11 @@
 //! The settings of a bucket, and the start of the jobs that apply them to its existing objects.
 
-use enfilade_cluster::api::class::{BucketStorage, ClassCatalog, STANDARD};
-use enfilade_cluster::api::document::Documents;
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::root::{RootCommand, RootRefusal};
-use enfilade_cluster::api::work::JobId;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::class::{BucketStorage, ClassCatalog, STANDARD};
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::level::Level;
+use enfilade_core::api::root::{RootCommand, RootRefusal};
+use enfilade_core::api::work::JobId;
+use enfilade_core::env::Env;
 use enfilade_gateway::extraction::{Change, Jobs, Setting};
 use enfilade_gateway::jobs::{self, JobSpec};
 use enfilade_placement::BucketId;

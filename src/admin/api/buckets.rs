@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use axum::routing::{get, post};
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::level::Level;
+use enfilade_core::api::root::RootView;
 use enfilade_placement::BucketId;
 use tokio::time::timeout;
 

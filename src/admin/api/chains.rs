@@ -1,7 +1,7 @@
 //! Records whether a chain is cabled as a ring.
 
 use axum::routing::post;
-use enfilade_cluster::api::root::RootCommand;
+use enfilade_core::api::root::RootCommand;
 use enfilade_placement::ChainId;
 
 use super::error::Reply;

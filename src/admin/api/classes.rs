@@ -1,10 +1,10 @@
 //! Adds, lists, changes and removes storage classes.
 
 use axum::routing::{get, post};
-use enfilade_cluster::api::class::{Class, STANDARD};
-use enfilade_cluster::api::document::DocumentEdit;
-use enfilade_cluster::api::root::RootRefusal;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::class::{Class, STANDARD};
+use enfilade_core::api::document::DocumentEdit;
+use enfilade_core::api::root::RootRefusal;
+use enfilade_core::env::Env;
 use enfilade_gateway::class::rule_naming;
 use enfilade_gateway::remotes;
 use enfilade_placement::intent::{ClassIntent, Unmet};

@@ -1,7 +1,7 @@
 //! Estimates the work and the space of converting a bucket to another storage class.
 
-use enfilade_cluster::api::class::{BucketStorage, Class, ClassCatalog};
-use enfilade_cluster::api::record::{Blob, ObjectRecord};
+use enfilade_core::api::class::{BucketStorage, Class, ClassCatalog};
+use enfilade_core::api::record::{Blob, ObjectRecord};
 use enfilade_gateway::reencode::{is_convertible, kind_of, needs_rewrite, recoded};
 use enfilade_placement::topology::Topology;
 use enfilade_placement::units::ByteSize;
@@ -163,7 +163,7 @@ const fn raw(bytes: u64, profile: Profile) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_cluster::api::record::{Attributes, Content, Extent, Layout, Place, VersionKind};
+    use enfilade_core::api::record::{Attributes, Content, Extent, Layout, Place, VersionKind};
     use enfilade_placement::{BlobId, Stamp, VolumeId};
 
     use super::*;

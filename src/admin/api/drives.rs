@@ -1,9 +1,9 @@
 //! Lists, drains, fails, removes and replaces drives.
 
 use axum::routing::{get, post};
-use enfilade_cluster::api::damage;
-use enfilade_cluster::api::moves::Subject;
-use enfilade_cluster::api::root::RootCommand;
+use enfilade_core::api::damage;
+use enfilade_core::api::moves::Subject;
+use enfilade_core::api::root::RootCommand;
 use enfilade_placement::{DriveId, DriveState, VolumeState};
 use serde_json::{Value, json};
 

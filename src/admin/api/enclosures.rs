@@ -1,8 +1,8 @@
 //! Lists enclosures, manages their membership, and starts and stops their processes.
 
 use axum::routing::{get, post};
-use enfilade_cluster::api::moves::Subject;
-use enfilade_cluster::api::root::RootCommand;
+use enfilade_core::api::moves::Subject;
+use enfilade_core::api::root::RootCommand;
 use enfilade_placement::{EnclosureId, EnclosureState};
 
 use super::actions::{drain_subjects, remove_subject};

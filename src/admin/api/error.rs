@@ -3,8 +3,8 @@
 use std::fmt::Display;
 
 use axum::response::{IntoResponse, Response};
-use enfilade_cluster::api::error::MetadataError;
-use enfilade_cluster::api::root::RootRefusal;
+use enfilade_core::api::error::MetadataError;
+use enfilade_core::api::root::RootRefusal;
 use hyper::StatusCode;
 use tokio::time::error::Elapsed;
 

@@ -6,13 +6,11 @@
 
 use std::borrow::Cow;
 
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::query::{
-    ListedVersion, PAGE_MAX, PartsQuery, UploadsQuery, VersionsQuery,
-};
-use enfilade_cluster::api::record::{Blob, Layout, ObjectRecord, Place, VersionKind};
-use enfilade_cluster::api::residency::CopyState;
-use enfilade_cluster::api::{MetadataClient, Result as MetadataResult};
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::{ListedVersion, PAGE_MAX, PartsQuery, UploadsQuery, VersionsQuery};
+use enfilade_core::api::record::{Blob, Layout, ObjectRecord, Place, VersionKind};
+use enfilade_core::api::residency::CopyState;
+use enfilade_core::api::{MetadataClient, Result as MetadataResult};
 use enfilade_placement::{BucketId, Stamp};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
@@ -158,7 +156,7 @@ pub(super) fn place(key: &str, blob: &Blob) -> Option<BlobPlace> {
     else {
         return None;
     };
-    let extent = |extent: &enfilade_cluster::api::record::Extent| ExtentPlace {
+    let extent = |extent: &enfilade_core::api::record::Extent| ExtentPlace {
         volume: extent.volume.get(),
         first_stripe: extent.first_stripe,
         stripes: extent.stripes,

@@ -1,8 +1,8 @@
 //! Lists metadata groups, splits partitions and moves replicas.
 
 use axum::routing::{get, post};
-use enfilade_cluster::api::key::RowPrefix;
-use enfilade_cluster::api::root::{RootCommand, RootReply};
+use enfilade_core::api::key::RowPrefix;
+use enfilade_core::api::root::{RootCommand, RootReply};
 use enfilade_placement::replicas::REPLICAS_MAX;
 use enfilade_placement::{EnclosureId, PartitionId};
 

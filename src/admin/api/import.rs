@@ -1,6 +1,6 @@
 //! Adoption of an existing S3 bucket.
 
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use enfilade_gateway::import::{self, ImportOptions};
 use enfilade_gateway::jobs::{JobError, JobSpec};
 use enfilade_gateway::remotes::{self, RemoteKind};

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use enfilade_cluster::api::record::Layout;
-use enfilade_cluster::api::restore::{FoundQuery, FoundShard};
-use enfilade_cluster::api::root::RootView;
-use enfilade_cluster::api::{MetadataClient, Result as MetadataResult};
+use enfilade_core::api::record::Layout;
+use enfilade_core::api::restore::{FoundQuery, FoundShard};
+use enfilade_core::api::root::RootView;
+use enfilade_core::api::{MetadataClient, Result as MetadataResult};
 use enfilade_placement::{
     BlobId, BucketId, DriveId, Epoch, PartitionId, Profile, Volume, VolumeId,
 };

@@ -1,9 +1,9 @@
 //! Background jobs.
 
 use axum::routing::{get, post};
-use enfilade_cluster::api::document::Documents;
-use enfilade_cluster::api::work::JobId;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::work::JobId;
+use enfilade_core::env::Env;
 use enfilade_gateway::jobs::{self, Control, JobError, JobSpec};
 use tokio::time::timeout;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::routing::post;
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use enfilade_placement::{Enclosure, EnclosureState};
 use hyper::StatusCode;
 use hyper::header::AUTHORIZATION;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::routing::post;
-use enfilade_cluster::api::class::{ClassCatalog, Pool};
-use enfilade_cluster::api::document::DocumentEdit;
+use enfilade_core::api::class::{ClassCatalog, Pool};
+use enfilade_core::api::document::DocumentEdit;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{DriveId, EnclosureId, PoolId, Topology};
 

@@ -1,8 +1,8 @@
 //! The progress of shard moves, and the operations that control them.
 
 use axum::routing::{get, post};
-use enfilade_cluster::api::moves::{Reason, Stage, Subject};
-use enfilade_cluster::api::root::{RootCommand, RootView};
+use enfilade_core::api::moves::{Reason, Stage, Subject};
+use enfilade_core::api::root::{RootCommand, RootView};
 use enfilade_placement::{DriveId, EnclosureId, VolumeState};
 
 use super::actions::drain_subjects;
@@ -66,7 +66,7 @@ async fn drain(cluster: Cluster, Json(request): Json<MoveRequest>) -> Reply<Move
 /// Summarizes the progress of moves and drains.
 fn moves(facts: &Facts) -> model::Moves {
     let (moves, topology) = (&facts.view.moves, &facts.view.topology);
-    let show = |intent: &enfilade_cluster::api::moves::Intent| model::Move {
+    let show = |intent: &enfilade_core::api::moves::Intent| model::Move {
         volume: intent.volume.get(),
         member: intent.member,
         from: intent.from.map(|drive| drive.to_string()),

@@ -4,11 +4,11 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use axum::routing::post;
-use enfilade_cluster::api::document::Documents;
-use enfilade_cluster::api::key::{KEY_LEN_MAX, ObjectKey};
-use enfilade_cluster::api::record::{ObjectRecord, Place, VersionId, VersionKind};
-use enfilade_cluster::api::residency::{CopyState, ReplicationState, Restore};
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::key::{KEY_LEN_MAX, ObjectKey};
+use enfilade_core::api::record::{ObjectRecord, Place, VersionId, VersionKind};
+use enfilade_core::api::residency::{CopyState, ReplicationState, Restore};
+use enfilade_core::api::root::RootView;
 use enfilade_gateway::{bucket_account, remotes, tiering};
 use enfilade_iam::{Caller, Request, decide};
 use enfilade_placement::BucketId;

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::routing::post;
-use enfilade_cluster::api::class::ClassCatalog;
-use enfilade_cluster::api::moves::Subject;
-use enfilade_cluster::api::outlook::MoveForecast;
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::class::ClassCatalog;
+use enfilade_core::api::moves::Subject;
+use enfilade_core::api::outlook::MoveForecast;
+use enfilade_core::api::root::RootView;
 use enfilade_placement::plan::pools::{self, ShardBytes};
 use enfilade_placement::plan::{self, Input, Refusal, Summary, Violations, Wait};
 use enfilade_placement::units::ByteSize;

@@ -1,10 +1,10 @@
 //! The limits and shares of tenants.
 
 use axum::routing::{get, post};
-use enfilade_cluster::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_cluster::api::qos::{POLICIES_MAX, QosPolicy};
-use enfilade_cluster::api::root::{RootCommand, RootRefusal, RootView};
-use enfilade_cluster::env::Env;
+use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_core::api::qos::{POLICIES_MAX, QosPolicy};
+use enfilade_core::api::root::{RootCommand, RootRefusal, RootView};
+use enfilade_core::env::Env;
 use enfilade_gateway::subject::{QOS, Subject};
 use enfilade_placement::RequestId;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::routing::{get, post};
-use enfilade_cluster::api::document::Documents;
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::root::RootView;
 use enfilade_gateway::quota::{Amount, Owners, Quota};
 use enfilade_gateway::subject::{QUOTA, Subject};
 use enfilade_placement::units::ByteSize;

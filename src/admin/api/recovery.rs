@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use enfilade_cluster::api::encoding::{decode, encode};
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::restore::ExportQuery;
-use enfilade_cluster::api::root::{RootCommand, RootView};
+use enfilade_core::api::encoding::{decode, encode};
+use enfilade_core::api::level::Level;
+use enfilade_core::api::restore::ExportQuery;
+use enfilade_core::api::root::{RootCommand, RootView};
 use enfilade_placement::{Drive, EnclosureState};
 use tokio::time::{Instant, timeout};
 

@@ -1,8 +1,8 @@
 //! Replication rules, their backlog, and backfills.
 
 use axum::routing::{get, post};
-use enfilade_cluster::api::root::RootCommand;
-use enfilade_cluster::api::work::Queue;
+use enfilade_core::api::root::RootCommand;
+use enfilade_core::api::work::Queue;
 use enfilade_gateway::jobs::{self, JobReport, JobSpec, JobState};
 use enfilade_gateway::remotes::{self, RemoteKind};
 use enfilade_gateway::replication::{self, Rule, Rules};

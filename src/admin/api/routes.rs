@@ -5,9 +5,9 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use axum::Router;
 use axum::middleware::from_fn_with_state;
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::client::documents::DocumentCache;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::client::documents::DocumentCache;
+use enfilade_core::env::Env;
 use enfilade_crypto::Keyring;
 use enfilade_gateway::Gateway;
 use enfilade_gateway::identity::Identities;

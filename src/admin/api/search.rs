@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use enfilade_gateway::kms::Kms;
 use enfilade_gateway::search::{Requester, SearchRequest};
 use enfilade_gateway::{Gateway, GatewaySettings};

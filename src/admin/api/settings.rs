@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use axum::routing::get;
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::root::RootCommand;
-use enfilade_cluster::api::tuning::Tuning;
+use enfilade_core::api::level::Level;
+use enfilade_core::api::root::RootCommand;
+use enfilade_core::api::tuning::Tuning;
 use enfilade_gateway::{inline, jobs};
 use http::Uri;
 use tokio::time::timeout;

@@ -1,7 +1,7 @@
 //! Resolves the buckets and users that quotas and QoS policies name, and stores their documents.
 
-use enfilade_cluster::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_core::api::root::RootView;
 use enfilade_gateway::subject::{ROOT_USER, Subject};
 use enfilade_iam::directory::USER;
 use http::Uri;

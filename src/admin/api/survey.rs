@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use enfilade_cluster::api::key::{ObjectKey, RowPrefix};
-use enfilade_cluster::api::query::PAGE_MAX;
-use enfilade_cluster::api::record::{Blob, ObjectRecord, Place, VersionKind};
-use enfilade_cluster::api::root::RootView;
-use enfilade_cluster::api::work::{ScanCursor, ScanQuery};
-use enfilade_cluster::api::{MetadataClient, Result as MetadataResult};
-use enfilade_cluster::env::Env;
+use enfilade_core::api::key::{ObjectKey, RowPrefix};
+use enfilade_core::api::query::PAGE_MAX;
+use enfilade_core::api::record::{Blob, ObjectRecord, Place, VersionKind};
+use enfilade_core::api::root::RootView;
+use enfilade_core::api::work::{ScanCursor, ScanQuery};
+use enfilade_core::api::{MetadataClient, Result as MetadataResult};
+use enfilade_core::env::Env;
 use enfilade_gateway::remotes;
 use enfilade_placement::BucketId;
 use enfilade_storage_node::api::shape::Shape;

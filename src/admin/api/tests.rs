@@ -13,7 +13,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use base64::Engine as _;
 use bytes::Bytes;
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use enfilade_placement::DriveId;
 use http_body_util::Full;
 use hyper::service::Service as _;

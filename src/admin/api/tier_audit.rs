@@ -1,7 +1,7 @@
 //! Audits of a tier, and recovery from it.
 
 use axum::routing::post;
-use enfilade_cluster::env;
+use enfilade_core::env;
 use enfilade_gateway::jobs::{self, JobSpec};
 use enfilade_gateway::remotes::{self, Remote};
 

@@ -1,10 +1,10 @@
 //! Premigration, migration and recall on request.
 
 use axum::routing::post;
-use enfilade_cluster::api::document::Documents;
-use enfilade_cluster::api::key::KEY_LEN_MAX;
-use enfilade_cluster::api::search::{Condition, Filter};
-use enfilade_cluster::env::{self, Env};
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::key::KEY_LEN_MAX;
+use enfilade_core::api::search::{Condition, Filter};
+use enfilade_core::env::{self, Env};
 use enfilade_gateway::jobs::{JobSpec, MoveAction};
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
 use enfilade_gateway::search;

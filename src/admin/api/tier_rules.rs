@@ -1,11 +1,11 @@
 //! Tiering rules, pins, allowances and watermarks.
 
 use axum::routing::{get, post};
-use enfilade_cluster::api::class::{BucketStorage, ClassCatalog, STANDARD};
-use enfilade_cluster::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::root::{RootCommand, RootRefusal};
-use enfilade_cluster::env::Env;
+use enfilade_core::api::class::{BucketStorage, ClassCatalog, STANDARD};
+use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::root::{RootCommand, RootRefusal};
+use enfilade_core::env::Env;
 use enfilade_gateway::LIFECYCLE_KIND;
 use enfilade_gateway::jobs::{self, JobSpec};
 use enfilade_gateway::remotes::{self, RemoteKind};

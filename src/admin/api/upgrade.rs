@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use axum::routing::{get, post};
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::roles::{Role, RoleReport, SILENCE, behind};
-use enfilade_cluster::api::root::{RootCommand, RootView};
+use enfilade_core::api::level::Level;
+use enfilade_core::api::roles::{Role, RoleReport, SILENCE, behind};
+use enfilade_core::api::root::{RootCommand, RootView};
 use tokio::time::timeout;
 
 use super::error::{AdminError, Reply};

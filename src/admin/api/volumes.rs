@@ -1,7 +1,7 @@
 //! Volumes and the ledger of missing or corrupt fragments.
 
 use axum::routing::get;
-use enfilade_cluster::api::root::{LedgerRange, LedgerRow};
+use enfilade_core::api::root::{LedgerRange, LedgerRow};
 use tokio::time::timeout;
 
 use super::error::Reply;

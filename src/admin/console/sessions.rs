@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use enfilade_gateway::identity::Credential;
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
@@ -154,7 +154,7 @@ fn digest(text: &str) -> [u8; 32] {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_cluster::env::Clock;
+    use enfilade_core::env::Clock;
     use enfilade_iam::Caller;
 
     use super::*;

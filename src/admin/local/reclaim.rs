@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::reads::Retention;
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::reads::Retention;
+use enfilade_core::api::root::RootView;
 use enfilade_placement::{BlobId, DriveId, VolumeId};
 use enfilade_storage_node::engine::{Engine, ShardKey, ShardStats};
 

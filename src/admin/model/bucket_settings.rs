@@ -1,7 +1,7 @@
 //! The settings of a bucket, and the estimate of a conversion to another storage class.
 
-use enfilade_cluster::api::class::{Compression, STANDARD};
-use enfilade_cluster::api::root::EtagKind;
+use enfilade_core::api::class::{Compression, STANDARD};
+use enfilade_core::api::root::EtagKind;
 use enfilade_gateway::extraction::Change;
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! Storage classes, and the labels that form pools of drives.
 
-use enfilade_cluster::api::class::Compression;
+use enfilade_core::api::class::Compression;
 use enfilade_placement::DriveId;
 use enfilade_placement::intent::ClassIntent;
 use serde::{Deserialize, Serialize};

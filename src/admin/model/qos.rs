@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use enfilade_cluster::api::qos::{BuiltIn, QosPolicy};
+use enfilade_core::api::qos::{BuiltIn, QosPolicy};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::subject::SubjectName;

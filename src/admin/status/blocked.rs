@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use enfilade_cluster::api::outlook::MoveForecast;
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::outlook::MoveForecast;
+use enfilade_core::api::root::RootView;
 use enfilade_placement::choose::Fill;
 use enfilade_placement::liveness::{Observations, Settings, avalanche_limit, judge};
 use enfilade_placement::{Drive, DriveId, DriveState, EnclosureState, Topology, VolumeKind};

@@ -6,10 +6,10 @@ mod unmet;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use enfilade_cluster::api::class::{BucketStorage, Class, ClassCatalog, STANDARD};
-use enfilade_cluster::api::moves::Subject;
-use enfilade_cluster::api::root::RootView;
-use enfilade_cluster::api::space::is_full_for;
+use enfilade_core::api::class::{BucketStorage, Class, ClassCatalog, STANDARD};
+use enfilade_core::api::moves::Subject;
+use enfilade_core::api::root::RootView;
+use enfilade_core::api::space::is_full_for;
 use enfilade_placement::choose::FILL_LIMIT_PERCENT;
 use enfilade_placement::intent::{ClassIntent, MetadataHosts, Resources, Unmet, overhead};
 use enfilade_placement::replicas::{REPLICAS_MAX, tolerates};

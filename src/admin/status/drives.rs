@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use enfilade_cluster::api::heartbeat::DriveReport;
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::heartbeat::DriveReport;
+use enfilade_core::api::root::RootView;
 use enfilade_placement::{Drive, DriveId, DriveState, Topology};
 
 use super::space::Spaces;

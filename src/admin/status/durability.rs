@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::root::RootView;
 use enfilade_placement::durability::{self, Hardware, Layout, Rates};
 use enfilade_placement::liveness::{Shortfall, largest_loss};
 use enfilade_placement::replicas::tolerates;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use enfilade_cluster::api::MetadataClient;
+use enfilade_core::api::MetadataClient;
 use enfilade_placement::VolumeId;
 
 use super::tally::Tally;

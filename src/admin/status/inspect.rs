@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::root::RootView;
 use enfilade_placement::durability::Hardware;
 use enfilade_placement::{Drive, DriveId, Enclosure, EnclosureId, EnclosureState, Topology};
 use futures::StreamExt as _;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::space::is_full;
+use enfilade_core::api::level::Level;
+use enfilade_core::api::space::is_full;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{Drive, DriveId, DriveState, Profile, Topology};
 

@@ -4,11 +4,11 @@ mod splits;
 
 use std::time::Duration;
 
-use enfilade_cluster::api::device::Room;
-use enfilade_cluster::api::heartbeat::{DriveBeat, SampleBeat, ScrubBeat};
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::roles::Role;
-use enfilade_cluster::api::root::{LedgerRange, Partition};
+use enfilade_core::api::device::Room;
+use enfilade_core::api::heartbeat::{DriveBeat, SampleBeat, ScrubBeat};
+use enfilade_core::api::level::Level;
+use enfilade_core::api::roles::Role;
+use enfilade_core::api::root::{LedgerRange, Partition};
 use enfilade_placement::{
     Chain, ChainId, Drive, DriveId, Enclosure, EnclosureId, Epoch, Generation, IntentId, Profile,
     VolumeId, VolumeState,

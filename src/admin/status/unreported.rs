@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use enfilade_cluster::api::heartbeat::DriveReport;
+use enfilade_core::api::heartbeat::DriveReport;
 use enfilade_placement::{DriveId, EnclosureId, EnclosureState, Topology};
 
 type Drives = BTreeSet<DriveId>;

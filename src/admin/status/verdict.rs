@@ -1,6 +1,6 @@
 //! The reasons and warnings of the status, as shown to operators.
 
-use enfilade_cluster::api::level::Level;
+use enfilade_core::api::level::Level;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{Drive, DriveState, Enclosure, EnclosureState, Profile};
 

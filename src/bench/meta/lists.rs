@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::query::{ListQuery, PAGE_MAX, VersionsQuery};
-use enfilade_cluster::api::work::ScanQuery;
 use enfilade_cluster::bench::{Filling, fill, key};
 use enfilade_cluster::settings::Settings;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::query::{ListQuery, PAGE_MAX, VersionsQuery};
+use enfilade_core::api::work::ScanQuery;
 use enfilade_placement::BucketId;
 use serde::Serialize;
 

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
-use enfilade_cluster::api::record::Layout;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::record::Layout;
+use enfilade_core::env::Env;
 use enfilade_placement::{
     BlobId, ClusterId, DriveId, Epoch, Generation, Incarnation, Profile, VolumeId,
 };

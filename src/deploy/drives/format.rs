@@ -14,7 +14,7 @@ use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use rustix::fs::{Access, access};
 
 use super::device::{Device, program, run};

@@ -8,7 +8,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
-use enfilade_cluster::file_lock::FileLock;
+use enfilade_core::file_lock::FileLock;
 
 use crate::files;
 

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow};
 use enfilade_cluster::backup::{self, BackupError, Manifest};
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use enfilade_placement::{ClusterId, Incarnation};
 use enfilade_storage_node::drive::file::{BACKUPS, FileDrive};
 

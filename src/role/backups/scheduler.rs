@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::root::RootView;
 use enfilade_cluster::backup;
-use enfilade_cluster::env::Env;
-use enfilade_cluster::workers::Supervisor;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::root::RootView;
+use enfilade_core::env::Env;
+use enfilade_core::workers::Supervisor;
 use enfilade_placement::{DriveState, EnclosureId, EnclosureState};
 use enfilade_storage_node::server::StorageNode;
 use parking_lot::Mutex;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use enfilade_cluster::api::root::RootView;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::root::RootView;
+use enfilade_core::env::Env;
 use enfilade_placement::EnclosureId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

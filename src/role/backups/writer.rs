@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
 use async_trait::async_trait;
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::encoding::encode;
-use enfilade_cluster::api::error::MetadataError;
-use enfilade_cluster::api::restore::{ExportPart, ExportQuery};
 use enfilade_cluster::backup;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::encoding::encode;
+use enfilade_core::api::error::MetadataError;
+use enfilade_core::api::restore::{ExportPart, ExportQuery};
+use enfilade_core::env::Env;
 use enfilade_placement::choose::FILL_LIMIT_PERCENT;
 use enfilade_storage_node::engine::{Engine, SpaceUsage};
 use enfilade_storage_node::server::StorageNode;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result};
-use enfilade_cluster::api::document::{DocumentKey, Documents};
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::document::{DocumentKey, Documents};
+use enfilade_core::api::root::RootView;
 use enfilade_crypto::KeyId;
 use enfilade_placement::{Enclosure, EnclosureId, EnclosureState, Profile};
 use serde::{Deserialize, Serialize};

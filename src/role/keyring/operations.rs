@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anyhow::anyhow;
-use enfilade_cluster::api::document::{DocumentEdit, DocumentKey};
-use enfilade_cluster::api::error::MetadataError;
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::document::{DocumentEdit, DocumentKey};
+use enfilade_core::api::error::MetadataError;
+use enfilade_core::api::level::Level;
+use enfilade_core::api::root::RootView;
 use enfilade_gateway::kms;
 
 use super::Custodian;

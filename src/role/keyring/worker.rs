@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use enfilade_cluster::api::document::DocumentEdit;
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::root::{RootRefusal, RootView};
-use enfilade_cluster::workers::Supervisor;
+use enfilade_core::api::document::DocumentEdit;
+use enfilade_core::api::level::Level;
+use enfilade_core::api::root::{RootRefusal, RootView};
+use enfilade_core::workers::Supervisor;
 use enfilade_crypto::{DataKey, KeyId};
 use enfilade_placement::{Enclosure, EnclosureId, EnclosureState};
 use futures::StreamExt as _;

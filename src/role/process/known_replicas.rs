@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Result;
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::root::RootView;
 use enfilade_placement::{ClusterId, EnclosureId};
 use enfilade_storage_node::drive::file::{BACKUPS, FileDrive};
 use tokio::task::{JoinHandle, spawn_blocking};

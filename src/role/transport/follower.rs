@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use enfilade_cluster::api::document::{DocumentEdit, Documents};
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::root::{RootRefusal, RootView};
-use enfilade_cluster::env::Env;
-use enfilade_cluster::workers::Supervisor;
+use enfilade_core::api::document::{DocumentEdit, Documents};
+use enfilade_core::api::level::Level;
+use enfilade_core::api::root::{RootRefusal, RootView};
+use enfilade_core::env::Env;
+use enfilade_core::workers::Supervisor;
 use enfilade_crypto::tls::peer::Mode;
 use enfilade_placement::EnclosureId;
 use tokio_util::sync::CancellationToken;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use enfilade_cluster::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_crypto::Keyring;
 use enfilade_crypto::tls::peer::Mode;
 use enfilade_placement::{EnclosureId, Topology};

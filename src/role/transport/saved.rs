@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use enfilade_crypto::Keyring;
 use enfilade_crypto::tls::peer::Mode;
 use serde::{Deserialize, Serialize};

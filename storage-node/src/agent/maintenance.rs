@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use enfilade_cluster::api::heartbeat::ScrubSummary;
+use enfilade_core::api::heartbeat::ScrubSummary;
 
 use super::Context;
 use crate::engine::{CompactError, Engine, ShardKey, ShardStats, Throttle};

@@ -22,9 +22,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::heartbeat::ScrubSummary;
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::heartbeat::ScrubSummary;
+use enfilade_core::api::root::RootView;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{DriveId, DriveState, Generation, RequestId, Volume, VolumeId};
 use parking_lot::Mutex;

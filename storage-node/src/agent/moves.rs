@@ -16,10 +16,10 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use enfilade_cluster::api::document::DocumentQuery;
-use enfilade_cluster::api::moves::{Flip, Intent, Reason, Stage, may_move};
-use enfilade_cluster::api::qos::BuiltIn;
-use enfilade_cluster::api::root::{LedgerRange, RootCommand, RootRefusal, RootReply};
+use enfilade_core::api::document::DocumentQuery;
+use enfilade_core::api::moves::{Flip, Intent, Reason, Stage, may_move};
+use enfilade_core::api::qos::BuiltIn;
+use enfilade_core::api::root::{LedgerRange, RootCommand, RootRefusal, RootReply};
 use enfilade_placement::{IntentId, Volume, VolumeState};
 use tokio::task::{AbortHandle, JoinSet};
 

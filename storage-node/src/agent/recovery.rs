@@ -4,14 +4,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use enfilade_cluster::api::error::MetadataError;
-use enfilade_cluster::api::journal;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::restore::{FIRST_LIFE, FoundShard, ShardReport};
-use enfilade_cluster::api::root::{RootCommand, RootRefusal};
-use enfilade_cluster::backup::journal::Journal;
-use enfilade_cluster::env;
+use enfilade_core::api::error::MetadataError;
+use enfilade_core::api::journal;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::level::Level;
+use enfilade_core::api::restore::{FIRST_LIFE, FoundShard, ShardReport};
+use enfilade_core::api::root::{RootCommand, RootRefusal};
+use enfilade_core::backup::journal::Journal;
+use enfilade_core::env;
 use enfilade_placement::{DriveId, Generation};
 
 use super::Context;

@@ -18,10 +18,10 @@ mod ward;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_cluster::api::command::KeyReply;
-use enfilade_cluster::api::garbage::GarbageEntry;
-use enfilade_cluster::api::record::Extent;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::command::KeyReply;
+use enfilade_core::api::garbage::GarbageEntry;
+use enfilade_core::api::record::Extent;
+use enfilade_core::env::Env;
 use enfilade_placement::{
     BlobId, ClusterId, DriveId, DriveState, EnclosureId, Epoch, Generation, Incarnation, Profile,
     Volume, VolumeId, VolumeState,
@@ -148,7 +148,7 @@ impl Rig {
     async fn append(&self, member: u8, blob: u128) -> Result<(), ShardError> {
         let mut request = append_of(self.at(member), BlobId::new(blob), 0, &sample(0..4, 4096));
         request.header.owner = Some(crate::api::Owner {
-            at: enfilade_cluster::api::key::ObjectKey::new(
+            at: enfilade_core::api::key::ObjectKey::new(
                 enfilade_placement::BucketId::new(1),
                 format!("key-{blob}"),
             ),
@@ -502,7 +502,7 @@ async fn a_drive_that_fails_is_told_and_opened_again() {
         matches!(failed, Err(ShardError::DriveFailed(_))),
         "{failed:?}"
     );
-    let failing = |beat: &enfilade_cluster::api::heartbeat::Heartbeat| {
+    let failing = |beat: &enfilade_core::api::heartbeat::Heartbeat| {
         beat.drives
             .iter()
             .any(|drive| drive.state == DriveState::Failing)
@@ -552,7 +552,7 @@ async fn a_drive_that_cannot_be_read_says_what_could_not_be() {
         offset: 0,
         len: 4096,
     }];
-    let told = |beat: &enfilade_cluster::api::heartbeat::Heartbeat| {
+    let told = |beat: &enfilade_core::api::heartbeat::Heartbeat| {
         let mut drives = beat.drives.iter();
         let drive = drives.find(|drive| drive.drive == DRIVES[0]);
         drive.is_some_and(|drive| {

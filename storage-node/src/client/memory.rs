@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use enfilade_placement::{
     BlobId, Chain, ChainId, ClusterId, Drive, DriveId, DriveState, Enclosure, EnclosureId,
     EnclosureState, Epoch, Generation, Incarnation, Profile, Topology, Volume, VolumeId,

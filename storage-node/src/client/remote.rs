@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::root::RootView;
-use enfilade_cluster::descriptors;
+use enfilade_core::api::level::Level;
+use enfilade_core::api::root::RootView;
+use enfilade_core::descriptors;
 use enfilade_crypto::tls::connector::{PeerConnector, PeerStream};
 use enfilade_crypto::tls::peer::{PeerTls, Protocol};
 use enfilade_placement::EnclosureId;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::root::RootView;
 use enfilade_placement::{BlobId, ClusterId, EnclosureId, Incarnation, Profile};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};

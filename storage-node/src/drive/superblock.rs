@@ -10,8 +10,8 @@
 //! Integers are little-endian; the CRC covers everything before it.
 
 use crc_fast::{CrcAlgorithm, checksum};
-use enfilade_cluster::api::encoding;
-use enfilade_cluster::api::level::{Format, Level, version};
+use enfilade_core::api::encoding;
+use enfilade_core::api::level::{Format, Level, version};
 use enfilade_placement::{ClusterId, DriveId, Generation, Incarnation, RequestId};
 use serde::{Deserialize, Serialize};
 

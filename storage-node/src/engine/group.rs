@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use tokio::sync::oneshot;
 
 use self::ahead::WrittenLog;

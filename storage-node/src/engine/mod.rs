@@ -29,7 +29,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use enfilade_cluster::descriptors::Reservation;
+use enfilade_core::descriptors::Reservation;
 use enfilade_placement::{BlobId, DriveId, Epoch};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;

@@ -28,8 +28,8 @@
 mod lookup;
 
 use crc_fast::{CrcAlgorithm, Digest};
-use enfilade_cluster::api::encoding;
-use enfilade_cluster::api::level::{Format, Level, version};
+use enfilade_core::api::encoding;
+use enfilade_core::api::level::{Format, Level, version};
 use enfilade_placement::{BlobId, Epoch, VolumeId};
 
 use crate::api::Owner;

@@ -18,7 +18,7 @@ mod unread;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use enfilade_placement::{BlobId, DriveId, Epoch, VolumeId};
 
 use self::clock::ManualClock;
@@ -281,7 +281,7 @@ async fn old_blobs_without_a_mark_are_orphans_when_they_have_an_owner() {
     let rig = Rig::new();
     let shard = key(1, 0);
     let owner = crate::api::Owner {
-        at: enfilade_cluster::api::key::ObjectKey::new(enfilade_placement::BucketId::new(1), "k"),
+        at: enfilade_core::api::key::ObjectKey::new(enfilade_placement::BucketId::new(1), "k"),
         upload: None,
     };
     for blob in 1..4u128 {

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, checksum_combine};
-use enfilade_cluster::api::record::{Blob, Extent};
+use enfilade_core::api::record::{Blob, Extent};
 use enfilade_placement::VolumeId;
 
 use super::stripe::{DecodedStripe, sets};

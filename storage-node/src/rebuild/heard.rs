@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use enfilade_cluster::api::record::Layout;
+use enfilade_core::api::record::Layout;
 use enfilade_placement::{BlobId, Profile};
 
 use crate::api::read::{Completeness, InventoryBlob};

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_cluster::api::record::{Blob, Layout};
+use enfilade_core::api::record::{Blob, Layout};
 use enfilade_placement::{BlobId, Epoch, Profile};
 use parking_lot::Mutex;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
-use enfilade_cluster::api::record::Layout;
+use enfilade_core::api::record::Layout;
 
 use crate::api::shape::Shape;
 use crate::erasure::{Codec, ErasureError};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_cluster::connections::{Acceptor, Connection, Stream};
-use enfilade_cluster::descriptors::Port;
+use enfilade_core::connections::{Acceptor, Connection, Stream};
+use enfilade_core::descriptors::Port;
 use enfilade_crypto::tls::peer::{PeerTls, Rejection};
 use http::StatusCode;
 use hyper_util::server::graceful::Watcher;

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::root::RootView;
 use enfilade_placement::{
     ClusterId, DriveId, EnclosureId, Epoch, Generation, Incarnation, Volume, VolumeId, VolumeState,
 };

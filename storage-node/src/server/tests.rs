@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::env::Env;
 use enfilade_placement::{
     BlobId, BucketId, ClusterId, DriveId, EnclosureId, Epoch, Generation, Incarnation, Profile,
     VolumeId,

@@ -1,6 +1,6 @@
-use enfilade_cluster::api::key::RowPrefix;
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::work::QueueStatus;
+use enfilade_core::api::key::RowPrefix;
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::work::QueueStatus;
 
 use super::*;
 use crate::jobs::REAL_DAY;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_cluster::api::key::ObjectKey;
+use enfilade_core::api::key::ObjectKey;
 use enfilade_placement::{BlobId, Volume};
 use enfilade_storage_node::api::error::ShardError;
 use enfilade_storage_node::api::read::{FragmentFault, FragmentRange, FragmentRead, ReadRequest};

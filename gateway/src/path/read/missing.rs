@@ -13,12 +13,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::record::{Blob, Extent, Place};
-use enfilade_cluster::api::root::{LedgerRange, LedgerRow, RootCommand};
-use enfilade_cluster::env::Env;
-use enfilade_cluster::workers::Supervisor;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::record::{Blob, Extent, Place};
+use enfilade_core::api::root::{LedgerRange, LedgerRow, RootCommand};
+use enfilade_core::env::Env;
+use enfilade_core::workers::Supervisor;
 use enfilade_placement::{BlobId, RequestId, VolumeId};
 use enfilade_storage_node::api::shape::Shape;
 use tokio::sync::{Mutex, mpsc};

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::query::BlobAt;
-use enfilade_cluster::api::record::{Blob, Content, ObjectRecord, Place, VersionKind};
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::BlobAt;
+use enfilade_core::api::record::{Blob, Content, ObjectRecord, Place, VersionKind};
 use enfilade_placement::{BlobId, Stamp};
 
 use super::plan::{Group, Striped};

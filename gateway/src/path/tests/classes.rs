@@ -1,6 +1,6 @@
 //! Writes to the volumes of storage classes (PROTOCOLS 14 and 15).
 
-use enfilade_cluster::api::class::{Class, Pool};
+use enfilade_core::api::class::{Class, Pool};
 use enfilade_placement::{PoolId, VolumeKind};
 use futures::StreamExt as _;
 

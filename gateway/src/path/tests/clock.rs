@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_cluster::env::{Clock, Env};
+use enfilade_core::env::{Clock, Env};
 use tokio::time::Instant;
 
 /// Returns a seeded environment whose clock stops with [`tokio::time::pause`].

@@ -3,11 +3,11 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::command::{Conditions, KeyOp, WriteRequest};
-use enfilade_cluster::api::heartbeat::{DriveBeat, Heartbeat};
-use enfilade_cluster::api::record::{Content, Extent, Place};
-use enfilade_cluster::api::root::RootCommand;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::command::{Conditions, KeyOp, WriteRequest};
+use enfilade_core::api::heartbeat::{DriveBeat, Heartbeat};
+use enfilade_core::api::record::{Content, Extent, Place};
+use enfilade_core::api::root::RootCommand;
 use enfilade_placement::{EnclosureId, EnclosureState, Epoch, RequestId, VolumeState};
 use enfilade_storage_node::api::error::ShardError;
 use futures::StreamExt;

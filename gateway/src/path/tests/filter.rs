@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use enfilade_cluster::api::query::BlobAt;
-use enfilade_cluster::api::record::{Content, Layout, Place};
-use enfilade_cluster::api::root::RootCommand;
+use enfilade_core::api::query::BlobAt;
+use enfilade_core::api::record::{Content, Layout, Place};
+use enfilade_core::api::root::RootCommand;
 use enfilade_placement::seed::SplitMix64;
 use enfilade_placement::{EnclosureId, Stamp};
 use enfilade_query::Error;

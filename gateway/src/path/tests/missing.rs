@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::record::Place;
-use enfilade_cluster::api::root::{LedgerRange, LedgerRow};
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::record::Place;
+use enfilade_core::api::root::{LedgerRange, LedgerRow};
 
 use super::{Cluster, content, noise, profile};
 use crate::path::types::ReadError;

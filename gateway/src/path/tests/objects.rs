@@ -1,9 +1,9 @@
 //! What is written, and how objects of many blobs are read.
 
 use bytes::Bytes;
-use enfilade_cluster::api::query::BlobAt;
-use enfilade_cluster::api::record::{ChecksumAlgorithm, Content, Layout, Place};
-use enfilade_cluster::api::root::RootCommand;
+use enfilade_core::api::query::BlobAt;
+use enfilade_core::api::record::{ChecksumAlgorithm, Content, Layout, Place};
+use enfilade_core::api::root::RootCommand;
 use enfilade_placement::Stamp;
 use enfilade_storage_node::api::ShardClient;
 use enfilade_storage_node::api::read::InventoryRequest;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use enfilade_cluster::api::record::Place;
+use enfilade_core::api::record::Place;
 use enfilade_placement::EnclosureId;
 use enfilade_storage_node::api::append::{AppendAck, AppendRequest};
 use enfilade_storage_node::api::error::ShardError;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use enfilade_cluster::api::record::Layout;
+use enfilade_core::api::record::Layout;
 use enfilade_placement::Profile;
 use proptest::prelude::{
     Just, ProptestConfig, Strategy, any, prop_assert, prop_assert_eq, prop_oneof, proptest,

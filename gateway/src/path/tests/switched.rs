@@ -7,25 +7,25 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use enfilade_cluster::api::command::{Outcome, WriteRequest};
-use enfilade_cluster::api::document::{DocumentPage, DocumentQuery};
-use enfilade_cluster::api::error::MetadataError;
-use enfilade_cluster::api::extension::{Extensions, OwnedBy};
-use enfilade_cluster::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
-use enfilade_cluster::api::heartbeat::{DriveReport, GatewayBeat, Heartbeat, HeartbeatReply};
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::memory::MemoryMetadata;
-use enfilade_cluster::api::qos::{Allotments, DemandReport};
-use enfilade_cluster::api::query::{
+use enfilade_core::api::command::{Outcome, WriteRequest};
+use enfilade_core::api::document::{DocumentPage, DocumentQuery};
+use enfilade_core::api::error::MetadataError;
+use enfilade_core::api::extension::{Extensions, OwnedBy};
+use enfilade_core::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
+use enfilade_core::api::heartbeat::{DriveReport, GatewayBeat, Heartbeat, HeartbeatReply};
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::qos::{Allotments, DemandReport};
+use enfilade_core::api::query::{
     BlobAt, Found, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
     UploadsQuery, Usage, VersionsPage, VersionsQuery,
 };
-use enfilade_cluster::api::record::{Blob, UploadRecord, VersionId};
-use enfilade_cluster::api::root::{LedgerQuery, LedgerRow, RootCommand, RootOutcome, RootView};
-use enfilade_cluster::api::{MetadataClient, Result};
+use enfilade_core::api::record::{Blob, UploadRecord, VersionId};
+use enfilade_core::api::root::{LedgerQuery, LedgerRow, RootCommand, RootOutcome, RootView};
+use enfilade_core::api::{MetadataClient, Result};
 use enfilade_placement::{
     BlobId, BucketId, PartitionId, RequestId, Stamp, UploadId, Volume, VolumeId,
 };
+use enfilade_state::memory::MemoryMetadata;
 
 /// [`MemoryMetadata`] that can fall silent, and that serves rows of blobs and the bytes of inline
 /// parts from lists of its own.

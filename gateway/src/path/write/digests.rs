@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use enfilade_cluster::api::record::ChecksumAlgorithm;
+use enfilade_core::api::record::ChecksumAlgorithm;
 use tokio::task::JoinHandle;
 
 use super::window::ended_early;

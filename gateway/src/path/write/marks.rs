@@ -3,8 +3,8 @@
 
 use std::collections::HashMap;
 
-use enfilade_cluster::api::record::{Blob, Place};
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::record::{Blob, Place};
+use enfilade_core::api::root::RootView;
 use enfilade_placement::{BlobId, VolumeId};
 use enfilade_storage_node::api::CommitMarks;
 use parking_lot::Mutex;

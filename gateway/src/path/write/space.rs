@@ -1,7 +1,7 @@
 //! Refuses a write whose storage class is full or has no volumes (PROTOCOLS 15).
 
-use enfilade_cluster::api::class::STANDARD;
-use enfilade_cluster::api::space::lacks_volumes_of;
+use enfilade_core::api::class::STANDARD;
+use enfilade_core::api::space::lacks_volumes_of;
 use enfilade_placement::VolumeKind;
 
 use crate::path::Inner;

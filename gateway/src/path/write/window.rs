@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use enfilade_cluster::api::record::Extent;
+use enfilade_core::api::record::Extent;
 use enfilade_placement::{Volume, VolumeKind};
 use enfilade_storage_node::api::Owner;
 use parking_lot::Mutex;

@@ -6,11 +6,11 @@
 pub(crate) mod request;
 
 use bytes::Bytes;
-use enfilade_cluster::api::extension::{
+use enfilade_core::api::extension::{
     Acl, Amendment, Extension, Grant, Grantee, OwnedBy, Permission,
 };
-use enfilade_cluster::api::record::ObjectRecord;
-use enfilade_cluster::api::root::Bucket;
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::root::Bucket;
 use enfilade_iam::Caller;
 use http::StatusCode;
 use s3s::dto::{

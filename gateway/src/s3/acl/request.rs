@@ -1,7 +1,7 @@
 //! Reads the ACL that a request asks for: canned, in grant headers, or in XML.
 
-use enfilade_cluster::api::extension::{Grant, Grantee, Permission};
-use enfilade_cluster::api::root::Bucket;
+use enfilade_core::api::extension::{Grant, Grantee, Permission};
+use enfilade_core::api::root::Bucket;
 use enfilade_iam::ROOT_ACCOUNT;
 use http::HeaderMap;
 use s3s::{S3ErrorCode, S3Result};

@@ -8,8 +8,8 @@ pub(crate) mod public_access;
 
 use std::time::Duration;
 
-use enfilade_cluster::api::command::Versioning;
-use enfilade_cluster::api::root::{Bucket, RootCommand, RootRefusal};
+use enfilade_core::api::command::Versioning;
+use enfilade_core::api::root::{Bucket, RootCommand, RootRefusal};
 use s3s::dto::{
     self, BucketLocationConstraint, BucketVersioningStatus, DeleteBucketInput, DeleteBucketOutput,
     GetBucketLocationInput, GetBucketLocationOutput, GetBucketVersioningInput,

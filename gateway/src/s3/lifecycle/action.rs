@@ -1,9 +1,9 @@
 //! Decides which action of a lifecycle configuration is due for a version. Pure.
 
-use enfilade_cluster::api::command::Position;
-use enfilade_cluster::api::query::ListedUpload;
-use enfilade_cluster::api::record::VersionKind;
-use enfilade_cluster::api::work::ScannedVersion;
+use enfilade_core::api::command::Position;
+use enfilade_core::api::query::ListedUpload;
+use enfilade_core::api::record::VersionKind;
+use enfilade_core::api::work::ScannedVersion;
 
 use super::Lifecycle;
 use super::rule::{Due, Noncurrent, Rule};

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use enfilade_cluster::api::command::{KeyOp, Position, Refusal, Versioning};
-use enfilade_cluster::api::document::DocumentKey;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::query::{ListedUpload, PAGE_MAX, UploadsQuery};
-use enfilade_cluster::api::record::ObjectRecord;
-use enfilade_cluster::api::root::Bucket;
-use enfilade_cluster::api::work::ScannedVersion;
+use enfilade_core::api::command::{KeyOp, Position, Refusal, Versioning};
+use enfilade_core::api::document::DocumentKey;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::{ListedUpload, PAGE_MAX, UploadsQuery};
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::ScannedVersion;
 use enfilade_placement::{BucketId, Stamp};
 use parking_lot::Mutex;
 

@@ -1,6 +1,6 @@
 //! The object lock configuration of a bucket.
 
-use enfilade_cluster::api::document::OBJECT_LOCK;
+use enfilade_core::api::document::OBJECT_LOCK;
 use http::StatusCode;
 use s3s::S3Result;
 

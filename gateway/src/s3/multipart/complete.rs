@@ -1,11 +1,11 @@
 //! `CompleteMultipartUpload`: validates the client's part list and derives the object's length and
 //! checksum.
 
-use enfilade_cluster::api::command::{ChosenPart, KeyOp, KeyReply};
-use enfilade_cluster::api::extension::{Extension, Extensions, PartChecksum};
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::query::PartsQuery;
-use enfilade_cluster::api::record::{
+use enfilade_core::api::command::{ChosenPart, KeyOp, KeyReply};
+use enfilade_core::api::extension::{Extension, Extensions, PartChecksum};
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::PartsQuery;
+use enfilade_core::api::record::{
     Checksum, ChecksumAlgorithm, ChecksumScope, PartRecord, UploadRecord,
 };
 use enfilade_placement::UploadId;

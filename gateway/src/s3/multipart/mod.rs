@@ -5,11 +5,11 @@ pub(super) mod parts;
 
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use enfilade_cluster::api::command::KeyOp;
-use enfilade_cluster::api::extension::{Extensions, OwnedBy};
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::query::{UploadsPage, UploadsQuery};
-use enfilade_cluster::api::record::{ChecksumAlgorithm, ChecksumScope, UploadRecord};
+use enfilade_core::api::command::KeyOp;
+use enfilade_core::api::extension::{Extensions, OwnedBy};
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::{UploadsPage, UploadsQuery};
+use enfilade_core::api::record::{ChecksumAlgorithm, ChecksumScope, UploadRecord};
 use enfilade_placement::UploadId;
 use s3s::dto::{
     self, AbortMultipartUploadInput, AbortMultipartUploadOutput, ChecksumType, CommonPrefix,
@@ -240,7 +240,7 @@ pub(crate) async fn list(
 /// Fetches pages until the response is full or the listing ends.
 async fn gather(
     backend: &Backend,
-    bucket: &enfilade_cluster::api::root::Bucket,
+    bucket: &enfilade_core::api::root::Bucket,
     mut query: UploadsQuery,
 ) -> S3Result<UploadsPage> {
     let mut all = UploadsPage::default();

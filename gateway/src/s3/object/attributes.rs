@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use enfilade_cluster::api::record::{Attributes, Checksum, ObjectRecord};
+use enfilade_core::api::record::{Attributes, Checksum, ObjectRecord};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 use s3s::dto::{GetObjectOutput, HeadObjectOutput, Metadata};

@@ -6,9 +6,9 @@
 
 mod source;
 
-use enfilade_cluster::api::command::{KeyOp, Refusal, Versioning};
-use enfilade_cluster::api::extension::{Amendment, Extension, KeySource, StoredClass};
-use enfilade_cluster::api::record::{ChecksumAlgorithm, ChecksumScope, ObjectRecord};
+use enfilade_core::api::command::{KeyOp, Refusal, Versioning};
+use enfilade_core::api::extension::{Amendment, Extension, KeySource, StoredClass};
+use enfilade_core::api::record::{ChecksumAlgorithm, ChecksumScope, ObjectRecord};
 use http::HeaderMap;
 use s3s::dto::{
     CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopyPartResult, UploadPartCopyInput,

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use enfilade_cluster::api::command::{Conditions, ETags, KeyOp, KeyReply, Versioning};
-use enfilade_cluster::api::extension::Extension;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::root::Bucket;
+use enfilade_core::api::command::{Conditions, ETags, KeyOp, KeyReply, Versioning};
+use enfilade_core::api::extension::Extension;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::root::Bucket;
 use futures::{StreamExt, stream};
 use s3s::dto::{
     self, DeleteObjectInput, DeleteObjectOutput, DeleteObjectsInput, DeleteObjectsOutput,

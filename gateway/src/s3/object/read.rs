@@ -1,8 +1,8 @@
 //! `GetObject` and `HeadObject`.
 
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::query::FetchedObject;
-use enfilade_cluster::api::record::{Checksum, ObjectRecord};
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::FetchedObject;
+use enfilade_core::api::record::{Checksum, ObjectRecord};
 use http::{HeaderMap, HeaderValue, header};
 use s3s::dto::{
     ChecksumMode, GetObjectInput, GetObjectOutput, HeadObjectInput, HeadObjectOutput,

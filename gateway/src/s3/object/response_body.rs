@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
 use s3s::StdError;

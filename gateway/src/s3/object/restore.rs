@@ -3,11 +3,11 @@
 //! A migrated version can be read without a restore. A restore only brings back local data.
 
 use bytes::Bytes;
-use enfilade_cluster::api::command::{KeyOp, Refusal};
-use enfilade_cluster::api::extension::Amendment;
-use enfilade_cluster::api::record::ObjectRecord;
-use enfilade_cluster::api::residency::Restore;
-use enfilade_cluster::api::work::{Message, Queue};
+use enfilade_core::api::command::{KeyOp, Refusal};
+use enfilade_core::api::extension::Amendment;
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::residency::Restore;
+use enfilade_core::api::work::{Message, Queue};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use s3s::dto::{RestoreObjectInput, RestoreObjectOutput};
 use s3s::{S3Error, S3ErrorCode, S3Response, S3Result};

@@ -1,6 +1,6 @@
 //! `GetObjectAttributes`.
 
-use enfilade_cluster::api::record::{Checksum, ObjectRecord};
+use enfilade_core::api::record::{Checksum, ObjectRecord};
 use http::HeaderMap;
 use s3s::dto::{
     GetObjectAttributesInput, GetObjectAttributesOutput, GetObjectAttributesParts,

@@ -1,7 +1,7 @@
 //! A bucket's default encryption: `GetBucketEncryption`, `PutBucketEncryption` and
 //! `DeleteBucketEncryption`.
 
-use enfilade_cluster::api::extension::KeySource;
+use enfilade_core::api::extension::KeySource;
 use http::StatusCode;
 use s3s::dto::{
     DeleteBucketEncryptionInput, DeleteBucketEncryptionOutput, GetBucketEncryptionInput,

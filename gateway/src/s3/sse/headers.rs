@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use enfilade_cluster::api::extension::{Encryption, KeySource};
+use enfilade_core::api::extension::{Encryption, KeySource};
 use enfilade_crypto::DataKey;
 use http::{HeaderMap, HeaderValue};
 use md5::{Digest, Md5};

@@ -6,8 +6,8 @@
 pub(crate) mod default;
 mod headers;
 
-use enfilade_cluster::api::extension::{Encryption, KeySource};
-use enfilade_cluster::api::root::Bucket;
+use enfilade_core::api::extension::{Encryption, KeySource};
+use enfilade_core::api::root::Bucket;
 use enfilade_crypto::DataKey;
 use http::HeaderMap;
 use s3s::S3Result;

@@ -4,12 +4,12 @@
 
 use std::sync::atomic::Ordering;
 
-use enfilade_cluster::api::extension::Amendment;
-use enfilade_cluster::api::key::{ObjectKey, RowPrefix};
-use enfilade_cluster::api::record::{Lock, ObjectRecord};
-use enfilade_cluster::api::residency::CopyState;
-use enfilade_cluster::api::root::Bucket;
-use enfilade_cluster::api::work::{ScanCursor, ScanQuery, ScannedVersion};
+use enfilade_core::api::extension::Amendment;
+use enfilade_core::api::key::{ObjectKey, RowPrefix};
+use enfilade_core::api::record::{Lock, ObjectRecord};
+use enfilade_core::api::residency::CopyState;
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::{ScanCursor, ScanQuery, ScannedVersion};
 use enfilade_placement::{PartitionId, Stamp};
 use futures::{StreamExt, stream};
 

@@ -4,12 +4,12 @@ use std::collections::HashMap;
 use std::hash::BuildHasher as _;
 
 use bytes::Bytes;
-use enfilade_cluster::api::command::{KeyOp, Refusal};
-use enfilade_cluster::api::extension::Amendment;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::record::ObjectRecord;
-use enfilade_cluster::api::root::Bucket;
-use enfilade_cluster::api::work::{Message, Queue};
+use enfilade_core::api::command::{KeyOp, Refusal};
+use enfilade_core::api::extension::Amendment;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::{Message, Queue};
 use parking_lot::Mutex;
 use s3s::S3Result;
 use tokio::task::JoinSet;

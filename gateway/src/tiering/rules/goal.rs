@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use enfilade_cluster::api::class::STANDARD;
-use enfilade_cluster::api::record::{ObjectRecord, Place, VersionKind};
-use enfilade_cluster::api::residency::{CopyState, RemoteId, Restore};
+use enfilade_core::api::class::STANDARD;
+use enfilade_core::api::record::{ObjectRecord, Place, VersionKind};
+use enfilade_core::api::residency::{CopyState, RemoteId, Restore};
 
 use super::{Policy, Rule, Watermarks};
 use crate::tiering::{Goal, Local};

@@ -18,10 +18,10 @@ mod watermarks;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use enfilade_cluster::api::document::{Documents, Scope};
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::root::Bucket;
-use enfilade_cluster::api::work::{Message, Queue};
+use enfilade_core::api::document::{Documents, Scope};
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::{Message, Queue};
 
 pub(crate) use self::access::{AccessRecorder, on_read};
 pub(crate) use self::enforce::promote;

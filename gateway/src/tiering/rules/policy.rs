@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use enfilade_cluster::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_cluster::api::key::KEY_LEN_MAX;
-use enfilade_cluster::api::residency::RemoteId;
+use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_core::api::key::KEY_LEN_MAX;
+use enfilade_core::api::residency::RemoteId;
 use enfilade_placement::BucketId;
 use serde::{Deserialize, Serialize};
 

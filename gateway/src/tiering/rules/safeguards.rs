@@ -3,10 +3,10 @@
 //! A tier does not enforce object locks, and may announce that it will expire its objects. Either
 //! stops a migration unless the tier's [`Allowance`] accepts it. `watch` updates the findings.
 
-use enfilade_cluster::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_cluster::api::record::ObjectRecord;
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::root::RootCommand;
+use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::root::RootCommand;
 use enfilade_remote::Expiry;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -7,9 +7,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use enfilade_cluster::api::heartbeat::DriveReport;
-use enfilade_cluster::api::root::RootCommand;
-use enfilade_cluster::api::space;
+use enfilade_core::api::heartbeat::DriveReport;
+use enfilade_core::api::root::RootCommand;
+use enfilade_core::api::space;
 use enfilade_placement::units::ByteSize;
 
 use super::survey::{Survey, Tally};
@@ -248,7 +248,7 @@ mod tests {
 
     #[test]
     fn a_cluster_that_one_small_drive_makes_full_spills_below_its_low_watermark() {
-        use enfilade_cluster::api::heartbeat::DriveHeartbeat;
+        use enfilade_core::api::heartbeat::DriveHeartbeat;
         use enfilade_placement::{DriveId, DriveState, EnclosureId};
 
         let (high, low, tier) = (80, 60, None);

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
-use enfilade_cluster::api::class::{BucketStorage, ClassCatalog};
-use enfilade_cluster::api::key::RowPrefix;
-use enfilade_cluster::api::query::PAGE_MAX;
-use enfilade_cluster::api::record::{Blob, Layout, ObjectRecord, Place};
-use enfilade_cluster::api::root::{Bucket, Partition};
-use enfilade_cluster::api::work::{ScanQuery, ScannedVersion};
+use enfilade_core::api::class::{BucketStorage, ClassCatalog};
+use enfilade_core::api::key::RowPrefix;
+use enfilade_core::api::query::PAGE_MAX;
+use enfilade_core::api::record::{Blob, Layout, ObjectRecord, Place};
+use enfilade_core::api::root::{Bucket, Partition};
+use enfilade_core::api::work::{ScanQuery, ScannedVersion};
 use enfilade_placement::{PartitionId, Profile};
 
 use super::goal::{last_use_ms, spill_tier};

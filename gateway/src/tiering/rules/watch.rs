@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use enfilade_cluster::api::document::{DocumentKey, OBJECT_LOCK};
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::work::ScannedVersion;
+use enfilade_core::api::document::{DocumentKey, OBJECT_LOCK};
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::work::ScannedVersion;
 use enfilade_remote::{Expiry, RemoteError, TierStore};
 use futures::TryStreamExt as _;
 

@@ -1,9 +1,9 @@
 //! The watermarks, the state of spilling, and the fill level that they refer to.
 
-use enfilade_cluster::api::document::{DocumentEdit, DocumentKey, Documents, SPACE_SHORTAGE};
-use enfilade_cluster::api::heartbeat::DriveReport;
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::root::RootView;
+use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents, SPACE_SHORTAGE};
+use enfilade_core::api::heartbeat::DriveReport;
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::root::RootView;
 use enfilade_placement::EnclosureState;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -185,8 +185,8 @@ impl Fill {
 mod tests {
     use std::time::Duration;
 
-    use enfilade_cluster::api::heartbeat::DriveHeartbeat;
-    use enfilade_cluster::api::moves::Subject;
+    use enfilade_core::api::heartbeat::DriveHeartbeat;
+    use enfilade_core::api::moves::Subject;
     use enfilade_placement::{Drive, sample};
 
     use super::*;

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::class::Compression;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::record::ObjectRecord;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::class::Compression;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::record::ObjectRecord;
 use enfilade_gateway::jobs::{JobSpec, JobState, MoveAction};
 use enfilade_placement::Stamp;
 use enfilade_placement::seed::SplitMix64;

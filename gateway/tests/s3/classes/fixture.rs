@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use enfilade_cluster::api::class::{Class, Compression};
+use enfilade_core::api::class::{Class, Compression};
 use enfilade_placement::{PoolId, VolumeKind};
 
 use crate::support::classes::kinds_of;

@@ -4,7 +4,7 @@ mod combinations;
 mod fixture;
 mod rules;
 
-use enfilade_cluster::api::class::{BucketStorage, Compression};
+use enfilade_core::api::class::{BucketStorage, Compression};
 use enfilade_gateway::jobs::MoveAction::{Migrate, Recall};
 
 use self::fixture::{CLASS, LEN};

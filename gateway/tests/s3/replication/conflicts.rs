@@ -1,7 +1,7 @@
 //! Writes and deletes at several sites, failback, and buckets that share a destination.
 
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::work::Queue;
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::work::Queue;
 use enfilade_gateway::replication::overlaps;
 
 use super::{DELETES, MARKERS, ORIGIN, STATUS, Site, rules, sites};

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::work::Queue;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::work::Queue;
+use enfilade_core::env::Env;
 use http::request::Parts;
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full};

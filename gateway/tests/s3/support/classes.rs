@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use enfilade_cluster::api::class::{BucketStorage, Class, Compression, Pool};
-use enfilade_cluster::api::document::DocumentEdit;
-use enfilade_cluster::api::record::{ObjectRecord, Place};
-use enfilade_cluster::api::root::RootCommand;
+use enfilade_core::api::class::{BucketStorage, Class, Compression, Pool};
+use enfilade_core::api::document::DocumentEdit;
+use enfilade_core::api::record::{ObjectRecord, Place};
+use enfilade_core::api::root::RootCommand;
 use enfilade_placement::{PoolId, Profile, VolumeKind};
 
 use super::cluster::Cluster;

@@ -2,13 +2,12 @@
 
 use std::sync::{Arc, Mutex};
 
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::document::{DocumentEdit, DocumentKey};
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::memory::MemoryMetadata;
-use enfilade_cluster::api::root::{Addresses, Birth, RootCommand};
-use enfilade_cluster::api::work::JobId;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::document::{DocumentEdit, DocumentKey};
+use enfilade_core::api::level::Level;
+use enfilade_core::api::root::{Addresses, Birth, RootCommand};
+use enfilade_core::api::work::JobId;
+use enfilade_core::env::Env;
 use enfilade_crypto::keyring::Keyring;
 use enfilade_gateway::jobs::{self, JobReport, JobRunner, JobSpec};
 use enfilade_gateway::kms::Kms;
@@ -17,6 +16,7 @@ use enfilade_iam::{AccessKey, Account, ROOT_ACCOUNT, User, directory, secret_con
 use enfilade_placement::{
     ChainId, ClusterId, EnclosureId, Generation, Incarnation, Profile, RequestId,
 };
+use enfilade_state::memory::MemoryMetadata;
 use enfilade_storage_node::client::memory::MemoryNodes;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::work::Queue;
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::work::Queue;
 use enfilade_gateway::jobs::{JobReport, JobSpec};
 use enfilade_gateway::remotes::{DOCUMENT, Remote, RemoteKind};
 use enfilade_remote::{Credentials, Endpoint, Location};

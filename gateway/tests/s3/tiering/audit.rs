@@ -4,10 +4,10 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::residency::CopyState;
-use enfilade_cluster::api::work::Queue;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::residency::CopyState;
+use enfilade_core::api::work::Queue;
+use enfilade_core::env::Env;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate};
 use enfilade_gateway::jobs::{self, JobReport, JobSpec, JobState};
 

@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use enfilade_cluster::api::residency::CopyState;
-use enfilade_cluster::api::root::RootCommand;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::residency::CopyState;
+use enfilade_core::api::root::RootCommand;
+use enfilade_core::env::Env;
 use enfilade_gateway::jobs;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate, Recall};
 use enfilade_placement::{EnclosureId, EnclosureState};

@@ -4,10 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::record::ObjectRecord;
-use enfilade_cluster::api::residency::RemoteId;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::residency::RemoteId;
 use enfilade_gateway::jobs::{JobReport, JobSpec, JobState, MoveAction};
 use enfilade_gateway::remotes::{self, Remote};
 use enfilade_placement::BucketId;

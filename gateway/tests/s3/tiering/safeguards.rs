@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_cluster::api::record::Place;
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::root::{LedgerRange, LedgerRow, RootCommand};
-use enfilade_cluster::api::work::{JobId, Queue};
-use enfilade_cluster::env::Env;
+use enfilade_core::api::record::Place;
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::root::{LedgerRange, LedgerRow, RootCommand};
+use enfilade_core::api::work::{JobId, Queue};
+use enfilade_core::env::Env;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate, Recall};
 use enfilade_gateway::jobs::{self, JobReport, JobSpec};
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};

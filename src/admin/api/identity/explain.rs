@@ -1,9 +1,9 @@
 //! Evaluates a hypothetical request against the stored policies.
 
 use axum::routing::post;
-use enfilade_cluster::api::document::{DocumentKey, Documents};
-use enfilade_cluster::api::root::Bucket;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::document::{DocumentKey, Documents};
+use enfilade_core::api::root::Bucket;
+use enfilade_core::env::Env;
 use enfilade_iam::directory::USER;
 use enfilade_iam::policy::{canonical_key, is_action};
 use enfilade_iam::{Caller, Decision, Policy, PolicyKind, ROOT_ACCOUNT, Request, StatementRef};

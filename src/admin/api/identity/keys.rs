@@ -1,7 +1,7 @@
 //! Users' access keys.
 
 use axum::routing::{get, post};
-use enfilade_cluster::env::Env;
+use enfilade_core::env::Env;
 use enfilade_iam::directory::USER;
 use enfilade_iam::{AccessKey, User, secret_context};
 

@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use enfilade_cluster::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_cluster::api::root::{RootRefusal, RootView};
-use enfilade_cluster::env::Env;
+use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_core::api::root::{RootRefusal, RootView};
+use enfilade_core::env::Env;
 use enfilade_iam::{Directory, Policy, PolicyKind, ROOT_ACCOUNT};
 use serde::Serialize;
 use tokio::time::timeout;

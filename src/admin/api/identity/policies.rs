@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use axum::routing::{get, post};
-use enfilade_cluster::api::document::{DocumentEdit, DocumentKey};
+use enfilade_core::api::document::{DocumentEdit, DocumentKey};
 use enfilade_iam::directory::{GROUP, NamedPolicy, POLICY, ROLE, USER};
 use enfilade_iam::{Directory, Policy, PolicyKind};
 

@@ -1,8 +1,8 @@
 //! Users and their accounts.
 
 use axum::routing::{get, post};
-use enfilade_cluster::api::document::DocumentEdit;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::document::DocumentEdit;
+use enfilade_core::env::Env;
 use enfilade_gateway::subject::{QOS, QUOTA, Subject};
 use enfilade_iam::directory::{ACCOUNT, USER};
 use enfilade_iam::{Account, ROOT_ACCOUNT, User};

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
-use enfilade_cluster::api::heartbeat::{DriveBeat, DriveReport};
-use enfilade_cluster::api::moves::{Intent, Reason, Stage};
+use enfilade_core::api::heartbeat::{DriveBeat, DriveReport};
+use enfilade_core::api::moves::{Intent, Reason, Stage};
 use enfilade_placement::{Chain, Epoch, IntentId, Profile, VolumeId};
 use hyper::StatusCode;
 

@@ -1,8 +1,8 @@
 //! Makes this cluster the owner of a tier (PROTOCOLS G).
 
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::work::Queue;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::level::Level;
+use enfilade_core::api::work::Queue;
+use enfilade_core::env::Env;
 use enfilade_gateway::remotes::{self, OWNER_LEASE, Remote};
 use enfilade_remote::{Marker, RemoteError, TierStore};
 

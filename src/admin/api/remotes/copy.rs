@@ -1,10 +1,10 @@
 //! Separates a copied cluster from its original (PROTOCOLS 4 and G).
 
 use anyhow::Context as _;
-use enfilade_cluster::api::document::{DocumentEdit, DocumentKey};
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::root::RootCommand;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::document::{DocumentEdit, DocumentKey};
+use enfilade_core::api::level::Level;
+use enfilade_core::api::root::RootCommand;
+use enfilade_core::env::Env;
 use enfilade_gateway::remotes;
 use enfilade_placement::RequestId;
 

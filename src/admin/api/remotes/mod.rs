@@ -9,9 +9,9 @@ mod report;
 use std::sync::Arc;
 
 use axum::routing::{get, post};
-use enfilade_cluster::api::document::{DocumentEdit, Documents};
-use enfilade_cluster::api::root::RootRefusal;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::document::{DocumentEdit, Documents};
+use enfilade_core::api::root::RootRefusal;
+use enfilade_core::env::Env;
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
 
 pub(super) use self::registration::check_storage_class_name;

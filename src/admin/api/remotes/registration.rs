@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use enfilade_cluster::api::class::CLASS_KIND;
-use enfilade_cluster::api::document::{DocumentEdit, Documents};
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::root::{RootRefusal, RootView};
-use enfilade_cluster::env::Env;
+use enfilade_core::api::class::CLASS_KIND;
+use enfilade_core::api::document::{DocumentEdit, Documents};
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::root::{RootRefusal, RootView};
+use enfilade_core::env::Env;
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
 use enfilade_remote::s3::S3Client;
 use enfilade_remote::webhook::Webhook;

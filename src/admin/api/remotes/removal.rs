@@ -4,11 +4,11 @@
 //! remote is marked first, and checked again once every gateway has seen the mark.
 
 use bytes::Bytes;
-use enfilade_cluster::api::document::DocumentEdit;
-use enfilade_cluster::api::journal;
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::work::{JobId, TaskOp};
-use enfilade_cluster::env::Env;
+use enfilade_core::api::document::DocumentEdit;
+use enfilade_core::api::journal;
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::work::{JobId, TaskOp};
+use enfilade_core::env::Env;
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
 use enfilade_gateway::settings::ViewSettings;
 use enfilade_gateway::{jobs, notification, replication, tiering, transitions_to};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use enfilade_cluster::api::document::Documents;
-use enfilade_cluster::api::residency::RemoteId;
-use enfilade_cluster::api::work::WorkStatus;
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::work::WorkStatus;
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
 use enfilade_remote::RemoteError;
 use enfilade_remote::s3::S3Client;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use enfilade_cluster::api::residency::{CopyState, RemoteCopy, RemoteId};
-use enfilade_cluster::api::work::ScannedVersion;
-use enfilade_cluster::env;
+use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId};
+use enfilade_core::api::work::ScannedVersion;
+use enfilade_core::env;
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
 use enfilade_gateway::tiering;
 use enfilade_remote::s3::S3Client;

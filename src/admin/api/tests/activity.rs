@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use enfilade_cluster::api::level::Level;
+use enfilade_core::api::level::Level;
 use enfilade_gateway::access::{AccessObserver as _, AccessRecord};
 use serde_json::json;
 

@@ -1,6 +1,6 @@
 //! Refusals and permissions of the routes of classes and labels, in a cluster without drives.
 
-use enfilade_cluster::api::level::Level;
+use enfilade_core::api::level::Level;
 use serde_json::json;
 
 use super::identity::{add_user, post, processes};

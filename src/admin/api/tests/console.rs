@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::level::Level;
+use enfilade_core::env::Env;
 use enfilade_gateway::kms::Kms;
 use enfilade_gateway::{Gateway, GatewaySettings};
 use enfilade_placement::{ClusterId, Incarnation};

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::memory::MemoryMetadata;
-use enfilade_cluster::api::root::{Addresses, BootstrapParams};
-use enfilade_cluster::env::Env;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::level::Level;
+use enfilade_core::api::root::{Addresses, BootstrapParams};
+use enfilade_core::env::Env;
 use enfilade_placement::{ChainId, ClusterId, EnclosureId, Profile};
+use enfilade_state::memory::MemoryMetadata;
 use hyper::Request;
 use prometheus::{IntCounterVec, Opts, Registry};
 use serde_json::{Value, json};

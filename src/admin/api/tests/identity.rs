@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use enfilade_cluster::api::MetadataClient;
-use enfilade_cluster::api::command::Versioning;
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::memory::MemoryMetadata;
-use enfilade_cluster::api::root::{BootstrapParams, RootCommand};
-use enfilade_cluster::env::Env;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::command::Versioning;
+use enfilade_core::api::level::Level;
+use enfilade_core::api::root::{BootstrapParams, RootCommand};
+use enfilade_core::env::Env;
 use enfilade_crypto::DataKey;
 use enfilade_placement::{ClusterId, EnclosureId, Profile, RequestId};
+use enfilade_state::memory::MemoryMetadata;
 use futures::future::join_all;
 use hyper::{HeaderMap, Method, Request, Response};
 use parking_lot::Mutex;

@@ -1,6 +1,6 @@
 //! The setting and the job that move inline objects, against an in-memory metadata service.
 
-use enfilade_cluster::api::level::Level;
+use enfilade_core::api::level::Level;
 use serde_json::json;
 
 use super::identity::{add_user, post, processes};

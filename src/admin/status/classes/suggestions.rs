@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use enfilade_cluster::api::class::Compression;
+use enfilade_core::api::class::Compression;
 use enfilade_gateway::remotes;
 use enfilade_placement::Profile;
 use enfilade_placement::intent::overhead;

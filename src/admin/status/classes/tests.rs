@@ -1,9 +1,9 @@
 use std::sync::Arc;
 
-use enfilade_cluster::api::class::{Compression, Pool};
-use enfilade_cluster::api::command::Versioning;
-use enfilade_cluster::api::document::{Document, DocumentEdit};
-use enfilade_cluster::api::root::{Bucket, EtagKind};
+use enfilade_core::api::class::{Compression, Pool};
+use enfilade_core::api::command::Versioning;
+use enfilade_core::api::document::{Document, DocumentEdit};
+use enfilade_core::api::root::{Bucket, EtagKind};
 use enfilade_placement::durability::Hardware;
 use enfilade_placement::intent::ClassIntent;
 use enfilade_placement::{BucketId, DriveId, Epoch, Volume, VolumeId, VolumeState, sample};

@@ -1,6 +1,6 @@
 //! The causes of blocked repairs and drains.
 
-use enfilade_cluster::api::moves::Subject;
+use enfilade_core::api::moves::Subject;
 
 use super::*;
 use crate::admin::model::BlockedCause;

@@ -1,6 +1,6 @@
 //! Space, shared hardware and drives that their node does not report.
 
-use enfilade_cluster::api::moves::Subject;
+use enfilade_core::api::moves::Subject;
 
 use super::*;
 use crate::admin::model::{FileSystem, LocalDrive};

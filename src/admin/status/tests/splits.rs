@@ -1,6 +1,6 @@
 //! The status during a partition split. Replicas open the child before the root group registers it.
 
-use enfilade_cluster::api::split::Split;
+use enfilade_core::api::split::Split;
 use enfilade_placement::BucketId;
 
 use super::*;

@@ -3,10 +3,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use enfilade_cluster::api::error::MetadataError;
-use enfilade_cluster::api::key::RowPrefix;
-use enfilade_cluster::api::restore::{ExportHead, ExportPart, ExportQuery};
-use enfilade_cluster::env::Clock;
+use enfilade_core::api::error::MetadataError;
+use enfilade_core::api::key::RowPrefix;
+use enfilade_core::api::restore::{ExportHead, ExportPart, ExportQuery};
+use enfilade_core::env::Clock;
 use enfilade_placement::PartitionId;
 
 use super::*;

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use enfilade_cluster::api::class::{CLASS_KIND, Class, POOL_KIND, Pool};
-use enfilade_cluster::api::document::{Document, DocumentEdit, DocumentKey, Documents};
-use enfilade_cluster::api::encoding::{decode, encode};
-use enfilade_cluster::api::journal::Location;
-use enfilade_cluster::api::residency::RemoteId;
+use enfilade_core::api::class::{CLASS_KIND, Class, POOL_KIND, Pool};
+use enfilade_core::api::document::{Document, DocumentEdit, DocumentKey, Documents};
+use enfilade_core::api::encoding::{decode, encode};
+use enfilade_core::api::journal::Location;
+use enfilade_core::api::residency::RemoteId;
 use enfilade_gateway::remotes::{self, Remote};
 use enfilade_placement::{Incarnation, PoolId};
 
@@ -113,9 +113,9 @@ impl Targets {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_cluster::api::extension::StoredClass;
-    use enfilade_cluster::api::key::ObjectKey;
-    use enfilade_cluster::api::residency::{CopyState, RemoteCopy};
+    use enfilade_core::api::extension::StoredClass;
+    use enfilade_core::api::key::ObjectKey;
+    use enfilade_core::api::residency::{CopyState, RemoteCopy};
     use enfilade_gateway::remotes::RemoteKind;
     use enfilade_placement::{BucketId, Stamp};
 

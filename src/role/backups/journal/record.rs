@@ -9,14 +9,14 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use enfilade_cluster::api::document::{Document, DocumentKey};
-use enfilade_cluster::api::encoding::{decode, encode};
-use enfilade_cluster::api::journal::{JournalOp, LocalBlob, Location, copies_needed, holders};
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::query::PAGE_MAX;
-use enfilade_cluster::api::record::Place;
-use enfilade_cluster::api::work::{Item, Queue, ScannedVersion};
-use enfilade_cluster::backup::journal::{Frame, Journal, Segment};
+use enfilade_core::api::document::{Document, DocumentKey};
+use enfilade_core::api::encoding::{decode, encode};
+use enfilade_core::api::journal::{JournalOp, LocalBlob, Location, copies_needed, holders};
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::PAGE_MAX;
+use enfilade_core::api::record::Place;
+use enfilade_core::api::work::{Item, Queue, ScannedVersion};
+use enfilade_core::backup::journal::{Frame, Journal, Segment};
 use enfilade_placement::{BucketId, PartitionId, VolumeId, VolumeState};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
-use enfilade_cluster::api::journal::{JournalOp, Location};
-use enfilade_cluster::api::root::{RootCommand, RootRefusal};
-use enfilade_cluster::backup::journal::{Frame, Frames, Journal};
-use enfilade_cluster::client::documents::DocumentCache;
+use enfilade_core::api::journal::{JournalOp, Location};
+use enfilade_core::api::root::{RootCommand, RootRefusal};
+use enfilade_core::backup::journal::{Frame, Frames, Journal};
+use enfilade_core::client::documents::DocumentCache;
 use enfilade_placement::{PartitionId, RequestId, Volume};
 
 use super::DriveJournal;

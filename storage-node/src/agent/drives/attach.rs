@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_cluster::api::error::MetadataError;
-use enfilade_cluster::api::root::{RootCommand, RootRefusal, RootReply, RootView};
+use enfilade_core::api::error::MetadataError;
+use enfilade_core::api::root::{RootCommand, RootRefusal, RootReply, RootView};
 use enfilade_placement::{DriveState, Generation};
 use tokio::sync::watch;
 

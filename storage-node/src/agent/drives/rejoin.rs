@@ -10,9 +10,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use enfilade_cluster::api::error::MetadataError;
-use enfilade_cluster::api::record::Place;
-use enfilade_cluster::api::root::{LedgerQuery, LedgerRange, RootCommand, RootRefusal};
+use enfilade_core::api::error::MetadataError;
+use enfilade_core::api::record::Place;
+use enfilade_core::api::root::{LedgerQuery, LedgerRange, RootCommand, RootRefusal};
 use enfilade_placement::{BlobId, DriveId, DriveState, Generation, VolumeId, VolumeState};
 use futures::stream::{self, StreamExt};
 

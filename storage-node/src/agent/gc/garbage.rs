@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use enfilade_cluster::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::pending::{DueGarbage, DueVolumes};
+use enfilade_core::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
+use enfilade_core::api::level::Level;
+use enfilade_core::api::pending::{DueGarbage, DueVolumes};
 use enfilade_placement::{BlobId, PartitionId, Volume, VolumeId, VolumeState};
 use futures::stream::{self, StreamExt};
 

@@ -9,12 +9,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_cluster::api::class::ClassCatalog;
-use enfilade_cluster::api::command::{KeyOp, KeyReply, WriteRequest};
-use enfilade_cluster::api::pools::CATALOG_KINDS;
-use enfilade_cluster::api::record::Extent;
-use enfilade_cluster::api::space;
-use enfilade_cluster::client::documents::DocumentCache;
+use enfilade_core::api::class::ClassCatalog;
+use enfilade_core::api::command::{KeyOp, KeyReply, WriteRequest};
+use enfilade_core::api::pools::CATALOG_KINDS;
+use enfilade_core::api::record::Extent;
+use enfilade_core::api::space;
+use enfilade_core::client::documents::DocumentCache;
 use enfilade_placement::choose::is_below_fill_limit;
 use enfilade_placement::{Volume, VolumeId, VolumeKind};
 use futures::stream::{self, StreamExt};

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_cluster::api::key::RowPrefix;
-use enfilade_cluster::api::record::Place;
+use enfilade_core::api::key::RowPrefix;
+use enfilade_core::api::record::Place;
 use enfilade_placement::{BlobId, Volume};
 use futures::stream::{self, StreamExt, TryStreamExt};
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use enfilade_cluster::api::damage;
-use enfilade_cluster::api::root::LedgerRange;
+use enfilade_core::api::damage;
+use enfilade_core::api::root::LedgerRange;
 use enfilade_placement::{BlobId, DriveId, Volume, VolumeState};
 use parking_lot::{Mutex, MutexGuard};
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use enfilade_cluster::api::root::{LedgerRange, RootCommand};
+use enfilade_core::api::root::{LedgerRange, RootCommand};
 use enfilade_placement::{BlobId, DriveState};
 use futures::stream::{self, StreamExt};
 

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use enfilade_cluster::api::record::Blob;
-use enfilade_cluster::api::root::{LedgerRange, LedgerRow};
+use enfilade_core::api::record::Blob;
+use enfilade_core::api::root::{LedgerRange, LedgerRow};
 use enfilade_placement::BlobId;
 use parking_lot::Mutex;
 

@@ -10,9 +10,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use enfilade_cluster::api::command::{KeyOp, KeyReply, WriteRequest};
-use enfilade_cluster::api::record::Layout;
-use enfilade_cluster::api::root::LedgerRange;
+use enfilade_core::api::command::{KeyOp, KeyReply, WriteRequest};
+use enfilade_core::api::record::Layout;
+use enfilade_core::api::root::LedgerRange;
 use enfilade_placement::{BlobId, VolumeState};
 
 use super::{RepairError, ShardRepair};

@@ -2,9 +2,9 @@
 //! (PROTOCOLS 22).
 
 use bytes::Bytes;
-use enfilade_cluster::api::moves::Reason;
-use enfilade_cluster::api::record::Layout;
-use enfilade_cluster::api::root::{LedgerRange, RootCommand};
+use enfilade_core::api::moves::Reason;
+use enfilade_core::api::record::Layout;
+use enfilade_core::api::root::{LedgerRange, RootCommand};
 
 use super::moves::{Written, assert_whole, begin, lose, seal_and_add, until_moved};
 use super::ward::{NODES, UNIT, Ward, profile, root, until};

@@ -3,11 +3,11 @@
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-use enfilade_cluster::api::command::GroupTime;
-use enfilade_cluster::api::moves::{Flip, Intent, MoveOrder, Reason};
-use enfilade_cluster::api::record::{Blob, Layout};
-use enfilade_cluster::api::restore::Recovery;
-use enfilade_cluster::api::root::{Addresses, LedgerRange, RootCommand, RootReply};
+use enfilade_core::api::command::GroupTime;
+use enfilade_core::api::moves::{Flip, Intent, MoveOrder, Reason};
+use enfilade_core::api::record::{Blob, Layout};
+use enfilade_core::api::restore::Recovery;
+use enfilade_core::api::root::{Addresses, LedgerRange, RootCommand, RootReply};
 use enfilade_placement::ChainId;
 use tokio::sync::Barrier;
 
@@ -425,7 +425,7 @@ async fn what_was_made_for_a_move_that_was_cancelled_is_dropped() {
 /// PROTOCOLS 20.
 #[tokio::test]
 async fn a_reference_check_keeps_only_the_dead_blobs_that_a_long_read_needs() {
-    use enfilade_cluster::api::reads::{DataId, Retention};
+    use enfilade_core::api::reads::{DataId, Retention};
 
     let (ward, _) = sealed().await;
     let (engine, key) = (engine_of(&ward, 1), ward.key(0));

@@ -3,9 +3,9 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 
-use enfilade_cluster::api::moves::Reason;
-use enfilade_cluster::api::record::Layout;
-use enfilade_cluster::api::root::{LedgerRange, RootCommand};
+use enfilade_core::api::moves::Reason;
+use enfilade_core::api::record::Layout;
+use enfilade_core::api::root::{LedgerRange, RootCommand};
 
 use super::moves::{assert_whole, begin, seal_and_add_among, until_moved};
 use super::ward::{Ward, open_among, root, until};

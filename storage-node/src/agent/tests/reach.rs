@@ -1,6 +1,6 @@
 //! Nodes that probe each other's data ports over loopback connections.
 
-use enfilade_cluster::api::heartbeat::Heartbeat;
+use enfilade_core::api::heartbeat::Heartbeat;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;

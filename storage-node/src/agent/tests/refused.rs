@@ -1,7 +1,7 @@
 //! Fragments of uploads that a full cluster refused.
 
-use enfilade_cluster::api::record::Layout;
-use enfilade_cluster::api::root::RootCommand;
+use enfilade_core::api::record::Layout;
+use enfilade_core::api::root::RootCommand;
 
 use super::ward::{NODES, Ward, root, until};
 use super::*;

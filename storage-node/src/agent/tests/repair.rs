@@ -6,9 +6,9 @@ mod returned;
 mod wrong;
 
 use bytes::Bytes;
-use enfilade_cluster::api::command::{Conditions, KeyOp};
-use enfilade_cluster::api::record::{Blob, Layout};
-use enfilade_cluster::api::root::{LedgerRange, RootCommand};
+use enfilade_core::api::command::{Conditions, KeyOp};
+use enfilade_core::api::record::{Blob, Layout};
+use enfilade_core::api::root::{LedgerRange, RootCommand};
 
 use super::ward::{UNIT, Ward, root, until};
 use super::*;

@@ -1,8 +1,8 @@
 //! Volumes of which nothing is left go, and their room with them (PROTOCOLS 19).
 
-use enfilade_cluster::api::command::{Conditions, KeyOp};
-use enfilade_cluster::api::moves::Reason;
-use enfilade_cluster::api::root::RootCommand;
+use enfilade_core::api::command::{Conditions, KeyOp};
+use enfilade_core::api::moves::Reason;
+use enfilade_core::api::root::RootCommand;
 
 use super::moves::{begin, now, sealed, until_moved};
 use super::ward::{Ward, open, root, settings, until};

@@ -7,24 +7,24 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use enfilade_cluster::api::command::{KeyOp, KeyReply, Outcome, Refusal, WriteRequest};
-use enfilade_cluster::api::error::MetadataError;
-use enfilade_cluster::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
-use enfilade_cluster::api::heartbeat::{DriveReport, GatewayBeat, Heartbeat, HeartbeatReply};
-use enfilade_cluster::api::key::{ObjectKey, RowPrefix};
-use enfilade_cluster::api::level::Level;
-use enfilade_cluster::api::pending::DueGarbage;
-use enfilade_cluster::api::query::{
+use enfilade_core::api::command::{KeyOp, KeyReply, Outcome, Refusal, WriteRequest};
+use enfilade_core::api::error::MetadataError;
+use enfilade_core::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
+use enfilade_core::api::heartbeat::{DriveReport, GatewayBeat, Heartbeat, HeartbeatReply};
+use enfilade_core::api::key::{ObjectKey, RowPrefix};
+use enfilade_core::api::level::Level;
+use enfilade_core::api::pending::DueGarbage;
+use enfilade_core::api::query::{
     BlobAt, Found, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
     UploadsQuery, Usage, VersionsPage, VersionsQuery,
 };
-use enfilade_cluster::api::reads::Retention;
-use enfilade_cluster::api::record::{Blob, VersionId};
-use enfilade_cluster::api::roles::{Role, RoleReport};
-use enfilade_cluster::api::root::{
+use enfilade_core::api::reads::Retention;
+use enfilade_core::api::record::{Blob, VersionId};
+use enfilade_core::api::roles::{Role, RoleReport};
+use enfilade_core::api::root::{
     LedgerQuery, LedgerRow, Partition, RootCommand, RootOutcome, RootRefusal, RootReply, RootView,
 };
-use enfilade_cluster::api::{MetadataClient, Result};
+use enfilade_core::api::{MetadataClient, Result};
 use enfilade_placement::{
     BlobId, BucketId, ChainId, Drive, DriveId, DriveState, Enclosure, EnclosureId, EnclosureState,
     Epoch, Generation, IntentId, PartitionId, RequestId, Stamp, Topology, Volume, VolumeId,
@@ -194,7 +194,7 @@ impl FakeRoot {
 
     /// The blob is no orphan.
     pub(super) fn keep_referenced(&self, blob: BlobId) {
-        let extent = enfilade_cluster::api::record::Extent {
+        let extent = enfilade_core::api::record::Extent {
             volume: VolumeId::new(5),
             first_stripe: 0,
             stripes: u32::MAX,

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
-use enfilade_cluster::api::command::{Conditions, KeyOp, NewObject, WriteRequest};
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::memory::MemoryMetadata;
-use enfilade_cluster::api::record::{Attributes, Blob, Extent, Layout, Place};
-use enfilade_cluster::api::root::{
+use enfilade_core::api::command::{Conditions, KeyOp, NewObject, WriteRequest};
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::record::{Attributes, Blob, Extent, Layout, Place};
+use enfilade_core::api::root::{
     Addresses, Birth, Bucket, LedgerRange, LedgerRow, RootCommand, RootReply,
 };
 use enfilade_placement::ChainId;
+use enfilade_state::memory::MemoryMetadata;
 
 use super::*;
 use crate::api::append::{AppendHeader, AppendRequest, FragmentHeader};

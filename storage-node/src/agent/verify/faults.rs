@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use enfilade_cluster::api::damage;
-use enfilade_cluster::api::error::MetadataError;
-use enfilade_cluster::api::root::{LedgerRange, LedgerRow, RootCommand};
+use enfilade_core::api::damage;
+use enfilade_core::api::error::MetadataError;
+use enfilade_core::api::root::{LedgerRange, LedgerRow, RootCommand};
 use enfilade_placement::{BlobId, DriveId, VolumeId};
 use parking_lot::{Mutex, MutexGuard};
 

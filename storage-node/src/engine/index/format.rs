@@ -8,7 +8,7 @@
 //! ```
 
 use crc_fast::{CrcAlgorithm, checksum};
-use enfilade_cluster::api::level::{self, Level};
+use enfilade_core::api::level::{self, Level};
 
 use crate::drive::{Drive, DriveError, Open, read_up_to, replace};
 

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use enfilade_cluster::env::Clock;
+use enfilade_core::env::Clock;
 
 /// A clock that moves only when the test advances it or the engine sleeps.
 #[derive(Default)]

@@ -19,8 +19,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use enfilade_cluster::api::qos::BuiltIn;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::qos::BuiltIn;
+use enfilade_core::env::Env;
 use parking_lot::Mutex;
 
 use crate::host::{Budget, Lease};
@@ -442,7 +442,7 @@ mod tests {
     struct Idle(tokio::time::Instant);
 
     #[async_trait::async_trait]
-    impl enfilade_cluster::env::Clock for Idle {
+    impl enfilade_core::env::Clock for Idle {
         fn now(&self) -> Duration {
             self.0.elapsed()
         }
@@ -480,7 +480,7 @@ mod tests {
     async fn a_drive_that_hangs_holds_up_the_steps_of_others_once() {
         let clock = Arc::new(Idle(tokio::time::Instant::now()));
         let env = Env {
-            clock: Arc::clone(&clock) as Arc<dyn enfilade_cluster::env::Clock>,
+            clock: Arc::clone(&clock) as Arc<dyn enfilade_core::env::Clock>,
             ..Env::seeded(1)
         };
         let share = DutyCycle::new(env);

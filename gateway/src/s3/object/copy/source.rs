@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
-use enfilade_cluster::api::key::ObjectKey;
-use enfilade_cluster::api::query::FetchedObject;
-use enfilade_cluster::api::record::ObjectRecord;
-use enfilade_cluster::api::root::Bucket;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::FetchedObject;
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::root::Bucket;
 use s3s::dto::CopySource;
 use s3s::{S3ErrorCode, S3Result};
 

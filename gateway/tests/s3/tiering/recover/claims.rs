@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_cluster::api::work::Queue;
-use enfilade_cluster::env::Env;
+use enfilade_core::api::work::Queue;
+use enfilade_core::env::Env;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate, Recall};
 use enfilade_gateway::jobs::{self, JobReport};
 use tokio::sync::Barrier;

@@ -1,8 +1,8 @@
 //! Unreferenced blobs in the week after a restore (PROTOCOLS 22).
 
-use enfilade_cluster::api::command::{GroupTime, NewObject, Refusal, WriteRequest};
-use enfilade_cluster::api::record::Attributes;
-use enfilade_cluster::api::restore::Recovery;
+use enfilade_core::api::command::{GroupTime, NewObject, Refusal, WriteRequest};
+use enfilade_core::api::record::Attributes;
+use enfilade_core::api::restore::Recovery;
 
 use super::returned::seal;
 use super::*;

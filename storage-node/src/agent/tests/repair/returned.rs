@@ -1,7 +1,7 @@
 //! Drives that come back after they were given up (PROTOCOLS 26).
 
-use enfilade_cluster::api::record::{Blob, Layout, Place};
-use enfilade_cluster::api::root::{LedgerRange, RootCommand};
+use enfilade_core::api::record::{Blob, Layout, Place};
+use enfilade_core::api::root::{LedgerRange, RootCommand};
 use enfilade_placement::EnclosureState;
 
 use super::*;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use enfilade_cluster::api::record::{Blob, Place};
+use enfilade_core::api::record::{Blob, Place};
 use enfilade_placement::{BlobId, DriveId, DriveState, EnclosureState, Profile, Volume};
 
 use crate::agent::Context;
