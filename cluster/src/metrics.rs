@@ -3,6 +3,7 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use enfilade_core::workers;
 use prometheus::{
     Counter, Gauge, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge,
     IntGaugeVec, Opts, Registry, Result, core::Collector,
@@ -260,14 +261,6 @@ const RECOVERY: Descriptor = (
     "enfilade_cluster_recovery",
     "Restore state: 0 none, 1 read-only, 2 retaining unreferenced data",
 );
-const WORKER_UP: Descriptor = (
-    "enfilade_cluster_worker_up",
-    "0 while a background worker waits for its restart after a panic, otherwise 1",
-);
-const WORKER_PANICS: Descriptor = (
-    "enfilade_cluster_worker_panics_total",
-    "Panics of background workers",
-);
 
 /// Creates metrics and registers them.
 struct Builder(Registry);
@@ -398,8 +391,8 @@ impl Metrics {
             shortfall: builder.gauge(SHORTFALL)?,
             maintained: builder.gauge(MAINTAINED)?,
             recovery: builder.gauge(RECOVERY)?,
-            worker_up: builder.gauges(WORKER_UP, "worker")?,
-            worker_panics: builder.counters(WORKER_PANICS, &["worker"])?,
+            worker_up: builder.register(workers::UP.clone())?,
+            worker_panics: builder.register(workers::PANICS.clone())?,
             reclaimed_bytes: builder.counter(RECLAIMED_BYTES)?,
             reclaim_seconds: builder.float_counter(RECLAIM_SECONDS)?,
             leads_root: AtomicBool::new(false),

@@ -10,17 +10,22 @@ use serde_json::Value;
 use super::{Finding, licence, root};
 
 /// For each of our packages the ones of ours that it may depend on. The arrows point one way:
-/// placement, crypto and query <- cluster <- storage-node <- gateway <- enfilade, iam <- gateway,
+/// placement, crypto and query <- cluster/core <- storage-node <- gateway <- enfilade,
+/// cluster/core <- cluster <- enfilade, iam <- gateway,
 /// crypto <- remote <- gateway, and query <- formats <- gateway; nothing depends on chaos.
-const ARROWS: [(&str, &[&str]); 11] = [
+const ARROWS: [(&str, &[&str]); 12] = [
     ("placement", &[]),
     ("crypto", &[]),
     ("iam", &[]),
     ("remote", &["crypto"]),
     ("query", &[]),
     ("formats", &["query"]),
-    ("cluster", &["placement", "crypto", "query"]),
-    ("storage-node", &["placement", "crypto", "query", "cluster"]),
+    ("cluster/core", &["placement", "crypto", "query"]),
+    ("cluster", &["placement", "crypto", "query", "cluster/core"]),
+    (
+        "storage-node",
+        &["placement", "crypto", "query", "cluster/core"],
+    ),
     (
         "gateway",
         &[
@@ -30,7 +35,7 @@ const ARROWS: [(&str, &[&str]); 11] = [
             "remote",
             "query",
             "formats",
-            "cluster",
+            "cluster/core",
             "storage-node",
         ],
     ),
@@ -43,6 +48,7 @@ const ARROWS: [(&str, &[&str]); 11] = [
             "remote",
             "query",
             "formats",
+            "cluster/core",
             "cluster",
             "storage-node",
             "gateway",
@@ -50,12 +56,20 @@ const ARROWS: [(&str, &[&str]); 11] = [
     ),
     (
         "chaos",
-        &["placement", "cluster", "storage-node", "gateway", ""],
+        &[
+            "placement",
+            "cluster/core",
+            "cluster",
+            "storage-node",
+            "gateway",
+            "",
+        ],
     ),
 ];
 
 /// Crates that a folder must do without, because their work is another folder's.
-const FOREIGN: [(&str, &[&str]); 5] = [
+const FOREIGN: [(&str, &[&str]); 6] = [
+    ("cluster/core", &["anyhow", "openraft", "rocksdb", "s3s"]),
     ("query", &["anyhow", "parquet", "s3s", "tokio"]),
     (
         "placement",

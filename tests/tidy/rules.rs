@@ -31,29 +31,38 @@ const PURE: [&str; 6] = [
     "iam/src/",
     "query/src/",
     "placement/src/",
-    "cluster/src/root/",
-    "cluster/src/partition/",
+    "cluster/core/src/root/",
+    "cluster/core/src/partition/",
     "storage-node/src/erasure/",
 ];
 
 /// Reads of the world, where they may stand, and what to use elsewhere.
 const ENVIRONMENT: [(&str, &[&str], &str); 6] = [
-    ("Instant::now", &["cluster/src/env"], "cluster::env::Clock"),
     (
-        "SystemTime::now",
-        &["cluster/src/env"],
+        "Instant::now",
+        &["cluster/core/src/env"],
         "cluster::env::Clock",
     ),
-    ("rand::rng(", &["cluster/src/env"], "cluster::env::Rng"),
-    ("rand::random", &["cluster/src/env"], "cluster::env::Rng"),
+    (
+        "SystemTime::now",
+        &["cluster/core/src/env"],
+        "cluster::env::Clock",
+    ),
+    ("rand::rng(", &["cluster/core/src/env"], "cluster::env::Rng"),
+    (
+        "rand::random",
+        &["cluster/core/src/env"],
+        "cluster::env::Rng",
+    ),
     ("thread::sleep", &[], "an awaited condition"),
     ("unbounded_channel", &[], "a channel with a bound"),
 ];
 
 /// Crates whose code runs in a simulation, and must not read the world by itself.
-const SIMULATED: [&str; 4] = [
+const SIMULATED: [&str; 5] = [
     "placement/src/",
     "cluster/src/",
+    "cluster/core/src/",
     "storage-node/src/",
     "gateway/src/",
 ];
@@ -62,7 +71,7 @@ const SIMULATED: [&str; 4] = [
 const DOORS: [(&str, &str, &[&str]); 3] = [
     (
         "storage-node/src/",
-        "enfilade_cluster",
+        "enfilade_core",
         &[
             "api",
             "backup",
@@ -76,7 +85,7 @@ const DOORS: [(&str, &str, &[&str]); 3] = [
     ),
     (
         "gateway/src/",
-        "enfilade_cluster",
+        "enfilade_core",
         &[
             "api",
             "client",
@@ -391,7 +400,7 @@ mod tests {
     #[test]
     fn async_code_is_found_in_pure_folders_only() {
         let text = "async fn a() {}\nfn asynchronous() {}\n";
-        assert_eq!(lines(pure, "cluster/src/root/apply.rs", text), [1]);
+        assert_eq!(lines(pure, "cluster/core/src/root/apply.rs", text), [1]);
         assert_eq!(lines(pure, "cluster/src/server.rs", text), [] as [usize; 0]);
     }
 
@@ -406,7 +415,7 @@ mod tests {
         let text = "let a = Instant::now();\n";
         assert_eq!(lines(environment, "cluster/src/raft.rs", text), [1]);
         assert_eq!(
-            lines(environment, "cluster/src/env.rs", text),
+            lines(environment, "cluster/core/src/env.rs", text),
             [] as [usize; 0]
         );
         assert_eq!(lines(environment, "src/main.rs", text), [] as [usize; 0]);
@@ -414,9 +423,9 @@ mod tests {
 
     #[test]
     fn only_the_open_modules_of_a_crate_are_named() {
-        let text = "use enfilade_cluster::api::X;\nuse enfilade_cluster::raft::Y;\n\
-                    use enfilade_cluster::Z;\n\
-                    use enfilade_cluster::{\n    Z, api::{A, b},\n    raft::C,\n};\n";
+        let text = "use enfilade_core::api::X;\nuse enfilade_cluster::raft::Y;\n\
+                    use enfilade_core::Z;\n\
+                    use enfilade_core::{\n    Z, api::{A, b},\n    raft::C,\n};\n";
         assert_eq!(lines(door, "gateway/src/a.rs", text), [2, 4]);
         assert_eq!(lines(door, "src/a.rs", text), [] as [usize; 0]);
     }

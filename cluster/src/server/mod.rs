@@ -13,8 +13,6 @@ mod exports;
 mod garbage;
 pub mod grpc;
 mod memo;
-pub(crate) mod qos;
-pub mod read;
 mod reclaim;
 mod replicas;
 pub(crate) mod reports;
@@ -23,6 +21,9 @@ mod splits;
 mod start;
 mod status;
 mod view;
+
+pub use enfilade_core::read;
+use enfilade_core::reports::qos;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -216,7 +217,10 @@ impl MetadataService {
             Call::Retention => self.retention().map(Answer::Retention),
             Call::MetaBeat(beat) => self.meta_beat(beat, newest).map(Answer::MetaBeat),
             Call::Pending(call) => self.pending(call).map(Answer::Pending),
-            Call::Demand(report) => self.allot(report).map(Answer::Demand),
+            Call::Demand(report) => {
+                let (term, now) = (self.check_root_leader()?, self.0.env.clock.now());
+                Ok(Answer::Demand(self.0.qos.allot(report, term, now)))
+            }
             Call::Roles => self.role_reports().map(Answer::Roles),
             Call::DriveReports => self.drive_reports().map(Answer::DriveReports),
             Call::AllVolumes { .. } => {

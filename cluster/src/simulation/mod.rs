@@ -20,4 +20,4 @@ mod tests;
 mod trace;
 mod world;
 
-pub(crate) use runtime::{Runtime, is_running, produce};
+pub(crate) use runtime::Runtime;

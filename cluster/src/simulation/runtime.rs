@@ -2,27 +2,19 @@
 //! thread.
 
 use std::cell::RefCell;
-use std::ops::ControlFlow;
 use std::time::Duration;
 
+use enfilade_core::testing::simulation::{is_running, set_running};
 use futures::FutureExt;
 use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::TokioRuntime;
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
-use tokio::sync::mpsc;
-
-use crate::env::Give;
 
 thread_local! {
     /// The dice of the simulation that runs on this thread.
     static DICE: RefCell<Option<StdRng>> = const { RefCell::new(None) };
-}
-
-/// Whether a simulation runs on this thread.
-pub(crate) fn is_running() -> bool {
-    DICE.with_borrow(Option::is_some)
 }
 
 /// A simulation runs on this thread as long as this is held.
@@ -32,6 +24,7 @@ impl Running {
     pub(super) fn begin(seed: u64) -> Self {
         assert!(!is_running(), "one simulation a thread");
         DICE.set(Some(StdRng::seed_from_u64(seed)));
+        set_running(true);
         Self(())
     }
 }
@@ -39,25 +32,9 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         DICE.set(None);
+        set_running(false);
         super::network::forget_ended();
     }
-}
-
-/// As [`crate::env::produce`], with room for all items.
-pub(crate) fn produce<T, F>(work: F) -> mpsc::Receiver<T>
-where
-    F: FnOnce(&mut Give<'_, T>),
-{
-    let mut items = Vec::new();
-    work(&mut |item| {
-        items.push(item);
-        ControlFlow::Continue(())
-    });
-    let (sender, receiver) = mpsc::channel(items.len().max(1));
-    for item in items {
-        assert!(sender.try_send(item).is_ok(), "there is room for all");
-    }
-    receiver
 }
 
 /// Tokio for openraft; in a simulation its dice are ours.

@@ -93,12 +93,12 @@ mod tests {
     use enfilade_core::api::MetadataClient;
     use enfilade_core::api::command::{Conditions, KeyOp, NewObject, WriteRequest};
     use enfilade_core::api::key::RowPrefix;
+    use enfilade_core::api::memory::MemoryMetadata;
     use enfilade_core::api::record::{Attributes, Blob, Place};
     use enfilade_core::api::root::{BootstrapParams, RootCommand};
     use enfilade_core::api::work::{Message, Queue};
     use enfilade_core::env::Env;
     use enfilade_placement::{BlobId, BucketId, ClusterId, EnclosureId, Profile, RequestId};
-    use enfilade_state::memory::MemoryMetadata;
 
     use super::*;
 

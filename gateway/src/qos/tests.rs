@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_core::api::document::DocumentEdit;
+use enfilade_core::api::memory::MemoryMetadata;
 use enfilade_core::api::qos::QosPolicy;
 use enfilade_core::api::root::{Birth, RootCommand};
 use enfilade_core::env::Clock;
 use enfilade_placement::{ClusterId, EnclosureId, RequestId};
-use enfilade_state::memory::MemoryMetadata;
 use futures::{FutureExt, StreamExt, future, stream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};

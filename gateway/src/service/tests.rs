@@ -9,12 +9,12 @@ mod sign;
 use std::sync::Arc;
 
 use enfilade_core::api::document::{DocumentEdit, DocumentKey};
+use enfilade_core::api::memory::MemoryMetadata;
 use enfilade_core::api::root::{Birth, RootCommand};
 use enfilade_core::env::Env;
 use enfilade_crypto::keyring::Keyring;
 use enfilade_iam::{AccessKey, Caller, ROOT_ACCOUNT, User, directory, secret_context};
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation};
-use enfilade_state::memory::MemoryMetadata;
 use enfilade_storage_node::client::memory::MemoryNodes;
 use http::request::Parts;
 use http_body_util::BodyExt;

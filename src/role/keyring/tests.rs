@@ -3,11 +3,11 @@
 use std::fs;
 
 use enfilade_core::api::level::Level;
+use enfilade_core::api::memory::MemoryMetadata;
 use enfilade_core::api::root::{Addresses, BootstrapParams};
 use enfilade_core::env::Clock;
 use enfilade_crypto::CryptoError;
 use enfilade_placement::{ChainId, Profile};
-use enfilade_state::memory::MemoryMetadata;
 use tempfile::TempDir;
 
 use super::*;

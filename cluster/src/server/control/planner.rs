@@ -15,6 +15,7 @@ use crate::api::class::ClassCatalog;
 use crate::api::heartbeat::Heartbeat;
 use crate::api::root::{RootCommand, RootView};
 use crate::api::space::{self, Protection};
+use crate::server::reports::heartbeats::VolumeSizes;
 
 /// The latest heartbeat of each enclosure, with its arrival time.
 pub(crate) type LatestHeartbeats = BTreeMap<EnclosureId, (Duration, Heartbeat)>;
@@ -243,26 +244,6 @@ fn change(
             back.then_some(RootCommand::ResumeVolume { volume: id, epoch })
         }
         VolumeState::Sealing | VolumeState::Sealed | VolumeState::Retired => None,
-    }
-}
-
-/// The reported size of the largest shard of each unsealed volume.
-pub(crate) struct VolumeSizes(BTreeMap<VolumeId, u64>);
-
-impl VolumeSizes {
-    pub(crate) fn new(beats: &LatestHeartbeats) -> Self {
-        let mut sizes = BTreeMap::new();
-        for shard in beats.values().flat_map(|(_, beat)| &beat.shards) {
-            let size = sizes.entry(shard.volume).or_default();
-            *size = shard.bytes.max(*size);
-        }
-        Self(sizes)
-    }
-
-    /// The size of a volume's largest shard, as last reported.
-    pub(crate) fn of(&self, volume: &Volume) -> u64 {
-        let heard = self.0.get(&volume.id).copied();
-        heard.unwrap_or(0).max(volume.bytes)
     }
 }
 

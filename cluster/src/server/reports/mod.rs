@@ -2,9 +2,9 @@
 //! a new leader rebuilds it from fresh reports.
 
 pub(super) mod attachments;
-pub(crate) mod heartbeats;
 pub(crate) mod pending;
 pub(super) mod reachability;
 pub(super) mod read_watermarks;
 pub(super) mod roles;
-pub(super) mod sizes;
+
+pub(crate) use enfilade_core::reports::{heartbeats, sizes};

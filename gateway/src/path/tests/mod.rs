@@ -23,6 +23,7 @@ use bytes::Bytes;
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::command::{Conditions, KeyOp, KeyReply, NewObject, WriteRequest};
 use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::memory::MemoryMetadata;
 use enfilade_core::api::record::{Attributes, Blob, Content, Place};
 use enfilade_core::api::root::{Addresses, Birth, RootCommand, RootReply};
 use enfilade_core::env::Env;
@@ -30,7 +31,6 @@ use enfilade_placement::{
     BucketId, ChainId, ClusterId, DriveId, EnclosureId, Generation, Incarnation, Profile,
     RequestId, Stamp, Volume,
 };
-use enfilade_state::memory::MemoryMetadata;
 use enfilade_storage_node::api::append::{AppendHeader, AppendRequest, FragmentHeader};
 use enfilade_storage_node::api::read::{FragmentRange, ReadRequest};
 use enfilade_storage_node::api::{Owner, ShardClient};

@@ -14,6 +14,7 @@ use enfilade_core::api::extension::{Extensions, OwnedBy};
 use enfilade_core::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
 use enfilade_core::api::heartbeat::{DriveReport, GatewayBeat, Heartbeat, HeartbeatReply};
 use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::memory::MemoryMetadata;
 use enfilade_core::api::qos::{Allotments, DemandReport};
 use enfilade_core::api::query::{
     BlobAt, Found, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
@@ -25,7 +26,6 @@ use enfilade_core::api::{MetadataClient, Result};
 use enfilade_placement::{
     BlobId, BucketId, PartitionId, RequestId, Stamp, UploadId, Volume, VolumeId,
 };
-use enfilade_state::memory::MemoryMetadata;
 
 /// [`MemoryMetadata`] that can fall silent, and that serves rows of blobs and the bytes of inline
 /// parts from lists of its own.

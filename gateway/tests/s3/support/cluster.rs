@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::document::{DocumentEdit, DocumentKey};
 use enfilade_core::api::level::Level;
+use enfilade_core::api::memory::MemoryMetadata;
 use enfilade_core::api::root::{Addresses, Birth, RootCommand};
 use enfilade_core::api::work::JobId;
 use enfilade_core::env::Env;
@@ -16,7 +17,6 @@ use enfilade_iam::{AccessKey, Account, ROOT_ACCOUNT, User, directory, secret_con
 use enfilade_placement::{
     ChainId, ClusterId, EnclosureId, Generation, Incarnation, Profile, RequestId,
 };
-use enfilade_state::memory::MemoryMetadata;
 use enfilade_storage_node::client::memory::MemoryNodes;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;

@@ -1,8 +1,8 @@
 use enfilade_core::api::command::{Conditions, KeyOp, NewObject, WriteRequest};
+use enfilade_core::api::memory::MemoryMetadata;
 use enfilade_core::api::record::{Attributes, Layout};
 use enfilade_core::api::root::{BootstrapParams, Bucket, RootCommand, RootReply};
 use enfilade_placement::{BlobId, ClusterId, EnclosureId, RequestId};
-use enfilade_state::memory::MemoryMetadata;
 
 use super::*;
 

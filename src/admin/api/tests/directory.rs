@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::level::Level;
+use enfilade_core::api::memory::MemoryMetadata;
 use enfilade_core::api::root::{Addresses, BootstrapParams};
 use enfilade_core::env::Env;
 use enfilade_placement::{ChainId, ClusterId, EnclosureId, Profile};
-use enfilade_state::memory::MemoryMetadata;
 use hyper::Request;
 use prometheus::{IntCounterVec, Opts, Registry};
 use serde_json::{Value, json};

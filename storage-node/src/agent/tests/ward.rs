@@ -7,12 +7,12 @@ use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
 use enfilade_core::api::command::{Conditions, KeyOp, NewObject, WriteRequest};
 use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::memory::MemoryMetadata;
 use enfilade_core::api::record::{Attributes, Blob, Extent, Layout, Place};
 use enfilade_core::api::root::{
     Addresses, Birth, Bucket, LedgerRange, LedgerRow, RootCommand, RootReply,
 };
 use enfilade_placement::ChainId;
-use enfilade_state::memory::MemoryMetadata;
 
 use super::*;
 use crate::api::append::{AppendHeader, AppendRequest, FragmentHeader};

@@ -21,7 +21,7 @@ use super::basis::PlanBasis;
 use crate::api::outlook::MoveForecast;
 use crate::metrics::metrics;
 use crate::server::control::openings;
-use crate::server::control::planner::VolumeSizes;
+use crate::server::reports::heartbeats::VolumeSizes;
 use crate::server::reports::sizes::{Census, LiveSizes};
 
 /// Volumes per page.

@@ -1,0 +1,25 @@
+//! Metadata service clients: shared routing and retry logic over an in-process or gRPC transport.
+
+mod batch;
+mod bucket;
+mod calls;
+mod extensions;
+mod hints;
+mod pages;
+mod pending;
+mod retry;
+mod route;
+mod search;
+mod usage;
+mod views;
+mod work;
+
+pub mod documents;
+pub mod in_process;
+pub mod remote;
+
+pub use in_process::InProcess;
+pub use remote::Remote;
+#[doc(hidden)]
+pub use remote::call_replica;
+pub use retry::{Client, ClientSettings, Transport};

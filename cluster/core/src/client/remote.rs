@@ -1,0 +1,180 @@
+//! The client for a process without replicas: every request goes over gRPC.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use enfilade_placement::{EnclosureId, Incarnation, PartitionId};
+use futures::future::join_all;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tonic::{Code, ConnectError, Request, Response, Status};
+
+use super::batch::Batcher;
+use super::in_process::lost;
+use super::retry::{Client, ClientSettings, Transport};
+use crate::api::Result;
+use crate::api::error::MetadataError;
+use crate::api::level::Level;
+use crate::api::root::RootView;
+use crate::call::{Answer, Call};
+use crate::env::Env;
+use crate::wire::{Envelope, GrpcClient, Identity, Lane, Link, Peers, level_of, open};
+
+/// A client that reaches all replicas over gRPC.
+pub type Remote = Client<Grpc>;
+
+/// The transport of [`Remote`].
+pub struct Grpc {
+    peers: Arc<Peers>,
+    batcher: Batcher,
+}
+
+/// Creates a client for the replicas in `peers`. It discovers others from the root state.
+pub fn client(peers: Arc<Peers>, env: Env, settings: ClientSettings) -> Remote {
+    let batcher = Batcher::default();
+    Client::new(Grpc { peers, batcher }, env, settings)
+}
+
+#[async_trait]
+impl Transport for Grpc {
+    fn replicas(&self) -> Vec<EnclosureId> {
+        self.peers.known()
+    }
+
+    async fn call(&self, replica: EnclosureId, call: &Call, limit: Duration) -> Result<Answer> {
+        self.batcher.call(&self.peers, replica, call, limit).await
+    }
+
+    fn learn(&self, view: &RootView) {
+        learn(&self.peers, view);
+    }
+}
+
+/// Sends one request to one replica, without retries.
+pub async fn call_replica(
+    peers: &Peers,
+    replica: EnclosureId,
+    call: &Call,
+    limit: Duration,
+) -> Result<Answer> {
+    let (mut client, identity) = (connect(peers, replica, call)?, peers.identity());
+    let response = client.call(request(identity, call, call, limit));
+    receive::<Result<Answer>>(identity, call, response, limit).await?
+}
+
+/// Sends reads or writes of one group in one message, without retries. Returns the answers to the
+/// first requests, normally to all.
+pub(super) async fn call_batch(
+    mut client: GrpcClient<Link>,
+    identity: Identity,
+    calls: Vec<Call>,
+    limit: Duration,
+) -> Result<Vec<Result<Answer>>> {
+    let Some(first) = calls.first() else {
+        return Ok(Vec::new());
+    };
+    let response = client.calls(request(&identity, first, &calls, limit));
+    receive(&identity, first, response, limit).await
+}
+
+/// Returns a client for a replica, if the cluster's level allows the request.
+pub(super) fn connect(
+    peers: &Peers,
+    replica: EnclosureId,
+    call: &Call,
+) -> Result<GrpcClient<Link>> {
+    let allowed = peers.identity().levels().allow(call.name(), call.since());
+    allowed.map_err(|error| MetadataError::Invalid(error.to_string()))?;
+    let client = peers.client(replica, Lane::Calls);
+    client.map_err(MetadataError::Unavailable)
+}
+
+/// Builds a message to the group of `call`.
+fn request(
+    identity: &Identity,
+    call: &Call,
+    body: &impl Serialize,
+    limit: Duration,
+) -> Request<Envelope> {
+    let group = call.group().unwrap_or(PartitionId::ROOT);
+    let mut request = identity.request(identity.seal(group, body));
+    // Propagate the timeout to the replica.
+    request.set_timeout(limit);
+    request
+}
+
+/// Waits for a response and decodes it. `call` decides whether a failure leaves the outcome
+/// unknown.
+async fn receive<T: DeserializeOwned>(
+    identity: &Identity,
+    call: &Call,
+    response: impl Future<Output = std::result::Result<Response<Envelope>, Status>>,
+    limit: Duration,
+) -> Result<T> {
+    let answer = match tokio::time::timeout(limit, response).await {
+        Ok(Ok(answer)) => answer.into_inner(),
+        Ok(Err(status)) => {
+            if let Some(level) = level_of(&status) {
+                identity.levels().learn(level);
+            }
+            if identity.outlived(&status) {
+                return Err(MetadataError::Unavailable(status.message().to_owned()));
+            }
+            return Err(error(call, &status));
+        }
+        Err(_) => return Err(lost(call, "request timed out")),
+    };
+    identity
+        .check(&answer)
+        .map_err(|status| MetadataError::Forbidden(status.message().to_owned()))?;
+    // An undecodable response does not mean that the request had no effect.
+    open(&answer).map_err(|status| lost(call, status.message()))
+}
+
+/// Returns the incarnation of each metadata service that responds. One that missed a restore
+/// reports an earlier incarnation (PROTOCOLS 9).
+pub async fn lives(peers: &Peers, limit: Duration) -> BTreeMap<EnclosureId, Incarnation> {
+    let identity = peers.identity();
+    let ask = async |peer: EnclosureId| {
+        let mut client = peers.client(peer, Lane::Calls).ok()?;
+        let request = identity.request(identity.seal(PartitionId::ROOT, &Call::Groups));
+        let answer = tokio::time::timeout(limit, client.call(request)).await;
+        Some((peer, identity.life_of(&answer.ok()?)?))
+    };
+    let asked = join_all(peers.known().into_iter().map(ask)).await;
+    asked.into_iter().flatten().collect()
+}
+
+/// Records the replica addresses and the cluster level from a view.
+pub(super) fn learn(peers: &Peers, view: &RootView) {
+    peers.identity().levels().learn(Level::new(view.level));
+    peers.learn_topology(&view.topology);
+}
+
+/// Maps a gRPC status to a metadata error.
+fn error(call: &Call, status: &Status) -> MetadataError {
+    let text = status.message().to_owned();
+    match status.code() {
+        Code::Unauthenticated | Code::PermissionDenied => MetadataError::Forbidden(text),
+        Code::InvalidArgument => MetadataError::Invalid(text),
+        // The replica is too old for the cluster and did nothing; another can serve the request.
+        Code::FailedPrecondition => MetadataError::Unavailable(text),
+        _ if never_sent(status) => MetadataError::Unavailable(text),
+        _ => lost(call, &text),
+    }
+}
+
+/// Whether the request failed while connecting, before it was sent.
+fn never_sent(status: &Status) -> bool {
+    let mut source = status.source();
+    while let Some(error) = source {
+        if error.is::<ConnectError>() {
+            return true;
+        }
+        source = error.source();
+    }
+    false
+}

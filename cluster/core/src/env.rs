@@ -1,0 +1,156 @@
+//! Time, randomness and threads: the only place that reads a clock or the system's random source.
+//!
+//! All other code takes an [`Env`], so that a simulation can replay a run from its seed. The
+//! simulation is single-threaded, so work for other threads must go through [`spawn_blocking`] or
+//! `produce`.
+
+use std::io;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use rand::rngs::StdRng;
+use rand::{RngCore, SeedableRng};
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+/// A source of time.
+#[async_trait]
+pub trait Clock: Send + Sync + 'static {
+    /// Monotonic time since a fixed point before the process's first call.
+    fn now(&self) -> Duration;
+
+    /// Wall-clock time in Unix milliseconds. Use it only for `LastModified`, logs, and loosely
+    /// synchronized schedules across processes (PROTOCOLS 3).
+    fn wall_ms(&self) -> u64;
+
+    /// Sleeps for `time`.
+    async fn sleep(&self, time: Duration);
+}
+
+/// A source of random bits.
+pub trait Random: Send + Sync + 'static {
+    /// 64 random bits.
+    fn next_u64(&self) -> u64;
+
+    /// 128 random bits.
+    fn next_u128(&self) -> u128 {
+        (u128::from(self.next_u64()) << 64) | u128::from(self.next_u64())
+    }
+}
+
+/// The clock and random source that every component receives.
+#[derive(Clone)]
+pub struct Env {
+    /// The clock.
+    pub clock: Arc<dyn Clock>,
+    /// The random source.
+    pub random: Arc<dyn Random>,
+}
+
+impl Env {
+    /// The system clock, and a cryptographic generator per thread, seeded by the operating system.
+    pub fn real() -> Self {
+        Self {
+            clock: Arc::new(MachineClock {
+                start: Instant::now(),
+            }),
+            random: Arc::new(ThreadGenerator),
+        }
+    }
+
+    /// The system clock, and a deterministic generator with this seed.
+    pub fn seeded(seed: u64) -> Self {
+        let random = Arc::new(Generator(Mutex::new(StdRng::seed_from_u64(seed))));
+        Self {
+            random,
+            ..Self::real()
+        }
+    }
+}
+
+struct MachineClock {
+    start: Instant,
+}
+
+#[async_trait]
+impl Clock for MachineClock {
+    fn now(&self) -> Duration {
+        self.start.elapsed()
+    }
+
+    fn wall_ms(&self) -> u64 {
+        let since = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
+        u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+    }
+
+    async fn sleep(&self, time: Duration) {
+        tokio::time::sleep(time).await;
+    }
+}
+
+/// Draws from the calling thread's generator, so that requests share no lock.
+struct ThreadGenerator;
+
+impl Random for ThreadGenerator {
+    fn next_u64(&self) -> u64 {
+        rand::rng().next_u64()
+    }
+}
+
+/// One sequence for all threads, which a simulation can replay.
+struct Generator(Mutex<StdRng>);
+
+impl Random for Generator {
+    fn next_u64(&self) -> u64 {
+        self.0.lock().next_u64()
+    }
+}
+
+/// Runs blocking work on the blocking thread pool, or as an ordinary task in a simulation.
+pub fn spawn_blocking<F, T>(work: F) -> JoinHandle<T>
+where
+    F: FnOnce() -> T + Send + 'static,
+    T: Send + 'static,
+{
+    #[cfg(any(test, feature = "test-util"))]
+    if crate::testing::simulation::is_running() {
+        return tokio::spawn(async move { work() });
+    }
+    tokio::task::spawn_blocking(work)
+}
+
+/// A producer's output callback. It returns `Break` once the receiver is dropped.
+#[doc(hidden)]
+pub type Give<'a, T> = dyn FnMut(T) -> ControlFlow<()> + 'a;
+
+/// Runs a producer on its own thread, buffering up to `ahead` items. In a simulation all items are
+/// produced at once.
+///
+/// # Errors
+/// When the thread cannot be spawned.
+#[doc(hidden)]
+pub fn produce<T, F>(name: &str, ahead: usize, work: F) -> io::Result<mpsc::Receiver<T>>
+where
+    T: Send + 'static,
+    F: FnOnce(&mut Give<'_, T>) + Send + 'static,
+{
+    #[cfg(any(test, feature = "test-util"))]
+    if crate::testing::simulation::is_running() {
+        return Ok(crate::testing::simulation::produce(work));
+    }
+    let (sender, items) = mpsc::channel(ahead);
+    let run = move || {
+        work(&mut |item| match sender.blocking_send(item) {
+            Ok(()) => ControlFlow::Continue(()),
+            Err(_) => ControlFlow::Break(()),
+        });
+    };
+    let thread = std::thread::Builder::new().name(name.to_owned());
+    thread.spawn(run)?;
+    Ok(items)
+}

@@ -1,0 +1,6 @@
+//! Tables in the root leader's memory, which the server and the in-memory service share.
+
+pub mod heartbeats;
+pub mod pending;
+pub mod qos;
+pub mod sizes;

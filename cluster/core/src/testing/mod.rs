@@ -1,0 +1,3 @@
+//! Support for the tests of all crates.
+
+pub mod simulation;

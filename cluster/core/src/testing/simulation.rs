@@ -1,0 +1,39 @@
+//! Keeps all work on the current thread while a simulation runs on it.
+
+use std::cell::Cell;
+use std::ops::ControlFlow;
+
+use tokio::sync::mpsc;
+
+use crate::env::Give;
+
+thread_local! {
+    static RUNNING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether a simulation runs on this thread.
+pub fn is_running() -> bool {
+    RUNNING.get()
+}
+
+/// Marks the start or the end of a simulation on this thread.
+pub fn set_running(running: bool) {
+    RUNNING.set(running);
+}
+
+/// As [`crate::env::produce`], with room for all items.
+pub(crate) fn produce<T, F>(work: F) -> mpsc::Receiver<T>
+where
+    F: FnOnce(&mut Give<'_, T>),
+{
+    let mut items = Vec::new();
+    work(&mut |item| {
+        items.push(item);
+        ControlFlow::Continue(())
+    });
+    let (sender, receiver) = mpsc::channel(items.len().max(1));
+    for item in items {
+        assert!(sender.try_send(item).is_ok(), "there is room for all");
+    }
+    receiver
+}

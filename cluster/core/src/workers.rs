@@ -1,0 +1,183 @@
+//! Supervision of long-lived background workers.
+//!
+//! A worker that panics is logged and restarted with exponential backoff; one that returns is
+//! finished. Both the panics and the time spent waiting for a restart appear in the metrics.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use futures::FutureExt;
+use parking_lot::Mutex;
+use prometheus::{IntCounterVec, IntGaugeVec, Opts};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::env::Clock;
+
+/// 0 while an instance of a worker waits for its restart, otherwise 1.
+pub static UP: LazyLock<IntGaugeVec> = LazyLock::new(|| {
+    let options = Opts::new(
+        "enfilade_cluster_worker_up",
+        "0 while a background worker waits for its restart after a panic, otherwise 1",
+    );
+    IntGaugeVec::new(options, &["worker"]).expect("the name and the label are valid")
+});
+
+/// Panics of workers, by name.
+pub static PANICS: LazyLock<IntCounterVec> = LazyLock::new(|| {
+    let options = Opts::new(
+        "enfilade_cluster_worker_panics_total",
+        "Panics of background workers",
+    );
+    IntCounterVec::new(options, &["worker"]).expect("the name and the label are valid")
+});
+
+/// Delay before the first restart. It doubles with each consecutive panic.
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+
+/// Upper bound of the restart delay. A run that lasts this long resets the backoff.
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
+
+/// Number of instances waiting for a restart, by worker name. Instances of one name share a
+/// gauge, even across supervisors.
+static RESTARTING: Mutex<BTreeMap<&'static str, usize>> = Mutex::new(BTreeMap::new());
+
+/// Runs named background workers and restarts those that panic. Dropping it aborts them.
+pub struct Supervisor {
+    clock: Arc<dyn Clock>,
+    stop: CancellationToken,
+    aborted: CancellationToken,
+    tasks: TaskTracker,
+}
+
+impl Supervisor {
+    /// Creates a supervisor whose workers are expected to return once `stop` is cancelled.
+    pub fn new(clock: Arc<dyn Clock>, stop: CancellationToken) -> Self {
+        Self {
+            clock,
+            stop,
+            aborted: CancellationToken::new(),
+            tasks: TaskTracker::new(),
+        }
+    }
+
+    /// Spawns a worker on the current runtime. `factory` is called for the first run and again
+    /// after each panic, so state shared between runs must stay valid if a run ends at any point.
+    /// `name` is the `worker` label of the metrics; several instances may share it.
+    pub fn spawn<F, W>(&self, name: &'static str, factory: F)
+    where
+        F: FnMut() -> W + Send + 'static,
+        W: Future<Output = ()> + Send + 'static,
+    {
+        // Export both series from the start, so that the first panic shows as an increase.
+        update_restarting(name, 0);
+        PANICS.with_label_values(&[name]).inc_by(0);
+        let (clock, stop) = (Arc::clone(&self.clock), self.stop.clone());
+        let aborted = self.aborted.clone();
+        self.tasks.spawn(async move {
+            tokio::select! {
+                biased;
+                () = aborted.cancelled() => {}
+                () = supervise(name, factory, clock, stop) => {}
+            }
+        });
+    }
+
+    /// Cancels the stop token and waits for every worker to return. Pending restarts are skipped.
+    pub async fn shutdown(&self) {
+        self.stop.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+
+    /// Drops every worker at its current await point, without cancelling the stop token.
+    pub fn abort(&self) {
+        self.aborted.cancel();
+    }
+}
+
+impl Drop for Supervisor {
+    fn drop(&mut self) {
+        self.abort();
+    }
+}
+
+/// Runs a worker until it returns, or until `stop` is cancelled while it waits for a restart.
+async fn supervise<F, W>(
+    name: &'static str,
+    mut factory: F,
+    clock: Arc<dyn Clock>,
+    stop: CancellationToken,
+) where
+    F: FnMut() -> W,
+    W: Future<Output = ()>,
+{
+    let mut backoff = BACKOFF_MIN;
+    loop {
+        let started = clock.now();
+        // The factory is called inside the future so that its own panics are caught too.
+        let run = AssertUnwindSafe(async { factory().await });
+        let Err(payload) = run.catch_unwind().await else {
+            return;
+        };
+        // A restart would hide the bug that the simulation has found.
+        #[cfg(any(test, feature = "test-util"))]
+        if crate::testing::simulation::is_running() {
+            std::panic::resume_unwind(payload);
+        }
+        if clock.now().saturating_sub(started) >= BACKOFF_MAX {
+            backoff = BACKOFF_MIN;
+        }
+        PANICS.with_label_values(&[name]).inc();
+        tracing::error!(
+            worker = name,
+            cause = panic_message(&*payload),
+            ?backoff,
+            "background worker panicked and will be restarted; report this as a bug"
+        );
+        let _pending = PendingRestart::new(name);
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => return,
+            () = clock.sleep(backoff) => {}
+        }
+        backoff = (backoff * 2).min(BACKOFF_MAX);
+    }
+}
+
+fn panic_message(payload: &(dyn Any + Send)) -> &str {
+    let formatted = payload.downcast_ref::<String>().map(String::as_str);
+    let literal = payload.downcast_ref::<&str>().copied();
+    formatted.or(literal).unwrap_or("unknown")
+}
+
+/// Holds a worker's liveness gauge at 0 until dropped.
+struct PendingRestart(&'static str);
+
+impl PendingRestart {
+    fn new(name: &'static str) -> Self {
+        update_restarting(name, 1);
+        Self(name)
+    }
+}
+
+impl Drop for PendingRestart {
+    fn drop(&mut self) {
+        update_restarting(self.0, -1);
+    }
+}
+
+/// Adjusts the number of instances waiting for a restart and updates the liveness gauge.
+fn update_restarting(name: &'static str, change: isize) {
+    let mut restarting = RESTARTING.lock();
+    let count = restarting.entry(name).or_default();
+    *count = count.saturating_add_signed(change);
+    let up = UP.with_label_values(&[name]);
+    up.set(i64::from(*count == 0));
+}
+
+#[cfg(test)]
+mod tests;
