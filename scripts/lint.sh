@@ -9,7 +9,7 @@ command -v shellcheck >/dev/null || scripts/setup.sh --packages shellcheck
 python_environment lint scripts/lint-requirements.txt
 node_environment console-lint scripts/console-lint
 
-shellcheck tests/clients/host.sh
+shellcheck scripts/capabilities.sh tests/clients/host.sh
 shellcheck fuzz/rustc.sh scripts/build.sh scripts/fuzz.sh scripts/lint.sh scripts/s3-test-users \
   scripts/test-arm.sh scripts/test-clients.sh scripts/test-rustc.sh scripts/test.sh scripts/tools.sh \
   third_party/bindgen-prebuilt/src/unity-cxx.sh

@@ -3,6 +3,10 @@
 # clusters of the given program.
 #
 #   scripts/test-clients.sh ENFILADE [PYTEST ARGUMENTS]
+#   scripts/test-clients.sh --quick ENFILADE [PYTEST ARGUMENTS]
+#
+# --quick is the gate's selection: the tests marked `quick`. It needs only apt and pip, and fails if
+# a test is skipped or none runs.
 #
 # AWS, AZURITE, COMPOSE, MC, MINIO, PROMETHEUS, PROMTOOL, RCLONE, RESTIC and VAULT name existing
 # programs to use instead of the pinned ones: MC=/path/to/mc. E2E names the executable of
@@ -72,8 +76,42 @@ install_grafana_schema() {
     "@grafana/schema@$1" "typescript@$2"
 }
 
-ENFILADE=$(realpath -e "${1:?usage: scripts/test-clients.sh ENFILADE [PYTEST ARGUMENTS]}")
+# install_chromium: needs Playwright on PATH. Ubuntu has Chromium only as a snap, which does not
+# run in a container, so it gets Playwright's build.
+install_chromium() {
+  ! command -v chromium >/dev/null || return 0
+  if ! grep -qE '^ID(_LIKE)?=.*ubuntu' /etc/os-release; then
+    "$root/scripts/setup.sh" --packages chromium
+    return
+  fi
+  export PLAYWRIGHT_BROWSERS_PATH=$tools/playwright
+  [ -d "$PLAYWRIGHT_BROWSERS_PATH" ] || playwright install-deps chromium
+  playwright install --only-shell chromium
+}
+
+quick=false
+if [ "${1:-}" = --quick ]; then
+  quick=true
+  shift
+fi
+ENFILADE=$(realpath -e "${1:?usage: scripts/test-clients.sh [--quick] ENFILADE [PYTEST ARGUMENTS]}")
 shift
+export ENFILADE PYTHONDONTWRITEBYTECODE=1
+tests=$root/tests/clients
+
+if "$quick"; then
+  if [ -z "${AWS:-}" ]; then
+    python_environment aws-cli "$tests/requirements-aws.txt"
+    export AWS=$tools/aws-cli/bin/aws
+  fi
+  mkdir -p "$tools"
+  grep -vE '^(duckdb|pyarrow)==' "$tests/requirements.txt" >"$tools/quick-requirements.txt"
+  python_environment quick "$tools/quick-requirements.txt"
+  install_chromium
+  # The other files import packages that are not installed.
+  mapfile -t files < <(grep -l 'pytest\.mark\.quick' "$tests"/test_*.py)
+  exec pytest -p no:cacheprovider -ra -m quick --no-skips "${files[@]:-$tests}" "$@"
+fi
 
 conda_program AWS aws awscli 2.36.47
 conda_program COMPOSE docker-compose docker-compose 5.5.1
@@ -102,10 +140,10 @@ done
 if ! command -v heif-enc >/dev/null && apt-cache show libheif-plugin-x265 &>/dev/null; then
   packages+=(libheif-plugin-x265)
 fi
-command -v chromium >/dev/null || packages+=(chromium)
 [ "${#packages[@]}" -eq 0 ] || "$root/scripts/setup.sh" --packages "${packages[@]}"
 install_prometheus
-python_environment clients "$root/tests/clients/requirements.txt"
+python_environment clients "$tests/requirements.txt"
+install_chromium
 
-export ENFILADE PYTHONDONTWRITEBYTECODE=1
-exec pytest -p no:cacheprovider "$root/tests/clients" "$@"
+[ "${CI:-}" = true ] || export ENFILADE_SKIP=${ENFILADE_SKIP-$("$root/scripts/capabilities.sh")}
+exec pytest -p no:cacheprovider -ra "$tests" "$@"

@@ -17,6 +17,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 import pytest
+from capabilities import skip_if_listed
 
 import cluster
 
@@ -243,7 +244,8 @@ def test_a_newer_core_with_64_kib_pages_reads_and_writes(written_on_x86, tmp_pat
     flags = ["-p", "65536"]
     auxiliary = cluster.run(*arm(*flags, "-E", "LD_SHOW_AUXV=1"), "--version")
     if not re.search(r"AT_PAGESZ: +65536", auxiliary):
-        pytest.skip("this version of qemu cannot emulate 64 KiB pages")
+        skip_if_listed("large_pages")
+        pytest.fail("qemu lacks 64 KiB pages: use another version, or ENFILADE_SKIP=large_pages")
     with copy_of(written_on_x86, tmp_path) as folder:
         with serve(arm(*flags, cpu="neoverse-n1"), folder, certificate) as server:
             s3 = server.client("s3")

@@ -31,8 +31,8 @@ document.addEventListener("securitypolicyviolation", (event) =>
 
 @contextmanager
 def launch():
+    # Without a system Chromium, Playwright uses its own, which scripts/test-clients.sh installs.
     program = shutil.which("chromium")
-    assert program, "chromium is not on PATH: run the tests with scripts/test-clients.sh"
     expect.set_options(timeout=TIMEOUT_MS)
     with sync_playwright() as playwright:
         chromium = playwright.chromium.launch(executable_path=program, args=FLAGS)

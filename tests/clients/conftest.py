@@ -11,6 +11,21 @@ import cluster
 SETTINGS = ("AWS_", "BOTO_", "ENFILADE_", "MC_", "RCLONE_", "RESTIC_", "S3CMD_", "VAULT_", "XDG_")
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--no-skips", action="store_true", help="fail the run if a test is skipped")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "quick: runs in the gate (scripts/test-clients.sh --quick)")
+
+
+def pytest_sessionfinish(session: pytest.Session) -> None:
+    reporter = session.config.pluginmanager.get_plugin("terminalreporter")
+    if session.config.getoption("--no-skips") and {"skipped", "xfailed"} & reporter.stats.keys():
+        reporter.write_line("\nFAILED: a test was skipped, and this run needs all of them")
+        session.exitstatus = pytest.ExitCode.TESTS_FAILED
+
+
 @pytest.fixture(scope="session", autouse=True)
 def clean_environment(tmp_path_factory):
     """Hides the caller's cloud settings and proxies, so that clients run with their defaults."""

@@ -20,15 +20,14 @@ from pathlib import Path
 from urllib.request import urlopen
 
 import boto3
-import pytest
 from botocore.config import Config
+from capabilities import require
 
 from cluster import TIMEOUT, run, wait_for
 
 ROOT = Path(__file__).parents[2]
 GUIDE = ROOT / "docs/operations/deployment.md"
 SCRIPT = Path(__file__).with_name("host.sh")
-SYSTEMD = Path("/lib/systemd/systemd")
 CLONE_NEWNET = 0x40000000
 
 
@@ -262,15 +261,11 @@ def start(folder):
 
     Servers that were started earlier, such as the `server` fixture, are unreachable meanwhile.
     """
-    if os.geteuid() != 0 or not shutil.which("ip"):
-        pytest.skip("network namespaces need root and iproute2")
-    if not (SYSTEMD.exists() and shutil.which("apt") and own_cgroup()):
-        pytest.skip("test hosts need systemd, apt and a writable cgroup2 hierarchy")
+    require("containers")
     libc = ctypes.CDLL(None, use_errno=True)
     with ExitStack() as stack:
         original = stack.enter_context(open("/proc/thread-self/ns/net"))
-        if libc.unshare(CLONE_NEWNET) != 0:
-            pytest.skip(f"cannot create a network namespace: {os.strerror(ctypes.get_errno())}")
+        assert libc.unshare(CLONE_NEWNET) == 0, os.strerror(ctypes.get_errno())
         stack.callback(libc.setns, original.fileno(), CLONE_NEWNET)
         run("ip", "link", "set", "lo", "up")
         run("ip", "link", "add", "name", "switch", "up", "type", "bridge")

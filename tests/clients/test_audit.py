@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 from botocore.exceptions import ClientError
+from capabilities import require
 
 import cluster
 
@@ -225,8 +226,7 @@ def test_each_process_has_a_log_and_files_are_rotated(tmp_path):
 
 
 def test_a_full_device_drops_lines_and_the_log_says_how_many(tmp_path):
-    if subprocess.run(["unshare", "--mount", "true"], check=False).returncode:
-        pytest.skip("needs root, to mount a small file system in a private namespace")
+    require("mount")
     (tmp_path / "log").mkdir()
     script = 'mount -t tmpfs -o size=64k none log && head -c 48k /dev/zero >log/filler && exec "$@"'
     command = ["unshare", "--mount", "sh", "-c", script, "sh", os.environ["ENFILADE"], "up", *SMALL]

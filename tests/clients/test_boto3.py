@@ -4,6 +4,8 @@ from urllib.parse import urlsplit
 import pytest
 import urllib3
 
+pytestmark = pytest.mark.quick
+
 
 def send(method, url, body=None, headers=None):
     """Sends a request without credentials. Returns the status and the body."""

@@ -59,7 +59,7 @@ def test_traffic_is_ranked_and_its_names_are_text_and_links(console, server, s3)
     for _ in range(30):
         bob.head_object(Bucket="logs", Key="web/today")
     alice.put_object(Bucket="films", Key=f"{MARKUP}/take-1", Body=bytes(4 << 20))
-    with pytest.raises(ClientError):
+    with pytest.raises(ClientError, match="AccessDenied"):
         bob.put_object(Bucket="logs", Key="web/forged", Body=b"")
     stored = alice.put_object(Bucket="films", Key=MARKUP, Body=b"markup")
 

@@ -116,6 +116,7 @@ def test_an_s3_tier_is_added_with_keys_edited_and_removed(console, server, tmp_p
         expect(console.rows("Tiers").filter(has_text="COLD")).to_have_count(0)
 
 
+@pytest.mark.quick
 def test_a_user_gets_keys_and_policies_and_is_disabled(console, server):
     console.login()
     console.open("#/users")

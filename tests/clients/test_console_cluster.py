@@ -43,6 +43,7 @@ def details(page):
     return page.get_by_role("complementary", name="Details")
 
 
+@pytest.mark.quick
 def test_login_survives_a_reload_and_ends_with_signing_out(console):
     page = console.open("")
     page.get_by_label("Access key").fill(cluster.ROOT[0])
@@ -112,6 +113,7 @@ def test_growth_and_drain_show_their_plan_first(console, server):
     expect(drains).to_have_count(0)
 
 
+@pytest.mark.quick
 def test_a_lost_drive_appears_on_the_map_and_is_rebuilt(console, server):
     console.login()
     page = console.open("#/chains")

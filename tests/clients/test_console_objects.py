@@ -54,6 +54,7 @@ def query_of(request):
     return {name: values[0] for name, values in parse_qs(urlsplit(request.url).query).items()}
 
 
+@pytest.mark.quick
 def test_a_bucket_is_created_shows_its_usage_and_is_deleted_only_when_empty(console, s3):
     console.login()
     page = console.open("#/buckets")
@@ -74,6 +75,7 @@ def test_a_bucket_is_created_shows_its_usage_and_is_deleted_only_when_empty(cons
     assert "photos" not in [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]]
 
 
+@pytest.mark.quick
 def test_small_and_large_files_are_uploaded_and_downloaded(console, s3, bucket, tmp_path):
     files = {"empty": b"", "note.txt": b"hello", "film": random.randbytes(2 * PART + 5)}
     for name, content in files.items():
@@ -254,6 +256,7 @@ def test_a_share_link_works_without_a_session(console, s3, bucket):
         assert response.read() == b"shared"
 
 
+@pytest.mark.quick
 def test_markup_in_keys_tags_and_metadata_stays_text(console, s3, bucket):
     key = f"{MARKUP}/{MARKUP}"
     s3.put_object(Bucket=bucket, Key=key, Body=b"x", Metadata={"note": MARKUP}, ContentType=MARKUP)
@@ -354,6 +357,7 @@ def test_a_folder_is_deleted_by_keyboard_after_confirmation(console, s3, bucket)
     assert keys_of(s3, bucket) == ["logs-kept", "media/1", "read\tme.txt"]
 
 
+@pytest.mark.quick
 def test_a_read_only_user_can_download_but_not_change(console, server, s3, bucket):
     s3.put_object(Bucket=bucket, Key="note", Body=b"hello", Tagging="a=1")
     page = browse(console, bucket, server.add_user("reader", "readonly"))

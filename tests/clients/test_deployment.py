@@ -231,7 +231,8 @@ def test_commands_that_root_runs_leave_files_that_the_service_can_use(network):
     host.run("enfilade drive rebuild-index /home/other/drive")
     host.run("rm -r /var/lib/enfilade/meta && ln -s /home/other /var/lib/enfilade/meta")
     host.run("chown --no-dereference enfilade /var/lib/enfilade/meta")
-    host.fail("enfilade meta restore /root/absent --config /etc/enfilade/node.toml")
+    error = host.fail("enfilade meta restore /root/absent --config /etc/enfilade/node.toml")
+    assert "/root/absent" in error
     assert host.run("find /home/other ! -user root") == ""
 
     host.run("rm /var/lib/enfilade/meta")

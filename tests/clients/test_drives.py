@@ -7,6 +7,7 @@ Needs root. Commands run in private mount and network namespaces with their own 
 import hashlib
 import os
 import shutil
+import signal
 import struct
 import subprocess
 import tomllib
@@ -15,6 +16,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
+from capabilities import require
 
 from cluster import TIMEOUT, background, run
 
@@ -136,8 +138,7 @@ def new_host(folder):
 
 @pytest.fixture
 def host(tmp_path):
-    if os.geteuid() != 0 or not os.path.exists("/dev/loop-control"):
-        pytest.skip("needs root and loop devices")
+    require("loop")
     with new_host(tmp_path) as host:
         yield host
 
@@ -316,7 +317,9 @@ def interrupt(host, moment, victim, *devices):
     step = step.replace("DEVICE", victim)
     script = f'case " $* " in *" {victim} "*) ;; *) exec $REAL "$@";; esac\n{step}\nkill -9 $PPID'
     path = host.replace(program, script)
-    host.fail(*devices, "--format")
+    command = host.command(*devices, "--format")
+    done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=False)
+    assert done.returncode == -signal.SIGKILL, done.stdout + done.stderr
     path.unlink()
 
 

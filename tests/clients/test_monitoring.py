@@ -263,4 +263,6 @@ def test_the_metrics_reference_is_current(watched):
     current = metrics_reference.render(rare | watched.metrics)
     if os.environ.get("UPDATE_METRICS_REFERENCE"):
         metrics_reference.PATH.write_text(current)
-    assert metrics_reference.PATH.read_text() == current, "docs/reference/metrics.md says how to update it"
+    assert metrics_reference.PATH.read_text() == current, (
+        "docs/reference/metrics.md says how to update it"
+    )

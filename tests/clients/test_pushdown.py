@@ -2,11 +2,10 @@
 
 import json
 import os
-import subprocess
 import sys
 from pathlib import Path
 
-import pytest
+from capabilities import require
 
 from cluster import run
 
@@ -14,8 +13,7 @@ SCRIPT = Path(__file__).parents[2] / "scripts/bench-pushdown.py"
 
 
 def test_selecting_one_percent_moves_under_three_percent_between_processes():
-    if subprocess.run(["unshare", "--net", "--map-root-user", "true"], check=False).returncode:
-        pytest.skip("a network namespace needs root or unprivileged user namespaces")
+    require("user_namespaces")
     # At the default rate, the sampling of blobs in the background would dominate this small count.
     flags = ("--limit", "scrub_rate_min=64KiB")
     # The script also checks the result of every request.

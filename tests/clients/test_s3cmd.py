@@ -3,6 +3,8 @@ import random
 import shutil
 from pathlib import Path
 
+import pytest
+
 SOURCES = Path(__file__).parents[2] / "gateway"
 
 
@@ -11,6 +13,7 @@ def digests(tree):
     return {path.relative_to(tree): hashlib.sha256(path.read_bytes()).digest() for path in files}
 
 
+@pytest.mark.quick
 def test_a_source_tree_is_synced_both_ways(server, run, tmp_path):
     config = tmp_path / "s3cfg"
     config.write_text(

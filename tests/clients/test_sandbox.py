@@ -10,6 +10,7 @@ import pyarrow as pa
 import pytest
 import selecting
 from botocore.exceptions import ClientError, ReadTimeoutError
+from capabilities import require
 from selecting import parquet, select
 
 import cluster
@@ -124,8 +125,9 @@ def test_a_child_starts_after_an_upgrade_and_dies_with_its_parent(installed, tmp
     wait_for(lambda: not is_running(child))
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can inspect an undumpable process")
 def test_a_child_inherits_no_descriptor_and_no_environment(installed, tmp_path):
+    # Only root can inspect an undumpable process.
+    require("root")
     with cluster.start(tmp_path) as server:
         s3 = server.client("s3")
         s3.create_bucket(Bucket="files")

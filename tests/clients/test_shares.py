@@ -147,7 +147,8 @@ def test_a_tree_written_over_smb_is_migrated_and_reads_back_over_smb_and_nfs(tmp
             for name, content in expected.items():
                 assert name in listing
                 assert nfs_read(port, name, len(content) + 1) == content, name
-            attempt("nfs-cp", str(tree / "empty"), nfs_url(port, "/new"))
+            refusal = attempt("nfs-cp", str(tree / "empty"), nfs_url(port, "/new"))
+            assert "NFS3ERR_ACCES" in refusal
         assert migrated()
 
 
@@ -157,8 +158,9 @@ def test_smb_needs_the_password_and_a_read_only_share_refuses_writes(server, s3,
         cluster.run(*smbclient(port, bucket, f"recurse; get from/s3 {tmp_path / 'got'}"))
         assert (tmp_path / "got").read_bytes() == b"bytes"
         assert "ACCESS_DENIED" in attempt(*smbclient(port, bucket, f"put {tmp_path / 'got'} new"))
-        for login in (["-U", "enfilade%wrong"], ["-U", "%"]):
-            attempt("smbclient", f"//127.0.0.1/{bucket}", "-p", port, *login, "-c", "ls")
+        listing = ["smbclient", f"//127.0.0.1/{bucket}", "-p", port, "-c", "ls"]
+        assert "LOGON_FAILURE" in attempt(*listing, "-U", "enfilade%wrong")
+        assert "ACCESS_DENIED" in attempt(*listing, "-U", "%")
 
 
 def test_smb_renames_and_deletes_over_tls_in_another_account(tmp_path):
