@@ -9,6 +9,10 @@ use base64::Engine as _;
 use bytes::Bytes;
 use enfilade_crypto::tls::connector::PeerConnector;
 use enfilade_crypto::tls::peer::Protocol;
+use enfilade_host::credentials::RootCredentials;
+use enfilade_host::layout::Layout;
+use enfilade_host::run_file::RunFile;
+use enfilade_host::transport::{Transport, certificate_link};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
@@ -21,12 +25,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
-use crate::admin::model::ErrorBody;
-use crate::admin::signature::{Message, Signer};
-use crate::credentials::RootCredentials;
-use crate::role::transport::{Transport, certificate_link};
-use crate::up::layout::Layout;
-use crate::up::run_file::RunFile;
+use crate::model::ErrorBody;
+use crate::signature::{Message, Signer};
 
 /// The maximum response size; enough to list a million volumes.
 const RESPONSE_MAX: usize = 512 << 20;
@@ -40,7 +40,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const CA_VARIABLE: &str = "ENFILADE_CA_CERT";
 
 /// An authenticated client of one admin API endpoint.
-pub(crate) struct AdminClient {
+pub struct AdminClient {
     base: String,
     /// The certificates that an https client trusts besides those of the system.
     ca_file: Option<PathBuf>,
@@ -67,7 +67,7 @@ impl AdminClient {
     ///
     /// # Errors
     /// When `url` is malformed, or the file in `ENFILADE_CA_CERT` is.
-    pub(crate) fn new(url: &str, credentials: &RootCredentials) -> Result<Self> {
+    pub fn new(url: &str, credentials: &RootCredentials) -> Result<Self> {
         let ca_file = std::env::var_os(CA_VARIABLE).filter(|file| !file.is_empty());
         let ca_file = ca_file.map(PathBuf::from);
         Self::signed(url, ca_file.as_deref(), Signer::new(credentials))
@@ -78,7 +78,7 @@ impl AdminClient {
     ///
     /// # Errors
     /// When `url` or the file with certificates is malformed.
-    pub(crate) fn for_command(
+    pub fn for_command(
         url: &str,
         ca_file: Option<&Path>,
         layout: &Layout,
@@ -121,12 +121,12 @@ impl AdminClient {
     }
 
     /// The URL of the admin API.
-    pub(crate) fn url(&self) -> &str {
+    pub fn url(&self) -> &str {
         &self.base
     }
 
     /// The file with additional trusted certificates, if any.
-    pub(crate) fn ca_file(&self) -> Option<&Path> {
+    pub fn ca_file(&self) -> Option<&Path> {
         self.ca_file.as_deref()
     }
 
@@ -135,7 +135,7 @@ impl AdminClient {
     ///
     /// # Errors
     /// When `address` is malformed.
-    pub(crate) fn peer(address: &str, transport: &Transport, force_tls: bool) -> Result<Self> {
+    pub fn peer(address: &str, transport: &Transport, force_tls: bool) -> Result<Self> {
         let base = format!("http://{address}");
         let protocol = match force_tls {
             true => Protocol::Tls,
@@ -152,7 +152,7 @@ impl AdminClient {
     }
 
     /// Authenticates as a user instead of with the cluster token.
-    pub(crate) fn signed_with(self, credentials: &RootCredentials) -> Self {
+    pub fn signed_with(self, credentials: &RootCredentials) -> Self {
         Self {
             authentication: Authentication::Signed(Signer::new(credentials)),
             ..self
@@ -163,7 +163,7 @@ impl AdminClient {
     ///
     /// # Errors
     /// When the API returns an error, is unreachable or times out.
-    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
         self.request_json(Method::GET, path, Bytes::new()).await
     }
 
@@ -171,11 +171,7 @@ impl AdminClient {
     ///
     /// # Errors
     /// As for [`AdminClient::get`]. The operation may have been applied if no response arrives.
-    pub(crate) async fn post<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        body: &impl Serialize,
-    ) -> Result<T> {
+    pub async fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T> {
         let body = serde_json::to_vec(body).context("failed to encode the request")?;
         self.request_json(Method::POST, path, Bytes::from(body))
             .await
@@ -185,7 +181,7 @@ impl AdminClient {
     ///
     /// # Errors
     /// As for [`AdminClient::get`].
-    pub(crate) async fn post_bytes(&self, path: &str, body: Vec<u8>) -> Result<Bytes> {
+    pub async fn post_bytes(&self, path: &str, body: Vec<u8>) -> Result<Bytes> {
         self.exchange(Method::POST, path, Bytes::from(body)).await
     }
 
@@ -213,7 +209,7 @@ impl AdminClient {
     }
 
     /// Whether the probe `/health/PART` succeeds within two seconds.
-    pub(crate) async fn is(&self, part: &str) -> bool {
+    pub async fn is(&self, part: &str) -> bool {
         let path = format!("/health/{part}");
         let sent = self.send(Method::GET, &path, Bytes::new());
         let sent = timeout(Duration::from_secs(2), sent).await;

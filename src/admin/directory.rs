@@ -29,10 +29,10 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::announcements::AnnouncementError;
 use self::announcements::Announcements;
-use crate::admin::api::routes::{Admin, Starting};
-use crate::admin::client::AdminClient;
-use crate::admin::model::directory::{AgedAnnouncement, Announcement, Https, ProcessRole};
-use crate::admin::status::ports::IN_FLIGHT;
+use crate::api::routes::{Admin, Starting};
+use crate::client::AdminClient;
+use crate::model::directory::{AgedAnnouncement, Announcement, Https, ProcessRole};
+use crate::status::ports::IN_FLIGHT;
 
 /// The internal route of the announcements.
 const ROUTE: &str = "directory";
@@ -60,14 +60,14 @@ const FAN_OUT_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// A process of the cluster, running or not.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Entry {
+pub struct Entry {
     /// The admin address, `host:port`. Only a single-process `up` may have a wildcard address.
-    pub(crate) address: String,
-    pub(crate) role: ProcessRole,
+    pub address: String,
+    pub role: ProcessRole,
     /// The enclosure and its chain, if the role is [`ProcessRole::Enclosure`].
-    pub(crate) enclosure: Option<(EnclosureId, ChainId)>,
+    pub enclosure: Option<(EnclosureId, ChainId)>,
     /// `None` if the process has not announced itself recently.
-    pub(crate) https: Option<Https>,
+    pub https: Option<Https>,
 }
 
 /// The responses of the other processes to one request.
@@ -78,7 +78,7 @@ pub(crate) struct Responses<T> {
 }
 
 /// This process's part of the directory.
-pub(crate) struct Directory {
+pub struct Directory {
     admin: Weak<Admin>,
     env: Env,
     /// `None` until the process has started.
@@ -104,7 +104,7 @@ impl Directory {
     }
 
     /// Starts to announce this process under its admin address.
-    pub(crate) fn enter(&self, address: String, role: ProcessRole) {
+    pub fn enter(&self, address: String, role: ProcessRole) {
         let Some(admin) = self.admin.upgrade() else {
             return;
         };
@@ -128,7 +128,7 @@ impl Directory {
 
     /// Withdraws a gateway-only process, so that its absence raises no alert. An enclosure stays
     /// listed until it is removed.
-    pub(crate) async fn leave(&self) {
+    pub async fn leave(&self) {
         match self.own.lock().as_mut() {
             Some(own) if own.role == ProcessRole::Gateway => own.stopped = true,
             _ => return,
@@ -144,7 +144,7 @@ impl Directory {
     ///
     /// # Errors
     /// When this process has not learned the topology yet.
-    pub(crate) async fn list(&self) -> Result<Vec<Entry>, Starting> {
+    pub async fn list(&self) -> Result<Vec<Entry>, Starting> {
         let admin = self.admin.upgrade().ok_or(Starting)?;
         admin.monitor.confirm(admin.metadata()?.as_ref()).await;
         let view = admin.monitor.view();

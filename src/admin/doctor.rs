@@ -3,25 +3,25 @@
 //!
 //! Nothing here waits for the metadata service, so the checks also work without a quorum.
 
-pub(crate) mod host;
-pub(crate) mod judge;
+pub mod host;
+pub mod judge;
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use enfilade_core::api::root::RootView;
 use enfilade_core::env::Env;
+use enfilade_host::limits::Limits;
 use enfilade_placement::{Enclosure, EnclosureState};
 use futures::StreamExt as _;
 
 use self::judge::{ClockOffset, Observation};
-use crate::admin::api::routes::Admin;
-use crate::admin::client::AdminClient;
-use crate::admin::local;
-use crate::admin::model::doctor::{Diagnosis, Examination};
-use crate::admin::model::{LocalQuery, LocalReport};
-use crate::admin::status::ports;
-use crate::limits::Limits;
+use crate::api::routes::Admin;
+use crate::client::AdminClient;
+use crate::local;
+use crate::model::doctor::{Diagnosis, Examination};
+use crate::model::{LocalQuery, LocalReport};
+use crate::status::ports;
 
 /// The time that a process has for its report. It covers its probes and [`host::examine`].
 const REPORT_TIMEOUT: Duration = Duration::from_secs(8);

@@ -9,13 +9,13 @@ use enfilade_placement::Profile;
 use prometheus::proto::MetricFamily;
 use tokio::time::timeout;
 
-use crate::admin::api::routes::Admin;
-use crate::admin::api::{jobs, remotes};
-use crate::admin::status::gather::{Volumes, gather};
-use crate::admin::status::{self, Facts};
-use crate::admin::status::{metrics, ports};
-use crate::admin::{api, model, quotas};
-use crate::role::backups;
+use crate::api::routes::Admin;
+use crate::api::{jobs, remotes};
+use crate::backups;
+use crate::status::gather::{Volumes, gather};
+use crate::status::{self, Facts};
+use crate::status::{metrics, ports};
+use crate::{api, model, quotas};
 
 /// The timeout for gathering facts. It covers a leader election, which takes a few seconds.
 pub(super) const FACTS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -72,7 +72,7 @@ impl Admin {
     }
 
     /// The status of the cluster, as far as this process can find out in bounded time.
-    pub(crate) async fn status(&self) -> model::Status {
+    pub async fn status(&self) -> model::Status {
         let known = self.monitor.view();
         let (facts, backups) = tokio::join!(
             self.facts_with(Volumes::Sums, Sources::Processes),

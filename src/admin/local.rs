@@ -15,12 +15,12 @@ use enfilade_storage_node::server::StorageNode;
 use parking_lot::Mutex;
 
 use self::reclaim::Reclaimable;
-use crate::admin::doctor::host::Folders;
-use crate::admin::model::{FileSystem, LocalDrive, LocalReport};
+use crate::doctor::host::Folders;
+use crate::model::{FileSystem, LocalDrive, LocalReport};
 
 /// The storage nodes of this process.
 #[derive(Default)]
-pub(crate) struct LocalDrives {
+pub struct LocalDrives {
     nodes: Mutex<Vec<Weak<StorageNode>>>,
     /// Locked for a whole report, so that a hung device blocks one thread and not one per request.
     reclaimable: Arc<tokio::sync::Mutex<Reclaimable>>,
@@ -29,14 +29,14 @@ pub(crate) struct LocalDrives {
 
 impl LocalDrives {
     /// Includes the drives of `node` in reports for as long as the node exists.
-    pub(crate) fn add(&self, node: &Arc<StorageNode>) {
+    pub fn add(&self, node: &Arc<StorageNode>) {
         let mut nodes = self.nodes.lock();
         nodes.retain(|node| node.strong_count() > 0);
         nodes.push(Arc::downgrade(node));
     }
 
     /// Includes the folder of the process's metadata replicas in examinations.
-    pub(crate) fn add_metadata(&self, folder: &Path) {
+    pub fn add_metadata(&self, folder: &Path) {
         self.metadata_folder.get_or_init(|| folder.to_owned());
     }
 
@@ -107,7 +107,7 @@ pub(super) fn machine() -> String {
 }
 
 /// The name of this host.
-pub(crate) fn host_name() -> String {
+pub fn host_name() -> String {
     let system = rustix::system::uname();
     system.nodename().to_string_lossy().into_owned()
 }

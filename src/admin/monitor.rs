@@ -12,10 +12,10 @@ use enfilade_gateway::settings::ViewSettings;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::admin::api::restore_check;
-use crate::admin::api::routes::Admin;
-use crate::admin::model::Status;
-use crate::admin::model::quotas::Quota;
+use crate::api::restore_check;
+use crate::api::routes::Admin;
+use crate::model::Status;
+use crate::model::quotas::Quota;
 
 /// How long a readiness request waits for a confirmation when the last one is too old.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);

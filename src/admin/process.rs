@@ -1,10 +1,13 @@
 //! Metrics of the process itself, under the names that Prometheus's own libraries give them.
 
+use anyhow::{Context as _, Result};
 use enfilade_core::env::Env;
 use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
-use prometheus::{Counter, Gauge, Opts};
+use prometheus::{Counter, Gauge, Opts, Registry};
+
+use crate::backups::metrics as backup_metrics;
 
 /// A collector that reads `/proc/self` on every scrape.
 pub(crate) struct ProcessMetrics {
@@ -66,7 +69,7 @@ impl Collector for ProcessMetrics {
 
     fn collect(&self) -> Vec<MetricFamily> {
         let _alone = self.collecting.lock();
-        let cpu = crate::os::process_cpu_time().unwrap_or_default();
+        let cpu = enfilade_host::os::process_cpu_time().unwrap_or_default();
         self.cpu
             .inc_by((cpu.as_secs_f64() - self.cpu.get()).max(0.0));
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -88,6 +91,20 @@ impl Collector for ProcessMetrics {
 fn number_after(text: &str, name: &str) -> Option<f64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_ascii_whitespace().next()?.parse().ok()
+}
+
+/// Registers the process, backup and codec metrics.
+///
+/// # Errors
+/// When they are already registered.
+pub fn register(registry: &Registry) -> Result<()> {
+    let metrics = ProcessMetrics::new().context("cannot register process metrics")?;
+    registry
+        .register(Box::new(metrics))
+        .context("cannot register process metrics")?;
+    backup_metrics::register(registry).context("cannot register backup metrics")?;
+    enfilade_storage_node::metrics::register_codec(registry)
+        .context("cannot register codec metrics")
 }
 
 #[cfg(test)]

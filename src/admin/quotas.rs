@@ -2,8 +2,9 @@
 
 pub(super) mod metrics;
 
-use crate::admin::model::quotas::Quota;
-use crate::plural::counted;
+use enfilade_host::plural::counted;
+
+use crate::model::quotas::Quota;
 
 /// The usage, in percent, from which `status` warns.
 const WARNING_PERCENT: u128 = 90;

@@ -14,6 +14,7 @@ use enfilade_core::connections::{Acceptor, Connection, Stream};
 use enfilade_core::descriptors::Port;
 use enfilade_core::env::Env;
 use enfilade_crypto::tls::peer::SERVER_NAME;
+use enfilade_host::transport::Transport;
 use hyper::body::Incoming;
 use hyper::header::CONTENT_TYPE;
 use hyper::service::{Service as _, service_fn};
@@ -24,9 +25,8 @@ use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use crate::admin::api::routes::{Admin, router};
-use crate::deploy::enrolment::{self, Authority};
-use crate::role::transport::Transport;
+use crate::api::routes::{Admin, router};
+use crate::join::enrolment::{self, Authority};
 
 /// The connection limit. A scraper and a few operators need a handful; each costs about 20 KiB.
 const CONNECTIONS_MAX: usize = 256;
@@ -58,7 +58,7 @@ pub(crate) struct Client {
 pub(crate) struct FromPeer;
 
 /// A server that runs until it is stopped.
-pub(crate) struct AdminServer {
+pub struct AdminServer {
     stop: CancellationToken,
     task: tokio::task::JoinHandle<()>,
 }
@@ -67,14 +67,14 @@ pub(crate) struct AdminServer {
 ///
 /// # Errors
 /// When the address is in use or may not be bound.
-pub(crate) async fn bind(what: &str, address: SocketAddr) -> Result<TcpListener> {
-    let listener = crate::os::bind(address).and_then(|socket| socket.listen(BACKLOG));
+pub async fn bind(what: &str, address: SocketAddr) -> Result<TcpListener> {
+    let listener = enfilade_host::os::bind(address).and_then(|socket| socket.listen(BACKLOG));
     listener.with_context(|| format!("cannot serve {what} on {address}"))
 }
 
 impl AdminServer {
     /// Starts serving on `listener`.
-    pub(crate) fn start(listener: TcpListener, admin: Arc<Admin>) -> Self {
+    pub fn start(listener: TcpListener, admin: Arc<Admin>) -> Self {
         let stop = CancellationToken::new();
         let clock = Env::real().clock;
         let acceptor = Acceptor::new(
@@ -95,7 +95,7 @@ impl AdminServer {
     }
 
     /// Stops accepting connections and waits briefly for in-flight requests.
-    pub(crate) async fn stop(self) {
+    pub async fn stop(self) {
         self.stop.cancel();
         if let Err(error) = self.task.await {
             tracing::error!(%error, "the admin server task failed");

@@ -11,14 +11,13 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, ensure};
 use base64::Engine as _;
 use enfilade_core::env::Env;
+use enfilade_host::credentials::RootCredentials;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use http::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use http::{Method, Response, StatusCode};
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
-
-use crate::credentials::RootCredentials;
 
 const SCHEME: &str = "ENFILADE-HMAC-SHA256";
 
@@ -41,11 +40,11 @@ const NONCES_MAX: usize = 100_000;
 const ATTEMPTS_MAX: usize = 4;
 
 /// The parts of a request that a signature covers.
-pub(crate) struct Message<'a> {
+pub struct Message<'a> {
     pub(crate) method: &'a Method,
     /// The path and query, as sent.
-    pub(crate) target: &'a str,
-    pub(crate) body: &'a [u8],
+    pub target: &'a str,
+    pub body: &'a [u8],
 }
 
 /// The content of a signed request's `Authorization` header.
@@ -160,7 +159,7 @@ impl ReplayGuard {
 }
 
 /// Authenticates a client's requests to one endpoint.
-pub(crate) struct Signer {
+pub struct Signer {
     credentials: RootCredentials,
     session_token: Option<String>,
     allow_basic: bool,
@@ -169,7 +168,7 @@ pub(crate) struct Signer {
 
 impl Signer {
     /// A signer for the root user, or for a user's access key and secret key.
-    pub(crate) fn new(credentials: &RootCredentials) -> Self {
+    pub fn new(credentials: &RootCredentials) -> Self {
         Self {
             credentials: credentials.clone(),
             session_token: None,
@@ -179,7 +178,7 @@ impl Signer {
     }
 
     /// Adds the token of temporary credentials.
-    pub(crate) fn with_session_token(self, session_token: Option<String>) -> Self {
+    pub fn with_session_token(self, session_token: Option<String>) -> Self {
         Self {
             session_token,
             ..self
@@ -187,7 +186,7 @@ impl Signer {
     }
 
     /// Whether a version-1 server may be sent the password over an unprotected connection.
-    pub(crate) fn allowing_basic(self, allow_basic: bool) -> Self {
+    pub fn allowing_basic(self, allow_basic: bool) -> Self {
         Self {
             allow_basic,
             ..self
@@ -202,7 +201,7 @@ impl Signer {
     ///
     /// # Errors
     /// When `send` fails, or the password would have to cross the network in the clear.
-    pub(crate) async fn exchange<B, F: Future<Output = Result<Response<B>>>>(
+    pub async fn exchange<B, F: Future<Output = Result<Response<B>>>>(
         &self,
         message: Message<'_>,
         confidential: bool,

@@ -4,11 +4,11 @@
 pub(super) mod blocked;
 pub(super) mod classes;
 pub(super) mod drives;
-pub(crate) mod durability;
+pub mod durability;
 pub(super) mod gather;
 pub(super) mod inspect;
 pub(super) mod metrics;
-pub(crate) mod ports;
+pub mod ports;
 pub(super) mod space;
 pub(super) mod tally;
 pub(super) mod unreported;
@@ -35,12 +35,12 @@ use enfilade_placement::{
 
 use self::classes::ClassReview;
 use self::verdict::{process_reason, reasons, warnings};
-use crate::admin::model;
-use crate::admin::status::drives::{DriveReports, state_of};
-use crate::admin::status::inspect::Inspection;
-use crate::admin::status::space::Spaces;
-use crate::admin::status::tally::Tally;
-use crate::admin::status::unreported::UnreportedDrives;
+use crate::model;
+use crate::status::drives::{DriveReports, state_of};
+use crate::status::inspect::Inspection;
+use crate::status::space::Spaces;
+use crate::status::tally::Tally;
+use crate::status::unreported::UnreportedDrives;
 
 /// The inputs of the status, from the metadata service and the processes.
 #[derive(Debug, Clone, Default)]
@@ -82,7 +82,7 @@ impl Facts {
 }
 
 /// The status while the metadata service is unavailable.
-pub(crate) fn unknown(cause: &str, processes: &[model::Process]) -> model::Status {
+pub fn unknown(cause: &str, processes: &[model::Process]) -> model::Status {
     let mut status = model::Status {
         reasons: vec![format!("the metadata service is unavailable: {cause}")],
         ..model::Status::default()
@@ -223,7 +223,7 @@ fn tolerance_left(facts: &Facts, groups: &[model::Group]) -> model::Tolerance {
 }
 
 /// The lower-case name of a state, as used in JSON and text output.
-pub(crate) fn word(state: impl Debug) -> String {
+pub fn word(state: impl Debug) -> String {
     format!("{state:?}").to_lowercase()
 }
 
@@ -426,7 +426,7 @@ fn group(id: PartitionId, facts: &Facts) -> model::Group {
 }
 
 /// Formats a duration in at most its two largest units.
-pub(crate) fn duration(seconds: u64) -> String {
+pub fn duration(seconds: u64) -> String {
     let (days, hours) = (seconds / 86_400, seconds / 3_600 % 24);
     let (minutes, rest) = (seconds / 60 % 60, seconds % 60);
     match (days, hours, minutes) {
@@ -448,7 +448,7 @@ pub(super) fn key_name(view: &RootView, row: &RowPrefix) -> String {
 }
 
 /// The display name of a metadata group.
-pub(crate) fn group_name(id: u32) -> String {
+pub fn group_name(id: u32) -> String {
     if id == PartitionId::ROOT.get() {
         "the root group".to_owned()
     } else {

@@ -17,9 +17,9 @@ use prometheus::proto::Metric;
 use tokio_util::sync::CancellationToken;
 
 use self::history::{History, INTERVAL, INTERVALS_MAX, READING_PAUSE, Reading};
-use crate::admin::api::routes::{Admin, Starting};
-use crate::admin::directory::Responses;
-use crate::admin::model::traffic::{Flow, LocalSample, Traffic, TrafficQuery, TrafficSample};
+use crate::api::routes::{Admin, Starting};
+use crate::directory::Responses;
+use crate::model::traffic::{Flow, LocalSample, Traffic, TrafficQuery, TrafficSample};
 
 const INTERVAL_MS: u64 = INTERVAL.as_millis() as u64;
 
@@ -158,7 +158,7 @@ fn sum(responses: &Responses<Vec<LocalSample>>, end_ms: u64, intervals: u32) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::model::Space;
+    use crate::model::Space;
 
     #[test]
     fn processes_are_summed_from_their_newest_interval() {

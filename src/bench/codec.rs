@@ -6,7 +6,7 @@ use enfilade_storage_node::erasure::{Codec, Kernel};
 use serde::Serialize;
 
 use super::{Candidate, measure, noise, table};
-use crate::cli::BenchCodecArgs;
+use crate::bench::args::BenchCodecArgs;
 
 /// The default profiles.
 const PROFILES: [(usize, usize); 4] = [(4, 2), (8, 3), (10, 4), (20, 4)];

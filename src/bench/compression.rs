@@ -11,7 +11,7 @@ use enfilade_storage_node::erasure::Codec;
 use serde::Serialize;
 
 use super::{Candidate, measure, noise, table};
-use crate::cli::BenchCompressionArgs;
+use crate::bench::args::BenchCompressionArgs;
 
 /// The sizes of the bodies. Below them, the cost of a write is mostly that of its request.
 const SIZES: [usize; 4] = [64 << 10, 256 << 10, 1 << 20, 10 << 20];

@@ -11,7 +11,7 @@ use enfilade_gateway::digest::kernel::{Kernel, START};
 use serde::Serialize;
 
 use super::{Candidate, measure, noise, table};
-use crate::cli::BenchDigestArgs;
+use crate::bench::args::BenchDigestArgs;
 
 /// The JSON output.
 #[derive(Debug, Serialize)]

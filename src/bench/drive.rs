@@ -15,7 +15,7 @@ use serde::Serialize;
 
 use self::load::Drive;
 use super::{median, table};
-use crate::cli::{BenchDriveArgs, DriveWork};
+use crate::bench::args::{BenchDriveArgs, DriveWork};
 
 /// The request size and concurrency of a workload.
 #[derive(Debug, Clone, Copy)]

@@ -21,14 +21,14 @@ use enfilade_core::api::query::{ListQuery, PAGE_MAX};
 use enfilade_core::api::restore::FIRST_LIFE;
 use enfilade_core::api::root::{BootstrapParams, Bucket, RootCommand, RootReply};
 use enfilade_core::env::Env;
+use enfilade_host::credentials::Token;
+use enfilade_host::os;
 use enfilade_placement::{ClusterId, EnclosureId, Profile, RequestId};
 use serde::Serialize;
 use tokio::net::TcpListener;
 
 use super::table;
-use crate::cli::BenchMetaArgs;
-use crate::credentials::Token;
-use crate::os;
+use crate::bench::args::BenchMetaArgs;
 use crate::role::meta::{Meta, peers};
 
 /// Measures, and prints.

@@ -4,6 +4,7 @@
 //! caches and memory. Candidates alternate in short turns and the median is reported, so noise
 //! affects all of them equally.
 
+pub(crate) mod args;
 mod codec;
 mod compression;
 mod digest;
@@ -16,9 +17,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use comfy_table::{CellAlignment, Table, presets};
+use enfilade_host::os;
 
-use crate::cli::BenchCommand;
-use crate::os;
+use crate::bench::args::BenchCommand;
 
 /// Runs a benchmark, and prints its results.
 ///

@@ -10,6 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use enfilade_cli::commands::say;
+use enfilade_host::signals::StopSignals;
 use enfilade_remote::RemoteError;
 use enfilade_remote::s3::S3Client;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -21,9 +23,7 @@ use self::load::Workload;
 use self::objects::Objects;
 use self::report::{Measurement, Report};
 use self::target::Target;
-use crate::cli::bench::{BenchS3Args, Load};
-use crate::cli::commands::say;
-use crate::signals::StopSignals;
+use crate::bench::args::{BenchS3Args, Load};
 
 /// The limit of one PUT in S3.
 const SIZE_MAX: u64 = 5 << 30;
@@ -39,7 +39,7 @@ pub(super) fn run(args: &BenchS3Args) -> Result<()> {
         args.duration <= SECONDS_MAX,
         "--duration is above 1d; choose a shorter time"
     );
-    crate::os::raise_file_limit()?;
+    enfilade_host::os::raise_file_limit()?;
     let runtime = tokio::runtime::Runtime::new().context("failed to start the async runtime")?;
     runtime.block_on(benchmark(args))
 }

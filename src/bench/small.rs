@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use self::drives::{Cost, Drives};
 use super::table;
-use crate::cli::BenchSmallArgs;
+use crate::bench::args::BenchSmallArgs;
 
 /// Writer counts: a single writer, and enough to share commit groups.
 const WRITERS: [u32; 2] = [1, 16];

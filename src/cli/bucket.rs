@@ -1,21 +1,24 @@
 //! `enfilade bucket`: settings, usage and extents of buckets.
 
+pub(crate) mod class;
 mod du;
 mod import;
+pub(crate) mod object;
+pub(crate) mod search;
 mod settings;
 
 use std::fmt::Write as _;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use enfilade_admin::model::extents::{BlobPlace, ExtentsRequest, Page};
 
 use super::AdminArgs;
 use super::commands::{client, say};
-use crate::admin::model::extents::{BlobPlace, ExtentsRequest, Page};
 
 /// Subcommands of `bucket`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum BucketCommand {
+pub enum BucketCommand {
     /// Shows the storage class, compression, extraction and ETag algorithm of a bucket.
     Show(settings::ShowArgs),
     /// Changes the settings of a bucket. Only `--class` and extraction affect existing objects.
@@ -30,11 +33,11 @@ pub(crate) enum BucketCommand {
 
 /// Flags of `bucket extents`.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct BucketExtentsArgs {
+pub struct BucketExtentsArgs {
     /// Bucket name [default: all buckets].
-    pub(crate) name: Option<String>,
+    pub name: Option<String>,
     #[command(flatten)]
-    pub(crate) admin: AdminArgs,
+    pub admin: AdminArgs,
 }
 
 /// Runs `enfilade bucket`.

@@ -1,22 +1,27 @@
-//! `enfilade cluster`: creates a cluster, and manages its tokens and mutual TLS.
+//! `enfilade cluster`: manages the tokens and mutual TLS of a cluster.
 
-use std::path::PathBuf;
+pub(crate) mod job;
+pub(crate) mod settings;
+pub(crate) mod status;
+pub(crate) mod top;
+pub(crate) mod upgrade;
+
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
+use enfilade_admin::model;
+use enfilade_admin::model::join::{IssuedJoinToken, JoinTokenRequest};
 use enfilade_crypto::tls::peer::Mode;
+use enfilade_host::parse::seconds;
+use enfilade_host::settings::tls::is_exposed;
+use enfilade_host::transport::policy::Progress;
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::AdminArgs;
 use super::commands::{client, print, show};
-use super::parse::seconds;
-use crate::admin::model;
-use crate::admin::model::join::{IssuedJoinToken, JoinTokenRequest};
-use crate::admin::model::keyring::is_exposed;
-use crate::deploy::create::{self, CreateArgs};
-use crate::role::transport::policy::Progress;
+use crate::Running;
 
 /// The interval between two requests for the progress of a change.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -24,13 +29,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The command gives up when a change makes no progress for this long; the change itself goes on.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Subcommands of `cluster`.
+/// The subcommands of `cluster` that call the admin API.
 #[derive(Debug, Subcommand)]
-pub(crate) enum ClusterCommand {
-    /// Sets up this host as the first enclosure of a new cluster, and starts its node.
-    Create(CreateArgs),
-    /// Bootstraps a cluster from running nodes that do not belong to one yet.
-    Init(InitArgs),
+pub enum ClusterCommand {
     /// Prints or rotates the cluster's secret token, or prints a join token.
     Token(TokenArgs),
     /// Switches mutual TLS between the processes on or off, without downtime.
@@ -38,21 +39,10 @@ pub(crate) enum ClusterCommand {
     Tls(TlsCommand),
 }
 
-/// Flags of `cluster init`.
-#[derive(Debug, Clone, Args)]
-pub(crate) struct InitArgs {
-    /// Description of the new cluster (TOML).
-    #[arg(long, value_name = "FILE")]
-    pub(crate) config: PathBuf,
-    /// Prints JSON.
-    #[arg(long)]
-    pub(crate) json: bool,
-}
-
 /// Flags of `cluster token`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
-pub(crate) struct TokenArgs {
+pub struct TokenArgs {
     #[command(subcommand)]
     command: Option<TokenCommand>,
     #[command(flatten)]
@@ -80,7 +70,7 @@ struct JoinTokenArgs {
 
 /// Subcommands of `cluster tls`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum TlsCommand {
+pub enum TlsCommand {
     /// Makes all processes use mutual TLS and refuse plaintext from each other.
     Enable(ChangeArgs),
     /// Makes all processes talk to each other in plaintext.
@@ -91,7 +81,7 @@ pub(crate) enum TlsCommand {
 
 /// Flags of the commands that change all processes.
 #[derive(Debug, Args)]
-pub(crate) struct ChangeArgs {
+pub struct ChangeArgs {
     /// Proceeds without enclosures that do not respond.
     #[arg(long)]
     force: bool,
@@ -100,19 +90,19 @@ pub(crate) struct ChangeArgs {
 }
 
 /// Runs `enfilade cluster`.
-pub(crate) async fn run(command: ClusterCommand) -> Result<()> {
-    match command {
-        ClusterCommand::Create(args) => create::run(args).await,
-        ClusterCommand::Init(args) => crate::role::init::run(args).await,
-        ClusterCommand::Token(args) => match args.command {
-            None => token(&args.admin).await,
-            Some(TokenCommand::Rotate(args)) => rotate(&args).await,
-            Some(TokenCommand::Join(args)) => join_token(&args).await,
-        },
-        ClusterCommand::Tls(TlsCommand::Enable(args)) => switch_tls(&args, true).await,
-        ClusterCommand::Tls(TlsCommand::Disable(args)) => switch_tls(&args, false).await,
-        ClusterCommand::Tls(TlsCommand::Status(args)) => show(&args, "tls", describe).await,
-    }
+pub fn run(command: ClusterCommand) -> Running {
+    Box::pin(async move {
+        match command {
+            ClusterCommand::Token(args) => match args.command {
+                None => token(&args.admin).await,
+                Some(TokenCommand::Rotate(args)) => rotate(&args).await,
+                Some(TokenCommand::Join(args)) => join_token(&args).await,
+            },
+            ClusterCommand::Tls(TlsCommand::Enable(args)) => switch_tls(&args, true).await,
+            ClusterCommand::Tls(TlsCommand::Disable(args)) => switch_tls(&args, false).await,
+            ClusterCommand::Tls(TlsCommand::Status(args)) => show(&args, "tls", describe).await,
+        }
+    })
 }
 
 async fn token(args: &AdminArgs) -> Result<()> {

@@ -3,25 +3,24 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
+use enfilade_admin::client::AdminClient;
+use enfilade_admin::signature::Signer;
+use enfilade_host::credentials::{CREDENTIALS_DEFAULT, RootCredentials};
+use enfilade_host::layout::{DATA_DEFAULT, Layout};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::AdminArgs;
 use super::render::printable_json;
-use super::{AdminArgs, DATA_DEFAULT};
-use crate::admin::client::AdminClient;
-use crate::admin::signature::Signer;
-use crate::credentials::RootCredentials;
-use crate::deploy::CREDENTIALS_DEFAULT;
-use crate::up::layout::Layout;
 
-pub(crate) fn client(args: &AdminArgs) -> Result<AdminClient> {
+pub fn client(args: &AdminArgs) -> Result<AdminClient> {
     let layout = Layout::new(&args.data);
     let signer = signer(&root_file(&layout))?.allowing_basic(args.allow_basic);
     AdminClient::for_command(&args.admin, args.ca_cert.as_deref(), &layout, signer)
 }
 
 /// Signs as the user in the environment, or else as the root user, by default from `file`.
-pub(super) fn signer(file: &Path) -> Result<Signer> {
+pub fn signer(file: &Path) -> Result<Signer> {
     let get = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     match (get("ENFILADE_ACCESS_KEY"), get("ENFILADE_SECRET_KEY")) {
         (None, None) => Ok(Signer::new(&RootCredentials::find(file)?)),
@@ -52,7 +51,7 @@ pub(crate) async fn show<T: Serialize + DeserializeOwned>(
     print(args, &value, || render(&value))
 }
 
-pub(crate) fn print(
+pub fn print(
     args: &AdminArgs,
     value: &impl Serialize,
     text: impl FnOnce() -> String,
@@ -67,7 +66,7 @@ pub(crate) fn print(
 }
 
 /// Writes to standard output. A broken pipe is not an error.
-pub(crate) fn say(text: &str) -> Result<()> {
+pub fn say(text: &str) -> Result<()> {
     say_if_open(text).map(drop)
 }
 

@@ -4,16 +4,17 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
+use enfilade_admin::keyring::file::KeyFile;
+use enfilade_admin::model::keyring::{KeyringStatus, KmsKey};
+use enfilade_host::files::{self, Secrecy};
+use enfilade_host::settings::tls::is_exposed;
 
 use super::AdminArgs;
 use super::commands::{client, print, show};
-use crate::admin::model::keyring::{KeyringStatus, KmsKey, is_exposed};
-use crate::files::{self, Secrecy};
-use crate::role::keyring::file::KeyFile;
 
 /// Subcommands of `keyring`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum KeyringCommand {
+pub enum KeyringCommand {
     /// Shows the master keys and the enclosures that hold them.
     Status(AdminArgs),
     /// Adds a master key for new data. Existing data is not rewritten.
@@ -32,7 +33,7 @@ pub(crate) enum KeyringCommand {
 
 /// Flags of `keyring export` and `keyring import`.
 #[derive(Debug, Args)]
-pub(crate) struct FileArgs {
+pub struct FileArgs {
     /// The key backup.
     #[arg(value_name = "FILE")]
     file: PathBuf,
@@ -42,7 +43,7 @@ pub(crate) struct FileArgs {
 
 /// Subcommands of `kms`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum KmsCommand {
+pub enum KmsCommand {
     /// Creates a named key for SSE-KMS, unless it exists.
     Create {
         /// The name, which S3 clients give as the key id.

@@ -4,14 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use comfy_table::{Table, presets};
-use enfilade_placement::units::ByteSize;
-
-use crate::admin::model::directory::ProcessVersion;
-use crate::admin::model::{
+use enfilade_admin::model::directory::ProcessVersion;
+use enfilade_admin::model::{
     BucketUsage, Drive, Enclosure, Fault, Group, Scrub, Space, Status, Volume,
 };
-use crate::admin::status::durability;
-use crate::admin::status::{duration, group_name, word};
+use enfilade_admin::status::{durability, duration, group_name, word};
+use enfilade_placement::units::ByteSize;
 
 /// The text of `enfilade status`.
 pub(crate) fn status(status: &Status) -> String {
@@ -64,9 +62,11 @@ pub(crate) fn status(status: &Status) -> String {
     // The lines above describe a cluster that has only the built-in class.
     if status.classes.len() > 1 {
         text.push('\n');
-        text.push_str(&super::class::format_classes(&status.classes));
+        text.push_str(&crate::bucket::class::format_classes(&status.classes));
     }
-    text.push_str(&super::class::format_suggestions(&status.class_suggestions));
+    text.push_str(&crate::bucket::class::format_suggestions(
+        &status.class_suggestions,
+    ));
     text
 }
 
@@ -347,7 +347,7 @@ pub(crate) fn volumes(volumes: &[Volume]) -> String {
     ];
     let mut rows = vec![header.map(str::to_owned).to_vec()];
     for volume in volumes {
-        let place = |member: &Option<crate::admin::model::Member>| {
+        let place = |member: &Option<enfilade_admin::model::Member>| {
             let enclosure = member.as_ref().and_then(|member| member.enclosure);
             enclosure.map_or("-".to_owned(), |id| id.to_string())
         };
@@ -420,7 +420,7 @@ fn line(text: &mut String, name: &str, value: &str) {
 }
 
 /// Escapes the characters with which text could control a terminal, break a line or reorder it.
-pub(super) fn printable(text: &str) -> String {
+pub fn printable(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
         match is_unprintable(c) {
@@ -495,7 +495,7 @@ pub(crate) fn usage(usage: &BucketUsage) -> String {
 
 /// Formats rows as left-aligned columns, two spaces apart, without borders or wrapping. Control
 /// characters are escaped.
-pub(super) fn table(rows: &[Vec<String>]) -> String {
+pub fn table(rows: &[Vec<String>]) -> String {
     let mut table = Table::new();
     let rows = rows
         .iter()
@@ -513,7 +513,8 @@ pub(super) fn table(rows: &[Vec<String>]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::status::unknown;
+    use enfilade_admin::model::{MetaDevice, Tolerance};
+    use enfilade_admin::status::unknown;
 
     #[test]
     fn a_cell_cannot_control_the_terminal_or_add_a_row() {
@@ -529,6 +530,38 @@ mod tests {
             "A     LONG\nword  x\n"
         );
         assert_eq!(table(&[row(["é", ""]), row(["ab", "x"])]), "é\nab  x\n");
+    }
+
+    #[test]
+    fn a_degraded_status_shows_the_drives_the_tolerance_and_the_fullest_device() {
+        let mut degraded = Status {
+            metadata: true,
+            tolerance: Tolerance { m: 2, f: 2 },
+            tolerance_left: Some(Tolerance { m: 0, f: 1 }),
+            meta_devices: [100, 900]
+                .map(|mib| MetaDevice {
+                    enclosure: 1,
+                    folder: "/srv/meta".to_owned(),
+                    capacity: 1 << 30,
+                    used: mib << 20,
+                    reserve: 0,
+                    reserved: 0,
+                    room: "ample".to_owned(),
+                    failure: String::new(),
+                })
+                .into(),
+            ..Status::default()
+        };
+        degraded.drives.total = 6;
+        degraded.drives.by_state = [("healthy".into(), 4), ("unreachable".into(), 2)].into();
+        let text = status(&degraded);
+        for line in [
+            "6 (4 healthy, 2 unreachable)",
+            "0 more lost shards per volume (2 when healthy), 1 more lost metadata replicas",
+            "87 % of 1.0 GiB in use",
+        ] {
+            assert!(text.contains(line), "{text}");
+        }
     }
 
     #[test]

@@ -2,17 +2,17 @@
 
 use anyhow::{Result, ensure};
 use clap::Args;
+use enfilade_admin::client::AdminClient;
+use enfilade_admin::join::token::{JoinToken, VALID_SECONDS_DEFAULT};
+use enfilade_admin::model::{BootstrapRequest, InitialReplica};
 use enfilade_core::env::Env;
 use enfilade_crypto::tls::peer::Mode;
+use enfilade_host::credentials::{RootCredentials, Token};
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ChainId, Profile};
 
 use super::address;
 use super::host::{Host, HostArgs, Membership};
-use super::token::{JoinToken, VALID_SECONDS_DEFAULT};
-use crate::admin::client::AdminClient;
-use crate::admin::model::{BootstrapRequest, InitialReplica};
-use crate::credentials::{RootCredentials, Token};
 use crate::role::init::VOLUME_TARGET;
 use crate::role::meta::OPEN_VOLUMES;
 

@@ -9,7 +9,20 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
+use enfilade_admin::client::AdminClient;
+use enfilade_admin::model::BootstrapRequest;
+use enfilade_cli::commands::say;
 use enfilade_crypto::tls::peer::Mode;
+use enfilade_host::credentials::{PASSWORD_VARIABLE, RootCredentials, Token, USER_VARIABLE};
+use enfilade_host::files::{self, Secrecy};
+use enfilade_host::lock::FolderLock;
+use enfilade_host::settings::access::AdminAccess;
+use enfilade_host::settings::audit::AuditSettings;
+use enfilade_host::settings::{
+    AdminConfig, Capacity, DriveConfig, DrivesConfig, GatewayConfig, MetaAddress, MetaConfig,
+    NodeConfig, Role,
+};
+use enfilade_host::transport;
 use enfilade_placement::{ChainId, ClusterId, EnclosureId};
 use rustix::fs::Access;
 use rustix::process::umask;
@@ -19,20 +32,8 @@ use super::drives::{self, DriveArgs, Selection};
 use super::marker::Marker;
 use super::owner::Owner;
 use super::service::Service;
-use crate::admin::api::auth::AdminAccess;
-use crate::admin::client::AdminClient;
-use crate::admin::model::BootstrapRequest;
-use crate::cli::commands::say;
-use crate::credentials::{PASSWORD_VARIABLE, RootCredentials, Token, USER_VARIABLE};
-use crate::files::{self, Secrecy};
 use crate::role::identity::Identity;
-use crate::role::{self, backups, transport};
-use crate::settings::audit::AuditSettings;
-use crate::settings::{
-    AdminConfig, Capacity, DriveConfig, DrivesConfig, GatewayConfig, MetaAddress, MetaConfig,
-    NodeConfig, Role,
-};
-use crate::up::lock::FolderLock;
+use crate::role::{self, backups};
 
 const LOCK: &str = "lock";
 

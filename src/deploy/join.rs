@@ -4,14 +4,14 @@ use std::io::{BufRead as _, Read as _};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
+use enfilade_admin::client::AdminClient;
+use enfilade_admin::join::enrolment;
+use enfilade_admin::join::token::JoinToken;
+use enfilade_admin::model::join::ChainMembers;
+use enfilade_host::credentials::RootCredentials;
 use enfilade_placement::{ChainId, EnclosureId, Topology};
 
-use super::enrolment;
 use super::host::{Host, HostArgs, Membership};
-use super::token::JoinToken;
-use crate::admin::client::AdminClient;
-use crate::admin::model::join::ChainMembers;
-use crate::credentials::RootCredentials;
 
 /// The longest line that is read as a token from standard input.
 const TOKEN_BYTES_MAX: u64 = 4096;

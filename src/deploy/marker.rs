@@ -10,10 +10,9 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use enfilade_host::files::{self, Secrecy};
 use enfilade_placement::ClusterId;
 use serde::{Deserialize, Serialize};
-
-use crate::files::{self, Secrecy};
 
 const FILE: &str = "setup.json";
 

@@ -6,16 +6,11 @@
 mod address;
 pub(crate) mod create;
 pub(crate) mod drives;
-pub(crate) mod enrolment;
 mod host;
 pub(crate) mod join;
 pub(crate) mod marker;
 pub(crate) mod owner;
 mod service;
-pub(crate) mod token;
 
 /// The configuration file that the commands write by default, and that the systemd unit reads.
 pub(crate) const CONFIG_DEFAULT: &str = "/etc/enfilade/node.toml";
-
-/// The root credentials next to [`CONFIG_DEFAULT`].
-pub(crate) const CREDENTIALS_DEFAULT: &str = "/etc/enfilade/credentials";

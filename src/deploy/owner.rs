@@ -8,14 +8,14 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use enfilade_host::os;
+use enfilade_host::settings::NodeConfig;
 use rustix::fs::{self, AtFlags, Dir, FileType, Gid, Mode, OFlags, Uid};
 use rustix::io::Errno;
 
 use super::CONFIG_DEFAULT;
 use super::service::output;
-use crate::os;
 use crate::role::backups;
-use crate::settings::NodeConfig;
 
 /// The user that the unit runs as.
 const USER: &str = "enfilade";

@@ -5,11 +5,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use enfilade_host::shell::quote;
 
 use super::CONFIG_DEFAULT;
-use crate::cli::NodeArgs;
 use crate::role::process;
-use crate::shell::quote;
+use crate::role::process::NodeArgs;
 
 const UNIT: &str = "enfilade.service";
 

@@ -5,11 +5,8 @@
 
 mod catalog;
 mod journal;
-pub(crate) mod metrics;
 mod scheduler;
-mod summary;
 mod writer;
 
 pub(crate) use self::catalog::{drive_folders, list, shelved_drives, with_restore_steps};
 pub(crate) use self::scheduler::Scheduler;
-pub(crate) use self::summary::{Summary, local_reports, summary};

@@ -8,6 +8,9 @@ use enfilade_core::api::MetadataClient;
 use enfilade_core::api::restore::FIRST_LIFE;
 use enfilade_core::api::root::RootView;
 use enfilade_core::env::Env;
+use enfilade_host::limits::Limits;
+use enfilade_host::settings::{DriveConfig, DrivesConfig};
+use enfilade_host::transport::Transport;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ClusterId, DriveId, EnclosureId, Generation, Incarnation};
 use enfilade_storage_node::agent::{Agent, DriveSpec, Shelf};
@@ -22,13 +25,6 @@ use enfilade_storage_node::settings::Settings;
 use prometheus::Registry;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-
-use crate::cli::DriveAddArgs;
-use crate::cli::commands::say;
-use crate::deploy::owner::Owner;
-use crate::limits::Limits;
-use crate::role::transport::Transport;
-use crate::settings::{DriveConfig, DrivesConfig, NodeConfig};
 
 /// A running storage node: its service, its agent and, for remote clients, its HTTP server.
 pub(crate) struct Node {
@@ -226,40 +222,6 @@ impl Nodes for DeferredNodes {
     fn node(&self, enclosure: EnclosureId) -> Option<Arc<dyn ShardClient>> {
         self.0.get()?.node(enclosure)
     }
-}
-
-/// `enfilade drive add`: formats an empty folder for a node's cluster, and prints the entry to add
-/// to its configuration.
-///
-/// # Errors
-/// When the folder is not empty, or the configuration or its token cannot be read.
-pub(crate) fn add(args: &DriveAddArgs) -> Result<()> {
-    let config = NodeConfig::load(&args.config)?;
-    let token = config.read_token()?;
-    if let Some(old) = args.wipe {
-        let what = || format!("cannot wipe {}", args.folder.display());
-        FileDrive::wipe(&args.folder, old).with_context(what)?;
-    }
-    let drive = format_new(&args.folder, token.cluster)?;
-    if let Some(owner) = Owner::of(&config) {
-        owner.hand_over(&args.folder)?;
-    }
-    let shelf = config.node.as_ref().and_then(|node| node.shelf.as_ref());
-    let shelved = shelf.is_some() && args.folder.parent() == shelf.map(PathBuf::as_path);
-    let folder = std::path::absolute(&args.folder).unwrap_or_else(|_| args.folder.clone());
-    let folder = folder.display().to_string();
-    if args.json {
-        let made = serde_json::json!({ "drive": drive.to_string(), "folder": folder });
-        return say(&format!("{}\n", serde_json::to_string_pretty(&made)?));
-    }
-    if shelved {
-        return say(&format!(
-            "drive {drive}: the node will discover it in its shelf folder\n"
-        ));
-    }
-    say(&format!(
-        "add this entry to `drives` in [node]:\n{{ folder = \"{folder}\", uuid = \"{drive}\" }}\n"
-    ))
 }
 
 /// Formats an empty folder as a new drive, bound to the file system that it is on.

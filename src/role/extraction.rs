@@ -4,17 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use enfilade_admin::api::routes::Admin;
 use enfilade_core::env::Env;
 use enfilade_formats::{External, Limits as SandboxLimits, Sandbox};
 use enfilade_gateway::extraction::{self, Extractor};
 use enfilade_gateway::kms::Kms;
 use enfilade_gateway::{Gateway, GatewaySettings};
+use enfilade_host::limits::Limits;
+use enfilade_host::settings::extractor::missing_program;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-
-use crate::admin::api::routes::Admin;
-use crate::limits::Limits;
-use crate::settings::extractor::missing_program;
 
 /// The interval between looks at the documents that the process has cached.
 const POLL: Duration = Duration::from_millis(500);

@@ -4,21 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use enfilade_admin::api::routes::Admin;
 use enfilade_core::api::MetadataClient;
 use enfilade_core::env::Env;
 use enfilade_core::workers::Supervisor;
 use enfilade_crypto::Keyring;
 use enfilade_gateway::kms::Kms;
 use enfilade_gateway::{Gateway, GatewaySettings};
+use enfilade_host::limits::Limits;
+use enfilade_host::settings::kms::KmsConfig;
 use enfilade_storage_node::api::Nodes;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-
-use crate::admin::api::routes::Admin;
-use crate::limits::Limits;
-use crate::settings::kms::KmsConfig;
 
 /// A metadata service without a leader after this time lacks a quorum.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(60);

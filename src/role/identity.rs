@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
+use enfilade_host::credentials::Token;
+use enfilade_host::files::{self, Secrecy};
+use enfilade_host::settings::NodeConfig;
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation};
 use serde::{Deserialize, Serialize};
 
-use crate::credentials::Token;
-use crate::files::{self, Secrecy};
 use crate::role::incarnation;
-use crate::settings::NodeConfig;
 
 /// The persistent identity of an enclosure.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

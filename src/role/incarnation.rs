@@ -6,9 +6,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use enfilade_core::api::restore::FIRST_LIFE;
+use enfilade_host::files;
 use enfilade_placement::Incarnation;
-
-use crate::files;
 
 /// The per-incarnation parts of a metadata folder: in-flight snapshots and the database.
 const PARTS: [&str; 2] = ["snapshots", "db"];

@@ -4,22 +4,32 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
+use enfilade_admin::client::AdminClient;
+use enfilade_admin::model;
+use enfilade_cli::commands::say;
 use enfilade_core::env::Env;
+use enfilade_host::credentials::{RootCredentials, Token};
+use enfilade_host::files;
+use enfilade_host::settings::Capacity;
 use enfilade_placement::Profile;
 use enfilade_placement::units::ByteSize;
 use serde::{Deserialize, Serialize};
 
-use crate::admin::client::AdminClient;
-use crate::admin::model;
-use crate::cli::InitArgs;
-use crate::cli::commands::say;
-use crate::credentials::{RootCredentials, Token};
-use crate::files;
 use crate::role::meta::OPEN_VOLUMES;
-use crate::settings::Capacity;
 
 /// The default shard size at which a volume is sealed.
 pub(crate) const VOLUME_TARGET: ByteSize = ByteSize::gib(64);
+
+/// Flags of `cluster init`.
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct InitArgs {
+    /// Description of the new cluster (TOML).
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: PathBuf,
+    /// Prints JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
 
 /// The configuration file of `cluster init`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use async_trait::async_trait;
+use enfilade_admin::api::routes;
+use enfilade_admin::model;
 use enfilade_cluster::server::{MetadataService, Replica};
 use enfilade_cluster::settings::Settings;
 use enfilade_core::api::MetadataClient;
@@ -12,15 +14,14 @@ use enfilade_core::api::root::BootstrapParams;
 use enfilade_core::call::{Answer, Call};
 use enfilade_core::client::{ClientSettings, in_process, remote};
 use enfilade_core::env::Env;
-use enfilade_core::wire::{Identity, Peers, dial_tcp};
+use enfilade_core::wire::Peers;
 use enfilade_crypto::tls::peer::{Mode, PeerTls};
+use enfilade_host::credentials::Token;
+use enfilade_host::transport::peers_with;
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation, PartitionId, Profile};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
-use crate::admin::api::routes;
-use crate::admin::model;
-use crate::credentials::Token;
 use crate::role::identity;
 
 /// The default of `open_volumes`, with which their number follows the number of drives.
@@ -43,22 +44,6 @@ pub(crate) fn peers(
 ) -> Result<Arc<Peers>> {
     let tls = PeerTls::new(&token.credential, Mode::Unknown)?;
     peers_with(token, tls, life, addresses)
-}
-
-/// A peer table whose credentials and mode follow `tls`.
-pub(super) fn peers_with(
-    token: &Token,
-    tls: PeerTls,
-    life: Incarnation,
-    addresses: impl IntoIterator<Item = (EnclosureId, String)>,
-) -> Result<Arc<Peers>> {
-    let identity = Identity::new(token.cluster, life, &token.credential);
-    let identity = identity.context("invalid credential in the token")?;
-    Ok(Peers::new(
-        identity.with_tls(tls),
-        addresses.into_iter().collect(),
-        dial_tcp(),
-    ))
 }
 
 /// A client for a process without replicas.

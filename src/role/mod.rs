@@ -7,8 +7,6 @@ pub(crate) mod gateway;
 pub(crate) mod identity;
 pub(crate) mod incarnation;
 pub(crate) mod init;
-pub(crate) mod keyring;
 pub(crate) mod meta;
 pub(crate) mod process;
 pub(crate) mod restore;
-pub(crate) mod transport;

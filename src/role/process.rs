@@ -5,6 +5,7 @@ mod claim;
 mod known_replicas;
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,16 +23,7 @@ use enfilade_placement::{EnclosureId, Incarnation};
 use prometheus::Registry;
 use tokio::net::TcpListener;
 
-use crate::admin::NoEnclosures;
-use crate::admin::api::routes::Admin;
-use crate::admin::model::directory::ProcessRole;
-use crate::admin::server::{AdminServer, bind};
-use crate::cli::NodeArgs;
-use crate::credentials::RootCredentials;
 use crate::deploy::owner::Owner;
-use crate::files;
-use crate::limits::Limits;
-use crate::os;
 
 use crate::role::backups::{self, Scheduler};
 use crate::role::drives::{self, DeferredNodes, Node};
@@ -39,16 +31,22 @@ use crate::role::extraction::{ExtractionWorker, Reader};
 use crate::role::gateway::{self, KeyService, S3Server};
 use crate::role::identity::Identity;
 use crate::role::incarnation;
-use crate::role::keyring::Custodian;
 use crate::role::meta::{self, Bootstrapper, Meta};
-use crate::role::transport::Transport;
-use crate::settings::NodeConfig;
-use crate::signals::{StopReason, StopSignals};
-use crate::telemetry;
-use crate::up::bootstrap::join;
-use crate::up::lock::FolderLock;
 
 use claim::{Claim, Decision};
+use enfilade_admin::NoEnclosures;
+use enfilade_admin::api::routes::Admin;
+use enfilade_admin::join::join;
+use enfilade_admin::keyring::Custodian;
+use enfilade_admin::model::directory::ProcessRole;
+use enfilade_admin::server::{AdminServer, bind};
+use enfilade_host::credentials::RootCredentials;
+use enfilade_host::limits::Limits;
+use enfilade_host::lock::FolderLock;
+use enfilade_host::settings::NodeConfig;
+use enfilade_host::signals::{StopReason, StopSignals};
+use enfilade_host::transport::Transport;
+use enfilade_host::{files, os};
 
 /// How long to retry a port that an exiting process may still hold.
 const BIND_TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,6 +62,17 @@ const INCARNATION_POLL: Duration = Duration::from_secs(10);
 
 /// How long a starting process waits for the master keys before it serves without them.
 const KEYRING_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Flags of `node`.
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct NodeArgs {
+    /// Configuration file (TOML); ENFILADE_NODE_* variables override its entries.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: PathBuf,
+    /// Exits when standard input closes; for use by a supervising process.
+    #[arg(long, hide = true)]
+    pub(crate) supervised: bool,
+}
 
 /// Runs the process until a stop signal arrives.
 ///
@@ -200,7 +209,7 @@ impl Process {
         let s3_socket = take("S3", config.gateway.as_ref().map(|g| g.listen)).await?;
 
         let registry = Registry::new();
-        telemetry::register(&registry)?;
+        enfilade_admin::process::register(&registry)?;
         let admin = Admin::new(credentials, transport, config.admin.access(), registry);
         admin.start_audit(config.audit.as_ref())?;
         if let Some(meta) = &config.meta {
@@ -270,12 +279,10 @@ impl Process {
             }
             crate::deploy::marker::complete(&self.config.folder)?;
             self.custodian.add_enclosure(id, self.config.folder.clone());
-            self.workers
-                .push(self.admin.transport.follow(&self.admin, Some(id)));
+            self.workers.push(self.admin.follow_transport(Some(id)));
             self.start_node(id).await?;
         } else {
-            self.workers
-                .push(self.admin.transport.follow(&self.admin, None));
+            self.workers.push(self.admin.follow_transport(None));
         }
         self.custodian.settle(KEYRING_TIMEOUT).await;
         self.workers.push(self.custodian.start());

@@ -1,26 +1,51 @@
 //! `enfilade meta restore`: offline restore of a cluster's metadata from a backup (PROTOCOLS 9).
 
 use std::path::Path;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use enfilade_cli::commands::say;
+use enfilade_cli::metadata::recovery::RestoreStep;
 use enfilade_cluster::backup::{self, Restored, Target};
 use enfilade_core::client::remote;
 use enfilade_core::env::Env;
+use enfilade_host::files;
+use enfilade_host::layout::DATA_DEFAULT;
+use enfilade_host::lock::FolderLock;
+use enfilade_host::settings::NodeConfig;
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation};
 
-use crate::cli::commands::say;
-use crate::cli::meta::RestoreArgs;
 use crate::deploy::owner::Owner;
-use crate::files;
 use crate::role::identity::Identity;
 use crate::role::{incarnation, meta};
-use crate::settings::NodeConfig;
 use crate::up;
-use crate::up::lock::FolderLock;
 
 /// A metadata service that does not respond within this time counts as stopped.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Flags of `meta restore`.
+#[derive(Debug, Clone, clap::Args)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+pub(crate) struct RestoreArgs {
+    #[command(subcommand)]
+    pub(crate) step: Option<RestoreStep>,
+    /// Directory of the backup.
+    #[arg(required = true)]
+    pub(crate) folder: Option<PathBuf>,
+    /// Data directory of the embedded cluster to restore.
+    #[arg(long, value_name = "DIR", default_value = DATA_DEFAULT)]
+    pub(crate) data: PathBuf,
+    /// Restores the cluster of the metadata node with this configuration (`enfilade node`) instead.
+    #[arg(long, value_name = "FILE", conflicts_with = "data")]
+    pub(crate) config: Option<PathBuf>,
+    /// Id of the cluster whose existing metadata may be replaced; required if any exists.
+    #[arg(long, value_name = "CLUSTER")]
+    pub(crate) replace: Option<ClusterId>,
+    /// Prints JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
 
 /// Restores an embedded cluster, or the cluster of a node's configuration.
 ///

@@ -7,8 +7,8 @@ use std::fmt;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use crate::credentials::{PASSWORD_VARIABLE, RootCredentials, USER_VARIABLE};
-use crate::shell::quote;
+use enfilade_host::credentials::{PASSWORD_VARIABLE, RootCredentials, USER_VARIABLE};
+use enfilade_host::shell::quote;
 
 /// Where the root credentials of this start came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,25 +3,23 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result, anyhow, bail};
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::root::{Addresses, RootCommand, RootRefusal, RootReply};
+use anyhow::{Result, anyhow, bail};
+use enfilade_core::api::root::RootRefusal;
 use enfilade_core::env::Env;
 use enfilade_formats::External;
+use enfilade_host::credentials::Token;
+use enfilade_host::layout::Layout;
+use enfilade_host::limits::LimitOverrides;
+use enfilade_host::run_file::{ProcessState, RunEnclosure, RunFile};
+use enfilade_host::settings::backup::BackupConfig;
+use enfilade_host::{files, os};
 use enfilade_placement::units::ByteSize;
-use enfilade_placement::{ChainId, DriveId, EnclosureId, RequestId};
+use enfilade_placement::{ChainId, DriveId, EnclosureId};
 use enfilade_storage_node::agent::Shelf;
 
-use crate::credentials::Token;
-use crate::files;
-use crate::limits::LimitOverrides;
-use crate::os;
 use crate::role::backups;
 use crate::role::drives::{self, EmbeddedDrive};
-use crate::settings::backup::BackupConfig;
 use crate::up::description::{Description, Member};
-use crate::up::layout::Layout;
-use crate::up::run_file::{ProcessState, RunEnclosure, RunFile};
 
 /// The shard size at which a volume is sealed. Embedded clusters are small; clusters of real drives
 /// use 64 GiB.
@@ -238,31 +236,4 @@ impl ClusterSetup {
 pub(crate) fn is_removed(error: &anyhow::Error) -> bool {
     let refusal = error.downcast_ref::<RootRefusal>();
     matches!(refusal, Some(RootRefusal::Removed(_)))
-}
-
-/// Registers an enclosure with the metadata service, or updates its addresses.
-///
-/// # Errors
-/// When the metadata service rejects the command or is unreachable.
-pub(crate) async fn join(
-    metadata: &dyn MetadataClient,
-    env: &Env,
-    id: Option<EnclosureId>,
-    chain: ChainId,
-    addresses: Addresses,
-) -> Result<EnclosureId> {
-    let request = RequestId::new(env.random.next_u128());
-    let command = RootCommand::JoinEnclosure {
-        id,
-        chain,
-        addresses,
-    };
-    let outcome = metadata
-        .root(request, command)
-        .await
-        .context("failed to join the cluster")?;
-    match outcome.context("failed to join the cluster")? {
-        RootReply::Enclosure(id) => Ok(id),
-        other => bail!("failed to join the cluster: unexpected response {other:?}"),
-    }
 }

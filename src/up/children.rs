@@ -7,18 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use enfilade_admin::client::AdminClient;
+use enfilade_host::credentials::RootCredentials;
+use enfilade_host::layout::Layout;
+use enfilade_host::os;
+use enfilade_host::run_file::{ProcessState, RunEnclosure, RunFile};
+use enfilade_host::settings::OVERRIDE_PREFIX;
+use enfilade_host::transport::Transport;
 use parking_lot::Mutex;
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
-
-use crate::admin::client::AdminClient;
-use crate::credentials::RootCredentials;
-use crate::os;
-use crate::role::transport::Transport;
-use crate::settings::OVERRIDE_PREFIX;
-use crate::up::layout::Layout;
-use crate::up::run_file::{ProcessState, RunEnclosure, RunFile};
 
 /// The time a process has to pass its health check after starting.
 const START_TIMEOUT: Duration = Duration::from_secs(60);

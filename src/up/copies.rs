@@ -9,15 +9,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 use enfilade_core::env::Env;
+use enfilade_host::credentials::Token;
+use enfilade_host::files::{self, Secrecy};
+use enfilade_host::layout::Layout;
+use enfilade_host::os;
+use enfilade_host::run_file::RunFile;
+use enfilade_host::settings::NodeConfig;
 
-use crate::credentials::Token;
-use crate::files::{self, Secrecy};
-use crate::os;
-use crate::settings::NodeConfig;
 use crate::up::description::Description;
-use crate::up::layout::Layout;
 use crate::up::ports;
-use crate::up::run_file::RunFile;
 
 /// Refuses a copy whose drives or metadata are not its own: `cp -a` copies a link, and not the
 /// folder behind it.
@@ -120,11 +120,11 @@ pub(super) fn original(layout: &Layout) -> Option<String> {
 mod tests {
     use std::fs;
 
+    use enfilade_host::run_file::sample;
     use enfilade_placement::{ClusterId, EnclosureId};
 
     use super::*;
     use crate::up::description::TopologyFlags;
-    use crate::up::run_file::tests::sample;
 
     #[test]
     fn a_copy_that_links_to_the_drives_of_its_original_is_refused() {

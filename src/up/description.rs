@@ -5,14 +5,14 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use enfilade_core::env::Env;
+use enfilade_host::files::{self, Secrecy};
+use enfilade_host::layout::Layout;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ChainId, ClusterId, DriveId, EnclosureId, Incarnation, Profile};
 use serde::{Deserialize, Serialize};
 
-use crate::cli::UpArgs;
-use crate::files::{self, Secrecy};
 use crate::role::{backups, incarnation};
-use crate::up::layout::Layout;
+use crate::up::args::UpArgs;
 
 const FORMAT: u32 = 1;
 const ENCLOSURES_DEFAULT: u32 = 6;

@@ -1,13 +1,12 @@
 //! An embedded cluster in one folder: `enfilade up`.
 
+pub(crate) mod args;
 mod banner;
 pub(crate) mod bootstrap;
 pub(crate) mod children;
 mod copies;
 pub(crate) mod description;
 mod first_volumes;
-pub(crate) mod layout;
-pub(crate) mod lock;
 mod one_process;
 mod origin;
 mod plan;
@@ -15,7 +14,6 @@ mod ports;
 mod prepare;
 mod processes;
 pub(crate) mod restore;
-pub(crate) mod run_file;
 pub(crate) mod slow_drives;
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -23,29 +21,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use enfilade_admin::api::routes::Admin;
+use enfilade_admin::keyring::Custodian;
+use enfilade_admin::model::directory::ProcessRole;
+use enfilade_admin::server::AdminServer;
 use enfilade_core::api::level::Level;
 use enfilade_core::env::Env;
 use enfilade_core::workers::Supervisor;
 use enfilade_formats::External;
 use enfilade_gateway::Gateway;
+use enfilade_host::limits::{Deployment, LimitOverrides, Limits};
+use enfilade_host::settings::extractor;
+use enfilade_host::settings::kms::KmsConfig;
+use enfilade_host::settings::tls::TlsConfig;
+use enfilade_host::signals::StopSignals;
+use enfilade_host::transport::Transport;
+use enfilade_host::{layout, lock, os, telemetry};
 use parking_lot::Mutex;
 use prometheus::Registry;
 
-use crate::admin::api::routes::Admin;
-use crate::admin::model::directory::ProcessRole;
-use crate::admin::server::AdminServer;
-use crate::cli::UpArgs;
-use crate::limits::{Deployment, LimitOverrides, Limits};
-use crate::os;
 use crate::role::extraction::{ExtractionWorker, Reader};
 use crate::role::gateway::{KeyService, S3Server};
-use crate::role::keyring::Custodian;
-use crate::role::transport::Transport;
-use crate::settings::extractor;
-use crate::settings::kms::KmsConfig;
-use crate::settings::tls::TlsConfig;
-use crate::signals::StopSignals;
-use crate::telemetry;
+use crate::up::args::UpArgs;
 use crate::up::banner::Banner;
 use crate::up::prepare::{PreparedFolder, prepare};
 
@@ -86,7 +83,7 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
         tracing::warn!("{warning}");
     }
     let registry = Registry::new();
-    telemetry::register(&registry)?;
+    enfilade_admin::process::register(&registry)?;
     let (credentials, token) = (prepared.credentials.clone(), prepared.token.clone());
     let transport = Transport::open_embedded(&prepared.layout, token, tls)?;
     let admin = Admin::new(credentials, transport, args.access, registry);
@@ -132,7 +129,7 @@ struct Startup {
 impl Startup {
     /// Follows the cluster's transport mode and token. The metadata service must be running.
     fn follow_transport(&self) {
-        let follower = self.admin.transport.follow(&self.admin, None);
+        let follower = self.admin.follow_transport(None);
         self.workers.lock().push(follower);
     }
 

@@ -5,29 +5,30 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use async_trait::async_trait;
+use enfilade_admin::join::join;
+use enfilade_admin::keyring::Custodian;
+use enfilade_admin::local::LocalDrives;
+use enfilade_admin::{EnclosureError, Enclosures, model};
 use enfilade_cluster::server::Replica;
 use enfilade_cluster::settings::Settings;
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::root::{Addresses, BootstrapParams};
 use enfilade_core::env::Env;
 use enfilade_gateway::Gateway;
+use enfilade_host::files;
+use enfilade_host::run_file::{ProcessState, RunEnclosure};
 use enfilade_placement::EnclosureId;
 use enfilade_storage_node::api::Nodes;
 use enfilade_storage_node::client::in_process::LocalNodes;
 use enfilade_storage_node::host::Host;
 use parking_lot::Mutex;
 
-use crate::admin::local::LocalDrives;
-use crate::admin::{EnclosureError, Enclosures, model};
-use crate::files;
 use crate::role::backups::Scheduler;
 use crate::role::drives::{self, DriveSources, EmbeddedDrive, Node};
 use crate::role::gateway;
-use crate::role::keyring::Custodian;
 use crate::role::meta::{self, Meta, OPEN_VOLUMES};
-use crate::up::bootstrap::{ClusterSetup, is_removed, join};
+use crate::up::bootstrap::{ClusterSetup, is_removed};
 use crate::up::description::Member;
-use crate::up::run_file::{ProcessState, RunEnclosure};
 use crate::up::{KEYRING_TIMEOUT, Startup, slow_drives};
 
 /// The enclosure whose folder holds the metadata.
@@ -250,7 +251,7 @@ fn write_run_file(setup: &ClusterSetup) -> Result<()> {
     let ours = |member: &Member| {
         let mut enclosure: RunEnclosure = setup.run_enclosure(member);
         enclosure.pid = Some(std::process::id());
-        enclosure.started = crate::os::process_start(std::process::id());
+        enclosure.started = enfilade_host::os::process_start(std::process::id());
         enclosure.state = ProcessState::Running;
         enclosure
     };

@@ -9,11 +9,11 @@ use std::time::UNIX_EPOCH;
 
 use anyhow::{Context as _, Result};
 use enfilade_core::env::Env;
+use enfilade_host::files::{self, Secrecy};
+use enfilade_host::layout::Layout;
 use serde::{Deserialize, Serialize};
 
-use crate::files::{self, Secrecy};
 use crate::up::copies;
-use crate::up::layout::Layout;
 
 const FILE: &str = "origin.json";
 
@@ -122,8 +122,9 @@ pub(super) fn record(layout: &Layout, env: &Env) -> Result<Option<String>> {
 mod tests {
     use std::fs;
 
+    use enfilade_host::run_file::sample;
+
     use super::*;
-    use crate::up::run_file::tests::sample;
 
     fn start(root: &Path) -> Option<String> {
         record(&Layout::new(root), &Env::real()).unwrap()

@@ -7,9 +7,8 @@ use std::os::unix::net::{self as unix, UnixDatagram};
 
 use anyhow::{Result, bail};
 use enfilade_core::env::Env;
+use enfilade_host::os;
 use parking_lot::Mutex;
-
-use crate::os;
 
 /// Ports below this are often taken by services.
 const LOWEST: u64 = 10_000;

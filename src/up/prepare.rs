@@ -4,18 +4,17 @@ use std::fs;
 use std::io;
 
 use anyhow::{Context as _, Result, bail};
+use enfilade_admin::server::bind;
 use enfilade_core::env::Env;
+use enfilade_host::credentials::{RootCredentials, Token};
+use enfilade_host::layout::Layout;
+use enfilade_host::lock::{FolderLock, refuse_survivors};
+use enfilade_host::{files, os};
 use tokio::net::TcpListener;
 
-use crate::admin::server::bind;
-use crate::cli::UpArgs;
-use crate::credentials::{RootCredentials, Token};
-use crate::files;
-use crate::os;
+use crate::up::args::UpArgs;
 use crate::up::banner::CredentialSource;
 use crate::up::description::{Description, TopologyFlags};
-use crate::up::layout::Layout;
-use crate::up::lock::{FolderLock, refuse_survivors};
 use crate::up::{copies, origin, restore};
 
 /// Files that an interrupted first start may leave in a folder that holds no cluster yet.
@@ -152,7 +151,7 @@ fn refuse_foreign(layout: &Layout) -> Result<()> {
         let temporary = name.starts_with('.') && EARLY.iter().any(|early| name.contains(early));
         let ignored = IGNORED.contains(&name.as_ref())
             || name.starts_with(".Trash")
-            || name == super::layout::CONFIG;
+            || name == enfilade_host::layout::CONFIG;
         if !temporary && !ignored && !EARLY.contains(&name.as_ref()) {
             bail!(
                 "{root} holds no cluster and is not empty ('{name}'); choose another folder with \
@@ -168,7 +167,7 @@ mod tests {
     use clap::Parser as _;
 
     use super::*;
-    use crate::cli::{Cli, Command};
+    use crate::command::{Cli, Command};
 
     fn args(line: &[&str]) -> UpArgs {
         let line = [

@@ -9,30 +9,31 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use async_trait::async_trait;
+use enfilade_admin::join::join;
+use enfilade_admin::keyring::Custodian;
+use enfilade_admin::{EnclosureError, Enclosures, model};
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::root::Addresses;
 use enfilade_core::env::Env;
 use enfilade_gateway::Gateway;
-use enfilade_placement::EnclosureId;
-
-use crate::admin::{EnclosureError, Enclosures, model};
-use crate::cli::UpArgs;
-use crate::files::{self, Secrecy};
-use crate::role::drives::DeferredNodes;
-use crate::role::gateway;
-use crate::role::keyring::Custodian;
-use crate::role::meta::{self, OPEN_VOLUMES};
-use crate::settings::tls::TlsConfig;
-use crate::settings::{
+use enfilade_host::files::{self, Secrecy};
+use enfilade_host::run_file::{ProcessState, RunEnclosure};
+use enfilade_host::settings::tls::TlsConfig;
+use enfilade_host::settings::{
     AdminConfig, Capacity, DriveConfig, DrivesConfig, MetaAddress, MetaConfig, NodeConfig, Role,
 };
+use enfilade_placement::EnclosureId;
+
+use crate::role::drives::DeferredNodes;
+use crate::role::gateway;
+use crate::role::meta::{self, OPEN_VOLUMES};
 use crate::up::Startup;
-use crate::up::bootstrap::{ClusterSetup, is_removed, join};
+use crate::up::args::UpArgs;
+use crate::up::bootstrap::{ClusterSetup, is_removed};
 use crate::up::children::{Children, Stop};
 use crate::up::description::Member;
 use crate::up::ports;
 use crate::up::restore;
-use crate::up::run_file::{ProcessState, RunEnclosure};
 
 /// The start fails if the metadata service has no quorum after this time.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(90);
@@ -457,7 +458,7 @@ impl Enclosures for Processes {
         let process = |enclosure: RunEnclosure| model::Process {
             id: enclosure.id,
             pid: enclosure.pid,
-            state: crate::admin::status::word(enclosure.state),
+            state: enfilade_admin::status::word(enclosure.state),
         };
         self.children
             .run()

@@ -5,16 +5,16 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use enfilade_cluster::backup::Restored;
+use enfilade_host::files;
+use enfilade_host::layout::Layout;
+use enfilade_host::lock::{FolderLock, refuse_survivors};
+use enfilade_host::settings::NodeConfig;
 use enfilade_placement::ClusterId;
 
-use crate::files;
 use crate::role::identity::Identity;
 use crate::role::{incarnation, restore};
-use crate::settings::NodeConfig;
 use crate::up::copies;
 use crate::up::description::{Description, Member};
-use crate::up::layout::Layout;
-use crate::up::lock::{FolderLock, refuse_survivors};
 
 /// Restores the cluster's metadata from a backup, as a single replica on the first enclosure. A
 /// multi-process cluster adds the other replicas once it runs.

@@ -12,8 +12,9 @@ use super::{Finding, licence, root};
 /// For each of our packages the ones of ours that it may depend on. The arrows point one way:
 /// placement, crypto and query <- cluster/core <- storage-node <- gateway <- enfilade,
 /// cluster/core <- cluster <- enfilade, iam <- gateway,
+/// gateway <- src/host <- src/admin <- src/cli <- enfilade,
 /// crypto <- remote <- gateway, and query <- formats <- gateway; nothing depends on chaos.
-const ARROWS: [(&str, &[&str]); 12] = [
+const ARROWS: [(&str, &[&str]); 15] = [
     ("placement", &[]),
     ("crypto", &[]),
     ("iam", &[]),
@@ -40,6 +41,46 @@ const ARROWS: [(&str, &[&str]); 12] = [
         ],
     ),
     (
+        "src/host",
+        &[
+            "placement",
+            "crypto",
+            "iam",
+            "formats",
+            "cluster/core",
+            "cluster",
+            "storage-node",
+            "gateway",
+        ],
+    ),
+    (
+        "src/admin",
+        &[
+            "placement",
+            "crypto",
+            "iam",
+            "remote",
+            "cluster/core",
+            "cluster",
+            "storage-node",
+            "gateway",
+            "src/host",
+        ],
+    ),
+    (
+        "src/cli",
+        &[
+            "placement",
+            "crypto",
+            "iam",
+            "remote",
+            "cluster/core",
+            "gateway",
+            "src/host",
+            "src/admin",
+        ],
+    ),
+    (
         "",
         &[
             "placement",
@@ -52,6 +93,9 @@ const ARROWS: [(&str, &[&str]); 12] = [
             "cluster",
             "storage-node",
             "gateway",
+            "src/host",
+            "src/admin",
+            "src/cli",
         ],
     ),
     (

@@ -2,14 +2,14 @@
 
 use enfilade_core::api::moves::Subject;
 use enfilade_core::api::root::RootCommand;
+use enfilade_host::plural::counted;
 use enfilade_placement::DriveId;
 
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json};
 use super::plans::{Change, dry_run};
-use crate::admin::model::{MoveRequest, MoveResponse};
-use crate::admin::status::Facts;
-use crate::plural::counted;
+use crate::model::{MoveRequest, MoveResponse};
+use crate::status::Facts;
 
 /// Starts or cancels the drain of `subjects`, and responds with one plan for all of them.
 pub(super) async fn drain_subjects(

@@ -8,15 +8,16 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::routing::{MethodRouter, post};
+use enfilade_host::activity::Summary;
+use enfilade_host::activity::model::{
+    RECENT_MAX, ROWS_MAX, Recent, RecentQuery, RecentRequest, Subject, Top, TopQuery,
+    WINDOW_SECONDS_MAX,
+};
 
 use super::error::{AdminError, Reply};
 use super::extract::Json;
 use super::routes::{Admin, Routes};
-use crate::admin::activity::{self, LOCAL_REQUESTS, LOCAL_TOP, LocalTopQuery, Summary};
-use crate::admin::model::activity::{
-    RECENT_MAX, ROWS_MAX, Recent, RecentQuery, RecentRequest, Subject, Top, TopQuery,
-    WINDOW_SECONDS_MAX,
-};
+use crate::ranking::{self, LOCAL_REQUESTS, LOCAL_TOP, LocalTopQuery};
 
 pub(super) fn routes() -> Routes {
     Routes::new()
@@ -44,26 +45,26 @@ async fn top(admin: Arc<Admin>, subject: Subject, query: TopQuery) -> Reply<Top>
         10..=WINDOW_SECONDS_MAX,
     )?;
     require_range("depth", query.depth.into(), 1..=2)?;
-    Ok(Json(activity::top(&admin, subject, query).await?))
+    Ok(Json(ranking::top(&admin, subject, query).await?))
 }
 
 async fn recent(State(admin): State<Arc<Admin>>, Json(query): Json<RecentQuery>) -> Reply<Recent> {
     require_range("limit", query.limit as u64, 1..=RECENT_MAX as u64)?;
-    Ok(Json(activity::recent(&admin, &query).await?))
+    Ok(Json(ranking::recent(&admin, &query).await?))
 }
 
 async fn local_top(
     State(admin): State<Arc<Admin>>,
     Json(query): Json<LocalTopQuery>,
 ) -> Json<Option<Summary>> {
-    Json(activity::local_top(&admin, &query))
+    Json(ranking::local_top(&admin, &query))
 }
 
 async fn local_recent(
     State(admin): State<Arc<Admin>>,
     Json(query): Json<RecentQuery>,
 ) -> Json<Option<Vec<RecentRequest>>> {
-    Json(activity::local_recent(&admin, &query))
+    Json(ranking::local_recent(&admin, &query))
 }
 
 fn require_range(field: &str, value: u64, range: RangeInclusive<u64>) -> Result<(), AdminError> {

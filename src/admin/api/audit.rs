@@ -8,6 +8,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use enfilade_core::env::Env;
 use enfilade_gateway::access::AccessRecord;
+use enfilade_host::audit::{AdminRecord, AuditLog};
 use enfilade_iam::Caller;
 use http::header::USER_AGENT;
 use http::request::Parts;
@@ -16,9 +17,8 @@ use parking_lot::Mutex;
 
 use super::auth::QUERIES;
 use super::routes::{Admin, PREFIX};
-use crate::admin::server::Client;
-use crate::admin::signature::STALE;
-use crate::audit::{AdminRecord, AuditLog};
+use crate::server::Client;
+use crate::signature::STALE;
 
 /// The response header with the `request_id` of the line.
 const REQUEST_ID: &str = "x-enfilade-request-id";

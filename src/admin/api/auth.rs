@@ -8,9 +8,10 @@ use axum::extract::{FromRequest as _, Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
-use clap::ArgAction::SetFalse;
 use enfilade_core::env::Env;
 use enfilade_gateway::identity::{Credential, IdentityError};
+use enfilade_host::settings::access::AdminAccess;
+use enfilade_host::transport::PEER_USER;
 use enfilade_iam::{Caller, Decision};
 use http::request::Parts;
 use hyper::header::{AUTHORIZATION, HOST, HeaderValue, ORIGIN, WWW_AUTHENTICATE};
@@ -25,10 +26,9 @@ use super::error::AdminError;
 use super::extract::RawBody;
 use super::identity::{now_s, time_context};
 use super::routes::{Admin, PREFIX};
-use crate::admin::activity::{LOCAL_REQUESTS, LOCAL_TOP};
-use crate::admin::server::{Client, FromPeer};
-use crate::admin::signature::{CHALLENGE, Message, SESSION_TOKEN, STALE, Signature};
-use crate::role::transport::PEER_USER;
+use crate::ranking::{LOCAL_REQUESTS, LOCAL_TOP};
+use crate::server::{Client, FromPeer};
+use crate::signature::{CHALLENGE, Message, SESSION_TOKEN, STALE, Signature};
 
 /// Routes that other processes call. They also accept the cluster token.
 const INTERNAL_ROUTES: [&str; 8] = [
@@ -59,30 +59,6 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The time allowed for the body of a request whose credentials have not been verified yet.
 pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The access that the admin port allows besides signed requests.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::Args)]
-pub(crate) struct AdminAccess {
-    /// Refuses HTTP Basic on the admin API, so that requests must be signed.
-    #[arg(long = "no-basic-auth", action = SetFalse)]
-    pub(crate) basic_auth: bool,
-    /// Requires credentials for /metrics and /prometheus/targets.
-    #[arg(long = "no-open-metrics", action = SetFalse)]
-    pub(crate) open_metrics: bool,
-    /// Requires credentials for /health and the probes below it.
-    #[arg(long = "no-open-health", action = SetFalse)]
-    pub(crate) open_health: bool,
-}
-
-impl Default for AdminAccess {
-    fn default() -> Self {
-        Self {
-            basic_auth: true,
-            open_metrics: true,
-            open_health: true,
-        }
-    }
-}
 
 /// The access that a request needs.
 enum Route {

@@ -15,8 +15,8 @@ use super::buckets::{bucket_id, no_bucket};
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json, Param};
 use super::{classes, conversion_estimate};
-use crate::admin::health::FACTS_TIMEOUT;
-use crate::admin::model::bucket_settings::{BucketSettings, EstimateRequest, SetBucket};
+use crate::health::FACTS_TIMEOUT;
+use crate::model::bucket_settings::{BucketSettings, EstimateRequest, SetBucket};
 
 /// The most attempts of a change while other documents keep changing.
 const ATTEMPTS_MAX: usize = 8;

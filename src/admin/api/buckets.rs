@@ -13,8 +13,8 @@ use super::extents;
 use super::extract::{Cluster, Json, Param};
 use super::routes::Routes;
 use super::{bucket_settings, conversion_estimate};
-use crate::admin::health::FACTS_TIMEOUT;
-use crate::admin::model;
+use crate::health::FACTS_TIMEOUT;
+use crate::model;
 
 /// The timeout for a page of extents, which reads hundreds of records.
 const EXTENTS_TIMEOUT: Duration = Duration::from_secs(60);

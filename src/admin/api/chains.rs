@@ -7,7 +7,7 @@ use enfilade_placement::ChainId;
 use super::error::Reply;
 use super::extract::{Cluster, Json, Target};
 use super::routes::Routes;
-use crate::admin::model::{MoveRequest, MoveResponse};
+use crate::model::{MoveRequest, MoveResponse};
 
 pub(super) fn routes() -> Routes {
     Routes::new()

@@ -7,6 +7,7 @@ use enfilade_core::api::root::RootRefusal;
 use enfilade_core::env::Env;
 use enfilade_gateway::class::rule_naming;
 use enfilade_gateway::remotes;
+use enfilade_host::plural::counted;
 use enfilade_placement::intent::{ClassIntent, Unmet};
 use enfilade_placement::{PoolId, Profile};
 use tokio::time::timeout;
@@ -15,12 +16,11 @@ use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json, Param};
 use super::remotes::check_storage_class_name;
 use super::routes::Routes;
-use crate::admin::health::{FACTS_TIMEOUT, Sources};
-use crate::admin::model::classes::{AddClass, ClassInfo, ClassList, Intent, SetClass};
-use crate::admin::status::Facts;
-use crate::admin::status::classes::ClassReview;
-use crate::admin::status::gather::Volumes;
-use crate::plural::counted;
+use crate::health::{FACTS_TIMEOUT, Sources};
+use crate::model::classes::{AddClass, ClassInfo, ClassList, Intent, SetClass};
+use crate::status::Facts;
+use crate::status::classes::ClassReview;
+use crate::status::gather::Volumes;
 
 /// Each class keeps volumes open on all of its drives.
 const CLASSES_MAX: usize = 16;

@@ -9,6 +9,8 @@ use enfilade_core::api::document::Documents;
 use enfilade_core::api::level::Level;
 use enfilade_core::api::root::RootRefusal;
 use enfilade_core::env::Env;
+use enfilade_host::credentials::Token;
+use enfilade_host::transport::policy::{self, Policy, Progress};
 use enfilade_placement::Topology;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -16,11 +18,9 @@ use serde_json::{Value, json};
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json};
 use super::routes::{Admin, Routes, Starting};
-use crate::admin::model;
-use crate::admin::model::directory::ProcessVersion;
-use crate::credentials::Token;
-use crate::role::backups;
-use crate::role::transport::policy::{self, Policy, Progress};
+use crate::backups;
+use crate::model;
+use crate::model::directory::ProcessVersion;
 
 /// The most attempts to edit the transport policy while processes keep advancing it.
 const EDITS_MAX: usize = 5;

@@ -3,6 +3,7 @@
 use enfilade_core::api::class::{BucketStorage, Class, ClassCatalog};
 use enfilade_core::api::record::{Blob, ObjectRecord};
 use enfilade_gateway::reencode::{is_convertible, kind_of, needs_rewrite, recoded};
+use enfilade_host::plural::counted;
 use enfilade_placement::topology::Topology;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{PoolId, Profile};
@@ -12,8 +13,7 @@ use super::buckets::bucket_id;
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json, Param};
 use super::{classes, survey};
-use crate::admin::model::bucket_settings::{Estimate, EstimateRequest};
-use crate::plural::counted;
+use crate::model::bucket_settings::{Estimate, EstimateRequest};
 
 pub(super) async fn estimate(
     Param(name): Param<String>,

@@ -14,10 +14,10 @@ use serde_json::{Value, json};
 use super::error::{AdminError, Reply};
 use super::extract::Json;
 use super::routes::{Admin, Routes};
-use crate::admin::directory::{AnnouncementError, Entry};
-use crate::admin::model::directory::{AgedAnnouncement, Announcement, Https, TargetGroup};
-use crate::admin::server::Client;
-use crate::admin::status::word;
+use crate::directory::{AnnouncementError, Entry};
+use crate::model::directory::{AgedAnnouncement, Announcement, Https, TargetGroup};
+use crate::server::Client;
+use crate::status::word;
 
 /// The routes below `/admin/v1`.
 pub(super) fn routes() -> Routes {

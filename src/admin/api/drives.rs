@@ -4,6 +4,7 @@ use axum::routing::{get, post};
 use enfilade_core::api::damage;
 use enfilade_core::api::moves::Subject;
 use enfilade_core::api::root::RootCommand;
+use enfilade_host::plural::counted;
 use enfilade_placement::{DriveId, DriveState, VolumeState};
 use serde_json::{Value, json};
 
@@ -12,11 +13,10 @@ use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json, Param, Target};
 use super::plans::{Change, dry_run};
 use super::routes::Routes;
-use crate::admin::health::Sources;
-use crate::admin::model::{MoveRequest, MoveResponse};
-use crate::admin::status::gather::Volumes;
-use crate::admin::{model, status};
-use crate::plural::counted;
+use crate::health::Sources;
+use crate::model::{MoveRequest, MoveResponse};
+use crate::status::gather::Volumes;
+use crate::{model, status};
 
 pub(super) fn routes() -> Routes {
     Routes::new()

@@ -10,10 +10,10 @@ use super::error::{AdminError, Reply};
 use super::extract::{Cluster, EnclosureControl, Json, Param, Target};
 use super::plans::{Change, dry_run};
 use super::routes::Routes;
-use crate::admin::health::Sources;
-use crate::admin::model::{MoveRequest, MoveResponse};
-use crate::admin::status::gather::Volumes;
-use crate::admin::{model, status};
+use crate::health::Sources;
+use crate::model::{MoveRequest, MoveResponse};
+use crate::status::gather::Volumes;
+use crate::{model, status};
 
 pub(super) fn routes() -> Routes {
     Routes::new()

@@ -10,7 +10,7 @@ use tokio::time::error::Elapsed;
 
 use super::extract::Json;
 use super::routes::Starting;
-use crate::admin::{EnclosureError, model};
+use crate::{EnclosureError, model};
 
 /// A failed request. It is sent as `{"error": "..."}` with its status code.
 #[derive(Debug)]

@@ -14,7 +14,7 @@ use enfilade_core::api::{MetadataClient, Result as MetadataResult};
 use enfilade_placement::{BucketId, Stamp};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
-use crate::admin::model::extents::{BlobPlace, Cursor, ExtentPlace, ExtentsRequest, Page};
+use crate::model::extents::{BlobPlace, Cursor, ExtentPlace, ExtentsRequest, Page};
 
 /// Concurrent record reads.
 const CONCURRENCY: usize = 16;
@@ -86,7 +86,7 @@ async fn of_version(
 }
 
 /// All local blobs of a version, including those that are stored in separate rows.
-pub(crate) async fn blobs_of<'a>(
+pub async fn blobs_of<'a>(
     metadata: &dyn MetadataClient,
     bucket: BucketId,
     key: &str,

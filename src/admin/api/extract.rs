@@ -24,10 +24,10 @@ use tokio::time::timeout;
 
 use super::error::AdminError;
 use super::routes::{Admin, Starting};
-use crate::admin::Enclosures;
-use crate::admin::health::{FACTS_TIMEOUT, Sources};
-use crate::admin::status::Facts;
-use crate::admin::status::gather::Volumes;
+use crate::Enclosures;
+use crate::health::{FACTS_TIMEOUT, Sources};
+use crate::status::Facts;
+use crate::status::gather::Volumes;
 
 /// The maximum size of a request body.
 const BODY_MAX: usize = 64 * 1024;

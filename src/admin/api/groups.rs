@@ -10,7 +10,7 @@ use super::buckets::bucket_id;
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json, Param};
 use super::routes::Routes;
-use crate::admin::{model, status};
+use crate::{model, status};
 
 pub(super) fn routes() -> Routes {
     Routes::new()

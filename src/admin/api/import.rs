@@ -8,8 +8,8 @@ use enfilade_gateway::remotes::{self, RemoteKind};
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json, Param};
 use super::jobs;
-use crate::admin::model::import::ImportRequest;
-use crate::admin::model::jobs::Job;
+use crate::model::import::ImportRequest;
+use crate::model::jobs::Job;
 
 pub(super) async fn start(
     Param(name): Param<String>,

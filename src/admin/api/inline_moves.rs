@@ -8,8 +8,8 @@ use super::buckets::bucket_id;
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json};
 use super::routes::Routes;
-use crate::admin::model::inline::InlineMoveRequest;
-use crate::admin::model::jobs::Job;
+use crate::model::inline::InlineMoveRequest;
+use crate::model::jobs::Job;
 
 pub(super) fn routes() -> Routes {
     Routes::new().route("/inline-moves", post(start))

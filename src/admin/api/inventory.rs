@@ -17,8 +17,8 @@ use enfilade_storage_node::api::{Nodes, Owner, ShardAddress};
 use futures::future::join_all;
 use futures::stream::{self, StreamExt as _};
 
-use crate::admin::model::extents::BlobPlace;
-use crate::admin::model::recovery::{GoneBlob, NewerBlob, NewerCursor, NewerPage};
+use crate::model::extents::BlobPlace;
+use crate::model::recovery::{GoneBlob, NewerBlob, NewerCursor, NewerPage};
 
 /// Blobs per inventory page.
 const BLOBS: u32 = 500;

@@ -10,8 +10,8 @@ use tokio::time::timeout;
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json, Param};
 use super::routes::Routes;
-use crate::admin::health::FACTS_TIMEOUT;
-use crate::admin::model::jobs::Job;
+use crate::health::FACTS_TIMEOUT;
+use crate::model::jobs::Job;
 
 pub(super) fn routes() -> Routes {
     let control = |change| post(move |id, cluster| control(id, cluster, change));
@@ -99,7 +99,7 @@ fn unknown(name: &str) -> AdminError {
 }
 
 /// The warnings of `status`: a shortened day, and paused jobs.
-pub(in crate::admin) fn warnings(documents: &Documents) -> Vec<String> {
+pub(crate) fn warnings(documents: &Documents) -> Vec<String> {
     let day = jobs::day(documents);
     let short = (day < jobs::REAL_DAY).then(|| {
         format!(

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::routing::post;
 use enfilade_core::env::Env;
+use enfilade_host::settings::MetaAddress;
+use enfilade_host::transport::policy::Policy;
 use enfilade_placement::{Enclosure, EnclosureState};
 use hyper::StatusCode;
 use hyper::header::AUTHORIZATION;
@@ -13,13 +15,11 @@ use tokio::time::timeout;
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json};
 use super::routes::{Admin, Routes};
-use crate::admin::health::FACTS_TIMEOUT;
-use crate::admin::model::join::{Admission, ChainMembers, IssuedJoinToken, JoinTokenRequest};
-use crate::admin::server::Client;
-use crate::deploy::enrolment;
-use crate::deploy::token::{JoinToken, VALID_SECONDS_DEFAULT, VALID_SECONDS_MAX};
-use crate::role::transport::policy::Policy;
-use crate::settings::MetaAddress;
+use crate::health::FACTS_TIMEOUT;
+use crate::join::enrolment;
+use crate::join::token::{JoinToken, VALID_SECONDS_DEFAULT, VALID_SECONDS_MAX};
+use crate::model::join::{Admission, ChainMembers, IssuedJoinToken, JoinTokenRequest};
+use crate::server::Client;
 
 pub(super) fn routes() -> Routes {
     Routes::new().route("/token/join", post(issue))

@@ -11,10 +11,10 @@ use hyper::StatusCode;
 use super::error::{AdminError, Reply};
 use super::extract::{Json, RawBody};
 use super::routes::{Admin, Routes, Starting};
-use crate::admin::model::keyring::{KeyringStatus, KmsKey};
-use crate::admin::server::{Client, FromPeer};
-use crate::role::keyring::file::KeyFile;
-use crate::role::keyring::{Custodian, KeyringError};
+use crate::keyring::file::KeyFile;
+use crate::keyring::{Custodian, KeyringError};
+use crate::model::keyring::{KeyringStatus, KmsKey};
+use crate::server::{Client, FromPeer};
 
 pub(super) fn routes() -> Routes {
     Routes::new()

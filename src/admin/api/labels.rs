@@ -12,9 +12,9 @@ use super::classes::edit;
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json};
 use super::routes::Routes;
-use crate::admin::model::classes::{LabelledDrives, SetLabel};
-use crate::admin::status::Facts;
-use crate::admin::status::classes::ClassReview;
+use crate::model::classes::{LabelledDrives, SetLabel};
+use crate::status::Facts;
+use crate::status::classes::ClassReview;
 
 const LABEL_MAX: usize = 32;
 const FEATURE: &str = "labelling drives";

@@ -10,9 +10,9 @@ use super::error::Reply;
 use super::extract::{Cluster, Json};
 use super::plans::subjects;
 use super::routes::Routes;
-use crate::admin::model;
-use crate::admin::model::{Blocked, BlockedCause, MoveRequest, MoveResponse};
-use crate::admin::status::{Facts, blocked, word};
+use crate::model;
+use crate::model::{Blocked, BlockedCause, MoveRequest, MoveResponse};
+use crate::status::{Facts, blocked, word};
 
 pub(super) fn routes() -> Routes {
     Routes::new()

@@ -24,8 +24,8 @@ use super::identity::bucket_policy;
 use super::restore_check;
 use super::routes::Routes;
 use super::tier_rules::{policy, remote_name, show_rule};
-use crate::admin::health::FACTS_TIMEOUT;
-use crate::admin::model::tiering::{FindObject, LOCAL, ObjectCopies, ObjectCopy};
+use crate::health::FACTS_TIMEOUT;
+use crate::model::tiering::{FindObject, LOCAL, ObjectCopies, ObjectCopy};
 
 /// The S3 version id of what was written while versioning was not enabled.
 const NULL: &str = "null";

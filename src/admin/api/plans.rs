@@ -7,6 +7,7 @@ use enfilade_core::api::class::ClassCatalog;
 use enfilade_core::api::moves::Subject;
 use enfilade_core::api::outlook::MoveForecast;
 use enfilade_core::api::root::RootView;
+use enfilade_host::plural::counted;
 use enfilade_placement::plan::pools::{self, ShardBytes};
 use enfilade_placement::plan::{self, Input, Refusal, Summary, Violations, Wait};
 use enfilade_placement::units::ByteSize;
@@ -19,11 +20,10 @@ use super::actions::removal_blockers;
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json};
 use super::routes::Routes;
-use crate::admin::model;
-use crate::admin::model::{MoveRequest, MoveResponse};
-use crate::admin::status::tally::Tally;
-use crate::admin::status::{Facts, blocked, durability};
-use crate::plural::counted;
+use crate::model;
+use crate::model::{MoveRequest, MoveResponse};
+use crate::status::tally::Tally;
+use crate::status::{Facts, blocked, durability};
 
 pub(super) fn routes() -> Routes {
     Routes::new()

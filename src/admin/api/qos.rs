@@ -12,10 +12,10 @@ use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json};
 use super::routes::Routes;
 use super::subjects;
-use crate::admin::model::qos::{
+use crate::model::qos::{
     BuiltInName, PolicyChange, PolicyValues, TenantName, TenantPolicies, TenantPolicy,
 };
-use crate::admin::model::subject::SubjectName;
+use crate::model::subject::SubjectName;
 
 /// The most attempts of an edit while other documents keep changing.
 const ATTEMPTS_MAX: usize = 16;

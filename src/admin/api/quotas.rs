@@ -8,6 +8,7 @@ use enfilade_core::api::document::Documents;
 use enfilade_core::api::root::RootView;
 use enfilade_gateway::quota::{Amount, Owners, Quota};
 use enfilade_gateway::subject::{QUOTA, Subject};
+use enfilade_host::plural::counted;
 use enfilade_placement::units::ByteSize;
 use http::Uri;
 use tokio::time::timeout;
@@ -16,10 +17,9 @@ use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json};
 use super::routes::{Admin, Routes};
 use super::subjects;
-use crate::admin::health::FACTS_TIMEOUT;
-use crate::admin::model::quotas::{self as model, Limit, SetQuota};
-use crate::admin::model::subject::SubjectName;
-use crate::plural::counted;
+use crate::health::FACTS_TIMEOUT;
+use crate::model::quotas::{self as model, Limit, SetQuota};
+use crate::model::subject::SubjectName;
 
 /// The largest limit: the usage counters are signed.
 const LIMIT_MAX: u64 = i64::MAX.unsigned_abs();
@@ -114,7 +114,7 @@ impl<'a> Snapshot<'a> {
 }
 
 /// All quotas for `status` and the metrics; none if their usage cannot be read.
-pub(in crate::admin) async fn report(
+pub(crate) async fn report(
     admin: &Admin,
     view: &RootView,
     documents: Arc<Documents>,

@@ -18,8 +18,8 @@ use super::extents;
 use super::extract::{Cluster, Json, Param, RawBody};
 use super::inventory::Inventory;
 use super::routes::{Routes, Starting};
-use crate::admin::model::recovery::{FinishRequest, GonePage, NewerPage, NewerRequest, Recovery};
-use crate::admin::{model, status};
+use crate::model::recovery::{FinishRequest, GonePage, NewerPage, NewerRequest, Recovery};
+use crate::{model, status};
 
 /// The timeout for a page, which queries drives for hundreds of blobs.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);

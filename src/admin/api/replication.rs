@@ -12,8 +12,8 @@ use super::buckets::bucket_id;
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json, Param};
 use super::routes::Routes;
-use crate::admin::health::FACTS_TIMEOUT;
-use crate::admin::model::replication::{
+use crate::health::FACTS_TIMEOUT;
+use crate::model::replication::{
     BackfillRequest, Destination, ReplicationRule, ReplicationStatus, SetReplication,
 };
 

@@ -22,6 +22,7 @@ use enfilade_core::api::root::{Bucket, RootView};
 use enfilade_core::api::work::{ScanCursor, ScannedVersion};
 use enfilade_core::env::Env;
 use enfilade_gateway::jobs;
+use enfilade_host::plural::counted;
 use enfilade_placement::{BucketId, RequestId};
 use futures::stream::{self, StreamExt as _};
 use serde::{Deserialize, Serialize};
@@ -33,7 +34,6 @@ use super::extract::Cluster;
 use super::inventory::Inventory;
 use super::recovery::{awaits_reports, inventory};
 use super::routes::Admin;
-use crate::plural::counted;
 use crate::versions::VersionWalk;
 
 /// The kind of the document that holds the [`Check`], as JSON.
@@ -133,7 +133,7 @@ pub(crate) fn reason(documents: &Documents, view: &RootView) -> Option<String> {
 }
 
 /// Runs the check in the process that serves the first holder of the journal.
-pub(in crate::admin) async fn run(admin: Weak<Admin>, env: Env) {
+pub(crate) async fn run(admin: Weak<Admin>, env: Env) {
     let mut took = Duration::ZERO;
     loop {
         env.clock.sleep(PAUSE.max(took * 10)).await;

@@ -12,77 +12,77 @@ use enfilade_crypto::Keyring;
 use enfilade_gateway::Gateway;
 use enfilade_gateway::identity::Identities;
 use enfilade_gateway::remotes::Remotes;
+use enfilade_host::activity::Activity;
+use enfilade_host::audit::AuditLog;
+use enfilade_host::credentials::RootCredentials;
+use enfilade_host::settings::access::AdminAccess;
+use enfilade_host::settings::audit::AuditSettings;
+use enfilade_host::transport::Transport;
 use enfilade_storage_node::api::Nodes;
 use prometheus::Registry;
 
-use super::auth::AdminAccess;
 use super::error::AdminError;
 use super::{
     auth, buckets, chains, cluster, drives, enclosures, groups, health, identity, jobs, keyring,
     moves, objects, plans, recovery, remotes, replication, settings, tier_rules, upgrade, volumes,
 };
-use crate::admin::activity::Activity;
-use crate::admin::console::proxy::Proxy;
-use crate::admin::console::sessions::Sessions;
-use crate::admin::directory::Directory;
-use crate::admin::local::LocalDrives;
-use crate::admin::monitor::Monitor;
-use crate::admin::signature::ReplayGuard;
-use crate::admin::status::inspect::Inspector;
-use crate::admin::traffic::TrafficRecorder;
-use crate::admin::{Enclosures, model};
-use crate::audit::AuditLog;
-use crate::credentials::RootCredentials;
-use crate::role::keyring::Custodian;
-use crate::role::transport::Transport;
-use crate::settings::audit::AuditSettings;
+use crate::console::proxy::Proxy;
+use crate::console::sessions::Sessions;
+use crate::directory::Directory;
+use crate::keyring::Custodian;
+use crate::local::LocalDrives;
+use crate::monitor::Monitor;
+use crate::signature::ReplayGuard;
+use crate::status::inspect::Inspector;
+use crate::traffic::TrafficRecorder;
+use crate::{Enclosures, model};
 
 /// The prefix of all routes that require authentication.
 pub(super) const PREFIX: &str = "/admin/v1";
 
 /// The state of the admin API. The server starts first, and the process fills in each `OnceLock` as
 /// the service becomes available.
-pub(crate) struct Admin {
+pub struct Admin {
     /// The root user's credentials.
-    pub(crate) credentials: RootCredentials,
+    pub credentials: RootCredentials,
     /// The cluster's token and this process's certificates.
-    pub(crate) transport: Transport,
+    pub transport: Transport,
     /// The cluster's master keys.
-    pub(crate) keyring: Keyring,
+    pub keyring: Keyring,
     /// Stores and distributes the master keys.
-    pub(crate) custodian: OnceLock<Arc<Custodian>>,
+    pub custodian: OnceLock<Arc<Custodian>>,
     /// The metrics of this process.
-    pub(crate) registry: Registry,
+    pub registry: Registry,
     /// The metadata client.
-    pub(crate) metadata: OnceLock<Arc<dyn MetadataClient>>,
+    pub metadata: OnceLock<Arc<dyn MetadataClient>>,
     /// The clients of the storage nodes.
-    pub(crate) nodes: OnceLock<Arc<dyn Nodes>>,
+    pub nodes: OnceLock<Arc<dyn Nodes>>,
     /// Control over enclosure processes.
-    pub(crate) enclosures: OnceLock<Arc<dyn Enclosures>>,
+    pub enclosures: OnceLock<Arc<dyn Enclosures>>,
     /// Set if this process can bootstrap a cluster.
-    pub(crate) birth: OnceLock<Arc<dyn Bootstrapper>>,
+    pub birth: OnceLock<Arc<dyn Bootstrapper>>,
     /// The listen address of this process's gateway.
-    pub(crate) s3: OnceLock<std::net::SocketAddr>,
+    pub s3: OnceLock<std::net::SocketAddr>,
     /// This process's gateway, while it serves.
-    pub(crate) gateway: OnceLock<Weak<Gateway>>,
+    pub gateway: OnceLock<Weak<Gateway>>,
     /// The remotes as this process's gateway sees them.
-    pub(crate) remotes: OnceLock<Weak<Remotes>>,
+    pub remotes: OnceLock<Weak<Remotes>>,
     /// The id of this copy, if the cluster's folder was copied from another.
-    pub(crate) copy: OnceLock<String>,
+    pub copy: OnceLock<String>,
     /// The audit log, if it is on.
-    pub(crate) audit: OnceLock<Arc<AuditLog>>,
+    pub audit: OnceLock<Arc<AuditLog>>,
     /// Set when startup is complete.
-    pub(crate) ready: OnceLock<()>,
+    pub ready: OnceLock<()>,
     /// The drives that this process serves.
-    pub(crate) local: Arc<LocalDrives>,
+    pub local: Arc<LocalDrives>,
     /// The processes of the cluster.
-    pub(crate) directory: Directory,
+    pub directory: Directory,
     /// The requests of this process's gateway.
-    pub(crate) activity: Arc<Activity>,
-    pub(in crate::admin) traffic: TrafficRecorder,
-    pub(in crate::admin) inspector: Inspector,
-    pub(in crate::admin) monitor: Monitor,
-    pub(crate) access: AdminAccess,
+    pub activity: Arc<Activity>,
+    pub(crate) traffic: TrafficRecorder,
+    pub(crate) inspector: Inspector,
+    pub(crate) monitor: Monitor,
+    pub access: AdminAccess,
     pub(super) identities: Identities,
     pub(super) replays: ReplayGuard,
     pub(super) sessions: Sessions,
@@ -96,14 +96,14 @@ pub(crate) struct Admin {
 
 /// A process that can bootstrap a cluster (PROTOCOLS 10).
 #[async_trait::async_trait]
-pub(crate) trait Bootstrapper: Send + Sync + 'static {
+pub trait Bootstrapper: Send + Sync + 'static {
     /// Bootstraps the cluster. Repeating the same request succeeds.
     async fn begin(&self, birth: model::BootstrapRequest) -> anyhow::Result<()>;
 }
 
 impl Admin {
     /// Creates the state with no services attached. Must be called within a tokio runtime.
-    pub(crate) fn new(
+    pub fn new(
         credentials: RootCredentials,
         transport: Transport,
         access: AdminAccess,
@@ -149,7 +149,7 @@ impl Admin {
     ///
     /// # Errors
     /// As for [`AuditLog::start`].
-    pub(crate) fn start_audit(&self, settings: Option<&AuditSettings>) -> anyhow::Result<()> {
+    pub fn start_audit(&self, settings: Option<&AuditSettings>) -> anyhow::Result<()> {
         if let Some(settings) = settings {
             let _ = self.audit.set(AuditLog::start(settings, &self.registry)?);
         }
@@ -160,7 +160,7 @@ impl Admin {
     ///
     /// # Errors
     /// When the process has not connected to the metadata service yet.
-    pub(crate) fn metadata(&self) -> Result<&Arc<dyn MetadataClient>, Starting> {
+    pub fn metadata(&self) -> Result<&Arc<dyn MetadataClient>, Starting> {
         self.metadata.get().ok_or(Starting)
     }
 
@@ -168,7 +168,7 @@ impl Admin {
     ///
     /// # Errors
     /// As for [`Self::metadata`].
-    pub(crate) fn documents(&self) -> Result<&DocumentCache, Starting> {
+    pub fn documents(&self) -> Result<&DocumentCache, Starting> {
         let metadata = self.metadata()?;
         Ok(self
             .documents
@@ -182,7 +182,7 @@ impl Admin {
     }
 
     /// The enclosure processes that this process supervises.
-    pub(crate) fn processes(&self) -> Vec<model::Process> {
+    pub fn processes(&self) -> Vec<model::Process> {
         self.enclosures
             .get()
             .map(|enclosures| enclosures.processes())
@@ -193,7 +193,7 @@ impl Admin {
 /// A request needs a service that this process has not started yet.
 #[derive(Debug, thiserror::Error)]
 #[error("the process is starting; retry shortly")]
-pub(crate) struct Starting;
+pub struct Starting;
 
 /// A group of routes.
 pub(super) type Routes = Router<Arc<Admin>>;

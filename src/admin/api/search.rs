@@ -9,6 +9,7 @@ use enfilade_gateway::kms::Kms;
 use enfilade_gateway::search::{Requester, SearchRequest};
 use enfilade_gateway::{Gateway, GatewaySettings};
 use enfilade_iam::Caller;
+use enfilade_storage_node::client::in_process::LocalNodes;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use prometheus::Registry;
@@ -17,8 +18,7 @@ use super::auth::unauthorized;
 use super::error::AdminError;
 use super::extract::{Cluster, Json};
 use super::routes::{Routes, Starting};
-use crate::admin::server::Client;
-use crate::role::drives::DeferredNodes;
+use crate::server::Client;
 
 /// The route below `/admin/v1/`.
 pub(super) const ROUTE: &str = "search";
@@ -60,7 +60,7 @@ async fn gateway(cluster: &Cluster) -> Result<Arc<Gateway>, AdminError> {
     admin.ready.get().ok_or(Starting)?;
     let start = || async {
         let settings = GatewaySettings::new(&admin.credentials.user, &admin.credentials.password);
-        let (metadata, nodes) = (Arc::clone(&cluster.metadata), DeferredNodes::default());
+        let (metadata, nodes) = (Arc::clone(&cluster.metadata), LocalNodes::default());
         let (registry, kms) = (Registry::new(), Kms::embedded(admin.keyring.clone()));
         Gateway::without_listener(
             settings,

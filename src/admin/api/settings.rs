@@ -14,9 +14,9 @@ use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json};
 use super::inline_moves::invalid_age;
 use super::routes::Routes;
-use crate::admin::health::FACTS_TIMEOUT;
-use crate::admin::model;
-use crate::admin::model::inline::InlineDays;
+use crate::health::FACTS_TIMEOUT;
+use crate::model;
+use crate::model::inline::InlineDays;
 
 pub(super) fn routes() -> Routes {
     Routes::new().route("/settings", get(show).post(set))

@@ -10,7 +10,7 @@ use super::buckets::bucket_id;
 use super::error::AdminError;
 use super::extract::{Cluster, query_value};
 use super::identity;
-use crate::admin::model::subject::SubjectName;
+use crate::model::subject::SubjectName;
 
 /// Reads `?bucket=NAME` or `?user=NAME`, or fails with 400.
 pub(super) fn of_query(uri: &Uri) -> Result<SubjectName, AdminError> {

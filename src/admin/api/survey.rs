@@ -23,8 +23,8 @@ use super::buckets::bucket_id;
 use super::error::{AdminError, Reply};
 use super::extents::blobs_of;
 use super::extract::{Cluster, Json, Param, query_value};
-use crate::admin::health::FACTS_TIMEOUT;
-use crate::admin::model::survey::{Breakdown, Sizes, SurveyPage};
+use crate::health::FACTS_TIMEOUT;
+use crate::model::survey::{Breakdown, Sizes, SurveyPage};
 
 /// A page ends with the first version after this time.
 const PAGE_TIME: Duration = Duration::from_secs(2);

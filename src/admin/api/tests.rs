@@ -14,6 +14,9 @@ use async_trait::async_trait;
 use base64::Engine as _;
 use bytes::Bytes;
 use enfilade_core::env::Env;
+use enfilade_host::credentials::{RootCredentials, Token};
+use enfilade_host::settings::access::AdminAccess;
+use enfilade_host::transport::Transport;
 use enfilade_placement::DriveId;
 use http_body_util::Full;
 use hyper::service::Service as _;
@@ -22,13 +25,10 @@ use hyper_util::service::TowerToHyperService;
 use prometheus::Registry;
 use serde_json::Value;
 
-use super::auth::AdminAccess;
 use super::routes::{Admin, router};
-use crate::admin::client::AdminClient;
-use crate::admin::server::{AdminServer, bind};
-use crate::admin::{EnclosureError, Enclosures, model};
-use crate::credentials::{RootCredentials, Token};
-use crate::role::transport::Transport;
+use crate::client::AdminClient;
+use crate::server::{AdminServer, bind};
+use crate::{EnclosureError, Enclosures, model};
 
 /// Echoes `stop` requests, and fails the others in a different way each.
 struct FakeEnclosures;

@@ -10,8 +10,8 @@ use super::extract::{Cluster, Json, Param};
 use super::jobs::{describe, start};
 use super::routes::Routes;
 use super::tier_moves::find_tier;
-use crate::admin::model::jobs::Job;
-use crate::admin::model::tier_audit::{Audit, AuditRequest, RecoverRequest};
+use crate::model::jobs::Job;
+use crate::model::tier_audit::{Audit, AuditRequest, RecoverRequest};
 
 pub(super) fn routes() -> Routes {
     Routes::new()

@@ -13,8 +13,8 @@ use super::buckets::bucket_id;
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json};
 use super::routes::Routes;
-use crate::admin::model::jobs::Job;
-use crate::admin::model::tier_moves::TierMoveRequest;
+use crate::model::jobs::Job;
+use crate::model::tier_moves::TierMoveRequest;
 
 pub(super) fn routes() -> Routes {
     Routes::new().route("/tier-moves", post(start))

@@ -17,9 +17,9 @@ use super::buckets::bucket_id;
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json, Param};
 use super::routes::Routes;
-use crate::admin::health::FACTS_TIMEOUT;
-use crate::admin::model::jobs::Job;
-use crate::admin::model::tiering::{self as model, Change, LOCAL};
+use crate::health::FACTS_TIMEOUT;
+use crate::model::jobs::Job;
+use crate::model::tiering::{self as model, Change, LOCAL};
 
 /// The most attempts to store a change while other documents keep changing.
 const ATTEMPTS_MAX: usize = 16;

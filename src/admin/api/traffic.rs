@@ -8,7 +8,7 @@ use axum::routing::{get, post};
 use super::error::Reply;
 use super::extract::Json;
 use super::routes::{Admin, Routes};
-use crate::admin::model::traffic::{LocalSample, Traffic, TrafficQuery};
+use crate::model::traffic::{LocalSample, Traffic, TrafficQuery};
 
 pub(super) fn routes() -> Routes {
     Routes::new()

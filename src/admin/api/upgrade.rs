@@ -11,8 +11,8 @@ use tokio::time::timeout;
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json};
 use super::routes::Routes;
-use crate::admin::health::FACTS_TIMEOUT;
-use crate::admin::model::{RoleLevel, Upgrade};
+use crate::health::FACTS_TIMEOUT;
+use crate::model::{RoleLevel, Upgrade};
 
 /// Covers the wait of a new root leader for the reports of all processes.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(45);
@@ -86,7 +86,6 @@ fn summarize(view: &RootView, reports: &[RoleReport]) -> Upgrade {
 mod tests {
     use super::*;
 
-    use crate::cli::upgrade::format_upgrade;
     use enfilade_placement::{EnclosureId, GatewayId};
 
     /// PROTOCOLS 10.
@@ -111,13 +110,9 @@ mod tests {
             (before.level, before.newest, before.behind.len()),
             (1, 2, 1)
         );
-        assert!(
-            !format_upgrade(&before).contains("upgrade finish"),
-            "{}",
-            format_upgrade(&before)
-        );
         reports[1].newest = Level::new(2);
-        assert!(format_upgrade(&summarize(&view, &reports)).contains("upgrade finish"));
+        let after = summarize(&view, &reports);
+        assert_eq!((after.level, after.newest, after.behind.len()), (1, 2, 0));
         reports
             .iter_mut()
             .for_each(|report| report.newest = Level::FIRST);

@@ -7,9 +7,9 @@ use tokio::time::timeout;
 use super::error::Reply;
 use super::extract::{Cluster, Json};
 use super::routes::Routes;
-use crate::admin::health::{FACTS_TIMEOUT, Sources};
-use crate::admin::status::gather::Volumes;
-use crate::admin::{model, status};
+use crate::health::{FACTS_TIMEOUT, Sources};
+use crate::status::gather::Volumes;
+use crate::{model, status};
 
 /// The maximum number of ledger rows in a response: about 4 MiB.
 const LEDGER_MAX: usize = 30_000;

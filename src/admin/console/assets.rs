@@ -74,7 +74,7 @@ const FILES: &[(&str, &str)] = embed![
 ];
 
 /// Returns the content type and the text of a file.
-pub(in crate::admin) fn find(name: &str) -> Option<(&'static str, &'static str)> {
+pub(crate) fn find(name: &str) -> Option<(&'static str, &'static str)> {
     let (_, text) = FILES.iter().find(|(embedded, _)| *embedded == name)?;
     Some((content_type(name)?, text))
 }
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn every_file_that_a_browser_loads_is_embedded() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("console");
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../console");
         let (mut folders, mut found) = (vec![root.clone()], BTreeSet::new());
         while let Some(folder) = folders.pop() {
             for entry in std::fs::read_dir(folder).unwrap() {

@@ -1,5 +1,5 @@
 //! The server side of the web console: its files, its sessions, and its access to the S3 gateway.
-//! The routes are in [`crate::admin::api`].
+//! The routes are in [`crate::api`].
 
 pub(super) mod assets;
 pub(super) mod proxy;

@@ -13,7 +13,7 @@ use http_body_util::BodyExt as _;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 
-use crate::admin::server::Client;
+use crate::server::Client;
 
 /// The most requests in flight, so that transfers leave most of the admin port's connections free.
 const REQUESTS_MAX: usize = 64;
@@ -29,7 +29,7 @@ const HEADERS_MAX: usize = 2048;
 
 /// A bounded, streaming client of the gateway.
 #[derive(Default)]
-pub(in crate::admin) struct Proxy {
+pub(crate) struct Proxy {
     /// The principal of each request. An entry counts until its permit is dropped.
     in_flight: Mutex<Vec<Weak<str>>>,
 }
@@ -39,7 +39,7 @@ impl Proxy {
     ///
     /// # Errors
     /// When too many requests are in flight, or the exchange ends before a response.
-    pub(in crate::admin) async fn send(
+    pub(crate) async fn send(
         &self,
         gateway: &Gateway,
         principal: &str,

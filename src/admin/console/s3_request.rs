@@ -29,10 +29,10 @@ const REGION: &str = "us-east-1";
 
 /// The bucket, key and query of an S3 request.
 #[derive(Default)]
-pub(in crate::admin) struct Resource {
-    pub(in crate::admin) bucket: Option<String>,
-    pub(in crate::admin) key: Option<String>,
-    pub(in crate::admin) parameters: Vec<(String, String)>,
+pub(crate) struct Resource {
+    pub(crate) bucket: Option<String>,
+    pub(crate) key: Option<String>,
+    pub(crate) parameters: Vec<(String, String)>,
 }
 
 impl Resource {
@@ -40,7 +40,7 @@ impl Resource {
     ///
     /// # Errors
     /// When the query is not UTF-8, is ambiguous, or asks for response headers.
-    pub(in crate::admin) fn parse(query: &str) -> Result<Self> {
+    pub(crate) fn parse(query: &str) -> Result<Self> {
         let mut resource = Self::default();
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -63,7 +63,7 @@ impl Resource {
     }
 
     /// The key, if the request names an object itself and not a subresource such as its tags.
-    pub(in crate::admin) fn object_key(&self) -> Option<&str> {
+    pub(crate) fn object_key(&self) -> Option<&str> {
         let is_object = self.parameters.iter().all(|(name, _)| name == "versionId");
         self.key.as_deref().filter(|_| is_object)
     }
@@ -72,7 +72,7 @@ impl Resource {
     ///
     /// # Errors
     /// When they would name another resource: with an empty key, DELETE would remove the bucket.
-    pub(in crate::admin) fn target(&self) -> Result<String> {
+    pub(crate) fn target(&self) -> Result<String> {
         let path = match (self.bucket.as_deref(), self.key.as_deref()) {
             (None, None) => String::new(),
             (None, Some(_)) => bail!("the request has a key but no bucket"),
@@ -97,7 +97,7 @@ impl Resource {
 }
 
 /// Percent-encodes all but the unreserved characters.
-pub(in crate::admin) fn encode(text: &str) -> String {
+pub(crate) fn encode(text: &str) -> String {
     utf8_percent_encode(text, RESERVED).to_string()
 }
 
@@ -108,10 +108,10 @@ fn decode(text: &str) -> Result<String> {
 }
 
 /// Signs requests with one user's credentials.
-pub(in crate::admin) struct S3Signer(Credentials);
+pub(crate) struct S3Signer(Credentials);
 
 impl S3Signer {
-    pub(in crate::admin) fn new(access_key: &str, secret_key: &str, token: Option<String>) -> Self {
+    pub(crate) fn new(access_key: &str, secret_key: &str, token: Option<String>) -> Self {
         Self(Credentials::new(
             access_key, secret_key, token, None, "console",
         ))
@@ -121,7 +121,7 @@ impl S3Signer {
     ///
     /// # Errors
     /// When a header is not UTF-8.
-    pub(in crate::admin) fn sign<B>(&self, request: &mut Request<B>) -> Result<()> {
+    pub(crate) fn sign<B>(&self, request: &mut Request<B>) -> Result<()> {
         let host = HeaderValue::from_static(LOCAL_HOST);
         request.headers_mut().insert(HOST, host);
         let mut settings = SigningSettings::default();
@@ -134,7 +134,7 @@ impl S3Signer {
     ///
     /// # Errors
     /// When the URL is invalid.
-    pub(in crate::admin) fn presign(&self, url: &str, lifetime: Duration) -> Result<String> {
+    pub(crate) fn presign(&self, url: &str, lifetime: Duration) -> Result<String> {
         let mut settings = SigningSettings::default();
         settings.signature_location = SignatureLocation::QueryParams;
         settings.expires_in = Some(lifetime);

@@ -15,34 +15,34 @@ use subtle::ConstantTimeEq as _;
 use super::throttle::{Source, Throttle};
 
 /// A session ends this long after its login.
-pub(in crate::admin) const LIFETIME: Duration = Duration::from_hours(12);
+pub(crate) const LIFETIME: Duration = Duration::from_hours(12);
 
 /// The most sessions of a process. A further login ends one of them.
 const SESSIONS_MAX: usize = 1024;
 
 /// A login. It holds no permissions and no secret key: both are looked up for each request.
-pub(in crate::admin) struct Session {
-    pub(in crate::admin) access_key: String,
+pub(crate) struct Session {
+    pub(crate) access_key: String,
     /// The token of temporary credentials.
-    pub(in crate::admin) session_token: Option<String>,
-    pub(in crate::admin) csrf_token: String,
+    pub(crate) session_token: Option<String>,
+    pub(crate) csrf_token: String,
     /// The user or role that the session counts against.
-    pub(in crate::admin) principal: String,
+    pub(crate) principal: String,
     /// The user at the time of the login. Only for the audit log, never for authorization.
-    pub(in crate::admin) caller: enfilade_iam::Caller,
+    pub(crate) caller: enfilade_iam::Caller,
     secret_digest: [u8; 32],
     expires: Duration,
 }
 
 impl Session {
     /// Whether the login was made with this secret key.
-    pub(in crate::admin) fn has_secret(&self, secret_key: &str) -> bool {
+    pub(crate) fn has_secret(&self, secret_key: &str) -> bool {
         self.secret_digest.ct_eq(&digest(secret_key)).into()
     }
 }
 
 /// The open sessions of a process.
-pub(in crate::admin) struct Sessions {
+pub(crate) struct Sessions {
     env: Env,
     /// By the digest of the id, so that the time of a lookup reveals nothing about an id.
     open: Mutex<HashMap<[u8; 32], Arc<Session>>>,
@@ -50,7 +50,7 @@ pub(in crate::admin) struct Sessions {
 }
 
 impl Sessions {
-    pub(in crate::admin) fn new(env: Env) -> Self {
+    pub(crate) fn new(env: Env) -> Self {
         Self {
             env,
             open: Mutex::default(),
@@ -62,7 +62,7 @@ impl Sessions {
     ///
     /// # Errors
     /// The time to wait, if too many logins from `peer` have failed.
-    pub(in crate::admin) fn verify_login(
+    pub(crate) fn verify_login(
         &self,
         peer: Option<IpAddr>,
         found: Option<Credential>,
@@ -78,7 +78,7 @@ impl Sessions {
     }
 
     /// Opens a session for verified credentials, and returns it with its id.
-    pub(in crate::admin) fn open(
+    pub(crate) fn open(
         &self,
         access_key: String,
         session_token: Option<String>,
@@ -105,18 +105,18 @@ impl Sessions {
     }
 
     /// Finds a session that has not expired.
-    pub(in crate::admin) fn find(&self, id: &str) -> Option<Arc<Session>> {
+    pub(crate) fn find(&self, id: &str) -> Option<Arc<Session>> {
         let session = self.open.lock().get(&digest(id)).cloned();
         session.filter(|session| !self.remaining(session).is_zero())
     }
 
     /// Ends a session, if it exists.
-    pub(in crate::admin) fn close(&self, id: &str) {
+    pub(crate) fn close(&self, id: &str) {
         self.open.lock().remove(&digest(id));
     }
 
     /// The time until a session expires.
-    pub(in crate::admin) fn remaining(&self, session: &Session) -> Duration {
+    pub(crate) fn remaining(&self, session: &Session) -> Duration {
         session.expires.saturating_sub(self.env.clock.now())
     }
 

@@ -20,14 +20,14 @@ const SOURCES_MAX: usize = 4096;
 
 /// The origin and the target of login attempts.
 #[derive(Clone, PartialEq, Eq, Hash)]
-pub(in crate::admin) struct Source {
+pub(crate) struct Source {
     network: Option<IpAddr>,
     principal: Option<String>,
 }
 
 impl Source {
     /// All unknown access keys have no principal, so that invented keys cannot fill the table.
-    pub(in crate::admin) fn new(peer: Option<IpAddr>, principal: Option<&str>) -> Self {
+    pub(crate) fn new(peer: Option<IpAddr>, principal: Option<&str>) -> Self {
         let network = peer.map(|peer| match peer.to_canonical() {
             // An IPv6 host can choose any address in its /64.
             IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() & (u128::MAX << 64)).into(),
@@ -42,7 +42,7 @@ impl Source {
 
 /// The recent failed logins of a process.
 #[derive(Default)]
-pub(in crate::admin) struct Throttle {
+pub(crate) struct Throttle {
     /// The time at which all failures of a source will have been forgotten.
     forgotten: Mutex<HashMap<Source, Duration>>,
 }
@@ -53,7 +53,7 @@ impl Throttle {
     /// # Errors
     /// The time to wait, if the source has failed too often. The caller must then not reveal
     /// whether the attempt was right. Such an attempt does not extend the wait.
-    pub(in crate::admin) fn admit(
+    pub(crate) fn admit(
         &self,
         source: Source,
         failed: bool,

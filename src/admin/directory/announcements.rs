@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use http::uri::Authority;
 
-use crate::admin::model::directory::{AgedAnnouncement, Announcement};
+use crate::model::directory::{AgedAnnouncement, Announcement};
 
 /// How long an announcement counts. A gateway that died stays listed long enough to raise an alert.
 pub(super) const LIFETIME: Duration = Duration::from_secs(15 * 60);

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use enfilade_host::version::{VERSION, commit};
 use serde_json::json;
 use tokio::time::timeout;
 
 use super::Directory;
-use crate::admin::model::directory::ProcessVersion;
-use crate::version::{COMMIT, VERSION};
+use crate::model::directory::ProcessVersion;
 
 /// No longer than the rest of a status may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -20,12 +20,12 @@ impl Directory {
             role: own.role,
             enclosure: None,
             version: Some(VERSION.to_owned()),
-            commit: Some(COMMIT.to_owned()),
+            commit: Some(commit().to_owned()),
         })
     }
 
     /// The builds of all processes; only that of this one while the others are unknown.
-    pub(crate) async fn versions(&self) -> Vec<ProcessVersion> {
+    pub async fn versions(&self) -> Vec<ProcessVersion> {
         let mut known = Vec::from_iter(self.own_version());
         let asked = async {
             let responses = self.ask_others("local/version", || json!({})).await.ok()?;

@@ -5,14 +5,14 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use enfilade_host::limits::{self, Limits};
+use enfilade_host::memory;
 use rustix::fs::StatVfsMountFlags;
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::Semaphore;
 
-use crate::admin::local::block_device;
-use crate::admin::model::doctor::{FolderReport, HostReport};
-use crate::limits::{self, Limits};
-use crate::memory;
+use crate::local::block_device;
+use crate::model::doctor::{FolderReport, HostReport};
 
 /// The time that the file systems have to respond.
 const FOLDERS_TIMEOUT: Duration = Duration::from_secs(4);
@@ -25,14 +25,14 @@ static EXAMINING: Semaphore = Semaphore::const_new(1);
 
 /// The folders in which a process stores data.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Folders {
+pub struct Folders {
     /// Folders of drives, or block devices that are to become drives.
-    pub(crate) drives: Vec<PathBuf>,
-    pub(crate) metadata: Option<PathBuf>,
+    pub drives: Vec<PathBuf>,
+    pub metadata: Option<PathBuf>,
 }
 
 /// Describes this host for a process with these limits and folders.
-pub(crate) async fn examine(limits: &Limits, folders: Folders) -> HostReport {
+pub async fn examine(limits: &Limits, folders: Folders) -> HostReport {
     let drives = u32::try_from(folders.drives.len()).unwrap_or(u32::MAX);
     let stores = drives > 0 || folders.metadata.is_some();
     let (memory_needed, open_files_needed) = memory::node_bounds(limits, drives);

@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use enfilade_placement::{Drive, DriveState};
 
-pub(crate) use self::hosts::{devices, host};
-use crate::admin::model::LocalReport;
-use crate::admin::model::doctor::Severity::{Failure, Warning};
-use crate::admin::model::doctor::{Diagnosis, Examination, Finding, Severity};
-use crate::admin::status::duration;
+pub use self::hosts::{devices, host};
+use crate::model::LocalReport;
+use crate::model::doctor::Severity::{Failure, Warning};
+use crate::model::doctor::{Diagnosis, Examination, Finding, Severity};
+use crate::status::duration;
 
 /// A clock that is this far from the median is not synchronized.
 const SKEW_WARNING_MS: u64 = 2_000;
@@ -19,7 +19,7 @@ const SKEW_WARNING_MS: u64 = 2_000;
 const SKEW_FAILURE_MS: u64 = 30_000;
 
 /// The remedy for any problem with a clock.
-pub(crate) const CLOCK_ADVICE: &str = "run a time service such as chrony or systemd-timesyncd on \
+pub const CLOCK_ADVICE: &str = "run a time service such as chrony or systemd-timesyncd on \
     every host, with the same servers; lifecycle rules stop at a difference of 1 minute, and S3 \
     signatures fail at 15";
 
@@ -68,11 +68,11 @@ impl ClockOffset {
 
 /// Collects findings, and merges those that differ only in their subjects.
 #[derive(Debug, Default)]
-pub(crate) struct Findings(BTreeMap<(Severity, String, String, String), Vec<String>>);
+pub struct Findings(BTreeMap<(Severity, String, String, String), Vec<String>>);
 
 impl Findings {
     /// Records that `subject` has a problem.
-    pub(crate) fn add(
+    pub fn add(
         &mut self,
         (severity, check): (Severity, &str),
         subject: &str,
@@ -84,7 +84,7 @@ impl Findings {
     }
 
     /// The findings, failures first.
-    pub(crate) fn finish(self) -> Vec<Finding> {
+    pub fn finish(self) -> Vec<Finding> {
         let finding = |((severity, check, problem, advice), subjects)| Finding {
             severity,
             check,

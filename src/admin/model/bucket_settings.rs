@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// The ETag algorithm of new objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Etag {
+pub enum Etag {
     /// MD5, as in Amazon S3.
     Md5,
     /// CRC-64/NVME and length, with the suffix `-1`; needs no extra hashing.
@@ -36,7 +36,7 @@ impl From<EtagKind> for Etag {
 /// The compression of a bucket's new objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum BucketCompression {
+pub enum BucketCompression {
     /// Compresses them in every class.
     Zstd,
     /// Compresses them in no class.
@@ -70,27 +70,27 @@ impl From<Option<Compression>> for BucketCompression {
 /// older servers refuse it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct SetBucket {
+pub struct SetBucket {
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) etag: Option<Etag>,
+    pub etag: Option<Etag>,
     /// The storage class. Setting it starts a conversion.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) class: Option<String>,
+    pub class: Option<String>,
     /// Whether the conversion includes versions whose class a request or a rule chose.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) all: bool,
+    pub all: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) compression: Option<BucketCompression>,
+    pub compression: Option<BucketCompression>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) compress_encrypted: Option<bool>,
+    pub compress_encrypted: Option<bool>,
     /// Whether fields are extracted. `true` starts a backfill, and `false` cancels it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) extract: Option<bool>,
+    pub extract: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) extract_encrypted: Option<bool>,
+    pub extract_encrypted: Option<bool>,
     /// Whether to start a backfill that includes the objects that have fields.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) extract_again: bool,
+    pub extract_again: bool,
 }
 
 impl SetBucket {
@@ -100,7 +100,7 @@ impl SetBucket {
     }
 
     /// Its change to the extraction setting, if it has one.
-    pub(crate) fn extraction(&self) -> Option<Change> {
+    pub fn extraction(&self) -> Option<Change> {
         let change = Change {
             enabled: self.extract,
             encrypted: self.extract_encrypted,
@@ -112,32 +112,32 @@ impl SetBucket {
 
 /// The response of `GET` and `POST /buckets/NAME`. Older servers send only the first two fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BucketSettings {
-    pub(crate) name: String,
-    pub(crate) etag: Etag,
+pub struct BucketSettings {
+    pub name: String,
+    pub etag: Etag,
     /// The storage class of writes that name none.
     #[serde(default = "standard")]
-    pub(crate) class: String,
+    pub class: String,
     #[serde(default)]
-    pub(crate) compression: BucketCompression,
+    pub compression: BucketCompression,
     /// Whether encrypted objects are compressed too.
     #[serde(default)]
-    pub(crate) compress_encrypted: bool,
+    pub compress_encrypted: bool,
     /// The id of the job that converts the bucket, while it is running or paused.
     #[serde(default)]
-    pub(crate) conversion: Option<String>,
+    pub conversion: Option<String>,
     /// Whether fields are extracted from its objects.
     #[serde(default)]
-    pub(crate) extract: bool,
+    pub extract: bool,
     /// Whether that includes SSE-S3 and SSE-KMS objects.
     #[serde(default)]
-    pub(crate) extract_encrypted: bool,
+    pub extract_encrypted: bool,
     /// The id of the backfill, while it is running or paused.
     #[serde(default)]
-    pub(crate) extraction: Option<String>,
+    pub extraction: Option<String>,
     /// The id of the job that removes the fields of encrypted objects, likewise.
     #[serde(default)]
-    pub(crate) field_removal: Option<String>,
+    pub field_removal: Option<String>,
 }
 
 fn standard() -> String {
@@ -147,44 +147,44 @@ fn standard() -> String {
 /// The body of `POST /buckets/NAME/estimate`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct EstimateRequest {
-    pub(crate) class: String,
+pub struct EstimateRequest {
+    pub class: String,
     /// As [`SetBucket::all`].
     #[serde(default)]
-    pub(crate) all: bool,
+    pub all: bool,
     /// The previous response, which this request continues.
     #[serde(default)]
-    pub(crate) previous: Option<Estimate>,
+    pub previous: Option<Estimate>,
 }
 
 /// The effect of a conversion on the versions that were examined so far.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Estimate {
+pub struct Estimate {
     /// The versions that would be converted.
-    pub(crate) objects: u64,
+    pub objects: u64,
     /// Their size as clients see it.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
     /// The stored bytes that would be copied.
-    pub(crate) rewrite_bytes: u64,
+    pub rewrite_bytes: u64,
     /// The versions that would keep another class, because a request or a rule chose it.
-    pub(crate) kept_objects: u64,
+    pub kept_objects: u64,
     /// The raw bytes of the data to copy, as it is stored now.
-    pub(crate) raw_bytes_before: u64,
+    pub raw_bytes_before: u64,
     /// The raw bytes of that data in the new class.
-    pub(crate) raw_bytes_after: u64,
+    pub raw_bytes_after: u64,
     /// The part of `raw_bytes_before` that is on the drives of the new class.
-    pub(crate) raw_bytes_returned: u64,
+    pub raw_bytes_returned: u64,
     /// The raw bytes of the largest copy, which is written before its original is freed.
-    pub(crate) raw_bytes_largest: u64,
+    pub raw_bytes_largest: u64,
     /// The free raw bytes that the conversion needs in the new class.
-    pub(crate) needed_bytes: u64,
+    pub needed_bytes: u64,
     /// The free raw bytes of the new class.
-    pub(crate) available_bytes: u64,
+    pub available_bytes: u64,
     /// The comparison with the bucket's current class, if the new one gives less protection.
-    pub(crate) warning: Option<String>,
+    pub warning: Option<String>,
     /// The reason that the conversion would be refused.
-    pub(crate) refusal: Option<String>,
+    pub refusal: Option<String>,
     /// The position from which the next request continues; `None` when the estimate is complete.
-    pub(crate) next: Option<String>,
+    pub next: Option<String>,
 }

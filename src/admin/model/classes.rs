@@ -7,60 +7,60 @@ use serde::{Deserialize, Serialize};
 
 /// `GET /admin/v1/classes`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct ClassList {
+pub struct ClassList {
     /// `STANDARD`, then the others by name.
-    pub(crate) classes: Vec<ClassInfo>,
-    pub(crate) pools: Vec<PoolInfo>,
-    pub(crate) suggestions: Vec<ClassSuggestion>,
+    pub classes: Vec<ClassInfo>,
+    pub pools: Vec<PoolInfo>,
+    pub suggestions: Vec<ClassSuggestion>,
 }
 
 /// A storage class, judged against the present hardware.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct ClassInfo {
-    pub(crate) name: String,
+pub struct ClassInfo {
+    pub name: String,
     /// The erasure code, `k+m`.
-    pub(crate) profile: String,
+    pub profile: String,
     /// The ratio of raw to stored bytes.
-    pub(crate) overhead: f64,
+    pub overhead: f64,
     /// The label of its drives; `None` if it uses all drives.
-    pub(crate) pool: Option<String>,
-    pub(crate) compression: Compression,
-    pub(crate) intent: Intent,
+    pub pool: Option<String>,
+    pub compression: Compression,
+    pub intent: Intent,
     /// The number of enclosures whose loss every object of the class survives.
-    pub(crate) survives_enclosures: usize,
+    pub survives_enclosures: usize,
     /// The estimated annual durability when the drives are full.
-    pub(crate) nines: f64,
+    pub nines: f64,
     /// The number of its drives that are present and not being drained.
-    pub(crate) drives: usize,
+    pub drives: usize,
     /// The number of enclosures that have such a drive.
-    pub(crate) enclosures: usize,
+    pub enclosures: usize,
     /// The object bytes that those drives would hold if the class had them to itself.
-    pub(crate) usable_bytes: u64,
+    pub usable_bytes: u64,
     /// The object bytes that can still be written.
-    pub(crate) available_bytes: u64,
+    pub available_bytes: u64,
     /// An upper bound on the object bytes in volumes of its profile and pool. Deleted data counts
     /// until its volume is retired.
-    pub(crate) stored_bytes: u64,
+    pub stored_bytes: u64,
     /// Whether it has enough drives and space to take writes.
-    pub(crate) writable: bool,
+    pub writable: bool,
     /// Whether it meets its intent and has a drive for every fragment.
-    pub(crate) meets_intent: bool,
+    pub meets_intent: bool,
     /// The reasons why it is not writable or does not meet its intent.
-    pub(crate) problems: Vec<String>,
+    pub problems: Vec<String>,
     /// Further limits on its protection.
-    pub(crate) notes: Vec<String>,
+    pub notes: Vec<String>,
     /// The buckets that have it as their class.
-    pub(crate) buckets: Vec<String>,
+    pub buckets: Vec<String>,
     /// Whether it was removed. It is listed while volumes that only it used hold data.
-    pub(crate) removed: bool,
+    pub removed: bool,
 }
 
 /// The intent of a class.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Intent {
-    pub(crate) survive_enclosures: Option<u8>,
-    pub(crate) nines: Option<u8>,
-    pub(crate) max_overhead: Option<f64>,
+pub struct Intent {
+    pub survive_enclosures: Option<u8>,
+    pub nines: Option<u8>,
+    pub max_overhead: Option<f64>,
 }
 
 impl From<ClassIntent> for Intent {
@@ -75,81 +75,81 @@ impl From<ClassIntent> for Intent {
 
 /// The drives that have one label.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PoolInfo {
-    pub(crate) label: String,
+pub struct PoolInfo {
+    pub label: String,
     /// The number of drives, not counting replaced ones.
-    pub(crate) drives: usize,
+    pub drives: usize,
     /// The number of enclosures that have such a drive.
-    pub(crate) enclosures: usize,
+    pub enclosures: usize,
     /// The capacity of the drives.
-    pub(crate) raw_bytes: u64,
+    pub raw_bytes: u64,
     /// The space in use on them, by all classes.
-    pub(crate) used_bytes: u64,
+    pub used_bytes: u64,
 }
 
 /// A conversion that would save space and keep the protection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ClassSuggestion {
+pub struct ClassSuggestion {
     /// The class to convert from.
-    pub(crate) class: String,
+    pub class: String,
     /// The wider erasure code.
-    pub(crate) profile: String,
+    pub profile: String,
     /// An upper bound on the raw bytes that the conversion would free.
-    pub(crate) saved_bytes: u64,
+    pub saved_bytes: u64,
     /// The commands to run. They cover only the first buckets of a class that has many.
-    pub(crate) commands: Vec<String>,
+    pub commands: Vec<String>,
 }
 
 /// `POST /admin/v1/classes`.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct AddClass {
-    pub(crate) name: String,
+pub struct AddClass {
+    pub name: String,
     /// `k+m`. By default it follows from the intent, or else is the cluster's.
-    pub(crate) profile: Option<String>,
+    pub profile: Option<String>,
     /// A drive label.
-    pub(crate) pool: Option<String>,
-    pub(crate) survive_enclosures: Option<u8>,
-    pub(crate) nines: Option<u8>,
-    pub(crate) max_overhead: Option<f64>,
-    pub(crate) compression: Option<Compression>,
+    pub pool: Option<String>,
+    pub survive_enclosures: Option<u8>,
+    pub nines: Option<u8>,
+    pub max_overhead: Option<f64>,
+    pub compression: Option<Compression>,
     /// Returns the class without adding it.
-    pub(crate) dry_run: bool,
+    pub dry_run: bool,
 }
 
 /// `POST /admin/v1/classes/NAME`. Absent fields keep their values.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct SetClass {
-    pub(crate) survive_enclosures: Option<u8>,
-    pub(crate) nines: Option<u8>,
-    pub(crate) max_overhead: Option<f64>,
+pub struct SetClass {
+    pub survive_enclosures: Option<u8>,
+    pub nines: Option<u8>,
+    pub max_overhead: Option<f64>,
     /// Drops the parts of the intent that the request does not give.
-    pub(crate) clear_intent: bool,
-    pub(crate) compression: Option<Compression>,
+    pub clear_intent: bool,
+    pub compression: Option<Compression>,
 }
 
 /// `POST /admin/v1/labels`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct SetLabel {
+pub struct SetLabel {
     /// `null` removes the label. The field is required, so that an omission removes nothing.
     #[serde(deserialize_with = "Option::deserialize")]
-    pub(crate) label: Option<String>,
+    pub label: Option<String>,
     #[serde(default)]
-    pub(crate) drives: Vec<DriveId>,
+    pub drives: Vec<DriveId>,
     /// Enclosures whose drives all get the label. Drives that are added later do not.
     #[serde(default)]
-    pub(crate) enclosures: Vec<u32>,
+    pub enclosures: Vec<u32>,
     /// Proceeds even if a class loses drives that it needs.
     #[serde(default)]
-    pub(crate) force: bool,
+    pub force: bool,
 }
 
 /// The response to [`SetLabel`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LabelledDrives {
-    pub(crate) label: Option<String>,
-    pub(crate) drives: Vec<DriveId>,
-    pub(crate) warnings: Vec<String>,
+pub struct LabelledDrives {
+    pub label: Option<String>,
+    pub drives: Vec<DriveId>,
+    pub warnings: Vec<String>,
 }

@@ -4,32 +4,32 @@ use serde::{Deserialize, Serialize};
 
 /// `GET /admin/v1/doctor`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(crate) struct Diagnosis {
+pub struct Diagnosis {
     /// The number of enclosures that the responding process knows.
-    pub(crate) enclosures: usize,
+    pub enclosures: usize,
     /// The processes or hosts that were examined.
-    pub(crate) examined: Vec<String>,
+    pub examined: Vec<String>,
     /// The problems, failures first.
-    pub(crate) findings: Vec<Finding>,
+    pub findings: Vec<Finding>,
 }
 
 /// A problem and its remedy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Finding {
-    pub(crate) severity: Severity,
+pub struct Finding {
+    pub severity: Severity,
     /// `nodes`, `ports`, `clocks`, `kernel`, `devices` or `limits`.
-    pub(crate) check: String,
-    pub(crate) problem: String,
+    pub check: String,
+    pub problem: String,
     /// The enclosures, hosts or folders that have the problem.
-    pub(crate) subjects: Vec<String>,
+    pub subjects: Vec<String>,
     /// The change that solves the problem.
-    pub(crate) advice: String,
+    pub advice: String,
 }
 
 /// The weight of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Severity {
+pub enum Severity {
     /// Something does not work, or will lose data.
     Failure,
     /// The cluster works, but is slower or less safe than it should be.
@@ -39,52 +39,52 @@ pub(crate) enum Severity {
 /// A host, as one process sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct HostReport {
+pub struct HostReport {
     /// The kernel release, as `uname -r` prints it.
-    pub(crate) kernel: String,
+    pub kernel: String,
     /// Whether `kernel.io_uring_disabled` forbids io_uring to every process.
-    pub(crate) io_uring_disabled: bool,
+    pub io_uring_disabled: bool,
     /// The hard limit on open files, to which a node raises its soft limit.
-    pub(crate) open_files: u64,
+    pub open_files: u64,
     /// The open files that the process's limits allow it to use.
-    pub(crate) open_files_needed: u64,
+    pub open_files_needed: u64,
     /// The bytes of memory that the machine and the control groups allow.
-    pub(crate) memory: u64,
+    pub memory: u64,
     /// The value of the setting `memory`.
-    pub(crate) memory_assumed: u64,
+    pub memory_assumed: u64,
     /// The memory bound of the drives and metadata replicas; 0 without either.
-    pub(crate) memory_needed: u64,
+    pub memory_needed: u64,
     /// The folders of the drives and of the metadata; `None` if their devices did not respond.
-    pub(crate) folders: Option<Vec<FolderReport>>,
+    pub folders: Option<Vec<FolderReport>>,
 }
 
 /// The storage behind a folder.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct FolderReport {
-    pub(crate) path: String,
+pub struct FolderReport {
+    pub path: String,
     /// Whether the folder holds metadata replicas instead of a drive.
-    pub(crate) metadata: bool,
+    pub metadata: bool,
     /// The reason why the folder cannot be examined. The remaining fields are then empty.
-    pub(crate) error: Option<String>,
+    pub error: Option<String>,
     /// The block device, `MAJOR:MINOR`; the partitions of one device have the same value.
-    pub(crate) device: String,
+    pub device: String,
     /// `ext4`, `xfs`, `btrfs`, `f2fs`, `memory` or `other`; empty for a block device.
-    pub(crate) file_system: String,
+    pub file_system: String,
     /// Whether the folder is on the file system of `/`.
-    pub(crate) on_root: bool,
-    pub(crate) read_only: bool,
+    pub on_root: bool,
+    pub read_only: bool,
 }
 
 /// The part of a process's report that only `doctor` requests.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Examination {
-    pub(crate) host: HostReport,
+pub struct Examination {
+    pub host: HostReport,
     /// Whether the process is in contact with a quorum of the metadata replicas.
-    pub(crate) quorum: bool,
+    pub quorum: bool,
     /// The process's wall clock when the request arrived, in Unix milliseconds.
-    pub(crate) received_ms: u64,
+    pub received_ms: u64,
     /// The same clock when the report was complete.
-    pub(crate) replied_ms: u64,
+    pub replied_ms: u64,
 }

@@ -5,16 +5,16 @@ use serde::{Deserialize, Serialize};
 /// The body of `POST buckets/{name}/import`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ImportRequest {
+pub struct ImportRequest {
     /// The name of a registered remote bucket.
-    pub(crate) from: String,
+    pub from: String,
     /// Examines the source as the import would, and creates nothing.
     #[serde(default)]
-    pub(crate) dry_run: bool,
+    pub dry_run: bool,
     /// Finishes without the versions that cannot be read.
     #[serde(default)]
-    pub(crate) skip_unreadable: bool,
+    pub skip_unreadable: bool,
     /// Finishes without the object locks and the encryption that cannot be kept.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) accept_loss: bool,
+    pub accept_loss: bool,
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// The age at which inline objects move into volumes. In JSON, it is a number or `"off"`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(expecting = "inline_days must be a whole number of days or \"off\"")]
-pub(crate) enum InlineDays {
+pub enum InlineDays {
     /// Objects move only on request.
     #[serde(rename = "off")]
     Off,
@@ -17,7 +17,7 @@ pub(crate) enum InlineDays {
 
 impl InlineDays {
     /// Parses the value of a flag.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         match text {
             "off" => Ok(Self::Off),
             _ => text.parse().map(Self::After).map_err(|_| {
@@ -27,7 +27,7 @@ impl InlineDays {
     }
 
     /// The number of days, or `None` for [`Self::Off`].
-    pub(crate) const fn days(self) -> Option<u32> {
+    pub const fn days(self) -> Option<u32> {
         match self {
             Self::Off => None,
             Self::After(days) => Some(days),
@@ -38,10 +38,10 @@ impl InlineDays {
 /// The body of `POST /inline-moves`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct InlineMoveRequest {
+pub struct InlineMoveRequest {
     /// `None` selects all buckets.
-    pub(crate) bucket: Option<String>,
+    pub bucket: Option<String>,
     /// The minimum age. `None` selects the cluster setting, or its default while it is off.
-    pub(crate) days: Option<u32>,
-    pub(crate) dry_run: bool,
+    pub days: Option<u32>,
+    pub dry_run: bool,
 }

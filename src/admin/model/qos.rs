@@ -10,7 +10,7 @@ use super::subject::SubjectName;
 /// A tenant that every cluster has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum BuiltInName {
+pub enum BuiltInName {
     Jobs,
     Repair,
 }
@@ -18,7 +18,7 @@ pub(crate) enum BuiltInName {
 impl BuiltInName {
     pub(crate) const ALL: [Self; 2] = [Self::Jobs, Self::Repair];
 
-    pub(crate) const fn tenant(self) -> BuiltIn {
+    pub const fn tenant(self) -> BuiltIn {
         match self {
             Self::Jobs => BuiltIn::Jobs,
             Self::Repair => BuiltIn::Repair,
@@ -29,7 +29,7 @@ impl BuiltInName {
 /// The tenant to which a policy applies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum TenantName {
+pub enum TenantName {
     Bucket(String),
     User(String),
     BuiltIn(BuiltInName),
@@ -56,21 +56,21 @@ impl fmt::Display for TenantName {
 
 /// The policy of a tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct TenantPolicy {
+pub struct TenantPolicy {
     #[serde(flatten)]
-    pub(crate) tenant: TenantName,
+    pub tenant: TenantName,
     /// The most bytes per second.
-    pub(crate) bandwidth: Option<u64>,
+    pub bandwidth: Option<u64>,
     /// The most requests per second.
-    pub(crate) requests: Option<u64>,
+    pub requests: Option<u64>,
     /// The guaranteed percentage.
-    pub(crate) share: Option<u8>,
+    pub share: Option<u8>,
     /// The percentage of a built-in tenant while `share` is not set.
-    pub(crate) default_share: Option<u8>,
+    pub default_share: Option<u8>,
 }
 
 impl TenantPolicy {
-    pub(crate) fn new(tenant: TenantName, policy: QosPolicy) -> Self {
+    pub fn new(tenant: TenantName, policy: QosPolicy) -> Self {
         Self {
             bandwidth: policy.bandwidth,
             requests: policy.requests,
@@ -86,37 +86,37 @@ impl TenantPolicy {
 
 /// The response to `GET /qos`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct TenantPolicies {
+pub struct TenantPolicies {
     /// Buckets, users, and then the built-in tenants.
-    pub(crate) policies: Vec<TenantPolicy>,
+    pub policies: Vec<TenantPolicy>,
     /// The sum of the shares that are set, in percent.
-    pub(crate) shares: u32,
+    pub shares: u32,
 }
 
 /// The body of `POST /qos`. An omitted value is kept, and `null` removes it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PolicyChange {
+pub struct PolicyChange {
     #[serde(flatten)]
-    pub(crate) tenant: TenantName,
+    pub tenant: TenantName,
     #[serde(flatten)]
-    pub(crate) values: PolicyValues,
+    pub values: PolicyValues,
 }
 
 /// The values that a [`PolicyChange`] sets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct PolicyValues {
+pub struct PolicyValues {
     #[serde(deserialize_with = "given", skip_serializing_if = "Option::is_none")]
-    pub(crate) bandwidth: Option<Option<u64>>,
+    pub bandwidth: Option<Option<u64>>,
     #[serde(deserialize_with = "given", skip_serializing_if = "Option::is_none")]
-    pub(crate) requests: Option<Option<u64>>,
+    pub requests: Option<Option<u64>>,
     #[serde(deserialize_with = "given", skip_serializing_if = "Option::is_none")]
-    pub(crate) share: Option<Option<u64>>,
+    pub share: Option<Option<u64>>,
 }
 
 impl PolicyValues {
     /// The policy that results from `old`. It may be invalid.
-    pub(crate) fn over(self, old: QosPolicy) -> QosPolicy {
+    pub fn over(self, old: QosPolicy) -> QosPolicy {
         let percent =
             |share: Option<u64>| share.map(|share| u8::try_from(share).unwrap_or(u8::MAX));
         QosPolicy {

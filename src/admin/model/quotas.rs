@@ -6,24 +6,24 @@ use super::subject::SubjectName;
 
 /// A quota and its usage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Quota {
+pub struct Quota {
     #[serde(flatten)]
-    pub(crate) subject: SubjectName,
+    pub subject: SubjectName,
     /// The limit of `used_bytes`; `None` is unlimited.
-    pub(crate) bytes: Option<u64>,
+    pub bytes: Option<u64>,
     /// The limit of `used_objects`; `None` is unlimited.
-    pub(crate) objects: Option<u64>,
+    pub objects: Option<u64>,
     /// The logical size of all object versions and uploaded parts.
-    pub(crate) used_bytes: u64,
+    pub used_bytes: u64,
     /// The number of object versions and open uploads.
-    pub(crate) used_objects: u64,
+    pub used_objects: u64,
     /// The number of buckets that count towards the quota.
-    pub(crate) buckets: u64,
+    pub buckets: u64,
 }
 
 impl Quota {
     /// The usage in percent of the tighter limit, rounded down. A limit of 0 is always full.
-    pub(crate) fn percent(&self) -> u128 {
+    pub fn percent(&self) -> u128 {
         let percent = |used: u64, limit: u64| {
             let share = (u128::from(used) * 100).checked_div(u128::from(limit));
             share.unwrap_or(100)
@@ -37,22 +37,22 @@ impl Quota {
 /// A new limit, or `None` to remove it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct Limit(pub(crate) Option<u64>);
+pub struct Limit(pub Option<u64>);
 
 /// `POST /admin/v1/quotas`. An omitted limit keeps its value, and `null` removes it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SetQuota {
+pub struct SetQuota {
     #[serde(flatten)]
-    pub(crate) subject: SubjectName,
+    pub subject: SubjectName,
     #[serde(default, deserialize_with = "given")]
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) bytes: Option<Limit>,
+    pub bytes: Option<Limit>,
     #[serde(default, deserialize_with = "given")]
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) objects: Option<Limit>,
+    pub objects: Option<Limit>,
     /// Accepts a limit below the current usage.
     #[serde(default)]
-    pub(crate) force: bool,
+    pub force: bool,
 }
 
 /// Distinguishes `null` from an omitted field.

@@ -7,73 +7,73 @@ use serde::{Deserialize, Serialize};
 
 /// `GET /admin/v1/replication`, and the same below a bucket.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ReplicationStatus {
-    pub(crate) rules: Vec<ReplicationRule>,
-    pub(crate) destinations: Vec<Destination>,
+pub struct ReplicationStatus {
+    pub rules: Vec<ReplicationRule>,
+    pub destinations: Vec<Destination>,
     /// The backfills that have not ended.
-    pub(crate) backfills: Vec<JobReport>,
+    pub backfills: Vec<JobReport>,
     /// The buckets that replicate to the same keys.
     #[serde(default)]
-    pub(crate) warnings: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// A rule of a bucket.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ReplicationRule {
-    pub(crate) bucket: String,
-    pub(crate) id: String,
-    pub(crate) enabled: bool,
-    pub(crate) prefix: String,
-    pub(crate) tags: BTreeMap<String, String>,
-    pub(crate) remote: String,
-    pub(crate) delete_markers: bool,
-    pub(crate) permanent_deletes: bool,
+pub struct ReplicationRule {
+    pub bucket: String,
+    pub id: String,
+    pub enabled: bool,
+    pub prefix: String,
+    pub tags: BTreeMap<String, String>,
+    pub remote: String,
+    pub delete_markers: bool,
+    pub permanent_deletes: bool,
 }
 
 /// The queue of a remote, which all buckets that replicate to it share.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Destination {
-    pub(crate) remote: String,
+pub struct Destination {
+    pub remote: String,
     /// The changes that wait.
-    pub(crate) backlog: u64,
-    pub(crate) oldest_seconds: u64,
+    pub backlog: u64,
+    pub oldest_seconds: u64,
     /// The changes that a full queue dropped, and for which no backfill has started yet.
-    pub(crate) dropped: u64,
+    pub dropped: u64,
     /// The versions and deletes that were sent.
-    pub(crate) replicated: u64,
-    pub(crate) bytes: u64,
+    pub replicated: u64,
+    pub bytes: u64,
     /// The changes that were not needed; `notes` has the reasons.
     #[serde(default)]
-    pub(crate) skipped: u64,
-    pub(crate) failed: u64,
-    pub(crate) paused: bool,
+    pub skipped: u64,
+    pub failed: u64,
+    pub paused: bool,
     /// The reason why the queue is stalled.
-    pub(crate) error: Option<String>,
+    pub error: Option<String>,
     /// The first failures.
-    pub(crate) notes: Vec<String>,
+    pub notes: Vec<String>,
 }
 
 /// `POST /admin/v1/buckets/NAME/replication`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct SetReplication {
+pub struct SetReplication {
     /// The destinations. Without any, the configuration is deleted.
-    pub(crate) remotes: Vec<String>,
+    pub remotes: Vec<String>,
     #[serde(default)]
-    pub(crate) prefix: String,
+    pub prefix: String,
     #[serde(default)]
-    pub(crate) delete_markers: bool,
+    pub delete_markers: bool,
     #[serde(default)]
-    pub(crate) permanent_deletes: bool,
+    pub permanent_deletes: bool,
     /// Whether rules for other prefixes or destinations may be replaced.
     #[serde(default)]
-    pub(crate) replace: bool,
+    pub replace: bool,
 }
 
 /// `POST /admin/v1/buckets/NAME/replication/backfill`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct BackfillRequest {
-    pub(crate) recheck: bool,
-    pub(crate) dry_run: bool,
+pub struct BackfillRequest {
+    pub recheck: bool,
+    pub dry_run: bool,
 }

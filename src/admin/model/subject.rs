@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// `{"bucket": NAME}` or `{"user": NAME}`. Other types flatten it into their own fields.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", try_from = "Fields")]
-pub(crate) enum SubjectName {
+pub enum SubjectName {
     Bucket(String),
     User(String),
 }
@@ -30,7 +30,7 @@ impl TryFrom<Fields> for SubjectName {
 impl SubjectName {
     /// # Errors
     /// Unless exactly one of the two is given.
-    pub(crate) fn new(bucket: Option<String>, user: Option<String>) -> Result<Self, &'static str> {
+    pub fn new(bucket: Option<String>, user: Option<String>) -> Result<Self, &'static str> {
         match (bucket, user) {
             (Some(name), None) => Ok(Self::Bucket(name)),
             (None, Some(name)) => Ok(Self::User(name)),
@@ -39,21 +39,21 @@ impl SubjectName {
     }
 
     /// `bucket` or `user`.
-    pub(crate) const fn scope(&self) -> &'static str {
+    pub const fn scope(&self) -> &'static str {
         match self {
             Self::Bucket(_) => "bucket",
             Self::User(_) => "user",
         }
     }
 
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         match self {
             Self::Bucket(name) | Self::User(name) => name,
         }
     }
 
     /// The subject as the query of a URL.
-    pub(crate) fn query(&self) -> String {
+    pub fn query(&self) -> String {
         let name = utf8_percent_encode(self.name(), NON_ALPHANUMERIC);
         format!("{}={name}", self.scope())
     }

@@ -6,17 +6,17 @@ use serde::{Deserialize, Serialize};
 
 /// The sizes of a set of object versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(crate) struct Sizes {
+pub struct Sizes {
     /// The number of current and noncurrent versions, without delete markers.
-    pub(crate) versions: u64,
+    pub versions: u64,
     /// Their size as clients see it.
-    pub(crate) logical_bytes: u64,
+    pub logical_bytes: u64,
     /// Their size after compression and encryption.
-    pub(crate) stored_bytes: u64,
+    pub stored_bytes: u64,
     /// The space that they take in the cluster, with parity and the replicas of inline data.
-    pub(crate) raw_bytes: u64,
+    pub raw_bytes: u64,
     /// The part of `raw_bytes` that is on metadata devices.
-    pub(crate) inline_bytes: u64,
+    pub inline_bytes: u64,
 }
 
 impl AddAssign for Sizes {
@@ -32,30 +32,30 @@ impl AddAssign for Sizes {
 
 /// The versions that the cluster stores in one class.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ClassSizes {
-    pub(crate) class: String,
+pub struct ClassSizes {
+    pub class: String,
     #[serde(flatten)]
-    pub(crate) sizes: Sizes,
+    pub sizes: Sizes,
 }
 
 /// The versions whose data is only on one tier, or in an imported bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct TierSizes {
-    pub(crate) tier: String,
+pub struct TierSizes {
+    pub tier: String,
     #[serde(flatten)]
-    pub(crate) sizes: Sizes,
+    pub sizes: Sizes,
 }
 
 /// Sizes by location, each list sorted by name. A version is in exactly one entry.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(crate) struct Breakdown {
-    pub(crate) classes: Vec<ClassSizes>,
-    pub(crate) tiers: Vec<TierSizes>,
+pub struct Breakdown {
+    pub classes: Vec<ClassSizes>,
+    pub tiers: Vec<TierSizes>,
 }
 
 impl Breakdown {
     /// The entry of a class, which is added if it is missing.
-    pub(crate) fn class(&mut self, name: &str) -> &mut Sizes {
+    pub fn class(&mut self, name: &str) -> &mut Sizes {
         let found = (self.classes).binary_search_by(|entry| entry.class.as_str().cmp(name));
         let index = found.unwrap_or_else(|index| {
             let (class, sizes) = (name.to_owned(), Sizes::default());
@@ -66,7 +66,7 @@ impl Breakdown {
     }
 
     /// The entry of a tier, which is added if it is missing.
-    pub(crate) fn tier(&mut self, name: &str) -> &mut Sizes {
+    pub fn tier(&mut self, name: &str) -> &mut Sizes {
         let found = (self.tiers).binary_search_by(|entry| entry.tier.as_str().cmp(name));
         let index = found.unwrap_or_else(|index| {
             let (tier, sizes) = (name.to_owned(), Sizes::default());
@@ -77,7 +77,7 @@ impl Breakdown {
     }
 
     /// Adds another page of the same survey.
-    pub(crate) fn merge(&mut self, page: &Self) {
+    pub fn merge(&mut self, page: &Self) {
         for entry in &page.classes {
             *self.class(&entry.class) += entry.sizes;
         }
@@ -87,7 +87,7 @@ impl Breakdown {
     }
 
     /// The sum of all entries.
-    pub(crate) fn total(&self) -> Sizes {
+    pub fn total(&self) -> Sizes {
         let mut total = Sizes::default();
         let classes = self.classes.iter().map(|entry| entry.sizes);
         for sizes in classes.chain(self.tiers.iter().map(|entry| entry.sizes)) {
@@ -99,9 +99,9 @@ impl Breakdown {
 
 /// One page of a survey. The client sums the pages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SurveyPage {
+pub struct SurveyPage {
     #[serde(flatten)]
-    pub(crate) breakdown: Breakdown,
+    pub breakdown: Breakdown,
     /// The `after` parameter of the next page; `None` at the end.
-    pub(crate) next: Option<String>,
+    pub next: Option<String>,
 }

@@ -10,53 +10,53 @@ pub(crate) const LOCAL: &str = "local";
 /// A rule, with tiers by name.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Rule {
-    pub(crate) bucket: String,
-    pub(crate) prefix: String,
+pub struct Rule {
+    pub bucket: String,
+    pub prefix: String,
     /// The copies that must exist: [`LOCAL`] and tiers.
-    pub(crate) copies: Vec<String>,
+    pub copies: Vec<String>,
     /// The tier to which data migrates or spills, or the storage class to which it moves.
-    pub(crate) to: Option<String>,
-    pub(crate) after_seconds: Option<u64>,
-    pub(crate) idle_seconds: Option<u64>,
-    pub(crate) min_size: u64,
-    pub(crate) spill: bool,
-    pub(crate) recall_on_read: bool,
+    pub to: Option<String>,
+    pub after_seconds: Option<u64>,
+    pub idle_seconds: Option<u64>,
+    pub min_size: u64,
+    pub spill: bool,
+    pub recall_on_read: bool,
 }
 
 /// A prefix in a bucket.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Prefix {
-    pub(crate) bucket: String,
+pub struct Prefix {
+    pub bucket: String,
     #[serde(default)]
-    pub(crate) prefix: String,
+    pub prefix: String,
 }
 
 /// The rules and pins of one or all buckets.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Rules {
-    pub(crate) rules: Vec<Rule>,
-    pub(crate) pins: Vec<Prefix>,
+pub struct Rules {
+    pub rules: Vec<Rule>,
+    pub pins: Vec<Prefix>,
 }
 
 /// The body of `POST tiering/rules`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ChangeRules {
-    pub(crate) change: Change,
+pub struct ChangeRules {
+    pub change: Change,
     /// Stores nothing, and starts a job that counts the data that would move.
     #[serde(default)]
-    pub(crate) dry_run: bool,
+    pub dry_run: bool,
     /// Moves the data in a job of its own, which can be followed, instead of the standing one.
     #[serde(default)]
-    pub(crate) start_job: bool,
+    pub start_job: bool,
 }
 
 /// A change to a bucket's rules or pins.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Change {
+pub enum Change {
     Set(Rule),
     Remove(Prefix),
     Pin(Prefix),
@@ -65,7 +65,7 @@ pub(crate) enum Change {
 
 impl Change {
     /// The bucket and the prefix.
-    pub(crate) fn target(&self) -> (&str, &str) {
+    pub fn target(&self) -> (&str, &str) {
         match self {
             Self::Set(Rule { bucket, prefix, .. })
             | Self::Remove(Prefix { bucket, prefix })
@@ -77,89 +77,89 @@ impl Change {
 
 /// The response to [`ChangeRules`].
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct RulesChanged {
+pub struct RulesChanged {
     /// The bucket's rules and pins with the change.
     #[serde(flatten)]
-    pub(crate) bucket: Rules,
+    pub bucket: Rules,
     /// Consequences that the operator may not expect.
-    pub(crate) warnings: Vec<String>,
-    pub(crate) job: Option<Job>,
+    pub warnings: Vec<String>,
+    pub job: Option<Job>,
 }
 
 /// The body of `POST tiering/watermarks` and `POST tiering/watermarks/preview`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct SetWatermarks {
-    pub(crate) high: u8,
-    pub(crate) low: u8,
-    pub(crate) to: Option<String>,
+pub struct SetWatermarks {
+    pub high: u8,
+    pub low: u8,
+    pub to: Option<String>,
 }
 
 /// The watermarks and the state of spilling.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Watermarks {
-    pub(crate) high: Option<u8>,
-    pub(crate) low: Option<u8>,
-    pub(crate) to: Option<String>,
+pub struct Watermarks {
+    pub high: Option<u8>,
+    pub low: Option<u8>,
+    pub to: Option<String>,
     /// The used share of the drives; `None` until they have reported.
-    pub(crate) fill_percent: Option<f64>,
+    pub fill_percent: Option<f64>,
     /// `off`, `idle`, `spilling` or `blocked`.
-    pub(crate) state: String,
-    pub(crate) warnings: Vec<String>,
+    pub state: String,
+    pub warnings: Vec<String>,
 }
 
 /// The body of `POST objects/where`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct FindObject {
-    pub(crate) bucket: String,
-    pub(crate) key: String,
-    pub(crate) version_id: Option<String>,
+pub struct FindObject {
+    pub bucket: String,
+    pub key: String,
+    pub version_id: Option<String>,
 }
 
 /// A version and all its copies. Times are in RFC 3339.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ObjectCopies {
-    pub(crate) bucket: String,
-    pub(crate) key: String,
-    pub(crate) version_id: String,
-    pub(crate) size: u64,
-    pub(crate) etag: String,
-    pub(crate) modified: String,
+pub struct ObjectCopies {
+    pub bucket: String,
+    pub key: String,
+    pub version_id: String,
+    pub size: u64,
+    pub etag: String,
+    pub modified: String,
     /// The last recorded read.
-    pub(crate) accessed: Option<String>,
+    pub accessed: Option<String>,
     /// `resident`, `premigrated`, `migrated`, `restoring`, `restored` or `importing`.
-    pub(crate) state: String,
-    pub(crate) restored_until: Option<String>,
-    pub(crate) copies: Vec<ObjectCopy>,
+    pub state: String,
+    pub restored_until: Option<String>,
+    pub copies: Vec<ObjectCopy>,
     /// The copies that a rule or pin requires and that do not exist yet.
-    pub(crate) missing: Vec<String>,
+    pub missing: Vec<String>,
     /// The rule that applies.
-    pub(crate) rule: Option<Rule>,
+    pub rule: Option<Rule>,
     /// The pinned prefix that covers the key.
-    pub(crate) pin: Option<String>,
+    pub pin: Option<String>,
 }
 
 /// One copy of a version.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ObjectCopy {
+pub struct ObjectCopy {
     /// [`LOCAL`], or the name of a tier or remote bucket.
-    pub(crate) place: String,
+    pub place: String,
     /// `local`, `tier`, `source` or `replica`.
-    pub(crate) kind: String,
+    pub kind: String,
     /// `stored`, `pending`, `verified`, `damaged`, `completed` or `failed`.
-    pub(crate) state: String,
-    pub(crate) since: Option<String>,
+    pub state: String,
+    pub since: Option<String>,
     /// The layout of the local copy, or the URL of a remote one.
-    pub(crate) location: String,
+    pub location: String,
 }
 
 /// The body of `POST tiering/allowances/{tier}`. An absent setting stays as it is.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct SetAllowance {
+pub struct SetAllowance {
     /// Whether versions under retention or a legal hold may migrate to the tier.
-    pub(crate) locked: Option<bool>,
+    pub locked: Option<bool>,
     /// Whether versions may migrate although the tier announces that it will expire them.
-    pub(crate) expiry: Option<bool>,
+    pub expiry: Option<bool>,
 }

@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 use prometheus::proto::MetricFamily;
 use prometheus::{GaugeVec, Opts, Registry};
 
-use crate::admin::model::quotas::Quota;
-use crate::admin::model::subject::SubjectName;
+use crate::model::quotas::Quota;
+use crate::model::subject::SubjectName;
 
 /// The number of quotas that are exported.
 const EXPORTED: usize = 100;
@@ -16,17 +16,14 @@ const EXPORTED: usize = 100;
 const FULLEST: &str = "(fullest)";
 
 /// The quotas to export, the fullest first.
-pub(in crate::admin) fn fullest(mut quotas: Vec<Quota>) -> Vec<Quota> {
+pub(crate) fn fullest(mut quotas: Vec<Quota>) -> Vec<Quota> {
     quotas.sort_by_key(|quota| Reverse(quota.percent()));
     quotas.truncate(EXPORTED);
     quotas
 }
 
 /// The limits and usage of the [`fullest`] quotas. A resource without a limit has no series.
-pub(in crate::admin) fn gather(
-    quotas: &[Quota],
-    name_users: bool,
-) -> prometheus::Result<Vec<MetricFamily>> {
+pub(crate) fn gather(quotas: &[Quota], name_users: bool) -> prometheus::Result<Vec<MetricFamily>> {
     let registry = Registry::new();
     let family = |name: &str, help: &str| -> prometheus::Result<GaugeVec> {
         let family = GaugeVec::new(Opts::new(name, help), &["scope", "name"])?;
@@ -79,7 +76,7 @@ mod tests {
     use prometheus::TextEncoder;
 
     use super::*;
-    use crate::admin::quotas::warning;
+    use crate::quotas::warning;
 
     #[test]
     fn the_fullest_quotas_are_exported_and_open_metrics_name_no_user() {

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use enfilade_core::api::outlook::MoveForecast;
 use enfilade_core::api::root::RootView;
+use enfilade_host::plural::counted;
 use enfilade_placement::choose::Fill;
 use enfilade_placement::liveness::{Observations, Settings, avalanche_limit, judge};
 use enfilade_placement::{Drive, DriveId, DriveState, EnclosureState, Topology, VolumeKind};
 
 use super::Facts;
-use crate::admin::model::{self, Blocked, BlockedCause};
-use crate::plural::counted;
+use crate::model::{self, Blocked, BlockedCause};
 
 /// Adds the blocked repairs to the reasons of a status, and a blocked drain to its warnings.
 pub(super) fn report(facts: &Facts, status: &mut model::Status) {

@@ -10,6 +10,7 @@ use enfilade_core::api::class::{BucketStorage, Class, ClassCatalog, STANDARD};
 use enfilade_core::api::moves::Subject;
 use enfilade_core::api::root::RootView;
 use enfilade_core::api::space::is_full_for;
+use enfilade_host::plural::counted;
 use enfilade_placement::choose::FILL_LIMIT_PERCENT;
 use enfilade_placement::intent::{ClassIntent, MetadataHosts, Resources, Unmet, overhead};
 use enfilade_placement::replicas::{REPLICAS_MAX, tolerates};
@@ -19,9 +20,8 @@ use enfilade_placement::{Drive, DriveState, EnclosureId, EnclosureState, PoolId}
 use super::drives::DriveReports;
 use super::space::{self, Spaces};
 use super::{Facts, durability, present_state};
-use crate::admin::model;
-use crate::admin::model::classes::{ClassInfo, ClassList, PoolInfo};
-use crate::plural::counted;
+use crate::model;
+use crate::model::classes::{ClassInfo, ClassList, PoolInfo};
 
 /// The classes of a cluster, with the facts to judge them by.
 pub(crate) struct ClassReview<'a> {

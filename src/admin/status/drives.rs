@@ -9,7 +9,7 @@ use enfilade_placement::{Drive, DriveId, DriveState, Topology};
 
 use super::space::Spaces;
 use super::{Facts, present_state, word};
-use crate::admin::model;
+use crate::model;
 
 /// All drives, by enclosure and slot.
 pub(crate) fn list(facts: &Facts, processes: &[model::Process]) -> Vec<model::Drive> {

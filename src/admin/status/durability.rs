@@ -9,7 +9,7 @@ use enfilade_placement::replicas::tolerates;
 use enfilade_placement::{EnclosureId, Topology};
 
 use super::tally::Tally;
-use crate::admin::model;
+use crate::model;
 
 /// The delay from an enclosure or drive failure to the start of its rebuild, in hours: the default
 /// timeout for `out`.
@@ -114,7 +114,7 @@ pub(crate) fn shortfall(topology: &Topology, tally: &Tally) -> Option<Shortfall>
 }
 
 /// Formats the estimate and its inputs.
-pub(crate) fn describe(durability: &model::Durability) -> String {
+pub fn describe(durability: &model::Durability) -> String {
     let rate = enfilade_placement::units::ByteSize::bytes(durability.repair_rate);
     let how = match durability.repair_measured {
         true => "measured",

@@ -7,11 +7,11 @@ use enfilade_core::api::MetadataClient;
 use enfilade_placement::VolumeId;
 
 use super::tally::Tally;
-use crate::admin::local::LocalDrives;
-use crate::admin::model;
-use crate::admin::status::inspect::Inspector;
-use crate::admin::status::unreported::UnreportedDrives;
-use crate::admin::status::{self, Facts};
+use crate::local::LocalDrives;
+use crate::model;
+use crate::status::inspect::Inspector;
+use crate::status::unreported::UnreportedDrives;
+use crate::status::{self, Facts};
 
 /// The page size for volumes, and the number of ledger rows that the status reads.
 const PAGE: usize = 1000;

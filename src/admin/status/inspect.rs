@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::root::RootView;
+use enfilade_host::transport::Transport;
 use enfilade_placement::durability::Hardware;
 use enfilade_placement::{Drive, DriveId, Enclosure, EnclosureId, EnclosureState, Topology};
 use futures::StreamExt as _;
@@ -14,10 +15,9 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::ports;
-use crate::admin::client::AdminClient;
-use crate::admin::local::{self, LocalDrives};
-use crate::admin::model::{LocalDrive, LocalQuery, LocalReport, UnreachablePort};
-use crate::role::transport::Transport;
+use crate::client::AdminClient;
+use crate::local::{self, LocalDrives};
+use crate::model::{LocalDrive, LocalQuery, LocalReport, UnreachablePort};
 
 /// The time that processes have for their reports; it includes their own probes.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(2500);

@@ -1,11 +1,11 @@
 //! The status as metrics. They are built anew for each scrape, so no series outlives its cause.
 
+use enfilade_host::version::{VERSION, commit};
 use prometheus::proto::MetricFamily;
 use prometheus::{GaugeVec, Opts, Registry};
 
-use crate::admin::model::classes::ClassInfo;
-use crate::admin::model::{BlockedCause, Status};
-use crate::version::{COMMIT, VERSION};
+use crate::model::classes::ClassInfo;
+use crate::model::{BlockedCause, Status};
 
 /// Whether this process is ready, and the status of the cluster if this process exports it.
 pub(crate) fn gather(
@@ -23,7 +23,7 @@ pub(crate) fn gather(
         "Version and commit of the binary; the value is always 1",
         &["version", "commit"],
     )?;
-    build.with_label_values(&[VERSION, COMMIT]).set(1.0);
+    build.with_label_values(&[VERSION, commit()]).set(1.0);
     if let Some(status) = status {
         gauges.one(
             "enfilade_admin_healthy",

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::admin::model::UnreachablePort;
+use crate::model::UnreachablePort;
 
 /// Long enough for one retransmission of a lost SYN, which comes after a second.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -71,7 +71,7 @@ async fn probe(enclosure: u32, port: &'static str, address: String) -> Option<Un
 
 /// Connects and waits for one byte: the kernel or a proxy accepts connections also for a process
 /// that is stuck. An HTTP/1 server answers the request, and an HTTP/2 server sends its settings.
-pub(crate) async fn exchange(address: &str) -> Result<(), String> {
+pub async fn exchange(address: &str) -> Result<(), String> {
     let answered = async {
         let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
         let mut stream = connected.map_err(|_| io::Error::other("the connection timed out"))??;

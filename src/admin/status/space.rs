@@ -7,10 +7,10 @@ use enfilade_core::api::space::is_full;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{Drive, DriveId, DriveState, Profile, Topology};
 
-use crate::admin::model::Space;
-use crate::admin::model::recovery::Recovery;
-use crate::admin::status::Facts;
-use crate::admin::status::drives::DriveReports;
+use crate::model::Space;
+use crate::model::recovery::Recovery;
+use crate::status::Facts;
+use crate::status::drives::DriveReports;
 
 /// The share of each drive that is kept free for compaction and deletes, in percent.
 const RESERVE_PERCENT: u64 = 5;

@@ -166,13 +166,13 @@ fn lost_enclosures_are_reasons_and_their_shards_are_missing() {
     );
     assert_eq!((status.volumes.at_risk, status.drives.absent), (1, 2));
     assert_eq!(status.enclosures[1].drives_healthy, 0);
-    let text = crate::cli::render::status(&status);
-    for line in [
-        "6 (4 healthy, 2 unreachable)",
-        "0 more lost shards per volume (2 when healthy), 1 more lost metadata replicas",
-    ] {
-        assert!(text.contains(line), "{text}");
-    }
+    let states = [("healthy".to_owned(), 4), ("unreachable".to_owned(), 2)];
+    assert_eq!(
+        (status.drives.total, &status.drives.by_state),
+        (6, &states.into())
+    );
+    let left = status.tolerance_left.unwrap();
+    assert_eq!((left.m, status.tolerance.m, left.f), (0, 2, 1));
     assert!(
         status
             .groups
@@ -219,8 +219,7 @@ fn metadata_devices_are_warned_of_when_tight_and_a_reason_when_full() {
         "{warning}"
     );
     assert!(warning.contains("`enfilade meta move-inline"), "{warning}");
-    let text = crate::cli::render::status(&status);
-    assert!(text.contains("87 % of 1.0 GiB in use"), "{text}");
+    assert_eq!(status.meta_devices[0].percent(), 87);
     facts.roles.push(device(3, Room::Full));
     let status = build(&facts, &[]);
     assert!(!status.healthy);
@@ -296,7 +295,7 @@ fn a_drive_that_was_given_up_is_no_reason_but_what_was_on_it_is() {
     let status = build(&facts, &[]);
     assert_eq!(status.reasons, ["1 shard of a volume is missing"]);
     assert_eq!((status.drives.total, status.drives.absent), (5, 0));
-    let drives = crate::admin::status::drives::list(&with_volume(&facts, &[]), &[]);
+    let drives = crate::status::drives::list(&with_volume(&facts, &[]), &[]);
     assert_eq!((drives.len(), drives[1].state.as_str()), (6, "replaced"));
     assert_eq!((drives[1].present, drives[1].shards), (false, 1));
     for (state, word) in [
@@ -334,10 +333,7 @@ fn a_reason_is_told_with_the_state_that_it_is_for() {
     let status = build(&facts, &[]);
     let told = format!("is failing: {reason}");
     assert!(status.reasons[0].ends_with(&told), "{:?}", status.reasons);
-    assert_eq!(
-        crate::admin::status::drives::list(&facts, &[])[1].reason,
-        reason
-    );
+    assert_eq!(crate::status::drives::list(&facts, &[])[1].reason, reason);
     // What it said before it became another.
     facts.view.topology.drives.get_mut(&id).unwrap().state = DriveState::Gone;
     let status = build(&facts, &[]);
@@ -360,7 +356,7 @@ fn two_drives_with_one_uuid_are_an_alarm_for_as_long_as_somebody_says_so() {
     let drive = DriveId::new(2);
     let alarm = format!("ALARM: two drives have the UUID {drive}: enclosure 5: found in a and b");
     assert_eq!(status.reasons, [alarm]);
-    let drives = crate::admin::status::drives::list(&facts, &[]);
+    let drives = crate::status::drives::list(&facts, &[]);
     assert_eq!(drives[1].twins, ["enclosure 5: found in a and b"]);
     // Where it is attached nothing is wrong with it.
     assert_eq!(

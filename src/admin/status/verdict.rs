@@ -1,16 +1,16 @@
 //! The reasons and warnings of the status, as shown to operators.
 
 use enfilade_core::api::level::Level;
+use enfilade_host::plural::counted;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{Drive, DriveState, Enclosure, EnclosureState, Profile};
 
-use crate::admin::api::restore_check;
-use crate::admin::model;
-use crate::admin::status::drives::DriveReports;
-use crate::admin::status::durability;
-use crate::admin::status::{Facts, duration, group, group_name, word};
-use crate::admin::status::{ports, space};
-use crate::plural::counted;
+use crate::api::restore_check;
+use crate::model;
+use crate::status::drives::DriveReports;
+use crate::status::durability;
+use crate::status::{Facts, duration, group, group_name, word};
+use crate::status::{ports, space};
 
 /// The faults that make the cluster unhealthy.
 pub(super) fn reasons(

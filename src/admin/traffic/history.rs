@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::admin::model::Space;
-use crate::admin::model::traffic::{Flow, LocalSample};
+use crate::model::Space;
+use crate::model::traffic::{Flow, LocalSample};
 
 /// The time that one sample covers.
 pub(super) const INTERVAL: Duration = Duration::from_secs(5);

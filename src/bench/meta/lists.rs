@@ -12,8 +12,8 @@ use enfilade_placement::BucketId;
 use serde::Serialize;
 
 use super::{Cluster, quantile};
+use crate::bench::args::BenchMetaArgs;
 use crate::bench::table;
-use crate::cli::BenchMetaArgs;
 
 /// The number of pages sampled for each kind of listing.
 const PAGES: u64 = 200;

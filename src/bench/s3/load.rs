@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::objects::Objects;
 use super::progress_bar;
 use super::report::{MIB, Measurement, Tally};
-use crate::cli::bench::Load;
+use crate::bench::args::Load;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// The delay after a failure keeps clients from flooding a server that is down.

@@ -8,8 +8,8 @@ use enfilade_placement::units::ByteSize;
 use enfilade_remote::RemoteError;
 use serde::Serialize;
 
+use crate::bench::args::{BenchS3Args, Load};
 use crate::bench::table;
-use crate::cli::bench::{BenchS3Args, Load};
 
 pub(super) const MIB: f64 = 1_048_576.0;
 /// Latencies are counted in logarithmic buckets that are 1 % wide.

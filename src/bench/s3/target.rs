@@ -1,15 +1,15 @@
 //! Finds the server and the credentials of `bench s3`.
 
 use anyhow::{Context as _, Result};
+use enfilade_cli::identity::read_text;
+use enfilade_cli::remote::credentials;
+use enfilade_host::credentials::RootCredentials;
+use enfilade_host::layout::Layout;
+use enfilade_host::run_file::RunFile;
 use enfilade_remote::s3::S3Client;
 use enfilade_remote::{Credentials, Endpoint, Location};
 
-use crate::cli::bench::BenchS3Args;
-use crate::cli::identity::read_text;
-use crate::cli::remote::credentials;
-use crate::credentials::RootCredentials;
-use crate::up::layout::Layout;
-use crate::up::run_file::RunFile;
+use crate::bench::args::BenchS3Args;
 
 const ENDPOINT_DEFAULT: &str = "http://127.0.0.1:9000";
 

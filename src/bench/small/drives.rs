@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use enfilade_core::api::record::Layout;
 use enfilade_core::env::Env;
+use enfilade_host::os;
 use enfilade_placement::{
     BlobId, ClusterId, DriveId, Epoch, Generation, Incarnation, Profile, VolumeId,
 };
@@ -27,7 +28,6 @@ use serde::Serialize;
 use tokio::runtime::Runtime;
 
 use crate::bench::noise;
-use crate::os;
 
 const VOLUME: VolumeId = VolumeId::new(1);
 /// How long to wait for an engine to release its drive.

@@ -2,26 +2,26 @@
 
 use anyhow::Result;
 use clap::Args;
+use enfilade_admin::client::AdminClient;
+use enfilade_admin::model::BucketUsage;
+use enfilade_admin::model::survey::{Breakdown, Sizes, SurveyPage};
 use enfilade_placement::units::ByteSize;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 
-use crate::admin::client::AdminClient;
-use crate::admin::model::BucketUsage;
-use crate::admin::model::survey::{Breakdown, Sizes, SurveyPage};
-use crate::cli::commands::{client, print};
-use crate::cli::{AdminArgs, render};
+use crate::commands::{client, print};
+use crate::{AdminArgs, render};
 
 /// Flags of `bucket du`.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct DuArgs {
+pub struct DuArgs {
     /// Bucket name [default: all buckets].
-    pub(crate) name: Option<String>,
+    pub name: Option<String>,
     /// Shows only the counters, without a scan of the records.
     #[arg(long)]
     pub(crate) quick: bool,
     #[command(flatten)]
-    pub(crate) admin: AdminArgs,
+    pub admin: AdminArgs,
 }
 
 /// The output for one bucket.

@@ -2,18 +2,19 @@
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
+use enfilade_admin::model::import::ImportRequest;
+use enfilade_admin::model::jobs::Job;
 use enfilade_gateway::import::check_bucket_name;
 use enfilade_gateway::jobs::JobState;
 
-use crate::admin::model::import::ImportRequest;
-use crate::admin::model::jobs::Job;
-use crate::cli::commands::{client, print};
-use crate::cli::remote::{self, AccessArgs};
-use crate::cli::{AdminArgs, job};
+use crate::AdminArgs;
+use crate::cluster::job;
+use crate::commands::{client, print};
+use crate::remote::{self, AccessArgs};
 
 /// Flags of `bucket import`.
 #[derive(Debug, Args)]
-pub(crate) struct ImportArgs {
+pub struct ImportArgs {
     /// The bucket to create. An s3:// URL alone names both the source and the new bucket.
     bucket: String,
     /// The source, s3://BUCKET[/PREFIX]. It is registered as the remote import-BUCKET.

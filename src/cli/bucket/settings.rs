@@ -5,21 +5,22 @@ use std::fmt::Write as _;
 use anyhow::{Result, bail};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, ValueEnum};
+use enfilade_admin::model::bucket_settings::{
+    BucketCompression, BucketSettings, Estimate, EstimateRequest, Etag, SetBucket,
+};
+use enfilade_admin::model::jobs::Job;
+use enfilade_host::plural::counted;
 use enfilade_placement::units::ByteSize;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 
-use crate::admin::model::bucket_settings::{
-    BucketCompression, BucketSettings, Estimate, EstimateRequest, Etag, SetBucket,
-};
-use crate::admin::model::jobs::Job;
-use crate::cli::commands::{client, print, say};
-use crate::cli::{AdminArgs, commands, job};
-use crate::plural::counted;
+use crate::cluster::job;
+use crate::commands::{client, print, say};
+use crate::{AdminArgs, commands};
 
 /// Flags of `bucket show`.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct ShowArgs {
+pub struct ShowArgs {
     /// Bucket name.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     name: String,
@@ -35,7 +36,7 @@ pub(crate) struct ShowArgs {
         .args(["class", "extract", "extract_encrypted", "extract_again"])
         .multiple(true)
 ))]
-pub(crate) struct SetArgs {
+pub struct SetArgs {
     /// Bucket name.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     name: String,

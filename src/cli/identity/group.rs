@@ -2,17 +2,17 @@
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use enfilade_admin::model::identity::{ChangeMembers, Group, Name};
 
 use super::{NameArgs, apply, item, joined, post, table};
-use crate::admin::model::identity::{ChangeMembers, Group, Name};
-use crate::cli::AdminArgs;
-use crate::cli::commands::show;
+use crate::AdminArgs;
+use crate::commands::show;
 
 const GROUPS: &str = "user-groups";
 
 /// Subcommands of `group`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum GroupCommand {
+pub enum GroupCommand {
     /// Adds an empty group.
     Add(NameArgs),
     /// Lists the groups with their members and policies.
@@ -27,7 +27,7 @@ pub(crate) enum GroupCommand {
 
 /// Flags of `group add-user` and `group remove-user`.
 #[derive(Debug, Args)]
-pub(crate) struct MemberArgs {
+pub struct MemberArgs {
     /// Group name.
     group: String,
     /// User names.

@@ -4,16 +4,16 @@ use std::path::Path;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use enfilade_admin::model::identity::{AddKey, IssuedKey, Key, User};
 use serde_json::json;
 
 use super::{NameArgs, apply, item, post, read_text, state, table};
-use crate::admin::model::identity::{AddKey, IssuedKey, Key, User};
-use crate::cli::AdminArgs;
-use crate::cli::commands::{client, print};
+use crate::AdminArgs;
+use crate::commands::{client, print};
 
 /// Subcommands of `key`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum KeyCommand {
+pub enum KeyCommand {
     /// Gives a user another access key.
     Add(AddArgs),
     /// Lists access keys, without their secrets.
@@ -52,7 +52,7 @@ impl KeyFlags {
 
 /// Flags of `key add`.
 #[derive(Debug, Args)]
-pub(crate) struct AddArgs {
+pub struct AddArgs {
     /// User name.
     user: String,
     #[command(flatten)]
@@ -63,7 +63,7 @@ pub(crate) struct AddArgs {
 
 /// Flags of `key list`.
 #[derive(Debug, Args)]
-pub(crate) struct ListArgs {
+pub struct ListArgs {
     /// User name [default: all users].
     user: Option<String>,
     #[command(flatten)]
@@ -72,7 +72,7 @@ pub(crate) struct ListArgs {
 
 /// The arguments of a command on one key.
 #[derive(Debug, Args)]
-pub(crate) struct KeyArgs {
+pub struct KeyArgs {
     /// Access key id.
     access_key: String,
     #[command(flatten)]

@@ -25,7 +25,7 @@ const FILE_MAX: u64 = 48 * 1024;
 
 /// The arguments of a command that takes only a name.
 #[derive(Debug, Args)]
-pub(crate) struct NameArgs {
+pub struct NameArgs {
     /// Name.
     name: String,
     #[command(flatten)]
@@ -99,7 +99,7 @@ fn document(text: &str) -> String {
 }
 
 /// Reads a text file, or standard input for `-`.
-pub(crate) fn read_text(path: &Path) -> Result<String> {
+pub fn read_text(path: &Path) -> Result<String> {
     let read = || {
         let source: Box<dyn std::io::Read> = match path.to_str() {
             Some("-") => Box::new(std::io::stdin()),
@@ -111,7 +111,7 @@ pub(crate) fn read_text(path: &Path) -> Result<String> {
             bytes.len() as u64 <= FILE_MAX,
             "it is larger than {FILE_MAX} bytes"
         );
-        crate::files::decode(&bytes).context("it is not UTF-8 text: save it as UTF-8")
+        enfilade_host::files::decode(&bytes).context("it is not UTF-8 text: save it as UTF-8")
     };
     read().with_context(|| format!("cannot read {}", path.display()))
 }

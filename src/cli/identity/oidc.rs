@@ -4,17 +4,17 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use enfilade_admin::model::identity::{AddOidcProvider, OidcProvider};
 
 use super::{NameArgs, apply, joined, post, read_text, table};
-use crate::admin::model::identity::{AddOidcProvider, OidcProvider};
-use crate::cli::AdminArgs;
-use crate::cli::commands::show;
+use crate::AdminArgs;
+use crate::commands::show;
 
 const PROVIDERS: &str = "oidc-providers";
 
 /// Subcommands of `oidc`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum OidcCommand {
+pub enum OidcCommand {
     /// Registers a provider, which the trust policies of roles can then name.
     Add(AddArgs),
     /// Lists the providers.
@@ -25,7 +25,7 @@ pub(crate) enum OidcCommand {
 
 /// Flags of `oidc add`.
 #[derive(Debug, Args)]
-pub(crate) struct AddArgs {
+pub struct AddArgs {
     /// Provider name.
     name: String,
     /// Issuer, exactly as in the iss claim of its tokens.

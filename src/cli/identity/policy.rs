@@ -5,15 +5,16 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::{ArgGroup, Args, Subcommand};
+use enfilade_admin::model::identity::{AddPolicy, Explain, Explanation, Holder, Policy};
+use enfilade_host::limits::named_value;
 
 use super::{NameArgs, apply, document, item, joined, post, read_text, table};
-use crate::admin::model::identity::{AddPolicy, Explain, Explanation, Holder, Policy};
-use crate::cli::commands::show;
-use crate::cli::{AdminArgs, named_value};
+use crate::AdminArgs;
+use crate::commands::show;
 
 /// Subcommands of `policy`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum PolicyCommand {
+pub enum PolicyCommand {
     /// Validates and stores a policy in AWS's JSON language.
     Add(AddArgs),
     /// Lists the policies and where they are attached.
@@ -32,7 +33,7 @@ pub(crate) enum PolicyCommand {
 
 /// Flags of `policy add`.
 #[derive(Debug, Args)]
-pub(crate) struct AddArgs {
+pub struct AddArgs {
     /// Policy name.
     name: String,
     /// JSON file, or - for standard input.
@@ -47,7 +48,7 @@ pub(crate) struct AddArgs {
 /// Flags of `policy attach` and `policy detach`.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("holder").required(true))]
-pub(crate) struct HolderArgs {
+pub struct HolderArgs {
     /// Policy name.
     policy: String,
     /// A user.
@@ -65,7 +66,7 @@ pub(crate) struct HolderArgs {
 
 /// Flags of `policy explain`.
 #[derive(Debug, Args)]
-pub(crate) struct ExplainArgs {
+pub struct ExplainArgs {
     /// User name, root or anonymous.
     user: String,
     /// Action, such as s3:GetObject.

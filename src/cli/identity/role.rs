@@ -4,15 +4,16 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use enfilade_admin::model::identity::{AddRole, Role};
+use enfilade_host::parse;
 
 use super::{NameArgs, apply, document, item, joined, post, read_text, table};
-use crate::admin::model::identity::{AddRole, Role};
-use crate::cli::commands::show;
-use crate::cli::{AdminArgs, parse};
+use crate::AdminArgs;
+use crate::commands::show;
 
 /// Subcommands of `role`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum RoleCommand {
+pub enum RoleCommand {
     /// Adds a role with no permissions, or replaces its trust policy.
     Add(AddArgs),
     /// Lists the roles.
@@ -25,7 +26,7 @@ pub(crate) enum RoleCommand {
 
 /// Flags of `role add`.
 #[derive(Debug, Args)]
-pub(crate) struct AddArgs {
+pub struct AddArgs {
     /// Role name.
     name: String,
     /// JSON policy that says who may assume the role, or - for standard input.

@@ -2,17 +2,17 @@
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use enfilade_admin::model::identity::{AddUser, IssuedKey, User};
 use enfilade_iam::Account;
 
 use super::key::{self, KeyFlags};
 use super::{NameArgs, apply, item, joined, post, state, table};
-use crate::admin::model::identity::{AddUser, IssuedKey, User};
-use crate::cli::AdminArgs;
-use crate::cli::commands::show;
+use crate::AdminArgs;
+use crate::commands::show;
 
 /// Subcommands of `user`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum UserCommand {
+pub enum UserCommand {
     /// Adds a user with one access key and no permissions.
     Add(AddArgs),
     /// Lists the users.
@@ -31,7 +31,7 @@ pub(crate) enum UserCommand {
 
 /// Flags of `user add`.
 #[derive(Debug, Args)]
-pub(crate) struct AddArgs {
+pub struct AddArgs {
     /// User name.
     name: String,
     #[command(flatten)]

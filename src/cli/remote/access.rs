@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
+use enfilade_admin::model::remotes::RemoteSettings;
 use enfilade_remote::{Credentials, Location};
 
 use super::credentials;
-use crate::admin::model::remotes::RemoteSettings;
-use crate::cli::identity::read_text;
+use crate::identity::read_text;
 
 const ACCESS_KEY: &str = "ENFILADE_TIER_ACCESS_KEY";
 const SECRET_KEY: &str = "ENFILADE_TIER_SECRET_KEY";

@@ -16,7 +16,7 @@ const SESSION_TOKEN: &str = "sessiontoken awssessiontoken";
 type Fields = Vec<(String, String)>;
 
 /// Parses a key pair, or the JSON key of a Google service account.
-pub(crate) fn keys(text: &str) -> Result<Credentials> {
+pub fn keys(text: &str) -> Result<Credentials> {
     let text = text.trim_matches(is_padding);
     let fields = if text.starts_with('{') {
         let json: Value = serde_json::from_str(text)
@@ -42,7 +42,7 @@ pub(crate) fn keys(text: &str) -> Result<Credentials> {
 }
 
 /// Checks a key pair for the characters that copying from a document adds.
-pub(crate) fn pair(access_key: &str, secret_key: &str) -> Result<Credentials> {
+pub fn pair(access_key: &str, secret_key: &str) -> Result<Credentials> {
     let [access_key, secret_key] = [access_key, secret_key].map(|key| key.trim_matches(is_padding));
     for (key, name) in [(access_key, "access"), (secret_key, "secret")] {
         ensure!(

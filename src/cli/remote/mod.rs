@@ -1,14 +1,18 @@
 //! `enfilade remote`, and the commands that `enfilade tier` shares with it.
 
 mod access;
-pub(crate) mod credentials;
+pub mod credentials;
+pub(crate) mod replication;
 
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
+use enfilade_admin::client::AdminClient;
+use enfilade_admin::model::remotes::{RemoteJson, RemoteSettings, RemoteState, RemoveRequest};
 use enfilade_gateway::remotes::RemoteKind;
+use enfilade_host::settings::tls::is_exposed;
 use enfilade_placement::units::ByteSize;
 use enfilade_remote::Credentials;
 use serde_json::Value;
@@ -17,13 +21,10 @@ pub(crate) use self::access::AccessArgs;
 use super::commands::{client, print, show};
 use super::identity::item;
 use super::{AdminArgs, render};
-use crate::admin::client::AdminClient;
-use crate::admin::model::keyring::is_exposed;
-use crate::admin::model::remotes::{RemoteJson, RemoteSettings, RemoteState, RemoveRequest};
 
 /// Subcommands of `remote`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum RemoteCommand {
+pub enum RemoteCommand {
     /// Registers an S3 bucket for replication or import, or a webhook for notifications.
     Add(AddArgs),
     /// Lists the remote buckets and webhooks.
@@ -38,7 +39,7 @@ pub(crate) enum RemoteCommand {
 
 /// Flags of `remote add` and `tier add`.
 #[derive(Debug, Args)]
-pub(crate) struct AddArgs {
+pub struct AddArgs {
     /// The name by which rules and bucket configurations refer to it.
     name: String,
     /// For a tier: s3://BUCKET[/PREFIX], gs://BUCKET[/PREFIX], az://CONTAINER[/PREFIX] or the path
@@ -52,7 +53,7 @@ pub(crate) struct AddArgs {
 
 /// Flags of the commands that take only the name of a remote.
 #[derive(Debug, Args)]
-pub(crate) struct NameArgs {
+pub struct NameArgs {
     /// The name.
     pub(super) name: String,
     #[command(flatten)]
@@ -61,7 +62,7 @@ pub(crate) struct NameArgs {
 
 /// Flags of `remote update` and `tier update`.
 #[derive(Debug, Args)]
-pub(crate) struct UpdateArgs {
+pub struct UpdateArgs {
     #[command(flatten)]
     target: NameArgs,
     /// The new URL. A tier's objects and marker must be there already.
@@ -73,7 +74,7 @@ pub(crate) struct UpdateArgs {
 
 /// Flags of `remote remove` and `tier remove`.
 #[derive(Debug, Args)]
-pub(crate) struct RemoveArgs {
+pub struct RemoveArgs {
     #[command(flatten)]
     target: NameArgs,
     /// Drops undelivered messages, or leaves deleted copies on a tier.

@@ -5,18 +5,19 @@ use std::fmt::Write as _;
 use anyhow::{Result, bail, ensure};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use enfilade_admin::model::remotes::RemoteJson;
+use enfilade_admin::model::tier_audit::{Audit, AuditRequest, RecoverRequest};
 use enfilade_gateway::jobs::JobState;
 use enfilade_placement::units::ByteSize;
 
-use crate::admin::model::remotes::RemoteJson;
-use crate::admin::model::tier_audit::{Audit, AuditRequest, RecoverRequest};
-use crate::cli::commands::{client, print};
-use crate::cli::identity::item;
-use crate::cli::{AdminArgs, job};
+use crate::AdminArgs;
+use crate::cluster::job;
+use crate::commands::{client, print};
+use crate::identity::item;
 
 /// Flags of `tier audit`.
 #[derive(Debug, Args)]
-pub(crate) struct AuditArgs {
+pub struct AuditArgs {
     /// Check lengths and manifests, without reading the data.
     #[arg(long)]
     quick: bool,
@@ -29,7 +30,7 @@ pub(crate) struct AuditArgs {
 
 /// Flags of `tier recover`.
 #[derive(Debug, Args)]
-pub(crate) struct RecoverArgs {
+pub struct RecoverArgs {
     /// Only count the objects and bytes that would be recovered.
     #[arg(long)]
     dry_run: bool,

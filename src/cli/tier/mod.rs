@@ -6,19 +6,20 @@ pub(crate) mod rules;
 
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
+use enfilade_admin::model::remotes::{Claim, ClaimRequest, RemoteState};
+use enfilade_host::parse;
+use enfilade_host::plural::counted;
 
+use super::AdminArgs;
 use super::commands::{client, print, show};
 use super::identity::item;
 use super::remote::{self, AddArgs, NameArgs, RemoveArgs, UpdateArgs};
-use super::{AdminArgs, parse};
-use crate::admin::model::remotes::{Claim, ClaimRequest, RemoteState};
-use crate::plural::counted;
 
 const PATH: &str = "tiers";
 
 /// Subcommands of `tier`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum TierCommand {
+pub enum TierCommand {
     /// Adds a tier after testing a write, a read and a delete. Its name is the S3 storage class of
     /// the objects that migrate to it.
     Add {
@@ -68,7 +69,7 @@ pub(crate) enum TierCommand {
 
 /// The flag of `tier add` and `tier update` that remotes lack.
 #[derive(Debug, Args)]
-pub(crate) struct RetentionArgs {
+pub struct RetentionArgs {
     /// Time for which the copies of deleted objects stay on the tier. It must exceed the age of
     /// any metadata backup that may be restored [default: 2d].
     #[arg(long, value_name = "TIME", value_parser = parse::seconds)]

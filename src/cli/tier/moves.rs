@@ -2,15 +2,16 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
+use enfilade_admin::model::tier_moves::TierMoveRequest;
 use enfilade_gateway::jobs::MoveAction;
 
-use crate::admin::model::tier_moves::TierMoveRequest;
-use crate::cli::commands::client;
-use crate::cli::{AdminArgs, job};
+use crate::AdminArgs;
+use crate::cluster::job;
+use crate::commands::client;
 
 /// Flags of `tier premigrate` and `tier migrate`.
 #[derive(Debug, Args)]
-pub(crate) struct MigrateArgs {
+pub struct MigrateArgs {
     /// The tier; optional if there is only one.
     #[arg(long, value_name = "TIER")]
     to: Option<String>,
@@ -20,7 +21,7 @@ pub(crate) struct MigrateArgs {
 
 /// Flags of `tier recall`.
 #[derive(Debug, Args)]
-pub(crate) struct RecallArgs {
+pub struct RecallArgs {
     /// Only versions that have a copy on this tier [default: any].
     #[arg(long, value_name = "TIER", alias = "to")]
     from: Option<String>,

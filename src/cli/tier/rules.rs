@@ -4,19 +4,21 @@ use std::fmt::Write as _;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use enfilade_gateway::tiering::rules::Allowance;
-use enfilade_placement::units::ByteSize;
-
-use crate::admin::model::tiering::{
+use enfilade_admin::model::tiering::{
     Change, ChangeRules, Prefix, Rule, Rules, RulesChanged, SetAllowance, SetWatermarks, Watermarks,
 };
-use crate::cli::commands::{client, print, say};
-use crate::cli::identity::item;
-use crate::cli::{AdminArgs, job, parse, render};
+use enfilade_gateway::tiering::rules::Allowance;
+use enfilade_host::parse;
+use enfilade_placement::units::ByteSize;
+
+use crate::cluster::job;
+use crate::commands::{client, print, say};
+use crate::identity::item;
+use crate::{AdminArgs, render};
 
 /// The subcommands of `tier` that state where data belongs.
 #[derive(Debug, Subcommand)]
-pub(crate) enum RulesCommand {
+pub enum RulesCommand {
     /// Sets, lists and removes the rules that copy and migrate data.
     #[command(subcommand)]
     Rule(RuleCommand),
@@ -35,7 +37,7 @@ pub(crate) enum RulesCommand {
 
 /// Subcommands of `tier rule`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum RuleCommand {
+pub enum RuleCommand {
     /// Sets the rule of a bucket or prefix, replacing its old one. The longest prefix applies.
     Set(SetArgs),
     /// Lists rules and pins.
@@ -46,7 +48,7 @@ pub(crate) enum RuleCommand {
 
 /// Flags of `tier allow`.
 #[derive(Debug, Args)]
-pub(crate) struct AllowArgs {
+pub struct AllowArgs {
     /// The tier.
     name: String,
     /// Versions under retention or a legal hold may migrate, although whoever can write to the
@@ -65,7 +67,7 @@ pub(crate) struct AllowArgs {
 
 /// The flags of every change to rules and pins.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct TargetArgs {
+pub struct TargetArgs {
     /// Bucket, and the prefix of the keys.
     #[arg(value_name = "BUCKET[/PREFIX]", value_parser = prefix)]
     target: Prefix,
@@ -81,7 +83,7 @@ pub(crate) struct TargetArgs {
 
 /// Flags of `tier rule set`.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct SetArgs {
+pub struct SetArgs {
     /// Copies that must exist: `local` and tier names, such as local,AWS,SITE2.
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     copies: Vec<String>,
@@ -111,7 +113,7 @@ pub(crate) struct SetArgs {
 
 /// Flags of `tier rule list`.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct ListArgs {
+pub struct ListArgs {
     /// Bucket name [default: all buckets].
     bucket: Option<String>,
     #[command(flatten)]
@@ -120,7 +122,7 @@ pub(crate) struct ListArgs {
 
 /// Flags of `tier watermarks`.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct WatermarksArgs {
+pub struct WatermarksArgs {
     /// Fill level of the drives at which spilling starts; at most 90.
     #[arg(long, value_name = "PERCENT", value_parser = percent, requires = "low")]
     high: Option<u8>,

@@ -15,12 +15,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use enfilade_core::env::Env;
+use enfilade_host::{files, shell};
 use rustix::fs::{Access, access};
 
 use super::device::{Device, program, run};
 use super::mounts::{FSTAB, Fstab, Mounts};
 use super::{ensure_plain, nearest_existing, printable};
-use crate::{files, shell};
 
 const MARKER_EXTENSION: &str = "formatting";
 

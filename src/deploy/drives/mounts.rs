@@ -9,8 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use enfilade_core::file_lock::FileLock;
-
-use crate::files;
+use enfilade_host::files;
 
 pub(super) const FSTAB: &str = "/etc/fstab";
 const MOUNTINFO: &str = "/proc/self/mountinfo";

@@ -10,14 +10,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow};
+use enfilade_admin::status::duration;
 use enfilade_cluster::backup::{self, BackupError, Manifest};
 use enfilade_core::env::Env;
+use enfilade_host::settings::NodeConfig;
+use enfilade_host::shell;
 use enfilade_placement::{ClusterId, Incarnation};
 use enfilade_storage_node::drive::file::{BACKUPS, FileDrive};
-
-use crate::admin::status::duration;
-use crate::settings::NodeConfig;
-use crate::shell;
 
 /// The folder of a backup that has not been verified yet.
 pub(super) const PARTIAL: &str = "partial";

@@ -1,17 +1,18 @@
 //! Decides when and where an enclosure takes its next backup.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use enfilade_admin::backups::{self as summary, chosen, metrics};
 use enfilade_cluster::backup;
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::root::RootView;
 use enfilade_core::env::Env;
 use enfilade_core::workers::Supervisor;
-use enfilade_placement::{DriveState, EnclosureId, EnclosureState};
+use enfilade_host::settings::backup::BackupConfig;
+use enfilade_placement::{DriveState, EnclosureId};
 use enfilade_storage_node::server::StorageNode;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -19,10 +20,9 @@ use tokio::task::JoinError;
 use tokio_util::sync::CancellationToken;
 
 use super::catalog::{self, Backup, Retention};
+use super::journal;
 use super::writer::{NoSpace, Store};
-use super::{journal, metrics, summary};
 use crate::role::drives::Node;
-use crate::settings::backup::BackupConfig;
 
 /// The delay before the first backup, so that the other enclosures have attached their drives.
 const START_DELAY: Duration = Duration::from_secs(2);
@@ -98,30 +98,6 @@ impl Drop for Scheduler {
         self.stop.cancel();
         summary::withdraw(self.enclosure);
     }
-}
-
-/// The m+1 enclosures that take backups: those with the lowest ids, spread over the chains, among
-/// the enclosures that run and have a healthy drive. m is the largest of any storage class.
-pub(super) fn chosen(view: &RootView) -> Vec<EnclosureId> {
-    let drives = view.topology.drives.values();
-    let healthy = drives.filter(|drive| drive.state == DriveState::Healthy);
-    let with_drive: BTreeSet<EnclosureId> = healthy.map(|drive| drive.enclosure).collect();
-    let mut per_chain: BTreeMap<_, usize> = BTreeMap::new();
-    let mut ranked = Vec::new();
-    for enclosure in view.topology.enclosures.values() {
-        let runs = matches!(
-            enclosure.state,
-            EnclosureState::Up | EnclosureState::Suspect
-        );
-        if runs && with_drive.contains(&enclosure.id) {
-            let rank = per_chain.entry(enclosure.chain).or_default();
-            ranked.push((*rank, enclosure.id));
-            *rank += 1;
-        }
-    }
-    ranked.sort_unstable();
-    ranked.truncate(view.profile.map_or(0, |_| view.largest_parity() + 1));
-    ranked.into_iter().map(|(_, id)| id).collect()
 }
 
 #[derive(Clone)]
@@ -294,53 +270,4 @@ fn make_space(store: &Store, needed: u64, backups: &[Backup], retention: Retenti
         store.measure();
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use enfilade_placement::{ChainId, Drive, DriveId, Enclosure, Generation};
-
-    use super::*;
-
-    /// A 4+2 cluster with one drive in each enclosure, given as chain and states.
-    fn choice(enclosures: &[(u32, EnclosureState, DriveState)]) -> Vec<u32> {
-        let mut view = RootView {
-            profile: Some("4+2".parse().unwrap()),
-            ..RootView::default()
-        };
-        for (number, (chain, state, drive_state)) in (1u32..).zip(enclosures) {
-            let id = EnclosureId::new(number);
-            let enclosure = Enclosure {
-                id,
-                chain: ChainId::new(*chain),
-                position: number,
-                state: *state,
-                shard_address: String::new(),
-                meta_address: String::new(),
-                admin_address: String::new(),
-            };
-            let drive = Drive {
-                id: DriveId::new(number.into()),
-                enclosure: id,
-                slot: 0,
-                capacity: 1,
-                state: *drive_state,
-                generation: Generation::default(),
-            };
-            view.topology.enclosures.insert(id, enclosure);
-            view.topology.drives.insert(drive.id, drive);
-        }
-        chosen(&view).into_iter().map(EnclosureId::get).collect()
-    }
-
-    #[test]
-    fn m_plus_one_working_enclosures_are_chosen_across_chains() {
-        let well = |chain| (chain, EnclosureState::Up, DriveState::Healthy);
-        let down = (1, EnclosureState::Down, DriveState::Healthy);
-        let full = (1, EnclosureState::Up, DriveState::Full);
-        assert_eq!(choice(&[well(1); 6]), [1, 2, 3]);
-        assert_eq!(choice(&[well(1); 2]), [1, 2]);
-        assert_eq!(choice(&[well(1), well(1), well(1), well(2)]), [1, 4, 2]);
-        assert_eq!(choice(&[down, well(1), full, well(1), well(1)]), [2, 4, 5]);
-    }
 }

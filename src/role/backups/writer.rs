@@ -12,6 +12,7 @@ use enfilade_core::api::encoding::encode;
 use enfilade_core::api::error::MetadataError;
 use enfilade_core::api::restore::{ExportPart, ExportQuery};
 use enfilade_core::env::Env;
+use enfilade_host::files;
 use enfilade_placement::choose::FILL_LIMIT_PERCENT;
 use enfilade_storage_node::engine::{Engine, SpaceUsage};
 use enfilade_storage_node::server::StorageNode;
@@ -20,7 +21,6 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::catalog::{self, Backup, PARTIAL};
-use crate::files;
 
 /// The drive has no space for the backup.
 #[derive(Debug, thiserror::Error)]

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use enfilade_core::api::root::RootView;
+use enfilade_host::files::{self, Secrecy};
+use enfilade_host::settings::NodeConfig;
 use enfilade_placement::{ClusterId, EnclosureId};
 use enfilade_storage_node::drive::file::{BACKUPS, FileDrive};
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use crate::files::{self, Secrecy};
 use crate::role::backups;
-use crate::settings::NodeConfig;
 
 const FILE: &str = "replicas.json";
 

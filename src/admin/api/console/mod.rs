@@ -12,7 +12,7 @@ use http::header::CONTENT_TYPE;
 use super::error::AdminError;
 use super::extract::Param;
 use super::routes::Routes;
-use crate::admin::console::assets;
+use crate::console::assets;
 
 /// Allows only the console's own files, and no conversion of text to markup or script.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \

@@ -18,14 +18,14 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::session::{User, client, host};
-use crate::admin::api::audit;
-use crate::admin::api::auth::condition_keys;
-use crate::admin::api::error::{AdminError, Reply};
-use crate::admin::api::extract::{Cluster, Json};
-use crate::admin::api::identity::bucket_policy;
-use crate::admin::api::routes::{Admin, Routes, Starting};
-use crate::admin::console::s3_request::{Resource, encode};
-use crate::admin::health::FACTS_TIMEOUT;
+use crate::api::audit;
+use crate::api::auth::condition_keys;
+use crate::api::error::{AdminError, Reply};
+use crate::api::extract::{Cluster, Json};
+use crate::api::identity::bucket_policy;
+use crate::api::routes::{Admin, Routes, Starting};
+use crate::console::s3_request::{Resource, encode};
+use crate::health::FACTS_TIMEOUT;
 
 /// The request headers that reach the gateway, besides `x-amz-*`.
 const REQUEST_HEADERS: [&str; 9] = [

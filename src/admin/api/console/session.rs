@@ -9,6 +9,7 @@ use axum::routing::{get, post};
 use enfilade_core::connections::Call;
 use enfilade_core::env::Env;
 use enfilade_gateway::identity::Credential;
+use enfilade_host::plural::counted;
 use http::StatusCode;
 use http::header::{COOKIE, HOST, RETRY_AFTER, SET_COOKIE};
 use http::request::Parts;
@@ -18,20 +19,19 @@ use subtle::ConstantTimeEq as _;
 use tokio::time::timeout;
 
 use super::objects::gateway;
-use crate::admin::api::audit;
-use crate::admin::api::auth::{self, BODY_TIMEOUT, header, unauthorized};
-use crate::admin::api::error::{AdminError, Reply};
-use crate::admin::api::extract::Json;
-use crate::admin::api::identity::now_s;
-use crate::admin::api::routes::{Admin, Routes};
-use crate::admin::console::s3_request::S3Signer;
-use crate::admin::console::sessions::{LIFETIME, Session};
-use crate::admin::server::Client;
-use crate::plural::counted;
+use crate::api::audit;
+use crate::api::auth::{self, BODY_TIMEOUT, header, unauthorized};
+use crate::api::error::{AdminError, Reply};
+use crate::api::extract::Json;
+use crate::api::identity::now_s;
+use crate::api::routes::{Admin, Routes};
+use crate::console::s3_request::S3Signer;
+use crate::console::sessions::{LIFETIME, Session};
+use crate::server::Client;
 
 /// Marks the console's requests and carries the session's CSRF token. A page of another origin
 /// cannot send it, because the admin port allows no CORS preflight.
-pub(in crate::admin::api) const CSRF_HEADER: &str = "x-enfilade-csrf";
+pub(in crate::api) const CSRF_HEADER: &str = "x-enfilade-csrf";
 
 pub(super) fn routes() -> Routes {
     Routes::new()
@@ -40,17 +40,14 @@ pub(super) fn routes() -> Routes {
 }
 
 /// The user of a session, with the permissions that the user has now.
-pub(in crate::admin::api) struct User {
+pub(in crate::api) struct User {
     session: Arc<Session>,
-    pub(in crate::admin::api) credential: Credential,
+    pub(in crate::api) credential: Credential,
 }
 
 impl User {
     /// Authenticates a request by its cookie and its CSRF token.
-    pub(in crate::admin::api) async fn of(
-        admin: &Admin,
-        parts: &Parts,
-    ) -> Result<Self, AdminError> {
+    pub(in crate::api) async fn of(admin: &Admin, parts: &Parts) -> Result<Self, AdminError> {
         Self::verify(admin, parts, find(admin, parts)?).await
     }
 

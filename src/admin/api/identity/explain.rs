@@ -10,11 +10,11 @@ use enfilade_iam::{Caller, Decision, Policy, PolicyKind, ROOT_ACCOUNT, Request, 
 use tokio::time::timeout;
 
 use super::{check, find, time_context};
-use crate::admin::api::error::{AdminError, Reply};
-use crate::admin::api::extract::{Cluster, Json};
-use crate::admin::api::routes::Routes;
-use crate::admin::health::FACTS_TIMEOUT;
-use crate::admin::model::identity as model;
+use crate::api::error::{AdminError, Reply};
+use crate::api::extract::{Cluster, Json};
+use crate::api::routes::Routes;
+use crate::health::FACTS_TIMEOUT;
+use crate::model::identity as model;
 
 const S3_ARN: &str = "arn:aws:s3:::";
 
@@ -102,7 +102,7 @@ fn to_arn(service: &str, resource: String) -> String {
 }
 
 /// The policy of a bucket, if it has one.
-pub(in crate::admin::api) fn bucket_policy(
+pub(in crate::api) fn bucket_policy(
     documents: &Documents,
     bucket: &Bucket,
 ) -> Result<Option<Policy>, AdminError> {

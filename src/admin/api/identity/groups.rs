@@ -5,10 +5,10 @@ use enfilade_iam::directory::{GROUP, USER};
 use enfilade_iam::{Directory, Group};
 
 use super::{check, directory, edit, find};
-use crate::admin::api::error::{AdminError, Reply};
-use crate::admin::api::extract::{Cluster, Json, Param};
-use crate::admin::api::routes::Routes;
-use crate::admin::model::identity as model;
+use crate::api::error::{AdminError, Reply};
+use crate::api::extract::{Cluster, Json, Param};
+use crate::api::routes::Routes;
+use crate::model::identity as model;
 
 pub(super) fn routes() -> Routes {
     Routes::new()

@@ -2,16 +2,16 @@
 
 use axum::routing::{get, post};
 use enfilade_core::env::Env;
+use enfilade_host::transport::PEER_USER;
 use enfilade_iam::directory::USER;
 use enfilade_iam::{AccessKey, User, secret_context};
 
 use super::{Transaction, UPPER_CASE, check, directory, edit, find, missing};
 use super::{now_s, random_text, timestamp};
-use crate::admin::api::error::{AdminError, Reply};
-use crate::admin::api::extract::{Cluster, Json, Param};
-use crate::admin::api::routes::{Admin, Routes};
-use crate::admin::model::identity as model;
-use crate::role::transport::PEER_USER;
+use crate::api::error::{AdminError, Reply};
+use crate::api::extract::{Cluster, Json, Param};
+use crate::api::routes::{Admin, Routes};
+use crate::model::identity as model;
 
 /// The most keys of one user, including disabled ones.
 const KEYS_MAX: usize = 32;

@@ -23,8 +23,8 @@ pub(super) use self::explain::bucket_policy;
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json};
 use super::routes::Routes;
-use crate::admin::health::FACTS_TIMEOUT;
-use crate::admin::model::identity::Name;
+use crate::health::FACTS_TIMEOUT;
+use crate::model::identity::Name;
 
 /// The kind of an empty document that every edit of identities rewrites, expecting the revision
 /// that it read. This serializes the edits, so that a check across documents, such as the

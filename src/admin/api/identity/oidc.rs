@@ -9,10 +9,10 @@ use http::Uri;
 use serde_json::Value;
 
 use super::{check, directory, edit, unique_id};
-use crate::admin::api::error::{AdminError, Reply};
-use crate::admin::api::extract::{Cluster, Json, Param};
-use crate::admin::api::routes::Routes;
-use crate::admin::model::identity as model;
+use crate::api::error::{AdminError, Reply};
+use crate::api::extract::{Cluster, Json, Param};
+use crate::api::routes::Routes;
+use crate::model::identity as model;
 
 pub(super) fn routes() -> Routes {
     Routes::new()

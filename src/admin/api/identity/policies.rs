@@ -8,10 +8,10 @@ use enfilade_iam::directory::{GROUP, NamedPolicy, POLICY, ROLE, USER};
 use enfilade_iam::{Directory, Policy, PolicyKind};
 
 use super::{Transaction, check_name, directory, edit, find};
-use crate::admin::api::error::{AdminError, Reply};
-use crate::admin::api::extract::{Cluster, Json, Param};
-use crate::admin::api::routes::Routes;
-use crate::admin::model::identity::{self as model, Holder};
+use crate::api::error::{AdminError, Reply};
+use crate::api::extract::{Cluster, Json, Param};
+use crate::api::routes::Routes;
+use crate::model::identity::{self as model, Holder};
 
 pub(super) fn routes() -> Routes {
     Routes::new()

@@ -5,10 +5,10 @@ use enfilade_iam::directory::{ACCOUNT, ROLE};
 use enfilade_iam::{Policy, PolicyKind, ROOT_ACCOUNT, Role};
 
 use super::{check, directory, edit, find, unique_id};
-use crate::admin::api::error::{AdminError, Reply};
-use crate::admin::api::extract::{Cluster, Json, Param};
-use crate::admin::api::routes::Routes;
-use crate::admin::model::identity as model;
+use crate::api::error::{AdminError, Reply};
+use crate::api::extract::{Cluster, Json, Param};
+use crate::api::routes::Routes;
+use crate::model::identity as model;
 
 /// AWS's range for the longest session of a role. The lower end is the default.
 const MAX_SESSION_S: std::ops::RangeInclusive<u32> = 3600..=43_200;

@@ -9,9 +9,9 @@ use enfilade_remote::{Marker, RemoteError, TierStore};
 use super::registration::{holds_copies, refusal};
 use super::removal::empty_queues;
 use super::{Collection, find, report, store};
-use crate::admin::api::error::{AdminError, Reply};
-use crate::admin::api::extract::{Cluster, Json, Param};
-use crate::admin::model::remotes::{Claim, ClaimRequest};
+use crate::api::error::{AdminError, Reply};
+use crate::api::extract::{Cluster, Json, Param};
+use crate::model::remotes::{Claim, ClaimRequest};
 
 /// The name under which this cluster may take a tier.
 pub(super) async fn identity(cluster: &Cluster) -> Result<String, AdminError> {

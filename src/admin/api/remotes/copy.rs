@@ -8,7 +8,7 @@ use enfilade_core::env::Env;
 use enfilade_gateway::remotes;
 use enfilade_placement::RequestId;
 
-use crate::admin::api::routes::Admin;
+use crate::api::routes::Admin;
 
 /// The kind of the document that names the last copy to have skipped identifiers. It is separate
 /// from the copy's id, which is also stored at level 2.
@@ -32,7 +32,7 @@ impl Admin {
     ///
     /// # Errors
     /// When the metadata cannot be written.
-    pub(crate) async fn record_copy(&self, level: Level) -> anyhow::Result<()> {
+    pub async fn record_copy(&self, level: Level) -> anyhow::Result<()> {
         let Some(id) = self.copy.get() else {
             return Ok(());
         };

@@ -15,7 +15,7 @@ use enfilade_core::env::Env;
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
 
 pub(super) use self::registration::check_storage_class_name;
-pub(in crate::admin) use self::report::warnings;
+pub(crate) use self::report::warnings;
 use super::error::AdminError;
 use super::extract::{Cluster, Json, Param};
 use super::routes::Routes;

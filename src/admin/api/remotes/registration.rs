@@ -15,9 +15,9 @@ use enfilade_remote::{Credentials, Location, Marker, RemoteError, TierStore};
 use futures::TryStreamExt as _;
 
 use super::{Collection, claim, find, report, store};
-use crate::admin::api::error::{AdminError, Reply};
-use crate::admin::api::extract::Cluster;
-use crate::admin::model::remotes::{RemoteJson, RemoteSettings};
+use crate::api::error::{AdminError, Reply};
+use crate::api::extract::Cluster;
+use crate::model::remotes::{RemoteJson, RemoteSettings};
 
 /// Each remote has up to two queues in every partition, and a connection pool in every gateway.
 const REMOTES_MAX: usize = 256;
@@ -132,7 +132,7 @@ fn check_name(of: Collection, name: &str) -> Result<(), AdminError> {
 }
 
 /// Checks the name of a class. Classes and tiers are both storage classes in S3.
-pub(in crate::admin::api) fn check_storage_class_name(name: &str) -> Result<(), AdminError> {
+pub(in crate::api) fn check_storage_class_name(name: &str) -> Result<(), AdminError> {
     check_name(Collection::Tiers, name)
 }
 

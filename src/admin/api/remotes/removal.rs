@@ -15,9 +15,9 @@ use enfilade_gateway::{jobs, notification, replication, tiering, transitions_to}
 use serde_json::{Value, json};
 
 use super::{Collection, commit, find, report, store};
-use crate::admin::api::error::{AdminError, Reply};
-use crate::admin::api::extract::{Cluster, Json};
-use crate::admin::model::remotes::RemoveRequest;
+use crate::api::error::{AdminError, Reply};
+use crate::api::extract::{Cluster, Json};
+use crate::model::remotes::RemoveRequest;
 
 /// Each round drops one batch from every queue.
 const ROUNDS_MAX: usize = 10_000;

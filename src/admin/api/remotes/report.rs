@@ -13,11 +13,11 @@ use futures::{StreamExt as _, stream};
 use tokio::time::timeout;
 
 use super::{Collection, find};
-use crate::admin::api::error::{AdminError, Reply};
-use crate::admin::api::extract::{Cluster, Json};
-use crate::admin::api::routes::Admin;
-use crate::admin::model::remotes::{RemoteJson, RemoteState};
-use crate::admin::status::Facts;
+use crate::api::error::{AdminError, Reply};
+use crate::api::extract::{Cluster, Json};
+use crate::api::routes::Admin;
+use crate::model::remotes::{RemoteJson, RemoteState};
+use crate::status::Facts;
 
 /// With 32 checks at a time, 256 silent remotes take 48 s, within the CLI's timeout.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(6);
@@ -119,11 +119,7 @@ pub(super) fn queued(partitions: &[WorkStatus], id: RemoteId) -> u64 {
 }
 
 /// The warnings of `status`. They come from the gateways' checks, so no remote is contacted.
-pub(in crate::admin) async fn warnings(
-    admin: &Admin,
-    facts: &Facts,
-    documents: &Documents,
-) -> Vec<String> {
+pub(crate) async fn warnings(admin: &Admin, facts: &Facts, documents: &Documents) -> Vec<String> {
     let all = remotes::all(documents);
     let mut usage = BTreeMap::new();
     if let Some(metadata) = admin.metadata.get().filter(|_| !all.is_empty())

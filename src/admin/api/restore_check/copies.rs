@@ -13,7 +13,7 @@ use enfilade_remote::{RemoteError, TierStore};
 use parking_lot::Mutex;
 
 use super::{DataState, admin_error};
-use crate::admin::api::extract::Cluster;
+use crate::api::extract::Cluster;
 
 #[derive(Clone)]
 enum Client {

@@ -8,6 +8,7 @@ use enfilade_core::api::level::Level;
 use enfilade_core::env::Env;
 use enfilade_gateway::kms::Kms;
 use enfilade_gateway::{Gateway, GatewaySettings};
+use enfilade_host::credentials::RootCredentials;
 use enfilade_placement::{ClusterId, Incarnation};
 use enfilade_storage_node::client::memory::MemoryNodes;
 use hyper::Request;
@@ -15,9 +16,8 @@ use serde_json::{Value, json};
 
 use super::identity::{add_user, post, processes};
 use super::{Admin, AdminAccess, Received, call, send, starting, starting_with};
-use crate::admin::console::s3_request::encode;
-use crate::admin::server::Client;
-use crate::credentials::RootCredentials;
+use crate::console::s3_request::encode;
+use crate::server::Client;
 
 /// Sends requests as the console's pages do.
 #[derive(Clone)]

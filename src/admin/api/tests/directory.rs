@@ -14,8 +14,8 @@ use prometheus::{IntCounterVec, Opts, Registry};
 use serde_json::{Value, json};
 
 use super::{Admin, AdminAccess, AdminServer, as_root, bind, call, send, starting, starting_with};
-use crate::admin::model::directory::ProcessRole;
-use crate::up::bootstrap::join;
+use crate::join::join;
+use crate::model::directory::ProcessRole;
 
 const TARGETS: &str = "GET /prometheus/targets";
 

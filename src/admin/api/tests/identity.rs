@@ -9,6 +9,7 @@ use enfilade_core::api::memory::MemoryMetadata;
 use enfilade_core::api::root::{BootstrapParams, RootCommand};
 use enfilade_core::env::Env;
 use enfilade_crypto::DataKey;
+use enfilade_host::credentials::RootCredentials;
 use enfilade_placement::{ClusterId, EnclosureId, Profile, RequestId};
 use futures::future::join_all;
 use hyper::{HeaderMap, Method, Request, Response};
@@ -16,8 +17,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::{Admin, AdminAccess, Received, as_root, call, send, starting, starting_with};
-use crate::admin::signature::{Message, Signer};
-use crate::credentials::RootCredentials;
+use crate::signature::{Message, Signer};
 
 /// Two processes of one cluster.
 pub(super) fn processes(level: Level, access: AdminAccess) -> [Arc<Admin>; 2] {

@@ -1,8 +1,8 @@
 //! Join tokens against a process without a metadata service, which can refuse but not admit.
 
 use super::*;
-use crate::deploy::enrolment::redeem;
-use crate::deploy::token::JoinToken;
+use crate::join::enrolment::redeem;
+use crate::join::token::JoinToken;
 
 #[tokio::test]
 async fn only_a_current_token_of_this_cluster_passes_authentication() {

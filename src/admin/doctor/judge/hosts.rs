@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use enfilade_host::os::FILES_MIN;
 use enfilade_placement::units::ByteSize;
 
 use super::Findings;
-use crate::admin::model::doctor::Severity::{Failure, Warning};
-use crate::admin::model::doctor::{FolderReport, HostReport};
-use crate::os::FILES_MIN;
+use crate::model::doctor::Severity::{Failure, Warning};
+use crate::model::doctor::{FolderReport, HostReport};
 
 /// The first kernel whose `syncfs` reports errors, which grouped syncs rely on.
 const KERNEL_MIN: (u32, u32) = (5, 17);
@@ -16,7 +16,7 @@ const KERNEL_MIN: (u32, u32) = (5, 17);
 const FILES_RECOMMENDED: u64 = 16_384;
 
 /// Judges the host of one process.
-pub(crate) fn host(findings: &mut Findings, name: &str, host: &HostReport) {
+pub fn host(findings: &mut Findings, name: &str, host: &HostReport) {
     kernel(findings, name, host);
     limits(findings, name, host);
     let Some(folders) = &host.folders else {
@@ -30,7 +30,7 @@ pub(crate) fn host(findings: &mut Findings, name: &str, host: &HostReport) {
 }
 
 /// Finds the drives that share a device among the processes of one machine.
-pub(crate) fn devices<'a>(
+pub fn devices<'a>(
     findings: &mut Findings,
     hosts: impl IntoIterator<Item = (&'a str, &'a HostReport)>,
 ) {

@@ -1,6 +1,6 @@
 use super::*;
-use crate::admin::model::UnreachablePort;
-use crate::admin::model::doctor::{FolderReport, HostReport};
+use crate::model::UnreachablePort;
+use crate::model::doctor::{FolderReport, HostReport};
 
 const GIB: u64 = 1 << 30;
 

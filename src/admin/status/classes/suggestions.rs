@@ -8,7 +8,7 @@ use enfilade_placement::Profile;
 use enfilade_placement::intent::overhead;
 
 use super::ClassReview;
-use crate::admin::model::classes::{ClassInfo, ClassSuggestion};
+use crate::model::classes::{ClassInfo, ClassSuggestion};
 
 /// A suggestion has commands for at most this many buckets.
 const BUCKETS_MAX: usize = 5;

@@ -9,7 +9,7 @@ use enfilade_placement::intent::ClassIntent;
 use enfilade_placement::{BucketId, DriveId, Epoch, Volume, VolumeId, VolumeState, sample};
 
 use super::*;
-use crate::admin::status::tally::Tally;
+use crate::status::tally::Tally;
 
 const TLC: PoolId = PoolId::new(1);
 

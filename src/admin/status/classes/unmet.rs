@@ -1,9 +1,8 @@
 //! Explains why an intent or a profile is not possible.
 
+use enfilade_host::plural::counted;
 use enfilade_placement::intent::{ClassIntent, Missing, SURVIVE_MAX, Unmet, overhead};
 use enfilade_placement::replicas::REPLICAS_MAX;
-
-use crate::plural::counted;
 
 /// The cause and the remedy, for a class in the pool with `label`.
 pub(super) fn explain(unmet: Unmet, intent: &ClassIntent, label: Option<&str>) -> String {

@@ -3,7 +3,7 @@
 use enfilade_core::api::moves::Subject;
 
 use super::*;
-use crate::admin::model::BlockedCause;
+use crate::model::BlockedCause;
 
 /// The cluster with further enclosures, which hold nothing.
 fn with_spares(count: u32) -> Facts {

@@ -3,7 +3,7 @@
 use enfilade_core::api::moves::Subject;
 
 use super::*;
-use crate::admin::model::{FileSystem, LocalDrive};
+use crate::model::{FileSystem, LocalDrive};
 
 const MIB: u64 = 1 << 20;
 
@@ -48,7 +48,7 @@ fn hosts_and_folders_are_listed_where_they_were_reported() {
     let enclosures = build(&facts, &[]).enclosures;
     let hosts = [0, 1].map(|index| enclosures[index].host.as_deref());
     assert_eq!(hosts, [Some("jbof-1"), None]);
-    let drives = crate::admin::status::drives::list(&facts, &[]);
+    let drives = crate::status::drives::list(&facts, &[]);
     let folders = [0, 1].map(|index| drives[index].folder.as_deref());
     assert_eq!(folders, [Some("/mnt/1"), None]);
 }
@@ -59,7 +59,7 @@ fn a_drive_is_listed_as_draining_if_it_or_its_enclosure_is_drained() {
     let drains = &mut facts.view.moves.drains;
     drains.insert(Subject::Drive(drive(1).id));
     drains.insert(Subject::Enclosure(EnclosureId::new(3)));
-    let drives = crate::admin::status::drives::list(&facts, &[]);
+    let drives = crate::status::drives::list(&facts, &[]);
     let draining = [0, 1, 2].map(|index| drives[index].draining);
     assert_eq!(draining, [true, false, true]);
 }
@@ -153,7 +153,7 @@ fn a_drive_that_its_node_does_not_report_is_not_healthy() {
         ),
         (1, 1)
     );
-    let listed = &crate::admin::status::drives::list(&facts, &[])[5];
+    let listed = &crate::status::drives::list(&facts, &[])[5];
     assert_eq!(
         (listed.state.as_str(), listed.present),
         ("unreported", false)

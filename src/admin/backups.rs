@@ -1,0 +1,223 @@
+//! The state of scheduled backups, for metrics and `status`.
+
+pub mod metrics;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::Duration;
+
+use enfilade_core::api::root::RootView;
+use enfilade_core::env::Env;
+use enfilade_host::transport::Transport;
+use enfilade_placement::{DriveState, EnclosureId, EnclosureState};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::client::AdminClient;
+use crate::status::duration;
+
+/// `status` waits this long for the report of another process.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The latest report of each enclosure of this process.
+static REPORTS: Mutex<BTreeMap<u32, Report>> = Mutex::new(BTreeMap::new());
+
+/// The backups of one enclosure: an element of `GET /admin/v1/backups`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// The enclosure.
+    pub enclosure: u32,
+    /// The time between backups; none if they are off, or paused by a recovery.
+    pub interval_seconds: Option<u64>,
+    /// The Unix time at which its newest backup began.
+    pub newest_time: Option<u64>,
+}
+
+/// The backups of the cluster, in `status`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Summary {
+    /// The time between backups; none if they are off, or paused by a recovery.
+    pub interval_seconds: Option<u64>,
+    /// The age of the newest backup.
+    pub age_seconds: Option<u64>,
+    /// The enclosures that take backups and hold one.
+    pub enclosures: Vec<u32>,
+    /// The number of enclosures that take backups.
+    pub wanted: usize,
+}
+
+pub fn publish(report: Report) {
+    let label = report.enclosure.to_string();
+    let gauge = |value: Option<u64>| i64::try_from(value.unwrap_or(0)).unwrap_or(i64::MAX);
+    let timestamp = metrics::TIMESTAMP.with_label_values(&[&label]);
+    timestamp.set(gauge(report.newest_time));
+    let interval = metrics::INTERVAL.with_label_values(&[&label]);
+    interval.set(gauge(report.interval_seconds));
+    metrics::FAILURES.with_label_values(&[&label]).inc_by(0);
+    REPORTS.lock().insert(report.enclosure, report);
+}
+
+pub fn withdraw(enclosure: EnclosureId) {
+    let label = enclosure.to_string();
+    let _ = metrics::TIMESTAMP.remove_label_values(&[&label]);
+    let _ = metrics::INTERVAL.remove_label_values(&[&label]);
+    REPORTS.lock().remove(&enclosure.get());
+}
+
+/// The reports of the enclosures of this process.
+pub(crate) fn local_reports() -> Vec<Report> {
+    REPORTS.lock().values().copied().collect()
+}
+
+/// Collects reports from the enclosures that take backups; `None` if none responds.
+pub(crate) async fn summary(view: &RootView, transport: &Transport) -> Option<Summary> {
+    let ask = async |id: EnclosureId| {
+        let local = REPORTS.lock().get(&id.get()).copied();
+        if local.is_some() {
+            return local;
+        }
+        let address = &view.topology.enclosures.get(&id)?.admin_address;
+        let client = AdminClient::peer(address, transport, false).ok()?;
+        let asked = tokio::time::timeout(REPORT_TIMEOUT, client.get::<Vec<Report>>("backups"));
+        let mut reports = asked.await.ok()?.ok()?.into_iter();
+        reports.find(|report| report.enclosure == id.get())
+    };
+    let answers = futures::future::join_all(chosen(view).into_iter().map(&ask)).await;
+    summarize(&answers, Env::real().clock.wall_ms() / 1000)
+}
+
+fn summarize(answers: &[Option<Report>], now: u64) -> Option<Summary> {
+    let reports = || answers.iter().flatten();
+    reports().next()?;
+    let newest = reports().filter_map(|report| report.newest_time).max();
+    let holders = reports().filter(|report| report.newest_time.is_some());
+    Some(Summary {
+        interval_seconds: reports().filter_map(|one| one.interval_seconds).min(),
+        age_seconds: newest.map(|time| now.saturating_sub(time)),
+        enclosures: holders.map(|report| report.enclosure).collect(),
+        wanted: answers.len(),
+    })
+}
+
+impl Summary {
+    /// A warning when the newest backup is more than three intervals old.
+    pub fn warning(&self) -> Option<String> {
+        let overdue = self.interval_seconds?.saturating_mul(3);
+        let age = duration(self.age_seconds.filter(|age| *age > overdue)?);
+        Some(format!(
+            "scheduled metadata backups are failing, and the newest is {age} old: check the free \
+             space of the drives and the logs of the nodes"
+        ))
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (holders, wanted) = (self.enclosures.len(), self.wanted);
+        match self.age_seconds.map(duration) {
+            Some(age) => write!(
+                f,
+                "newest is {age} old, on {holders} of {wanted} enclosures"
+            )?,
+            None => write!(f, "none yet")?,
+        }
+        match self.interval_seconds.map(duration) {
+            Some(interval) => write!(f, "; taken every {interval}"),
+            None => write!(f, "; the schedule is off or paused"),
+        }
+    }
+}
+
+/// The m+1 enclosures that take backups: those with the lowest ids, spread over the chains, among
+/// the enclosures that run and have a healthy drive. m is the largest of any storage class.
+pub fn chosen(view: &RootView) -> Vec<EnclosureId> {
+    let drives = view.topology.drives.values();
+    let healthy = drives.filter(|drive| drive.state == DriveState::Healthy);
+    let with_drive: BTreeSet<EnclosureId> = healthy.map(|drive| drive.enclosure).collect();
+    let mut per_chain: BTreeMap<_, usize> = BTreeMap::new();
+    let mut ranked = Vec::new();
+    for enclosure in view.topology.enclosures.values() {
+        let runs = matches!(
+            enclosure.state,
+            EnclosureState::Up | EnclosureState::Suspect
+        );
+        if runs && with_drive.contains(&enclosure.id) {
+            let rank = per_chain.entry(enclosure.chain).or_default();
+            ranked.push((*rank, enclosure.id));
+            *rank += 1;
+        }
+    }
+    ranked.sort_unstable();
+    ranked.truncate(view.profile.map_or(0, |_| view.largest_parity() + 1));
+    ranked.into_iter().map(|(_, id)| id).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use enfilade_placement::{ChainId, Drive, DriveId, Enclosure, Generation};
+
+    use super::*;
+
+    #[test]
+    fn the_summary_has_the_age_of_the_newest_backup_and_counts_its_holders() {
+        let report = |enclosure, newest_time| {
+            Some(Report {
+                enclosure,
+                interval_seconds: Some(600),
+                newest_time,
+            })
+        };
+        assert_eq!(summarize(&[None, None], 1000), None);
+        let answers = [report(1, Some(400)), report(2, None), report(3, Some(880))];
+        assert_eq!(
+            summarize(&answers, 1000).unwrap().to_string(),
+            "newest is 2 min old, on 2 of 3 enclosures; taken every 10 min"
+        );
+        assert_eq!(summarize(&answers, 2680).unwrap().warning(), None);
+        let warning = summarize(&answers, 2681).unwrap().warning().unwrap();
+        assert!(warning.contains("backups are failing"), "{warning}");
+    }
+
+    /// A 4+2 cluster with one drive in each enclosure, given as chain and states.
+    fn choice(enclosures: &[(u32, EnclosureState, DriveState)]) -> Vec<u32> {
+        let mut view = RootView {
+            profile: Some("4+2".parse().unwrap()),
+            ..RootView::default()
+        };
+        for (number, (chain, state, drive_state)) in (1u32..).zip(enclosures) {
+            let id = EnclosureId::new(number);
+            let enclosure = Enclosure {
+                id,
+                chain: ChainId::new(*chain),
+                position: number,
+                state: *state,
+                shard_address: String::new(),
+                meta_address: String::new(),
+                admin_address: String::new(),
+            };
+            let drive = Drive {
+                id: DriveId::new(number.into()),
+                enclosure: id,
+                slot: 0,
+                capacity: 1,
+                state: *drive_state,
+                generation: Generation::default(),
+            };
+            view.topology.enclosures.insert(id, enclosure);
+            view.topology.drives.insert(drive.id, drive);
+        }
+        chosen(&view).into_iter().map(EnclosureId::get).collect()
+    }
+
+    #[test]
+    fn m_plus_one_working_enclosures_are_chosen_across_chains() {
+        let well = |chain| (chain, EnclosureState::Up, DriveState::Healthy);
+        let down = (1, EnclosureState::Down, DriveState::Healthy);
+        let full = (1, EnclosureState::Up, DriveState::Full);
+        assert_eq!(choice(&[well(1); 6]), [1, 2, 3]);
+        assert_eq!(choice(&[well(1); 2]), [1, 2]);
+        assert_eq!(choice(&[well(1), well(1), well(1), well(2)]), [1, 4, 2]);
+        assert_eq!(choice(&[down, well(1), full, well(1), well(1)]), [2, 4, 5]);
+    }
+}

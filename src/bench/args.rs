@@ -1,0 +1,218 @@
+//! Flags of `enfilade bench`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
+use enfilade_host::layout::DATA_DEFAULT;
+use enfilade_host::parse;
+use enfilade_placement::Profile;
+use enfilade_placement::units::ByteSize;
+use serde::Serialize;
+
+/// Subcommands of `bench`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum BenchCommand {
+    /// Benchmarks the erasure codec with every kernel that this CPU supports.
+    Codec(BenchCodecArgs),
+    /// Measures the CPU cost of compression, for incompressible bodies and for text.
+    Compression(BenchCompressionArgs),
+    /// Benchmarks metadata puts, gets and listings.
+    Meta(BenchMetaArgs),
+    /// Benchmarks CRCs, SHA, and MD5 of 1 to 32 streams with every supported kernel.
+    Digest(BenchDigestArgs),
+    /// Benchmarks the storage engine: appends, reads and index rebuilds.
+    Drive(BenchDriveArgs),
+    /// Compares the full and the shortened erasure code for small blobs.
+    Small(BenchSmallArgs),
+    /// Measures the throughput and latency of any S3 endpoint, in a temporary bucket.
+    S3(BenchS3Args),
+}
+
+/// The requests of one measurement of `bench s3`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Load {
+    /// Uploads objects.
+    Put,
+    /// Downloads objects, and checks their bytes.
+    Get,
+    /// Sends 70 % downloads and 30 % uploads.
+    Mixed,
+}
+
+/// Flags of `bench s3`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct BenchS3Args {
+    /// URL of the S3 server [default: the embedded cluster in --data, or http://127.0.0.1:9000].
+    #[arg(long, value_name = "URL")]
+    pub(crate) endpoint: Option<String>,
+    /// Loads to run, one after another.
+    #[arg(long, value_name = "LOAD", num_args = 1.., value_delimiter = ',',
+          default_values = ["put", "get", "mixed"])]
+    pub(crate) load: Vec<Load>,
+    /// Size of each object, up to 5GiB.
+    #[arg(long, value_name = "SIZE", default_value = "10MiB")]
+    pub(crate) size: ByteSize,
+    /// Number of concurrent requests.
+    #[arg(long, value_name = "N", default_value_t = 8,
+          value_parser = clap::value_parser!(u32).range(1..=4096))]
+    pub(crate) clients: u32,
+    /// Number of objects, which uploads overwrite in turn; at least one per client is used.
+    #[arg(long, value_name = "N", default_value_t = 64,
+          value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub(crate) objects: u32,
+    /// Duration of each load, up to 1d.
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse::seconds)]
+    pub(crate) duration: u64,
+    /// Asks the server to encrypt the objects (SSE-S3).
+    #[arg(long)]
+    pub(crate) encrypt: bool,
+    /// Region of the server [default: us-east-1].
+    #[arg(long, value_name = "REGION")]
+    pub(crate) region: Option<String>,
+    /// File with `access_key = ...` and `secret_key = ...` [default: AWS_ACCESS_KEY_ID and
+    /// AWS_SECRET_ACCESS_KEY with --endpoint, else the credentials of the admin commands].
+    #[arg(long, value_name = "FILE")]
+    pub(crate) credentials_file: Option<PathBuf>,
+    /// PEM file with the certificate authority, or the certificate itself, of an https server.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) ca_file: Option<PathBuf>,
+    /// Data directory of an embedded cluster, which provides the default address and credentials.
+    #[arg(long, value_name = "DIR", default_value = DATA_DEFAULT)]
+    pub(crate) data: PathBuf,
+    /// Prints JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+/// Flags of `bench small`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct BenchSmallArgs {
+    /// Directory on the drive to test; a temporary subdirectory is created in it.
+    #[arg(value_name = "DIR")]
+    pub(crate) folder: PathBuf,
+    /// Erasure codes to measure, as data+parity fragments.
+    #[arg(long, value_name = "K+M", num_args = 1.., default_values = ["4+2", "8+3"])]
+    pub(crate) profile: Vec<Profile>,
+    /// Blob sizes in KiB, up to the fragment size.
+    #[arg(long, value_name = "KIB", num_args = 1..,
+          default_values = ["4", "16", "24", "32", "48", "64"],
+          value_parser = clap::value_parser!(u32).range(1..=64))]
+    pub(crate) kib: Vec<u32>,
+    /// Number of blobs of each size.
+    #[arg(long, value_name = "N", default_value_t = 320,
+          value_parser = clap::value_parser!(u32).range(16..=100_000))]
+    pub(crate) blobs: u32,
+    /// Prints JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+/// Flags of `bench meta`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct BenchMetaArgs {
+    /// Replica counts to measure; all replicas run in this process.
+    #[arg(long, value_name = "N", num_args = 1.., default_values_t = [1, 3])]
+    pub(crate) replicas: Vec<u32>,
+    /// Numbers of concurrent clients to measure.
+    #[arg(long, value_name = "N", num_args = 1.., default_values_t = [1, 64, 512])]
+    pub(crate) clients: Vec<usize>,
+    /// Duration of each measurement, in seconds.
+    #[arg(long, value_name = "N", default_value_t = 5)]
+    pub(crate) seconds: u64,
+    /// Measures listings of large buckets instead.
+    #[arg(long)]
+    pub(crate) lists: bool,
+    /// Measures this many idle groups instead, at the highest replica count.
+    #[arg(long, value_name = "GROUPS", conflicts_with = "lists")]
+    pub(crate) idle: Option<u32>,
+    /// Number of keys in the largest listed bucket; other buckets have a tenth as many deleted
+    /// keys.
+    #[arg(long, value_name = "N", default_value_t = 10_000_000)]
+    pub(crate) keys: u64,
+    /// Empty directory on the device to test; removed afterwards.
+    #[arg(long, value_name = "DIR", default_value = "enfilade-bench-meta")]
+    pub(crate) folder: PathBuf,
+    /// Prints JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+/// Flags of `bench digest`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct BenchDigestArgs {
+    /// Number of rounds per digest; the median is reported.
+    #[arg(long, value_name = "N", default_value_t = 15,
+          value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    pub(crate) rounds: u32,
+    /// Prints JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+/// Flags of `bench compression`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct BenchCompressionArgs {
+    /// Number of rounds per size; the median is reported.
+    #[arg(long, value_name = "N", default_value_t = 15,
+          value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    pub(crate) rounds: u32,
+    /// Prints JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+/// Flags of `bench drive`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct BenchDriveArgs {
+    /// Directory on the drive to test; a temporary subdirectory is created in it.
+    #[arg(value_name = "DIR")]
+    pub(crate) folder: PathBuf,
+    /// Alternates with fio running the same workload, for comparison.
+    #[arg(long)]
+    pub(crate) fio: bool,
+    /// Runs only these workloads.
+    #[arg(long, value_name = "WHAT", num_args = 1..)]
+    pub(crate) only: Vec<DriveWork>,
+    /// Number of rounds; the median is reported.
+    #[arg(long, value_name = "N", default_value_t = 5,
+          value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub(crate) rounds: u32,
+    /// Maximum data per round, in MiB.
+    #[arg(long, value_name = "MIB", default_value_t = 256,
+          value_parser = clap::value_parser!(u32).range(64..=65_536))]
+    pub(crate) mib: u32,
+    /// Prints JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+/// The workloads of `bench drive`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum DriveWork {
+    /// Appends by 1, 16 and 64 writers.
+    Append,
+    /// Sequential and random reads.
+    Read,
+    /// Index rebuild from a log.
+    Rebuild,
+}
+
+/// Flags of `bench codec`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct BenchCodecArgs {
+    /// Erasure codes to measure, as data+parity fragments [default: 4+2 8+3 10+4 20+4].
+    #[arg(long, value_name = "K+M", num_args = 1..)]
+    pub(crate) profile: Vec<Profile>,
+    /// Fragment size in bytes.
+    #[arg(long, value_name = "BYTES", default_value_t = 65_536,
+          value_parser = clap::value_parser!(u32).range(1..=16 << 20))]
+    pub(crate) unit: u32,
+    /// Number of rounds per kernel; the median is reported.
+    #[arg(long, value_name = "N", default_value_t = 15,
+          value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    pub(crate) rounds: u32,
+    /// Prints JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
+}

@@ -1,0 +1,105 @@
+//! `enfilade settings`: shows and changes cluster-wide settings.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use enfilade_admin::model::Tuning;
+use enfilade_admin::model::inline::InlineDays;
+use enfilade_gateway::jobs::REAL_DAY;
+use enfilade_host::parse::{millionths, seconds};
+use enfilade_host::plural::counted;
+use enfilade_placement::units::ByteSize;
+
+use crate::AdminArgs;
+use crate::commands::{client, print, show};
+
+/// A server of version 1 ignores the query.
+const ROUTE: &str = "settings?all";
+
+/// Subcommands of `settings`.
+#[derive(Debug, Subcommand)]
+pub enum SettingsCommand {
+    /// Shows the current settings.
+    Show(AdminArgs),
+    /// Changes the given settings. All processes apply them within seconds.
+    Set(SettingsSetArgs),
+}
+
+/// Flags of `settings set`.
+#[derive(Debug, Clone, Args)]
+pub struct SettingsSetArgs {
+    /// Expected annual failure rate of drives, in percent.
+    #[arg(long, value_name = "PERCENT", value_parser = millionths)]
+    pub(crate) drive_failures: Option<u32>,
+    /// Expected annual rate of permanent enclosure loss, in percent.
+    #[arg(long, value_name = "PERCENT", value_parser = millionths)]
+    pub(crate) enclosure_losses: Option<u32>,
+    /// Assumed repair rate per drive until one is measured, in bytes per second.
+    #[arg(long, value_name = "SIZE", value_parser = ByteSize::parse_rate)]
+    pub(crate) repair_rate: Option<ByteSize>,
+    /// Minimum move rate per target drive, even when it is busy, in bytes per second.
+    #[arg(long, value_name = "SIZE", value_parser = ByteSize::parse_rate)]
+    pub(crate) pace_floor: Option<ByteSize>,
+    /// Maximum move rate per target drive, even when it is idle, in bytes per second.
+    #[arg(long, value_name = "SIZE", value_parser = ByteSize::parse_rate)]
+    pub(crate) pace_ceiling: Option<ByteSize>,
+    /// Length of a day in lifecycle and tiering rules, for tests; 1d restores it. A shorter day
+    /// deletes data early in every bucket with expiration rules. Object lock is not affected.
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    pub(crate) lifecycle_day: Option<u64>,
+    /// Age in days at which inline objects move from the metadata devices into volumes, or `off`.
+    #[arg(long, value_name = "DAYS", value_parser = InlineDays::parse)]
+    pub(crate) inline_days: Option<InlineDays>,
+    #[command(flatten)]
+    pub admin: AdminArgs,
+}
+
+/// Runs `enfilade settings`.
+pub(crate) async fn run(command: &SettingsCommand) -> Result<()> {
+    match command {
+        SettingsCommand::Show(args) => show(args, ROUTE, format_settings).await,
+        SettingsCommand::Set(args) => {
+            let wanted = Tuning {
+                drive_failures_ppm: args.drive_failures,
+                enclosure_losses_ppm: args.enclosure_losses,
+                repair_rate: args.repair_rate.map(ByteSize::get),
+                pace_floor: args.pace_floor.map(ByteSize::get),
+                pace_ceiling: args.pace_ceiling.map(ByteSize::get),
+                lifecycle_day_seconds: args.lifecycle_day,
+                inline_days: args.inline_days,
+            };
+            let set: Tuning = client(&args.admin)?.post(ROUTE, &wanted).await?;
+            print(&args.admin, &set, || format_settings(&set))
+        }
+    }
+}
+
+fn format_settings(tuning: &Tuning) -> String {
+    let percent = |ppm: Option<u32>| format!("{} %", f64::from(ppm.unwrap_or(0)) / 10_000.0);
+    let rate = |bytes: Option<u64>| format!("{}/s", ByteSize::bytes(bytes.unwrap_or(0)));
+    let day = (tuning.lifecycle_day_seconds).map_or(REAL_DAY, Duration::from_secs);
+    let inline = match tuning.inline_days {
+        Some(InlineDays::After(days)) => {
+            format!("after {}", counted(days, "day", "days"))
+        }
+        Some(InlineDays::Off) => "off".to_owned(),
+        None => "off (needs feature level 2)".to_owned(),
+    };
+    let lines = [
+        ("annual drive failures", percent(tuning.drive_failures_ppm)),
+        (
+            "annual enclosure losses",
+            percent(tuning.enclosure_losses_ppm),
+        ),
+        ("repair rate per drive", rate(tuning.repair_rate)),
+        ("minimum move rate", rate(tuning.pace_floor)),
+        ("maximum move rate", rate(tuning.pace_ceiling)),
+        ("lifecycle day", humantime::format_duration(day).to_string()),
+        ("move inline objects", inline),
+    ];
+    lines
+        .iter()
+        .map(|(name, value)| format!("{name:<24} {value}\n"))
+        .collect()
+}

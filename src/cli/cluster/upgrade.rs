@@ -1,0 +1,74 @@
+//! `enfilade upgrade`: shows feature levels and finishes a rolling upgrade.
+
+use anyhow::Result;
+use clap::Subcommand;
+use enfilade_admin::model::Upgrade;
+
+use crate::AdminArgs;
+use crate::commands::{client, print, show};
+
+/// Subcommands of `upgrade`.
+#[derive(Debug, Subcommand)]
+pub enum UpgradeCommand {
+    /// Shows the cluster's feature level and the newest level that each process supports.
+    Status(AdminArgs),
+    /// Raises the cluster to the newest level once all processes support it. Cannot be undone.
+    Finish(AdminArgs),
+}
+
+/// Runs `enfilade upgrade`.
+pub(crate) async fn run(command: &UpgradeCommand) -> Result<()> {
+    match command {
+        UpgradeCommand::Status(args) => show(args, "upgrade", format_upgrade).await,
+        UpgradeCommand::Finish(args) => {
+            let nothing = serde_json::json!({});
+            let now: Upgrade = client(args)?.post("upgrade/finish", &nothing).await?;
+            print(args, &now, || {
+                let level = now.level;
+                format!("the cluster is at level {level}, the newest that its processes support\n")
+            })
+        }
+    }
+}
+
+/// Formats the output of `upgrade status`.
+pub(crate) fn format_upgrade(upgrade: &Upgrade) -> String {
+    let (level, newest) = (upgrade.level, upgrade.newest);
+    let mut text = format!("level {level}\n");
+    if newest > level && upgrade.behind.is_empty() {
+        text.push_str(&format!(
+            "all processes support level {newest}: run `enfilade upgrade finish` to raise the \
+             cluster to it; processes cannot be downgraded afterwards\n"
+        ));
+    }
+    for why in &upgrade.behind {
+        text.push_str(&format!("- {why}\n"));
+    }
+    let roles = upgrade.roles.iter().map(|role| {
+        let (name, id) = (&role.role, &role.id);
+        let (newest, age) = (role.newest, role.age_seconds);
+        format!("{name:<8} {id:<32} up to level {newest}, last seen {age} s ago\n")
+    });
+    text.extend(roles);
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finishing_is_offered_only_when_no_process_is_behind() {
+        let offered = |behind: Vec<String>| {
+            let upgrade = Upgrade {
+                level: 1,
+                newest: 2,
+                behind,
+                roles: Vec::new(),
+            };
+            format_upgrade(&upgrade).contains("upgrade finish")
+        };
+        assert!(offered(Vec::new()));
+        assert!(!offered(vec!["gateway 7 supports only level 1".to_owned()]));
+    }
+}

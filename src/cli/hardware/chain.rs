@@ -1,0 +1,40 @@
+//! `enfilade chain`: records how chains are cabled.
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use enfilade_admin::model::{MoveRequest, MoveResponse};
+use enfilade_placement::ChainId;
+
+use crate::AdminArgs;
+use crate::commands::{client, print};
+
+/// Subcommands of `chain`.
+#[derive(Debug, Subcommand)]
+pub enum ChainCommand {
+    /// Records that a chain is cabled as a ring, so a single cut isolates no enclosure.
+    Close(ChainArgs),
+    /// Records that a chain is not a ring, so volumes are placed to survive a cut.
+    Open(ChainArgs),
+}
+
+/// Flags of `chain close` and `chain open`.
+#[derive(Debug, Clone, Args)]
+pub struct ChainArgs {
+    /// Chain id.
+    pub id: ChainId,
+    #[command(flatten)]
+    pub admin: AdminArgs,
+}
+
+/// Runs `enfilade chain`.
+pub(crate) async fn run(command: &ChainCommand) -> Result<()> {
+    let (args, verb, now) = match command {
+        ChainCommand::Close(args) => (args, "close", "a ring"),
+        ChainCommand::Open(args) => (args, "open", "open"),
+    };
+    let (path, request) = (format!("chains/{}/{verb}", args.id), MoveRequest::default());
+    let response: MoveResponse = client(&args.admin)?.post(&path, &request).await?;
+    print(&args.admin, &response, || {
+        format!("chain {} is {now}\n", args.id)
+    })
+}

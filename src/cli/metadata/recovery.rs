@@ -1,0 +1,178 @@
+//! `enfilade meta restore status` and `finish`: the recovery after a restore (PROTOCOLS 9).
+
+use std::fmt::Write as _;
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use enfilade_admin::model::extents;
+use enfilade_admin::model::recovery::{FinishRequest, GonePage, NewerPage, NewerRequest, Recovery};
+use enfilade_admin::status::duration;
+use serde::Serialize;
+
+use crate::commands::{client, print, say, show};
+use crate::{AdminArgs, Running};
+
+/// The recovery steps after a restore.
+#[derive(Debug, Clone, Subcommand)]
+pub enum RestoreStep {
+    /// Shows recovery progress, data newer than the backup, or lost data.
+    Status(RestoreStatusArgs),
+    /// Ends recovery: the cluster accepts writes and resumes garbage collection.
+    Finish(RestoreFinishArgs),
+}
+
+/// Flags of `meta restore status`.
+#[derive(Debug, Clone, Args)]
+pub struct RestoreStatusArgs {
+    /// Lists blobs on drives that no record references, because they are newer than the backup.
+    #[arg(long)]
+    pub newer: bool,
+    /// Lists referenced blobs whose fragments are gone, and of which no tier has a known copy.
+    #[arg(long, conflicts_with = "newer")]
+    pub(crate) gone: bool,
+    #[command(flatten)]
+    pub admin: AdminArgs,
+}
+
+/// Flags of `meta restore finish`.
+#[derive(Debug, Clone, Args)]
+pub struct RestoreFinishArgs {
+    /// Finishes without waiting for absent drives.
+    #[arg(long)]
+    pub(crate) force: bool,
+    /// Lets data newer than the backup be erased now instead of in a week; also works after an
+    /// earlier finish. A later restore cannot bring that data back.
+    #[arg(long)]
+    pub(crate) discard_newer: bool,
+    #[command(flatten)]
+    pub admin: AdminArgs,
+}
+
+/// Runs a step of the recovery.
+pub fn run(step: RestoreStep) -> Running {
+    Box::pin(async move {
+        match &step {
+            RestoreStep::Status(args) => status(args).await,
+            RestoreStep::Finish(args) => finish(args).await,
+        }
+    })
+}
+
+async fn status(args: &RestoreStatusArgs) -> Result<()> {
+    if args.newer {
+        return newer(args).await;
+    }
+    if args.gone {
+        return gone(args).await;
+    }
+    show(&args.admin, "restore", text).await
+}
+
+async fn finish(args: &RestoreFinishArgs) -> Result<()> {
+    let how = FinishRequest {
+        force: args.force,
+        discard_newer: args.discard_newer,
+    };
+    let now: Recovery = client(&args.admin)?.post("restore/finish", &how).await?;
+    print(&args.admin, &now, || text(&now))
+}
+
+fn text(recovery: &Recovery) -> String {
+    let (told, drives) = (recovery.drives_told, recovery.drives);
+    match recovery.kept_seconds {
+        Some(0) => "recovery is complete: the cluster accepts writes\n\
+                    unreferenced data is freed once every shard has been compared\n"
+            .to_owned(),
+        Some(seconds) => format!(
+            "recovery is complete: the cluster accepts writes\n\
+             unreferenced data stays on the drives for another {}\n",
+            duration(seconds)
+        ),
+        None if recovery.state == "recovering" => format!(
+            "the cluster is recovering: it is read-only and garbage collection is paused\n\
+             {told} of {drives} drives have reported their shards\n\
+             list data newer than the backup with --newer and lost data with --gone, then run \
+             `enfilade meta restore finish`\n"
+        ),
+        None => "no recovery is in progress\n".to_owned(),
+    }
+}
+
+/// Prints one line per blob, as JSON or as text.
+fn lines<T: Serialize>(
+    json: bool,
+    blobs: &[T],
+    line: impl Fn(&mut String, &T) -> std::fmt::Result,
+) -> Result<()> {
+    let mut text = String::new();
+    for blob in blobs {
+        match json {
+            true => text.push_str(&serde_json::to_string(blob)?),
+            false => line(&mut text, blob)?,
+        }
+        text.push('\n');
+    }
+    say(&text)
+}
+
+async fn newer(args: &RestoreStatusArgs) -> Result<()> {
+    let client = client(&args.admin)?;
+    let (mut request, mut silent) = (NewerRequest::default(), 0);
+    loop {
+        let page: NewerPage = client.post("restore/newer", &request).await?;
+        lines(args.admin.json, &page.blobs, |text, blob| {
+            let (part, stored) = (if blob.part { " part" } else { "" }, blob.stored);
+            let place = format!("{}/{}", blob.bucket, blob.key);
+            let (id, volume) = (&blob.blob, blob.volume);
+            write!(
+                text,
+                "{id}{part} {stored} bytes stored in volume {volume}: {place:?}"
+            )
+        })?;
+        silent += page.silent;
+        match page.next {
+            Some(next) => request.after = Some(next),
+            None => break,
+        }
+    }
+    if silent > 0 {
+        tracing::warn!(
+            silent,
+            "the list is incomplete: skipped shards on drives that are not responding"
+        );
+    }
+    Ok(())
+}
+
+async fn gone(args: &RestoreStatusArgs) -> Result<()> {
+    let client = client(&args.admin)?;
+    let names: Vec<String> = client.get("buckets").await?;
+    let mut any = false;
+    for name in names {
+        let path = format!("buckets/{name}/gone");
+        let mut request = extents::ExtentsRequest::default();
+        loop {
+            let page: GonePage = client.post(&path, &request).await?;
+            any |= !page.blobs.is_empty();
+            lines(args.admin.json, &page.blobs, |text, blob| {
+                let (id, gone, stripes) = (&blob.blob, blob.gone, blob.stripes);
+                write!(text, "{id} {gone} of {stripes} stripes are lost")?;
+                if blob.silent > 0 {
+                    write!(text, ", {} members are not responding", blob.silent)?;
+                }
+                write!(text, ": {:?}", format!("{}/{}", blob.bucket, blob.key))
+            })?;
+            match page.next {
+                Some(next) => request.after = Some(next),
+                None => break,
+            }
+        }
+    }
+    if any {
+        tracing::warn!(
+            "a tier may hold some of these objects: delete none until `enfilade tier recover` has \
+             run for each tier and they are still listed"
+        );
+    }
+    Ok(())
+}

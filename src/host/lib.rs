@@ -1,0 +1,29 @@
+//! What every process and command needs of its host: configuration, credentials, files, the
+//! security of connections, logs, and the observers of S3 requests.
+//!
+//! This crate is internal to the binary: its items may change in any release.
+
+#![allow(
+    missing_docs,
+    reason = "items are public only for the other crates of the binary"
+)]
+
+pub mod activity;
+pub mod audit;
+pub mod credentials;
+pub mod files;
+pub mod layout;
+pub mod limits;
+pub mod lock;
+pub mod memory;
+pub mod os;
+pub mod parse;
+pub mod plural;
+mod queue;
+pub mod run_file;
+pub mod settings;
+pub mod shell;
+pub mod signals;
+pub mod telemetry;
+pub mod transport;
+pub mod version;

@@ -1,0 +1,119 @@
+//! The `[tls]` section, and the flags of `up` that correspond to it.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, anyhow, bail};
+use clap::Args;
+use enfilade_crypto::tls::TlsError;
+use enfilade_crypto::tls::server::ServerTls;
+use http::Uri;
+use serde::{Deserialize, Serialize};
+
+/// TLS for the clients of S3 and the admin API.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct TlsConfig {
+    /// The PEM certificate, followed by those of its issuers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cert: Option<PathBuf>,
+    /// The PEM private key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<PathBuf>,
+    /// Whether the process refuses plaintext on every port, and never sends any to a peer.
+    pub required: bool,
+}
+
+/// The TLS flags of `up`.
+#[derive(Debug, Clone, Args)]
+pub struct TlsFlags {
+    /// Serves S3 and the admin API over https with this PEM certificate chain; reloaded on change.
+    #[arg(long, value_name = "FILE", requires = "tls_key")]
+    tls_cert: Option<PathBuf>,
+    /// PEM private key of --tls-cert.
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    tls_key: Option<PathBuf>,
+    /// Refuses plaintext on the admin port and between processes.
+    #[arg(long, requires = "tls_cert")]
+    tls_required: bool,
+}
+
+/// A [`TlsConfig`] whose files have been validated.
+#[derive(Debug, Clone, Default)]
+pub struct LoadedTls {
+    pub certificate: Option<ServerTls>,
+    pub required: bool,
+}
+
+impl From<&TlsFlags> for TlsConfig {
+    fn from(flags: &TlsFlags) -> Self {
+        Self {
+            cert: flags.tls_cert.clone(),
+            key: flags.tls_key.clone(),
+            required: flags.tls_required,
+        }
+    }
+}
+
+impl TlsConfig {
+    pub(super) fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// The section for an enclosure process of `up`, whose only client is Prometheus. It needs the
+    /// certificate only if it refuses plaintext.
+    pub fn for_child(&self) -> Self {
+        let shared = |file: &Option<PathBuf>| {
+            let file = file.as_ref().filter(|_| self.required)?;
+            std::path::absolute(file).ok()
+        };
+        Self {
+            cert: shared(&self.cert),
+            key: shared(&self.key),
+            required: self.required,
+        }
+    }
+
+    /// Checks that the keys of the section fit together. `serves_s3` is true for a gateway.
+    pub(super) fn check(&self, serves_s3: bool) -> Result<()> {
+        match (&self.cert, &self.key) {
+            (Some(_), None) => bail!("tls.key is missing: tls.cert needs its private key"),
+            (None, Some(_)) => bail!("tls.cert is missing: tls.key needs its certificate"),
+            (None, None) if self.required && serves_s3 => {
+                bail!("tls.required is set, so a gateway needs tls.cert and tls.key")
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Reads the certificate and its key.
+    ///
+    /// # Errors
+    /// Names the setting whose file is unreadable or malformed.
+    pub fn load(&self) -> Result<LoadedTls> {
+        let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.into());
+        let files = self.cert.as_deref().zip(self.key.as_deref());
+        let loaded = files.map(|(cert, key)| ServerTls::load(&absolute(cert), &absolute(key)));
+        Ok(LoadedTls {
+            certificate: loaded.transpose().map_err(|error| name_setting(&error))?,
+            required: self.required,
+        })
+    }
+}
+
+/// Prefixes an error with the setting that it concerns.
+pub(crate) fn name_setting(error: &TlsError) -> anyhow::Error {
+    match error {
+        TlsError::Key { .. } => anyhow!("tls.key (--tls-key): {error}"),
+        _ => anyhow!("tls.cert (--tls-cert): {error}"),
+    }
+}
+
+/// Whether requests to `uri` would leave this machine unencrypted.
+pub fn is_exposed(uri: &Uri) -> bool {
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+    let local = host.parse().map_or(host == "localhost", |ip: IpAddr| {
+        ip.is_loopback() || ip.is_unspecified()
+    });
+    uri.scheme_str() != Some("https") && !local
+}
