@@ -24,6 +24,20 @@ const FILTER_DEFAULT: &str = "warn,openraft=error,s3s=off,enfilade=info,\
                               enfilade_placement=info,enfilade_cluster=info,\
                               enfilade_storage_node=info,enfilade_gateway=info";
 
+/// Log targets of releases that had one crate for the binary, and the targets of that code now.
+const MOVED_TARGETS: [(&str, &str); 7] = [
+    ("enfilade::", "enfilade_host::"),
+    ("enfilade::admin", "enfilade_admin"),
+    ("enfilade::cli", "enfilade_cli"),
+    ("enfilade::share", "enfilade_cli::share"),
+    ("enfilade::role::keyring", "enfilade_admin::keyring"),
+    ("enfilade::role::transport", "enfilade_host::transport"),
+    (
+        "enfilade::role::transport::follower",
+        "enfilade_admin::follower",
+    ),
+];
+
 /// Starts logging, filtered by `ENFILADE_LOG` (`debug`, `warn,enfilade_cluster=trace`, ...).
 ///
 /// # Errors
@@ -40,7 +54,7 @@ pub fn init() -> Result<()> {
         Ok(text) if !text.is_empty() => text,
         _ => FILTER_DEFAULT.to_owned(),
     };
-    let filter = EnvFilter::try_new(&filter)
+    let filter = EnvFilter::try_new(with_moved_targets(&filter))
         .with_context(|| format!("ENFILADE_LOG: '{filter}' is not a valid filter"))?;
     tracing_subscriber::fmt()
         .with_env_filter(filter)
@@ -52,6 +66,26 @@ pub fn init() -> Result<()> {
     // The default hook is not called: it would block on standard error.
     std::panic::set_hook(Box::new(log_panic));
     Ok(())
+}
+
+/// Repeats each directive for the targets to which its code has moved.
+fn with_moved_targets(filter: &str) -> String {
+    let mut all = vec![filter.to_owned()];
+    for directive in filter
+        .split(',')
+        .filter(|one| one.starts_with("enfilade::"))
+    {
+        let (target, rest) =
+            directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len()));
+        for (old, new) in MOVED_TARGETS {
+            // A target covers all that begin with it.
+            let below = target
+                .strip_prefix(old)
+                .or(old.starts_with(target).then_some(""));
+            all.extend(below.map(|below| format!("{new}{below}{rest}")));
+        }
+    }
+    all.join(",")
 }
 
 fn log_panic(panic: &PanicHookInfo<'_>) {
@@ -90,4 +124,38 @@ pub fn announce(text: String) {
     };
     let spawned = std::thread::Builder::new().spawn(write);
     spawned.map_or_else(failed, drop);
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::Level;
+    use tracing_subscriber::filter::Targets;
+
+    use super::*;
+
+    #[test]
+    fn filters_for_earlier_releases_select_the_code_that_has_moved() {
+        let selects = |filter, target| {
+            let targets: Targets = with_moved_targets(filter).parse().unwrap();
+            targets.would_enable(target, &Level::INFO)
+        };
+        assert!(selects(FILTER_DEFAULT, "enfilade_admin::server"));
+        assert!(selects(
+            "warn,enfilade::admin=info",
+            "enfilade_admin::server"
+        ));
+        assert!(selects(
+            "enfilade::audit::writer",
+            "enfilade_host::audit::writer"
+        ));
+        assert!(selects(
+            "enfilade::role=info",
+            "enfilade_admin::keyring::worker"
+        ));
+        assert!(!selects("enfilade::role=info", "enfilade_admin::server"));
+        assert!(!selects(
+            "info,enfilade::admin=off",
+            "enfilade_admin::server"
+        ));
+    }
 }
