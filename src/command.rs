@@ -4,11 +4,14 @@
 pub(crate) mod cluster;
 mod doctor;
 mod drive;
+mod help;
 mod manual;
 mod meta;
+#[cfg(test)]
+mod reference;
 
 use anyhow::Result;
-use clap::{Parser, Subcommand};
+use clap::{FromArgMatches as _, Parser, Subcommand};
 
 use crate::bench::args::BenchCommand;
 use crate::deploy::join::{self, JoinArgs};
@@ -61,6 +64,12 @@ pub(crate) enum Command {
     Man(manual::ManArgs),
     #[command(flatten)]
     Admin(Box<enfilade_cli::Command>),
+}
+
+/// Parses the arguments of the process. Exits after printing help or a usage error.
+pub(crate) fn parse() -> Command {
+    let parsed = Cli::from_arg_matches(&help::command().get_matches());
+    parsed.unwrap_or_else(|error| error.exit()).command
 }
 
 /// Runs a command.

@@ -11,11 +11,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use clap::Parser as _;
 use enfilade_host::{telemetry, version};
 
+use self::command::Command;
 use self::command::cluster::ClusterCommand;
-use self::command::{Cli, Command};
 
 /// The time that blocking tasks get to finish at shutdown before the process exits anyway.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -25,8 +24,7 @@ fn main() -> ExitCode {
         return code;
     }
     version::set_commit(env!("ENFILADE_BUILD_COMMIT"));
-    let cli = Cli::parse();
-    let result = run(cli.command);
+    let result = run(command::parse());
     telemetry::finish(result.as_ref().err());
     result.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }

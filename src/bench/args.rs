@@ -25,6 +25,11 @@ pub(crate) enum BenchCommand {
     /// Compares the full and the shortened erasure code for small blobs.
     Small(BenchSmallArgs),
     /// Measures the throughput and latency of any S3 endpoint, in a temporary bucket.
+    ///
+    /// The bucket is named `enfilade-bench-` and a random suffix, and is removed even after Ctrl-C
+    /// or an error. Each object is one PUT of random bytes, with Content-MD5 and an unsigned
+    /// payload, and every downloaded byte is compared. A failed request is not retried: it is
+    /// counted, is left out of rates and latencies, and makes the exit status 1.
     S3(BenchS3Args),
 }
 
@@ -58,10 +63,15 @@ pub(crate) struct BenchS3Args {
           value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub(crate) clients: u32,
     /// Number of objects, which uploads overwrite in turn; at least one per client is used.
+    ///
+    /// An Enfilade cluster frees overwritten data after 10 minutes. To measure drives instead of
+    /// caches, choose more data than the servers' memory.
     #[arg(long, value_name = "N", default_value_t = 64,
           value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) objects: u32,
     /// Duration of each load, up to 1d.
+    ///
+    /// Requests in flight at the end finish, and count.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse::seconds)]
     pub(crate) duration: u64,
     /// Asks the server to encrypt the objects (SSE-S3).
@@ -121,6 +131,8 @@ pub(crate) struct BenchMetaArgs {
     #[arg(long, value_name = "N", default_value_t = 5)]
     pub(crate) seconds: u64,
     /// Measures listings of large buckets instead.
+    ///
+    /// The default number of keys takes minutes and several GB.
     #[arg(long)]
     pub(crate) lists: bool,
     /// Measures this many idle groups instead, at the highest replica count.

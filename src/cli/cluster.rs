@@ -55,6 +55,8 @@ enum TokenCommand {
     /// Replaces the token in all processes without downtime, and prints the new one.
     Rotate(ChangeArgs),
     /// Prints a token for `enfilade join`.
+    ///
+    /// It is sent only over https or loopback.
     Join(JoinTokenArgs),
 }
 

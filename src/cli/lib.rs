@@ -70,6 +70,8 @@ pub struct AdminArgs {
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Shows the health, capacity and durability of the cluster.
+    ///
+    /// Without --check, it succeeds whenever the admin API responds within 20 seconds.
     Status(status::StatusArgs),
     /// Ranks users, buckets or prefixes by their recent bytes, requests or latency.
     Top(top::TopArgs),
@@ -86,6 +88,9 @@ pub enum Command {
     #[command(subcommand)]
     Rebalance(rebalance::RebalanceCommand),
     /// Shows the data movement that a change would cause, without applying it.
+    ///
+    /// Open volumes have the size that nodes report, moves in flight count as complete, and the
+    /// ledger is ignored.
     #[command(subcommand)]
     Plan(plan::PlanCommand),
     /// Lists, pauses, resumes and cancels background jobs.

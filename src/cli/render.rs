@@ -512,9 +512,10 @@ pub fn table(rows: &[Vec<String>]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use enfilade_admin::model::{MetaDevice, Tolerance};
     use enfilade_admin::status::unknown;
+
+    use super::*;
 
     #[test]
     fn a_cell_cannot_control_the_terminal_or_add_a_row() {

@@ -4,11 +4,11 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
-use clap::{Args, CommandFactory as _};
+use clap::Args;
 use clap_complete::Shell;
 use enfilade_cli::commands::say;
 
-use super::Cli;
+use super::help;
 
 /// Arguments of `completions`.
 #[derive(Debug, Clone, Args)]
@@ -29,14 +29,14 @@ pub(crate) struct ManArgs {
 pub(crate) fn completions(args: &CompletionsArgs) -> Result<()> {
     // The generator panics if a write fails, so it writes to memory.
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut Cli::command(), "enfilade", &mut script);
+    clap_complete::generate(args.shell, &mut help::command(), "enfilade", &mut script);
     say(&String::from_utf8_lossy(&script))
 }
 
 /// Writes one man page for each command.
 pub(crate) fn man(args: &ManArgs) -> Result<()> {
     std::fs::create_dir_all(&args.folder)
-        .and_then(|()| clap_mangen::generate_to(Cli::command(), &args.folder))
+        .and_then(|()| clap_mangen::generate_to(help::command(), &args.folder))
         .with_context(|| format!("cannot write man pages to {}", args.folder.display()))
 }
 

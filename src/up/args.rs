@@ -26,7 +26,7 @@ pub(crate) struct UpArgs {
     /// Number of drives per enclosure in a new cluster [default: 4].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256))]
     pub(crate) drives: Option<u32>,
-    /// Number of chains in a new cluster [default: 1].
+    /// Number of chains in a new cluster, which get the enclosures in turn [default: 1].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) chains: Option<u32>,
     /// Erasure code of a new cluster, as data+parity fragments [default: 4+2].
@@ -36,9 +36,13 @@ pub(crate) struct UpArgs {
     #[arg(long, value_name = "SIZE")]
     pub(crate) volume_target: Option<ByteSize>,
     /// Capacity of each drive in a new cluster [default: an equal share of the file system].
+    ///
+    /// At least 64 MiB.
     #[arg(long, value_name = "SIZE")]
     pub(crate) drive_capacity: Option<ByteSize>,
     /// Emulates drives that each accept this many bytes of client writes per second.
+    ///
+    /// For benchmarks without --processes; at least 1 MiB.
     #[arg(long, value_name = "SIZE", conflicts_with = "processes")]
     #[arg(value_parser = crate::up::slow_drives::parse_rate)]
     pub(crate) drive_write_rate: Option<ByteSize>,

@@ -41,6 +41,11 @@ pub struct SetArgs {
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     name: String,
     /// ETag algorithm for new objects.
+    ///
+    /// `fast` avoids MD5. It is the CRC-64/NVME and the length as 32 hexadecimal digits, followed
+    /// by `-1`, so clients treat it as a multipart ETag and do not compare it with their own MD5.
+    /// Checksum headers and Content-MD5 are still verified. Deliberate collisions are easier to
+    /// construct than with MD5; accidental ones have a probability of 2^-64.
     #[arg(long, value_name = "KIND", value_enum, group = "setting")]
     etag: Option<Etag>,
     /// Storage class of the bucket. A job converts the existing objects.

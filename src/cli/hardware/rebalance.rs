@@ -40,6 +40,9 @@ pub enum RebalanceCommand {
 #[derive(Debug, Clone, Args)]
 pub struct RebalanceStatusArgs {
     /// Refreshes every second until all data has moved. Fails if some cannot move.
+    ///
+    /// It does not wait for the final `check` stage. It exits with 1 and the cause if, for 12
+    /// seconds, shards are missing or draining and none can move.
     #[arg(long)]
     pub watch: bool,
     #[command(flatten)]

@@ -15,8 +15,13 @@ pub enum PartitionCommand {
     /// Lists metadata groups with their key range, leader, replicas and size.
     List(AdminArgs),
     /// Splits a partition in two while it stays online.
+    ///
+    /// A split takes seconds, and delays clients by tenths of a second.
     Split(PartitionSplitArgs),
     /// Moves a replica of a group to another enclosure.
+    ///
+    /// The replica is pinned there until its enclosure is lost or drained. Giving the same
+    /// enclosure twice unpins it.
     Move(PartitionMoveArgs),
     /// Sets the maximum number of replicas per group.
     Replicas(PartitionReplicasArgs),
