@@ -5,7 +5,6 @@ pub mod api;
 pub mod client;
 pub mod drive;
 pub mod engine;
-pub mod erasure;
 pub mod host;
 pub mod metrics;
 pub mod pool;
@@ -14,3 +13,5 @@ pub mod server;
 pub mod settings;
 mod sync;
 mod wire;
+
+pub use enfilade_erasure as erasure;

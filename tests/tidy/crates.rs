@@ -14,7 +14,7 @@ use super::{Finding, licence, root};
 /// cluster/core <- cluster <- enfilade, iam <- gateway,
 /// gateway <- src/host <- src/admin <- src/cli <- enfilade,
 /// crypto <- remote <- gateway, and query <- formats <- gateway; nothing depends on chaos.
-const ARROWS: [(&str, &[&str]); 15] = [
+const ARROWS: &[(&str, &[&str])] = &[
     ("placement", &[]),
     ("crypto", &[]),
     ("iam", &[]),
@@ -23,9 +23,16 @@ const ARROWS: [(&str, &[&str]); 15] = [
     ("formats", &["query"]),
     ("cluster/core", &["placement", "crypto", "query"]),
     ("cluster", &["placement", "crypto", "query", "cluster/core"]),
+    ("storage-node/erasure", &[]),
     (
         "storage-node",
-        &["placement", "crypto", "query", "cluster/core"],
+        &[
+            "placement",
+            "crypto",
+            "query",
+            "cluster/core",
+            "storage-node/erasure",
+        ],
     ),
     (
         "gateway",

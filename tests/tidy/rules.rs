@@ -33,7 +33,7 @@ const PURE: [&str; 6] = [
     "placement/src/",
     "cluster/core/src/root/",
     "cluster/core/src/partition/",
-    "storage-node/src/erasure/",
+    "storage-node/erasure/src/",
 ];
 
 /// Reads of the world, where they may stand, and what to use elsewhere.

@@ -3,7 +3,7 @@
 use std::arch::x86_64::{_MM_HINT_T0, _mm_crc32_u32, _mm_crc32_u64, _mm_prefetch};
 
 use super::LANES;
-use crate::erasure::checksum::CHECKSUM_BLOCK_BYTES;
+use crate::checksum::CHECKSUM_BLOCK_BYTES;
 
 /// Bytes in a cache line.
 const LINE: usize = 64;

@@ -1,7 +1,7 @@
 //! The erasure codec beside what else there is: the crate that defines the code (whole fragments,
 //! and columns of 4 KiB), Intel's ISA-L (where libisal.so.2 is installed), and memcpy.
 //!
-//! `cargo bench -p enfilade-storage-node --bench codec` runs criterion. With `-- --table` it prints
+//! `cargo bench -p enfilade-erasure --bench codec` runs criterion. With `-- --table` it prints
 //! rates and ratios instead: all candidates take turns on one thread, and medians are given. Both
 //! measure CPU time of the thread, in bytes of user data.
 
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use criterion::measurement::{Measurement, ValueFormatter, WallTime};
 use criterion::{BenchmarkId, Criterion, Throughput};
-use enfilade_storage_node::erasure::{Codec, Kernel};
+use enfilade_erasure::{Codec, Kernel};
 use reed_solomon_simd::{ReedSolomonDecoder, ReedSolomonEncoder};
 
 /// Bytes of a fragment.

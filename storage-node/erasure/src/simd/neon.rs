@@ -8,8 +8,8 @@ use std::arch::aarch64::{
 };
 
 use super::Work;
-use crate::erasure::field;
-use crate::erasure::kernel::{CHUNK_BYTES, Mode, Nibbles};
+use crate::field;
+use crate::kernel::{CHUNK_BYTES, Mode, Nibbles};
 
 /// Bytes of a register.
 const WIDTH: usize = 16;

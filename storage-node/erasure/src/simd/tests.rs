@@ -2,9 +2,9 @@
 
 use std::ptr;
 
-use crate::erasure::kernel::{Kernel, Mode, Product};
-use crate::erasure::matrix::Matrix;
-use crate::erasure::portable;
+use crate::kernel::{Kernel, Mode, Product};
+use crate::matrix::Matrix;
+use crate::portable;
 
 /// The largest page size of a supported kernel, and a multiple of the others.
 const PAGE: usize = 64 * 1024;

@@ -6,8 +6,8 @@ use std::arch::x86_64::{
 };
 
 use super::Work;
-use crate::erasure::field;
-use crate::erasure::kernel::{CHUNK_BYTES, Mode, bit_matrix};
+use crate::field;
+use crate::kernel::{CHUNK_BYTES, Mode, bit_matrix};
 
 /// Bytes of a fragment in one step.
 const STEP: usize = 2 * CHUNK_BYTES;

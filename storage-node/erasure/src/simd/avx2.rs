@@ -8,8 +8,8 @@ use std::arch::x86_64::{
 
 use super::Work;
 use super::avx2_gfni::{load, store};
-use crate::erasure::field;
-use crate::erasure::kernel::{CHUNK_BYTES, Nibbles};
+use crate::field;
+use crate::kernel::{CHUNK_BYTES, Nibbles};
 
 /// Fills at most 4 outputs.
 #[target_feature(enable = "avx2")]
