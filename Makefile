@@ -1,4 +1,4 @@
-# `make up` runs a cluster in the foreground; `make test` runs every test. Both first install
+# `make up` runs a cluster in the foreground; `make test` runs every Rust test. Both first install
 # missing prerequisites (scripts/setup.sh). Everything uses the release profile, so that RocksDB
 # compiles only once.
 
@@ -7,8 +7,7 @@ SHELL := /bin/bash
 export PATH := $(or $(CARGO_HOME),$(HOME)/.cargo)/bin:$(PATH)
 CARGO_FLAGS := --release --locked
 TEST_FLAGS := $(CARGO_FLAGS) --config .cargo/test.toml --workspace --no-fail-fast
-# End-to-end tests mostly wait for timers, so a small machine runs more tests than it has cores.
-export RUST_TEST_THREADS ?= $(shell cores=$$(nproc); echo $$((cores > 4 ? cores : 4)))
+TEST := scripts/test.sh $(if $(ARGS),,--all) $(TEST_FLAGS) $(ARGS)
 
 .PHONY: up dist test test-arm test-clients test-dist soak check setup
 .DEFAULT_GOAL := up
@@ -24,7 +23,7 @@ dist: setup
 
 # ARGS go to `cargo test`: make test ARGS="--test s3", make test ARGS="--lib path::"
 test: setup
-	scripts/test.sh $(TEST_FLAGS) $(ARGS)
+	$(TEST)
 
 # Installs real S3 clients and Vault outside the checkout, and tests them against `enfilade up`.
 # ARGS go to pytest: make test-clients ARGS="-k parquet"
@@ -50,7 +49,7 @@ test-arm: setup
 # re-encoding; and ageing. FROM adds a rolling upgrade from an older binary: make soak FROM=/path/to/enfilade
 soak: setup
 	@seed=$${PROPTEST_RNG_SEED:-$$RANDOM}; echo "PROPTEST_RNG_SEED=$$seed"; \
-	  ENFILADE_SOAK=1 PROPTEST_RNG_SEED=$$seed scripts/test.sh $(TEST_FLAGS) $(ARGS)
+	  ENFILADE_SOAK=1 PROPTEST_RNG_SEED=$$seed $(TEST)
 	scripts/build.sh build $(CARGO_FLAGS)
 	cargo run $(CARGO_FLAGS) -p chaos -- run enclosure-loss --pairs all
 	cargo run $(CARGO_FLAGS) -p chaos -- run power-loss --rounds 10

@@ -1,21 +1,65 @@
 #!/usr/bin/env bash
-# scripts/test.sh ARGS...: runs `cargo test ARGS...`. After a failure it repeats the panics of the
-# failed tests, because cargo's last lines name only the test binary.
+# scripts/test.sh [--all] ARGS...: runs `cargo test ARGS...`. After a failure it repeats the panics
+# of the failed tests, because cargo's last lines name only the test binary.
+#
+# With --all, ARGS select no target. The tests of real processes, which mostly wait for timers, then
+# run beside the others, which mostly compute.
 set -euo pipefail
+scripts=$(dirname "${BASH_SOURCE[0]}")
 
-log=$(mktemp)
-trap 'rm -f "$log"' EXIT
+logs=$(mktemp -d)
+trap 'rm -rf "$logs"' EXIT
+[ "${CI:-}" = true ] || export ENFILADE_SKIP=${ENFILADE_SKIP-$("$scripts/capabilities.sh")}
+
+# lane NAME ARGS...: unlike a pipeline, this does not wait for a process that a failed test has left
+# running.
+lane() {
+  local log=$logs/$1
+  shift
+  # Lets Ctrl-C reach a lane in the background.
+  trap - INT QUIT
+  "$scripts/build.sh" test "$@" > >(tee -a "$log")
+}
+
+all() {
+  local name status=0 cores chaos=() computing=(--lib --bins) lanes=()
+  "$scripts/build.sh" test "$@" --no-run --message-format=json-render-diagnostics >"$logs/.built" \
+    || return
+  while read -r name; do
+    case $name in
+      e2e) ;;
+      power_cut | tiering) chaos+=(--test "$name") ;;
+      *) computing+=(--test "$name") ;;
+    esac
+  done < <(sed -n 's/.*"target":{"kind":\["test"\][^}]*"name":"\([^"]*\)".*/\1/p' "$logs/.built")
+  cores=$(nproc)
+  RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((cores + 4))} lane e2e "$@" --test e2e &
+  lanes+=($!)
+  export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((cores + 1))}
+  lane computing "$@" "${computing[@]}" || status=$?
+  lane chaos "$@" "${chaos[@]}" &
+  lanes+=($!)
+  lane doc "$@" --doc || status=$?
+  for name in "${lanes[@]}"; do
+    wait "$name" || status=$?
+  done
+  return "$status"
+}
+
 status=0
-# Unlike a pipeline, this does not wait for a process that a failed test has left running.
-"$(dirname "${BASH_SOURCE[0]}")/build.sh" test "$@" > >(tee "$log") || status=$?
+if [ "${1:-}" = --all ]; then
+  all "${@:2}" || status=$?
+else
+  lane selected "$@" || status=$?
+fi
 if [ "$status" -ne 0 ]; then
   # Gives tee time to copy the last lines.
   sleep 1
-  awk '
+  find "$logs" -type f ! -name .built -exec cat {} + | awk '
     /^---- .* stdout ----$/ { print "FAILED: " $2; left = 0 }
     /^thread .* panicked at / { left = 4 }
     /^$|^stack backtrace:|^note: run with / { left = 0 }
     left-- > 0 { print "  " substr($0, 1, 500) }
-  ' "$log" >&2
+  ' >&2
 fi
 exit "$status"
