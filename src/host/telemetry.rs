@@ -24,8 +24,12 @@ const FILTER_DEFAULT: &str = "warn,openraft=error,s3s=off,enfilade=info,\
                               enfilade_placement=info,enfilade_cluster=info,\
                               enfilade_storage_node=info,enfilade_gateway=info";
 
-/// Log targets of releases that had one crate for the binary, and the targets of that code now.
-const MOVED_TARGETS: [(&str, &str); 7] = [
+/// Log targets of earlier releases, and the targets of that code now.
+const MOVED_TARGETS: [(&str, &str); 11] = [
+    ("enfilade_cluster", "enfilade_core"),
+    ("enfilade_gateway::", "enfilade_gateway::front::"),
+    ("enfilade_gateway::", "enfilade_gateway::store::"),
+    ("enfilade_gateway::", "enfilade_gateway::tasks::"),
     ("enfilade::", "enfilade_host::"),
     ("enfilade::admin", "enfilade_admin"),
     ("enfilade::cli", "enfilade_cli"),
@@ -73,7 +77,7 @@ fn with_moved_targets(filter: &str) -> String {
     let mut all = vec![filter.to_owned()];
     for directive in filter
         .split(',')
-        .filter(|one| one.starts_with("enfilade::"))
+        .filter(|one| one.starts_with("enfilade::") || one.starts_with("enfilade_"))
     {
         let (target, rest) =
             directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len()));
@@ -151,6 +155,11 @@ mod tests {
         assert!(selects(
             "enfilade::role=info",
             "enfilade_admin::keyring::worker"
+        ));
+        assert!(selects("enfilade_cluster=info", "enfilade_core::workers"));
+        assert!(selects(
+            "enfilade_gateway::tiering=info",
+            "enfilade_gateway::tasks::tiering::place"
         ));
         assert!(!selects("enfilade::role=info", "enfilade_admin::server"));
         assert!(!selects(
