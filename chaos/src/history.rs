@@ -284,6 +284,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("history.jsonl");
         std::fs::write(&path, "{\"number\":1}\n").unwrap();
-        assert!(read(&path).is_err());
+        let error = read(&path).unwrap_err().to_string();
+        assert!(error.ends_with("line 1"), "{error}");
     }
 }

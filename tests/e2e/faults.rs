@@ -22,28 +22,28 @@ struct Device {
     tables: u64,
 }
 
-/// Makes a small file system; how many bytes of it are tables, or none when it cannot be made.
-async fn format(image: &str) -> Option<u64> {
+/// Makes a small file system, and returns how many bytes of it are tables.
+async fn format(image: &str) -> u64 {
     // With extents, a failed write truncates the file, and ext4 retries that truncation for ever
     // when it cannot read the extent tree. Indirect blocks return the error instead.
     let options = "^has_journal,^resize_inode,^extent,^64bit,flex_bg";
     let flags = ["-q", "-b", "4096", "-N", "1024", "-O", options, image];
-    if !succeeds("mkfs.ext4", &flags).await {
-        return None;
-    }
+    output_of("mkfs.ext4", &flags).await;
     // Of the first group; "Free blocks:" without a margin is the sum.
-    let told = Command::new("dumpe2fs").arg(image).output().await.ok()?;
-    let told = String::from_utf8_lossy(&told.stdout);
+    let told = output_of("dumpe2fs", &[image]).await;
     let free = told
         .lines()
-        .find_map(|line| line.strip_prefix("  Free blocks: "))?;
-    let first: u64 = free.split(['-', ',']).next()?.trim().parse().ok()?;
-    Some(first * 4096)
+        .find_map(|line| line.strip_prefix("  Free blocks: "));
+    let first = free.unwrap().split(['-', ',']).next().unwrap();
+    first.trim().parse::<u64>().unwrap() * 4096
 }
 
-async fn succeeds(program: &str, arguments: &[&str]) -> bool {
+/// Runs a program that must succeed.
+async fn output_of(program: &str, arguments: &[&str]) -> String {
     let output = Command::new(program).args(arguments).output().await;
-    output.is_ok_and(|output| output.status.success())
+    let output = output.unwrap_or_else(|error| panic!("{program}: {error}"));
+    assert!(output.status.success(), "{program}: {output:?}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 fn text(path: &Path) -> &str {
@@ -51,8 +51,8 @@ fn text(path: &Path) -> &str {
 }
 
 impl Device {
-    /// Puts a drive that nobody serves on a file system of its own; none without the right to.
-    async fn under(drive: &Path, image: PathBuf) -> Option<Self> {
+    /// Puts a drive that nobody serves on a file system of its own.
+    async fn under(drive: &Path, image: PathBuf) -> Self {
         let file = std::fs::File::create(&image).unwrap();
         file.set_len(1 << 30).unwrap();
         let aside = drive.with_extension("aside");
@@ -62,45 +62,33 @@ impl Device {
         // With delayed allocation an unreadable block bitmap makes writeback fail with ENOMEM,
         // which the kernel retries for ever: the process could not even be killed.
         let options = "loop,errors=continue,nodelalloc";
-        let made = match format(text(&image)).await {
-            Some(tables) => succeeds("mount", &["-o", options, text(&image), at])
-                .await
-                .then_some(tables),
-            None => None,
-        };
-        let Some(tables) = made else {
-            std::fs::remove_dir(drive).unwrap();
-            std::fs::rename(&aside, drive).unwrap();
-            return None;
-        };
+        let tables = format(text(&image)).await;
+        output_of("mount", &["-o", options, text(&image), at]).await;
         let device = Self {
             image,
             mount: drive.to_owned(),
             tables,
         };
-        assert!(succeeds("cp", &["-a", &from, at]).await);
+        output_of("cp", &["-a", &from, at]).await;
         std::fs::remove_dir_all(&aside).unwrap();
-        Some(device)
+        device
     }
 
     /// From now on reads fail with EIO; what the system has cached is forgotten.
-    async fn fail(&self) -> bool {
-        assert!(succeeds("sync", &["-f", text(&self.mount)]).await);
+    async fn fail(&self) {
+        output_of("sync", &["-f", text(&self.mount)]).await;
         let image = std::fs::File::options().write(true).open(&self.image);
         image.unwrap().set_len(self.tables).unwrap();
         // The device is told that it is smaller now; else it gives zeros.
         let of = ["-n", "-O", "NAME", "-j", text(&self.image)];
-        let Ok(device) = Command::new("losetup").args(of).output().await else {
-            return false;
-        };
-        let device = String::from_utf8_lossy(&device.stdout).trim().to_owned();
-        succeeds("losetup", &["-c", &device]).await
-            && std::fs::write("/proc/sys/vm/drop_caches", "1").is_ok()
+        let device = output_of("losetup", &of).await;
+        output_of("losetup", &["-c", device.trim()]).await;
+        std::fs::write("/proc/sys/vm/drop_caches", "1").unwrap();
     }
 
     /// Pulls it out.
     async fn unplug(&self) {
-        assert!(succeeds("umount", &["-l", text(&self.mount)]).await);
+        output_of("umount", &["-l", text(&self.mount)]).await;
     }
 }
 
@@ -175,11 +163,9 @@ async fn another_drive_in_its_place(cluster: &Cluster, stale: &Path) {
 }
 
 /// Bad sectors, then pulled out, then another one in its slot.
-async fn bad_sectors(cluster: &Cluster, device: &Device) -> bool {
+async fn bad_sectors(cluster: &Cluster, device: &Device) {
     let sick = drive_in(cluster, 1, 1).await.unwrap();
-    if !device.fail().await {
-        return false;
-    }
+    device.fail().await;
     await_state(cluster, (1, 1), &sick["id"], "failing").await;
     // EIO; of a folder that is in the part that is gone ext4 says ENOMEM.
     let eio = [id(&sick), "is failing", "(os error 5)"];
@@ -195,7 +181,6 @@ async fn bad_sectors(cluster: &Cluster, device: &Device) -> bool {
         .await
         .unwrap();
     await_state(cluster, (1, 1), &new["drive"], "healthy").await;
-    true
 }
 
 pub(crate) async fn of_drives_are_told_and_lose_nothing() {
@@ -210,7 +195,10 @@ pub(crate) async fn of_drives_are_told_and_lose_nothing() {
     }
     cluster.stop().await;
     let image = cluster.data().join("image");
-    let device = Device::under(&folder(&cluster, 1, 1), image).await;
+    let device = match enfilade_core::testing::require("loop") {
+        true => Some(Device::under(&folder(&cluster, 1, 1), image).await),
+        false => None,
+    };
     cluster.up().await;
     let client = cluster.client();
     cluster.await_health(true).await;
@@ -222,12 +210,8 @@ pub(crate) async fn of_drives_are_told_and_lose_nothing() {
     writer.await_more(10).await;
     cluster.await_health(true).await;
 
-    let failed = match &device {
-        Some(device) => bad_sectors(&cluster, device).await,
-        None => false,
-    };
-    if !failed {
-        println!("skipped: failing reads need the right to mount");
+    if let Some(device) = &device {
+        bad_sectors(&cluster, device).await;
     }
     first.check(&client).await;
     writer.await_more(10).await;

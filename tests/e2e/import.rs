@@ -80,7 +80,8 @@ async fn an_imported_bucket_has_every_version_and_outlives_its_source() {
     let counted = counted.unwrap();
     assert_eq!(counted["objects"], 9);
     assert_eq!(counted["bytes"], 4_000_042);
-    assert!(client.head_bucket().bucket("new").send().await.is_err());
+    let head = client.head_bucket().bucket("new").send().await;
+    assert_eq!(crate::refused(head).0, 404);
     for (arguments, cause) in [
         (["old", "--from", "import-new"], "already exists"),
         (["new", "--from", "nowhere"], "no remote bucket"),

@@ -139,8 +139,9 @@ pub(crate) async fn loses_nothing_that_is_on_drives(flags: &[&str]) {
     objects.remove("after");
     for key in keys(&gone) {
         objects.remove(key).unwrap();
-        if let Ok(got) = client.get_object().bucket(BUCKET).key(key).send().await {
-            assert!(got.body.collect().await.is_err(), "{key} is there");
+        match client.get_object().bucket(BUCKET).key(key).send().await {
+            Ok(got) => assert!(got.body.collect().await.is_err(), "{key} is there"),
+            refusal => assert_eq!(crate::refused(refusal).0, 503, "{key}"),
         }
     }
     check(&client, &objects).await;

@@ -381,7 +381,8 @@ async fn a_cluster_moves_checks_and_recovers_objects(target: &Target) {
         .await
         .unwrap();
     assert_eq!(refused(get().await).0, 503);
-    assert!(cluster.admin(&["tier", "audit", "COLD"]).await.is_err());
+    let error = cluster.admin(&["tier", "audit", "COLD"]).await.unwrap_err();
+    assert!(error.contains("open finding"), "{error}");
     tier.delete(chunk).await.unwrap();
     assert_eq!(refused(get().await).0, 503);
     tier.put(chunk, vec![original]).await.unwrap();

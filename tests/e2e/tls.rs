@@ -102,20 +102,22 @@ async fn s3_and_admin_serve_https_and_reload_their_certificate() {
     assert!(String::from_utf8_lossy(refused.body()).contains("only HTTPS"));
 
     let (admin, folder) = (format!("https://{}", cluster.admin), cluster.data());
-    let status = async |flags: &[&str]| {
+    let error_of = async |flags: &[&str]| {
         let arguments = [&["cluster", "tls", "status", "--admin", &admin], flags].concat();
-        run(&arguments).await.status.success()
+        let output = run(&arguments).await;
+        (!output.status.success()).then(|| String::from_utf8(output.stderr).unwrap())
     };
-    assert!(!status(&[]).await);
-    assert!(status(&["--ca-cert", &cert]).await);
-    assert!(status(&["--data", folder.to_str().unwrap()]).await);
+    assert!(error_of(&[]).await.unwrap().contains("UnknownIssuer"));
+    assert_eq!(error_of(&["--ca-cert", &cert]).await, None);
+    assert_eq!(error_of(&["--data", folder.to_str().unwrap()]).await, None);
     cluster.admin(&["cluster", "token"]).await.unwrap();
 
-    assert!(get(&next_cert, &secure).await.is_err());
+    let error = get(&next_cert, &secure).await.unwrap_err().to_string();
+    assert!(error.contains("invalid peer certificate"), "{error}");
     std::fs::copy(&next_cert, &cert).unwrap();
     std::fs::copy(&next_key, &key).unwrap();
     assert!(*eventually(|| get(&next_cert, &secure)).await.body() == data);
-    assert!(status(&["--ca-cert", &next_cert]).await);
+    assert_eq!(error_of(&["--ca-cert", &next_cert]).await, None);
     cluster.stop().await;
 }
 

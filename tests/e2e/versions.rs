@@ -64,5 +64,9 @@ pub(crate) async fn are_kept_and_counted(cluster: &Cluster) {
     assert_eq!(head.version_id(), Some(ids[0].as_str()));
     assert_eq!((usage("objects").await, usage("bytes").await), (1, 10));
     assert_eq!(usage("older_versions").await, 0);
-    assert!(cluster.admin(&["bucket", "du", "absent"]).await.is_err());
+    let error = cluster
+        .admin(&["bucket", "du", "absent"])
+        .await
+        .unwrap_err();
+    assert!(error.contains("bucket absent does not exist"), "{error}");
 }

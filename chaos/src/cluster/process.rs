@@ -90,11 +90,13 @@ mod tests {
             started: process.started + 1,
             ..process
         };
-        assert!(kill(&[other]).await.is_err());
+        let error = kill(&[other]).await.unwrap_err().to_string();
+        assert!(error.starts_with("none of"), "{error}");
         assert!(process.is_alive());
         kill(&[process, other]).await.unwrap();
         assert!(!process.is_alive());
         assert!(!child.wait().await.unwrap().success());
-        assert!(kill(&[process]).await.is_err());
+        let error = kill(&[process]).await.unwrap_err().to_string();
+        assert!(error.starts_with("none of"), "{error}");
     }
 }

@@ -27,7 +27,7 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<Verdict> {
     let seed = options.seed.unwrap_or_else(rand::random);
     let mut dice = StdRng::seed_from_u64(seed);
     let ground = Ground::lay(options, seed, options.scenario.name())?;
-    let mut volatile = Volatile::mount(&ground.folder, options.ignore_sync.clone())?;
+    let mut volatile = Volatile::mount(&ground.folder)?;
     let mut cluster = ground.cluster(&volatile.path().join("data"), options.shape());
     let mut cuts = 0;
     let born = async {
@@ -46,6 +46,11 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<Verdict> {
         return ground.fail(finding);
     }
     let mut stage = Stage::on(ground, options, cluster, Some(volatile)).await?;
+    // Only now, so that the cluster survives its birth and has acknowledged writes to lose.
+    if let (Some(part), Some(volatile)) = (&options.ignore_sync, &stage.volatile) {
+        volatile.ignore_syncs(part);
+    }
+    stage.keep().await?;
     let mut windows = Vec::new();
     while cuts < options.cuts {
         cuts += 1;
@@ -66,7 +71,10 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<Verdict> {
         }
         if let Err(error) = standing {
             stage.found(vec![not_back(cuts, &error)]);
-            break;
+            // If it is only unhealthy, the audit shows what it has lost.
+            if stage.cluster.status().await.is_err() {
+                break;
+            }
         }
         stage.s3.retarget(stage.cluster.s3()?);
         if !stage

@@ -29,7 +29,7 @@ pub(super) struct Image {
     /// The number of the next file or folder; none is used twice.
     next: u64,
     /// Syncs of paths that contain this text succeed without effect.
-    ignored: Option<String>,
+    pub(super) ignored: Option<String>,
 }
 
 #[derive(Debug)]
@@ -76,7 +76,7 @@ impl At<'_> {
 
 impl Image {
     /// An empty file system that keeps its bytes in a folder.
-    pub(super) fn new(backing: &Path, ignored: Option<String>) -> Image {
+    pub(super) fn new(backing: &Path) -> Image {
         let root = Node {
             content: None,
             links: 1,
@@ -89,7 +89,7 @@ impl Image {
             nodes: BTreeMap::from([(ROOT, root)]),
             names: Names::default(),
             next: ROOT + 1,
-            ignored,
+            ignored: None,
         }
     }
 

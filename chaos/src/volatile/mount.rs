@@ -28,18 +28,17 @@ pub(crate) struct Volatile {
 
 impl Volatile {
     /// Mounts an empty file system at `mount` in a folder, beside `backing`, which holds its bytes.
-    /// Syncs of paths that contain `ignored` succeed and make nothing durable.
     ///
     /// # Errors
     /// When this system does not let us mount: no `/dev/fuse`, or no right to.
-    pub(crate) fn mount(folder: &Path, ignored: Option<String>) -> anyhow::Result<Volatile> {
+    pub(crate) fn mount(folder: &Path) -> anyhow::Result<Volatile> {
         let (at, backing) = (folder.join("mount"), folder.join("backing"));
         for path in [&at, &backing] {
             std::fs::create_dir_all(path).with_context(|| format!("making {}", path.display()))?;
         }
         let mut volatile = Volatile {
             at,
-            image: Arc::new(Mutex::new(Image::new(&backing, ignored))),
+            image: Arc::new(Mutex::new(Image::new(&backing))),
             gate: Arc::default(),
             session: None,
         };
@@ -50,6 +49,11 @@ impl Volatile {
     /// The mount point.
     pub(crate) fn path(&self) -> &Path {
         &self.at
+    }
+
+    /// From now on, syncs of paths that contain `part` succeed and make nothing durable.
+    pub(crate) fn ignore_syncs(&self, part: &str) {
+        self.image.lock().ignored = Some(part.to_owned());
     }
 
     /// Cuts the power: all reads and writes block, so that no process can notice.

@@ -1,21 +1,17 @@
 //! The file system as programs see it: mounted, used, cut.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::os::unix::fs::FileExt;
 
 use super::{Fate, Volatile};
 
-/// A mounted file system; none where this system does not let us mount.
-fn mounted(ignored: Option<&str>) -> Option<(tempfile::TempDir, Volatile)> {
-    let folder = tempfile::tempdir().unwrap();
-    match Volatile::mount(folder.path(), ignored.map(str::to_owned)) {
-        Ok(volatile) => Some((folder, volatile)),
-        Err(error) => {
-            eprintln!("skipped, nothing can be mounted here: {error:#}");
-            None
-        }
-    }
+fn mounted() -> Option<(tempfile::TempDir, Volatile)> {
+    enfilade_core::testing::require("fuse").then(|| {
+        let folder = tempfile::tempdir().unwrap();
+        let volatile = Volatile::mount(folder.path()).unwrap();
+        (folder, volatile)
+    })
 }
 
 fn cut(volatile: &mut Volatile, mut fate: Fate) {
@@ -30,7 +26,7 @@ fn sync_folder(volatile: &Volatile) {
 
 #[test]
 fn a_power_cut_takes_what_was_not_synced_and_leaves_what_was() {
-    let Some((_folder, mut volatile)) = mounted(None) else {
+    let Some((_folder, mut volatile)) = mounted() else {
         return;
     };
     let at = volatile.path().to_owned();
@@ -56,7 +52,7 @@ fn a_power_cut_takes_what_was_not_synced_and_leaves_what_was() {
 
 #[test]
 fn files_behave_as_programs_expect() {
-    let Some((_folder, volatile)) = mounted(None) else {
+    let Some((_folder, volatile)) = mounted() else {
         return;
     };
     let at = volatile.path().to_owned();
@@ -78,10 +74,15 @@ fn files_behave_as_programs_expect() {
     file.try_lock().unwrap();
     let other = options.open(at.join("c")).unwrap();
     other.try_lock().unwrap();
-    assert!(File::open(at.join("c")).unwrap().try_lock().is_err());
+    let locked = File::open(at.join("c")).unwrap().try_lock();
+    assert!(
+        matches!(locked, Err(fs::TryLockError::WouldBlock)),
+        "{locked:?}"
+    );
     fs::create_dir(at.join("folder")).unwrap();
     fs::rename(at.join("c"), at.join("folder/d")).unwrap();
-    assert!(fs::remove_dir(at.join("folder")).is_err(), "not empty");
+    let error = fs::remove_dir(at.join("folder")).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::DirectoryNotEmpty);
     for number in 0..500 {
         File::create_new(at.join(format!("folder/{number}"))).unwrap();
     }
@@ -90,9 +91,10 @@ fn files_behave_as_programs_expect() {
 
 #[test]
 fn a_sync_of_an_ignored_path_succeeds_and_does_nothing() {
-    let Some((_folder, mut volatile)) = mounted(Some("bad")) else {
+    let Some((_folder, mut volatile)) = mounted() else {
         return;
     };
+    volatile.ignore_syncs("bad");
     let at = volatile.path().to_owned();
     for name in ["bad", "good"] {
         let mut file = File::create_new(at.join(name)).unwrap();

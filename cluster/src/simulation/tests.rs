@@ -122,7 +122,9 @@ fn a_device_that_lies_about_its_syncs_is_found_out() {
         let seed = *seed;
         std::panic::catch_unwind(move || run(lies(seed), seed)).is_err()
     });
-    assert!(found.is_some(), "nobody missed what was lost");
+    let seed = found.expect("nobody missed what was lost");
+    // The lie is the cause: the same run passes with an honest device.
+    run(plan(seed), seed);
 }
 
 /// Has a process lose its power at each write from the order on, until the order is carried out

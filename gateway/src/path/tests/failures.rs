@@ -516,7 +516,8 @@ async fn members_that_just_failed_are_asked_when_there_is_no_other_way() {
     let content = cluster.commit("key", &written).await;
     for round in [1, 4] {
         (round..round + 3).for_each(|enclosure| cluster.nodes.at(enclosure).stop());
-        assert!(cluster.read(&content, 0..u64::MAX).await.is_err());
+        let error = cluster.read(&content, 0..u64::MAX).await.unwrap_err();
+        assert!(matches!(error, ReadError::Lost { .. }), "{error}");
         (round..round + 3).for_each(|enclosure| cluster.nodes.at(enclosure).start());
         assert_eq!(cluster.read(&content, 0..u64::MAX).await.unwrap(), bytes);
     }

@@ -15,12 +15,13 @@ const STRIPES: u32 = 16;
 struct Mount(PathBuf);
 
 impl Mount {
-    fn new(at: PathBuf) -> Option<Self> {
+    fn new(at: PathBuf) -> Self {
         std::fs::create_dir(&at).unwrap();
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", "size=96m", "enfilade-test"]);
-        let mounted = mount.arg(&at).output().ok()?;
-        mounted.status.success().then_some(Self(at))
+        let mounted = mount.arg(&at).output().unwrap();
+        assert!(mounted.status.success(), "{mounted:?}");
+        Self(at)
     }
 
     /// Takes all the room that is left.
@@ -121,11 +122,11 @@ impl Bay {
 
 #[tokio::test]
 async fn a_file_system_that_is_full_stays_readable_and_recovers_when_there_is_room() {
-    let folder = tempfile::tempdir().unwrap();
-    let Some(mount) = Mount::new(folder.path().join("bay")) else {
-        println!("skipped: a small file system needs the right to mount");
+    if !enfilade_core::testing::require("mount") {
         return;
-    };
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let mount = Mount::new(folder.path().join("bay"));
     let bay = Bay::start(&mount.0.join("drive")).await;
     let mut acked = 0;
     bay.fill(&mut acked).await;

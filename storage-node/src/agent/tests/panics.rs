@@ -12,7 +12,7 @@ use super::ward::{Ward, open_among, root, until};
 use super::*;
 use crate::api::append::{AppendAck, AppendRequest};
 use crate::api::error::ShardError;
-use crate::api::read::{FragmentRead, InventoryPage, InventoryRequest, ReadRequest};
+use crate::api::read::{FragmentFault, FragmentRead, InventoryPage, InventoryRequest, ReadRequest};
 use crate::api::{Nodes, ShardClient};
 use crate::client::in_process::LocalNodes;
 
@@ -69,7 +69,7 @@ async fn repair_despite(trigger: fn(&Triggers) -> &AtomicBool) {
 
     trigger(&triggers).store(true, SeqCst);
     ward.rot(0, blob.id, 1);
-    assert!(ward.read(0, blob.id, 1).await.is_err());
+    assert_eq!(ward.read(0, blob.id, 1).await, Err(FragmentFault::Corrupt));
     let row = ward.row(0, LedgerRange::stripes(blob.id, 1..=1));
     root(&ward.metadata, RootCommand::ReportFaults(vec![row])).await;
     ward.until_clear().await;
@@ -121,7 +121,7 @@ async fn a_restarted_drive_worker_resumes_its_attachment() {
     let generation = superblock::load(&drive).unwrap().generation;
     // An abort drops the worker's state just as unwinding does.
     first.abort();
-    assert!(first.await.is_err());
+    assert!(first.await.unwrap_err().is_cancelled());
     context.forget_condition(id);
 
     let second = run();

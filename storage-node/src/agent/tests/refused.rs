@@ -5,6 +5,7 @@ use enfilade_core::api::root::RootCommand;
 
 use super::ward::{NODES, Ward, root, until};
 use super::*;
+use crate::api::read::FragmentFault::Missing;
 
 /// PROTOCOLS 15 and 19.
 #[tokio::test]
@@ -21,7 +22,7 @@ async fn a_full_cluster_drops_uncommitted_blobs_long_before_the_orphan_age() {
         root(&ward.metadata, RootCommand::SetDrive { drive, state }).await;
     }
     for member in 0..4 {
-        let dropped = || async { ward.read(member, refused.id, 0).await.is_err() };
+        let dropped = || async { ward.read(member, refused.id, 0).await == Err(Missing) };
         until("the refused blob is dropped", dropped).await;
         let kept = ward.read(member, committed.id, 0).await.unwrap();
         assert_eq!(kept, fragments[usize::from(member)][0]);

@@ -46,7 +46,10 @@ async fn a_fragment_of_a_shortened_stripe_is_rebuilt_from_one_other() {
     for member in [0u8, 2, 3] {
         ward.rot(member, blob.id, 0);
         let before = ward.read_for_repair(member);
-        assert!(ward.read(member, blob.id, 0).await.is_err());
+        assert_eq!(
+            ward.read(member, blob.id, 0).await,
+            Err(FragmentFault::Corrupt)
+        );
         until("it is rebuilt", || async {
             ward.read(member, blob.id, 0).await.is_ok()
         })
@@ -100,14 +103,14 @@ async fn what_nothing_references_is_no_entry_until_it_is_committed() {
     let ward = Ward::new().await;
     let (blob, members) = ward.write(81, 2 * 8192, Layout::Full).await;
     ward.rot(0, blob.id, 1);
-    assert!(ward.read(0, blob.id, 1).await.is_err());
+    assert_eq!(ward.read(0, blob.id, 1).await, Err(FragmentFault::Corrupt));
     until("it was entered and taken out", || async {
         let aside = !ward.stations[&1].agent.context.ledger.is_empty();
         aside && ward.ledger().await.is_empty()
     })
     .await;
     assert_eq!(ward.read_for_repair(0), 0);
-    assert!(ward.read(0, blob.id, 1).await.is_err());
+    assert_eq!(ward.read(0, blob.id, 1).await, Err(FragmentFault::Corrupt));
     ward.commit(&blob).await;
     until("it is rebuilt", || async {
         ward.read(0, blob.id, 1).await.is_ok()
@@ -168,7 +171,7 @@ async fn an_entry_stays_while_too_few_others_can_be_read() {
     }
     ward.nodes.insert(&ward.stations[&2].node);
     ward.rot(0, blob.id, 0);
-    assert!(ward.read(0, blob.id, 0).await.is_err());
+    assert_eq!(ward.read(0, blob.id, 0).await, Err(FragmentFault::Corrupt));
     ward.until_listed().await;
     let metrics = ward.stations[&1].node.host().metrics().clone();
     until("it was tried", || async {
@@ -177,7 +180,7 @@ async fn an_entry_stays_while_too_few_others_can_be_read() {
     .await;
     assert_eq!(ward.read_for_repair(0), 0, "nothing is read in vain");
     assert!(!ward.ledger().await.is_empty());
-    assert!(ward.read(0, blob.id, 0).await.is_err());
+    assert_eq!(ward.read(0, blob.id, 0).await, Err(FragmentFault::Corrupt));
     for number in 3..=4 {
         ward.nodes.insert(&ward.stations[&number].node);
     }
@@ -242,7 +245,7 @@ async fn traffic_is_counted_by_what_it_is_for() {
     assert_eq!(bytes(), others);
     // The others read for it; what it reads itself is to verify what it wrote.
     ward.rot(0, blob.id, 2);
-    assert!(ward.read(0, blob.id, 2).await.is_err());
+    assert_eq!(ward.read(0, blob.id, 2).await, Err(FragmentFault::Corrupt));
     until("it is rebuilt", || async {
         metrics.repair.rebuilt.get() == 1
     })

@@ -225,6 +225,7 @@ async fn reads_that_are_queued_give_what_is_in_the_file() {
     let bytes: Vec<u8> = (0..301_000u32).map(|n| (n >> 7) as u8 ^ n as u8).collect();
     file.write_at(0, &[IoSlice::new(&bytes)]).unwrap();
     let hold: ReadGuard = Arc::new(());
+    let mut served = 0;
     for (offset, len) in [
         (0, 1),
         (4096, 4096),
@@ -241,9 +242,13 @@ async fn reads_that_are_queued_give_what_is_in_the_file() {
                 let Some(queued) = queued else { continue };
                 if let Some(read) = queued.await {
                     assert_eq!(&read[..], there, "{offset} {len} {way:?}");
+                    served += 1;
                 }
             }
         }
+    }
+    if enfilade_core::testing::require("io_uring") {
+        assert!(served > 0, "no read was queued");
     }
     assert_eq!(Arc::strong_count(&hold), 1);
     let beyond = file.read_queued(300_500, 1000, ReadMode::Past, &hold);

@@ -3,6 +3,7 @@
 use std::io::Write as _;
 use std::sync::Weak;
 
+use enfilade_core::testing::require;
 use tokio::runtime::{Builder, Runtime};
 
 use super::*;
@@ -36,11 +37,6 @@ fn hold() -> (ReadGuard, Weak<dyn Any + Send + Sync>) {
     (hold, weak)
 }
 
-/// Whether this machine has io_uring; the rest is of no use without.
-fn is_there() -> bool {
-    ring(RingKind::Many).is_some()
-}
-
 async fn got(file: &Arc<File>, offset: usize, len: usize) -> Vec<u8> {
     let reading = read(file, (offset as u64, len), 0..len, &hold().0).unwrap();
     match reading.await {
@@ -51,7 +47,7 @@ async fn got(file: &Arc<File>, offset: usize, len: usize) -> Vec<u8> {
 
 #[test]
 fn many_at_once_read_what_is_in_the_file() {
-    if !is_there() {
+    if !require("io_uring") {
         return;
     }
     let (file, bytes) = (file(), Arc::new(bytes()));
@@ -75,7 +71,7 @@ fn many_at_once_read_what_is_in_the_file() {
 
 #[test]
 fn what_is_beyond_the_end_is_not_made_up() {
-    if !is_there() {
+    if !require("io_uring") {
         return;
     }
     let file = file();
@@ -88,7 +84,7 @@ fn what_is_beyond_the_end_is_not_made_up() {
 
 #[test]
 fn a_caller_that_goes_away_leaves_its_hold_until_the_kernel_is_done() {
-    if !is_there() {
+    if !require("io_uring") {
         return;
     }
     // Nobody writes to the pipe yet, so that the read stays with the kernel.
@@ -111,7 +107,7 @@ fn a_caller_that_goes_away_leaves_its_hold_until_the_kernel_is_done() {
 
 #[test]
 fn when_a_runtime_ends_another_one_watches() {
-    if !is_there() {
+    if !require("io_uring") {
         return;
     }
     let (file, bytes) = (file(), bytes());
@@ -134,7 +130,7 @@ fn when_a_runtime_ends_another_one_watches() {
 
 #[test]
 fn a_thread_waits_for_its_only_read_and_goes_on_when_that_takes_long() {
-    if !is_there() {
+    if !require("io_uring") {
         return;
     }
     let (file, bytes) = (file(), bytes());
@@ -170,7 +166,7 @@ fn a_thread_waits_for_its_only_read_and_goes_on_when_that_takes_long() {
 
 #[test]
 fn a_read_that_was_to_be_waited_for_and_is_not_lets_go_of_its_hold() {
-    if !is_there() {
+    if !require("io_uring") {
         return;
     }
     let (file, runtime) = (file(), runtime());
@@ -190,7 +186,7 @@ fn a_read_that_was_to_be_waited_for_and_is_not_lets_go_of_its_hold() {
 
 #[test]
 fn what_is_read_for_later_is_there_for_whoever_wants_a_part_of_it() {
-    if !is_there() {
+    if !require("io_uring") {
         return;
     }
     let (file, bytes) = (file(), bytes());
@@ -212,7 +208,7 @@ fn what_is_read_for_later_is_there_for_whoever_wants_a_part_of_it() {
 
 #[test]
 fn without_a_runtime_a_ring_cannot_be_watched() {
-    if !is_there() {
+    if !require("io_uring") {
         return;
     }
     // Other tests may start a watcher on a shared ring at any moment.

@@ -141,7 +141,7 @@ async fn without_room_appends_are_refused_and_deletes_are_done() {
     rig.crash(3).await;
     for blob in [2, 7, 8] {
         let read = rig.read(shard, blob, 0).await;
-        assert!(read.is_err(), "{blob}");
+        assert_eq!(read, Err(FragmentFault::Missing), "{blob}");
     }
     rig.append(shard, 1, 9, 0..4).await.unwrap();
     assert_eq!(rig.read(shard, 9, 3).await, Ok(fragment(9, 3)));

@@ -182,17 +182,20 @@ async fn what_was_scrubbed_lately_and_what_was_not_is_told_by_bytes() {
     assert_eq!(half.complete, Some(half.oldest));
 }
 
-/// Returns the bytes that this thread has read from block devices, or 0 if the kernel does not say.
+/// Returns the bytes that this thread has read from block devices.
 fn bytes_read_from_devices() -> u64 {
-    let io = std::fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
+    let io = std::fs::read_to_string("/proc/thread-self/io").unwrap();
     let line = io
         .lines()
         .find_map(|line| line.strip_prefix("read_bytes: "));
-    line.map_or(0, |bytes| bytes.parse().unwrap())
+    line.unwrap().parse().unwrap()
 }
 
 #[tokio::test]
 async fn small_records_in_the_page_cache_are_read_from_the_device() {
+    if !enfilade_core::testing::require("io_counters") {
+        return;
+    }
     let folder = tempfile::tempdir().unwrap();
     let superblock = Superblock {
         revision: 1,
@@ -221,10 +224,7 @@ async fn small_records_in_the_page_cache_are_read_from_the_device() {
     let start = bytes_read_from_devices();
     file.read_vec(0, 1 << 20).unwrap();
     let cached = bytes_read_from_devices();
-    if cached - start < payload {
-        eprintln!("skipped: the kernel counts no device reads for the temporary folder");
-        return;
-    }
+    assert!(cached - start >= payload, "the log stayed in the cache");
 
     let mut scrub = Scrub::begin(&engine, shard).unwrap();
     while !scrub.step(u64::MAX).unwrap().walked {}

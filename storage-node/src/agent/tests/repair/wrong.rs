@@ -73,7 +73,10 @@ async fn two_wrong_fragments_are_not_rebuilt_out_of_each_other() {
     // What was rebuilt is a source again.
     for member in [2, 3] {
         ward.rot(member, blob.id, 1);
-        assert!(ward.read(member, blob.id, 1).await.is_err());
+        assert_eq!(
+            ward.read(member, blob.id, 1).await,
+            Err(FragmentFault::Corrupt)
+        );
     }
     until("both are rebuilt", || async {
         let read = [
@@ -96,7 +99,10 @@ async fn an_entry_of_a_right_fragment_does_not_keep_others_from_being_rebuilt() 
     ward.commit(&blob).await;
     for member in [2, 3] {
         ward.rot(member, blob.id, 1);
-        assert!(ward.read(member, blob.id, 1).await.is_err());
+        assert_eq!(
+            ward.read(member, blob.id, 1).await,
+            Err(FragmentFault::Corrupt)
+        );
     }
     // Together: the right one's entry could be closed before the others' nodes have told.
     let rows = [0, 2, 3].map(|member| ward.row(member, LedgerRange::stripes(blob.id, 1..=1)));
