@@ -1,41 +1,21 @@
 //! Enfilade's S3 gateway: authentication, authorization, S3 operations and the object data path.
+//!
+//! The layers are, from the top: `front`, `tasks`, `jobs`, `store` and `path`. Each imports only
+//! those below it. The re-exports are for other crates.
 
-pub mod access;
-mod auth;
-pub mod class;
-pub mod compression;
-pub mod digest;
-pub mod extraction;
-mod form;
-#[cfg(any(test, feature = "test-util"))]
-pub mod fuzz;
-pub mod identity;
-pub mod import;
-pub mod inline;
+mod front;
 pub mod jobs;
-pub mod kms;
-pub mod metrics;
-pub mod notification;
-mod object_io;
 pub mod path;
-mod qos;
-pub mod quota;
-pub mod reencode;
-pub mod remotes;
-pub mod replication;
-mod request;
-mod s3;
-pub mod search;
-pub mod select;
-mod service;
-pub mod settings;
-mod sts;
-pub mod subject;
-pub mod tiering;
-pub mod view;
-pub mod volumes;
+mod store;
+mod tasks;
 
-pub use s3::bucket::owner::account_of as bucket_account;
-pub use s3::lifecycle::{KIND as LIFECYCLE_KIND, transitions_to};
-pub use s3::{BodyTimes, S3Settings};
-pub use service::{Gateway, GatewayError, GatewaySettings};
+#[cfg(any(test, feature = "test-util"))]
+pub use front::fuzz;
+pub use front::s3::bucket::owner::account_of as bucket_account;
+pub use front::s3::lifecycle::{KIND as LIFECYCLE_KIND, transitions_to};
+pub use front::s3::{BodyTimes, S3Settings};
+pub use front::service::{Gateway, GatewayError, GatewaySettings};
+pub use front::{access, search, select};
+pub use path::{compression, digest, metrics, settings, view, volumes};
+pub use store::{class, identity, kms, quota, remotes, subject};
+pub use tasks::{extraction, import, inline, notification, reencode, replication, tiering};

@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 use super::spec::SUBMITTED_END;
 use super::state::TaskState;
 use super::{JobError, JobSpec, Progress, WATERMARKS};
-use crate::remotes::{self, RemoteKind};
-use crate::s3::lifecycle;
-use crate::tiering::rules;
-use crate::{extraction, inline};
+use crate::front::s3::lifecycle;
+use crate::store::remotes::{self, RemoteKind};
+use crate::tasks::tiering::rules;
+use crate::tasks::{extraction, inline};
 
 /// The kind of a job's document. Its name is the id in hex.
 const KIND: &str = "job";

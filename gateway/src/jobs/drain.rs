@@ -8,7 +8,8 @@ use enfilade_core::api::work::{OutboxEntry, Queue};
 
 use super::task::Lease;
 use super::{JobError, Shape, TaskContext, lanes, schedule};
-use crate::{extraction, remotes};
+use crate::store::remotes;
+use crate::tasks::extraction;
 
 /// The most entries that are read and acknowledged together.
 const BATCH: u32 = 256;

@@ -19,7 +19,7 @@ use super::task::{LEASE, Lease, Position};
 use super::{
     Handler, JobError, JobSpec, JobState, MoveAction, Shape, TaskContext, kinds, shortfall_key,
 };
-use crate::reencode::Targets;
+use crate::tasks::reencode::Targets;
 
 /// The interval at which a changed cursor or progress is stored, which renews the lease.
 const RENEWAL: Duration = Duration::from_secs(1);

@@ -1,8 +1,8 @@
 //! The table of handlers.
 
 use super::{Handler, JobSpec};
-use crate::s3::lifecycle;
-use crate::{extraction, import, inline, notification, reencode, replication, tiering};
+use crate::front::s3::lifecycle;
+use crate::tasks::{extraction, import, inline, notification, reencode, replication, tiering};
 
 type Lookup = fn(&JobSpec) -> Option<Box<dyn Handler>>;
 

@@ -109,7 +109,7 @@ impl JobMetrics {
 
     /// Updates the series of the queues among `jobs`.
     pub(super) fn observe(&self, jobs: &[Job], documents: &Documents, partitions: &[WorkStatus]) {
-        let remotes = crate::remotes::all(documents).into_iter();
+        let remotes = crate::store::remotes::all(documents).into_iter();
         let names: BTreeMap<_, _> = remotes.map(|one| (one.id, one.name)).collect();
         for spec in jobs.iter().map(|job| &job.record.spec) {
             let JobSpec::Queue(queue) = spec else {

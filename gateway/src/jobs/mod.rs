@@ -46,7 +46,7 @@ pub(crate) use self::selection::Selection;
 pub use self::spec::{JobSpec, MoveAction};
 pub use self::state::Progress;
 pub(crate) use self::task::TaskContext;
-use crate::s3::Backend;
+use crate::front::s3::Backend;
 
 /// The kind of the bucket document that refuses S3 writes while an import or a recovery lists.
 pub const READ_ONLY: &str = "read-only";

@@ -6,8 +6,8 @@ use http::StatusCode;
 use s3s::S3Result;
 
 use super::{JobSpec, READ_ONLY, catalog};
-use crate::request::Operation;
-use crate::s3::errors;
+use crate::front::request::Operation;
+use crate::front::s3::errors;
 
 /// The operations that remove a bucket whose job was cancelled or has failed.
 const REMOVALS: [&str; 3] = ["DeleteBucket", "DeleteObject", "DeleteObjects"];

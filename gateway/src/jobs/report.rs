@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::catalog::{self, Job};
 use super::state::{TaskState, printable};
 use super::{JobSpec, JobState, Shape, kinds, schedule};
-use crate::remotes;
+use crate::store::remotes;
 
 /// The state and progress of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

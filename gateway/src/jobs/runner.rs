@@ -17,9 +17,9 @@ use super::schedule::{self, Claim, Timing};
 use super::spec::SUBMITTED_END;
 use super::statuses::Statuses;
 use super::{JobError, JobMetrics, JobSpec, JobState, Pacer, Shape, drain, execution, kinds};
-use crate::extraction::Extractor;
-use crate::inline;
-use crate::s3::Backend;
+use crate::front::s3::Backend;
+use crate::tasks::extraction::Extractor;
+use crate::tasks::inline;
 
 /// The interval between two looks at the partitions, and its growth with each that was read.
 const POLL: Duration = Duration::from_millis(250);

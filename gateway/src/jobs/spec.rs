@@ -9,7 +9,7 @@ use enfilade_placement::BucketId;
 use serde::{Deserialize, Serialize};
 
 use super::state::printable;
-use crate::remotes;
+use crate::store::remotes;
 
 /// The ids of submitted jobs are below this bound.
 pub(super) const SUBMITTED_END: u64 = 1 << 48;

@@ -19,9 +19,9 @@ use super::execution::WIND_DOWN;
 use super::runner::Shared;
 use super::state::{CHECKPOINT_MAX, TaskState};
 use super::{JobError, JobSpec, Progress, Shape};
-use crate::extraction::Extractor;
-use crate::reencode::Targets;
-use crate::s3::Backend;
+use crate::front::s3::Backend;
+use crate::tasks::extraction::Extractor;
+use crate::tasks::reencode::Targets;
 
 /// The duration of a lease, in partition time.
 pub(super) const LEASE: Duration = Duration::from_secs(10);

@@ -15,13 +15,19 @@
 mod admission;
 mod budget;
 mod codecs;
+pub mod compression;
 pub(crate) mod compute;
+pub mod digest;
+pub mod metrics;
 mod read;
 pub(crate) mod sending;
+pub mod settings;
 mod shape;
 #[cfg(test)]
 pub(crate) mod tests;
 pub mod types;
+pub mod view;
+pub mod volumes;
 mod write;
 
 use std::ops::Range;
@@ -44,10 +50,10 @@ use self::read::latency::Latency;
 use self::read::missing::Reporter;
 use self::read::watermark::{ActiveReads, ReadGuard};
 use self::write::marks::Marks;
-use crate::metrics::PathMetrics;
-use crate::settings::PathSettings;
-use crate::view::View;
-use crate::volumes::{ExclusionList, Volumes};
+use crate::path::metrics::PathMetrics;
+use crate::path::settings::PathSettings;
+use crate::path::view::View;
+use crate::path::volumes::{ExclusionList, Volumes};
 use admission::Admission;
 use budget::Budget;
 use codecs::Codecs;

@@ -2,7 +2,7 @@
 //!
 //! A paused consumer holds no read budget. Its read-ahead is discarded and fetched again when it
 //! resumes. The chunks that it already has are copies, or count against
-//! [`crate::settings::PathSettings::sending_memory`].
+//! [`crate::path::settings::PathSettings::sending_memory`].
 
 use std::ops::Range;
 use std::sync::Arc;

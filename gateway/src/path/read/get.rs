@@ -19,9 +19,9 @@ use super::pace::{Pace, in_turn};
 use super::pause::ReadAhead;
 use super::pieces::{Piece, PieceSource, Pieces};
 use super::watermark::ReadGuard;
-use crate::digest::crc64::Crc64;
 use crate::path::Inner;
 use crate::path::budget::{Lease, guarded};
+use crate::path::digest::crc64::Crc64;
 use crate::path::types::{ReadContent, ReadError};
 
 /// The longest chunk that is returned at once. The HTTP library buffers whole chunks.

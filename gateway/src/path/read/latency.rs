@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::settings::PathSettings;
+use crate::path::settings::PathSettings;
 
 /// The weight of each new sample in the average.
 const WEIGHT: f64 = 0.05;

@@ -23,8 +23,8 @@ use super::filter::Span;
 use super::hedge::read_group;
 use super::pieces::{Piece, PieceSource};
 use super::plan::Group;
+use crate::path::volumes::ExclusionList;
 use crate::path::{Inner, within};
-use crate::volumes::ExclusionList;
 
 /// How long a query leaves out a node that was unreachable, busy or late.
 const EXCLUSION_TIME: Duration = Duration::from_secs(60);

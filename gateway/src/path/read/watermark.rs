@@ -17,7 +17,7 @@ use enfilade_core::workers::Supervisor;
 use enfilade_placement::GatewayId;
 use parking_lot::Mutex;
 
-use crate::view::View;
+use crate::path::view::View;
 
 /// Prime, so that start times spread over all tables whatever the clock's resolution.
 const TABLES: usize = 31;

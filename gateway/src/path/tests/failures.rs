@@ -13,8 +13,8 @@ use enfilade_storage_node::api::error::ShardError;
 use futures::StreamExt;
 
 use super::{Cluster, content, noise, pieces, profile, until};
+use crate::path::settings::PathSettings;
 use crate::path::types::{ReadError, STORAGE_FULL, WriteError};
-use crate::settings::PathSettings;
 
 /// Hedges a read that hangs before its deadline, but not one that a busy machine delays.
 fn hedge_late(settings: &mut PathSettings) {
@@ -65,7 +65,7 @@ async fn a_member_that_fails_ends_the_extent_and_its_volume_is_suspended() {
 
 #[tokio::test]
 async fn a_member_that_is_late_does_not_hold_a_write_for_long() {
-    let change = |s: &mut crate::settings::PathSettings| {
+    let change = |s: &mut crate::path::settings::PathSettings| {
         // The healthy members must meet the deadline on a busy machine.
         s.append_deadline = Duration::from_secs(2);
         s.shun_time = Duration::from_secs(3600);
@@ -141,7 +141,8 @@ async fn a_volume_that_the_nodes_have_closed_is_left_without_a_report() {
 
 #[tokio::test]
 async fn without_a_usable_volume_a_write_is_refused_and_with_one_it_goes_on() {
-    let change = |s: &mut crate::settings::PathSettings| s.volume_wait = Duration::from_millis(50);
+    let change =
+        |s: &mut crate::path::settings::PathSettings| s.volume_wait = Duration::from_millis(50);
     let cluster = Cluster::bare(profile("2+1"), 3, change).await;
     let bytes = noise(100_000, 1);
     let error = cluster.write(&bytes, 50_000).await.unwrap_err();
@@ -290,7 +291,7 @@ async fn a_volume_with_vacant_members_takes_writes_down_to_k_and_one() {
 
 #[tokio::test]
 async fn a_late_member_is_replaced_by_parity() {
-    let change = |s: &mut crate::settings::PathSettings| {
+    let change = |s: &mut crate::path::settings::PathSettings| {
         s.hedge_start = Duration::from_millis(20);
         s.hedge_min = Duration::from_millis(20);
         s.inline_limit = 100;

@@ -26,9 +26,9 @@ use parking_lot::Mutex;
 
 use super::clock::pausable_env;
 use super::{Cluster, content, profile};
+use crate::path::settings::PathSettings;
 use crate::path::types::ReadContent;
 use crate::path::{DataPath, FilteredRead, Span};
-use crate::settings::PathSettings;
 
 const UNIT: u64 = 4096;
 const STRIPE: u64 = 4 * UNIT;

@@ -16,7 +16,7 @@ use crate::path::types::{ReadError, WriteError};
 #[tokio::test]
 async fn many_bodies_and_reads_at_once_never_pass_the_budgets() {
     let stripe = 6 * 4096;
-    let change = |s: &mut crate::settings::PathSettings| {
+    let change = |s: &mut crate::path::settings::PathSettings| {
         (s.write_budget, s.read_budget) = (8 * stripe, 4 * stripe);
     };
     let cluster = Cluster::start(profile("4+2"), 6, change).await;
@@ -61,7 +61,7 @@ async fn many_bodies_and_reads_at_once_never_pass_the_budgets() {
 
 #[tokio::test]
 async fn a_body_that_finds_no_budget_in_time_is_refused() {
-    let change = |s: &mut crate::settings::PathSettings| {
+    let change = |s: &mut crate::path::settings::PathSettings| {
         (s.write_budget, s.read_budget) = (6 * 4096, 6 * 4096);
         s.budget_wait = Duration::from_millis(20);
     };
@@ -86,7 +86,7 @@ async fn a_body_that_finds_no_budget_in_time_is_refused() {
 
 #[tokio::test]
 async fn paused_reads_give_their_budget_back_and_resume_with_the_right_bytes() {
-    let change = |s: &mut crate::settings::PathSettings| {
+    let change = |s: &mut crate::path::settings::PathSettings| {
         (s.read_budget, s.read_bytes) = (16 * 6 * 4096, 3 * 4096);
     };
     let cluster = Cluster::start(profile("4+2"), 6, change).await;
@@ -118,7 +118,7 @@ async fn paused_reads_give_their_budget_back_and_resume_with_the_right_bytes() {
 
 #[tokio::test]
 async fn a_read_that_pauses_still_detects_a_wrong_crc() {
-    let change = |s: &mut crate::settings::PathSettings| s.read_bytes = 2 * 4096;
+    let change = |s: &mut crate::path::settings::PathSettings| s.read_bytes = 2 * 4096;
     let cluster = Cluster::start(profile("4+2"), 6, change).await;
     let mut written = cluster.write(&noise(60_000, 1), 10_000).await.unwrap();
     written.blob.crc64 ^= 1;
@@ -133,7 +133,7 @@ async fn a_read_that_pauses_still_detects_a_wrong_crc() {
 
 #[tokio::test]
 async fn paused_bodies_hold_no_write_budget_and_are_stored_when_they_resume() {
-    let change = |s: &mut crate::settings::PathSettings| s.write_budget = 8 * 6 * 4096;
+    let change = |s: &mut crate::path::settings::PathSettings| s.write_budget = 8 * 6 * 4096;
     let cluster = Cluster::start(profile("4+2"), 6, change).await;
     let (resume, inner) = (CancellationToken::new(), &cluster.path.inner);
     let stalled = Arc::new(AtomicUsize::new(0));
@@ -168,7 +168,7 @@ async fn paused_bodies_hold_no_write_budget_and_are_stored_when_they_resume() {
 
 #[tokio::test]
 async fn what_came_of_a_slow_body_is_appended_unfinished() {
-    let change = |s: &mut crate::settings::PathSettings| {
+    let change = |s: &mut crate::path::settings::PathSettings| {
         s.run_fill_time = Duration::from_millis(20);
     };
     let cluster = Cluster::bare(profile("2+1"), 3, change).await;

@@ -40,8 +40,8 @@ use futures::{StreamExt, TryStreamExt, stream};
 
 use super::DataPath;
 use super::types::{Body, ReadContent, ReadError, WriteBody, WriteError, Written};
-use crate::settings::{PathSettings, ViewSettings};
-use crate::view::View;
+use crate::path::settings::{PathSettings, ViewSettings};
+use crate::path::view::View;
 use switched::Switched;
 
 /// Enclosures with one drive each, volumes over them, and a data path.

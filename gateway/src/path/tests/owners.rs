@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 use super::{Cluster, noise};
 use crate::path::DataPath;
-use crate::settings::PathSettings;
+use crate::path::settings::PathSettings;
 
 /// Nodes that only pass on the first stripe and the owner of each append.
 #[derive(Clone)]

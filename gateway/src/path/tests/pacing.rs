@@ -7,8 +7,8 @@ use futures::{StreamExt, TryStreamExt, future};
 
 use super::{Cluster, content, noise, profile, until};
 use crate::path::admission::TURN_MAX;
+use crate::path::settings::PathSettings;
 use crate::path::types::{ReadContent, ReadError, ReadStream};
-use crate::settings::PathSettings;
 
 /// The data of one stripe, and of one piece of eight stripes.
 const STRIPE: u64 = 4 * 4096;

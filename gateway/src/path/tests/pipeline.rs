@@ -22,7 +22,7 @@ use super::clock::pausable_env;
 use super::{Cluster, content, noise, pieces, profile, until};
 use crate::path::DataPath;
 use crate::path::admission::TURN_MAX;
-use crate::settings::PathSettings;
+use crate::path::settings::PathSettings;
 
 /// The data of a stripe, and all its fragments.
 const DATA: usize = 4 * 4096;
@@ -144,7 +144,7 @@ async fn acknowledged_runs_release_their_memory_while_the_body_waits_for_its_cli
 #[tokio::test]
 async fn a_body_that_announces_a_pause_releases_its_lease_at_once() {
     let change =
-        |s: &mut crate::settings::PathSettings| s.run_fill_time = Duration::from_secs(3600);
+        |s: &mut crate::path::settings::PathSettings| s.run_fill_time = Duration::from_secs(3600);
     let cluster = Cluster::start(profile("4+2"), 6, change).await;
     let (bytes, resume) = (noise(8 * DATA, 1), CancellationToken::new());
     let (sent, rest) = bytes.split_at(DATA + 100);

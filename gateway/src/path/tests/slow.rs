@@ -13,11 +13,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::clock::pausable_env;
 use super::{Cluster, content, noise, pieces, profile, until};
-use crate::compression::tests::text;
 use crate::path::DataPath;
 use crate::path::budget::Budget;
+use crate::path::compression::tests::text;
+use crate::path::settings::PathSettings;
 use crate::path::types::{Body, Framing};
-use crate::settings::PathSettings;
 
 /// All fragments of a stripe at 16+4.
 const STRIPE: u64 = 20 * 4096;

@@ -19,7 +19,7 @@ use futures::{StreamExt, future, stream};
 
 use super::{Cluster, content, noise};
 use crate::path::DataPath;
-use crate::settings::PathSettings;
+use crate::path::settings::PathSettings;
 
 const BODY: usize = 256 << 20;
 

@@ -13,8 +13,8 @@ use futures::stream::FuturesUnordered;
 
 use super::run::Run;
 use crate::path::admission::{TURN_MAX, Turn};
+use crate::path::volumes::Fault;
 use crate::path::{Inner, within};
-use crate::volumes::Fault;
 
 /// The initial backoff for a busy member; it doubles with each retry.
 const BUSY_PAUSE: Duration = Duration::from_millis(10);

@@ -7,12 +7,12 @@ use enfilade_core::api::record::ChecksumAlgorithm;
 use tokio::task::JoinHandle;
 
 use super::window::ended_early;
-use crate::digest::crc::{Crc, CrcDigester, Crcs};
-use crate::digest::lanes::{Lanes, Md5Stream};
-use crate::digest::md5::Md5;
-use crate::digest::{Digests, Sha};
 use crate::path::budget::Lease;
 use crate::path::compute::Compute;
+use crate::path::digest::crc::{Crc, CrcDigester, Crcs};
+use crate::path::digest::lanes::{Lanes, Md5Stream};
+use crate::path::digest::md5::Md5;
+use crate::path::digest::{Digests, Sha};
 use crate::path::types::WriteError;
 
 /// The most stripes queued for SHA before the body is paused.

@@ -30,12 +30,12 @@ use super::put::{self, took_too_long};
 use super::source::{FillOutcome, Source};
 use super::space;
 use super::window::ended_early;
-use crate::compression::{self, Encoder, probe};
-use crate::digest::Digests;
-use crate::digest::crc::Crc;
-use crate::digest::crc64::Crc64;
 use crate::path::Inner;
 use crate::path::budget::{Budget, CONTENDED_PATIENCE, Lease, Share, guarded};
+use crate::path::compression::{self, Encoder, probe};
+use crate::path::digest::Digests;
+use crate::path::digest::crc::Crc;
+use crate::path::digest::crc64::Crc64;
 use crate::path::types::{BodyDigests, Framing, StoredBlob, WriteBody, WriteError};
 
 const FRAME: usize = PLAIN_LEN as usize;

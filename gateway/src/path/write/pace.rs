@@ -6,7 +6,7 @@
 use enfilade_placement::Profile;
 use enfilade_storage_node::api::append::APPEND_BYTES_MAX;
 
-use crate::settings::PathSettings;
+use crate::path::settings::PathSettings;
 
 /// The bytes of admitted runs for each writable drive: half of a drive's default queue.
 pub(super) const ADMITTED_PER_DRIVE: u64 = 16 << 20;

@@ -24,13 +24,13 @@ use super::run::{Padded, Run, Stripe};
 use super::source::{FillOutcome, Source};
 use super::space;
 use super::window::{Window, ended_early};
-use crate::digest::crc::Crcs;
 use crate::path::admission::{TURN_MAX, Turn};
 use crate::path::budget::{CONTENDED_PATIENCE, Lease, Share};
+use crate::path::digest::crc::Crcs;
+use crate::path::settings::PathSettings;
 use crate::path::shape::Shape;
 use crate::path::types::{BodyError, WriteBody, WriteError, Written};
 use crate::path::{Inner, within};
-use crate::settings::PathSettings;
 
 /// A stripe whose fragments total at most this many bytes is encoded by the body's own task. That
 /// takes a few hundred microseconds at most, and saves two thread handoffs and the cache misses.

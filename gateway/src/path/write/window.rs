@@ -21,7 +21,7 @@ use super::space;
 use crate::path::Inner;
 use crate::path::admission::{Turn, wait_in_turn};
 use crate::path::types::WriteError;
-use crate::volumes::Fault;
+use crate::path::volumes::Fault;
 
 /// A run gets at least this many attempts. Each retry waits for a volume not known to be bad.
 const ATTEMPTS_MIN: u32 = 8;

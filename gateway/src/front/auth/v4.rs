@@ -1,0 +1,326 @@
+//! Signature Version 4, in the `Authorization` header and in presigned URLs.
+
+use hmac::{Hmac, Mac};
+use http::{HeaderMap, HeaderName};
+use s3s::{S3Error, S3ErrorCode, S3Result};
+use sha2::{Digest, Sha256};
+use time::format_description::BorrowedFormatItem;
+use time::macros::format_description;
+use time::{OffsetDateTime, PrimitiveDateTime, UtcOffset};
+
+use crate::front::auth::payload::{CONTENT_SHA256, UNSIGNED};
+use crate::front::auth::signing_key::signing_key;
+use crate::front::auth::{Keys, Payload, Signed, denied, mismatch};
+use crate::front::request::{Head, date, uri};
+use crate::front::s3::errors;
+
+const ALGORITHM: &str = "AWS4-HMAC-SHA256";
+
+const TIME_FORMAT: &[BorrowedFormatItem<'_>] =
+    format_description!("[year][month][day]T[hour][minute][second]Z");
+
+/// The largest difference between the clocks of client and gateway, in seconds, as in S3.
+const SKEW_MAX: i64 = 15 * 60;
+
+/// The longest lifetime of a presigned URL, in seconds, as in S3.
+const EXPIRES_MAX: i64 = 7 * 24 * 60 * 60;
+
+/// The query parameter that holds the signature of a presigned URL.
+const SIGNATURE: &str = "X-Amz-Signature";
+
+/// `x-amz-*` headers that need no signature: the payload hash, and one that CloudFront adds.
+const EXEMPT: [&str; 2] = [CONTENT_SHA256, "x-amz-cf-id"];
+
+/// The service that a request is addressed to.
+#[derive(Clone, Copy)]
+pub(super) enum Service<'a> {
+    S3,
+    /// STS clients sign the hash of the body without sending it.
+    Sts {
+        body: &'a [u8],
+    },
+}
+
+impl Service<'_> {
+    fn name(self) -> &'static str {
+        match self {
+            Self::S3 => "s3",
+            Self::Sts { .. } => "sts",
+        }
+    }
+}
+
+/// The parts of a signature, from the header or the query.
+struct Signature<'a> {
+    credential: &'a str,
+    signed_headers: &'a str,
+    value: &'a str,
+    time: OffsetDateTime,
+    service: Service<'a>,
+    auth_type: &'static str,
+}
+
+/// The signing key and scope of one request.
+pub(super) struct Signer {
+    key: Hmac<Sha256>,
+    /// The time and the scope, as two lines of every string to sign.
+    context: String,
+}
+
+impl Signer {
+    /// Whether `signature` signs `lines`. `kind` is the suffix of the algorithm's name.
+    pub(super) fn verifies(&self, kind: &str, lines: &str, signature: &str) -> bool {
+        let text = format!("{ALGORITHM}{kind}\n{}\n{lines}", self.context);
+        let mac = self.key.clone().chain_update(text);
+        hex::decode(signature).is_ok_and(|signature| mac.verify_slice(&signature).is_ok())
+    }
+}
+
+pub(super) fn is_presigned(head: &Head) -> bool {
+    head.parameter(SIGNATURE).is_some()
+}
+
+pub(super) fn verify_header(
+    keys: Keys<'_>,
+    head: &Head,
+    authorization: &str,
+    now: i64,
+    service: Service<'_>,
+) -> S3Result<(Signed, Payload)> {
+    let Some(fields) = authorization.strip_prefix(ALGORITHM) else {
+        let text = "The authorization mechanism you have provided is not supported. Please use \
+                    AWS4-HMAC-SHA256";
+        return Err(errors::invalid_request(text));
+    };
+    let field = |name: &str| {
+        let mut fields = fields
+            .split(',')
+            .filter_map(|field| field.trim().split_once('='));
+        let found = fields.find_map(|(key, value)| (key == name).then_some(value));
+        found.ok_or_else(|| malformed(&format!("The Authorization header has no {name}")))
+    };
+    let (credential, value) = (field("Credential")?, field("Signature")?);
+    let time = head.header("x-amz-date").or_else(|| head.header("date"));
+    let time = time.and_then(parse_time);
+    let signature = Signature {
+        credential,
+        signed_headers: field("SignedHeaders")?,
+        value,
+        time: time.ok_or_else(|| denied("A valid x-amz-date or Date header is required"))?,
+        service,
+        auth_type: "REST-HEADER",
+    };
+    check_skew(now, signature.time.unix_timestamp())?;
+    if let Service::Sts { body } = service {
+        return signature.verify_body(keys, head, body);
+    }
+    let Some(payload) = head.header(CONTENT_SHA256) else {
+        let text = "Missing required header for this request: x-amz-content-sha256";
+        return Err(errors::invalid_request(text));
+    };
+    let (signed, signer) = signature.verify(keys, head, &[payload])?;
+    let payload = Payload::of(head, Some((signer, value)), sha256_mismatch())?;
+    Ok((signed, payload))
+}
+
+/// Refuses a signature in a header that was made too long before or after `now`.
+pub(super) fn check_skew(now: i64, time: i64) -> S3Result<()> {
+    match (now - time).abs() > SKEW_MAX {
+        true => Err(skewed()),
+        false => Ok(()),
+    }
+}
+
+pub(super) fn verify_query(
+    keys: Keys<'_>,
+    head: &Head,
+    now: i64,
+    service: Service<'_>,
+) -> S3Result<(Signed, Payload)> {
+    let invalid =
+        |text: String| errors::error(S3ErrorCode::AuthorizationQueryParametersError, text);
+    let field = |name: &str| {
+        let missing = || invalid(format!("A presigned URL requires the parameter {name}"));
+        head.parameter(name).ok_or_else(missing)
+    };
+    if field("X-Amz-Algorithm")? != ALGORITHM {
+        return Err(invalid(format!("X-Amz-Algorithm must be {ALGORITHM}")));
+    }
+    let expires = field("X-Amz-Expires")?.parse::<i64>().ok();
+    let Some(expires) = expires.filter(|expires| *expires <= EXPIRES_MAX) else {
+        let text = format!("X-Amz-Expires must be at most {EXPIRES_MAX} seconds (seven days)");
+        return Err(invalid(text));
+    };
+    let Some(time) = parse_time(field("X-Amz-Date")?) else {
+        return Err(invalid(
+            "X-Amz-Date must have the form 20060102T150405Z".to_owned(),
+        ));
+    };
+    let age = now - time.unix_timestamp();
+    if age < -SKEW_MAX {
+        return Err(skewed());
+    }
+    if age.max(0) >= expires {
+        return Err(denied("Request has expired"));
+    }
+    let signature = Signature {
+        credential: field("X-Amz-Credential")?,
+        signed_headers: field("X-Amz-SignedHeaders")?,
+        value: field(SIGNATURE)?,
+        time,
+        service,
+        auth_type: "REST-QUERY-STRING",
+    };
+    if let Service::Sts { body } = service {
+        return signature.verify_body(keys, head, body);
+    }
+    let mut payloads = vec![UNSIGNED];
+    payloads.extend(head.header_or_parameter(CONTENT_SHA256));
+    let (signed, _) = signature.verify(keys, head, &payloads)?;
+    Ok((signed, Payload::of(head, None, sha256_mismatch())?))
+}
+
+impl Signature<'_> {
+    /// Accepts only a signature over this body.
+    fn verify_body(&self, keys: Keys<'_>, head: &Head, body: &[u8]) -> S3Result<(Signed, Payload)> {
+        let (signed, _) = self.verify(keys, head, &[&hex::encode(Sha256::digest(body))])?;
+        Ok((signed, Payload::Unsigned))
+    }
+
+    /// Accepts a signature over any of `payloads`, and over each canonical form that clients use.
+    fn verify(&self, keys: Keys<'_>, head: &Head, payloads: &[&str]) -> S3Result<(Signed, Signer)> {
+        let (signed, signer) = self.signer(keys)?;
+        let names = self.header_names(head)?;
+        let query = head.query.iter().filter(|(name, _)| name != SIGNATURE);
+        let (query, list) = (uri::encode_query(query), names.join(";"));
+        let matches = |path: &str, spaces: Spaces, payload: &str| {
+            let hash = Sha256::new()
+                .chain_update(format!("{}\n{path}\n{query}\n", head.method))
+                .chain_update(canonical_headers(head, &names, spaces))
+                .chain_update(format!("\n{list}\n{payload}"));
+            signer.verifies("", &hex::encode(hash.finalize()), self.value)
+        };
+        // Clients that leave reserved characters in the path unescaped sign them unescaped.
+        for path in [&uri::encode_path(&head.path), &head.raw_path] {
+            for spaces in [Spaces::Ascii, Spaces::Unicode] {
+                if payloads
+                    .iter()
+                    .any(|payload| matches(path, spaces, payload))
+                {
+                    return Ok((signed, signer));
+                }
+            }
+        }
+        Err(mismatch())
+    }
+
+    /// Derives the signing key. Any region is accepted.
+    fn signer(&self, keys: Keys<'_>) -> S3Result<(Signed, Signer)> {
+        let parts: Vec<&str> = self.credential.rsplitn(5, '/').collect();
+        let service = self.service.name();
+        let (day, access_key) = match parts[..] {
+            ["aws4_request", named, _, day, key] if named == service => (day, key),
+            _ => {
+                let text = format!("The credential must be KEY/DATE/REGION/{service}/aws4_request");
+                return Err(malformed(&text));
+            }
+        };
+        let time = self.time.format(TIME_FORMAT).unwrap_or_default();
+        if time.get(..8) != Some(day) {
+            return Err(mismatch());
+        }
+        let credential = keys(access_key)?;
+        let scope = &self.credential[access_key.len() + 1..];
+        let key = signing_key(&credential.secret_key, scope);
+        let context = format!("{time}\n{scope}");
+        let signed = Signed {
+            caller: credential.caller,
+            version: ALGORITHM,
+            auth_type: self.auth_type,
+            time: Some(self.time.unix_timestamp()),
+        };
+        Ok((signed, Signer { key, context }))
+    }
+
+    /// The signed header names, sorted. They must cover every header that selects what the request
+    /// does: otherwise the holder of a signed PUT could add `x-amz-copy-source` to it.
+    fn header_names(&self, head: &Head) -> S3Result<Vec<&str>> {
+        let mut names: Vec<&str> = self.signed_headers.split(';').collect();
+        names.sort_unstable();
+        // A repeated name would multiply the text to hash.
+        names.dedup();
+        for name in &names {
+            if name.bytes().any(|byte| byte.is_ascii_uppercase()) {
+                return Err(denied("The names of signed headers must be in lower case"));
+            }
+            if !head.headers.contains_key(*name) {
+                return Err(mismatch());
+            }
+        }
+        for name in head.headers.keys().map(HeaderName::as_str) {
+            let required =
+                name == "host" || (name.starts_with("x-amz-") && !EXEMPT.contains(&name));
+            if required && names.binary_search(&name).is_err() {
+                let text = "There were headers present in the request which were not signed";
+                return Err(denied(format!("{text}: {name}")));
+            }
+        }
+        Ok(names)
+    }
+}
+
+/// Which characters of a header value collapse into one space. botocore collapses all of Unicode's
+/// white space, other clients only ASCII's.
+#[derive(Clone, Copy)]
+enum Spaces {
+    Ascii,
+    Unicode,
+}
+
+fn canonical_headers(head: &Head, names: &[&str], spaces: Spaces) -> Vec<u8> {
+    let mut text = Vec::with_capacity(256);
+    for name in names {
+        text.extend_from_slice(name.as_bytes());
+        for (index, value) in head.headers.get_all(*name).iter().enumerate() {
+            text.push(if index == 0 { b':' } else { b',' });
+            let bytes = value.as_bytes();
+            let mut words: Vec<&[u8]> = match (spaces, std::str::from_utf8(bytes)) {
+                (Spaces::Unicode, Ok(value)) => {
+                    value.split_whitespace().map(str::as_bytes).collect()
+                }
+                _ => bytes.split(u8::is_ascii_whitespace).collect(),
+            };
+            words.retain(|word| !word.is_empty());
+            text.extend(words.join(&b' '));
+        }
+        text.push(b'\n');
+    }
+    text
+}
+
+/// The time in `x-amz-date`, in seconds of Unix time.
+pub(super) fn time_of(headers: &HeaderMap) -> Option<i64> {
+    let time = parse_time(headers.get("x-amz-date")?.to_str().ok()?);
+    time.map(OffsetDateTime::unix_timestamp)
+}
+
+fn parse_time(text: &str) -> Option<OffsetDateTime> {
+    match PrimitiveDateTime::parse(text, TIME_FORMAT) {
+        Ok(time) => Some(time.assume_utc()),
+        Err(_) => date::parse(text)?.checked_to_offset(UtcOffset::UTC),
+    }
+}
+
+pub(super) fn sha256_mismatch() -> S3ErrorCode {
+    S3ErrorCode::Custom("XAmzContentSHA256Mismatch".into())
+}
+
+fn malformed(text: &str) -> S3Error {
+    errors::error(S3ErrorCode::AuthorizationHeaderMalformed, text)
+}
+
+fn skewed() -> S3Error {
+    let text = "The difference between the request time and the server's time is too large. Check \
+                the client's clock";
+    errors::error(S3ErrorCode::RequestTimeTooSkewed, text)
+}

@@ -1,0 +1,13 @@
+//! The protocols that clients speak: S3, STS and search, with their authentication.
+
+pub mod access;
+pub(crate) mod auth;
+pub(crate) mod form;
+#[cfg(any(test, feature = "test-util"))]
+pub mod fuzz;
+pub(crate) mod request;
+pub(crate) mod s3;
+pub mod search;
+pub mod select;
+pub(crate) mod service;
+pub(crate) mod sts;

@@ -1,0 +1,166 @@
+//! `CreateBucket`.
+
+use bytes::Bytes;
+use enfilade_core::api::command::Versioning;
+use enfilade_core::api::document::OBJECT_LOCK;
+use enfilade_core::api::extension::Grant;
+use enfilade_core::api::root::{Bucket, RootCommand, RootRefusal};
+use s3s::dto::{CreateBucketInput, CreateBucketOutput};
+use s3s::{S3ErrorCode, S3Response, S3Result};
+
+use crate::front::auth::signature_required;
+use crate::front::request::RequestContext;
+use crate::front::s3::acl::{self, BucketAcl};
+use crate::front::s3::bucket::ownership::{self, Ownership};
+use crate::front::s3::bucket::{CLASSIC, owner, propose};
+use crate::front::s3::config::BucketConfig;
+use crate::front::s3::{Backend, errors, lock};
+use crate::store::quota::creator_document;
+
+/// The settings that a request's headers give the new bucket.
+struct Options {
+    /// `None` for a private bucket.
+    grants: Option<Vec<Grant>>,
+    ownership: Option<Ownership>,
+    has_lock: bool,
+}
+
+impl Options {
+    fn of(backend: &Backend, context: &RequestContext, account: &str) -> S3Result<Self> {
+        let headers = &context.extras.headers;
+        let grants = acl::request::of_headers(backend, headers, account, account)?;
+        let grants = grants.filter(|grants| *grants != acl::private(account));
+        let ownership = headers.get("x-amz-object-ownership");
+        let ownership = ownership.map(|value| Ownership::parse(value.as_bytes()));
+        let ownership = ownership.transpose().map_err(|_| {
+            let names = ownership::NAMES;
+            errors::invalid_argument(format!("x-amz-object-ownership must be {names}"))
+        })?;
+        let lock = headers.get("x-amz-bucket-object-lock-enabled");
+        if lock.is_some_and(|value| !value.as_bytes().eq_ignore_ascii_case(b"true")) {
+            let text = "x-amz-bucket-object-lock-enabled must be true or false";
+            return Err(errors::invalid_argument(text));
+        }
+        if let (Some(ownership), Some(grants)) = (ownership, &grants) {
+            ownership.check_bucket_acl(account, grants)?;
+        }
+        // Level 1 has no ACLs, which is what this value asks for.
+        let is_implied = |set| set == Ownership::BucketOwnerEnforced && !backend.is_level_2();
+        Ok(Self {
+            grants,
+            ownership: ownership.filter(|set| !is_implied(*set)),
+            has_lock: lock.is_some(),
+        })
+    }
+
+    /// The actions that the options require in addition to `s3:CreateBucket`.
+    fn actions(&self) -> impl Iterator<Item = &'static str> {
+        let actions = [
+            (self.grants.is_some(), "s3:PutBucketAcl"),
+            (self.ownership.is_some(), "s3:PutBucketOwnershipControls"),
+            (self.has_lock, "s3:PutBucketObjectLockConfiguration"),
+            (self.has_lock, "s3:PutBucketVersioning"),
+        ];
+        let required = actions.into_iter().filter(|(is_due, _)| *is_due);
+        required.map(|(_, action)| action)
+    }
+
+    fn documents(&self) -> S3Result<Vec<(String, Bytes)>> {
+        let mut documents = Vec::new();
+        if let Some(grants) = self.grants.clone() {
+            let body = BucketAcl { grants }.to_document()?;
+            documents.push((BucketAcl::KIND.to_owned(), body));
+        }
+        if let Some(ownership) = self.ownership {
+            documents.push((Ownership::KIND.to_owned(), ownership.to_document()));
+        }
+        if self.has_lock {
+            documents.push((OBJECT_LOCK.to_owned(), lock::enabled_document()));
+        }
+        Ok(documents)
+    }
+}
+
+pub(crate) async fn create(
+    backend: &Backend,
+    context: &RequestContext,
+    input: CreateBucketInput,
+) -> S3Result<S3Response<CreateBucketOutput>> {
+    // Any location constraint is accepted: there is one location.
+    let directory = input.create_bucket_configuration.as_ref();
+    if directory.is_some_and(|config| config.bucket.is_some() || config.location.is_some()) {
+        return Err(errors::not_implemented("a directory bucket"));
+    }
+    let caller = context.caller().ok_or_else(signature_required)?;
+    let account = caller.account();
+    // The stored owner depends on the level, which a stale view could have wrong.
+    backend.root().await?;
+    let options = Options::of(backend, context, account)?;
+    for action in options.actions() {
+        backend.require_level_2("A bucket with an ACL, ownership controls or object lock")?;
+        context.authorize_in_account(backend, action, &input.bucket)?;
+    }
+    let (name, created_ms) = (input.bucket.clone(), backend.env.clock.wall_ms());
+    let identities = backend.identities.directory(&backend.view.documents());
+    let mut documents = options.documents()?;
+    documents.extend(creator_document(&identities, caller));
+    let command = match backend.is_level_2() {
+        true => RootCommand::CreateBucketWith {
+            name,
+            owner: owner::stored(account),
+            created_ms,
+            versioning: match options.has_lock {
+                true => Versioning::Enabled,
+                false => Versioning::Off,
+            },
+            documents,
+        },
+        false => RootCommand::CreateBucket {
+            name,
+            owner: backend.settings.access_key.clone(),
+            created_ms,
+        },
+    };
+    match propose(backend, command).await {
+        Err(error) if *error.code() == S3ErrorCode::BucketAlreadyOwnedByYou => {
+            let root = backend.view.root();
+            let bucket = root.buckets.get(&input.bucket).filter(|one| !one.deleting);
+            let bucket = bucket.ok_or_else(|| errors::root_refusal(RootRefusal::BucketBusy))?;
+            if owner::account_of(bucket) != account {
+                let text = "The bucket belongs to another account. Choose a different name";
+                return Err(errors::error(S3ErrorCode::BucketAlreadyExists, text));
+            }
+            if !recreate(backend, context, bucket, options).await? {
+                return Err(error);
+            }
+        }
+        created => created?,
+    }
+    let location = Some(format!("/{}", input.bucket));
+    Ok(S3Response::new(CreateBucketOutput { location }))
+}
+
+/// In its classic region, S3 lets the owner create a bucket again, which resets its ACL. Returns
+/// false if the bucket would then not be what the request asks for.
+async fn recreate(
+    backend: &Backend,
+    context: &RequestContext,
+    bucket: &Bucket,
+    options: Options,
+) -> S3Result<bool> {
+    let ownership = Ownership::of(backend, bucket)?;
+    let differs = options.ownership.is_some_and(|wanted| wanted != ownership);
+    if backend.settings.region != CLASSIC || options.has_lock || differs {
+        return Ok(false);
+    }
+    let private = || acl::private(owner::account_of(bucket));
+    let grants = options.grants.unwrap_or_else(private);
+    if acl::of_bucket(backend, bucket)? == grants {
+        return Ok(true);
+    }
+    if !context.allows(backend, "s3:PutBucketAcl", bucket, None, None, None) {
+        return Ok(false);
+    }
+    acl::set_on_bucket(backend, bucket, grants).await?;
+    Ok(true)
+}

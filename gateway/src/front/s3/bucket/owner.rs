@@ -1,0 +1,48 @@
+//! The owners of buckets.
+//!
+//! At cluster level 1 the stored owner is the root user's access key at the time of creation, and
+//! responses name the current one. From level 2 both are account IDs, which never change.
+
+use enfilade_core::api::root::Bucket;
+use enfilade_iam::ROOT_ACCOUNT;
+use s3s::dto;
+
+use crate::front::s3::Backend;
+
+const ACCOUNT_PREFIX: &str = "account:";
+
+/// The ID of the account that owns a bucket.
+pub fn account_of(bucket: &Bucket) -> &str {
+    let account = bucket.owner.strip_prefix(ACCOUNT_PREFIX);
+    // A root access key of version 1 may start with the prefix too.
+    let is_id =
+        |id: &&str| id.len() == ROOT_ACCOUNT.len() && id.bytes().all(|b| b.is_ascii_digit());
+    account.filter(is_id).unwrap_or(ROOT_ACCOUNT)
+}
+
+/// The stored owner of a new bucket at level 2.
+pub(crate) fn stored(account: &str) -> String {
+    format!("{ACCOUNT_PREFIX}{account}")
+}
+
+/// Whether `name` is an ID that responses have given for the owner of a bucket.
+pub(crate) fn is_named(backend: &Backend, bucket: &Bucket, name: &str) -> bool {
+    let account = account_of(bucket);
+    name == account
+        || (account == ROOT_ACCOUNT
+            && (name == bucket.owner || name == backend.settings.access_key))
+}
+
+/// The `Owner` element for an account.
+pub(crate) fn to_dto(backend: &Backend, account: &str) -> dto::Owner {
+    if !backend.is_level_2() {
+        let id = Some(backend.settings.access_key.clone());
+        let display_name = id.clone();
+        return dto::Owner { display_name, id };
+    }
+    let directory = backend.identities.directory(&backend.view.documents());
+    dto::Owner {
+        display_name: directory.account(account).map(|found| found.display_name),
+        id: Some(account.to_owned()),
+    }
+}

@@ -1,0 +1,294 @@
+//! A strict reader of small XML documents, whose errors name the element.
+
+use std::fmt::Display;
+use std::ops::RangeInclusive;
+
+use quick_xml::Reader;
+use quick_xml::escape::resolve_xml_entity;
+use quick_xml::events::{BytesRef, BytesStart, Event};
+use s3s::{S3Error, S3ErrorCode, S3Result};
+
+use crate::front::s3::errors;
+
+/// With the two limits below, this bounds the memory of a parsed document.
+const ELEMENTS_MAX: usize = 30_000;
+const DEPTH_MAX: usize = 8;
+const NAME_LEN_MAX: usize = 64;
+
+/// An element with its text and children. Attributes and namespace prefixes are ignored.
+#[derive(Debug)]
+pub(crate) struct Element {
+    name: String,
+    /// For errors, such as `Tagging/TagSet/Tag[2]/Key`.
+    path: String,
+    text: String,
+    children: Vec<Element>,
+    allows_controls: bool,
+}
+
+impl Element {
+    /// Parses a document whose root element has this name.
+    ///
+    /// # Errors
+    /// `MalformedXML`, as for all other methods.
+    pub(crate) fn parse(document: &[u8], root: &str) -> S3Result<Self> {
+        Self::parse_with(document, &[root], false)
+    }
+
+    /// As [`Self::parse`], for a document that is never sent back to a client and may therefore
+    /// contain control characters. Its root element has one of these names.
+    pub(crate) fn parse_transient(document: &[u8], roots: &[&str]) -> S3Result<Self> {
+        Self::parse_with(document, roots, true)
+    }
+
+    fn parse_with(document: &[u8], roots: &[&str], allows_controls: bool) -> S3Result<Self> {
+        // The bottom of the stack stands for the document.
+        let mut current = Self::named(String::new(), roots.join(" or "), allows_controls);
+        let mut open = Vec::new();
+        let mut reader = Reader::from_reader(document);
+        reader.config_mut().expand_empty_elements = true;
+        let mut elements = 0;
+        loop {
+            match reader.read_event().map_err(|cause| current.syntax(cause))? {
+                Event::Start(start) => {
+                    elements += 1;
+                    if elements > ELEMENTS_MAX || open.len() == DEPTH_MAX {
+                        return Err(current.malformed("has too many elements or levels"));
+                    }
+                    let child = current.open(&start)?;
+                    open.push(std::mem::replace(&mut current, child));
+                }
+                Event::End(_) => {
+                    let parent = open.pop().ok_or_else(|| current.syntax("stray end tag"))?;
+                    let child = std::mem::replace(&mut current, parent);
+                    current.children.push(child);
+                }
+                Event::Text(text) => current.append(&text)?,
+                Event::CData(text) => current.append(&text)?,
+                Event::GeneralRef(name) => current.append_reference(&name)?,
+                Event::DocType(_) => return Err(current.syntax("a DOCTYPE is not allowed")),
+                Event::Eof if open.is_empty() => break,
+                Event::Eof => return Err(current.malformed("is not closed")),
+                _ => {}
+            }
+        }
+        let alone = current.children.len() == 1 && current.text.trim().is_empty();
+        match current.children.pop() {
+            Some(element) if alone && roots.contains(&element.name.as_str()) => Ok(element),
+            _ => Err(current.malformed("must be the only root element")),
+        }
+    }
+
+    fn named(name: String, path: String, allows_controls: bool) -> Self {
+        Self {
+            name,
+            path,
+            text: String::new(),
+            children: Vec::new(),
+            allows_controls,
+        }
+    }
+
+    fn open(&self, start: &BytesStart<'_>) -> S3Result<Self> {
+        let name = start.local_name();
+        if name.as_ref().len() > NAME_LEN_MAX {
+            return Err(self.malformed("has an element whose name is too long"));
+        }
+        let name = String::from_utf8_lossy(name.as_ref())
+            .escape_debug()
+            .to_string();
+        // Repeated elements are adjacent in practice; counting only those keeps parsing linear.
+        let previous = self.children.last().filter(|last| last.name == name);
+        let path = match previous {
+            _ if self.name.is_empty() => name.clone(),
+            Some(previous) => format!("{}/{name}[{}]", self.path, previous.position() + 1),
+            None => format!("{}/{name}", self.path),
+        };
+        Ok(Self::named(name, path, self.allows_controls))
+    }
+
+    /// The 1-based position among adjacent elements of the same name.
+    fn position(&self) -> usize {
+        let index = self.path.strip_suffix(']').and_then(|p| p.rsplit_once('['));
+        let index = index.and_then(|(_, digits)| digits.parse::<u16>().ok());
+        index.map_or(1, usize::from)
+    }
+
+    fn append(&mut self, text: &[u8]) -> S3Result<()> {
+        let text = std::str::from_utf8(text).map_err(|_| self.malformed("is not UTF-8"))?;
+        // XML 1.0 cannot represent these, so no client could read the document back.
+        let illegal = |c| matches!(c, '\0'..='\u{1f}' | '\u{fffe}' | '\u{ffff}');
+        if !self.allows_controls
+            && text.contains(|c| illegal(c) && !matches!(c, '\t' | '\n' | '\r'))
+        {
+            return Err(self.malformed("contains a control character"));
+        }
+        self.text.push_str(text);
+        Ok(())
+    }
+
+    fn append_reference(&mut self, name: &BytesRef<'_>) -> S3Result<()> {
+        let character = name.resolve_char_ref();
+        if let Some(character) = character.map_err(|cause| self.syntax(cause))? {
+            return self.append(character.encode_utf8(&mut [0; 4]).as_bytes());
+        }
+        match std::str::from_utf8(name).ok().and_then(resolve_xml_entity) {
+            Some(text) => self.append(text.as_bytes()),
+            None => Err(self.malformed("contains an unknown entity")),
+        }
+    }
+
+    /// Checks that the element has no text, and no children other than those named.
+    pub(crate) fn only(&self, names: &[&str]) -> S3Result<&Self> {
+        let is_unknown = |child: &&Self| !names.contains(&child.name.as_str());
+        let expected = || names.join(", ");
+        match self.children.iter().find(is_unknown) {
+            Some(child) => Err(child.malformed(format!("is unknown; expected {}", expected()))),
+            None if self.text.trim().is_empty() => Ok(self),
+            None => Err(self.malformed(format!("contains text; expected {}", expected()))),
+        }
+    }
+
+    /// The path from the root, for error messages.
+    pub(crate) fn path(&self) -> &str {
+        &self.path
+    }
+
+    /// The number of children.
+    pub(crate) fn child_count(&self) -> usize {
+        self.children.len()
+    }
+
+    /// The children with this name.
+    pub(crate) fn all<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Self> {
+        self.children.iter().filter(move |child| child.name == name)
+    }
+
+    /// A child that may appear at most once.
+    pub(crate) fn child(&self, name: &str) -> S3Result<Option<&Self>> {
+        let mut found = self.all(name);
+        match (found.next(), found.next()) {
+            (first, None) => Ok(first),
+            _ => Err(self.malformed(format!("has more than one {name}"))),
+        }
+    }
+
+    /// Parses a child that may appear at most once.
+    pub(crate) fn optional<'a, T>(
+        &'a self,
+        name: &str,
+        parse: impl FnOnce(&'a Self) -> S3Result<T>,
+    ) -> S3Result<Option<T>> {
+        self.child(name)?.map(parse).transpose()
+    }
+
+    /// A child that must appear exactly once.
+    pub(crate) fn required(&self, name: &str) -> S3Result<&Self> {
+        self.child(name)?
+            .ok_or_else(|| self.malformed(format!("has no {name}")))
+    }
+
+    /// The exact text of an element without children.
+    pub(crate) fn text(&self) -> S3Result<&str> {
+        match self.children.first() {
+            Some(child) => Err(child.malformed("is unknown; expected text")),
+            None => Ok(&self.text),
+        }
+    }
+
+    /// As [`Self::text`], but owned.
+    pub(crate) fn string(&self) -> S3Result<String> {
+        self.text().map(str::to_owned)
+    }
+
+    /// The keyword that the element contains.
+    pub(crate) fn one_of(&self, keywords: &[&'static str]) -> S3Result<&'static str> {
+        let text = self.text()?.trim();
+        let found = keywords.iter().copied().find(|keyword| *keyword == text);
+        found.ok_or_else(|| self.malformed(format!("must be {}", keywords.join(" or "))))
+    }
+
+    /// The integer that the element contains.
+    pub(crate) fn integer(&self) -> S3Result<i64> {
+        let integer = self.text()?.trim().parse();
+        integer.map_err(|_| self.malformed("must be an integer"))
+    }
+
+    /// As [`Self::integer`], with `InvalidArgument` for a value outside `range`.
+    pub(crate) fn integer_in(&self, range: RangeInclusive<u64>) -> S3Result<u64> {
+        let value = u64::try_from(self.integer()?).ok();
+        value.filter(|value| range.contains(value)).ok_or_else(|| {
+            let problem = format!("must be from {} to {}", range.start(), range.end());
+            self.error(S3ErrorCode::InvalidArgument, problem)
+        })
+    }
+
+    /// The date that the element contains, in milliseconds of Unix time.
+    pub(crate) fn date(&self) -> S3Result<u64> {
+        super::iso8601::parse(self.text()?)
+            .ok_or_else(|| self.malformed("must be a date such as 2030-01-01T00:00:00Z"))
+    }
+
+    /// An error whose message is the element's path followed by `problem`.
+    pub(crate) fn error(&self, code: S3ErrorCode, problem: impl Display) -> S3Error {
+        errors::error(code, format!("{} {problem}", self.path))
+    }
+
+    /// As [`Self::error`], with the code `MalformedXML`.
+    pub(crate) fn malformed(&self, problem: impl Display) -> S3Error {
+        self.error(S3ErrorCode::MalformedXML, problem)
+    }
+
+    fn syntax(&self, cause: impl Display) -> S3Error {
+        let cause = cause.to_string().replace(char::is_control, " ");
+        self.malformed(format!("is not well-formed XML: {cause:.200}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn values(document: &str) -> S3Result<Vec<String>> {
+        let root = Element::parse(document.as_bytes(), "A")?;
+        let items = root.only(&["B"])?.all("B");
+        items.map(|item| item.required("C")?.string()).collect()
+    }
+
+    #[test]
+    fn a_document_is_read_as_an_editor_saves_it() {
+        let document = "\u{feff}<?xml version=\"1.0\"?>\r\n<!-- c -->\r\n<A xmlns=\"n\">\r\n\
+                        <B><C> a&amp;&#x3c;<![CDATA[&]]></C></B><B><C/></B></A>\r\n";
+        assert_eq!(values(document).unwrap(), [" a&<&", ""]);
+    }
+
+    #[test]
+    fn errors_name_the_element() {
+        let deep = "<A>".repeat(DEPTH_MAX + 1);
+        let wide = format!("<A>{}</A>", "<B/>".repeat(ELEMENTS_MAX));
+        for (document, expected) in [
+            ("", "A must be the only root element"),
+            ("<Z/>", "A must be the only root element"),
+            ("<A/><A/>", "A must be the only root element"),
+            ("<A><B>", "A/B is not closed"),
+            ("<A><B></C></A>", "A/B is not well-formed"),
+            ("<!DOCTYPE A><A/>", "DOCTYPE"),
+            ("<A><X/></A>", "A/X is unknown; expected B"),
+            ("<A>x</A>", "A contains text"),
+            ("<A><B><C/></B><B><C/></B><B/></A>", "A/B[3] has no C"),
+            ("<A><B><C/><C/></B></A>", "A/B has more than one C"),
+            ("<A><B><C><D/></C></B></A>", "A/B/C/D is unknown"),
+            ("<A><B><C>&#1;</C></B></A>", "A/B/C contains a control"),
+            (
+                "<A><B><C>&x;</C></B></A>",
+                "A/B/C contains an unknown entity",
+            ),
+            (&deep, "too many elements or levels"),
+            (&wide, "too many elements or levels"),
+        ] {
+            let error = values(document).unwrap_err();
+            assert_eq!(error.code(), &S3ErrorCode::MalformedXML);
+            assert!(error.message().unwrap().contains(expected), "{error}");
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! The object lock configuration of a bucket.
+
+use enfilade_core::api::document::OBJECT_LOCK;
+use http::StatusCode;
+use s3s::S3Result;
+
+use super::{COMPLIANCE, DAY_MS, GOVERNANCE, mode_name};
+use crate::front::s3::Document;
+use crate::front::s3::config::BucketConfig;
+use crate::front::s3::document::{Element, iso8601};
+
+const ROOT: &str = "ObjectLockConfiguration";
+
+/// The longest default retention, as in S3.
+const YEARS_MAX: u16 = 100;
+
+/// Object lock is enabled on exactly the buckets that have this document.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Configuration {
+    default: Option<DefaultRetention>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct DefaultRetention {
+    compliance: bool,
+    period: Period,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Period {
+    Days(u16),
+    Years(u16),
+}
+
+impl BucketConfig for Configuration {
+    const KIND: &'static str = OBJECT_LOCK;
+
+    fn parse(body: &[u8]) -> Result<Self, String> {
+        Self::from_xml(body).map_err(|error| error.to_string())
+    }
+}
+
+impl Configuration {
+    pub(super) fn from_xml(xml: &[u8]) -> S3Result<Self> {
+        let root = Element::parse(xml, ROOT)?;
+        root.only(&["ObjectLockEnabled", "Rule"])?;
+        root.required("ObjectLockEnabled")?.one_of(&["Enabled"])?;
+        let default = root.optional("Rule", |rule| {
+            let name = "DefaultRetention";
+            DefaultRetention::parse(rule.only(&[name])?.required(name)?)
+        })?;
+        Ok(Self { default })
+    }
+
+    pub(super) fn to_xml(&self) -> S3Result<Document> {
+        Document::new(ROOT, |xml| {
+            xml.content("ObjectLockEnabled", "Enabled")?;
+            let Some(default) = &self.default else {
+                return Ok(());
+            };
+            xml.element("Rule", |xml| {
+                xml.element("DefaultRetention", |xml| {
+                    xml.content("Mode", mode_name(default.compliance))?;
+                    match default.period {
+                        Period::Days(days) => xml.content("Days", &i32::from(days)),
+                        Period::Years(years) => xml.content("Years", &i32::from(years)),
+                    }
+                })
+            })
+        })
+    }
+
+    /// The retention of a version that is created at `now_ms` without one of its own.
+    pub(super) fn default_retention(&self, now_ms: u64) -> Option<(u64, bool)> {
+        let default = self.default.as_ref()?;
+        let days = match default.period {
+            Period::Days(days) => u64::from(days),
+            Period::Years(years) => days_in(years, now_ms),
+        };
+        Some((now_ms + days * DAY_MS, default.compliance))
+    }
+}
+
+/// The days until the same date `years` later; 29 February becomes 1 March.
+fn days_in(years: u16, from_ms: u64) -> u64 {
+    let from = iso8601::calendar(from_ms).date();
+    let later = |date: time::Date| date.replace_year(date.year() + i32::from(years)).ok();
+    match later(from).or_else(|| later(from.next_day()?)) {
+        Some(until) => (until - from).whole_days().unsigned_abs(),
+        None => u64::from(years) * 366,
+    }
+}
+
+impl DefaultRetention {
+    fn parse(element: &Element) -> S3Result<Self> {
+        element.only(&["Mode", "Days", "Years"])?;
+        let mode = element
+            .required("Mode")?
+            .one_of(&[GOVERNANCE, COMPLIANCE])?;
+        let period = match (element.child("Days")?, element.child("Years")?) {
+            (Some(days), None) => Period::Days(length(days, YEARS_MAX * 365)?),
+            (None, Some(years)) => Period::Years(length(years, YEARS_MAX)?),
+            _ => return Err(element.malformed("must have either Days or Years")),
+        };
+        let compliance = mode == COMPLIANCE;
+        Ok(Self { compliance, period })
+    }
+}
+
+fn length(element: &Element, max: u16) -> S3Result<u16> {
+    let value = u16::try_from(element.integer()?).ok();
+    value.filter(|n| (1..=max).contains(n)).ok_or_else(|| {
+        let code = s3s::S3ErrorCode::Custom("InvalidRetentionPeriod".into());
+        let mut error = element.error(code, format!("must be from 1 to {max}"));
+        error.set_status_code(StatusCode::BAD_REQUEST);
+        error
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_default(fields: &str) -> S3Result<Configuration> {
+        let xml = format!(
+            "<{ROOT}><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
+             <Mode>COMPLIANCE</Mode>{fields}</DefaultRetention></Rule></{ROOT}>"
+        );
+        Configuration::from_xml(xml.as_bytes())
+    }
+
+    #[test]
+    fn default_retention_counts_calendar_years() {
+        for (fields, from, until) in [
+            ("<Days>2</Days>", "2028-02-28", "2028-03-01"),
+            ("<Years>4</Years>", "2027-06-01", "2031-06-01"),
+            ("<Years>1</Years>", "2028-02-29", "2029-03-01"),
+        ] {
+            let ms = |date| iso8601::parse(&format!("{date}T12:00:00Z")).unwrap();
+            let parsed = with_default(fields).unwrap();
+            assert_eq!(parsed.default_retention(ms(from)), Some((ms(until), true)));
+            let stored = parsed.to_xml().unwrap().0;
+            assert_eq!(Configuration::parse(&stored).unwrap(), parsed);
+        }
+    }
+
+    #[test]
+    fn invalid_periods_are_refused() {
+        for (fields, code) in [
+            ("", "MalformedXML"),
+            ("<Days>1</Days><Years>1</Years>", "MalformedXML"),
+            ("<Days>one</Days>", "MalformedXML"),
+            ("<Days>0</Days>", "InvalidRetentionPeriod"),
+            ("<Years>101</Years>", "InvalidRetentionPeriod"),
+        ] {
+            assert_eq!(with_default(fields).unwrap_err().code().as_str(), code);
+        }
+    }
+
+    #[test]
+    fn a_new_bucket_has_no_default_retention() {
+        let parsed = Configuration::parse(&super::super::enabled_document()).unwrap();
+        assert_eq!(parsed.default_retention(0), None);
+    }
+}

@@ -1,0 +1,291 @@
+//! Tags of buckets and objects.
+
+use std::collections::BTreeMap;
+
+use enfilade_core::api::extension::Amendment;
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::root::Bucket;
+use http::{HeaderMap, StatusCode};
+use s3s::dto::{
+    DeleteBucketTaggingInput, DeleteBucketTaggingOutput, DeleteObjectTaggingInput,
+    DeleteObjectTaggingOutput, GetBucketTaggingInput, GetBucketTaggingOutput,
+    GetObjectTaggingInput, GetObjectTaggingOutput, PutBucketTaggingInput, PutBucketTaggingOutput,
+    PutObjectTaggingInput, PutObjectTaggingOutput, Tag,
+};
+use s3s::{S3Error, S3ErrorCode, S3Response, S3Result};
+
+use crate::front::request::RequestContext;
+use crate::front::s3::amendment::{amend, described_by, unless_denied};
+use crate::front::s3::backend::response_version_id;
+use crate::front::s3::config::BucketConfig;
+use crate::front::s3::document::Element;
+use crate::front::s3::{Backend, Document, errors};
+
+/// Tag values by key.
+pub(crate) type Tags = BTreeMap<String, String>;
+
+/// S3's limits. Lengths are in UTF-16 code units.
+pub(crate) const OBJECT_TAGS_MAX: usize = 10;
+const BUCKET_TAGS_MAX: usize = 50;
+const KEY_LEN_MAX: usize = 128;
+const VALUE_LEN_MAX: usize = 256;
+
+struct BucketTags(Tags);
+
+impl BucketConfig for BucketTags {
+    const KIND: &'static str = "tagging";
+
+    fn parse(body: &[u8]) -> Result<Self, String> {
+        let tags = parse_document(body, BUCKET_TAGS_MAX);
+        tags.map(Self).map_err(|error| error.to_string())
+    }
+}
+
+/// Adds a tag to a set of at most `max`, or describes what is wrong with it.
+fn insert(tags: &mut Tags, key: &str, value: &str, max: usize) -> Result<(), String> {
+    let len = |text: &str| text.encode_utf16().count();
+    let is_illegal = |c: char| c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}');
+    if !(1..=KEY_LEN_MAX).contains(&len(key)) {
+        Err(format!("must have a Key of 1 to {KEY_LEN_MAX} characters"))
+    } else if len(value) > VALUE_LEN_MAX {
+        Err(format!(
+            "has a Value of more than {VALUE_LEN_MAX} characters"
+        ))
+    } else if key.contains(is_illegal) || value.contains(is_illegal) {
+        Err("has a control character in a Key or Value".to_owned())
+    } else if key.starts_with("aws:") {
+        Err("has a Key with the reserved prefix aws:".to_owned())
+    } else if tags.len() == max {
+        Err(format!("exceeds the limit of {max} tags"))
+    } else if tags.insert(key.to_owned(), value.to_owned()).is_some() {
+        Err(format!("repeats the Key {key:?}"))
+    } else {
+        Ok(())
+    }
+}
+
+/// Parses a `Tag` element and adds it to a set of at most `max`.
+///
+/// # Errors
+/// `MalformedXML` or `InvalidTag`.
+pub(crate) fn add_element(tags: &mut Tags, tag: &Element, max: usize) -> S3Result<()> {
+    let key = tag.only(&["Key", "Value"])?.required("Key")?.text()?;
+    insert(tags, key, tag.required("Value")?.text()?, max)
+        .map_err(|problem| tag.error(S3ErrorCode::InvalidTag, problem))
+}
+
+fn parse_document(xml: &[u8], max: usize) -> S3Result<Tags> {
+    let root = Element::parse(xml, "Tagging")?;
+    let set = root.only(&["TagSet"])?.required("TagSet")?;
+    let mut tags = Tags::new();
+    for tag in set.only(&["Tag"])?.all("Tag") {
+        add_element(&mut tags, tag, max)?;
+    }
+    Ok(tags)
+}
+
+/// Parses the tags of an object from a `Tagging` document.
+///
+/// # Errors
+/// `MalformedXML` or `InvalidTag`.
+pub(crate) fn parse_body(xml: &[u8]) -> S3Result<Tags> {
+    parse_document(xml, OBJECT_TAGS_MAX)
+}
+
+/// Parses `x-amz-tagging`, if present.
+///
+/// # Errors
+/// `InvalidTag`.
+pub(crate) fn parse_header(headers: &HeaderMap) -> S3Result<Tags> {
+    let invalid = |problem: &str| -> S3Error {
+        errors::error(S3ErrorCode::InvalidTag, format!("x-amz-tagging {problem}"))
+    };
+    let mut tags = Tags::new();
+    let Some(header) = headers.get("x-amz-tagging") else {
+        return Ok(tags);
+    };
+    // The parser below would silently replace invalid bytes.
+    let decoded = percent_encoding::percent_decode(header.as_bytes()).decode_utf8();
+    decoded.map_err(|_| invalid("must be URL-encoded UTF-8"))?;
+    for (key, value) in form_urlencoded::parse(header.as_bytes()) {
+        insert(&mut tags, &key, &value, OBJECT_TAGS_MAX).map_err(|problem| invalid(&problem))?;
+    }
+    Ok(tags)
+}
+
+/// Encodes tags as the value of `x-amz-tagging`.
+pub(crate) fn to_header(tags: &Tags) -> String {
+    let mut header = form_urlencoded::Serializer::new(String::new());
+    header.extend_pairs(tags).finish()
+}
+
+/// The tags that a request gives a new object.
+///
+/// # Errors
+/// `InvalidTag`; `AccessDenied` without `s3:PutObjectTagging`; 501 below cluster level 2.
+pub(crate) fn of_request(
+    backend: &Backend,
+    context: &RequestContext,
+    bucket: &Bucket,
+    key: &str,
+) -> S3Result<Tags> {
+    let tags = parse_header(&context.extras.headers)?;
+    if !tags.is_empty() {
+        context.authorize(
+            backend,
+            "s3:PutObjectTagging",
+            bucket,
+            Some(key),
+            None,
+            None,
+        )?;
+        backend.require_level_2("Object tagging")?;
+    }
+    Ok(tags)
+}
+
+/// Adds `x-amz-tagging-count` to the response to a read, if the caller may read the tags.
+pub(crate) fn add_headers(
+    backend: &Backend,
+    context: &RequestContext,
+    bucket: &Bucket,
+    key: &str,
+    record: &ObjectRecord,
+    headers: &mut HeaderMap,
+) {
+    let (count, action) = (record.attributes.tags.len(), "s3:GetObjectTagging");
+    if count > 0 && context.allows(backend, action, bucket, Some(key), None, Some(record)) {
+        headers.insert("x-amz-tagging-count", count.into());
+    }
+}
+
+fn tag_set(tags: &Tags) -> Vec<Tag> {
+    let tag = |(key, value): (&String, &String)| Tag {
+        key: Some(key.clone()),
+        value: Some(value.clone()),
+    };
+    tags.iter().map(tag).collect()
+}
+
+/// Encodes tags as a `Tagging` document.
+pub(crate) fn to_document(tags: &Tags) -> S3Result<Document> {
+    Document::new("Tagging", |xml| xml.list("TagSet", "Tag", &tag_set(tags)))
+}
+
+pub(crate) async fn get_bucket(
+    backend: &Backend,
+    context: &RequestContext,
+    _input: GetBucketTaggingInput,
+) -> S3Result<S3Response<GetBucketTaggingOutput>> {
+    let tags = backend
+        .latest_config::<BucketTags>(context.bucket()?)
+        .await?;
+    let missing = || {
+        errors::custom(
+            "NoSuchTagSet",
+            StatusCode::NOT_FOUND,
+            "The bucket has no tags",
+        )
+    };
+    let tag_set = tag_set(&tags.ok_or_else(missing)?.0);
+    Ok(S3Response::new(GetBucketTaggingOutput { tag_set }))
+}
+
+pub(crate) async fn put_bucket(
+    backend: &Backend,
+    context: &RequestContext,
+    _input: PutBucketTaggingInput,
+) -> S3Result<S3Response<PutBucketTaggingOutput>> {
+    let tags = parse_document(&context.extras.body, BUCKET_TAGS_MAX)?;
+    let (bucket, kind) = (context.bucket()?, BucketTags::KIND);
+    if tags.is_empty() {
+        backend.delete_config(bucket, kind).await?;
+    } else {
+        backend
+            .put_config(bucket, kind, to_document(&tags)?.0)
+            .await?;
+    }
+    Ok(S3Response::new(PutBucketTaggingOutput {}))
+}
+
+pub(crate) async fn delete_bucket(
+    backend: &Backend,
+    context: &RequestContext,
+    _input: DeleteBucketTaggingInput,
+) -> S3Result<S3Response<DeleteBucketTaggingOutput>> {
+    let bucket = context.bucket()?;
+    backend.delete_config(bucket, BucketTags::KIND).await?;
+    Ok(S3Response::new(DeleteBucketTaggingOutput {}))
+}
+
+pub(crate) async fn get_object(
+    backend: &Backend,
+    context: &RequestContext,
+    input: GetObjectTaggingInput,
+) -> S3Result<S3Response<GetObjectTaggingOutput>> {
+    let (bucket, action) = (context.bucket()?, context.operation.action);
+    let version = input.version_id.as_deref();
+    let found = context.readable(backend, action, bucket, &input.key, version);
+    let record = found.await?.record;
+    Ok(S3Response::new(GetObjectTaggingOutput {
+        tag_set: tag_set(&record.attributes.tags),
+        version_id: response_version_id(bucket, &record),
+    }))
+}
+
+pub(crate) async fn put_object(
+    backend: &Backend,
+    context: &RequestContext,
+    input: PutObjectTaggingInput,
+) -> S3Result<S3Response<PutObjectTaggingOutput>> {
+    let (key, version) = (&input.key, input.version_id.as_deref());
+    let tags = match parse_body(&context.extras.body) {
+        Ok(tags) => tags,
+        Err(error) => return Err(unless_denied(backend, context, key, version, error).await),
+    };
+    let context = described_by(context, [("x-amz-tagging", &to_header(&tags))])?;
+    let change = Amendment::Tags(tags);
+    let version_id = amend(backend, &context, key, version, |_| change.clone()).await?;
+    Ok(S3Response::new(PutObjectTaggingOutput { version_id }))
+}
+
+pub(crate) async fn delete_object(
+    backend: &Backend,
+    context: &RequestContext,
+    input: DeleteObjectTaggingInput,
+) -> S3Result<S3Response<DeleteObjectTaggingOutput>> {
+    let (version, change) = (input.version_id.as_deref(), Amendment::Tags(Tags::new()));
+    let version_id = amend(backend, context, &input.key, version, |_| change.clone()).await?;
+    Ok(S3Response::new(DeleteObjectTaggingOutput { version_id }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn header(value: &str) -> S3Result<Tags> {
+        let mut headers = HeaderMap::new();
+        headers.insert("x-amz-tagging", value.parse().unwrap());
+        parse_header(&headers)
+    }
+
+    #[test]
+    fn the_header_round_trips() {
+        let tags = header("a+b=%26%3D%C3%A9&empty").unwrap();
+        assert_eq!(tags["a b"], "&=é");
+        assert_eq!(tags["empty"], "");
+        assert_eq!(header(&to_header(&tags)).unwrap(), tags);
+    }
+
+    #[test]
+    fn invalid_tags_are_refused() {
+        let eleven: String = (0..11).map(|n| format!("k{n}=v&")).collect();
+        let (key, value) = ("k".repeat(129), format!("k={}", "v".repeat(257)));
+        for text in [
+            "=v", "k=1&k=2", "aws:k=v", "k=%00", "k=%ff", &eleven, &key, &value,
+        ] {
+            let error = header(text).unwrap_err();
+            assert_eq!(error.code(), &S3ErrorCode::InvalidTag, "{text}");
+        }
+    }
+}

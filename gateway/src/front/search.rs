@@ -1,0 +1,201 @@
+//! Search: pages of the objects that match an expression and that the caller may read.
+//!
+//! The partitions evaluate the expression, and know nothing of permissions. The gateway drops the
+//! matches that the caller may not see, and keeps them out of everything else in the response: a
+//! page ends only when it is full of visible objects, at its deadline, or at the end of the prefix.
+
+mod describe;
+mod token;
+mod viewer;
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::key::{KEY_LEN_MAX, ObjectKey, RowPrefix};
+use enfilade_core::api::query::PAGE_MAX;
+use enfilade_core::api::search::{Condition, Filter, SearchQuery};
+use enfilade_core::env;
+use enfilade_iam::Caller;
+use http::{HeaderMap, StatusCode};
+use s3s::{S3Error, S3Result};
+use serde::{Deserialize, Serialize};
+
+use self::viewer::Viewer;
+use crate::front::s3::{Backend, errors};
+use crate::store::remotes::{self, RemoteKind};
+
+/// A page begins no further request to the partitions after this time.
+const PAGE_TIME: Duration = Duration::from_secs(1);
+
+/// A page is full once its objects take this many bytes.
+const PAGE_BYTES_MAX: usize = 2 << 20;
+
+/// A request for one page of a search.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SearchRequest {
+    /// The name of the bucket.
+    pub bucket: String,
+    /// The expression. A blank one matches every object.
+    #[serde(default)]
+    pub expression: String,
+    /// Only keys that begin with this.
+    #[serde(default)]
+    pub prefix: String,
+    /// Only this key.
+    #[serde(default)]
+    pub key: Option<String>,
+    /// The most objects of the page, from 1 to 1,000, which is the default.
+    #[serde(default)]
+    pub limit: Option<u32>,
+    /// The [`SearchResults::next`] of the previous page.
+    #[serde(default)]
+    pub after: Option<String>,
+}
+
+/// An authenticated caller, and the properties of its request that policies can test.
+pub struct Requester {
+    /// The principal.
+    pub caller: Caller,
+    /// The address of the socket's peer.
+    pub peer: Option<IpAddr>,
+    /// Whether the connection uses TLS.
+    pub secure: bool,
+    /// The request's headers. Only `Referer` and `User-Agent` are used.
+    pub headers: HeaderMap,
+}
+
+/// One page of a search.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct SearchResults {
+    /// The fields of each object as a JSON object, in key order.
+    pub objects: Vec<String>,
+    /// The token of the next page; `None` at the end. An empty page can have a successor.
+    pub next: Option<String>,
+}
+
+/// A search that was refused or has failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct SearchError {
+    /// The HTTP status that describes the cause.
+    pub status: StatusCode,
+    /// The cause.
+    pub message: String,
+}
+
+/// The condition of an expression at the Unix time `now_ms`, with the tiers in `documents`.
+pub fn condition(documents: &Documents, expression: &str, now_ms: u64) -> Condition {
+    let remotes = remotes::all(documents).into_iter();
+    let tiers = remotes.filter(|remote| remote.kind == RemoteKind::Tier);
+    Condition {
+        expression: expression.to_owned(),
+        now_ms,
+        tiers: tiers.map(|tier| (tier.id, tier.name)).collect(),
+    }
+}
+
+/// Returns the next page of a search.
+pub(crate) async fn page(
+    backend: &Backend,
+    requester: Requester,
+    request: &SearchRequest,
+) -> Result<SearchResults, SearchError> {
+    let results = collect(backend, requester, request).await;
+    results.map_err(|error: S3Error| SearchError {
+        status: (error.status_code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
+        message: format!(
+            "cannot search bucket {:?}: {}",
+            request.bucket,
+            error.message().unwrap_or(error.code().as_str())
+        ),
+    })
+}
+
+async fn collect(
+    backend: &Backend,
+    requester: Requester,
+    request: &SearchRequest,
+) -> S3Result<SearchResults> {
+    let limit = check_limits(request)?;
+    let viewer = Viewer::admit(backend, requester, request).await?;
+    let (clock, bucket) = (&backend.env.clock, viewer.bucket().id);
+    let deadline = clock.now() + PAGE_TIME;
+    let from = match (&request.after, &request.key) {
+        (Some(token), _) => token::open(backend, bucket, token)?,
+        (None, Some(key)) => ObjectKey::new(bucket, key).row_prefix(),
+        (None, None) => RowPrefix::default(),
+    };
+    let documents = backend.view.documents();
+    let mut query = SearchQuery {
+        bucket,
+        prefix: request.key.as_ref().unwrap_or(&request.prefix).clone(),
+        from,
+        condition: condition(&documents, &request.expression, clock.wall_ms()),
+        limit,
+        scanned_max: 0,
+    };
+    let filter = compile(query.condition.clone()).await?;
+    let is_wanted = |key: &String| {
+        key.starts_with(&request.prefix) && request.key.as_ref().is_none_or(|one| one == key)
+    };
+    let (mut objects, mut bytes) = (Vec::new(), 0);
+    let next = loop {
+        query.scanned_max = match request.key {
+            // The row of the key is the first, if it exists.
+            Some(_) => 1,
+            None => viewer.pass().paced_piece().unwrap_or(u64::MAX),
+        };
+        let found = backend.metadata.work().search(query.clone()).await;
+        let found = found.map_err(errors::metadata)?;
+        viewer.pass().charge(found.scanned).await;
+        let mut last = None;
+        for (key, record) in found.matches.iter().filter(|(key, _)| is_wanted(key)) {
+            let Some(sight) = viewer.sight(backend, key, record, &filter) else {
+                continue;
+            };
+            let object = describe::json(key, record, sight, &query.condition.tiers);
+            bytes += object.len();
+            objects.push(object);
+            if objects.len() >= limit as usize || bytes >= PAGE_BYTES_MAX {
+                last = Some(ObjectKey::new(bucket, key));
+                break;
+            }
+        }
+        match (last, found.next) {
+            _ if request.key.is_some() => break None,
+            // A full page always has a successor, whether or not hidden matches follow.
+            (Some(last), _) => break last.row_prefix().after().map(RowPrefix::from_bytes),
+            (None, Some(next)) if clock.now() < deadline => query.from = next,
+            (None, next) => break next,
+        }
+        // Most matches may be hidden.
+        query.limit = PAGE_MAX;
+        tokio::task::yield_now().await;
+    };
+    let next = next.map(|next| token::seal(backend, bucket, &next));
+    let next = next.transpose()?;
+    Ok(SearchResults { objects, next })
+}
+
+/// Returns the size of the page.
+fn check_limits(request: &SearchRequest) -> S3Result<u32> {
+    let key_len = request.key.as_ref().map_or(0, String::len);
+    if request.prefix.len().max(key_len) > KEY_LEN_MAX {
+        let text = format!("the prefix or key is longer than {KEY_LEN_MAX} bytes");
+        return Err(errors::invalid_argument(text));
+    }
+    match request.limit.unwrap_or(PAGE_MAX) {
+        limit @ 1..=PAGE_MAX => Ok(limit),
+        _ => Err(errors::invalid_argument(format!(
+            "the limit of a page must be from 1 to {PAGE_MAX}"
+        ))),
+    }
+}
+
+async fn compile(condition: Condition) -> S3Result<Filter> {
+    let filter = env::spawn_blocking(move || Filter::new(&condition)).await;
+    let filter = filter.map_err(|error| errors::internal("the parser failed", error))?;
+    filter.map_err(|error| errors::invalid_argument(error.to_string()))
+}

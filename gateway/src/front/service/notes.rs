@@ -1,0 +1,46 @@
+//! Copies the facts of HTTP requests and responses into their access records.
+
+use http::header::USER_AGENT;
+use http::{HeaderValue, Request};
+use s3s::HttpResponse;
+
+use crate::front::access::{AccessRecord, KEY_LEN_MAX, SOURCE_LEN_MAX, TEXT_LEN_MAX, bounded};
+use crate::front::request::Head;
+use crate::front::service::Client;
+
+/// Notes the facts that even a malformed request has.
+pub(super) fn arrival<B>(record: &mut AccessRecord, request: &Request<B>) {
+    let client: Client = request.extensions().get().copied().unwrap_or_default();
+    record.client = client.peer.map(|peer| peer.to_canonical());
+    record.secure = client.secure;
+    record.user_agent = request.headers().get(USER_AGENT).map(text);
+}
+
+/// Notes the resources that a request names.
+pub(super) fn target(record: &mut AccessRecord, head: &Head) {
+    record.bucket = head.bucket().map(|name| bounded(name, TEXT_LEN_MAX));
+    record.key = head.key().map(|key| bounded(key, KEY_LEN_MAX));
+    let version = head.parameter("versionId");
+    record.version_id = version.map(|id| bounded(id, TEXT_LEN_MAX));
+    let source = head.header_or_parameter("x-amz-copy-source");
+    record.copy_source = source.map(|source| bounded(source, SOURCE_LEN_MAX));
+}
+
+/// Notes the version and the error code that a response names.
+pub(super) fn result(record: &mut AccessRecord, response: &HttpResponse) {
+    if record.version_id.is_none() {
+        record.version_id = response.headers().get("x-amz-version-id").map(text);
+    }
+    if response.status().as_u16() >= 400 {
+        record.error = response.body().bytes().and_then(|body| error_code(&body));
+    }
+}
+
+fn error_code(document: &[u8]) -> Option<String> {
+    let (_, rest) = std::str::from_utf8(document).ok()?.split_once("<Code>")?;
+    Some(bounded(rest.split_once("</Code>")?.0, TEXT_LEN_MAX))
+}
+
+fn text(value: &HeaderValue) -> String {
+    bounded(&String::from_utf8_lossy(value.as_bytes()), TEXT_LEN_MAX)
+}

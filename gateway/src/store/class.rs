@@ -1,0 +1,141 @@
+//! Chooses the storage class of a write, and with it the volumes and the compression.
+
+use enfilade_core::api::class::{BucketStorage, Class, Compression, STANDARD};
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::extension::{Extensions, StoredClass};
+use enfilade_core::api::root::Bucket;
+use enfilade_placement::VolumeKind;
+
+use crate::front::s3::{Backend, lifecycle};
+use crate::store::remotes::RemoteKind;
+use crate::tasks::tiering::rules;
+
+/// The most characters of an unknown name that an error repeats.
+const NAME_SHOWN_MAX: usize = 64;
+
+/// The class of a write, and the settings that follow from it.
+#[derive(Debug, Clone)]
+pub(crate) struct Storage {
+    /// The class, as the version or upload records it.
+    pub(crate) class: StoredClass,
+    /// The kind of the volumes; `None` for those of [`STANDARD`].
+    pub(crate) kind: Option<VolumeKind>,
+    compresses_plain: bool,
+    compresses_encrypted: bool,
+}
+
+impl Storage {
+    fn new(class: &Class, chosen: bool, settings: &BucketStorage) -> Self {
+        let compresses = |encrypted| settings.compression_in(class, encrypted) != Compression::Off;
+        Self {
+            class: StoredClass {
+                name: class.name.clone(),
+                chosen,
+            },
+            kind: (class.name != STANDARD).then(|| class.kind()),
+            compresses_plain: compresses(false),
+            compresses_encrypted: compresses(true),
+        }
+    }
+
+    /// Whether a new object is compressed.
+    pub(crate) const fn compresses(&self, is_encrypted: bool) -> bool {
+        match is_encrypted {
+            true => self.compresses_encrypted,
+            false => self.compresses_plain,
+        }
+    }
+}
+
+/// The reason that a class takes no writes.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ClassError {
+    #[error(
+        "there is no storage class {0:?}; an administrator lists them with `enfilade class list`"
+    )]
+    Unknown(String),
+    #[error("the storage class {0} was removed; choose another from `enfilade class list`")]
+    Removed(String),
+    #[error(
+        "{0} is a tier, and new objects cannot be written to a tier; write the object without a \
+         storage class, and let a lifecycle or tiering rule migrate it"
+    )]
+    Tier(String),
+}
+
+/// Resolves the class that a request or a rule names. No name and [`STANDARD`] both mean the
+/// bucket's class, because some clients always send [`STANDARD`].
+pub(crate) fn resolve(
+    backend: &Backend,
+    bucket: &Bucket,
+    requested: Option<&str>,
+) -> Result<Storage, ClassError> {
+    match requested {
+        None | Some(STANDARD) => Ok(of_bucket(backend, bucket)),
+        Some(name) => named(backend, bucket, name, true),
+    }
+}
+
+/// The bucket's class.
+pub(crate) fn of_bucket(backend: &Backend, bucket: &Bucket) -> Storage {
+    let settings = BucketStorage::of(&backend.view.documents(), bucket.id);
+    let Some(catalog) = backend.view.catalog() else {
+        return Storage {
+            class: StoredClass::standard(),
+            kind: None,
+            compresses_plain: false,
+            compresses_encrypted: false,
+        };
+    };
+    let class = catalog.get(settings.class_name());
+    Storage::new(class.unwrap_or(catalog.standard()), false, &settings)
+}
+
+/// The class that a version or an upload records, for further bytes that belong to it.
+pub(crate) fn of_stored(
+    backend: &Backend,
+    bucket: &Bucket,
+    extensions: &Extensions,
+) -> Result<Storage, ClassError> {
+    let chosen = extensions.class().is_some_and(|class| class.chosen);
+    named(backend, bucket, extensions.class_name(), chosen)
+}
+
+/// The class in which all bytes of a version are written again: the one that was chosen for it, if
+/// this cluster has it, or else the bucket's current class.
+pub(crate) fn of_rewrite(backend: &Backend, bucket: &Bucket, extensions: &Extensions) -> Storage {
+    let chosen = extensions.class().filter(|class| class.chosen);
+    let kept = chosen.and_then(|class| named(backend, bucket, &class.name, true).ok());
+    kept.unwrap_or_else(|| of_bucket(backend, bucket))
+}
+
+fn named(
+    backend: &Backend,
+    bucket: &Bucket,
+    name: &str,
+    chosen: bool,
+) -> Result<Storage, ClassError> {
+    let is_tier = || (backend.remotes.named(name)).is_some_and(|it| it.kind == RemoteKind::Tier);
+    let catalog = backend.view.catalog();
+    match catalog.as_ref().and_then(|all| all.get_with_removed(name)) {
+        Some(class) if !class.removed => {
+            let settings = BucketStorage::of(&backend.view.documents(), bucket.id);
+            Ok(Storage::new(class, chosen, &settings))
+        }
+        _ if is_tier() => Err(ClassError::Tier(name.to_owned())),
+        Some(_) => Err(ClassError::Removed(name.to_owned())),
+        None => {
+            let shown = name.chars().take(NAME_SHOWN_MAX).collect();
+            Err(ClassError::Unknown(shown))
+        }
+    }
+}
+
+/// Describes a rule that moves objects to a class, and so prevents its removal.
+pub fn rule_naming(documents: &Documents, name: &str) -> Option<String> {
+    if rules::names_class(documents, name) {
+        return Some("a tiering rule (see `enfilade tier rule list`)".to_owned());
+    }
+    let bucket = lifecycle::transitions_to(documents, name);
+    bucket.map(|_| "the lifecycle configuration of a bucket".to_owned())
+}

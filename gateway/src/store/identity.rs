@@ -1,0 +1,442 @@
+//! Resolves an access key, with or without a session token, to its caller and its secret key.
+//!
+//! Everything that is derived from the identity documents is cached until one of them changes, so a
+//! request costs a hash lookup, and a revocation takes effect with the next cluster view.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use enfilade_core::api::document::{DocumentKey, Documents, Scope};
+use enfilade_core::api::snapshots::Snapshots;
+use enfilade_crypto::{CryptoError, Keyring};
+use enfilade_iam::directory::KINDS;
+use enfilade_iam::{Caller, Directory, Session, SessionError, SessionSource, secret_context};
+use parking_lot::RwLock;
+use s3s::{S3Error, S3ErrorCode};
+use sha2::{Digest, Sha256};
+use subtle::ConstantTimeEq;
+
+use crate::front::s3::errors;
+
+/// The longest session token. It must fit in the 8 KiB of a request's headers.
+pub(crate) const TOKEN_LEN_MAX: usize = 6 << 10;
+
+/// The most cached sessions. A full cache is emptied.
+const SESSIONS_MAX: usize = 2048;
+
+const SESSION_CONTEXT: &[u8] = b"session-token";
+
+/// The holder of an access key.
+#[derive(Clone)]
+pub struct Credential {
+    /// The caller, once a signature made with `secret_key` has been verified.
+    pub caller: Caller,
+    /// The secret key.
+    pub secret_key: Arc<str>,
+}
+
+impl fmt::Debug for Credential {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Credential")
+            .field("caller", &self.caller.arn())
+            .finish_non_exhaustive()
+    }
+}
+
+/// Why credentials were not accepted.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum IdentityError {
+    /// The key does not exist, or it or its user is disabled.
+    #[error("The AWS access key Id you provided does not exist in our records")]
+    UnknownKey,
+    /// The token is malformed, belongs to another key, or was revoked.
+    #[error("The provided token is malformed or otherwise invalid")]
+    InvalidToken,
+    /// The session has ended.
+    #[error("The provided token has expired")]
+    ExpiredToken,
+    /// This process cannot decrypt the secret. The request may be retried.
+    #[error("Cannot verify the credentials: {0}")]
+    Unavailable(String),
+}
+
+impl From<IdentityError> for S3Error {
+    fn from(error: IdentityError) -> Self {
+        let code = match error {
+            IdentityError::UnknownKey => S3ErrorCode::InvalidAccessKeyId,
+            IdentityError::InvalidToken => S3ErrorCode::InvalidToken,
+            IdentityError::ExpiredToken => S3ErrorCode::ExpiredToken,
+            IdentityError::Unavailable(_) => return errors::unavailable(error.to_string()),
+        };
+        errors::error(code, error.to_string())
+    }
+}
+
+/// The root user, the users in the cluster's documents, and their sessions.
+pub struct Identities {
+    root_access_key: String,
+    root: Credential,
+    /// Identifies the root credentials, so that changing them ends their sessions.
+    root_source: SessionSource,
+    keyring: Keyring,
+    current: RwLock<Option<Parsed>>,
+}
+
+/// The identity documents in parsed form.
+struct Parsed {
+    /// The revisions of the documents at which the identities are those of `snapshot`.
+    revisions: RangeInclusive<u64>,
+    directories: Snapshots<Directory>,
+    snapshot: Arc<Snapshot>,
+}
+
+impl Parsed {
+    /// Parses all identity documents.
+    fn load(documents: &Documents) -> Self {
+        let all = KINDS.into_iter().flat_map(|kind| {
+            let of_kind = documents.of_kind(kind);
+            of_kind.map(move |(name, document)| (kind, name, &*document.body))
+        });
+        let directories = Snapshots::new(Arc::new(Directory::load(all)));
+        Self::new(documents.revision(), directories)
+    }
+
+    /// Parses only the documents that have changed. `None` if those are not known.
+    fn advance(mut self, documents: &Documents) -> Option<Self> {
+        let is_identity =
+            |key: &&DocumentKey| key.scope == Scope::Cluster && KINDS.contains(&&*key.kind);
+        let body = |key| documents.get(key).map(|document| document.body.clone());
+        let keys = documents.changed_since(*self.revisions.end())?;
+        let keys = keys.filter(is_identity);
+        let changed: Vec<_> = keys.map(|key| (key.clone(), body(key))).collect();
+        if changed.is_empty() {
+            self.revisions = *self.revisions.start()..=documents.revision();
+            return Some(self);
+        }
+        self.directories.update(move |directory| {
+            for (key, body) in &changed {
+                directory.update(&key.kind, &key.name, body.as_deref());
+            }
+        });
+        Some(Self::new(documents.revision(), self.directories))
+    }
+
+    fn new(revision: u64, directories: Snapshots<Directory>) -> Self {
+        let directory = Arc::clone(directories.current());
+        for problem in directory.problems() {
+            tracing::warn!(?problem, "ignoring an unreadable identity document");
+        }
+        Self {
+            revisions: revision..=revision,
+            directories,
+            snapshot: Arc::new(Snapshot {
+                directory,
+                keys: RwLock::default(),
+                sessions: RwLock::default(),
+            }),
+        }
+    }
+}
+
+/// The data derived from one state of the identity documents.
+struct Snapshot {
+    directory: Arc<Directory>,
+    /// By access key.
+    keys: RwLock<HashMap<String, Credential>>,
+    /// By token.
+    sessions: RwLock<HashMap<String, Arc<OpenSession>>>,
+}
+
+struct OpenSession {
+    access_key: String,
+    expires_s: i64,
+    credential: Credential,
+}
+
+impl Identities {
+    /// Identities with these root credentials, which work without a keyring.
+    pub fn new(
+        root_access_key: impl AsRef<str>,
+        root_secret_key: impl AsRef<str>,
+        keyring: Keyring,
+    ) -> Self {
+        let (access_key, secret_key) = (root_access_key.as_ref(), root_secret_key.as_ref());
+        let digest = Sha256::digest(format!("{}:{access_key}{secret_key}", access_key.len()));
+        Self {
+            root_access_key: access_key.to_owned(),
+            root: Credential {
+                caller: Caller::root(),
+                secret_key: secret_key.into(),
+            },
+            root_source: SessionSource::Root {
+                fingerprint: hex::encode(&digest[..12]),
+            },
+            keyring,
+            current: RwLock::default(),
+        }
+    }
+
+    /// The users, groups, policies and roles in `documents`.
+    pub fn directory(&self, documents: &Documents) -> Arc<Directory> {
+        Arc::clone(&self.snapshot(documents).directory)
+    }
+
+    /// Looks up credentials at `now_s`, in seconds of Unix time.
+    ///
+    /// # Errors
+    /// See [`IdentityError`].
+    pub fn resolve(
+        &self,
+        documents: &Documents,
+        access_key: &str,
+        session_token: Option<&str>,
+        now_s: i64,
+    ) -> Result<Credential, IdentityError> {
+        match session_token {
+            Some(token) => self.resolve_session(documents, access_key, token, now_s),
+            None if self.is_root(access_key) => Ok(self.root.clone()),
+            None => self.resolve_key(documents, access_key),
+        }
+    }
+
+    /// The source of sessions that are requested with a long-term access key.
+    pub(crate) fn source(&self, directory: &Directory, access_key: &str) -> Option<SessionSource> {
+        match self.is_root(access_key) {
+            true => Some(self.root_source.clone()),
+            false => directory.session_source(access_key),
+        }
+    }
+
+    /// Encrypts a session into its token.
+    pub(crate) fn seal(&self, session: &Session) -> Result<String, CryptoError> {
+        let json = serde_json::to_vec(session).expect("a session has only strings and numbers");
+        Ok(URL_SAFE_NO_PAD.encode(self.keyring.seal(SESSION_CONTEXT, &json)?))
+    }
+
+    /// Decrypts a token. The session may have expired or been revoked.
+    ///
+    /// # Errors
+    /// When the token is not one of this cluster, or its key is missing.
+    pub fn open(&self, documents: &Documents, token: &str) -> Result<Session, IdentityError> {
+        let sealed = (token.len() <= TOKEN_LEN_MAX).then(|| URL_SAFE_NO_PAD.decode(token).ok());
+        let sealed = sealed.flatten().ok_or(IdentityError::InvalidToken)?;
+        match self.keyring.open(SESSION_CONTEXT, &sealed) {
+            Ok(json) => serde_json::from_slice(&json).map_err(|_| IdentityError::InvalidToken),
+            // Any other unknown key means a forged token, or one of another cluster.
+            Err(error @ CryptoError::MissingKey(id)) if is_declared(documents, &id.to_string()) => {
+                Err(IdentityError::Unavailable(error.to_string()))
+            }
+            Err(_) => Err(IdentityError::InvalidToken),
+        }
+    }
+
+    fn is_root(&self, access_key: &str) -> bool {
+        let root = self.root_access_key.as_bytes();
+        access_key.as_bytes().ct_eq(root).into()
+    }
+
+    fn resolve_key(&self, documents: &Documents, id: &str) -> Result<Credential, IdentityError> {
+        let snapshot = self.snapshot(documents);
+        if let Some(credential) = snapshot.keys.read().get(id) {
+            return Ok(credential.clone());
+        }
+        let directory = &snapshot.directory;
+        let (user, key) = directory.access_key(id).ok_or(IdentityError::UnknownKey)?;
+        let caller = directory.caller(&user.name);
+        let secret = hex::decode(&key.sealed_secret)
+            .map_err(|_| CryptoError::Corrupt)
+            .and_then(|sealed| self.keyring.open(&secret_context(id), &sealed))
+            .and_then(|secret| String::from_utf8(secret).map_err(|_| CryptoError::Corrupt))
+            .map_err(|error| IdentityError::Unavailable(error.to_string()))?;
+        let credential = Credential {
+            caller: caller.ok_or(IdentityError::UnknownKey)?,
+            secret_key: secret.into(),
+        };
+        let mut keys = snapshot.keys.write();
+        Ok(keys.entry(id.to_owned()).or_insert(credential).clone())
+    }
+
+    fn resolve_session(
+        &self,
+        documents: &Documents,
+        access_key: &str,
+        token: &str,
+        now_s: i64,
+    ) -> Result<Credential, IdentityError> {
+        let snapshot = self.snapshot(documents);
+        let cached = snapshot.sessions.read().get(token).cloned();
+        let session = match cached {
+            Some(session) => session,
+            None => {
+                let session = self.open(documents, token)?;
+                let session = Arc::new(self.admit(&snapshot.directory, session, now_s)?);
+                let mut sessions = snapshot.sessions.write();
+                if sessions.len() >= SESSIONS_MAX {
+                    sessions.clear();
+                }
+                sessions.insert(token.to_owned(), Arc::clone(&session));
+                session
+            }
+        };
+        if session.access_key != access_key {
+            return Err(IdentityError::InvalidToken);
+        }
+        match now_s < session.expires_s {
+            true => Ok(session.credential.clone()),
+            false => Err(IdentityError::ExpiredToken),
+        }
+    }
+
+    /// Checks that everything from which a session was derived still exists.
+    fn admit(
+        &self,
+        directory: &Directory,
+        session: Session,
+        now_s: i64,
+    ) -> Result<OpenSession, IdentityError> {
+        let is_of_root = matches!(session.source, SessionSource::Root { .. });
+        if is_of_root && session.source != self.root_source {
+            return Err(IdentityError::InvalidToken);
+        }
+        let caller = directory.session_caller(&session, now_s);
+        let caller = caller.map_err(|error| match error {
+            SessionError::Expired => IdentityError::ExpiredToken,
+            SessionError::Revoked(_) => IdentityError::InvalidToken,
+        })?;
+        Ok(OpenSession {
+            access_key: session.access_key,
+            expires_s: session.expires_s,
+            credential: Credential {
+                caller,
+                secret_key: session.secret_key.into(),
+            },
+        })
+    }
+
+    fn snapshot(&self, documents: &Documents) -> Arc<Snapshot> {
+        let checked = |current: &Option<Parsed>| {
+            let parsed = current.as_ref()?;
+            let is_valid = parsed.revisions.contains(&documents.revision());
+            is_valid.then(|| Arc::clone(&parsed.snapshot))
+        };
+        if let Some(snapshot) = checked(&self.current.read()) {
+            return snapshot;
+        }
+        // Held while parsing, so that concurrent requests do not all parse.
+        let mut current = self.current.write();
+        if let Some(snapshot) = checked(&current) {
+            return snapshot;
+        }
+        let advanced = current.take().and_then(|old| old.advance(documents));
+        let parsed = advanced.unwrap_or_else(|| Parsed::load(documents));
+        Arc::clone(&current.insert(parsed).snapshot)
+    }
+}
+
+impl fmt::Debug for Identities {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Identities").finish_non_exhaustive()
+    }
+}
+
+/// Whether the cluster's keyring document mentions the key with this id.
+fn is_declared(documents: &Documents, id: &str) -> bool {
+    let keyring = documents.get(&DocumentKey::cluster("keyring", ""));
+    keyring.is_some_and(|document| String::from_utf8_lossy(&document.body).contains(id))
+}
+
+#[cfg(test)]
+mod tests {
+    use enfilade_core::api::document::DocumentEdit;
+    use enfilade_core::client::documents::DocumentCache;
+    use enfilade_core::env::Env;
+    use enfilade_iam::User;
+    use enfilade_iam::directory::USER;
+
+    use super::*;
+    use crate::path::tests::{Cluster, profile};
+
+    #[tokio::test]
+    async fn a_change_neither_reloads_nor_clones_the_directory() {
+        let cluster = Cluster::bare(profile("2+1"), 3, |_| {}).await;
+        let (cache, env) = (DocumentCache::new(cluster.metadata.clone()), Env::real());
+        let write = async |edit| cache.edit(&env, vec![edit], None).await.unwrap().unwrap();
+        let key = |number: usize| DocumentKey::cluster(USER, &number.to_string());
+        let identities = Identities::new("root", "secret", Keyring::ephemeral());
+        let body = serde_json::to_vec(&User::default()).unwrap();
+        for number in 1..=30 {
+            let documents = write(DocumentEdit::put(key(number), body.clone())).await;
+            assert_eq!(identities.directory(&documents).users().len(), number);
+        }
+        let older = write(DocumentEdit::delete(key(7))).await;
+        let directory = identities.directory(&older);
+        assert!(directory.caller("7").is_none() && directory.caller("8").is_some());
+
+        let newer = write(DocumentEdit::put(DocumentKey::cluster("other", ""), "{}")).await;
+        for documents in [&newer, &older] {
+            assert!(Arc::ptr_eq(&identities.directory(documents), &directory));
+        }
+        // A reload resets the count.
+        let current = identities.current.read();
+        assert_eq!(current.as_ref().unwrap().directories.clones(), 1);
+    }
+
+    fn root_token(identities: &Identities) -> String {
+        let session = Session {
+            access_key: "temporary".to_owned(),
+            secret_key: "temporary-secret".to_owned(),
+            issued_s: 0,
+            expires_s: 100,
+            source: identities.root_source.clone(),
+            role: None,
+            policy: None,
+        };
+        identities.seal(&session).unwrap()
+    }
+
+    #[test]
+    fn a_cached_session_is_still_bound_to_its_key_and_its_lifetime() {
+        let identities = Identities::new("root", "secret", Keyring::ephemeral());
+        let (documents, token) = (Documents::default(), root_token(&identities));
+        let resolve = |key, now_s| identities.resolve(&documents, key, Some(&token), now_s);
+        assert_eq!(
+            resolve("temporary", 100).unwrap_err(),
+            IdentityError::ExpiredToken
+        );
+        assert_eq!(
+            &*resolve("temporary", 99).unwrap().secret_key,
+            "temporary-secret"
+        );
+        assert_eq!(
+            resolve("temporary", 100).unwrap_err(),
+            IdentityError::ExpiredToken
+        );
+        assert_eq!(
+            resolve("root", 99).unwrap_err(),
+            IdentityError::InvalidToken
+        );
+    }
+
+    #[test]
+    fn a_token_needs_the_same_root_credentials_and_keyring() {
+        let keyring = Keyring::ephemeral();
+        let token = root_token(&Identities::new("root", "secret", keyring.clone()));
+        let refusal = |secret, keyring, token: &str| {
+            let identities = Identities::new("root", secret, keyring);
+            identities
+                .resolve(&Documents::default(), "temporary", Some(token), 0)
+                .err()
+        };
+        let invalid = Some(IdentityError::InvalidToken);
+        assert_eq!(refusal("secret", keyring.clone(), &token), None);
+        assert_eq!(refusal("changed", keyring.clone(), &token), invalid);
+        assert_eq!(refusal("secret", Keyring::ephemeral(), &token), invalid);
+        for len in 0..token.len() {
+            assert_eq!(refusal("secret", keyring.clone(), &token[..len]), invalid);
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! The jobs that drain the extraction queues, and those that scan a bucket.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::{Item, OutboxEntry, Queue, ScannedVersion, TaskOp};
+use enfilade_placement::BucketId;
+
+use super::setting::{KIND, Setting, Step};
+use super::version::settle;
+use crate::jobs::{self, Handler, JobError, JobSpec, ScanOptions, Shape, TaskContext};
+use crate::tasks::tiering::find_bucket;
+
+/// The most keys that a scan visits at once. They are read in turn, so more would only delay new
+/// writes, which wait for the same turn.
+const SCAN_LANES: usize = 4;
+
+/// The length of a queue below which backfills make up for its dropped entries.
+const SHORT_QUEUE: u64 = 100_000;
+
+/// An unreadable version is tried this often per day: every 30 seconds.
+const RETRIES_PER_DAY: u32 = 2880;
+
+/// The pause after a retry that failed again, which bounds the writes of a long outage.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// The handler of a job for which [`JobSpec::is_extraction`] holds.
+pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
+    let scan = |bucket, step| Box::new(BucketScan { bucket, step });
+    match *spec {
+        JobSpec::Extract { bucket } => Some(scan(bucket, Step::Extract)),
+        JobSpec::RemoveFields { bucket } => Some(scan(bucket, Step::Remove)),
+        JobSpec::Queue(queue) if spec.is_extraction() => Some(Box::new(Drainer(queue))),
+        _ => None,
+    }
+}
+
+/// The age at which the entries of [`Queue::ExtractionRetries`] are due.
+pub(crate) fn retry_delay(documents: &Documents) -> Duration {
+    jobs::day(documents) / RETRIES_PER_DAY
+}
+
+/// Visits the versions of a bucket that need one kind of step.
+struct BucketScan {
+    bucket: BucketId,
+    step: Step,
+}
+
+#[async_trait]
+impl Handler for BucketScan {
+    fn shape(&self) -> Shape {
+        Shape::Scan
+    }
+
+    async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
+        let backend = task.backend();
+        let bucket = find_bucket(backend, self.bucket).await?;
+        let Some(bucket) = bucket.filter(|bucket| task.covers(bucket)) else {
+            return Ok(());
+        };
+        if task.checkpoint().is_empty() {
+            // Until its lease ends, another process may act on the previous setting.
+            backend.env.clock.sleep(backend.view.lease()).await;
+            task.save(Bytes::from_static(b"waited")).await?;
+        }
+        backend.view.refresh().await?;
+        let setting = Setting::of(&backend.view.documents(), self.bucket);
+        // Skips are counted by the visit, because a page that is repeated is selected again.
+        let select = |_: &Bucket, version: &ScannedVersion| {
+            let is_left =
+                self.step == Step::Extract && !setting.permits(version.record.extensions());
+            (is_left || setting.step(&version.record) == Some(self.step)).then_some(is_left)
+        };
+        let visit = |bucket: Bucket, version: ScannedVersion, is_left: bool| async move {
+            if is_left {
+                task.skip(
+                    "encrypted: SSE-S3 and SSE-KMS need `--extract-encrypted on`, and SSE-C is \
+                     never extracted",
+                );
+                return Ok(());
+            }
+            let at = ObjectKey::new(bucket.id, version.key);
+            Box::pin(settle(task, &bucket, &at, version.record.stamp)).await
+        };
+        let options = ScanOptions {
+            inline_min: 0,
+            lanes: SCAN_LANES,
+        };
+        task.scan_with(options, vec![(bucket, String::new())], select, visit)
+            .await
+    }
+}
+
+/// Delivers the queue of new versions, or that of the versions that could not be read.
+struct Drainer(Queue);
+
+#[async_trait]
+impl Handler for Drainer {
+    fn shape(&self) -> Shape {
+        Shape::Drain(self.0)
+    }
+
+    async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
+        self.repair_overflow(task).await?;
+        let visit = |entry| Box::pin(self.visit(task, entry));
+        task.drain(Duration::ZERO, visit).await?;
+        self.repair_overflow(task).await
+    }
+}
+
+impl Drainer {
+    async fn visit(&self, task: &TaskContext, entry: OutboxEntry) -> Result<(), JobError> {
+        let Item::Message { version, .. } = entry.item else {
+            return Ok(());
+        };
+        let (backend, at) = (task.backend(), ObjectKey::new(entry.bucket, entry.key));
+        let Some(bucket) = find_bucket(backend, at.bucket).await? else {
+            return Ok(());
+        };
+        let result = settle(task, &bucket, &at, version.stamp).await;
+        if self.0 == Queue::ExtractionRetries && matches!(result, Err(JobError::Failed(_))) {
+            backend.env.clock.sleep(RETRY_PAUSE).await;
+        }
+        result
+    }
+
+    /// Starts backfills for the versions whose messages a full queue dropped, once it has room.
+    async fn repair_overflow(&self, task: &TaskContext) -> Result<(), JobError> {
+        let (backend, queue) = (task.backend(), self.0);
+        let work = backend.metadata.work();
+        let status = work.partition_status(task.partition()).await?;
+        let found = status.queue(queue);
+        let Some(found) = found.filter(|one| one.dropped > 0 && one.len < SHORT_QUEUE) else {
+            return Ok(());
+        };
+        backend.view.refresh().await?;
+        let documents = backend.view.documents();
+        let buckets = Vec::from_iter(documents.of_buckets(KIND).map(|(bucket, _)| bucket));
+        for bucket in buckets {
+            if Setting::of(&documents, bucket).enabled {
+                let spec = JobSpec::Extract { bucket };
+                jobs::submit(&*backend.metadata, &backend.env, spec).await?;
+            }
+        }
+        let count = found.dropped;
+        let clear = TaskOp::ClearDropped { queue, count };
+        let outcome = work.task(task.partition(), task.id(), clear).await?;
+        (outcome.map(drop)).map_err(|refusal| JobError::Retry(refusal.to_string()))
+    }
+}

@@ -1,0 +1,374 @@
+//! The job that lists a source bucket into records.
+
+use async_trait::async_trait;
+use enfilade_core::api::command::{ImportAs, KeyOp, Versioning};
+use enfilade_core::api::document::{DocumentEdit, DocumentKey, OBJECT_LOCK};
+use enfilade_core::api::extension::StoredClass;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::record::{Lock, ObjectRecord};
+use enfilade_core::api::root::{Bucket, RootCommand};
+use enfilade_placement::BucketId;
+use enfilade_remote::s3::{Cursor, Entry, S3Client};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+
+use super::Parameters;
+use super::keys::{KeyGrouper, SourceKey, VERSIONS_MAX};
+use super::protection::{self, Defaults};
+use super::version::{Source, classify};
+use crate::front::s3::Backend;
+use crate::jobs::{
+    self, Handler, JobError, JobSpec, MoveAction, Progress, READ_ONLY, Shape, TaskContext,
+};
+use crate::store::class;
+
+/// The most keys that are imported at once.
+const KEYS_IN_FLIGHT_MAX: usize = 32;
+
+/// The handler of an import.
+pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
+    let (source, skip_unreadable, accept_loss) = match *spec {
+        JobSpec::Import { source, .. } => (source, false, false),
+        JobSpec::ImportPreview {
+            source,
+            skip_unreadable,
+            accept_loss,
+        } => (source, skip_unreadable, accept_loss),
+        _ => return None,
+    };
+    Some(Box::new(ImportJob {
+        bucket: spec.bucket().filter(|_| !spec.is_dry_run()),
+        parameters: Parameters {
+            source,
+            skip_unreadable,
+            accept_loss,
+        },
+    }))
+}
+
+struct ImportJob {
+    /// `None` in a dry run.
+    bucket: Option<BucketId>,
+    /// Outside a dry run, the bucket's document has the flags.
+    parameters: Parameters,
+}
+
+impl ImportJob {
+    /// Examines the source bucket, and configures the new one like it.
+    async fn prepare<'a>(
+        &self,
+        task: &'a TaskContext,
+        client: S3Client,
+        is_versioned: bool,
+    ) -> Result<Run<'a>, JobError> {
+        let backend = task.backend();
+        let root = backend.view.refresh().await?;
+        let (mut bucket, mut parameters) = (None, self.parameters);
+        if let Some(id) = self.bucket {
+            let gone = "the bucket was deleted, or is no longer being imported";
+            bucket = root.buckets.values().find(|one| one.id == id).cloned();
+            let stored = Parameters::of(&backend.view.documents(), id).filter(|_| bucket.is_some());
+            (parameters, _) = stored.ok_or_else(|| JobError::Failed(gone.to_owned()))?;
+        }
+        let mut losses = Vec::new();
+        let defaults = protection::defaults(task, &client, is_versioned, &mut losses).await?;
+        if !losses.is_empty() && !parameters.accept_loss {
+            return Err(JobError::Failed(format!(
+                "the import would lose {}; fix that and repeat `enfilade bucket import`, or \
+                 repeat it with --accept-loss",
+                losses.join(", and ")
+            )));
+        }
+        for loss in losses {
+            task.progress(|progress| progress.note(format_args!("not kept: {loss}")));
+        }
+        let source = Source {
+            id: parameters.source,
+            client,
+            has_lock: defaults.iter().any(|(kind, _)| *kind == OBJECT_LOCK),
+        };
+        if let Some(bucket) = &bucket {
+            configure(backend, bucket, is_versioned, defaults).await?;
+        }
+        Ok(Run {
+            task,
+            source,
+            bucket,
+            parameters,
+        })
+    }
+}
+
+#[async_trait]
+impl Handler for ImportJob {
+    fn shape(&self) -> Shape {
+        Shape::Single
+    }
+
+    async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
+        let client = task
+            .backend()
+            .remotes
+            .bucket(self.parameters.source)
+            .await?;
+        let is_versioned = client.is_versioned().await.map_err(classify)?;
+        let run = self.prepare(task, client, is_versioned).await?;
+        let source = &run.source;
+        // The checkpoint is the last key that was imported with all its versions.
+        let after_key = |key| Cursor { key, version: None };
+        let last = String::from_utf8_lossy(&task.checkpoint()).into_owned();
+        let mut after = (!last.is_empty()).then(|| after_key(last));
+        let mut grouper = KeyGrouper::default();
+        loop {
+            task.pace(0).await;
+            let page = match is_versioned {
+                true => source.client.list_versions(after.as_ref()).await,
+                false => source.client.list(after.as_ref()).await,
+            };
+            let page = page.map_err(classify)?;
+            after = page.next.clone();
+            run.import_keys(grouper.complete(page)).await?;
+            if after.is_none() {
+                break;
+            }
+        }
+        let mut failed = 0;
+        task.progress(|progress| failed = progress.failed);
+        if failed == 0 {
+            return Ok(());
+        }
+        Err(JobError::Failed(format!(
+            "{failed} versions of the source are unreadable or would lose their lock or \
+             encryption, so the bucket stays read-only; fix the cause and repeat `enfilade bucket \
+             import`, or repeat it with --skip-unreadable or --accept-loss"
+        )))
+    }
+
+    /// Makes the bucket writable and starts the copy, atomically and once.
+    async fn finish(&self, backend: &Backend) -> Result<(), JobError> {
+        let Some(bucket) = self.bucket else {
+            return Ok(());
+        };
+        backend.view.refresh().await?;
+        let Some((_, revision)) = Parameters::of(&backend.view.documents(), bucket) else {
+            return Ok(());
+        };
+        let copy = JobSpec::Move {
+            bucket,
+            prefix: String::new(),
+            condition: None,
+            action: MoveAction::Recall,
+            tier: Some(self.parameters.source),
+            drop_remote: false,
+            dry_run: false,
+        };
+        let edit = DocumentEdit::delete(DocumentKey::bucket(bucket, READ_ONLY)).expecting(revision);
+        let submitted = jobs::submit_with(&*backend.metadata, &backend.env, copy, vec![edit]).await;
+        let retry = |error: JobError| JobError::Retry(error.to_string());
+        submitted.map(drop).map_err(retry)
+    }
+}
+
+/// Gives the new bucket the versioning and the defaults of its source.
+async fn configure(
+    backend: &Backend,
+    bucket: &Bucket,
+    is_versioned: bool,
+    defaults: Defaults,
+) -> Result<(), JobError> {
+    let mut commands = Vec::new();
+    if is_versioned && bucket.versioning != Versioning::Enabled {
+        let (name, versioning) = (bucket.name.clone(), Versioning::Enabled);
+        commands.push(RootCommand::IfBucket {
+            name: name.clone(),
+            id: bucket.id,
+            command: Box::new(RootCommand::SetVersioning { name, versioning }),
+        });
+    }
+    for (kind, body) in defaults {
+        commands.push(RootCommand::EditDocuments {
+            edits: vec![DocumentEdit::put(
+                DocumentKey::bucket(bucket.id, kind),
+                body,
+            )],
+            expected: None,
+        });
+    }
+    for command in commands {
+        let outcome = backend.metadata.root(backend.request(), command).await?;
+        let retry = |refusal| JobError::Retry(format!("cannot configure the bucket: {refusal}"));
+        outcome.map_err(retry)?;
+    }
+    backend.view.refresh().await?;
+    Ok(())
+}
+
+fn has_same_original(one: &ObjectRecord, other: &ObjectRecord) -> bool {
+    let mut copies = one.residency().copies.iter();
+    let originals = &other.residency().copies;
+    one.etag == other.etag && copies.any(|copy| originals.iter().any(|one| one.is_same(copy)))
+}
+
+/// The lock of a version, and whether it is encrypted.
+fn protection_of(record: &ObjectRecord) -> (Lock, bool) {
+    let is_encrypted = record.extensions().encryption().is_some();
+    (record.attributes.lock.clone(), is_encrypted)
+}
+
+/// The result for one key.
+struct KeyReport {
+    /// Versions and delete markers in the source.
+    listed: u64,
+    /// Those that were not imported.
+    omitted: u64,
+    objects: u64,
+    bytes: u64,
+    /// The key and the first cause of an omission.
+    note: Option<String>,
+    /// The protections that its versions lack, or would lack.
+    losses: Vec<String>,
+}
+
+impl KeyReport {
+    fn of<'a>(key: &SourceKey, imported: impl Iterator<Item = &'a Entry>) -> Self {
+        let listed = key.versions.len() as u64 + key.excess;
+        let excess = || format!("{}: it has more than {VERSIONS_MAX} versions", key.key);
+        let mut report = Self {
+            listed,
+            omitted: listed,
+            objects: 0,
+            bytes: 0,
+            note: (key.excess > 0).then(excess),
+            losses: Vec::new(),
+        };
+        for entry in imported {
+            report.omitted -= 1;
+            report.objects += u64::from(!entry.marker);
+            report.bytes = report.bytes.saturating_add(entry.len);
+        }
+        report
+    }
+
+    fn add_to(self, progress: &mut Progress, parameters: Parameters) {
+        progress.scanned += self.listed;
+        progress.objects += self.objects;
+        progress.bytes = progress.bytes.saturating_add(self.bytes);
+        let is_refused = !self.losses.is_empty() && !parameters.accept_loss;
+        match parameters.skip_unreadable && !is_refused {
+            true => progress.skip(self.omitted, "unreadable at the source, so left out"),
+            false => progress.failed += self.omitted,
+        }
+        for loss in self.losses.iter().filter(|_| !is_refused) {
+            progress.skip(1, loss);
+        }
+        if let Some(note) = self.note {
+            progress.note(note);
+        }
+    }
+}
+
+/// One attempt of the job.
+struct Run<'a> {
+    task: &'a TaskContext,
+    source: Source,
+    /// The bucket that receives the records; `None` in a dry run.
+    bucket: Option<Bucket>,
+    parameters: Parameters,
+}
+
+impl Run<'_> {
+    /// Imports keys concurrently. Counters and checkpoint advance together, so that a retry does
+    /// not count the keys twice.
+    async fn import_keys(&self, keys: Vec<SourceKey>) -> Result<(), JobError> {
+        let Some(last) = keys.last().map(|last| last.key.clone()) else {
+            return Ok(());
+        };
+        let import = |key: SourceKey| async move { self.import(&key).await };
+        let running = stream::iter(keys).map(import);
+        let running = running.buffer_unordered(KEYS_IN_FLIGHT_MAX);
+        let reports: Vec<KeyReport> = running.try_collect().await?;
+        self.task.progress(|progress| {
+            for report in reports {
+                report.add_to(progress, self.parameters);
+            }
+        });
+        self.task.save(last.into()).await
+    }
+
+    /// Imports a key's versions, the oldest first. All are examined before the first is written: a
+    /// version that a later attempt added would become the newest, and so would the predecessor of
+    /// an unreadable current version.
+    async fn import(&self, key: &SourceKey) -> Result<KeyReport, JobError> {
+        let (task, mut records, mut losses, mut cause) = (self.task, Vec::new(), Vec::new(), None);
+        for entry in &key.versions {
+            task.pace(0).await;
+            let class = match &self.bucket {
+                Some(bucket) => class::of_bucket(task.backend(), bucket).class,
+                None => StoredClass::standard(),
+            };
+            match self.source.record(task, entry, class, &mut losses).await {
+                Ok(record) => records.push((entry, record)),
+                Err(JobError::Failed(text)) => cause = cause.or(Some(text)),
+                Err(error) => return Err(error),
+            }
+        }
+        if !records.first().is_some_and(|(entry, _)| entry.latest) {
+            cause.get_or_insert_with(|| "the listing has no current version".to_owned());
+            records.clear();
+        }
+        if (cause.is_some() || key.excess > 0) && !self.parameters.skip_unreadable {
+            records.clear();
+        }
+        let is_present = self.is_present(key, &records, &mut losses).await?;
+        if let Some(loss) = losses.first().filter(|_| !self.parameters.accept_loss) {
+            cause = Some(format!("it would lose {loss}"));
+            records.clear();
+        }
+        let mut report = KeyReport::of(key, records.iter().map(|(entry, _)| *entry));
+        let note = cause.map(|cause| format!("{}: {cause}", key.key));
+        (report.note, report.losses) = (note.or(report.note), losses);
+        let Some(bucket) = self.bucket.as_ref().filter(|_| !is_present) else {
+            return Ok(report);
+        };
+        for (_, record) in records.into_iter().rev() {
+            let documents = task.backend().view.documents();
+            let queued =
+                crate::tasks::extraction::message(&documents, bucket.id, record.extensions());
+            let op = KeyOp::Import {
+                record: Box::new(record),
+                placement: ImportAs::Newest,
+            };
+            let op = op.publishing(Vec::from_iter(queued));
+            let outcome = task.write(bucket, &key.key, None, op).await?;
+            let failed = |refusal| format!("cannot import {}: {refusal}", key.key);
+            outcome.map_err(failed).map_err(JobError::Failed)?;
+        }
+        Ok(report)
+    }
+
+    /// Whether an earlier attempt has imported the newest of the records. An older version that it
+    /// skipped must not be put above that one. A single plain version is simply written again.
+    async fn is_present(
+        &self,
+        key: &SourceKey,
+        records: &[(&Entry, ObjectRecord)],
+        losses: &mut Vec<String>,
+    ) -> Result<bool, JobError> {
+        let (Some(bucket), Some((_, newest))) = (&self.bucket, records.first()) else {
+            return Ok(false);
+        };
+        if records.len() == 1 && protection_of(newest) == (Lock::default(), false) {
+            return Ok(false);
+        }
+        let at = ObjectKey::new(bucket.id, key.key.as_str());
+        let current = self.task.backend().metadata.object(&at, None).await?;
+        let Some(current) = current.filter(|it| has_same_original(&it.record, newest)) else {
+            return Ok(false);
+        };
+        if protection_of(&current.record) != protection_of(newest) {
+            let loss = "the present lock or encryption: an earlier attempt imported the version \
+                        without it; import into a new bucket";
+            losses.push(loss.to_owned());
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,188 @@
+//! Builds the record of one version of the source.
+
+use std::collections::BTreeMap;
+
+use enfilade_core::api::extension::{Extension, Extensions, StoredClass};
+use enfilade_core::api::key::KEY_LEN_MAX;
+use enfilade_core::api::record::{Attributes, Content, ObjectRecord, VersionKind};
+use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId, Residency};
+use enfilade_placement::Stamp;
+use enfilade_remote::RemoteError;
+use enfilade_remote::s3::{Entry, S3Client};
+use http::HeaderMap;
+use http::header::ETAG;
+
+use super::protection;
+use crate::front::s3::object::attributes;
+use crate::jobs::{JobError, TaskContext};
+
+/// The storage classes in which S3 keeps objects offline.
+const ARCHIVE_CLASSES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
+
+/// The bucket that is imported.
+pub(super) struct Source {
+    pub(super) id: RemoteId,
+    pub(super) client: S3Client,
+    /// Whether it has object lock, and the new bucket therefore too.
+    pub(super) has_lock: bool,
+}
+
+/// Only an outage is worth a retry: the source does not change its other responses.
+pub(super) fn classify(error: RemoteError) -> JobError {
+    match error {
+        RemoteError::Unavailable(_) => error.into(),
+        error => JobError::Failed(error.to_string()),
+    }
+}
+
+fn unreadable<T>(cause: &str) -> Result<T, JobError> {
+    Err(JobError::Failed(cause.to_owned()))
+}
+
+impl Source {
+    /// The record of a listed version, with its attributes and a reference to its original.
+    /// `class` is the class into which its data will be copied. The protections that the
+    /// record lacks are added to `losses`.
+    ///
+    /// # Errors
+    /// `Failed` when the version is unreadable.
+    pub(super) async fn record(
+        &self,
+        task: &TaskContext,
+        entry: &Entry,
+        class: StoredClass,
+        losses: &mut Vec<String>,
+    ) -> Result<ObjectRecord, JobError> {
+        if entry.key.len() > KEY_LEN_MAX {
+            return unreadable("the key is longer than 1,024 bytes");
+        }
+        let (mut kind, mut attributes) = (VersionKind::DeleteMarker, Attributes::default());
+        let mut extensions = Extensions::default();
+        if !entry.marker {
+            let headers = self.head(entry).await?;
+            kind = VersionKind::Object;
+            attributes = self.attributes(task, entry, &headers).await?;
+            let source = (&self.client, self.has_lock);
+            attributes.lock = protection::lock(source, entry, &headers, losses).await?;
+            let encryption = protection::encryption(task.backend(), &headers, losses).await?;
+            extensions = encryption.map(Extension::Encryption).into_iter().collect();
+            extensions.set_class(class);
+        }
+        let record = ObjectRecord {
+            // The partition assigns the version id.
+            stamp: Stamp::new(0),
+            null_version: false,
+            kind,
+            len: if entry.marker { 0 } else { entry.len },
+            etag: entry.etag.clone(),
+            modified_ms: entry.modified_ms,
+            attributes,
+            checksum: None,
+            parts: Vec::new(),
+            content: Content::Remote,
+        };
+        let original = RemoteCopy {
+            remote: self.id,
+            name: entry.version.clone().unwrap_or_default(),
+            state: CopyState::Source,
+            since_ms: task.now_ms(),
+        };
+        let residency = Residency {
+            copies: vec![original],
+            ..Residency::default()
+        };
+        Ok(record.into_remote(extensions, residency))
+    }
+
+    /// The headers of a version that is readable.
+    async fn head(&self, entry: &Entry) -> Result<HeaderMap, JobError> {
+        let (key, version) = (entry.key.as_str(), entry.version.as_deref());
+        if entry.etag.is_empty() {
+            return unreadable("the listing gives no ETag, so reads could not detect a change");
+        }
+        let headers = self.client.head(key, version).await.map_err(classify)?;
+        let etag = headers.get(ETAG).and_then(|etag| etag.to_str().ok());
+        if etag.is_some_and(|etag| etag.trim_matches('"') != entry.etag) {
+            return unreadable("it changed during the import; stop all writes to the source");
+        }
+        let is_archived = ARCHIVE_CLASSES.contains(&entry.class.as_str())
+            || headers.contains_key("x-amz-archive-status");
+        if is_archived && entry.len > 0 {
+            match self.client.get(key, version, Some(0..1), None).await {
+                Ok(_) => {}
+                Err(error @ RemoteError::Unavailable(_)) => return Err(error.into()),
+                Err(_) => return unreadable("it is archived; restore it at the source"),
+            }
+        }
+        Ok(headers)
+    }
+
+    async fn attributes(
+        &self,
+        task: &TaskContext,
+        entry: &Entry,
+        headers: &HeaderMap,
+    ) -> Result<Attributes, JobError> {
+        let (key, version) = (entry.key.as_str(), entry.version.as_deref());
+        let count = headers.get("x-amz-tagging-count");
+        let is_tagged = count.is_some_and(|count| count != "0");
+        let tags = match self.client.tags(key, version).await {
+            Ok(tags) => tags.into_iter().collect(),
+            Err(RemoteError::Denied(_) | RemoteError::Rejected(_)) if !is_tagged => {
+                let note = "the source refuses GetObjectTagging, so tags may be missing";
+                task.progress(|progress| progress.note(note));
+                BTreeMap::new()
+            }
+            Err(error) => return Err(classify(error)),
+        };
+        let attributes = of_response(headers).map_err(JobError::Failed)?;
+        Ok(Attributes { tags, ..attributes })
+    }
+}
+
+/// The standard headers and the user metadata in the response to a HEAD request.
+fn of_response(headers: &HeaderMap) -> Result<Attributes, String> {
+    let mut attributes = attributes::of_request(headers, None)
+        .map_err(|error| error.message().unwrap_or("invalid headers").to_owned())?;
+    for (name, value) in headers {
+        let Some(short) = name.as_str().strip_prefix("x-amz-meta-") else {
+            continue;
+        };
+        let value = std::str::from_utf8(value.as_bytes())
+            .map_err(|_| format!("the header {name} is not valid UTF-8"))?;
+        let entry = attributes.metadata.entry(short.to_owned());
+        entry
+            .and_modify(|earlier| earlier.extend([",", value]))
+            .or_insert_with(|| value.to_owned());
+    }
+    Ok(attributes)
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderValue;
+
+    use super::*;
+
+    #[test]
+    fn headers_and_metadata_are_kept_but_not_the_storage_class() {
+        let mut headers = HeaderMap::new();
+        for (name, value) in [
+            ("content-type", "text/plain"),
+            ("x-amz-storage-class", "STANDARD_IA"),
+            ("x-amz-meta-colour", "red"),
+            ("x-amz-meta-colour", "green"),
+        ] {
+            headers.append(name, HeaderValue::from_static(value));
+        }
+        let attributes = of_response(&headers).unwrap();
+        assert_eq!(Vec::from_iter(attributes.headers.keys()), ["content-type"]);
+        assert_eq!(attributes.metadata["colour"], "red,green");
+        headers.append("x-amz-meta-bad", HeaderValue::from_bytes(b"\xff").unwrap());
+        assert!(
+            of_response(&headers)
+                .unwrap_err()
+                .contains("x-amz-meta-bad")
+        );
+    }
+}

@@ -1,0 +1,209 @@
+//! The scan that finds cold inline blobs, and the move of one blob.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use enfilade_core::api::extension::{Amendment, NewContent};
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::BlobAt;
+use enfilade_core::api::record::{Blob, ObjectRecord, Place};
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::ScannedVersion;
+use enfilade_placement::BucketId;
+use enfilade_storage_node::api::Owner;
+use futures::{StreamExt as _, stream};
+
+use super::{MOVED_MIN, cold_days, cutoff_ms};
+use crate::jobs::{Handler, JobError, JobSpec, ScanOptions, Shape, TaskContext};
+use crate::path::digest::crc64::Crc64;
+use crate::path::types::WriteBody;
+use crate::store::class;
+use crate::tasks::reencode::{Obstacle, Route};
+use crate::tasks::tiering::Version;
+use crate::tasks::tiering::rules::last_use_ms;
+
+/// Many blobs in flight share the syncs and the padding of commit groups.
+const OPTIONS: ScanOptions = ScanOptions {
+    inline_min: MOVED_MIN,
+    lanes: 128,
+};
+
+/// A longer part is not looked up in content rows. This is far above the inline limit.
+const INLINE_PART_MAX: u64 = 256 << 10;
+
+/// The handler of the standing and the submitted job.
+pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
+    let (bucket, days) = match spec {
+        JobSpec::Inline => (None, None),
+        JobSpec::MoveInline { bucket, days, .. } => (*bucket, Some(*days)),
+        _ => return None,
+    };
+    Some(Box::new(InlineJob {
+        bucket,
+        days,
+        dry_run: spec.is_dry_run(),
+    }))
+}
+
+struct InlineJob {
+    bucket: Option<BucketId>,
+    /// The age that an operator gave; `None` in the standing job, which follows the setting.
+    days: Option<u32>,
+    dry_run: bool,
+}
+
+#[async_trait]
+impl Handler for InlineJob {
+    fn shape(&self) -> Shape {
+        Shape::Scan
+    }
+
+    async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
+        let view = &task.backend().view;
+        let (root, documents) = (view.root(), view.documents());
+        let Some(days) = self.days.or_else(|| cold_days(&documents)) else {
+            return Ok(());
+        };
+        let cutoff_ms = cutoff_ms(&documents, days, task.now_ms());
+        let mut buckets = Vec::new();
+        for bucket in root.buckets.values() {
+            if self.bucket.is_none_or(|id| id == bucket.id) {
+                buckets.push((bucket.clone(), String::new()));
+            }
+        }
+        let is_urgent = || self.days.is_none() && view.root().tight;
+        let select = |_: &Bucket, version: &ScannedVersion| {
+            let record = &version.record;
+            (may_be_movable(record) && (last_use_ms(record) <= cutoff_ms || is_urgent()))
+                .then_some(())
+        };
+        let visit = |bucket, version, ()| self.visit(task, bucket, version);
+        task.scan_with(OPTIONS, buckets, select, visit).await
+    }
+}
+
+impl InlineJob {
+    async fn visit(
+        &self,
+        task: &TaskContext,
+        bucket: Bucket,
+        scanned: ScannedVersion,
+    ) -> Result<(), JobError> {
+        let version = Version::new(task, &bucket, &scanned.key, scanned.record.stamp);
+        let last = last_blob(task, &version.at, &scanned.record).await?;
+        let Some(old) = last.filter(|last| is_movable(&last.blob)) else {
+            return Ok(());
+        };
+        let result = match self.dry_run {
+            true => Ok(true),
+            false => relocate(task, &bucket, &version, scanned.record, &old).await?,
+        };
+        match result {
+            Ok(true) => task.progress(|progress| {
+                progress.objects += 1;
+                progress.bytes += old.blob.len;
+            }),
+            Ok(false) => task.skip("overwritten, deleted or moved meanwhile"),
+            // The standing job tries again in its next pass.
+            Err(obstacle) if self.days.is_none() => task.skip(obstacle),
+            Err(obstacle) => return Err(JobError::Retry(obstacle.to_string())),
+        }
+        Ok(())
+    }
+}
+
+fn is_movable(blob: &Blob) -> bool {
+    blob.place == Place::Inline && blob.len >= MOVED_MIN
+}
+
+/// Whether the last blob may be movable. No other is inline, because of the minimum part size.
+fn may_be_movable(record: &ObjectRecord) -> bool {
+    match record.content.in_record() {
+        Some(blobs) => blobs.last().is_some_and(is_movable),
+        None => (record.stored_parts().last()).is_some_and(|len| *len <= INLINE_PART_MAX),
+    }
+}
+
+async fn last_blob(
+    task: &TaskContext,
+    at: &ObjectKey,
+    record: &ObjectRecord,
+) -> Result<Option<BlobAt>, JobError> {
+    let len = record.stored_len();
+    if let Some(blobs) = record.content.in_record() {
+        return Ok(blobs.last().map(|blob| BlobAt {
+            offset: len.saturating_sub(blob.len),
+            blob: blob.clone(),
+        }));
+    }
+    let (metadata, last_byte) = (&task.backend().metadata, len.saturating_sub(1));
+    let mut blobs = (metadata.blobs(at, record.content_stamp(), last_byte, 1)).await?;
+    Ok(blobs.pop())
+}
+
+/// Moves the inline blob `old` of a version. `false` if the version no longer has it; a blob that
+/// was written meanwhile is then an orphan (PROTOCOLS 19).
+async fn relocate(
+    task: &TaskContext,
+    bucket: &Bucket,
+    version: &Version<'_>,
+    record: ObjectRecord,
+    old: &BlobAt,
+) -> Result<Result<bool, Obstacle>, JobError> {
+    let (backend, targets) = (task.backend(), task.targets());
+    let (catalog, class) = (task.catalog()?, record.extensions().class().cloned());
+    // A removed class has no open volumes, so the blob goes to the bucket's class instead.
+    let own = catalog.get(record.extensions().class_name());
+    let other = own
+        .is_none()
+        .then(|| class::of_bucket(backend, bucket).class);
+    let to = own.or_else(|| catalog.get(&other.as_ref()?.name));
+    let route = Route {
+        from: None,
+        to: to.unwrap_or(catalog.standard()).kind(),
+    };
+    if let Err(obstacle) = targets.check(backend, route).await {
+        return Ok(Err(obstacle));
+    }
+    task.pace(old.blob.len).await;
+    let Some(bytes) = backend.metadata.inline(&version.at, old.blob.id).await? else {
+        return Ok(Ok(false));
+    };
+    if (bytes.len() as u64, Crc64::of(&bytes)) != (old.blob.len, old.blob.crc64) {
+        let text = "its inline data does not match its checksum; upload the object again";
+        return Err(JobError::Failed(text.to_owned()));
+    }
+    let body = WriteBody {
+        owner: Owner {
+            at: version.at.clone(),
+            upload: None,
+        },
+        body: stream::iter([Ok(bytes)]).boxed(),
+        len: Some(old.blob.len),
+        len_max: old.blob.len,
+        digest: None,
+        md5: false,
+    };
+    let content = match targets.write(backend, route, body).await {
+        Ok(blob) => NewContent::Blob {
+            blob,
+            inline: Bytes::new(),
+        },
+        Err(obstacle) => return Ok(Err(obstacle)),
+    };
+    let generation = record.content_stamp();
+    let op = |latest: &ObjectRecord| {
+        let (offset, content) = (old.offset, content.clone());
+        let change = match other.clone().filter(|_| latest.content.blob_count() == 1) {
+            Some(class) => Amendment::Reclassify {
+                class,
+                offset,
+                content,
+            },
+            None => Amendment::Relocate { offset, content },
+        };
+        let has_blob = latest.is_local() && latest.content_stamp() == generation;
+        let has_class = latest.extensions().class() == class.as_ref();
+        (has_blob && has_class).then(|| version.amendment(latest, change))
+    };
+    version.install(&content, Some(record), op).await.map(Ok)
+}

@@ -1,0 +1,175 @@
+//! Event notifications, which are posted to webhooks.
+//!
+//! A write commits a message for each subscribed webhook together with the change. The message
+//! holds everything that the event needs, so it is delivered even if the bucket is deleted first.
+
+mod event;
+mod subscriptions;
+
+use std::time::Duration;
+
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::{Item, Message, OutboxEntry, Queue, TaskOp};
+use enfilade_remote::RemoteError;
+
+use self::event::Event;
+pub(crate) use self::subscriptions::Subscriptions;
+use crate::front::request::RequestContext;
+use crate::front::s3::Backend;
+use crate::front::s3::config::BucketConfig;
+use crate::jobs::{Handler, JobError, JobSpec, Shape, TaskContext};
+use crate::store::remotes;
+use crate::tasks::replication::Response;
+
+/// Once no bucket names a webhook, older events are discarded and newer ones get one attempt.
+/// Otherwise a webhook that is gone for good could never be removed.
+const UNSUBSCRIBED_AGE_MAX_MS: u64 = 60_000;
+
+/// The event of a lifecycle transition.
+pub(crate) const TRANSITION: &str = "LifecycleTransition";
+
+/// The messages to publish with an `event`, such as `ObjectCreated:Put`. `request` is `None` for
+/// the cluster's own actions.
+pub(crate) fn messages(
+    backend: &Backend,
+    bucket: &Bucket,
+    key: &str,
+    event: &str,
+    request: Option<&RequestContext>,
+) -> Vec<Message> {
+    messages_with_class(backend, bucket, key, event, request, None)
+}
+
+/// As [`messages`], for an event that may put a version into the storage class or tier `class`.
+pub(crate) fn messages_with_class(
+    backend: &Backend,
+    bucket: &Bucket,
+    key: &str,
+    event: &str,
+    request: Option<&RequestContext>,
+    class: Option<&str>,
+) -> Vec<Message> {
+    // An unreadable configuration has been logged, and is no reason to refuse a write.
+    let Ok(Some(subscriptions)) = backend.config::<Subscriptions>(bucket) else {
+        return Vec::new();
+    };
+    let message = |name| {
+        let subscription = subscriptions.find(name, event, key)?;
+        Some(Message {
+            queue: Queue::Notifications(backend.remotes.named(name)?.id),
+            body: Event::new(backend, bucket, event, &subscription.id, request, class).encode(),
+        })
+    };
+    let webhooks = subscriptions.webhooks();
+    webhooks.into_iter().filter_map(message).collect()
+}
+
+/// Describes a notification configuration that names a remote, if there is one.
+pub fn refers_to(documents: &Documents, remote: RemoteId) -> Option<String> {
+    let remote = remotes::by_id(documents, remote)?;
+    let names = |all: Subscriptions| all.webhooks().contains(&remote.name.as_str());
+    let mut configured = documents.of_buckets(Subscriptions::KIND);
+    configured
+        .any(|(_, stored)| Subscriptions::parse(&stored.body).is_ok_and(names))
+        .then(|| "a bucket's notification configuration".to_owned())
+}
+
+/// The handler of a webhook's queue.
+pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
+    match *spec {
+        JobSpec::Queue(Queue::Notifications(remote)) => Some(Box::new(Drainer(remote))),
+        _ => None,
+    }
+}
+
+/// Whether a webhook refuses this very event. Any other response, such as a redirect to a login
+/// page, would discard all events until an administrator notices.
+fn rejects_event(error: &RemoteError) -> bool {
+    let RemoteError::Rejected(text) = error else {
+        return false;
+    };
+    Response::of(text).is_some_and(|response| {
+        matches!(response.status, 400 | 413 | 415 | 422) && !response.detail.contains("Token")
+    })
+}
+
+struct Drainer(RemoteId);
+
+#[async_trait::async_trait]
+impl Handler for Drainer {
+    fn shape(&self) -> Shape {
+        Shape::Drain(Queue::Notifications(self.0))
+    }
+
+    async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
+        let backend = task.backend();
+        backend.view.refresh().await?;
+        let documents = backend.view.documents();
+        // Events after this time come from a new subscription.
+        let unsubscribed = refers_to(&documents, self.0).is_none();
+        let unsubscribed_at = unsubscribed.then(|| task.now_ms());
+        let visit = |entry| self.deliver(task, entry, unsubscribed_at);
+        task.drain(Duration::ZERO, visit).await?;
+        self.report_overflow(task).await
+    }
+}
+
+impl Drainer {
+    async fn deliver(
+        &self,
+        task: &TaskContext,
+        entry: OutboxEntry,
+        unsubscribed_at: Option<u64>,
+    ) -> Result<(), JobError> {
+        let (backend, key) = (task.backend(), entry.key.as_str());
+        let unknown = || JobError::Retry("the event has an unknown format".to_owned());
+        let Item::Message { version, body } = &entry.item else {
+            return Err(unknown());
+        };
+        let event = Event::decode(body).ok_or_else(unknown)?;
+        let abandoned_for = unsubscribed_at.and_then(|at_ms| at_ms.checked_sub(event.time_ms));
+        if abandoned_for.is_some_and(|age_ms| age_ms > UNSUBSCRIBED_AGE_MAX_MS) {
+            task.skip("no bucket subscribes to the webhook any longer");
+            return Ok(());
+        }
+        let document = event.document(&backend.settings.region, key, entry.sequence, version);
+        let len = document.len() as u64;
+        let result = backend.remotes.webhook(self.0).await?.post(document).await;
+        let Err(error) = result else {
+            backend.remotes.report(self.0, Ok(()));
+            task.progress(|progress| {
+                progress.objects += 1;
+                progress.bytes += len;
+            });
+            return Ok(());
+        };
+        backend.remotes.report(self.0, Err(&error.to_string()));
+        let text = format!("failed to post {}: {error}", event.name);
+        match rejects_event(&error) || abandoned_for.is_some() {
+            true => Err(JobError::Failed(text)),
+            false => Err(JobError::Retry(text)),
+        }
+    }
+
+    /// Moves the count of the events that a full queue dropped into the job's report.
+    async fn report_overflow(&self, task: &TaskContext) -> Result<(), JobError> {
+        let (work, queue) = (task.backend().metadata.work(), Queue::Notifications(self.0));
+        let status = work.partition_status(task.partition()).await?;
+        let count = status.queue(queue).map_or(0, |queue| queue.dropped);
+        if count > 0 {
+            tracing::error!(webhook = %self.0, count, "a full queue dropped events");
+            task.progress(|progress| {
+                progress.failed += count;
+                progress.note_latest(format!(
+                    "{count} events were lost because the queue was full"
+                ));
+            });
+            let clear = TaskOp::ClearDropped { queue, count };
+            let outcome = work.task(task.partition(), task.id(), clear).await?;
+            outcome.map_err(|refusal| JobError::Retry(refusal.to_string()))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,186 @@
+//! The job that converts a bucket to its class, and the one that converts late writes.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use enfilade_core::api::class::BucketStorage;
+use enfilade_core::api::extension::StoredClass;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::record::{ObjectRecord, VersionKind};
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::{Item, OutboxEntry, Queue, ScannedVersion};
+use enfilade_placement::{BucketId, VolumeKind};
+
+use super::{class_of, is_convertible, move_to_class, needs_rewrite};
+use crate::jobs::{Handler, JobError, JobSpec, Shape, TaskContext};
+use crate::tasks::tiering::{find_bucket, reload};
+
+/// The most moves of one version whose class keeps changing.
+const ATTEMPTS_MAX: usize = 4;
+
+/// The handler of a conversion, or of the queue of late writes.
+pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
+    match spec.clone() {
+        JobSpec::Reencode { bucket, class, all } => {
+            let class = StoredClass {
+                name: class,
+                chosen: false,
+            };
+            Some(Box::new(Conversion { bucket, class, all }))
+        }
+        JobSpec::Queue(Queue::Reencoding) => Some(Box::new(LateWrites)),
+        _ => None,
+    }
+}
+
+/// Moves the versions of a bucket to the class that the bucket was given.
+struct Conversion {
+    bucket: BucketId,
+    class: StoredClass,
+    /// Whether versions with a chosen class move too.
+    all: bool,
+}
+
+#[async_trait]
+impl Handler for Conversion {
+    fn shape(&self) -> Shape {
+        Shape::Scan
+    }
+
+    async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
+        let backend = task.backend();
+        let Some(bucket) = find_bucket(backend, self.bucket).await? else {
+            return Ok(());
+        };
+        if !task.covers(&bucket) {
+            return Ok(());
+        }
+        if task.checkpoint().is_empty() {
+            // Until its lease ends, a gateway may commit in the old class and queue nothing.
+            backend.env.clock.sleep(backend.view.lease()).await;
+            task.save(Bytes::from_static(b"waited")).await?;
+        }
+        backend.view.refresh().await?;
+        let catalog = task.catalog()?;
+        let class = catalog.get(&self.class.name);
+        let Some(class) = class.filter(|_| self.is_current(task)) else {
+            let text = "the bucket was given another class; see `enfilade job list`";
+            return Err(JobError::Failed(text.to_owned()));
+        };
+        let kind = class.kind();
+        task.scan(
+            vec![(bucket, String::new())],
+            |_, version| self.may_have_work(&version.record, kind).then_some(()),
+            |bucket, version, ()| self.visit(task, bucket, version),
+        )
+        .await
+    }
+}
+
+impl Conversion {
+    fn is_current(&self, task: &TaskContext) -> bool {
+        bucket_class(task, self.bucket) == self.class
+    }
+
+    /// The blobs count too, because a conversion that was superseded may have moved some of them.
+    fn may_have_work(&self, record: &ObjectRecord, kind: VolumeKind) -> bool {
+        if !is_convertible(record, self.all) {
+            // The visit reports the skip.
+            return record.kind == VersionKind::Object && class_of(record).name != self.class.name;
+        }
+        let blobs = record.content.in_record();
+        class_of(record) != self.class
+            || blobs.is_none_or(|blobs| blobs.iter().any(|blob| needs_rewrite(blob, kind)))
+    }
+
+    async fn visit(
+        &self,
+        task: &TaskContext,
+        bucket: Bucket,
+        version: ScannedVersion,
+    ) -> Result<(), JobError> {
+        if !self.is_current(task) {
+            return Err(JobError::Interrupted);
+        }
+        convert(task, &bucket, &version.key, version.record, self.all).await
+    }
+}
+
+/// Converts the versions that were committed in a class that their bucket had left.
+struct LateWrites;
+
+#[async_trait]
+impl Handler for LateWrites {
+    fn shape(&self) -> Shape {
+        Shape::Drain(Queue::Reencoding)
+    }
+
+    async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
+        task.backend().view.refresh().await?;
+        let visit = |entry| Self::visit(task, entry);
+        task.drain(Duration::ZERO, visit).await
+    }
+}
+
+impl LateWrites {
+    async fn visit(task: &TaskContext, entry: OutboxEntry) -> Result<(), JobError> {
+        let Item::Message { version, .. } = entry.item else {
+            return Ok(());
+        };
+        let (backend, at) = (task.backend(), ObjectKey::new(entry.bucket, entry.key));
+        let Some(bucket) = find_bucket(backend, at.bucket).await? else {
+            return Ok(());
+        };
+        match reload(backend, &at, version.stamp).await? {
+            Some((record, _)) => convert(task, &bucket, &at.key, record, false).await,
+            None => Ok(()),
+        }
+    }
+}
+
+/// The class of the versions that follow their bucket.
+fn bucket_class(task: &TaskContext, bucket: BucketId) -> StoredClass {
+    let settings = BucketStorage::of(&task.backend().view.documents(), bucket);
+    StoredClass {
+        name: settings.class_name().to_owned(),
+        chosen: false,
+    }
+}
+
+/// Moves a version to the class of its bucket, and counts it. Another job may move the version
+/// meanwhile, and an operator may change the class again.
+async fn convert(
+    task: &TaskContext,
+    bucket: &Bucket,
+    key: &str,
+    mut record: ObjectRecord,
+    all: bool,
+) -> Result<(), JobError> {
+    let (at, stamp, len) = (ObjectKey::new(bucket.id, key), record.stamp, record.len);
+    for _ in 0..ATTEMPTS_MAX {
+        if !is_convertible(&record, all) {
+            task.skip(match record.is_local() {
+                true => "a request or a rule chose the class; `--all` converts these too",
+                false => "no local data; recall these, then convert the bucket again",
+            });
+            return Ok(());
+        }
+        let class = bucket_class(task, bucket.id);
+        let is_labelled = class_of(&record) == class;
+        let moved = move_to_class(task, bucket, key, record, &class, Vec::new()).await?;
+        if (moved || is_labelled) && bucket_class(task, bucket.id) == class {
+            task.progress(|progress| {
+                progress.objects += u64::from(moved);
+                progress.bytes += u64::from(moved) * len;
+            });
+            return Ok(());
+        }
+        match reload(task.backend(), &at, stamp).await? {
+            Some((latest, _)) => record = latest,
+            None => return Ok(()),
+        }
+    }
+    let text = "its class changed repeatedly while it was moved";
+    Err(JobError::Retry(text.to_owned()))
+}

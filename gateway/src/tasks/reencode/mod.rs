@@ -1,0 +1,90 @@
+//! Moves versions between storage classes (PROTOCOLS 17).
+//!
+//! `version` moves one version, `target` chooses the volumes and `tolerance` judges their spread.
+//! `job` converts a bucket, and the versions that are written in its former class afterwards.
+//! `redundancy` applies the same standard to recalled data.
+
+mod job;
+mod redundancy;
+mod target;
+mod tolerance;
+mod version;
+
+use bytes::Bytes;
+use enfilade_core::api::class::BucketStorage;
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::extension::{Extensions, StoredClass};
+use enfilade_core::api::record::{Blob, Layout, ObjectRecord, Place, VersionKind};
+use enfilade_core::api::work::{Message, Queue};
+use enfilade_placement::{BucketId, Profile, VolumeKind};
+
+pub(crate) use self::job::handler;
+pub(crate) use self::redundancy::check_redundancy;
+pub(crate) use self::target::{Obstacle, Route, Targets};
+pub(crate) use self::version::move_to_class;
+use crate::path::settings::PathSettings;
+
+/// Whether the conversion of its bucket applies to a version. A version whose class was chosen by a
+/// request or a rule is converted only with `all`.
+pub fn is_convertible(record: &ObjectRecord, all: bool) -> bool {
+    record.kind == VersionKind::Object
+        && record.is_local()
+        && (all || !is_chosen(record.extensions()))
+}
+
+/// The kind of the volumes that store a blob; `None` if it is inline.
+pub fn kind_of(blob: &Blob) -> Option<VolumeKind> {
+    let Place::Striped {
+        profile, extents, ..
+    } = &blob.place
+    else {
+        return None;
+    };
+    Some(VolumeKind {
+        profile: *profile,
+        pool: extents.first()?.volume.pool(),
+    })
+}
+
+/// Whether a blob must be rewritten to be in a class of this kind. Inline blobs stay inline.
+pub fn needs_rewrite(blob: &Blob, kind: VolumeKind) -> bool {
+    kind_of(blob).is_some_and(|stored| stored != kind)
+}
+
+/// A blob as it would be coded with another profile under the default settings, without extents.
+pub fn recoded(blob: &Blob, profile: Profile) -> Blob {
+    let layout = match blob.len <= PathSettings::default().small_limit_of(profile) {
+        true => Layout::Shortened,
+        false => Layout::Full,
+    };
+    let place = Place::Striped {
+        profile,
+        layout,
+        extents: Vec::new(),
+    };
+    Blob { place, ..*blob }
+}
+
+/// The message that queues a new version for conversion, if its bucket has changed its class since
+/// the write began. The scan of a conversion may have passed the key by then.
+pub(crate) fn message(
+    documents: &Documents,
+    bucket: BucketId,
+    extensions: &Extensions,
+) -> Option<Message> {
+    let is_behind = !is_chosen(extensions)
+        && extensions.class_name() != BucketStorage::of(documents, bucket).class_name();
+    is_behind.then(|| Message {
+        queue: Queue::Reencoding,
+        body: Bytes::new(),
+    })
+}
+
+fn is_chosen(extensions: &Extensions) -> bool {
+    extensions.class().is_some_and(|class| class.chosen)
+}
+
+fn class_of(record: &ObjectRecord) -> StoredClass {
+    let class = record.extensions().class().cloned();
+    class.unwrap_or_else(StoredClass::standard)
+}

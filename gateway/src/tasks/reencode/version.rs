@@ -1,0 +1,254 @@
+//! Moves one version to a storage class, in batches of blobs.
+//!
+//! Each batch is chosen from the latest record and committed by compare-and-set, so a move can be
+//! interrupted anywhere and continues with the blobs that are left.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use enfilade_core::api::extension::{Amendment, Extension, NewContent, StoredClass};
+use enfilade_core::api::query::BlobAt;
+use enfilade_core::api::record::{Blob, ObjectRecord, VersionKind};
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::Message;
+use enfilade_placement::VolumeKind;
+use enfilade_storage_node::api::Owner;
+use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::redundancy::blobs_of;
+use super::{Obstacle, Route, class_of, kind_of, needs_rewrite};
+use crate::jobs::{JobError, TaskContext};
+use crate::path::types::{ReadContent, ReadStream, WriteBody};
+use crate::tasks::tiering::{Version, read_failed};
+
+/// The number of batches of a version with many blobs. Each commit rewrites all its location rows,
+/// and the old ones are kept for a day.
+const BATCHES: usize = 8;
+
+/// A batch ends after this time, which bounds the work that a crash loses.
+const BATCH_TIME_MAX: Duration = Duration::from_secs(300);
+
+/// The most batches of one move that lose a race with other jobs.
+const RACES_MAX: usize = 4;
+
+/// The bytes that are copied between two calls of [`TaskContext::pace`].
+const PACED_BYTES: u64 = 4 << 20;
+
+/// Pieces that wait between the read and the write.
+const PIECES_AHEAD: usize = 2;
+
+/// Moves a version to a class. The command that changes its class publishes `events`. Returns
+/// `false` if the version is there already, has no local bytes, or was deleted or moved to another
+/// class meanwhile.
+///
+/// # Errors
+/// `Retry` while the class has no volume with full redundancy and free space; `Failed` when the
+/// class does not exist or a blob cannot be read. The version stays readable.
+pub(crate) async fn move_to_class(
+    task: &TaskContext,
+    bucket: &Bucket,
+    key: &str,
+    record: ObjectRecord,
+    class: &StoredClass,
+    events: Vec<Message>,
+) -> Result<bool, JobError> {
+    let catalog = task.catalog()?;
+    let Some(kind) = catalog.get(&class.name).map(|class| class.kind()) else {
+        let text = format!("storage class {} does not exist", class.name);
+        return Err(JobError::Failed(text));
+    };
+    let transition = Transition {
+        task,
+        version: Version::new(task, bucket, key, record.stamp),
+        from: class_of(&record),
+        to: class,
+        kind,
+        events,
+    };
+    // Boxed, because scans hold many of these futures.
+    Box::pin(transition.run(record)).await
+}
+
+/// The move of one version.
+struct Transition<'a> {
+    task: &'a TaskContext,
+    version: Version<'a>,
+    from: StoredClass,
+    to: &'a StoredClass,
+    /// The kind of the volumes of `to`.
+    kind: VolumeKind,
+    events: Vec<Message>,
+}
+
+impl Transition<'_> {
+    async fn run(&self, mut record: ObjectRecord) -> Result<bool, JobError> {
+        // The end of the blobs that this move has committed.
+        let (mut moved, mut races) = (0, 0);
+        while races < RACES_MAX {
+            if record.kind != VersionKind::Object || !self.applies_to(&record) {
+                return Ok(false);
+            }
+            let (left, total) = self.blobs_left(&record).await?;
+            let offset = left.first().map_or(0, |first| first.offset);
+            let (copies, error) = self.copy_batch(&record, &left, total).await;
+            let is_last = copies.len() == left.len();
+            let end = offset + copies.iter().map(|blob| blob.len).sum::<u64>();
+            if left.is_empty() && self.from == *self.to {
+                return Ok(moved > 0);
+            }
+            if is_last || !copies.is_empty() {
+                match self.commit(&record, offset, copies, is_last).await? {
+                    true if is_last => return Ok(true),
+                    // An earlier blob is left only if another job has moved it elsewhere.
+                    true if offset >= moved => moved = end,
+                    _ => races += 1,
+                }
+            }
+            if error == Some(JobError::Interrupted) {
+                return Err(JobError::Interrupted);
+            }
+            let Some((latest, _)) = self.version.reload().await? else {
+                return Ok(false);
+            };
+            if let Some(error) = error {
+                return Err(error);
+            }
+            record = latest;
+        }
+        let text = "the version changed repeatedly while it was moved";
+        Err(JobError::Retry(text.to_owned()))
+    }
+
+    fn applies_to(&self, record: &ObjectRecord) -> bool {
+        record.is_local() && class_of(record) == self.from
+    }
+
+    /// The blobs that are not yet in the class, and the number of all blobs.
+    async fn blobs_left(&self, record: &ObjectRecord) -> Result<(Vec<BlobAt>, usize), JobError> {
+        let mut all = blobs_of(self.task, &self.version.at, record).await?;
+        let total = all.len();
+        all.retain(|one| needs_rewrite(&one.blob, self.kind));
+        Ok((all, total))
+    }
+
+    /// Copies consecutive blobs from the start of `left`. Returns the complete copies, and the
+    /// error that ended the batch early, if any.
+    async fn copy_batch(
+        &self,
+        record: &ObjectRecord,
+        left: &[BlobAt],
+        total: usize,
+    ) -> (Vec<Blob>, Option<JobError>) {
+        let clock = &self.task.backend().env.clock;
+        let (mut copies, mut end, began) = (Vec::new(), None, clock.now());
+        for old in left.iter().take(total.div_ceil(BATCHES)) {
+            let is_late = clock.now().saturating_sub(began) >= BATCH_TIME_MAX;
+            if end.is_some_and(|end| end != old.offset || is_late) {
+                break;
+            }
+            // A pause leaves time for a commit, but not for the rest of a large blob.
+            match self.task.unless_stopped(self.copy(record, old)).await {
+                Ok(blob) => copies.push(blob),
+                Err(error) => return (copies, Some(error)),
+            }
+            end = Some(old.offset + old.blob.len);
+        }
+        (copies, None)
+    }
+
+    /// Writes the stored bytes of a blob to the class, and compares their CRC-64.
+    async fn copy(&self, record: &ObjectRecord, old: &BlobAt) -> Result<Blob, JobError> {
+        let (backend, targets, len) = (self.task.backend(), self.task.targets(), old.blob.len);
+        let route = Route {
+            from: kind_of(&old.blob),
+            to: self.kind,
+        };
+        let blocked = |obstacle: Obstacle| {
+            JobError::Retry(format!("storage class {}: {obstacle}", self.to.name))
+        };
+        self.task.pace(PACED_BYTES.min(len)).await;
+        targets.check(backend, route).await.map_err(blocked)?;
+        let content = ReadContent {
+            stamp: record.stamp,
+            content: record.content.clone(),
+            inline: Bytes::new(),
+        };
+        let (at, range) = (&self.version.at, old.offset..old.offset + len);
+        let bytes = backend.path.read(at.clone(), content, range).await;
+        let (sender, receiver) = mpsc::channel(PIECES_AHEAD);
+        let body = WriteBody {
+            owner: Owner {
+                at: at.clone(),
+                upload: None,
+            },
+            body: ReceiverStream::new(receiver).map(Ok).boxed(),
+            len: Some(len),
+            len_max: len,
+            digest: None,
+            md5: false,
+        };
+        let feed = self.feed(bytes.map_err(read_failed)?, len, sender);
+        let write = targets.write(backend, route, body).map_err(blocked);
+        let ((), new) = futures::try_join!(feed, write)?;
+        if (new.len, new.crc64) != (len, old.blob.crc64) {
+            let text = format!("blob {} does not match its checksum", old.blob.id);
+            return Err(JobError::Failed(text));
+        }
+        Ok(new)
+    }
+
+    /// Passes on the bytes of a blob, of which the first [`PACED_BYTES`] are paced already.
+    async fn feed(
+        &self,
+        mut bytes: ReadStream,
+        len: u64,
+        sender: mpsc::Sender<Bytes>,
+    ) -> Result<(), JobError> {
+        let (mut sent, mut paced) = (0, PACED_BYTES);
+        while let Some(piece) = bytes.try_next().await.map_err(read_failed)? {
+            sent += piece.len() as u64;
+            while paced < sent.min(len) {
+                self.task.pace(PACED_BYTES.min(len - paced)).await;
+                paced += PACED_BYTES;
+            }
+            if sender.send(piece).await.is_err() {
+                // The write has failed, and reports the cause.
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the blobs at `offset`, and with the last ones the class. `false` if the blobs or
+    /// the class of `record` have changed; the copies are then orphans (PROTOCOLS 19).
+    async fn commit(
+        &self,
+        record: &ObjectRecord,
+        offset: u64,
+        copies: Vec<Blob>,
+        is_last: bool,
+    ) -> Result<bool, JobError> {
+        let (class, is_empty) = (self.to.clone(), copies.is_empty());
+        let blobs = NewContent::Blobs(copies);
+        let content = blobs.clone();
+        let change = match (is_empty, is_last) {
+            (true, _) => Amendment::Extension(Extension::Class(class)),
+            (false, false) => Amendment::Relocate { offset, content },
+            (false, true) => Amendment::Reclassify {
+                class,
+                offset,
+                content,
+            },
+        };
+        let events = if is_last { &self.events[..] } else { &[] };
+        let op = |latest: &ObjectRecord| {
+            let is_same =
+                self.applies_to(latest) && latest.content_stamp() == record.content_stamp();
+            let op = is_same.then(|| self.version.amendment(latest, change.clone()))?;
+            Some(op.publishing(events.to_vec()))
+        };
+        self.version.install(&blobs, Some(record.clone()), op).await
+    }
+}

@@ -1,0 +1,111 @@
+//! One key of a source bucket: its versions, and their replication states.
+
+use enfilade_core::api::command::{KeyOp, Refusal};
+use enfilade_core::api::extension::Amendment;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::{FetchedObject, VersionsQuery};
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::residency::{RemoteId, ReplicationState};
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::Message;
+use enfilade_placement::Stamp;
+
+use super::Intent;
+use super::queue::refused;
+use crate::front::s3::backend::AMENDMENTS_MAX;
+use crate::jobs::{JobError, TaskContext};
+
+/// The versions in one page of a key's history. Most keys have few, and a page includes other keys.
+const PAGE_LEN: u32 = 64;
+
+/// A key whose replication state a task changes.
+pub(super) struct LocalKey<'a> {
+    pub(super) task: &'a TaskContext,
+    pub(super) bucket: &'a Bucket,
+    pub(super) key: &'a str,
+}
+
+impl LocalKey<'_> {
+    pub(super) fn at(&self) -> ObjectKey {
+        ObjectKey::new(self.bucket.id, self.key)
+    }
+
+    /// A version, or the current one.
+    pub(super) async fn load(
+        &self,
+        stamp: Option<Stamp>,
+    ) -> Result<Option<FetchedObject>, JobError> {
+        let metadata = &self.task.backend().metadata;
+        Ok(metadata.object(&self.at(), stamp.map(Into::into)).await?)
+    }
+
+    /// The stamps of all versions, newest first.
+    pub(super) async fn history(&self) -> Result<Vec<Stamp>, JobError> {
+        let (mut stamps, mut after) = (Vec::new(), None);
+        loop {
+            let query = VersionsQuery {
+                prefix: self.key.to_owned(),
+                delimiter: None,
+                after,
+                limit: PAGE_LEN,
+            };
+            let metadata = &self.task.backend().metadata;
+            let page = metadata.versions(self.bucket.id, query).await?;
+            let listed = page.versions.iter().map(|version| &version.object);
+            stamps.extend(
+                listed
+                    .filter(|one| one.key == self.key)
+                    .map(|one| one.stamp),
+            );
+            after = page.next.filter(|(key, _)| key == self.key);
+            if after.is_none() {
+                return Ok(stamps);
+            }
+        }
+    }
+
+    /// Sets a version's state for a remote and publishes `messages`. Returns false, having changed
+    /// nothing, if the version has changed so that `holds` no longer does.
+    pub(super) async fn set_state(
+        &self,
+        record: &ObjectRecord,
+        (remote, state): (RemoteId, Option<ReplicationState>),
+        messages: Vec<Message>,
+        holds: impl Fn(&ObjectRecord) -> bool + Send + Sync,
+    ) -> Result<bool, JobError> {
+        let (stamp, mut revision) = (record.stamp, record.revision());
+        for _ in 0..AMENDMENTS_MAX {
+            let op = KeyOp::Amend {
+                stamp,
+                revision,
+                at_ms: self.task.now_ms(),
+                change: Amendment::Replication { remote, state },
+            };
+            let op = op.publishing(messages.clone());
+            match self.task.write(self.bucket, self.key, None, op).await? {
+                Ok(_) => return Ok(true),
+                Err(Refusal::StaleVersion) => {}
+                Err(refusal) => return Err(refused(refusal)),
+            }
+            match self.load(Some(stamp)).await? {
+                Some(found) if holds(&found.record) => revision = found.record.revision(),
+                Some(_) => return Ok(false),
+                None => return Ok(true),
+            }
+        }
+        Err(refused(Refusal::StaleVersion))
+    }
+
+    /// Makes a version pending and queues a message for it.
+    pub(super) async fn enqueue(
+        &self,
+        record: &ObjectRecord,
+        remote: RemoteId,
+        intent: Intent,
+    ) -> Result<(), JobError> {
+        let pending = (remote, Some(ReplicationState::Pending));
+        let messages = vec![intent.message(remote, None)];
+        let set = self.set_state(record, pending, messages, |_| true);
+        set.await.map(drop)
+    }
+}

@@ -1,0 +1,341 @@
+//! Checks the copies on a tier against their records, and repairs them on request.
+
+use std::collections::HashSet;
+
+use async_trait::async_trait;
+use enfilade_core::api::command::{KeyOp, Refusal};
+use enfilade_core::api::extension::Amendment;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId};
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::{Queue, ScannedVersion};
+use enfilade_placement::Stamp;
+use enfilade_remote::TierStore;
+use futures::TryStreamExt;
+use parking_lot::Mutex;
+
+use super::format::{self, Component};
+use super::inventory::{exists, insist, is_ours, require_owner};
+use super::manifest::{BucketDescription, Manifest};
+use super::read::BlockReader;
+use super::recover::Follower;
+use super::sweep::Sweep;
+use super::{Goal, Local, TierError, contended, place, reload, sync_manifest};
+use crate::front::s3::backend::AMENDMENTS_MAX;
+use crate::jobs::{Handler, JobError, JobSpec, Shape, TaskContext};
+
+/// The handler of an audit or a sweep.
+pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
+    match *spec {
+        JobSpec::Audit { tier, deep, repair } => Some(Box::new(Audit { tier, deep, repair })),
+        JobSpec::Sweep { tier, repair } => Some(Box::new(Sweep { tier, repair })),
+        _ => None,
+    }
+}
+
+struct Audit {
+    tier: RemoteId,
+    deep: bool,
+    repair: bool,
+}
+
+#[async_trait]
+impl Handler for Audit {
+    fn shape(&self) -> Shape {
+        Shape::Scan
+    }
+
+    async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
+        if self.repair {
+            require_owner(task.backend(), self.tier).await?;
+        }
+        let root = task.backend().view.refresh().await?;
+        let pass = Pass {
+            job: self,
+            task,
+            store: task.backend().remotes.tier(self.tier).await?,
+            described: Mutex::default(),
+        };
+        let buckets = root.buckets.values().map(|it| (it.clone(), String::new()));
+        let select = |_: &Bucket, version: &ScannedVersion| {
+            let copies = version.record.residency().copies.iter();
+            let copies = copies.filter(|it| it.remote == self.tier && it.state.is_confirmed());
+            Some(copies.cloned().collect::<Vec<_>>()).filter(|copies| !copies.is_empty())
+        };
+        let visit = |bucket, version, copies| pass.visit(bucket, version, copies);
+        task.scan(buckets.collect(), select, visit).await
+    }
+}
+
+/// One run of an audit's task.
+struct Pass<'a> {
+    job: &'a Audit,
+    task: &'a TaskContext,
+    store: TierStore,
+    /// The bucket descriptions that were found intact.
+    described: Mutex<HashSet<String>>,
+}
+
+/// A copy under audit.
+struct Subject<'a> {
+    bucket: &'a Bucket,
+    at: ObjectKey,
+    stamp: Stamp,
+    name: &'a str,
+}
+
+impl Pass<'_> {
+    async fn visit(
+        &self,
+        bucket: Bucket,
+        ScannedVersion { key, record, .. }: ScannedVersion,
+        copies: Vec<RemoteCopy>,
+    ) -> Result<(), JobError> {
+        let mut finding = Ok(());
+        for copy in &copies {
+            let subject = Subject {
+                bucket: &bucket,
+                at: ObjectKey::new(bucket.id, key.as_str()),
+                stamp: record.stamp,
+                name: &copy.name,
+            };
+            // Boxed, because scans hold many of these futures.
+            match Box::pin(self.audit(&subject, &record, copy)).await {
+                Err(error @ JobError::Failed(_)) => finding = Err(error),
+                result => result?,
+            }
+        }
+        self.task.progress(|progress| {
+            progress.objects += 1;
+            progress.bytes += record.len;
+        });
+        finding
+    }
+
+    /// # Errors
+    /// `Failed` with a finding that was not repaired.
+    async fn audit(
+        &self,
+        subject: &Subject<'_>,
+        record: &ObjectRecord,
+        copy: &RemoteCopy,
+    ) -> Result<(), JobError> {
+        let was_damaged = copy.state == CopyState::Damaged;
+        let cause = match insist(|| self.check_data(subject, record)).await {
+            Ok(()) if was_damaged && !self.job.deep => "an earlier check found it so".to_owned(),
+            Ok(()) => {
+                if was_damaged {
+                    self.mark(subject, false).await?;
+                }
+                return self.audit_manifest(subject).await;
+            }
+            Err(TierError::Damaged(cause)) => cause,
+            Err(error) => return Err(error.into()),
+        };
+        if !self.mark(subject, true).await? {
+            return Ok(());
+        }
+        let finding = format!("the copy is damaged: {}", cause.replace(subject.name, "*"));
+        if !self.job.repair {
+            return Err(JobError::Failed(finding));
+        }
+        match self.replace(subject).await {
+            Err(JobError::Failed(_)) => Err(JobError::Failed(format!(
+                "no intact copy is left to repair it from; {finding}"
+            ))),
+            result => result.map(|()| self.repaired(subject, &finding)),
+        }
+    }
+
+    /// Checks the length of each chunk and, in a deep audit, its blocks and its trailer.
+    async fn check_data(
+        &self,
+        subject: &Subject<'_>,
+        record: &ObjectRecord,
+    ) -> Result<(), TierError> {
+        let (store, name, len) = (&self.store, subject.name, record.stored_len());
+        self.task.pace(0).await;
+        if exists(store, name, Component::Tombstone).await? {
+            return Err(TierError::Damaged("it is marked as deleted".to_owned()));
+        }
+        for index in 0..format::chunk_count(len) {
+            let chunk = store.head(&Component::Chunk(index).object(name)).await?;
+            let expected = format::chunk_object_len(len, index, &subject.at.key);
+            if chunk.len != expected {
+                let text = format!("{} has {} bytes, not {expected}", chunk.name, chunk.len);
+                return Err(TierError::Damaged(text));
+            }
+            if self.job.deep {
+                self.task.pace(chunk.len).await;
+                let range = format::chunk_range(len, index);
+                let mut blocks = BlockReader::new(store.clone(), name, len, range).into_stream();
+                while blocks.try_next().await?.is_some() {}
+                format::read_trailer(store, &chunk).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn audit_manifest(&self, subject: &Subject<'_>) -> Result<(), JobError> {
+        let (backend, tier) = (self.task.backend(), self.job.tier);
+        if self.check_manifest(subject).await?.is_none() {
+            return Ok(());
+        }
+        // A queued update may explain the difference, or may have just removed it.
+        let queue = Queue::Manifests(tier);
+        let partitions = backend.metadata.work().status().await?;
+        let queued = partitions
+            .iter()
+            .any(|status| status.queue(queue).is_some());
+        let finding = match self.check_manifest(subject).await? {
+            None => return Ok(()),
+            Some(ManifestFault::Stale) if queued && !self.job.repair => None,
+            Some(ManifestFault::Inherited) if queued => None,
+            Some(ManifestFault::Inherited) => {
+                let text = "the former owner's manifest differs from the record; run `enfilade \
+                            tier recover`";
+                return Err(JobError::Failed(text.to_owned()));
+            }
+            Some(ManifestFault::Stale) => Some("the manifest does not match the record".to_owned()),
+            Some(ManifestFault::Unreadable(cause)) => Some(cause.replace(subject.name, "*")),
+        };
+        let Some(finding) = finding else {
+            self.task
+                .skip("the manifest differs while its update may be queued");
+            return Ok(());
+        };
+        if !self.job.repair {
+            return Err(JobError::Failed(finding));
+        }
+        backend
+            .transfers
+            .descriptions
+            .upload_failed(tier, subject.bucket.id)
+            .await;
+        sync_manifest(backend, tier, &subject.at, subject.stamp).await?;
+        self.repaired(subject, &finding);
+        Ok(())
+    }
+
+    /// Compares the manifest with the latest record, and reads the description that it names.
+    async fn check_manifest(
+        &self,
+        subject: &Subject<'_>,
+    ) -> Result<Option<ManifestFault>, JobError> {
+        let read = async {
+            let manifest = insist(|| Manifest::read(&self.store, subject.name)).await?;
+            if !self.described.lock().contains(&manifest.bucket) {
+                insist(|| BucketDescription::read(&self.store, &manifest.bucket)).await?;
+                self.described.lock().insert(manifest.bucket.clone());
+            }
+            Ok(manifest)
+        };
+        let found = read.await;
+        let Some((record, current)) = self.reload(subject).await? else {
+            return Ok(None);
+        };
+        match found {
+            Ok(found) => {
+                // A recovered version's manifest names the description of the former cluster.
+                let (bucket, key) = (found.bucket.clone(), &subject.at.key);
+                let wanted = Manifest::of(bucket, key, &record, current, subject.name);
+                if found == wanted {
+                    return Ok(None);
+                }
+                let follower = Follower {
+                    task: self.task,
+                    tier: self.job.tier,
+                    store: &self.store,
+                    dry_run: true,
+                };
+                let is_behind = follower.is_behind(subject.bucket, &record, current, &found);
+                let is_inherited = !is_ours(self.task.backend(), self.job.tier, subject.name);
+                Ok(Some(match is_inherited && is_behind.await? {
+                    true => ManifestFault::Inherited,
+                    false => ManifestFault::Stale,
+                }))
+            }
+            Err(TierError::Damaged(cause)) => Ok(Some(ManifestFault::Unreadable(cause))),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// The latest record and whether it is current; `None` once the copy was released.
+    async fn reload(
+        &self,
+        subject: &Subject<'_>,
+    ) -> Result<Option<(ObjectRecord, bool)>, JobError> {
+        let found = reload(self.task.backend(), &subject.at, subject.stamp).await?;
+        Ok(found.filter(|(record, _)| {
+            let mut copies = record.residency().copies.iter();
+            copies.any(|copy| copy.name == subject.name)
+        }))
+    }
+
+    async fn mark(&self, subject: &Subject<'_>, damaged: bool) -> Result<bool, JobError> {
+        let name = subject.name.to_owned();
+        self.amend(subject, Amendment::MarkCopy { name, damaged })
+            .await
+    }
+
+    /// Amends the latest record. Returns `false` if the copy was released.
+    async fn amend(&self, subject: &Subject<'_>, change: Amendment) -> Result<bool, JobError> {
+        for _ in 0..AMENDMENTS_MAX {
+            let Some((record, _)) = self.reload(subject).await? else {
+                return Ok(false);
+            };
+            let op = KeyOp::Amend {
+                stamp: subject.stamp,
+                revision: record.revision(),
+                at_ms: self.task.now_ms(),
+                change: change.clone(),
+            };
+            match self
+                .task
+                .write(subject.bucket, &subject.at.key, None, op)
+                .await?
+            {
+                Ok(_) => return Ok(true),
+                Err(Refusal::StaleVersion) => {}
+                Err(refusal) => return Err(place::refused(refusal)),
+            }
+        }
+        Err(contended(&subject.at.key))
+    }
+
+    /// Writes a new copy from any intact location, and releases the damaged one.
+    async fn replace(&self, subject: &Subject<'_>) -> Result<(), JobError> {
+        let Some((record, _)) = self.reload(subject).await? else {
+            return Ok(());
+        };
+        let (remote, name) = (self.job.tier, subject.name.to_owned());
+        let goal = Goal {
+            copies: vec![remote],
+            local: Local::Unchanged,
+        };
+        // A placement would pass over a tier that was claimed since the audit began.
+        self.task.backend().remotes.owned_tier(remote).await?;
+        place(self.task, subject.bucket, &subject.at.key, record, &goal).await?;
+        // The damaged copy remains if the tier already had a second, verified one.
+        let keep = vec![remote];
+        self.amend(subject, Amendment::DropCopy { remote, name, keep })
+            .await
+            .map(drop)
+    }
+
+    fn repaired(&self, subject: &Subject<'_>, finding: &str) {
+        let (bucket, key) = (&subject.bucket.name, &subject.at.key);
+        let note = format!("repaired {bucket}/{key}: {finding}");
+        self.task.progress(|progress| progress.note(note));
+    }
+}
+
+enum ManifestFault {
+    /// The manifest or the bucket's description is missing or corrupt.
+    Unreadable(String),
+    /// The manifest is intact, but describes an earlier state of the version.
+    Stale,
+    /// A former owner wrote the manifest, and a recovery would change the record to match it.
+    Inherited,
+}

@@ -1,0 +1,215 @@
+//! Keeps the manifests and bucket descriptions on tiers in step with the metadata.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::root::Bucket;
+use enfilade_placement::{BucketId, Stamp};
+use enfilade_remote::{RemoteError, TierStore};
+use futures::TryStreamExt;
+use parking_lot::Mutex;
+
+use super::format::{Component, CopyName, crc64};
+use super::inventory::is_ours;
+use super::locks::{beyond, stronger};
+use super::manifest::{self, BUCKETS, BucketDescription, Manifest};
+use super::{TierError, contended, find_bucket, name_of, reload};
+use crate::front::s3::Backend;
+use crate::front::s3::backend::AMENDMENTS_MAX;
+use crate::jobs::JobError;
+use crate::store::remotes::RemoteKind;
+
+/// How long a gateway trusts that a description is on the tier.
+const TRUSTED: Duration = Duration::from_secs(60);
+
+/// The most descriptions that a gateway remembers, at about 100 bytes each.
+const REMEMBERED_MAX: usize = 10_000;
+
+/// The descriptions that this gateway has seen on tiers.
+#[derive(Default)]
+pub(super) struct Descriptions(Mutex<HashMap<(RemoteId, BucketId), Slot>>);
+
+type Slot = Arc<tokio::sync::Mutex<Sighting>>;
+
+#[derive(Default)]
+enum Sighting {
+    #[default]
+    Unknown,
+    /// The tier held the description with this CRC at this time.
+    Seen { crc: u64, at: Duration },
+    /// The last upload to the tier failed.
+    Failed,
+}
+
+impl Descriptions {
+    fn slot(&self, tier: RemoteId, bucket: BucketId) -> Slot {
+        let mut slots = self.0.lock();
+        if slots.len() >= REMEMBERED_MAX {
+            slots.clear();
+        }
+        Arc::clone(slots.entry((tier, bucket)).or_default())
+    }
+
+    /// Makes the next upload write the description first. A tier that refuses writes then costs no
+    /// intent and no garbage for each further version.
+    pub(super) async fn upload_failed(&self, tier: RemoteId, bucket: BucketId) {
+        *self.slot(tier, bucket).lock().await = Sighting::Failed;
+    }
+}
+
+/// Ensures that the tier holds the current description of a bucket, and returns its name.
+///
+/// The inner error means that the name describes another bucket, to which a copy or an earlier
+/// incarnation of this cluster gave the same id. Its manifests need that description, so it stays.
+pub(crate) async fn describe_bucket(
+    backend: &Backend,
+    (tier, store): (RemoteId, &TierStore),
+    bucket: &Bucket,
+) -> Result<Result<String, JobError>, TierError> {
+    let slot = backend.transfers.descriptions.slot(tier, bucket.id);
+    let mut sighting = slot.lock().await;
+    let root = backend.view.root();
+    let latest = root.buckets.get(&bucket.name);
+    let bucket = latest.filter(|it| it.id == bucket.id).unwrap_or(bucket);
+    let name = BucketDescription::name_of(root.cluster, bucket.id);
+    let wanted = BucketDescription::of(bucket, &backend.view.documents());
+    let (crc, now) = (
+        crc64(&[&manifest::encode(&wanted)]),
+        backend.env.clock.now(),
+    );
+    if matches!(*sighting, Sighting::Seen { crc: seen, at } if seen == crc && now < at + TRUSTED) {
+        return Ok(Ok(name));
+    }
+    let found = BucketDescription::read(store, &name).await;
+    if let Ok(other) = &found
+        && (&other.name, other.created_ms) != (&wanted.name, wanted.created_ms)
+    {
+        return Ok(Err(JobError::Failed(format!(
+            "cannot describe bucket {} on tier {}: {} belongs to another bucket, named {}, of a \
+             copied or restored cluster; use another tier, or copy the objects to a new bucket",
+            wanted.name,
+            name_of(backend, tier),
+            BucketDescription::object(&name),
+            other.name
+        ))));
+    }
+    let present = is_present(found, &wanted)? && !matches!(*sighting, Sighting::Failed);
+    if !present {
+        backend.remotes.owned_tier(tier).await?;
+        wanted.write(store, &name).await?;
+    }
+    *sighting = Sighting::Seen { crc, at: now };
+    Ok(Ok(name))
+}
+
+fn is_present<T: PartialEq>(found: Result<T, TierError>, wanted: &T) -> Result<bool, TierError> {
+    match found {
+        Ok(found) => Ok(found == *wanted),
+        Err(TierError::Damaged(_)) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Updates the descriptions of buckets whose settings have changed, on every tier that has them.
+pub(crate) async fn refresh_descriptions(backend: &Backend) {
+    let tiers = backend.remotes.all();
+    for tier in tiers.iter().filter(|tier| tier.kind == RemoteKind::Tier) {
+        if let Err(error) = refresh_tier(backend, tier.id).await {
+            tracing::debug!(tier = tier.name, %error, "failed to refresh bucket descriptions");
+        }
+    }
+}
+
+async fn refresh_tier(backend: &Backend, tier: RemoteId) -> Result<(), TierError> {
+    let store = backend.remotes.owned_tier(tier).await?;
+    let root = backend.view.root();
+    let object = |id| BucketDescription::object(&BucketDescription::name_of(root.cluster, id));
+    let buckets = root.buckets.values();
+    let buckets: HashMap<_, _> = buckets.map(|bucket| (object(bucket.id), bucket)).collect();
+    let mut listing = store.list(BUCKETS, None);
+    while let Some(listed) = listing.try_next().await? {
+        if let Some(bucket) = buckets.get(&listed.name)
+            && let Err(error) = describe_bucket(backend, (tier, &store), bucket).await?
+        {
+            // The jobs that need the description report this.
+            tracing::debug!(%error, "skipped a bucket description");
+        }
+    }
+    Ok(())
+}
+
+/// Makes the manifests of a version's copies on `tier` match its record. Returns whether one had to
+/// be written. The record is read again after each write, because another writer may have overtaken
+/// this one.
+pub(crate) async fn sync_manifest(
+    backend: &Backend,
+    tier: RemoteId,
+    at: &ObjectKey,
+    stamp: Stamp,
+) -> Result<bool, JobError> {
+    let Some(bucket) = find_bucket(backend, at.bucket).await? else {
+        return Ok(false);
+    };
+    let store = backend.remotes.owned_tier(tier).await?;
+    let description = BucketDescription::name_of(backend.view.root().cluster, bucket.id);
+    let (mut synced, mut changed) = (Vec::<Manifest>::new(), false);
+    for _ in 0..AMENDMENTS_MAX {
+        let mut wanted = Vec::new();
+        if let Some((record, current)) = reload(backend, at, stamp).await? {
+            let copies = record.residency().copies.iter();
+            for copy in copies.filter(|copy| copy.remote == tier && copy.state.is_confirmed()) {
+                let bucket = description.clone();
+                wanted.push(Manifest::of(bucket, &at.key, &record, current, &copy.name));
+            }
+        }
+        for old in &synced {
+            if wanted.iter().all(|manifest| manifest.name != old.name) {
+                delete_if_collected(&store, &old.name).await?;
+            }
+        }
+        if wanted.is_empty() || wanted == synced {
+            return Ok(changed);
+        }
+        describe_bucket(backend, (tier, &store), &bucket).await??;
+        let mut written = false;
+        for manifest in &wanted {
+            let mut manifest = manifest.clone();
+            let found = Manifest::read(&store, &manifest.name).await;
+            if let Ok(found) = &found
+                && !is_ours(backend, tier, &found.name)
+            {
+                // The rest of its lock stays until a recovery adopts it, or a lift removes it.
+                let (own, now_ms) = (&manifest.attributes.lock, backend.env.clock.wall_ms());
+                let unknown = beyond(&found.attributes.lock, own, now_ms);
+                manifest.attributes.lock = stronger(own, &unknown, now_ms);
+            }
+            if !is_present(found, &manifest)? {
+                // The reads above may have outlasted the ownership.
+                let store = backend.remotes.owned_tier(tier).await?;
+                manifest.write(&store).await?;
+                written = true;
+            }
+        }
+        if !written {
+            return Ok(changed);
+        }
+        (synced, changed) = (wanted, true);
+    }
+    Err(contended(&at.key))
+}
+
+/// Deletes a manifest that was written after garbage collection had removed its released copy.
+async fn delete_if_collected(store: &TierStore, name: &str) -> Result<(), RemoteError> {
+    let has_chunks = CopyName::parse(name).is_some_and(|name| name.chunks > 0);
+    let witness = match has_chunks {
+        true => Component::Chunk(0),
+        false => Component::Tombstone,
+    };
+    match store.head(&witness.object(name)).await {
+        Err(RemoteError::NotFound(_)) => store.delete(&Component::Manifest.object(name)).await,
+        result => result.map(drop),
+    }
+}

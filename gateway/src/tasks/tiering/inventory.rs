@@ -1,0 +1,502 @@
+//! Enumerates the copies on a tier, and relates them to this cluster's buckets and queues.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use bytes::Bytes;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::record::{ObjectRecord, VersionId};
+use enfilade_core::api::residency::{CopyState, RemoteId};
+use enfilade_core::api::root::{Bucket, RootView};
+use enfilade_core::api::work::{Item, Queue};
+use enfilade_placement::{BucketId, PartitionId, Stamp};
+use enfilade_remote::{Listed, RemoteError, TierStore};
+use futures::{StreamExt, TryStreamExt, stream};
+
+use super::format::{Component, CopyName, OBJECTS, crc64};
+use super::manifest::{BUCKETS, BucketDescription};
+use super::{TierError, name_of};
+use crate::front::s3::Backend;
+use crate::jobs::{JobError, TaskContext};
+
+/// The most copies that a walk holds in memory, at about 500 bytes each. A larger folder is listed
+/// once per page, which adds a listing request per copy only beyond two billion copies on a tier.
+const PAGE: usize = 20_000;
+
+/// Copies that are examined at the same time.
+pub(super) const IN_FLIGHT: usize = 16;
+
+/// Copies between two checkpoints.
+pub(super) const CHECKPOINT_EVERY: usize = 256;
+
+/// Reads of an object before it counts as damaged: bytes may be corrupted in transit.
+const READS: u32 = 3;
+
+/// The most queue entries that a job remembers, at 16 bytes each.
+const RELEASES_MAX: usize = 500_000;
+
+/// The listed objects of one copy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct ListedCopy {
+    pub(super) name: String,
+    pub(super) id: CopyName,
+    pub(super) has_manifest: bool,
+    pub(super) has_tombstone: bool,
+    /// The number of chunks found, and one of them.
+    pub(super) chunks: u64,
+    pub(super) chunk: Option<Listed>,
+    pub(super) bytes: u64,
+    /// The latest modification of any of its objects, by the tier's clock.
+    pub(super) modified_ms: u64,
+}
+
+impl ListedCopy {
+    /// Whether the copy was finished and is not marked as deleted.
+    pub(super) const fn is_complete(&self) -> bool {
+        self.has_manifest && !self.has_tombstone
+    }
+}
+
+/// Whether this cluster owns the tier, and wrote a copy in its current term. The metadata then has
+/// the last word on it. All other copies are *inherited*.
+pub(super) fn is_ours(backend: &Backend, tier: RemoteId, name: &str) -> bool {
+    let (Some(remote), Some(id)) = (backend.remotes.get(tier), CopyName::parse(name)) else {
+        return false;
+    };
+    let root = backend.view.root();
+    (id.cluster, id.incarnation) == (root.cluster, root.incarnation)
+        && remote.with_term(id.random) == id.random
+        && remote.is_owned(&root, &backend.view.documents())
+}
+
+/// Whether a version has a confirmed copy that is inherited.
+pub(super) fn has_inherited_copy(backend: &Backend, record: &ObjectRecord) -> bool {
+    let mut copies = record.residency().copies.iter();
+    copies.any(|copy| copy.state.is_confirmed() && !is_ours(backend, copy.remote, &copy.name))
+}
+
+/// Whether a copy is inherited from this cluster as it was before a metadata restore.
+pub(super) fn predates_restore(backend: &Backend, tier: RemoteId, name: &str) -> bool {
+    let root = backend.view.root();
+    let is_earlier = |id: CopyName| id.cluster == root.cluster && id.incarnation < root.incarnation;
+    CopyName::parse(name).is_some_and(is_earlier)
+        || (backend.remotes.get(tier)).is_some_and(|tier| tier.predates_restore(&root))
+}
+
+/// The key's `null` version, unless it has this stamp.
+pub(super) async fn rival(
+    backend: &Backend,
+    at: &ObjectKey,
+    stamp: Stamp,
+) -> Result<Option<ObjectRecord>, JobError> {
+    let found = backend.metadata.record(at, Some(VersionId::Null)).await?;
+    Ok(found.filter(|it| it.stamp != stamp))
+}
+
+/// Fails a repair unless this cluster owns the tier.
+pub(super) async fn require_owner(backend: &Backend, tier: RemoteId) -> Result<(), JobError> {
+    match backend.remotes.confirm_owner(tier).await? {
+        true => Ok(()),
+        false => Err(JobError::Failed(format!(
+            "cannot repair tier {}: another cluster owns it; see `enfilade tier claim --help`",
+            name_of(backend, tier)
+        ))),
+    }
+}
+
+/// The result of a visit to one copy, for the job's counters.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// The copy needs no action.
+    Passed,
+    /// The job acted on this many bytes, or would do so.
+    Counted(u64),
+    /// The job left the copy alone, for this reason.
+    Skipped(&'static str),
+}
+
+/// Visits every copy on the tier from the task's checkpoint on. `Failed` is counted and passed.
+pub(super) async fn walk<F: Future<Output = Result<Verdict, JobError>> + Send>(
+    task: &TaskContext,
+    store: &TierStore,
+    visit: impl Fn(ListedCopy) -> F + Send + Sync,
+) -> Result<(), JobError> {
+    let mut last = String::from_utf8_lossy(&task.checkpoint()).into_owned();
+    let mut folder = last
+        .get(..2)
+        .and_then(|hex| u16::from_str_radix(hex, 16).ok())
+        .unwrap_or(0);
+    let mut unsaved = 0;
+    let visits = async {
+        while folder < 256 {
+            let page = list_page(store, folder, &last, PAGE).await?;
+            folder += u16::from(page.len() < PAGE);
+            let start = |copy: ListedCopy| {
+                let (name, work) = (copy.name.clone(), visit(copy));
+                async move {
+                    task.pace(0).await;
+                    (name, work.await)
+                }
+            };
+            let mut results = stream::iter(page).map(start).buffered(IN_FLIGHT).boxed();
+            while let Some((name, result)) = results.next().await {
+                count(task, &name, result)?;
+                (last, unsaved) = (name, unsaved + 1);
+                if unsaved == CHECKPOINT_EVERY {
+                    task.save(Bytes::from(last.clone())).await?;
+                    unsaved = 0;
+                }
+            }
+        }
+        Ok(())
+    };
+    let result = visits.await;
+    if unsaved > 0 {
+        task.save(last.into()).await?;
+    }
+    result
+}
+
+fn count(
+    task: &TaskContext,
+    name: &str,
+    result: Result<Verdict, JobError>,
+) -> Result<(), JobError> {
+    match result {
+        Ok(Verdict::Passed) => {}
+        Ok(Verdict::Skipped(reason)) => task.skip(reason),
+        Ok(Verdict::Counted(bytes)) => task.progress(|progress| {
+            progress.objects += 1;
+            progress.bytes += bytes;
+        }),
+        // The random part is enough to find the objects.
+        Err(JobError::Failed(cause)) => {
+            task.count_failure(&format!("copy {}", name.get(..32).unwrap_or(name)), &cause);
+        }
+        Err(error) => return Err(error),
+    }
+    task.progress(|progress| progress.scanned += 1);
+    Ok(())
+}
+
+/// The first `limit` copies of a folder whose names follow `after`. The listing may be unordered.
+pub(super) async fn list_page(
+    store: &TierStore,
+    folder: u16,
+    after: &str,
+    limit: usize,
+) -> Result<Vec<ListedCopy>, RemoteError> {
+    let folder = format!("{OBJECTS}{folder:02x}");
+    // The manifest sorts last among the objects of a copy.
+    let start = Some(Component::Manifest.object(after));
+    let start = start.filter(|start| !after.is_empty() && start.starts_with(&folder));
+    let mut listing = store.list(&folder, start.as_deref());
+    let mut page = BTreeMap::<String, ListedCopy>::new();
+    while let Some(listed) = listing.try_next().await? {
+        let parsed = Component::parse(&listed.name).filter(|(name, _)| *name > after);
+        let Some((name, component)) = parsed else {
+            continue;
+        };
+        let Some(id) = CopyName::parse(name) else {
+            continue;
+        };
+        let copy = page.entry(name.to_owned()).or_insert_with(|| ListedCopy {
+            name: name.to_owned(),
+            id,
+            has_manifest: false,
+            has_tombstone: false,
+            chunks: 0,
+            chunk: None,
+            bytes: 0,
+            modified_ms: 0,
+        });
+        copy.bytes += listed.len;
+        copy.modified_ms = copy.modified_ms.max(listed.modified_ms);
+        match component {
+            Component::Manifest => copy.has_manifest = true,
+            Component::Tombstone => copy.has_tombstone = true,
+            Component::Chunk(_) => (copy.chunks, copy.chunk) = (copy.chunks + 1, Some(listed)),
+        }
+        if page.len() > limit {
+            page.pop_last();
+        }
+    }
+    Ok(page.into_values().collect())
+}
+
+/// Repeats a read while it finds damage, so that only lasting damage is reported.
+pub(super) async fn insist<T, F: Future<Output = Result<T, TierError>>>(
+    read: impl Fn() -> F,
+) -> Result<T, TierError> {
+    for _ in 1..READS {
+        match read().await {
+            Err(TierError::Damaged(_)) => {}
+            result => return result,
+        }
+    }
+    read().await
+}
+
+/// Whether an object of a copy exists.
+pub(super) async fn exists(
+    store: &TierStore,
+    name: &str,
+    component: Component,
+) -> Result<bool, RemoteError> {
+    match store.head(&component.object(name)).await {
+        Err(RemoteError::NotFound(_)) => Ok(false),
+        result => result.map(|_| true),
+    }
+}
+
+/// The state in which a version lists the copy; `None` if it does not.
+pub(super) async fn reference(
+    backend: &Backend,
+    at: &ObjectKey,
+    stamp: Stamp,
+    name: &str,
+) -> Result<Option<CopyState>, JobError> {
+    let found = backend.metadata.object(at, Some(stamp.into())).await?;
+    Ok(found.and_then(|found| {
+        let mut copies = found.record.residency().copies.iter();
+        Some(copies.find(|copy| copy.name == name)?.state)
+    }))
+}
+
+/// Whether a release must leave the copy on the tier. An inherited copy that is pending in this
+/// metadata may have been confirmed elsewhere, and then become the version's only data.
+pub(super) fn outlives_release(
+    backend: &Backend,
+    tier: RemoteId,
+    name: &str,
+    confirmed: bool,
+) -> bool {
+    !confirmed && !is_ours(backend, tier, name)
+}
+
+/// The bucket descriptions on a tier. A recovery changes a bucket's id, so a bucket is identified
+/// by its name and creation time.
+pub(super) struct Descriptions {
+    /// The identity of the bucket that each readable description belongs to.
+    identities: HashMap<String, (String, u64)>,
+    /// For each bucket name, the latest description of the latest bucket, and when it was written.
+    latest: HashMap<String, (BucketDescription, u64)>,
+}
+
+impl Descriptions {
+    pub(super) async fn load(store: &TierStore) -> Result<Self, JobError> {
+        let (mut identities, mut latest) = (HashMap::new(), HashMap::new());
+        let mut listing = store.list(BUCKETS, None);
+        while let Some(listed) = listing.try_next().await? {
+            let name = listed.name.strip_prefix(BUCKETS);
+            let Some(name) = name.and_then(|name| name.strip_suffix(".json")) else {
+                continue;
+            };
+            let found = match insist(|| BucketDescription::read(store, name)).await {
+                Err(TierError::Damaged(_)) => continue,
+                result => result?,
+            };
+            identities.insert(name.to_owned(), (found.name.clone(), found.created_ms));
+            let is_newer = |(other, at): &(BucketDescription, u64)| {
+                (found.created_ms, listed.modified_ms) > (other.created_ms, *at)
+            };
+            if latest.get(&found.name).is_none_or(is_newer) {
+                latest.insert(found.name.clone(), (found, listed.modified_ms));
+            }
+        }
+        Ok(Self { identities, latest })
+    }
+
+    /// The name and creation time of a description's bucket. If the description is lost, a
+    /// substitute keeps its objects reachable.
+    fn identity(&self, description: &str) -> (String, u64) {
+        let known = self.identities.get(description).cloned();
+        known.unwrap_or_else(|| (format!("recovered-{description}"), 0))
+    }
+
+    /// The bucket of this cluster that a description belongs to.
+    pub(super) fn bucket<'r>(&self, root: &'r RootView, description: &str) -> Option<&'r Bucket> {
+        let (name, created_ms) = self.identity(description);
+        let named = root.buckets.get(&name);
+        named.filter(|it| it.created_ms == created_ms).or_else(|| {
+            let id = description.strip_prefix(&format!("{}-", root.cluster))?;
+            // After a metadata restore, an id may have been given to another bucket.
+            let lost = !self.identities.contains_key(description);
+            root.buckets
+                .values()
+                .find(|it| lost && it.id.to_string() == id)
+        })
+    }
+
+    /// The description of a recovered bucket, unless this cluster has since written its own.
+    pub(super) fn inherited(&self, root: &RootView, bucket: &Bucket) -> Option<&BucketDescription> {
+        let own = BucketDescription::name_of(root.cluster, bucket.id);
+        let (latest, _) = self.latest.get(&bucket.name)?;
+        let is_same = latest.created_ms == bucket.created_ms;
+        (is_same && !self.identities.contains_key(&own)).then_some(latest)
+    }
+
+    /// The settings with which to create the bucket of a description.
+    ///
+    /// # Errors
+    /// `Failed` if a later bucket on the tier has the same name.
+    pub(super) fn settings(&self, description: &str) -> Result<BucketDescription, JobError> {
+        let (name, created_ms) = self.identity(description);
+        match self.latest.get(&name) {
+            Some((latest, _)) if latest.created_ms == created_ms => Ok(latest.clone()),
+            Some(_) => Err(JobError::Failed(format!(
+                "it belongs to an earlier bucket named {name}, which was replaced"
+            ))),
+            None => Ok(BucketDescription::substitute(name)),
+        }
+    }
+}
+
+/// The releases and changes that this cluster has queued as the owner, which may not be on the
+/// tier yet. The queue of any other cluster never reaches the tier, and is ignored.
+pub(super) struct Releases {
+    tier: RemoteId,
+    state: tokio::sync::Mutex<(HashMap<PartitionId, u64>, HashSet<u128>)>,
+}
+
+impl Releases {
+    pub(super) fn new(tier: RemoteId) -> Self {
+        let state = tokio::sync::Mutex::default();
+        Self { tier, state }
+    }
+
+    /// Reads the entries that were queued since the last call.
+    pub(super) async fn refresh(&self, backend: &Backend) -> Result<(), JobError> {
+        let (work, queue) = (backend.metadata.work(), Queue::Manifests(self.tier));
+        if !backend.remotes.owns(self.tier) {
+            *self.state.lock().await = Default::default();
+            return Ok(());
+        }
+        let partitions = work.status().await?;
+        let (cursors, ids) = &mut *self.state.lock().await;
+        for status in partitions.iter().filter(|it| it.queue(queue).is_some()) {
+            let after = cursors.entry(status.partition).or_default();
+            loop {
+                let entries = work.outbox(status.partition, queue, *after, 1_000).await?;
+                let Some(last) = entries.last() else { break };
+                *after = last.sequence;
+                ids.extend(entries.iter().filter_map(|entry| match &entry.item {
+                    Item::Released { name, confirmed }
+                        if !outlives_release(backend, self.tier, name, *confirmed) =>
+                    {
+                        Some(CopyName::parse(name)?.random)
+                    }
+                    Item::Changed { stamp } => Some(version_id(entry.bucket, &entry.key, *stamp)),
+                    Item::Message { version, .. } => {
+                        Some(version_id(entry.bucket, &entry.key, version.stamp))
+                    }
+                    Item::Released { .. } => None,
+                }));
+                if ids.len() > RELEASES_MAX {
+                    let text =
+                        "too many changes have yet to reach the tier; see `enfilade job list`";
+                    return Err(JobError::Retry(text.to_owned()));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn contains(&self, copy: &ListedCopy) -> bool {
+        self.state.lock().await.1.contains(&copy.id.random)
+    }
+
+    /// Whether the manifests of a version may lack a change to it.
+    pub(super) async fn has_change(
+        &self,
+        backend: &Backend,
+        at: &ObjectKey,
+        stamp: Stamp,
+    ) -> Result<bool, JobError> {
+        self.refresh(backend).await?;
+        let id = version_id(at.bucket, &at.key, stamp);
+        Ok(self.state.lock().await.1.contains(&id))
+    }
+
+    /// Whether a copy that was just found unreferenced has been released. A release is in the
+    /// queue, then has a tombstone, and then has no manifest, so the checks follow that order.
+    pub(super) async fn explain(
+        &self,
+        backend: &Backend,
+        store: &TierStore,
+        copy: &ListedCopy,
+    ) -> Result<bool, JobError> {
+        self.refresh(backend).await?;
+        Ok(self.contains(copy).await
+            || exists(store, &copy.name, Component::Tombstone).await?
+            || !has_lasting(store, &copy.name, Component::Manifest).await?)
+    }
+}
+
+/// A hash of a version's key, with its stamp.
+fn version_id(bucket: BucketId, key: &str, stamp: Stamp) -> u128 {
+    let hash = crc64(&[&bucket.get().to_be_bytes(), key.as_bytes()]);
+    (u128::from(hash) << 64) | u128::from(stamp.get())
+}
+
+/// As [`exists`], but only a lasting absence counts.
+pub(super) async fn has_lasting(
+    store: &TierStore,
+    name: &str,
+    component: Component,
+) -> Result<bool, JobError> {
+    let object = component.object(name);
+    match insist(|| async { Ok(store.head(&object).await?) }).await {
+        Err(TierError::Damaged(_)) => Ok(false),
+        result => Ok(result.map(|_| true)?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use enfilade_core::api::work::JobId;
+    use enfilade_placement::{ClusterId, Incarnation};
+    use enfilade_remote::{Credentials, Location};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn pages_of_an_unordered_folder_hold_every_copy_once_and_whole() {
+        let folder = tempfile::tempdir().unwrap();
+        let location = Location::Folder(folder.path().to_owned());
+        let store = TierStore::open(&location.into(), &Credentials::None).unwrap();
+        let name = |random| CopyName {
+            random,
+            cluster: ClusterId::new(1),
+            incarnation: Incarnation::new(1),
+            job: JobId(1),
+            chunks: 2,
+        };
+        let names: Vec<_> = (0..8).map(|random| name(random).to_string()).collect();
+        for name in &names {
+            for component in [
+                Component::Chunk(0),
+                Component::Chunk(1),
+                Component::Manifest,
+            ] {
+                let body = vec![Bytes::from_static(b"x")];
+                store.put(&component.object(name), body).await.unwrap();
+            }
+        }
+        let mut found: Vec<ListedCopy> = Vec::new();
+        for expected in [3, 3, 2, 0] {
+            let after = found.last().map_or("", |copy| &copy.name);
+            let page = list_page(&store, 0, after, 3).await.unwrap();
+            assert_eq!(page.len(), expected);
+            found.extend(page);
+        }
+        assert!(
+            found
+                .iter()
+                .all(|copy| copy.is_complete() && copy.chunks == 2)
+        );
+        assert_eq!(
+            Vec::from_iter(found.into_iter().map(|copy| copy.name)),
+            names
+        );
+    }
+}

@@ -1,0 +1,204 @@
+//! Protects the locks in inherited manifests that this cluster has never had (PROTOCOLS G).
+//!
+//! A record without the lock of its manifest has either missed what a former owner set, or was
+//! unlocked by a client. Only the second comes with a [`Lift`] in the queue of manifests.
+
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::record::{Lock, ObjectRecord};
+use enfilade_core::api::residency::{RemoteCopy, RemoteId};
+use enfilade_core::api::work::{Item, Message, OutboxEntry, Queue};
+use enfilade_placement::Stamp;
+use serde::{Deserialize, Serialize};
+
+use super::format::Component;
+use super::inventory::{exists, insist, is_ours};
+use super::manifest::Manifest;
+use super::{TierError, find_bucket, reload};
+use crate::front::s3::Backend;
+use crate::jobs::{JobError, TaskContext};
+
+/// The most entries that one delete adds to a queue: a release and a lift for each of 16 copies.
+const DELETE_ENTRIES_MAX: u32 = 32;
+
+/// The message that a client has changed a version's lock, or deleted the version in spite of it.
+#[derive(Serialize, Deserialize)]
+struct Lift {
+    /// The name of an inherited copy.
+    copy: String,
+    /// The lock that the version had.
+    lock: Lock,
+}
+
+impl Lift {
+    fn of(item: &Item) -> Option<Self> {
+        match item {
+            Item::Message { body, .. } => serde_json::from_slice(body).ok(),
+            _ => None,
+        }
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("it has only strings, numbers and flags")
+    }
+}
+
+/// The messages for a command that may weaken or bypass the lock of `record`.
+pub(crate) fn lifts(backend: &Backend, record: &ObjectRecord) -> Vec<Message> {
+    let lock = &record.attributes.lock;
+    let is_affected = |copy: &&RemoteCopy| {
+        *lock != Lock::default()
+            && copy.state.is_confirmed()
+            && !is_ours(backend, copy.remote, &copy.name)
+    };
+    let message = |copy: &RemoteCopy| {
+        let lift = Lift {
+            copy: copy.name.clone(),
+            lock: lock.clone(),
+        };
+        Message {
+            queue: Queue::Manifests(copy.remote),
+            body: lift.encode().into(),
+        }
+    };
+    let copies = record.residency().copies.iter();
+    copies.filter(is_affected).map(message).collect()
+}
+
+/// Combines two locks. Compliance retention that still applies outranks a later date.
+pub(super) fn stronger(one: &Lock, other: &Lock, now_ms: u64) -> Lock {
+    let both = one.retain_until.into_iter().chain(other.retain_until);
+    Lock {
+        retain_until: both.max_by_key(|it| (it.1 && it.0 > now_ms, *it)),
+        legal_hold: one.legal_hold || other.legal_hold,
+    }
+}
+
+/// The parts of `lock` that still apply and exceed `known`.
+pub(super) fn beyond(lock: &Lock, known: &Lock, now_ms: u64) -> Lock {
+    let exceeds = |&(end, compliance): &(u64, bool)| {
+        let covers = |known: (u64, bool)| known.0 >= end && (known.1 || !compliance);
+        end > now_ms && !known.retain_until.is_some_and(covers)
+    };
+    Lock {
+        retain_until: lock.retain_until.filter(exceeds),
+        legal_hold: lock.legal_hold && !known.legal_hold,
+    }
+}
+
+/// Applies the [`Lift`] of an entry to the manifest of its copy.
+pub(super) async fn apply_lift(
+    task: &TaskContext,
+    tier: RemoteId,
+    entry: &OutboxEntry,
+) -> Result<(), JobError> {
+    let Some(lift) = Lift::of(&entry.item) else {
+        return Ok(());
+    };
+    let (backend, now_ms) = (task.backend(), task.now_ms());
+    let store = backend.remotes.tier(tier).await?;
+    // A write could bring back a manifest that garbage collection is deleting.
+    if exists(&store, &lift.copy, Component::Tombstone).await? {
+        return Ok(());
+    }
+    let Some(mut manifest) = read(backend, tier, &lift.copy).await? else {
+        return Ok(());
+    };
+    let own = own_lock(backend, entry, manifest.stamp).await?;
+    let unknown = beyond(&manifest.attributes.lock, &lift.lock, now_ms);
+    let lock = stronger(&own, &unknown, now_ms);
+    if lock != manifest.attributes.lock {
+        manifest.attributes.lock = lock;
+        let store = backend.remotes.owned_tier(tier).await?;
+        manifest.write(&store).await?;
+    }
+    Ok(())
+}
+
+/// Whether `entry` releases the copy `name` in ignorance of a lock that a former owner has set.
+pub(super) async fn is_locked_on_tier(
+    task: &TaskContext,
+    tier: RemoteId,
+    entry: &OutboxEntry,
+    name: &str,
+) -> Result<bool, JobError> {
+    let (backend, now_ms) = (task.backend(), task.now_ms());
+    if is_ours(backend, tier, name) {
+        return Ok(false);
+    }
+    let Some(manifest) = read(backend, tier, name).await? else {
+        return Ok(false);
+    };
+    let mut unknown = beyond(&manifest.attributes.lock, &Lock::default(), now_ms);
+    if unknown == Lock::default() {
+        return Ok(false);
+    }
+    let own = own_lock(backend, entry, manifest.stamp).await?;
+    unknown = beyond(&unknown, &own, now_ms);
+    // A delete that bypasses governance retention queues its lifts right after its releases.
+    let (work, queue) = (backend.metadata.work(), Queue::Manifests(tier));
+    let next = work.outbox(task.partition(), queue, entry.sequence, DELETE_ENTRIES_MAX);
+    for later in next.await? {
+        if let Some(lift) = Lift::of(&later.item).filter(|lift| lift.copy == name) {
+            unknown = beyond(&unknown, &lift.lock, now_ms);
+        }
+    }
+    Ok(unknown != Lock::default())
+}
+
+/// The manifest of a copy, unless it is missing or corrupt.
+async fn read(backend: &Backend, tier: RemoteId, name: &str) -> Result<Option<Manifest>, JobError> {
+    let store = backend.remotes.tier(tier).await?;
+    match insist(|| Manifest::read(&store, name)).await {
+        Err(TierError::Damaged(_)) => Ok(None),
+        result => Ok(Some(result?)),
+    }
+}
+
+/// The lock of a version of the entry's key. A deleted version has none.
+async fn own_lock(backend: &Backend, entry: &OutboxEntry, stamp: Stamp) -> Result<Lock, JobError> {
+    let at = ObjectKey::new(entry.bucket, entry.key.as_str());
+    if find_bucket(backend, at.bucket).await?.is_some()
+        && let Some((record, _)) = reload(backend, &at, stamp).await?
+    {
+        return Ok(record.attributes.lock);
+    }
+    Ok(Lock::default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lock(retain_until: Option<(u64, bool)>, legal_hold: bool) -> Lock {
+        Lock {
+            retain_until,
+            legal_hold,
+        }
+    }
+
+    #[test]
+    fn a_retention_is_known_if_it_has_ended_or_the_own_is_as_long_and_as_strict() {
+        for (found, known, is_known) in [
+            ((10, true), None, true),
+            ((20, false), None, false),
+            ((20, false), Some((19, true)), false),
+            ((20, false), Some((20, false)), true),
+            ((20, false), Some((21, true)), true),
+            ((20, true), Some((21, false)), false),
+            ((20, true), Some((20, true)), true),
+        ] {
+            let rest = beyond(&lock(Some(found), true), &lock(known, true), 10);
+            assert_eq!(rest, lock((!is_known).then_some(found), false));
+        }
+    }
+
+    #[test]
+    fn a_lift_keeps_its_stored_form() {
+        let lift = Lift {
+            copy: "4c".to_owned(),
+            lock: lock(Some((20, false)), true),
+        };
+        let golden = include_str!("../../tiering/golden/level3-lift.txt");
+        assert_eq!(lift.encode(), golden.trim_end().as_bytes());
+    }
+}

@@ -1,0 +1,147 @@
+//! Copies of versions on tiers: writing, reading, recalling and deleting them.
+//!
+//! `place` decides the steps that bring a version to a goal; `upload` and `recall` move the
+//! bytes; `read` serves them from wherever they are. `format` and `manifest` define the objects on
+//! a tier, `describe` keeps them current, and `handlers` connects all this to jobs and queues.
+
+pub(crate) mod audit;
+mod describe;
+pub(crate) mod format;
+mod handlers;
+mod inventory;
+mod locks;
+pub(crate) mod manifest;
+mod moves;
+mod place;
+mod read;
+mod recall;
+pub(crate) mod recover;
+pub mod rules;
+mod sweep;
+#[cfg(test)]
+mod tests;
+mod upload;
+
+use std::sync::Arc;
+
+use enfilade_core::api::error::MetadataError;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::FetchedObject;
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId};
+use enfilade_core::api::root::Bucket;
+use enfilade_placement::{BucketId, Stamp};
+use enfilade_remote::{RemoteError, TierStore};
+use tokio::sync::Semaphore;
+
+pub(crate) use self::describe::{describe_bucket, refresh_descriptions, sync_manifest};
+pub(crate) use self::handlers::handler;
+pub(crate) use self::locks::lifts;
+pub(crate) use self::place::{
+    Goal, Local, Version, drop_copies, place, place_publishing, read_failed,
+};
+pub(crate) use self::read::{read_copy, read_stored};
+pub(crate) use self::upload::is_uploading;
+use crate::front::s3::Backend;
+use crate::jobs::JobError;
+pub(crate) use crate::path::types::TierError;
+
+/// Bytes that the uploads of a gateway may buffer: four chunks, and room for small objects.
+pub const UPLOAD_MEMORY: usize = 68 << 20;
+
+/// The state that the transfers of a gateway share.
+pub(crate) struct Transfers {
+    /// Bytes of [`UPLOAD_MEMORY`].
+    budget: Arc<Semaphore>,
+    descriptions: describe::Descriptions,
+}
+
+impl Default for Transfers {
+    fn default() -> Self {
+        Self {
+            budget: Arc::new(Semaphore::new(UPLOAD_MEMORY)),
+            descriptions: describe::Descriptions::default(),
+        }
+    }
+}
+
+impl From<RemoteError> for TierError {
+    /// A tier reports an object as missing only after it has found its marker.
+    fn from(error: RemoteError) -> Self {
+        match error {
+            RemoteError::NotFound(_) => Self::Damaged(error.to_string()),
+            _ => Self::Unavailable(error.to_string()),
+        }
+    }
+}
+
+/// Reads a version again, and whether it is the newest of its key. `None` if it was deleted.
+pub(crate) async fn reload(
+    backend: &Backend,
+    at: &ObjectKey,
+    stamp: Stamp,
+) -> Result<Option<(ObjectRecord, bool)>, MetadataError> {
+    let found = fetch(backend, at, stamp).await?;
+    Ok(found.map(|(found, current)| (found.record, current)))
+}
+
+/// As [`reload`], with the version's inline bytes.
+pub(crate) async fn fetch(
+    backend: &Backend,
+    at: &ObjectKey,
+    stamp: Stamp,
+) -> Result<Option<(FetchedObject, bool)>, MetadataError> {
+    match backend.metadata.object(at, None).await? {
+        Some(newest) if newest.record.stamp == stamp => Ok(Some((newest, true))),
+        _ => {
+            let found = backend.metadata.object(at, Some(stamp.into())).await?;
+            Ok(found.map(|found| (found, false)))
+        }
+    }
+}
+
+/// The bucket with this id; `None` if it was deleted.
+pub(crate) async fn find_bucket(
+    backend: &Backend,
+    id: BucketId,
+) -> Result<Option<Bucket>, MetadataError> {
+    if let Some(bucket) = backend.view.bucket(id) {
+        return Ok(Some(bucket));
+    }
+    backend.view.refresh().await?;
+    Ok(backend.view.bucket(id))
+}
+
+/// A version's copy on `tier` in the given state.
+fn copy_in(record: &ObjectRecord, tier: RemoteId, state: CopyState) -> Option<&RemoteCopy> {
+    let mut copies = record.residency().copies.iter();
+    copies.find(|copy| copy.remote == tier && copy.state == state)
+}
+
+/// The path of a copy's manifest below the root of its tier.
+pub fn manifest_path(copy: &str) -> String {
+    format::Component::Manifest.object(copy)
+}
+
+/// Checks that a tier has the first chunk of a copy. An empty version has no data to lose.
+///
+/// # Errors
+/// `NotFound` if the chunk is gone; others if the tier fails.
+pub async fn find_copy(store: &TierStore, copy: &str) -> Result<(), RemoteError> {
+    if format::CopyName::parse(copy).is_some_and(|name| name.chunks > 0) {
+        store
+            .head(&format::Component::Chunk(0).object(copy))
+            .await?;
+    }
+    Ok(())
+}
+
+/// The name of a remote, for messages and as a storage class.
+pub(crate) fn name_of(backend: &Backend, remote: RemoteId) -> String {
+    let known = backend.remotes.get(remote);
+    known.map_or_else(|| remote.to_string(), |remote| remote.name.clone())
+}
+
+fn contended(key: &str) -> JobError {
+    JobError::Retry(format!("{key:?} changed repeatedly while it was moved"))
+}

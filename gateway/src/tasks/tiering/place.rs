@@ -1,0 +1,517 @@
+//! Brings one version to a goal, one compare-and-set at a time.
+//!
+//! Every step is chosen from the latest record, so a placement can be interrupted anywhere and can
+//! run beside clients and other jobs.
+
+use enfilade_core::api::command::{KeyOp, Outcome, Refusal};
+use enfilade_core::api::extension::{Amendment, NewContent};
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::record::{ObjectRecord, VersionKind};
+use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId, Restore};
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::Message;
+use enfilade_placement::{RequestId, Stamp};
+use enfilade_remote::{RemoteError, TierStore};
+use futures::TryStreamExt;
+
+use super::format::{self, Component};
+use super::recall::recall;
+use super::rules::{self, Requirement};
+use super::upload::upload;
+use super::{TierError, contended, copy_in, fetch, read_copy, reload, sync_manifest};
+use crate::front::s3::Backend;
+use crate::front::s3::backend::AMENDMENTS_MAX;
+use crate::jobs::{self, JobError, TaskContext};
+use crate::path::types::ReadError;
+use crate::tasks::reencode::check_redundancy;
+
+/// The most steps for one version: one for each of its 16 copies, and attempts that lose a race.
+const STEPS_MAX: usize = 48;
+
+/// The places where a version's bytes should be.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Goal {
+    /// Tiers that must have a verified copy. A damaged one is replaced.
+    pub(crate) copies: Vec<RemoteId>,
+    pub(crate) local: Local,
+}
+
+/// The goal for a version's local data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Local {
+    Unchanged,
+    /// Migrate to the tier `class`. The copy on the tier of an earlier migration is released.
+    Drop {
+        class: RemoteId,
+    },
+    /// Keep local data until this time, or for good.
+    Recall {
+        until_ms: Option<u64>,
+    },
+}
+
+impl Goal {
+    /// The goal of a `RestoreObject` request. Zero days is a permanent recall.
+    pub(crate) fn restore(backend: &Backend, days: u32) -> Self {
+        Self {
+            copies: Vec::new(),
+            local: Local::Recall {
+                until_ms: Self::restore_end(backend, days),
+            },
+        }
+    }
+
+    /// Gives up a copy on `tier`, or else the migration that needs one.
+    fn forgo(&mut self, tier: RemoteId) {
+        match self.copies.contains(&tier) {
+            true => self.copies.retain(|other| *other != tier),
+            false => self.local = Local::Unchanged,
+        }
+    }
+
+    /// The end of a restore for `days` that completes now.
+    pub(crate) fn restore_end(backend: &Backend, days: u32) -> Option<u64> {
+        let time = jobs::day(&backend.view.documents()).saturating_mul(days);
+        let time = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        (days > 0).then(|| backend.env.clock.wall_ms().saturating_add(time))
+    }
+}
+
+/// The result of a placement.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum PlaceOutcome {
+    Changed,
+    /// The version was at its goal, or was deleted.
+    Unchanged,
+    /// The version must not migrate, or lacks a copy on a read-only tier, for this reason. It has
+    /// the other copies that the goal lists.
+    Kept(String),
+}
+
+/// The reason why a version does not migrate if [`Requirement::local`] is set.
+pub(super) const REQUIRED_LOCALLY: &str = "a pin or a tiering rule keeps the data local";
+
+#[derive(Debug, PartialEq, Eq)]
+enum Step {
+    Upload(RemoteId),
+    DropLocal(RemoteId),
+    Recall(Option<u64>),
+    /// Changes how long local data stays.
+    Keep(Option<Restore>),
+    Done,
+}
+
+/// Whether a version has yet to come to depend on the tier `class`.
+pub(super) fn migrates(record: &ObjectRecord, class: RemoteId) -> bool {
+    record.is_local() || record.residency().class != Some(class)
+}
+
+/// The next step towards the goal.
+fn next_step(record: &ObjectRecord, goal: &Goal, required: &Requirement) -> Step {
+    let residency = record.residency();
+    let lacks = |tier: &RemoteId| copy_in(record, *tier, CopyState::Verified).is_none();
+    let step = match goal.local {
+        // First, so that further copies are made from local data.
+        Local::Recall { until_ms } if !record.is_local() => return Step::Recall(until_ms),
+        Local::Recall { until_ms } if residency.class.is_some() => {
+            match (until_ms, residency.restore) {
+                (Some(wanted), Some(Restore::Until(end))) if end >= wanted => Step::Done,
+                _ => Step::Keep(until_ms.map(Restore::Until)),
+            }
+        }
+        Local::Drop { class } if !required.local => {
+            let mut needed = required.copies.iter().copied().chain([class]);
+            match needed.find(lacks) {
+                Some(tier) => Step::Upload(tier),
+                None if migrates(record, class) => Step::DropLocal(class),
+                None => Step::Done,
+            }
+        }
+        _ => Step::Done,
+    };
+    goal.copies
+        .iter()
+        .copied()
+        .find(lacks)
+        .map_or(step, Step::Upload)
+}
+
+/// Brings a version to the goal, as far as the bucket's rules and the safeguards allow: pinned or
+/// protected data and required copies are never dropped. Returns whether the version changed and is
+/// at its goal.
+///
+/// # Errors
+/// `Retry` when a tier or the cluster is unavailable; `Failed` when no intact copy can be read.
+pub(crate) async fn place(
+    task: &TaskContext,
+    bucket: &Bucket,
+    key: &str,
+    record: ObjectRecord,
+    goal: &Goal,
+) -> Result<bool, JobError> {
+    place_publishing(task, bucket, key, record, goal, Vec::new()).await
+}
+
+/// Like [`place`], and publishes `on_migration` with the command that changes the storage class.
+pub(crate) async fn place_publishing(
+    task: &TaskContext,
+    bucket: &Bucket,
+    key: &str,
+    record: ObjectRecord,
+    goal: &Goal,
+    on_migration: Vec<Message>,
+) -> Result<bool, JobError> {
+    let mut version = Version::new(task, bucket, key, record.stamp);
+    version.on_migration = on_migration;
+    Ok(version.bring_to(goal, &record).await? == PlaceOutcome::Changed)
+}
+
+/// Releases the copies of a version that `select` chooses, except those that a rule requires and
+/// the last one. Returns whether any was released.
+pub(crate) async fn drop_copies(
+    task: &TaskContext,
+    bucket: &Bucket,
+    key: &str,
+    stamp: Stamp,
+    select: impl Fn(&ObjectRecord, &RemoteCopy) -> bool + Send + Sync,
+) -> Result<bool, JobError> {
+    Version::new(task, bucket, key, stamp)
+        .drop_copies(select)
+        .await
+}
+
+/// A version that a task works on.
+pub(crate) struct Version<'a> {
+    pub(super) task: &'a TaskContext,
+    pub(super) bucket: &'a Bucket,
+    pub(crate) at: ObjectKey,
+    pub(super) stamp: Stamp,
+    /// Whether the caller will release the remote copies after a recall.
+    pub(super) leaves_tier: bool,
+    on_migration: Vec<Message>,
+}
+
+impl<'a> Version<'a> {
+    pub(crate) fn new(task: &'a TaskContext, bucket: &'a Bucket, key: &str, stamp: Stamp) -> Self {
+        Self {
+            task,
+            bucket,
+            at: ObjectKey::new(bucket.id, key),
+            stamp,
+            leaves_tier: false,
+            on_migration: Vec::new(),
+        }
+    }
+
+    /// As [`place`], with the reason why a version stays. `known` is the record from which the goal
+    /// was chosen.
+    pub(crate) async fn bring_to(
+        &self,
+        goal: &Goal,
+        known: &ObjectRecord,
+    ) -> Result<PlaceOutcome, JobError> {
+        if known.kind != VersionKind::Object {
+            return Ok(PlaceOutcome::Unchanged);
+        }
+        // Boxed, because scans hold many of these futures.
+        match Box::pin(self.place(goal, known.residency().restore)).await {
+            Err(JobError::Failed(_)) if self.reload().await?.is_none() => {
+                Ok(PlaceOutcome::Unchanged)
+            }
+            result => result,
+        }
+    }
+
+    /// `restore` is the state from which the goal was chosen. A client that has restored the
+    /// version since keeps its local data.
+    async fn place(&self, goal: &Goal, restore: Option<Restore>) -> Result<PlaceOutcome, JobError> {
+        let backend = self.task.backend();
+        // The tiers whose copies this call has read in full, and the tier that the version left.
+        let (mut checked, mut left, mut changed) = (Vec::new(), None, false);
+        let (mut goal, mut expiries, mut barred) = (goal.clone(), None, None);
+        for _ in 0..STEPS_MAX {
+            let Some((found, _)) = fetch(backend, &self.at, self.stamp).await? else {
+                return Ok(PlaceOutcome::Unchanged);
+            };
+            let (record, mut required) = (&found.record, self.requirement()?);
+            let kept = match goal.local {
+                Local::Drop { class } if migrates(record, class) => match required.local {
+                    true => Some(REQUIRED_LOCALLY.to_owned()),
+                    false => self.objection(record, class, &mut expiries).await?,
+                },
+                _ => None,
+            };
+            required.local |= kept.is_some();
+            changed |= match next_step(record, &goal, &required) {
+                Step::Upload(tier) => {
+                    if let Some(reason) = rules::read_only(backend, tier) {
+                        goal.forgo(tier);
+                        barred = Some(reason);
+                        continue;
+                    }
+                    let written = upload(self, found, tier).await?;
+                    checked.extend(written.then_some(tier));
+                    written
+                }
+                Step::DropLocal(_)
+                    if record.is_local() && record.residency().restore != restore =>
+                {
+                    return Ok(PlaceOutcome::Kept("restored meanwhile".to_owned()));
+                }
+                Step::DropLocal(class) if !checked.contains(&class) => {
+                    let intact = self.check_copy(record, class).await?;
+                    checked.extend(intact.then_some(class));
+                    false
+                }
+                Step::DropLocal(class) => {
+                    let old = record.residency().class;
+                    left = old.filter(|old| *old != class && !goal.copies.contains(old));
+                    let keep = required.copies;
+                    self.amend(record, Amendment::DropLocal { class, keep })
+                        .await?
+                }
+                Step::Recall(until_ms) => recall(self, found, until_ms).await?,
+                Step::Keep(restore) => self.amend(record, Amendment::Restore(restore)).await?,
+                Step::Done => {
+                    let superseded = |record: &_, copy: &_| is_superseded(record, copy, left);
+                    let mut copies = record.residency().copies.iter();
+                    let any = copies.any(|copy| superseded(record, copy));
+                    changed |= any && self.drop_copies(superseded).await?;
+                    return Ok(match barred.or(kept) {
+                        Some(reason) => PlaceOutcome::Kept(reason),
+                        None if changed => PlaceOutcome::Changed,
+                        None => PlaceOutcome::Unchanged,
+                    });
+                }
+            };
+        }
+        Err(contended(&self.at.key))
+    }
+
+    /// Asks the safeguards about the very `record` that the next step amends, so that a later lock
+    /// makes that step stale. `expiries` is the tier's client and its count of announcements before
+    /// the previous step.
+    async fn objection(
+        &self,
+        record: &ObjectRecord,
+        tier: RemoteId,
+        expiries: &mut Option<(TierStore, u64)>,
+    ) -> Result<Option<String>, JobError> {
+        let backend = self.task.backend();
+        let store = backend.remotes.tier(tier).await?;
+        let count = store.expiry_count();
+        if let Some((store, before)) = expiries.replace((store, count))
+            && store.expiry_count() > before
+            && let Some(expiry) = store.last_expiry()
+        {
+            rules::record_expiry(backend, tier, &expiry).await?;
+        }
+        let mut now_ms = self.task.now_ms();
+        let retention = record.attributes.lock.retain_until;
+        // One wrong clock must not end a retention.
+        if retention.is_some_and(|(end, _)| end <= now_ms) {
+            now_ms = self.task.agreed_ms().await?;
+        }
+        Ok(rules::objection(backend, tier, record, now_ms))
+    }
+
+    /// Reads an existing copy in full before the version comes to depend on it, and brings its
+    /// manifest up to date. A damaged copy is marked, so that the next step replaces it.
+    async fn check_copy(&self, record: &ObjectRecord, tier: RemoteId) -> Result<bool, JobError> {
+        let Some(copy) = copy_in(record, tier, CopyState::Verified) else {
+            return Ok(false);
+        };
+        let (backend, len) = (self.task.backend(), record.stored_len());
+        let store = backend.remotes.owned_tier(tier).await?;
+        let read = async {
+            for index in 0..format::chunk_count(len) {
+                let range = format::chunk_range(len, index);
+                self.task.pace(range.end - range.start).await;
+                let mut blocks = read_copy(backend, &self.at, record, copy, range).await?;
+                while blocks.try_next().await?.is_some() {}
+            }
+            // After a metadata restore, a record may name a copy that was released since.
+            match store.head(&Component::Tombstone.object(&copy.name)).await {
+                Err(RemoteError::NotFound(_)) => Ok(()),
+                Err(error) => Err(ReadError::Tier(error.into())),
+                Ok(_) => Err(TierError::Damaged("the copy has a tombstone".to_owned()).into()),
+            }
+        };
+        match read.await {
+            Ok(()) => sync_manifest(backend, tier, &self.at, self.stamp)
+                .await
+                .map(|_| true),
+            Err(ReadError::Tier(TierError::Damaged(_))) => {
+                let (name, damaged) = (copy.name.clone(), true);
+                self.amend(record, Amendment::MarkCopy { name, damaged })
+                    .await?;
+                Ok(false)
+            }
+            Err(error) => Err(read_failed(error)),
+        }
+    }
+
+    pub(super) async fn drop_copies(
+        &self,
+        select: impl Fn(&ObjectRecord, &RemoteCopy) -> bool + Send + Sync,
+    ) -> Result<bool, JobError> {
+        let mut changed = false;
+        for _ in 0..STEPS_MAX {
+            let Some((record, _)) = self.reload().await? else {
+                return Ok(changed);
+            };
+            let is_required = |copy: &RemoteCopy| -> Result<bool, JobError> {
+                let counts = matches!(copy.state, CopyState::Verified | CopyState::Damaged);
+                Ok(counts && self.requirement()?.copies.contains(&copy.remote))
+            };
+            let mut chosen = None;
+            for copy in &record.residency().copies {
+                if select(&record, copy) && !is_required(copy)? {
+                    chosen = Some(copy);
+                }
+            }
+            let Some(copy) = chosen else {
+                return Ok(changed);
+            };
+            if copy.state != CopyState::Pending {
+                check_redundancy(self.task, &self.at, &record).await?;
+            }
+            let (remote, name) = (copy.remote, copy.name.clone());
+            let keep = Vec::new();
+            let op = self.amendment(&record, Amendment::DropCopy { remote, name, keep });
+            match self.write(None, op).await? {
+                Ok(_) => changed = true,
+                Err(Refusal::StaleVersion) => {}
+                Err(Refusal::LastCopy) => return Ok(changed),
+                Err(refusal) => return Err(refused(refusal)),
+            }
+        }
+        Err(contended(&self.at.key))
+    }
+
+    fn requirement(&self) -> Result<Requirement, JobError> {
+        rules::requirement(self.task.backend(), self.bucket, &self.at.key)
+    }
+
+    pub(crate) async fn reload(&self) -> Result<Option<(ObjectRecord, bool)>, JobError> {
+        Ok(reload(self.task.backend(), &self.at, self.stamp).await?)
+    }
+
+    /// As [`Self::reload`], but `None` unless the copy `name` is still pending.
+    pub(super) async fn while_pending(
+        &self,
+        tier: RemoteId,
+        name: &str,
+    ) -> Result<Option<(ObjectRecord, bool)>, JobError> {
+        Ok(self.reload().await?.filter(|(record, _)| {
+            copy_in(record, tier, CopyState::Pending).is_some_and(|copy| copy.name == name)
+        }))
+    }
+
+    /// Applies a change to the very `record`. `false` if the version has changed since.
+    pub(super) async fn amend(
+        &self,
+        record: &ObjectRecord,
+        change: Amendment,
+    ) -> Result<bool, JobError> {
+        match self.write(None, self.amendment(record, change)).await? {
+            Ok(_) => Ok(true),
+            Err(Refusal::StaleVersion) => Ok(false),
+            Err(refusal) => Err(refused(refusal)),
+        }
+    }
+
+    /// Commits new blobs with the operation that `op` derives from the latest record, which is
+    /// first assumed to be `known`. `false` if the version was deleted or `op` returns `None`.
+    pub(crate) async fn install(
+        &self,
+        content: &NewContent,
+        mut known: Option<ObjectRecord>,
+        op: impl Fn(&ObjectRecord) -> Option<KeyOp> + Send + Sync,
+    ) -> Result<bool, JobError> {
+        let blobs = match content {
+            NewContent::Blob { blob, .. } => std::slice::from_ref(blob),
+            NewContent::Blobs(blobs) => blobs,
+            NewContent::Staged(_) => &[],
+        };
+        // A refusal is final for a request id, so only the first attempt uses the blob's (PROTOCOLS
+        // 2).
+        let mut request = blobs.first().map(|blob| RequestId::new(blob.id.get()));
+        for _ in 0..AMENDMENTS_MAX {
+            let record = match known.take() {
+                Some(record) => Some(record),
+                None => self.reload().await?.map(|(record, _)| record),
+            };
+            let Some(next) = record.as_ref().and_then(&op) else {
+                return Ok(false);
+            };
+            match self.write(request.take(), next).await? {
+                Ok(_) => {
+                    for blob in blobs {
+                        self.task.backend().path.committed(blob);
+                    }
+                    return Ok(true);
+                }
+                Err(Refusal::StaleVersion) => {}
+                Err(refusal) => return Err(refused(refusal)),
+            }
+        }
+        Err(contended(&self.at.key))
+    }
+
+    pub(crate) fn amendment(&self, record: &ObjectRecord, change: Amendment) -> KeyOp {
+        let messages = match change {
+            Amendment::DropLocal { .. } => self.on_migration.clone(),
+            _ => Vec::new(),
+        };
+        let op = KeyOp::Amend {
+            stamp: self.stamp,
+            revision: record.revision(),
+            at_ms: self.task.now_ms(),
+            change,
+        };
+        op.publishing(messages)
+    }
+
+    pub(super) async fn write(
+        &self,
+        request: Option<RequestId>,
+        op: KeyOp,
+    ) -> Result<Outcome, JobError> {
+        self.task
+            .write(self.bucket, &self.at.key, request, op)
+            .await
+    }
+}
+
+/// Whether a copy is on the tier that the version has `left`, or in an adopted bucket that the
+/// version no longer depends on.
+fn is_superseded(record: &ObjectRecord, copy: &RemoteCopy, left: Option<RemoteId>) -> bool {
+    let residency = record.residency();
+    match copy.state {
+        CopyState::Source => record.is_local() || residency.class.is_some(),
+        CopyState::Pending => false,
+        _ => left == Some(copy.remote) && residency.class != left,
+    }
+}
+
+pub(crate) fn read_failed(error: ReadError) -> JobError {
+    match error {
+        ReadError::Tier(error) => error.into(),
+        ReadError::Metadata(error) => error.into(),
+        ReadError::Gone(_) | ReadError::Busy => JobError::Retry(error.to_string()),
+        // One unreadable version must not hold up the others.
+        ReadError::Lost { .. }
+        | ReadError::Mismatch(_)
+        | ReadError::Undecryptable(_)
+        | ReadError::Undecodable(_) => JobError::Failed(error.to_string()),
+    }
+}
+
+pub(super) fn refused(refusal: Refusal) -> JobError {
+    let text = format!("failed to update the version: {refusal}");
+    match refusal {
+        Refusal::InvalidExtension | Refusal::LastCopy => JobError::Failed(text),
+        _ => JobError::Retry(text),
+    }
+}

@@ -1,0 +1,332 @@
+//! Reads the stored bytes of a version from its blobs or from any of its remote copies.
+//!
+//! A block from a tier is verified before any of its bytes is returned. A reader holds one block.
+
+use std::ops::Range;
+
+use bytes::{Bytes, BytesMut};
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::FetchedObject;
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId};
+use enfilade_remote::{RemoteError, TierStore};
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
+
+use super::format::{self, BLOCK_LEN, CHUNK_LEN, CRC_LEN, Component};
+use super::{TierError, name_of};
+use crate::front::s3::Backend;
+use crate::path::types::{ReadError, ReadStream};
+use crate::tasks::import;
+
+/// Requests for one block before its copy is given up. Bytes may be corrupted in transit.
+const ATTEMPTS: u32 = 3;
+
+/// How often one read follows a version that moved. Each time, the record must have changed.
+const RELOADS_MAX: u32 = 8;
+
+/// Opens `range` of the stored bytes of a version, truncated to their length.
+///
+/// The first bytes are fetched and verified before this returns. When one location fails, the read
+/// continues at the same offset from the next.
+///
+/// # Errors
+/// The first failure, once no location is left.
+pub(crate) async fn read_stored(
+    backend: &Backend,
+    at: &ObjectKey,
+    found: FetchedObject,
+    range: Range<u64>,
+) -> Result<ReadStream, ReadError> {
+    if found.record.is_local() && found.record.residency().copies.is_empty() {
+        return backend.path.read(at.clone(), found.into(), range).await;
+    }
+    let mut reader = Box::new(VersionReader {
+        backend: backend.clone(),
+        at: at.clone(),
+        range: range.start..range.end.min(found.record.stored_len()),
+        untried: locations(&found.record),
+        found,
+        current: None,
+        begun: false,
+        reloads: 0,
+    });
+    // Boxed, so that reads of local versions do not carry this larger future.
+    let first = Box::pin(reader.next()).await?;
+    if first.is_none() {
+        return Ok(stream::empty().boxed());
+    }
+    let rest = stream::try_unfold(reader, |mut reader| async {
+        Ok(reader.next().await?.map(|bytes| (bytes, reader)))
+    });
+    Ok(stream::iter(first.map(Ok)).chain(rest).boxed())
+}
+
+enum Location {
+    Local,
+    Remote(RemoteCopy),
+}
+
+/// The places that hold a version's bytes, with the most promising last.
+fn locations(record: &ObjectRecord) -> Vec<Location> {
+    let copies = &record.residency().copies;
+    [CopyState::Damaged, CopyState::Source, CopyState::Verified]
+        .into_iter()
+        .flat_map(|state| copies.iter().rev().filter(move |copy| copy.state == state))
+        .map(|copy| Location::Remote(copy.clone()))
+        .chain(record.is_local().then_some(Location::Local))
+        .collect()
+}
+
+struct VersionReader {
+    backend: Backend,
+    at: ObjectKey,
+    found: FetchedObject,
+    /// The bytes that have not been returned yet.
+    range: Range<u64>,
+    untried: Vec<Location>,
+    current: Option<(Location, ReadStream)>,
+    begun: bool,
+    reloads: u32,
+}
+
+impl VersionReader {
+    async fn next(&mut self) -> Result<Option<Bytes>, ReadError> {
+        let mut first_error = None;
+        loop {
+            let error = match &mut self.current {
+                None if self.range.is_empty() => return Ok(None),
+                None => match self.untried.pop() {
+                    Some(location) => match self.open(location).await {
+                        Ok(()) => continue,
+                        Err(error) => error,
+                    },
+                    None if self.follow().await => continue,
+                    None => return Err(first_error.unwrap_or_else(no_location)),
+                },
+                Some((location, bytes)) => match bytes.try_next().await {
+                    Ok(bytes) => {
+                        self.range.start += bytes.as_ref().map_or(0, |bytes| bytes.len() as u64);
+                        self.begun = true;
+                        return Ok(bytes);
+                    }
+                    Err(error) if self.begun && taints(location, &error) => return Err(error),
+                    Err(error) => error,
+                },
+            };
+            self.current = None;
+            first_error.get_or_insert(error);
+        }
+    }
+
+    async fn open(&mut self, location: Location) -> Result<(), ReadError> {
+        let (backend, at, range) = (&self.backend, &self.at, self.range.clone());
+        let bytes = match &location {
+            Location::Local => {
+                let content = self.found.clone().into();
+                backend.path.read(at.clone(), content, range).await?
+            }
+            Location::Remote(copy) => {
+                read_copy(backend, at, &self.found.record, copy, range).await?
+            }
+        };
+        self.current = Some((location, bytes));
+        Ok(())
+    }
+
+    /// Reads the record again, and returns whether the version has moved since.
+    async fn follow(&mut self) -> bool {
+        let old = &self.found.record;
+        let found = self
+            .backend
+            .metadata
+            .object(&self.at, Some(old.stamp.into()));
+        let Ok(Some(found)) = found.await else {
+            return false;
+        };
+        let new = &found.record;
+        let moved = new.residency().copies != old.residency().copies
+            || new.content_stamp() != old.content_stamp();
+        if !moved || self.reloads == RELOADS_MAX {
+            return false;
+        }
+        (self.untried, self.reloads) = (locations(new), self.reloads + 1);
+        self.found = found;
+        true
+    }
+}
+
+/// Whether the error casts doubt on bytes that were returned before it: blobs and adopted objects
+/// have checksums that are compared only at their end.
+fn taints(location: &Location, error: &ReadError) -> bool {
+    match location {
+        Location::Local => matches!(error, ReadError::Mismatch(_)),
+        Location::Remote(copy) => copy.state == CopyState::Source,
+    }
+}
+
+fn no_location() -> ReadError {
+    TierError::Damaged("the version has neither local data nor a remote copy".to_owned()).into()
+}
+
+/// Opens `range` of the stored bytes in one remote copy. Later errors are [`ReadError::Tier`].
+///
+/// # Errors
+/// When the first block cannot be fetched or is invalid.
+pub(crate) async fn read_copy(
+    backend: &Backend,
+    at: &ObjectKey,
+    record: &ObjectRecord,
+    copy: &RemoteCopy,
+    range: Range<u64>,
+) -> Result<ReadStream, TierError> {
+    if copy.state == CopyState::Source {
+        return import::read_source(backend, at, record, copy, range).await;
+    }
+    let store = backend.remotes.tier(copy.remote).await;
+    let store = store.map_err(|error| TierError::Unavailable(error.to_string()));
+    let store = store.map_err(|error| report(backend, copy.remote, at, error))?;
+    let blocks = BlockReader::new(store, &copy.name, record.stored_len(), range);
+    let (backend, tier, at) = (backend.clone(), copy.remote, at.clone());
+    let mut blocks = blocks.into_stream().map(move |block| {
+        let block = block.map_err(|error| report(&backend, tier, &at, error))?;
+        let read = &backend.path.metrics().tier_read_bytes;
+        read.inc_by(block.len() as u64);
+        Ok::<_, TierError>(block)
+    });
+    let first = blocks.try_next().await?;
+    let blocks = stream::iter(first.map(Ok)).chain(blocks);
+    Ok(blocks.map_err(ReadError::Tier).boxed())
+}
+
+/// Counts and logs a failed read, and names the tier in its error.
+fn report(backend: &Backend, tier: RemoteId, at: &ObjectKey, error: TierError) -> TierError {
+    let name = name_of(backend, tier);
+    match error {
+        TierError::Unavailable(cause) => {
+            backend.remotes.report(tier, Err(&cause));
+            TierError::Unavailable(format!("tier {name} is unavailable: {cause}"))
+        }
+        TierError::Damaged(cause) => {
+            backend.path.metrics().tier_damaged_reads.inc();
+            tracing::error!(tier = name, key = %at, cause, "a copy on a tier is damaged");
+            TierError::Damaged(format!(
+                "the copy on tier {name} is damaged: {cause}; run `enfilade tier audit {name}`"
+            ))
+        }
+    }
+}
+
+/// Reads and verifies the blocks of one copy, with one request per chunk.
+pub(super) struct BlockReader {
+    store: TierStore,
+    name: String,
+    /// The stored length of the whole copy.
+    len: u64,
+    /// The stored bytes that have not been returned yet.
+    range: Range<u64>,
+    /// The response that continues with the next block, and its bytes that have already arrived.
+    response: Option<(BoxStream<'static, Result<Bytes, RemoteError>>, Bytes)>,
+}
+
+impl BlockReader {
+    pub(super) fn new(store: TierStore, name: &str, len: u64, range: Range<u64>) -> Self {
+        Self {
+            store,
+            name: name.to_owned(),
+            len,
+            range: range.start..range.end.min(len),
+            response: None,
+        }
+    }
+
+    pub(super) fn into_stream(self) -> BoxStream<'static, Result<Bytes, TierError>> {
+        let blocks = stream::try_unfold(self, |mut reader| async {
+            Ok(reader.next().await?.map(|block| (block, reader)))
+        });
+        blocks.fuse().boxed()
+    }
+
+    async fn next(&mut self) -> Result<Option<Bytes>, TierError> {
+        if self.range.is_empty() {
+            return Ok(None);
+        }
+        let index = self.range.start / BLOCK_LEN;
+        let mut attempts = 1;
+        let block = loop {
+            let error = match self.block(index).await {
+                Ok(block) => break block,
+                Err(error) => error,
+            };
+            // The store has already retried a request that got no response.
+            let responded = self.response.take().is_some();
+            if attempts == ATTEMPTS || !(responded || matches!(error, TierError::Damaged(_))) {
+                return Err(error);
+            }
+            attempts += 1;
+        };
+        let start = index * BLOCK_LEN;
+        let end = self.range.end.min(start + BLOCK_LEN);
+        let within = |offset: u64| usize::try_from(offset - start).expect("at most a block");
+        let wanted = block.slice(within(self.range.start)..within(end));
+        self.range.start = end;
+        if end.is_multiple_of(CHUNK_LEN) || self.range.is_empty() {
+            // A connection is reused only if its response was read to the end.
+            if let Some((mut response, _)) = self.response.take() {
+                response.next().await;
+            }
+        }
+        Ok(Some(wanted))
+    }
+
+    /// Receives and verifies a block.
+    async fn block(&mut self, index: u64) -> Result<Bytes, TierError> {
+        let start = index * BLOCK_LEN;
+        let object = || Component::Chunk(start / CHUNK_LEN).object(&self.name);
+        let (response, arrived) = match &mut self.response {
+            Some(response) => response,
+            slot @ None => {
+                let chunk = format::chunk_range(self.len, start / CHUNK_LEN);
+                let end = chunk.end.min(self.range.end.next_multiple_of(BLOCK_LEN));
+                let [from, to] = [start, end].map(|at| format::encoded_len(at - chunk.start));
+                let response = request(&self.store, &object(), from..to).await?;
+                slot.insert((response, Bytes::new()))
+            }
+        };
+        let len = usize::try_from(BLOCK_LEN.min(self.len - start)).expect("at most a block");
+        let with_crc = len + CRC_LEN as usize;
+        let mut block = BytesMut::with_capacity(with_crc);
+        while block.len() < with_crc {
+            if arrived.is_empty() {
+                let truncated = || TierError::Damaged(format!("{} is truncated", object()));
+                *arrived = response.try_next().await?.ok_or_else(truncated)?;
+            }
+            let piece = arrived.split_to(arrived.len().min(with_crc - block.len()));
+            block.extend_from_slice(&piece);
+        }
+        let crc = block.split_off(len);
+        if crc[..] != format::block_crc(&self.name, index, &block) {
+            let text = format!("block {index} in {} does not match its checksum", object());
+            return Err(TierError::Damaged(text));
+        }
+        Ok(block.freeze())
+    }
+}
+
+/// Requests a range of a chunk. A store refuses a range that a truncated object lacks.
+async fn request(
+    store: &TierStore,
+    object: &str,
+    range: Range<u64>,
+) -> Result<BoxStream<'static, Result<Bytes, RemoteError>>, TierError> {
+    let end = range.end;
+    match store.get(object, Some(range)).await {
+        Err(error @ (RemoteError::Changed(_) | RemoteError::Rejected(_))) => {
+            match store.head(object).await?.len < end {
+                true => Err(TierError::Damaged(format!("{object} is truncated"))),
+                false => Err(error.into()),
+            }
+        }
+        result => Ok(result?),
+    }
+}

@@ -1,0 +1,338 @@
+//! The jobs that bring versions to their goals.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use enfilade_core::api::key::{ObjectKey, RowPrefix};
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::residency::{CopyState, Restore};
+use enfilade_core::api::root::Bucket;
+use enfilade_core::api::work::{Item, OutboxEntry, Queue, ScannedVersion};
+use enfilade_placement::{BucketId, Stamp};
+
+use super::goal::{Calendar, class_after_read, class_goal, goal, last_use_ms, spill_tier};
+use super::{Policy, Shortage, Watermarks, buckets, objection, policy_of, staging};
+use crate::front::s3::config::BucketConfig as _;
+use crate::jobs::{self, Handler, JobError, JobSpec, Shape, TaskContext};
+use crate::store::class;
+use crate::tasks::reencode;
+use crate::tasks::tiering::place::PlaceOutcome;
+use crate::tasks::tiering::{
+    Goal, Local, Version, drop_copies, find_bucket, is_uploading, refresh_descriptions, reload,
+};
+
+/// Enforces the rules of all buckets, ends restores, and cleans up after abandoned transfers.
+pub(super) struct StandingPass;
+
+#[async_trait]
+impl Handler for StandingPass {
+    fn shape(&self) -> Shape {
+        Shape::Scan
+    }
+
+    async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
+        let select = |bucket: &Bucket, version: &ScannedVersion| {
+            let (key, record) = (&version.key, &version.record);
+            let is_placed = policy_of(task.backend(), bucket)
+                .is_ok_and(|policy| !has_work(task, &policy, key, record));
+            let mut pending = record.residency().in_state(CopyState::Pending);
+            (!is_placed || pending.next().is_some()).then_some(())
+        };
+        let visit = |bucket: Bucket, version: ScannedVersion, ()| async move {
+            let ScannedVersion { key, record, .. } = version;
+            drop_abandoned_copies(task, &bucket, &key, &record).await?;
+            if has_own_job(task, &bucket, &key) || has_queued_restore(task, &record).await? {
+                return Ok(());
+            }
+            let policy = policy_of(task.backend(), &bucket)?;
+            if skips(task, goal(&policy, &key, &record, calendar(task)), &record) {
+                return Ok(());
+            }
+            enforce(task, &bucket, &key, record.stamp).await
+        };
+        task.scan(whole_buckets(task), select, visit).await?;
+        staging::abort_abandoned(task, calendar(task)).await?;
+        if task.locate(&RowPrefix::from_bytes(Vec::new())).is_eq() {
+            refresh_descriptions(task.backend()).await;
+        }
+        Ok(())
+    }
+}
+
+/// Enforces or previews the rules under one prefix.
+pub(super) struct BucketPass {
+    pub(super) bucket: BucketId,
+    pub(super) prefix: String,
+    /// The policy as JSON, for a dry run of rules that are not stored.
+    pub(super) rules: Option<String>,
+    pub(super) dry_run: bool,
+}
+
+#[async_trait]
+impl Handler for BucketPass {
+    fn shape(&self) -> Shape {
+        Shape::Scan
+    }
+
+    async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
+        let Some(bucket) = find_bucket(task.backend(), self.bucket).await? else {
+            return Err(JobError::Failed("the bucket was deleted".to_owned()));
+        };
+        let proposed = self
+            .rules
+            .as_ref()
+            .map(|json| Policy::parse(json.as_bytes()));
+        let proposed = proposed
+            .transpose()
+            .map_err(JobError::Failed)?
+            .map(Arc::new);
+        let select = |bucket: &Bucket, version: &ScannedVersion| {
+            let stored = || policy_of(task.backend(), bucket);
+            let policy = proposed.clone().map_or_else(stored, Ok);
+            let (key, record) = (&version.key, &version.record);
+            let wanted = |policy: Arc<Policy>| {
+                let has_work = has_work(task, &policy, key, record);
+                has_work.then(|| goal(&policy, key, record, calendar(task)))
+            };
+            policy.map(wanted).transpose()
+        };
+        let visit = |bucket: Bucket,
+                     version: ScannedVersion,
+                     goal: Result<Option<Goal>, JobError>| async move {
+            if skips(task, goal?, &version.record) {
+                return Ok(());
+            }
+            if self.dry_run {
+                count(task, version.record.len);
+                return Ok(());
+            }
+            enforce(task, &bucket, &version.key, version.record.stamp).await
+        };
+        let range = vec![(bucket, self.prefix.clone())];
+        task.scan(range, select, visit).await
+    }
+}
+
+/// Migrates the versions that the watermark controller has found to be the coldest.
+pub(super) struct SpillPass;
+
+#[async_trait]
+impl Handler for SpillPass {
+    fn shape(&self) -> Shape {
+        Shape::Scan
+    }
+
+    async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
+        let documents = task.backend().view.documents();
+        let cutoff = Shortage::load(&documents).and_then(|shortage| shortage.colder_than_ms);
+        let (Some(marks), Some(cutoff)) = (Watermarks::load(&documents), cutoff) else {
+            return Ok(());
+        };
+        let decide = |policy: &Policy, key: &str, record: &ObjectRecord, _: Calendar| {
+            let class = spill_tier(marks, policy, key, record)?;
+            (last_use_ms(record) < cutoff).then_some(Goal {
+                copies: Vec::new(),
+                local: Local::Drop { class },
+            })
+        };
+        let select = |bucket: &Bucket, version: &ScannedVersion| {
+            let policy = policy_of(task.backend(), bucket).ok()?;
+            decide(&policy, &version.key, &version.record, calendar(task))
+        };
+        let visit = |bucket: Bucket, version: ScannedVersion, goal: Goal| async move {
+            let ScannedVersion { key, record, .. } = version;
+            if skips(task, Some(goal), &record) {
+                return Ok(());
+            }
+            if let Some(len) = place_by(task, &bucket, &key, record.stamp, decide).await? {
+                count(task, len);
+            }
+            Ok(())
+        };
+        task.scan(whole_buckets(task), select, visit).await
+    }
+}
+
+/// Enforces the rules on new versions.
+pub(super) struct Placement;
+
+#[async_trait]
+impl Handler for Placement {
+    fn shape(&self) -> Shape {
+        Shape::Drain(Queue::Placement)
+    }
+
+    async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
+        let visit = |entry: OutboxEntry| async move {
+            let Item::Message { version, .. } = entry.item else {
+                return Ok(());
+            };
+            match find_bucket(task.backend(), entry.bucket).await? {
+                Some(bucket) => enforce(task, &bucket, &entry.key, version.stamp).await,
+                None => Ok(()),
+            }
+        };
+        task.drain(Duration::ZERO, visit).await
+    }
+}
+
+fn calendar(task: &TaskContext) -> Calendar {
+    Calendar {
+        now_ms: task.now_ms(),
+        day: jobs::day(&task.backend().view.documents()),
+    }
+}
+
+fn whole_buckets(task: &TaskContext) -> Vec<(Bucket, String)> {
+    let buckets = buckets(task.backend()).into_iter();
+    buckets.map(|bucket| (bucket, String::new())).collect()
+}
+
+/// Whether a submitted job enforces the rules on a key. Its progress then covers all the work.
+fn has_own_job(task: &TaskContext, of: &Bucket, key: &str) -> bool {
+    let jobs = jobs::unfinished(&task.backend().view.documents());
+    jobs.iter().any(|(_, spec)| {
+        matches!(spec, JobSpec::Rules { bucket, prefix, dry_run: false, .. }
+            if *bucket == of.id && key.starts_with(prefix))
+    })
+}
+
+/// Whether the recall queue may still deliver a version's restore. The scan only picks up the
+/// restores that the queue has dropped or failed.
+async fn has_queued_restore(task: &TaskContext, record: &ObjectRecord) -> Result<bool, JobError> {
+    if !matches!(record.residency().restore, Some(Restore::Requested { .. })) {
+        return Ok(false);
+    }
+    let work = task.backend().metadata.work();
+    let status = work.partition_status(task.partition()).await?;
+    let recalls = status.queue(Queue::Recalls);
+    Ok(recalls.is_some_and(|queue| queue.len > 0))
+}
+
+/// Releases the unfinished copies that cancelled or failed jobs have left.
+async fn drop_abandoned_copies(
+    task: &TaskContext,
+    bucket: &Bucket,
+    key: &str,
+    record: &ObjectRecord,
+) -> Result<(), JobError> {
+    for pending in record.residency().in_state(CopyState::Pending) {
+        if !is_uploading(task, record, pending).await {
+            drop_copies(task, bucket, key, record.stamp, |_, copy| copy == pending).await?;
+        }
+    }
+    Ok(())
+}
+
+fn has_work(task: &TaskContext, policy: &Policy, key: &str, record: &ObjectRecord) -> bool {
+    let calendar = calendar(task);
+    goal(policy, key, record, calendar).is_some()
+        || class_goal(policy, key, record, calendar).is_some()
+}
+
+/// Counts a skip if a scanned version only has to migrate, and a safeguard refuses that. Such
+/// versions then cost a pass no request.
+fn skips(task: &TaskContext, goal: Option<Goal>, record: &ObjectRecord) -> bool {
+    let local = goal.filter(|goal| goal.copies.is_empty());
+    let Some(Local::Drop { class }) = local.map(|goal| goal.local) else {
+        return false;
+    };
+    let reason = objection(task.backend(), class, record, task.now_ms());
+    reason.map(|reason| task.skip(reason)).is_some()
+}
+
+/// Enforces the rules on a version. Its copies come first, so that a full class delays none.
+async fn enforce(
+    task: &TaskContext,
+    bucket: &Bucket,
+    key: &str,
+    stamp: Stamp,
+) -> Result<(), JobError> {
+    let placed = place_by(task, bucket, key, stamp, goal).await?;
+    let moved = reclassify_by(task, bucket, key, stamp, class_goal).await?;
+    if let Some(len) = placed.or(moved) {
+        count(task, len);
+    }
+    Ok(())
+}
+
+/// Moves a version that was read from the class of its rule to the bucket's class, and returns
+/// whether it moved. A failure must not hold up the recalls in the same queue, so it is only
+/// noted; the next read asks again.
+pub(crate) async fn promote(
+    task: &TaskContext,
+    bucket: &Bucket,
+    key: &str,
+    stamp: Stamp,
+) -> Result<bool, JobError> {
+    match reclassify_by(task, bucket, key, stamp, class_after_read).await {
+        Err(JobError::Retry(cause)) => {
+            task.skip(format!("read, but left in its class: {cause}"));
+            Ok(false)
+        }
+        result => result.map(|len| len.is_some()),
+    }
+}
+
+/// Brings a version to the goal that `decide` derives from its latest record and rules. A scanned
+/// record may be minutes old, and the version may have been read or restored since. Returns the
+/// size of the version if it changed.
+async fn place_by(
+    task: &TaskContext,
+    bucket: &Bucket,
+    key: &str,
+    stamp: Stamp,
+    decide: impl Fn(&Policy, &str, &ObjectRecord, Calendar) -> Option<Goal> + Send,
+) -> Result<Option<u64>, JobError> {
+    let at = ObjectKey::new(bucket.id, key);
+    let Some((record, _)) = reload(task.backend(), &at, stamp).await? else {
+        return Ok(None);
+    };
+    let (policy, len) = (policy_of(task.backend(), bucket)?, record.len);
+    let Some(goal) = decide(&policy, key, &record, calendar(task)) else {
+        return Ok(None);
+    };
+    let version = Version::new(task, bucket, key, stamp);
+    Ok(match version.bring_to(&goal, &record).await? {
+        PlaceOutcome::Changed => Some(len),
+        PlaceOutcome::Unchanged => None,
+        PlaceOutcome::Kept(reason) => {
+            task.skip(reason);
+            None
+        }
+    })
+}
+
+/// As [`place_by`], for the storage class.
+async fn reclassify_by(
+    task: &TaskContext,
+    bucket: &Bucket,
+    key: &str,
+    stamp: Stamp,
+    decide: for<'a> fn(&'a Policy, &str, &ObjectRecord, Calendar) -> Option<&'a str>,
+) -> Result<Option<u64>, JobError> {
+    let (backend, at) = (task.backend(), ObjectKey::new(bucket.id, key));
+    let policy = policy_of(backend, bucket)?;
+    if policy.rule_for(key).is_none_or(|rule| rule.class.is_none()) {
+        return Ok(None);
+    }
+    let Some((record, _)) = reload(backend, &at, stamp).await? else {
+        return Ok(None);
+    };
+    let Some(name) = decide(&policy, key, &record, calendar(task)) else {
+        return Ok(None);
+    };
+    let storage = class::resolve(backend, bucket, Some(name))
+        .map_err(|cause| JobError::Failed(format!("cannot apply the rule: {cause}")))?;
+    let len = record.len;
+    let moved = reencode::move_to_class(task, bucket, key, record, &storage.class, Vec::new());
+    Ok(moved.await?.then_some(len))
+}
+
+fn count(task: &TaskContext, len: u64) {
+    task.progress(|progress| {
+        progress.objects += 1;
+        progress.bytes = progress.bytes.saturating_add(len);
+    });
+}

@@ -1,0 +1,218 @@
+//! Keeps local data where a tier would not protect the last copy.
+//!
+//! A tier does not enforce object locks, and may announce that it will expire its objects. Either
+//! stops a migration unless the tier's [`Allowance`] accepts it. `watch` updates the findings.
+
+use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::root::RootCommand;
+use enfilade_remote::Expiry;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::front::s3::Backend;
+use crate::jobs::JobError;
+use crate::store::remotes;
+use crate::tasks::tiering::name_of;
+
+/// The kinds of the cluster documents that hold a tier's [`Allowance`], an [`Expiry`] that it has
+/// announced, and its [`MigratedLocks`]. Their name is the tier's id.
+const ALLOWANCE: &str = "tier-allowance";
+pub(super) const EXPIRY: &str = "tier-expiry";
+pub(super) const MIGRATED_LOCKS: &str = "migrated-locks";
+
+/// The risks that an administrator has accepted for the data on a tier.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Allowance {
+    /// Versions under retention or a legal hold may migrate.
+    pub locked: bool,
+    /// Versions may migrate although the tier announces that it will expire their copies.
+    pub expiry: bool,
+}
+
+impl Allowance {
+    /// The allowance of a tier. By default it accepts nothing.
+    pub fn load(documents: &Documents, tier: RemoteId) -> Self {
+        load(documents, ALLOWANCE, tier).unwrap_or_default()
+    }
+
+    /// The edit that stores it.
+    pub fn edit(self, tier: RemoteId) -> DocumentEdit {
+        edit(ALLOWANCE, tier, (self != Self::default()).then_some(&self))
+    }
+}
+
+/// The locked versions that have migrated to a tier.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(super) struct MigratedLocks {
+    pub(super) versions: u64,
+    /// The names of the first few buckets that hold them.
+    pub(super) buckets: Vec<String>,
+}
+
+/// Whether a version is under retention or a legal hold.
+pub(super) fn is_locked(record: &ObjectRecord, now_ms: u64) -> bool {
+    let lock = &record.attributes.lock;
+    lock.legal_hold || lock.retain_until.is_some_and(|(end, _)| end > now_ms)
+}
+
+/// The reason of a skip if a tier is registered, but belongs to another cluster.
+pub(crate) fn read_only(backend: &Backend, tier: RemoteId) -> Option<String> {
+    let remote = backend.remotes.get(tier)?;
+    let name = &remote.name;
+    (!backend.remotes.owns(tier)).then(|| {
+        format!(
+            "tier {name} is read-only; to take it over, run `enfilade tier recover {name}` and \
+             `enfilade tier claim {name}`"
+        )
+    })
+}
+
+/// The reason why a version must not come to depend on a tier, as the reason of a skip.
+pub(crate) fn objection(
+    backend: &Backend,
+    tier: RemoteId,
+    record: &ObjectRecord,
+    now_ms: u64,
+) -> Option<String> {
+    let documents = backend.view.documents();
+    let allowance = || Allowance::load(&documents, tier);
+    if is_locked(record, now_ms) && !allowance().locked {
+        let name = name_of(backend, tier);
+        return Some(format!(
+            "under retention or a legal hold, and tier {name} does not lock its copies; override \
+             with `enfilade tier allow {name} --locked`"
+        ));
+    }
+    if documents.get(&key(EXPIRY, tier)).is_some() && !allowance().expiry {
+        let name = name_of(backend, tier);
+        return Some(format!(
+            "tier {name} announces that it will expire the copy; remove its lifecycle rule, or \
+             override with `enfilade tier allow {name} --expiry`"
+        ));
+    }
+    read_only(backend, tier)
+}
+
+/// Stores that a tier expires its objects, unless that is known. The view has it on return.
+pub(crate) async fn record_expiry(
+    backend: &Backend,
+    tier: RemoteId,
+    expiry: &Expiry,
+) -> Result<(), JobError> {
+    match backend.view.documents().get(&key(EXPIRY, tier)) {
+        Some(_) => Ok(()),
+        None => publish(backend, EXPIRY, tier, Some(expiry)).await,
+    }
+}
+
+/// The warnings of `status` about tiers that do not protect the last copy of some versions.
+pub fn warnings(documents: &Documents) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for tier in remotes::all(documents) {
+        let (name, allowance) = (&tier.name, Allowance::load(documents, tier.id));
+        let locks = load::<MigratedLocks>(documents, MIGRATED_LOCKS, tier.id);
+        if let Some(MigratedLocks { versions, buckets }) = locks.filter(|_| !allowance.locked) {
+            warnings.push(format!(
+                "tier {name} does not lock its copies, but migrated versions under retention or a \
+                 legal hold depend on it ({versions}, in {}): run `enfilade tier recall BUCKET`, \
+                 or accept that with `enfilade tier allow {name} --locked`",
+                buckets.join(", ")
+            ));
+        }
+        let expiry = load::<Expiry>(documents, EXPIRY, tier.id);
+        if let Some(Expiry { header, .. }) = expiry.filter(|_| !allowance.expiry) {
+            warnings.push(format!(
+                "tier {name} announces that it will expire its objects ({header}), so nothing \
+                 more migrates to it: remove its lifecycle rule or recall the migrated versions, \
+                 or accept their loss with `enfilade tier allow {name} --expiry`"
+            ));
+        }
+    }
+    warnings
+}
+
+/// The edits that delete the documents of a tier that is removed.
+pub fn forget_tier(tier: RemoteId) -> Vec<DocumentEdit> {
+    let kinds = [ALLOWANCE, EXPIRY, MIGRATED_LOCKS];
+    Vec::from(kinds.map(|kind| DocumentEdit::delete(key(kind, tier))))
+}
+
+/// Stores or deletes a finding, unless the view has it already.
+pub(super) async fn publish<T: Serialize + Sync>(
+    backend: &Backend,
+    kind: &str,
+    tier: RemoteId,
+    finding: Option<&T>,
+) -> Result<(), JobError> {
+    let (edit, documents) = (edit(kind, tier, finding), backend.view.documents());
+    if documents.get(&edit.key).map(|old| &old.body) == edit.body.as_ref() {
+        return Ok(());
+    }
+    let command = RootCommand::EditDocuments {
+        edits: vec![edit],
+        expected: None,
+    };
+    let outcome = backend.metadata.root(backend.request(), command).await?;
+    outcome.map_err(|refusal| JobError::Retry(format!("failed to store {kind}: {refusal}")))?;
+    backend.view.refresh().await?;
+    Ok(())
+}
+
+pub(super) fn load<T: DeserializeOwned>(
+    documents: &Documents,
+    kind: &str,
+    tier: RemoteId,
+) -> Option<T> {
+    serde_json::from_slice(&documents.get(&key(kind, tier))?.body).ok()
+}
+
+fn key(kind: &str, tier: RemoteId) -> DocumentKey {
+    DocumentKey::cluster(kind, &tier.to_string())
+}
+
+fn edit(kind: &str, tier: RemoteId, value: Option<&impl Serialize>) -> DocumentEdit {
+    match value {
+        Some(value) => {
+            let body = serde_json::to_vec(value).expect("it has only strings, numbers and flags");
+            DocumentEdit::put(key(kind, tier), body)
+        }
+        None => DocumentEdit::delete(key(kind, tier)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_documents_keep_their_stored_form() {
+        let allowance = Allowance {
+            locked: true,
+            expiry: false,
+        };
+        let expiry = Expiry {
+            object: "objects/4c/4c.0".to_owned(),
+            header: "rule-id=tidy".to_owned(),
+        };
+        let locks = MigratedLocks {
+            versions: 3,
+            buckets: vec!["records".to_owned()],
+        };
+        let tier = RemoteId(7);
+        let edits = [
+            allowance.edit(tier),
+            edit(EXPIRY, tier, Some(&expiry)),
+            edit(MIGRATED_LOCKS, tier, Some(&locks)),
+        ];
+        let lines = edits.map(|DocumentEdit { key, body, .. }| {
+            let body = String::from_utf8(body.unwrap().to_vec()).unwrap();
+            format!("{} {} {body}\n", key.kind, key.name)
+        });
+        let golden = include_str!("../../../tiering/golden/level3-safeguards.txt");
+        assert_eq!(lines.concat(), golden);
+    }
+}

@@ -1,0 +1,143 @@
+//! The standing job that keeps the findings of the safeguards current, so that `status` only reads
+//! documents.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use enfilade_core::api::document::{DocumentKey, OBJECT_LOCK};
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::work::ScannedVersion;
+use enfilade_remote::{Expiry, RemoteError, TierStore};
+use futures::TryStreamExt as _;
+
+use super::buckets;
+use super::safeguards::{self, Allowance, EXPIRY, MIGRATED_LOCKS, MigratedLocks, is_locked};
+use super::survey::for_each_version;
+use crate::front::s3::Backend;
+use crate::jobs::{Handler, JobError, Shape, TaskContext};
+use crate::store::remotes::{self, RemoteKind};
+
+/// A pause lasts this many times as long as the count before it, which bounds the cost of scans.
+const PAUSE_FACTOR: u32 = 9;
+
+/// The interval between checks of the expiries during a long count or its pause.
+const EXPIRY_PERIOD: Duration = Duration::from_secs(10);
+
+/// The most buckets that a finding names.
+const BUCKETS_MAX: usize = 5;
+
+pub(super) struct Watch;
+
+#[async_trait]
+impl Handler for Watch {
+    fn shape(&self) -> Shape {
+        Shape::Single
+    }
+
+    async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
+        let (backend, clock) = (task.backend(), &task.backend().env.clock);
+        check_expiries(backend).await;
+        let locks = async {
+            let began = clock.now();
+            count_locks(task).await?;
+            let took = clock.now().saturating_sub(began);
+            clock.sleep(took * PAUSE_FACTOR).await;
+            Ok::<_, JobError>(())
+        };
+        let mut locks = std::pin::pin!(locks);
+        loop {
+            let expiries = async {
+                clock.sleep(EXPIRY_PERIOD).await;
+                check_expiries(backend).await;
+            };
+            tokio::select! {
+                result = &mut locks => return result,
+                () = expiries => {}
+            }
+        }
+    }
+}
+
+fn tiers(backend: &Backend) -> Vec<RemoteId> {
+    let mut all = backend.remotes.all();
+    all.retain(|remote| remote.kind == RemoteKind::Tier && !remote.removing);
+    all.iter().map(|remote| remote.id).collect()
+}
+
+/// Counts the locked versions that have migrated. Only buckets with object lock are scanned, and
+/// only while a tier without the allowance holds migrated versions.
+async fn count_locks(task: &TaskContext) -> Result<(), JobError> {
+    let backend = task.backend();
+    let (documents, mut buckets) = (backend.view.documents(), buckets(backend));
+    buckets.retain(|one| (documents.get(&DocumentKey::bucket(one.id, OBJECT_LOCK))).is_some());
+    let mut found = BTreeMap::new();
+    if !buckets.is_empty() {
+        for (tier, usage) in remotes::usage(&backend.metadata.work().status().await?) {
+            if usage.migrated > 0 && !Allowance::load(&documents, tier).locked {
+                found.insert(tier, MigratedLocks::default());
+            }
+        }
+    }
+    if found.is_empty() {
+        buckets.clear();
+    }
+    let now_ms = task.now_ms();
+    for bucket in &buckets {
+        let count = |ScannedVersion { record, .. }: &ScannedVersion| {
+            let is_exposed = !record.is_local() && is_locked(record, now_ms);
+            let tier = record.residency().class.filter(|_| is_exposed);
+            if let Some(locks) = tier.and_then(|tier| found.get_mut(&tier)) {
+                locks.versions += 1;
+                if locks.buckets.len() < BUCKETS_MAX && !locks.buckets.contains(&bucket.name) {
+                    locks.buckets.push(bucket.name.clone());
+                }
+            }
+        };
+        for_each_version(task, bucket, count).await?;
+    }
+    for tier in tiers(backend) {
+        let locks = found.get(&tier).filter(|locks| locks.versions > 0);
+        safeguards::publish(backend, MIGRATED_LOCKS, tier, locks).await?;
+    }
+    Ok(())
+}
+
+/// Records the announcements that this gateway has received, and withdraws outdated ones. A tier
+/// that is down keeps its finding.
+async fn check_expiries(backend: &Backend) {
+    let check = |tier: RemoteId| async move {
+        if let Err(error) = check_expiry(backend, tier).await {
+            tracing::debug!(%tier, %error, "failed to check whether a tier expires its objects");
+        }
+    };
+    futures::future::join_all(tiers(backend).into_iter().map(check)).await;
+}
+
+async fn check_expiry(backend: &Backend, tier: RemoteId) -> Result<(), JobError> {
+    let store = backend.remotes.tier(tier).await?;
+    let known = safeguards::load::<Expiry>(&backend.view.documents(), EXPIRY, tier);
+    let earlier: Vec<Expiry> = known.iter().cloned().chain(store.last_expiry()).collect();
+    for Expiry { object, .. } in earlier {
+        if let Some(expiry) = ask(&store, &object).await? {
+            return safeguards::publish(backend, EXPIRY, tier, Some(&expiry)).await;
+        }
+    }
+    match known {
+        Some(_) => safeguards::publish::<Expiry>(backend, EXPIRY, tier, None).await,
+        None => Ok(()),
+    }
+}
+
+/// The expiry of an object. One that is gone may have expired, so another stands in for it.
+async fn ask(store: &TierStore, object: &str) -> Result<Option<Expiry>, RemoteError> {
+    match store.expiry_of(object).await {
+        Err(RemoteError::NotFound(_)) => {}
+        result => return result,
+    }
+    let other = store.list("objects", None).try_next().await?;
+    match other {
+        Some(other) => store.expiry_of(&other.name).await,
+        None => Ok(None),
+    }
+}

@@ -1,0 +1,355 @@
+//! Writes a copy of a version to a tier: intent, chunks, manifest, confirmation.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use enfilade_core::api::extension::Amendment;
+use enfilade_core::api::query::FetchedObject;
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId};
+use enfilade_remote::{RemoteError, TierStore};
+use futures::TryStreamExt;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::task::JoinSet;
+
+use super::format::{self, ChunkEncoder, Component, CopyName, Trailer};
+use super::manifest::Manifest;
+use super::place::{Version, read_failed};
+use super::{TierError, contended, copy_in, describe_bucket, name_of, read_stored};
+use crate::front::s3::backend::AMENDMENTS_MAX;
+use crate::jobs::{JobError, TaskContext};
+use crate::path::types::ReadStream;
+
+/// Chunks of one copy that are written or read back at the same time.
+const CHUNKS_IN_FLIGHT: usize = 4;
+
+/// Writes of one object before the tier is considered faulty.
+const ATTEMPTS: u32 = 4;
+
+/// How often a job looks at the upload of another job that it waits for.
+const POLL: Duration = Duration::from_millis(250);
+
+/// An upload is presumed dead after this time, plus the time of its bytes at the lowest rate.
+const UPLOAD_TIME_MS: u64 = 60_000;
+
+/// The lowest rate of one upload, about 16 kB/s. Dozens share a link, and a slower one would be
+/// condemned and restarted for ever.
+const BYTES_PER_MS_MIN: u64 = 16;
+
+/// The time after which an upload of `len` bytes is presumed dead although its job still runs.
+pub(super) const fn time_limit_ms(len: u64) -> u64 {
+    UPLOAD_TIME_MS + len / BYTES_PER_MS_MIN
+}
+
+/// Writes an object and compares it with what the tier returns.
+pub(super) async fn put_verified(
+    store: &TierStore,
+    object: &str,
+    bytes: Bytes,
+) -> Result<(), TierError> {
+    for _ in 0..ATTEMPTS {
+        store
+            .put(object, vec![bytes.clone()])
+            .await
+            .map_err(unavailable)?;
+        if reads_back(store, object, &bytes)
+            .await
+            .map_err(unavailable)?
+        {
+            return Ok(());
+        }
+    }
+    Err(TierError::Unavailable(format!(
+        "{object} was written {ATTEMPTS} times and never read back intact; check the tier's storage"
+    )))
+}
+
+/// A failed write says nothing about the copies that exist.
+fn unavailable(error: RemoteError) -> TierError {
+    TierError::Unavailable(error.to_string())
+}
+
+async fn reads_back(
+    store: &TierStore,
+    object: &str,
+    mut bytes: &[u8],
+) -> Result<bool, RemoteError> {
+    let mut response = match store.get(object, None).await {
+        Err(RemoteError::NotFound(_)) => return Ok(false),
+        response => response?,
+    };
+    loop {
+        match response.try_next().await {
+            Ok(Some(piece)) if bytes.starts_with(&piece) => bytes = &bytes[piece.len()..],
+            Ok(None) => return Ok(bytes.is_empty()),
+            Ok(Some(_)) | Err(_) => return Ok(false),
+        }
+    }
+}
+
+/// Whether another job may still be writing a pending copy. A job writes one copy of a version at
+/// a time, so a pending copy of its own is left from an interrupted run.
+pub(crate) async fn is_uploading(
+    task: &TaskContext,
+    record: &ObjectRecord,
+    copy: &RemoteCopy,
+) -> bool {
+    let job = CopyName::parse(&copy.name).map(|name| name.job);
+    let Some(job) = job.filter(|job| *job != task.id()) else {
+        return false;
+    };
+    if task.now_ms().saturating_sub(copy.since_ms) > time_limit_ms(record.len) {
+        return false;
+    }
+    let work = task.backend().metadata.work();
+    match work.partition_status(task.partition()).await {
+        Ok(status) => status.task(job).is_some_and(|it| it.is_leased(status.now)),
+        Err(_) => true,
+    }
+}
+
+/// Gives a version a verified copy on `tier`. Returns `false` if the version changed or another
+/// job wrote the copy; the caller reads the record again in any case.
+pub(super) async fn upload(
+    version: &Version<'_>,
+    found: FetchedObject,
+    tier: RemoteId,
+) -> Result<bool, JobError> {
+    let (task, backend) = (version.task, version.task.backend());
+    if wait_for_other_job(version, &found.record, tier).await? {
+        return Ok(false);
+    }
+    let store = backend.remotes.owned_tier(tier).await?;
+    let description = describe_bucket(backend, (tier, &store), version.bucket).await;
+    let description = description.map_err(|error| write_failed(version, tier, &error))??;
+    let (record, root) = (found.record.clone(), backend.view.root());
+    let len = record.stored_len();
+    let source = read_stored(backend, &version.at, found, 0..len).await;
+    let source = source.map_err(read_failed)?;
+    let (random, remote) = (backend.env.random.next_u128(), backend.remotes.get(tier));
+    let name = CopyName {
+        random: remote.map_or(random, |remote| remote.with_term(random)),
+        cluster: root.cluster,
+        incarnation: root.incarnation,
+        job: task.id(),
+        chunks: format::chunk_count(len),
+    };
+    let upload = Upload {
+        version,
+        tier,
+        store,
+        name: name.to_string(),
+        len,
+    };
+    let intent = Amendment::BeginCopy {
+        remote: tier,
+        name: upload.name.clone(),
+    };
+    if !version.amend(&record, intent).await? {
+        return Ok(false);
+    }
+    let result = match upload.write_chunks(source).await {
+        Ok(true) => upload.confirm(description).await,
+        other => other,
+    };
+    match &result {
+        Ok(true) | Err(JobError::Interrupted) => {}
+        Ok(false) => upload.discard().await?,
+        Err(_) => {
+            if let Err(error) = upload.abandon().await {
+                tracing::debug!(%error, "failed to clean up after a failed upload to a tier");
+            }
+        }
+    }
+    result
+}
+
+/// Waits while another job writes a copy to `tier`, because a new intent would condemn it. Returns
+/// whether it waited.
+async fn wait_for_other_job(
+    version: &Version<'_>,
+    record: &ObjectRecord,
+    tier: RemoteId,
+) -> Result<bool, JobError> {
+    let Some(copy) = copy_in(record, tier, CopyState::Pending) else {
+        return Ok(false);
+    };
+    let mut waited = false;
+    while is_uploading(version.task, record, copy).await {
+        waited = true;
+        version.task.backend().env.clock.sleep(POLL).await;
+        if version.while_pending(tier, &copy.name).await?.is_none() {
+            break;
+        }
+    }
+    Ok(waited)
+}
+
+fn write_failed(version: &Version<'_>, tier: RemoteId, error: &TierError) -> JobError {
+    let (backend, cause) = (version.task.backend(), error.to_string());
+    backend.remotes.report(tier, Err(&cause));
+    let tier = name_of(backend, tier);
+    JobError::Retry(format!("failed to write to tier {tier}: {cause}"))
+}
+
+/// A copy whose intent is committed.
+struct Upload<'a> {
+    version: &'a Version<'a>,
+    tier: RemoteId,
+    store: TierStore,
+    name: String,
+    /// The number of stored bytes.
+    len: u64,
+}
+
+/// The source of an upload, and the bytes of its last piece that belong to the next chunk.
+struct Source {
+    bytes: ReadStream,
+    rest: Bytes,
+}
+
+impl Upload<'_> {
+    /// Writes and verifies all chunks. `false` if the intent was condemned meanwhile.
+    async fn write_chunks(&self, bytes: ReadStream) -> Result<bool, JobError> {
+        self.check_owner().await?;
+        let mut source = Source {
+            bytes,
+            rest: Bytes::new(),
+        };
+        // Separate tasks, so that requests are signed on all cores.
+        let (mut puts, mut is_pending) = (JoinSet::new(), true);
+        for index in 0..format::chunk_count(self.len) {
+            if puts.len() == CHUNKS_IN_FLIGHT {
+                self.await_put(&mut puts).await?;
+            }
+            if index > 0 && self.pending().await?.is_none() {
+                is_pending = false;
+                break;
+            }
+            let (chunk, lease) = self.encode(&mut source, index).await?;
+            let (store, object) = (
+                self.store.clone(),
+                Component::Chunk(index).object(&self.name),
+            );
+            puts.spawn(async move {
+                let (_lease, len) = (lease, chunk.len() as u64);
+                put_verified(&store, &object, chunk).await.map(|()| len)
+            });
+        }
+        drop(source);
+        while !puts.is_empty() {
+            self.await_put(&mut puts).await?;
+        }
+        Ok(is_pending)
+    }
+
+    /// Waits until one more chunk is written and verified.
+    async fn await_put(&self, puts: &mut JoinSet<Result<u64, TierError>>) -> Result<(), JobError> {
+        if let Some(result) = puts.join_next().await {
+            let result = result.map_err(|error| JobError::Retry(error.to_string()))?;
+            let len = result.map_err(|error| write_failed(self.version, self.tier, &error))?;
+            let metrics = self.version.task.backend().path.metrics();
+            metrics.tier_written_bytes.inc_by(len);
+        }
+        Ok(())
+    }
+
+    /// Reads the next chunk into a buffer under the budget.
+    async fn encode(
+        &self,
+        source: &mut Source,
+        index: u64,
+    ) -> Result<(Bytes, OwnedSemaphorePermit), JobError> {
+        let version = self.version;
+        let size = format::chunk_object_len(self.len, index, &version.at.key);
+        version.task.pace(size).await;
+        let budget = Arc::clone(&version.task.backend().transfers.budget);
+        let lease = budget.acquire_many_owned(u32::try_from(size).expect("about 16 MiB"));
+        let lease = lease.await.map_err(|_| JobError::Interrupted)?;
+        let wrong_length = || JobError::Failed("the data does not have its recorded length".into());
+        let mut encoder = ChunkEncoder::new(&self.name, self.len, index, &version.at.key);
+        encoder.fill(&mut source.rest);
+        while !encoder.is_full() {
+            let piece = source.bytes.try_next().await.map_err(read_failed)?;
+            source.rest = piece.ok_or_else(wrong_length)?;
+            encoder.fill(&mut source.rest);
+        }
+        if index + 1 == format::chunk_count(self.len) {
+            // The source may compare a checksum at its end.
+            let more = source.bytes.try_next().await.map_err(read_failed)?;
+            if more.is_some() || !source.rest.is_empty() {
+                return Err(wrong_length());
+            }
+        }
+        let trailer = Trailer {
+            bucket: version.at.bucket,
+            key: version.at.key.clone(),
+            stamp: version.stamp,
+        };
+        Ok((encoder.finish(&trailer), lease))
+    }
+
+    /// Writes the manifest, and confirms the copy for the very record that the manifest describes.
+    /// `false` if the intent was condemned.
+    async fn confirm(&self, description: String) -> Result<bool, JobError> {
+        let (key, mut written) = (&self.version.at.key, None);
+        for _ in 0..AMENDMENTS_MAX {
+            let Some((record, current)) = self.pending().await? else {
+                return Ok(false);
+            };
+            self.check_owner().await?;
+            let manifest = Manifest::of(description.clone(), key, &record, current, &self.name);
+            if written.as_ref() != Some(&manifest) {
+                let result = manifest.write(&self.store).await;
+                result.map_err(|error| write_failed(self.version, self.tier, &error))?;
+                written = Some(manifest);
+            }
+            let name = self.name.clone();
+            let confirmation = Amendment::ConfirmCopy { name, current };
+            if self.version.amend(&record, confirmation).await? {
+                return Ok(true);
+            }
+        }
+        Err(contended(key))
+    }
+
+    /// Deletes the objects of a condemned intent, because garbage collection may have passed before
+    /// the last one arrived.
+    async fn discard(&self) -> Result<(), JobError> {
+        let found = self.version.reload().await?;
+        let copies = found
+            .iter()
+            .flat_map(|(record, _)| &record.residency().copies);
+        if copies.into_iter().all(|copy| copy.name != self.name) {
+            // A new owner may have recovered the copy.
+            self.check_owner().await?;
+            format::delete_copy(&self.store, &self.name).await?;
+        }
+        Ok(())
+    }
+
+    /// Condemns the intent, unless a confirmation with an unknown outcome took effect.
+    async fn abandon(&self) -> Result<(), JobError> {
+        let descriptions = &self.version.task.backend().transfers.descriptions;
+        let bucket = self.version.at.bucket;
+        descriptions.upload_failed(self.tier, bucket).await;
+        let ours = |_: &ObjectRecord, copy: &RemoteCopy| {
+            copy.name == self.name && copy.state == CopyState::Pending
+        };
+        match self.version.drop_copies(ours).await? {
+            true => Ok(()),
+            false => self.discard().await,
+        }
+    }
+
+    /// The tier may have been removed before the intent was committed, or claimed since.
+    async fn check_owner(&self) -> Result<(), JobError> {
+        let remotes = &self.version.task.backend().remotes;
+        Ok(remotes.owned_tier(self.tier).await.map(drop)?)
+    }
+
+    async fn pending(&self) -> Result<Option<(ObjectRecord, bool)>, JobError> {
+        self.version.while_pending(self.tier, &self.name).await
+    }
+}
