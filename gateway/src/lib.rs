@@ -11,11 +11,17 @@ mod tasks;
 
 #[cfg(any(test, feature = "test-util"))]
 pub use front::fuzz;
-pub use front::s3::bucket::owner::account_of as bucket_account;
-pub use front::s3::lifecycle::{KIND as LIFECYCLE_KIND, transitions_to};
 pub use front::s3::{BodyTimes, S3Settings};
 pub use front::service::{Gateway, GatewayError, GatewaySettings};
 pub use front::{access, search, select};
 pub use path::{compression, digest, metrics, settings, view, volumes};
+pub use store::owner::account_of as bucket_account;
+pub use store::rules::lifecycle::{KIND as LIFECYCLE_KIND, transitions_to};
 pub use store::{class, identity, kms, quota, remotes, subject};
-pub use tasks::{extraction, import, inline, notification, reencode, replication, tiering};
+pub use tasks::{extraction, inline, notification, reencode, replication, tiering};
+
+/// Adoption of an existing S3 bucket, which is only ever read.
+pub mod import {
+    pub use crate::front::s3::bucket::check_bucket_name;
+    pub use crate::tasks::import::{ImportOptions, start, start_accepting_loss};
+}

@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 
 use super::spec::SUBMITTED_END;
 use super::state::TaskState;
-use super::{JobError, JobSpec, Progress, WATERMARKS};
-use crate::front::s3::lifecycle;
+use super::{JobError, JobSpec, Progress};
+use crate::path::watermarks::{WATERMARKS, spill_revision};
 use crate::store::remotes::{self, RemoteKind};
+use crate::store::rules::{extraction, inline, lifecycle, tiering};
 use crate::tasks::tiering::rules;
-use crate::tasks::{extraction, inline};
 
 /// The kind of a job's document. Its name is the id in hex.
 const KIND: &str = "job";
@@ -210,7 +210,7 @@ fn standing(documents: &Documents, imports: bool) -> Vec<(JobSpec, u64)> {
     let mut jobs = Vec::new();
     jobs.extend(newest(lifecycle::KIND).map(|rules| (JobSpec::Lifecycle, rules)));
     // Rules may name storage classes, and then need no tier.
-    let tiering = newest(rules::KIND);
+    let tiering = newest(tiering::KIND);
     if imports || tiering.is_some() || remotes.iter().any(|one| one.kind == RemoteKind::Tier) {
         jobs.push((JobSpec::Tiering, tiering.unwrap_or(0)));
     }
@@ -218,7 +218,7 @@ fn standing(documents: &Documents, imports: bool) -> Vec<(JobSpec, u64)> {
         jobs.push((JobSpec::Safeguards, 0));
     }
     jobs.extend(newest(WATERMARKS).map(|rules| (JobSpec::Watermarks, rules)));
-    jobs.extend(rules::spill_revision(documents).map(|revision| (JobSpec::Spill, revision)));
+    jobs.extend(spill_revision(documents).map(|revision| (JobSpec::Spill, revision)));
     if inline::cold_days(documents).is_some() {
         jobs.push((JobSpec::Inline, newest(inline::KIND).unwrap_or(0)));
     }

@@ -9,7 +9,10 @@ use enfilade_core::api::work::{OutboxEntry, Queue};
 use super::task::Lease;
 use super::{JobError, Shape, TaskContext, lanes, schedule};
 use crate::store::remotes;
-use crate::tasks::extraction;
+use crate::store::rules::day;
+
+/// An unreadable version is tried this often per day: every 30 seconds.
+const RETRIES_PER_DAY: u32 = 2880;
 
 /// The most entries that are read and acknowledged together.
 const BATCH: u32 = 256;
@@ -23,7 +26,7 @@ pub(super) fn min_age(queue: Queue, documents: &Documents) -> Option<Duration> {
         Queue::Garbage(tier) => {
             remotes::by_id(documents, tier).map(|tier| Duration::from_millis(tier.keep_deleted_ms))
         }
-        Queue::ExtractionRetries => Some(extraction::retry_delay(documents)),
+        Queue::ExtractionRetries => Some(retry_delay(documents)),
         _ => Some(Duration::ZERO),
     }
 }
@@ -127,4 +130,9 @@ impl TaskContext {
         let reached = |index| *delivered = index;
         lanes::run(keys, len, lanes::LANES_MAX, &self.stop, step, reached).await
     }
+}
+
+/// The age at which the entries of [`Queue::ExtractionRetries`] are due.
+fn retry_delay(documents: &Documents) -> Duration {
+    day(documents) / RETRIES_PER_DAY
 }

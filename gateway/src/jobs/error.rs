@@ -3,8 +3,8 @@
 use enfilade_core::api::error::MetadataError;
 use enfilade_remote::RemoteError;
 
+use crate::path::types::TierError;
 use crate::path::view::StaleView;
-use crate::tasks::tiering::TierError;
 
 /// A failure of a job, classified by how the job continues.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -16,10 +16,9 @@ use super::runner::Shared;
 use super::schedule::{self, Claim};
 use super::state::{TaskState, printable};
 use super::task::{LEASE, Lease, Position};
-use super::{
-    Handler, JobError, JobSpec, JobState, MoveAction, Shape, TaskContext, kinds, shortfall_key,
-};
-use crate::tasks::reencode::Targets;
+use super::{Handler, JobError, JobSpec, JobState, MoveAction, Shape, TaskContext, shortfall_key};
+use crate::store::targets::Targets;
+use crate::tasks::registry;
 
 /// The interval at which a changed cursor or progress is stored, which renews the lease.
 const RENEWAL: Duration = Duration::from_secs(1);
@@ -43,7 +42,7 @@ pub(super) async fn run(
     stop: CancellationToken,
 ) -> bool {
     let (kind, partition) = (job.record.spec.kind(), claim.partition);
-    let Some(handler) = kinds::handler(&job.record.spec) else {
+    let Some(handler) = registry::handler(&job.record.spec) else {
         return false;
     };
     let attempt = async {

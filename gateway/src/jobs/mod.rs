@@ -10,7 +10,7 @@ mod catalog;
 mod drain;
 mod error;
 mod execution;
-mod kinds;
+pub(crate) mod extractor;
 mod lanes;
 mod metrics;
 mod pace;
@@ -25,10 +25,8 @@ mod state;
 mod statuses;
 mod task;
 
-use std::time::Duration;
-
 use async_trait::async_trait;
-use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_core::api::document::DocumentKey;
 use enfilade_core::api::work::Queue;
 use enfilade_placement::BucketId;
 
@@ -47,37 +45,11 @@ pub use self::spec::{JobSpec, MoveAction};
 pub use self::state::Progress;
 pub(crate) use self::task::TaskContext;
 use crate::front::s3::Backend;
+pub use crate::path::watermarks::WATERMARKS;
+pub use crate::store::rules::{REAL_DAY, day, set_day};
 
 /// The kind of the bucket document that refuses S3 writes while an import or a recovery lists.
 pub const READ_ONLY: &str = "read-only";
-
-/// The kind of the cluster document that holds the watermarks.
-pub const WATERMARKS: &str = "watermarks";
-
-/// The default and the maximum of [`day`].
-pub const REAL_DAY: Duration = Duration::from_secs(86_400);
-
-/// The kind of the cluster document that holds a shortened day, in decimal seconds.
-const DAY: &str = "lifecycle-day";
-
-/// The length of a day in lifecycle and tiering rules. Object lock never uses it.
-pub fn day(documents: &Documents) -> Duration {
-    let document = documents.get(&DocumentKey::cluster(DAY, ""));
-    let seconds = document.and_then(|one| std::str::from_utf8(&one.body).ok()?.parse().ok());
-    let day = seconds.map(Duration::from_secs);
-    day.filter(|day| !day.is_zero())
-        .map_or(REAL_DAY, |day| day.min(REAL_DAY))
-}
-
-/// The edit that sets [`day`]; `None` unless `day` is from one second to [`REAL_DAY`].
-pub fn set_day(day: Duration) -> Option<DocumentEdit> {
-    let key = DocumentKey::cluster(DAY, "");
-    match day.as_secs() {
-        _ if day == REAL_DAY => Some(DocumentEdit::delete(key)),
-        seconds @ 1.. if day < REAL_DAY => Some(DocumentEdit::put(key, seconds.to_string())),
-        _ => None,
-    }
-}
 
 /// The key of the document that says why a recall or a pin of a prefix cannot make all its versions
 /// local. The next such job fails with that text when it ends, and deletes the document.

@@ -9,8 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::{self, Job};
 use super::state::{TaskState, printable};
-use super::{JobSpec, JobState, Shape, kinds, schedule};
+use super::{JobSpec, JobState, Shape, schedule};
 use crate::store::remotes;
+use crate::tasks::registry;
 
 /// The state and progress of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -190,7 +191,7 @@ async fn total(
     root: &RootView,
     spec: &JobSpec,
 ) -> Result<Option<u64>, MetadataError> {
-    if kinds::handler(spec).is_none_or(|handler| handler.shape() != Shape::Scan) {
+    if registry::handler(spec).is_none_or(|handler| handler.shape() != Shape::Scan) {
         return Ok(None);
     }
     let exists = |id: &_| root.buckets.values().any(|bucket| bucket.id == *id);
@@ -244,7 +245,7 @@ fn describe(
 }
 
 fn tasks(job: &Job, partitions: &[WorkStatus]) -> Vec<TaskReport> {
-    let shape = kinds::handler(&job.record.spec).map_or(Shape::Scan, |handler| handler.shape());
+    let shape = registry::handler(&job.record.spec).map_or(Shape::Scan, |handler| handler.shape());
     let describe = |partition: &WorkStatus| {
         let task = partition.task(job.id);
         let state = task.map(TaskState::of).unwrap_or_default();

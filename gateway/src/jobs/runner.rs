@@ -16,10 +16,11 @@ use super::catalog::{self, Job};
 use super::schedule::{self, Claim, Timing};
 use super::spec::SUBMITTED_END;
 use super::statuses::Statuses;
-use super::{JobError, JobMetrics, JobSpec, JobState, Pacer, Shape, drain, execution, kinds};
+use super::{JobError, JobMetrics, JobSpec, JobState, Pacer, Shape, drain, execution};
 use crate::front::s3::Backend;
-use crate::tasks::extraction::Extractor;
-use crate::tasks::inline;
+use crate::jobs::extractor::Extractor;
+use crate::store::rules::{day, inline};
+use crate::tasks::registry;
 
 /// The interval between two looks at the partitions, and its growth with each that was read.
 const POLL: Duration = Duration::from_millis(250);
@@ -393,12 +394,12 @@ impl Dispatcher {
 
 /// The inputs of a job's schedule; `None` if this release has no handler for it.
 fn shape_and_timing(job: &Job, documents: &Documents, tight: bool) -> Option<(Shape, Timing)> {
-    let shape = kinds::handler(&job.record.spec)?.shape();
+    let shape = registry::handler(&job.record.spec)?.shape();
     let min_age = match shape {
         Shape::Drain(queue) => drain::min_age(queue, documents),
         Shape::Scan | Shape::Single => None,
     };
-    let (day, min_age) = (super::day(documents), min_age.unwrap_or(Duration::MAX));
+    let (day, min_age) = (day(documents), min_age.unwrap_or(Duration::MAX));
     Some((
         shape,
         Timing {

@@ -20,8 +20,8 @@ use super::runner::Shared;
 use super::state::{CHECKPOINT_MAX, TaskState};
 use super::{JobError, JobSpec, Progress, Shape};
 use crate::front::s3::Backend;
-use crate::tasks::extraction::Extractor;
-use crate::tasks::reencode::Targets;
+use crate::jobs::extractor::Extractor;
+use crate::store::targets::Targets;
 
 /// The duration of a lease, in partition time.
 pub(super) const LEASE: Duration = Duration::from_secs(10);

@@ -28,6 +28,7 @@ pub(crate) mod tests;
 pub mod types;
 pub mod view;
 pub mod volumes;
+pub(crate) mod watermarks;
 mod write;
 
 use std::ops::Range;

@@ -29,7 +29,7 @@ use tokio::task::JoinSet;
 pub use self::table::Load;
 use self::table::{Basis, Table};
 use crate::path::view::View;
-use crate::tasks::tiering::rules::{expects_space, spill_revision};
+use crate::path::watermarks::{expects_space, spill_revision};
 
 /// The cache lifetime and the timeout of the check for a full cluster.
 const FULL_CACHE: Duration = Duration::from_secs(1);

@@ -6,9 +6,9 @@ use enfilade_core::api::extension::{Extensions, StoredClass};
 use enfilade_core::api::root::Bucket;
 use enfilade_placement::VolumeKind;
 
-use crate::front::s3::{Backend, lifecycle};
+use crate::front::s3::Backend;
 use crate::store::remotes::RemoteKind;
-use crate::tasks::tiering::rules;
+use crate::store::rules::{lifecycle, tiering};
 
 /// The most characters of an unknown name that an error repeats.
 const NAME_SHOWN_MAX: usize = 64;
@@ -133,7 +133,7 @@ fn named(
 
 /// Describes a rule that moves objects to a class, and so prevents its removal.
 pub fn rule_naming(documents: &Documents, name: &str) -> Option<String> {
-    if rules::names_class(documents, name) {
+    if tiering::names_class(documents, name) {
         return Some("a tiering rule (see `enfilade tier rule list`)".to_owned());
     }
     let bucket = lifecycle::transitions_to(documents, name);

@@ -1,9 +1,11 @@
 //! The work of each kind of job.
 
 pub mod extraction;
-pub mod import;
+pub(crate) mod import;
 pub mod inline;
+pub(crate) mod lifecycle;
 pub mod notification;
 pub mod reencode;
+pub(crate) mod registry;
 pub mod replication;
 pub mod tiering;

@@ -17,6 +17,7 @@ use crate::front::s3::bucket::owner;
 use crate::front::s3::{Backend, POST_OBJECT, acl, errors};
 use crate::front::service::Client;
 use crate::jobs::read_only;
+use crate::store::owner::account_of;
 
 impl RequestContext {
     /// Authorizes the operation on the bucket and key that the request names, and keeps the bucket
@@ -159,7 +160,7 @@ impl RequestContext {
     fn authorize_if_match(&self, backend: &Backend, access: Access<'_>) -> S3Result<()> {
         let action = Action::GET_OBJECT.name(access.version_id);
         let verdict = self.evaluate(backend, Access { action, ..access })?;
-        let account = owner::account_of(access.bucket);
+        let account = account_of(access.bucket);
         let is_outsider = self
             .caller()
             .is_none_or(|caller| caller.account() != account);
@@ -171,7 +172,7 @@ impl RequestContext {
 
     /// False if no policy or ACL can allow the caller to write to any object of the bucket.
     fn may_have_access(&self, backend: &Backend, access: Access<'_>) -> S3Result<bool> {
-        let (caller, account) = (self.caller(), owner::account_of(access.bucket));
+        let (caller, account) = (self.caller(), account_of(access.bucket));
         if caller.is_some_and(|caller| caller.account() == account) {
             return Ok(true);
         }
@@ -194,7 +195,7 @@ impl RequestContext {
             return Ok(false);
         };
         let mut context = self.clone();
-        let account = owner::account_of(access.bucket);
+        let account = account_of(access.bucket);
         for (name, value) in creation_headers(account, &upload.attributes.tags, &extensions) {
             if let Ok(value) = HeaderValue::try_from(value) {
                 context.extras.headers.insert(name, value);

@@ -10,8 +10,8 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::front::request::RequestContext;
 use crate::front::s3::backend::version_of;
-use crate::front::s3::document::iso8601;
 use crate::front::s3::{Backend, tagging};
+use crate::store::text::iso8601;
 
 const EXISTING_TAG: &str = "s3:existingobjecttag/";
 const REQUEST_TAG: &str = "s3:requestobjecttag/";

@@ -18,11 +18,11 @@ use crate::front::auth::conditions::Conditions;
 use crate::front::auth::{Action, signature_required};
 use crate::front::request::RequestContext;
 use crate::front::s3::acl::{self, BucketAcl};
-use crate::front::s3::bucket::owner::account_of;
 use crate::front::s3::bucket::ownership::Ownership;
 use crate::front::s3::bucket::policy::BucketPolicy;
 use crate::front::s3::bucket::public_access::PublicAccessBlock;
 use crate::front::s3::{Backend, errors};
+use crate::store::owner::account_of;
 
 /// An action on a bucket, or on one of its objects.
 #[derive(Clone, Copy)]

@@ -27,6 +27,7 @@ use crate::front::request::{Head, RequestContext};
 use crate::front::s3::backend::checked_key;
 use crate::front::s3::{Backend, errors, object, tagging};
 use crate::front::service::Client;
+use crate::store::text::tags;
 
 /// Stands for the name of the file in any field.
 const FILENAME: &str = "${filename}";
@@ -132,7 +133,7 @@ pub(crate) fn as_put(fields: &Fields) -> S3Result<(HeaderMap, Metadata)> {
             "acl" => ("x-amz-acl", value.clone()),
             "tagging" if !value.is_empty() => {
                 let tags = tagging::parse_body(value.as_bytes())?;
-                ("x-amz-tagging", tagging::to_header(&tags))
+                ("x-amz-tagging", tags::to_header(&tags))
             }
             name if NOT_FIELDS.contains(&name) => return Err(invalid("is not allowed")),
             // The date stays, for the condition key `s3:signatureAge`.

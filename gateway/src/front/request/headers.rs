@@ -7,6 +7,7 @@ use s3s::{S3ErrorCode, S3Result};
 use crate::front::auth::is_presigned_v2;
 use crate::front::request::{Flag, Head, Operation};
 use crate::front::s3::{checksum, errors};
+use crate::store::text::attributes::ALGORITHMS;
 
 /// The most bytes of header names and values, as in S3. `Authorization` is not counted.
 const HEADERS_LEN_MAX: usize = 8 << 10;
@@ -292,7 +293,7 @@ fn is_kept(name: &str, value: &[u8], operation: &Operation) -> S3Result<bool> {
     }
     let misplaced = match name {
         "x-amz-copy-source-range" => !operation.is_read() && !operation.has(Flag::CopiesRange),
-        _ => operation.is_copy() && checksum::ALGORITHMS.iter().any(|row| row.1 == name),
+        _ => operation.is_copy() && ALGORITHMS.iter().any(|row| row.1 == name),
     };
     if misplaced {
         return refused();
@@ -319,7 +320,7 @@ fn is_ignored(name: &str, value: &[u8]) -> bool {
 fn is_parsed(name: &str) -> bool {
     PARSED.contains(&name)
         || name.starts_with("x-amz-meta-")
-        || checksum::ALGORITHMS.iter().any(|row| row.1 == name)
+        || ALGORITHMS.iter().any(|row| row.1 == name)
 }
 
 /// The filtered headers that s3s parses.

@@ -18,19 +18,19 @@ use http::HeaderMap;
 use s3s::{S3ErrorCode, S3Result};
 
 use crate::front::request::{Operation, RequestContext};
-use crate::front::s3::config::ConfigCache;
 use crate::front::s3::publish::{Effect, publish};
-use crate::front::s3::{S3Settings, errors};
+use crate::front::s3::{S3Settings, errors, replica};
 use crate::front::select::Selects;
 use crate::path::DataPath;
 use crate::path::view::View;
+use crate::store::config::ConfigCache;
 use crate::store::identity::Identities;
 use crate::store::kms::Kms;
 use crate::store::qos::Qos;
 use crate::store::quota::{self, Addition, Enforcer};
 use crate::store::remotes::Remotes;
-use crate::tasks::replication::{replica, tags};
-use crate::tasks::tiering::Transfers;
+use crate::store::text::{NULL, version_text};
+use crate::store::tier::transfers::Transfers;
 use crate::tasks::tiering::rules::AccessRecorder;
 
 /// The most attempts to propose a command while the bucket's settings keep changing.
@@ -221,7 +221,7 @@ impl Backend {
         let at = ObjectKey::new(bucket.id, key);
         for _ in 0..AMENDMENTS_MAX {
             let record = self.found(&at, version, context.operation).await?.record;
-            let change = tags::dated(self, context, key, &record, change(&record)?)?;
+            let change = replica::dated(self, context, key, &record, change(&record)?)?;
             self.require_level_2("Changing a stored object")?;
             let op = KeyOp::Amend {
                 stamp: record.stamp,
@@ -277,9 +277,6 @@ pub(crate) fn contended() -> s3s::S3Error {
     errors::slow_down("The object changed repeatedly during the request. Retry the request")
 }
 
-/// The S3 version id of what was written while versioning was not enabled.
-pub(crate) const NULL: &str = "null";
-
 /// Parses an S3 version ID.
 ///
 /// # Errors
@@ -290,14 +287,6 @@ pub(crate) fn version_of(text: &str) -> S3Result<VersionId> {
     }
     let stamp = text.parse::<Stamp>().map_err(|_| no_such_version())?;
     Ok(VersionId::Stamp(stamp))
-}
-
-/// The S3 version id of a version.
-pub(crate) fn version_text(null: bool, stamp: Stamp) -> String {
-    match null {
-        true => NULL.to_owned(),
-        false => stamp.to_string(),
-    }
 }
 
 /// The version ID that a read returns; `None` if versioning was never enabled.

@@ -13,19 +13,7 @@ use crate::front::auth::Trailers;
 use crate::front::s3::errors;
 use crate::path::digest::crc::Crc;
 use crate::store::object_io::StoredBlob;
-
-/// All algorithms, with their headers and names in S3.
-pub(crate) const ALGORITHMS: [(ChecksumAlgorithm, &str, &str); 5] = [
-    (ChecksumAlgorithm::Crc32, "x-amz-checksum-crc32", "CRC32"),
-    (ChecksumAlgorithm::Crc32c, "x-amz-checksum-crc32c", "CRC32C"),
-    (
-        ChecksumAlgorithm::Crc64Nvme,
-        "x-amz-checksum-crc64nvme",
-        "CRC64NVME",
-    ),
-    (ChecksumAlgorithm::Sha1, "x-amz-checksum-sha1", "SHA1"),
-    (ChecksumAlgorithm::Sha256, "x-amz-checksum-sha256", "SHA256"),
-];
+use crate::store::text::attributes::ALGORITHMS;
 
 /// The name of an algorithm in S3.
 pub(crate) fn name(algorithm: ChecksumAlgorithm) -> &'static str {

@@ -16,8 +16,8 @@ use s3s::{HttpResponse, S3Response, S3Result};
 
 use self::rules::{Rule, Rules};
 use crate::front::request::RequestContext;
-use crate::front::s3::config::BucketConfig;
 use crate::front::s3::{Backend, errors};
+use crate::store::config::BucketConfig;
 
 const VARIES_BY: &str = "Origin, Access-Control-Request-Headers, Access-Control-Request-Method";
 

@@ -1,15 +1,10 @@
 //! XML documents that s3s cannot parse or serialize as S3 does.
 
-mod element;
-pub(crate) mod iso8601;
-
 use bytes::Bytes;
 use s3s::xml::{SerResult, Serializer};
 use s3s::{S3Response, S3Result};
 
 use crate::front::s3::errors;
-
-pub(crate) use element::Element;
 
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 

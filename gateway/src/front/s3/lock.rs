@@ -3,9 +3,6 @@
 //! The handlers validate and authorize. The partition's state machine enforces the lock, atomically
 //! with the delete or change that it may forbid.
 
-mod configuration;
-
-use bytes::Bytes;
 use enfilade_core::api::extension::Amendment;
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::record::{Lock, ObjectRecord};
@@ -19,63 +16,21 @@ use s3s::dto::{
 };
 use s3s::{S3Error, S3ErrorCode, S3Response, S3Result};
 
-use self::configuration::Configuration;
 use crate::front::request::RequestContext;
 use crate::front::s3::amendment::{amend, described_by, unless_denied};
 use crate::front::s3::backend::version_of;
-use crate::front::s3::config::BucketConfig;
-use crate::front::s3::document::{Element, iso8601};
 use crate::front::s3::{Backend, Document, errors};
+use crate::store::config::BucketConfig;
+use crate::store::rules::lock::{
+    COMPLIANCE, Configuration, GOVERNANCE, LEGAL_HOLD, MODE, RETAIN_UNTIL, Retention, hold_name,
+    keyword, mode_name, retention_of_headers,
+};
+use crate::store::text::iso8601;
+use crate::store::text::xml::Element;
 
-const MODE: &str = "x-amz-object-lock-mode";
-const RETAIN_UNTIL: &str = "x-amz-object-lock-retain-until-date";
-const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
 const BYPASS: &str = "x-amz-bypass-governance-retention";
 
 const BYPASS_ACTION: &str = "s3:BypassGovernanceRetention";
-
-const GOVERNANCE: &str = "GOVERNANCE";
-const COMPLIANCE: &str = "COMPLIANCE";
-
-const DAY_MS: u64 = 86_400_000;
-
-/// The end of a retention period in milliseconds of Unix time, and whether its mode is compliance.
-type Retention = (u64, bool);
-
-pub(crate) fn mode_name(compliance: bool) -> &'static str {
-    if compliance { COMPLIANCE } else { GOVERNANCE }
-}
-
-fn hold_name(on: bool) -> &'static str {
-    if on { "ON" } else { "OFF" }
-}
-
-/// The configuration of a bucket that is created with object lock.
-pub(crate) fn enabled_document() -> Bytes {
-    Bytes::from_static(
-        b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>\
-          </ObjectLockConfiguration>",
-    )
-}
-
-/// The stored form of another server's configuration.
-pub(crate) fn imported_document(xml: &[u8]) -> S3Result<Bytes> {
-    Ok(Configuration::from_xml(xml)?.to_xml()?.0)
-}
-
-/// The lock in another server's response about a version. A retention may have ended.
-pub(crate) fn of_response(headers: &HeaderMap) -> S3Result<Lock> {
-    let mut headers = headers.clone();
-    for name in [MODE, RETAIN_UNTIL, LEGAL_HOLD] {
-        if headers.get(name).is_some_and(HeaderValue::is_empty) {
-            headers.remove(name);
-        }
-    }
-    Ok(Lock {
-        retain_until: retention_of_headers(&headers, 0)?,
-        legal_hold: keyword(&headers, LEGAL_HOLD, "ON", "OFF")? == Some(true),
-    })
-}
 
 fn not_enabled() -> S3Error {
     errors::invalid_request(
@@ -92,31 +47,6 @@ async fn check_enabled(backend: &Backend, bucket: &Bucket) -> S3Result<()> {
     backend.require_level_2("Object lock")?;
     let latest = backend.latest_config::<Configuration>(bucket).await?;
     latest.map(|_| ()).ok_or_else(not_enabled)
-}
-
-/// Whether a header is `yes` or `no`; `None` if it is absent.
-fn keyword(headers: &HeaderMap, name: &str, yes: &str, no: &str) -> S3Result<Option<bool>> {
-    match headers.get(name) {
-        None => Ok(None),
-        Some(value) if value == yes || value == no => Ok(Some(value == yes)),
-        Some(_) => Err(errors::invalid_argument(format!(
-            "{name} must be {yes} or {no}"
-        ))),
-    }
-}
-
-fn retention_of_headers(headers: &HeaderMap, now_ms: u64) -> S3Result<Option<Retention>> {
-    let compliance = keyword(headers, MODE, COMPLIANCE, GOVERNANCE)?;
-    let until = headers.get(RETAIN_UNTIL);
-    let until = until.map(|date| date.to_str().ok().and_then(iso8601::parse));
-    let problem = match (compliance, until) {
-        (None, None) => return Ok(None),
-        (Some(compliance), Some(Some(ms))) if ms > now_ms => return Ok(Some((ms, compliance))),
-        (Some(_), Some(Some(_))) => format!("{RETAIN_UNTIL} must be in the future"),
-        (_, Some(None)) => format!("{RETAIN_UNTIL} must be a date such as 2030-01-01T00:00:00Z"),
-        _ => format!("{MODE} and {RETAIN_UNTIL} must both be supplied"),
-    };
-    Err(errors::invalid_argument(problem))
 }
 
 /// Parses a `Retention` document. An empty one removes the retention.

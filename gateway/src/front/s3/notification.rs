@@ -8,10 +8,10 @@ use s3s::dto::{
 use s3s::{S3Response, S3Result};
 
 use crate::front::request::RequestContext;
-use crate::front::s3::config::BucketConfig;
 use crate::front::s3::{Backend, Document};
+use crate::store::config::BucketConfig;
 use crate::store::remotes::RemoteKind;
-use crate::tasks::notification::Subscriptions;
+use crate::store::rules::notification::Subscriptions;
 
 pub(crate) async fn get(
     backend: &Backend,

@@ -6,10 +6,12 @@ use enfilade_core::api::record::ObjectRecord;
 use s3s::S3Result;
 
 use crate::front::request::RequestContext;
-use crate::front::s3::Backend;
-use crate::front::s3::tagging::Tags;
-use crate::tasks::replication::{self, Change, Deletion, replica};
-use crate::tasks::{extraction, notification, reencode, tiering};
+use crate::front::s3::{Backend, replica};
+use crate::store::replication::{Change, Deletion};
+use crate::store::text::tags::Tags;
+use crate::store::tier::lift::lifts;
+use crate::store::{event, replication};
+use crate::tasks::{extraction, reencode, tiering};
 
 /// The effect of a client's request on a key.
 #[derive(Clone, Copy)]
@@ -70,7 +72,7 @@ pub(crate) fn publish(
         Effect::Amend(record, amendment) => {
             let (event, change) = of_amendment(context, record, amendment);
             if matches!(change, Some(Change::Lock(_))) {
-                messages = tiering::lifts(backend, record);
+                messages = lifts(backend, record);
             }
             let is_original = record.extensions().replica().is_none();
             // Dates end any cycle, so the original passes tags on to its other destinations.
@@ -90,7 +92,7 @@ pub(crate) fn publish(
             Effect::Create { extensions, .. } => Some(extensions.class_name()),
             _ => None,
         };
-        messages.extend(notification::messages_with_class(
+        messages.extend(event::messages_with_class(
             backend,
             bucket,
             key,

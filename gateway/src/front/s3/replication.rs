@@ -9,11 +9,11 @@ use s3s::dto::{
 use s3s::{S3Response, S3Result};
 
 use crate::front::request::RequestContext;
-use crate::front::s3::config::BucketConfig;
 use crate::front::s3::{Backend, Document, errors};
 use crate::jobs::{self, JobSpec};
+use crate::store::config::BucketConfig;
 use crate::store::remotes::RemoteKind;
-use crate::tasks::replication::Rules;
+use crate::store::rules::replication::Rules;
 
 pub(crate) async fn get(
     backend: &Backend,

@@ -1,7 +1,5 @@
 //! Tags of buckets and objects.
 
-use std::collections::BTreeMap;
-
 use enfilade_core::api::extension::Amendment;
 use enfilade_core::api::record::ObjectRecord;
 use enfilade_core::api::root::Bucket;
@@ -17,19 +15,15 @@ use s3s::{S3Error, S3ErrorCode, S3Response, S3Result};
 use crate::front::request::RequestContext;
 use crate::front::s3::amendment::{amend, described_by, unless_denied};
 use crate::front::s3::backend::response_version_id;
-use crate::front::s3::config::BucketConfig;
-use crate::front::s3::document::Element;
-use crate::front::s3::{Backend, Document, errors};
+use crate::front::s3::{Backend, errors};
+use crate::store::config::BucketConfig;
+use crate::store::text::tags::{
+    OBJECT_TAGS_MAX, Tags, add_element, insert, to_document, to_header,
+};
+use crate::store::text::xml::Element;
 
-/// Tag values by key.
-pub(crate) type Tags = BTreeMap<String, String>;
-
-/// S3's limits. Lengths are in UTF-16 code units.
-pub(crate) const OBJECT_TAGS_MAX: usize = 10;
+/// S3's limit.
 const BUCKET_TAGS_MAX: usize = 50;
-const KEY_LEN_MAX: usize = 128;
-const VALUE_LEN_MAX: usize = 256;
-
 struct BucketTags(Tags);
 
 impl BucketConfig for BucketTags {
@@ -39,39 +33,6 @@ impl BucketConfig for BucketTags {
         let tags = parse_document(body, BUCKET_TAGS_MAX);
         tags.map(Self).map_err(|error| error.to_string())
     }
-}
-
-/// Adds a tag to a set of at most `max`, or describes what is wrong with it.
-fn insert(tags: &mut Tags, key: &str, value: &str, max: usize) -> Result<(), String> {
-    let len = |text: &str| text.encode_utf16().count();
-    let is_illegal = |c: char| c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}');
-    if !(1..=KEY_LEN_MAX).contains(&len(key)) {
-        Err(format!("must have a Key of 1 to {KEY_LEN_MAX} characters"))
-    } else if len(value) > VALUE_LEN_MAX {
-        Err(format!(
-            "has a Value of more than {VALUE_LEN_MAX} characters"
-        ))
-    } else if key.contains(is_illegal) || value.contains(is_illegal) {
-        Err("has a control character in a Key or Value".to_owned())
-    } else if key.starts_with("aws:") {
-        Err("has a Key with the reserved prefix aws:".to_owned())
-    } else if tags.len() == max {
-        Err(format!("exceeds the limit of {max} tags"))
-    } else if tags.insert(key.to_owned(), value.to_owned()).is_some() {
-        Err(format!("repeats the Key {key:?}"))
-    } else {
-        Ok(())
-    }
-}
-
-/// Parses a `Tag` element and adds it to a set of at most `max`.
-///
-/// # Errors
-/// `MalformedXML` or `InvalidTag`.
-pub(crate) fn add_element(tags: &mut Tags, tag: &Element, max: usize) -> S3Result<()> {
-    let key = tag.only(&["Key", "Value"])?.required("Key")?.text()?;
-    insert(tags, key, tag.required("Value")?.text()?, max)
-        .map_err(|problem| tag.error(S3ErrorCode::InvalidTag, problem))
 }
 
 fn parse_document(xml: &[u8], max: usize) -> S3Result<Tags> {
@@ -111,12 +72,6 @@ pub(crate) fn parse_header(headers: &HeaderMap) -> S3Result<Tags> {
         insert(&mut tags, &key, &value, OBJECT_TAGS_MAX).map_err(|problem| invalid(&problem))?;
     }
     Ok(tags)
-}
-
-/// Encodes tags as the value of `x-amz-tagging`.
-pub(crate) fn to_header(tags: &Tags) -> String {
-    let mut header = form_urlencoded::Serializer::new(String::new());
-    header.extend_pairs(tags).finish()
 }
 
 /// The tags that a request gives a new object.
@@ -159,17 +114,12 @@ pub(crate) fn add_headers(
     }
 }
 
-fn tag_set(tags: &Tags) -> Vec<Tag> {
+pub(crate) fn tag_set(tags: &Tags) -> Vec<Tag> {
     let tag = |(key, value): (&String, &String)| Tag {
         key: Some(key.clone()),
         value: Some(value.clone()),
     };
     tags.iter().map(tag).collect()
-}
-
-/// Encodes tags as a `Tagging` document.
-pub(crate) fn to_document(tags: &Tags) -> S3Result<Document> {
-    Document::new("Tagging", |xml| xml.list("TagSet", "Tag", &tag_set(tags)))
 }
 
 pub(crate) async fn get_bucket(

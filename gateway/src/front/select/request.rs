@@ -11,8 +11,8 @@ use enfilade_query::select::{
 use http::StatusCode;
 use s3s::{S3Error, S3Result};
 
-use crate::front::s3::document::Element;
 use crate::front::s3::errors;
+use crate::store::text::xml::Element;
 
 /// The names of the root element. AWS's examples use the second.
 const ROOTS: [&str; 2] = ["SelectObjectContentRequest", "SelectRequest"];

@@ -3,7 +3,7 @@ use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::work::QueueStatus;
 
 use super::*;
-use crate::jobs::REAL_DAY;
+use crate::store::rules::REAL_DAY;
 
 const NOW: u64 = 1_000_000_000;
 const TIER: RemoteId = RemoteId(7);

@@ -28,7 +28,7 @@ use crate::path::DataPath;
 use crate::path::compression::probe::BODY_LEN_MIN;
 pub(crate) use crate::path::types::StoredBlob;
 use crate::path::types::{Framing, ReadError, ReadStream, WriteBody, WriteError};
-use crate::tasks::tiering;
+use crate::store::tier::read::read_stored;
 
 /// How the bytes of an object or a part are stored.
 #[derive(Clone, Copy)]
@@ -96,7 +96,7 @@ pub(crate) async fn read(
     key: Option<DataKey>,
     range: Range<u64>,
 ) -> Result<ReadStream, ReadError> {
-    let stored = |found, range| tiering::read_stored(backend, &at, found, range);
+    let stored = |found, range| read_stored(backend, &at, found, range);
     read_from(stored, found, key, range).await
 }
 

@@ -11,7 +11,7 @@ use enfilade_core::api::root::{Bucket, RootView};
 use enfilade_iam::{Caller, Directory, ROOT_ACCOUNT};
 use enfilade_placement::BucketId;
 
-use crate::front::s3::bucket::owner::account_of;
+use crate::store::owner::account_of;
 use crate::store::subject::{ROOT_USER, Subject};
 
 /// The kind of the document that holds the id of the user who created a bucket.

@@ -4,15 +4,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use enfilade_core::api::document::Documents;
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::root::Bucket;
 use enfilade_core::api::work::{Item, OutboxEntry, Queue, ScannedVersion, TaskOp};
 use enfilade_placement::BucketId;
 
-use super::setting::{KIND, Setting, Step};
 use super::version::settle;
 use crate::jobs::{self, Handler, JobError, JobSpec, ScanOptions, Shape, TaskContext};
+use crate::store::rules::extraction::{KIND, Setting, Step};
 use crate::tasks::tiering::find_bucket;
 
 /// The most keys that a scan visits at once. They are read in turn, so more would only delay new
@@ -21,9 +20,6 @@ const SCAN_LANES: usize = 4;
 
 /// The length of a queue below which backfills make up for its dropped entries.
 const SHORT_QUEUE: u64 = 100_000;
-
-/// An unreadable version is tried this often per day: every 30 seconds.
-const RETRIES_PER_DAY: u32 = 2880;
 
 /// The pause after a retry that failed again, which bounds the writes of a long outage.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -37,11 +33,6 @@ pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
         JobSpec::Queue(queue) if spec.is_extraction() => Some(Box::new(Drainer(queue))),
         _ => None,
     }
-}
-
-/// The age at which the entries of [`Queue::ExtractionRetries`] are due.
-pub(crate) fn retry_delay(documents: &Documents) -> Duration {
-    jobs::day(documents) / RETRIES_PER_DAY
 }
 
 /// Visits the versions of a bucket that need one kind of step.

@@ -11,36 +11,16 @@ use bytes::Bytes;
 use enfilade_core::api::document::Documents;
 use enfilade_core::api::extension::Extensions;
 use enfilade_core::api::work::{Message, Queue};
-use enfilade_formats::{External, Sandbox};
 use enfilade_placement::BucketId;
-use tokio::sync::Mutex;
 
-pub(crate) use self::job::{handler, retry_delay};
-pub(crate) use self::setting::KIND;
-pub use self::setting::{Change, Jobs, Setting};
+pub(crate) use self::job::handler;
+pub use self::setting::{Change, Jobs};
+pub use crate::jobs::extractor::Extractor;
+use crate::store::rules::extraction::KIND;
+pub use crate::store::rules::extraction::Setting;
 
 /// The memory budget for the reads of a process that has a gateway only to extract, in bytes.
 pub const READ_BUDGET: u64 = 8 << 20;
-
-/// The means by which a process extracts fields.
-#[derive(Debug)]
-pub struct Extractor {
-    sandbox: Sandbox,
-    external: Option<External>,
-    /// Held while an object is read, so that a process reads one at a time (P9).
-    turn: Mutex<()>,
-}
-
-impl Extractor {
-    /// An extractor that parses in `sandbox`, and also runs the `external` program there.
-    pub fn new(sandbox: Sandbox, external: Option<External>) -> Self {
-        Self {
-            sandbox,
-            external,
-            turn: Mutex::default(),
-        }
-    }
-}
 
 /// Whether the cluster may have extraction work. A bucket that has switched extraction off counts,
 /// because its jobs and its queue entries must still be finished.

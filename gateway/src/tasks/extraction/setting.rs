@@ -1,73 +1,13 @@
-//! The extraction setting of a bucket, and the jobs that a change to it starts and ends.
+//! A change to the extraction setting of a bucket, and the jobs that it starts and ends.
 
 use enfilade_core::api::MetadataClient;
-use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_core::api::extension::{Extensions, KeySource};
-use enfilade_core::api::extracted::Extracted;
-use enfilade_core::api::record::{ObjectRecord, VersionKind};
+use enfilade_core::api::document::{DocumentKey, Documents};
 use enfilade_core::api::work::JobId;
 use enfilade_core::env::Env;
-use enfilade_formats::EXTRACTOR_VERSION;
 use enfilade_placement::BucketId;
-use serde::{Deserialize, Serialize};
 
 use crate::jobs::{self, JobError, JobSpec};
-
-/// The kind of the bucket document that holds a [`Setting`] as JSON.
-pub(crate) const KIND: &str = "extraction";
-
-/// The objects of a bucket whose fields are extracted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Setting {
-    /// Whether extraction is on.
-    pub enabled: bool,
-    /// Whether it includes SSE-S3 and SSE-KMS objects, whose fields are stored unencrypted.
-    pub encrypted: bool,
-    /// Fields from an earlier round are extracted again.
-    pub(super) round: u32,
-}
-
-/// The step that makes a version agree with a [`Setting`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Step {
-    Extract,
-    /// Removes the fields of an encrypted version.
-    Remove,
-}
-
-impl Setting {
-    /// The setting of a bucket.
-    pub fn of(documents: &Documents, bucket: BucketId) -> Self {
-        let document = documents.get(&DocumentKey::bucket(bucket, KIND));
-        let setting = document.and_then(|document| serde_json::from_slice(&document.body).ok());
-        setting.unwrap_or_default()
-    }
-
-    /// Whether a version with these extensions may have fields.
-    pub(super) fn permits(self, extensions: &Extensions) -> bool {
-        let encryption = extensions.encryption();
-        encryption.is_none_or(|one| self.encrypted && one.source != KeySource::Customer)
-    }
-
-    /// The step that a version needs, if any.
-    pub(super) fn step(self, record: &ObjectRecord) -> Option<Step> {
-        let extracted = record.extensions().extracted();
-        if !self.permits(record.extensions()) {
-            return extracted.map(|_| Step::Remove);
-        }
-        let is_current = |stored: &Extracted| {
-            stored.round >= self.round && stored.extractor >= EXTRACTOR_VERSION
-        };
-        let is_due = record.kind == VersionKind::Object && !extracted.is_some_and(is_current);
-        (self.enabled && is_due).then_some(Step::Extract)
-    }
-
-    fn put(self, bucket: BucketId) -> DocumentEdit {
-        let body = serde_json::to_vec(&self).expect("a setting has only flags and numbers");
-        DocumentEdit::put(DocumentKey::bucket(bucket, KIND), body)
-    }
-}
+use crate::store::rules::extraction::{KIND, Setting};
 
 /// An operator's change to a [`Setting`]. `None` keeps a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -18,10 +18,10 @@ use enfilade_placement::Stamp;
 use futures::TryStreamExt as _;
 
 use super::message_to;
-use super::setting::{Setting, Step};
 use crate::front::s3::Backend;
 use crate::jobs::{JobError, TaskContext};
 use crate::store::object_io;
+use crate::store::rules::extraction::{Setting, Step};
 use crate::tasks::tiering::fetch;
 
 /// The most attempts to store a result while other requests keep changing the version.

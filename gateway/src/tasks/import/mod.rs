@@ -7,8 +7,6 @@
 mod job;
 mod keys;
 mod protection;
-mod read;
-mod seal;
 mod version;
 
 use std::time::Duration;
@@ -26,9 +24,8 @@ use enfilade_placement::{BucketId, RequestId};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::job::handler;
-pub(crate) use self::read::read_source;
-use crate::front::s3::bucket::owner;
 use crate::jobs::{self, JobError, JobSpec, READ_ONLY};
+use crate::store::owner::stored_owner;
 
 /// The options of an import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,19 +65,6 @@ impl Parameters {
 
     fn encode(self) -> Vec<u8> {
         serde_json::to_vec(&self).expect("the parameters are a number and flags")
-    }
-}
-
-/// Checks that S3 clients could create and address a bucket of this name.
-///
-/// # Errors
-/// A message that gives the rules.
-pub fn check_bucket_name(name: &str) -> Result<(), String> {
-    match s3s::path::check_bucket_name(name) {
-        true => Ok(()),
-        false => Err(format!(
-            "invalid bucket name {name:?}: use 3 to 63 lower-case letters, digits, dots and hyphens"
-        )),
     }
 }
 
@@ -165,7 +149,7 @@ async fn create_bucket(
 ) -> Result<Bucket, JobError> {
     let command = RootCommand::CreateBucketWith {
         name: name.to_owned(),
-        owner: owner::stored(ROOT_ACCOUNT),
+        owner: stored_owner(ROOT_ACCOUNT),
         created_ms: env.clock.wall_ms(),
         versioning: Versioning::Off,
         documents: vec![(READ_ONLY.to_owned(), options.encode().into())],

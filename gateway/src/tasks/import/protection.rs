@@ -14,11 +14,13 @@ use enfilade_remote::s3::{Entry, S3Client};
 use http::HeaderMap;
 use s3s::S3Error;
 
-use crate::front::s3::config::BucketConfig;
-use crate::front::s3::sse::default::DefaultEncryption;
-use crate::front::s3::{Backend, lock, sse};
+use crate::front::s3::Backend;
 use crate::jobs::{JobError, TaskContext};
+use crate::store::config::BucketConfig;
 use crate::store::kms::KmsError;
+use crate::store::rules::encryption::{DefaultEncryption, managed_source};
+use crate::store::rules::lock;
+use crate::store::rules::lock::enabled_document;
 
 /// The configurations that the new bucket gets, as the kinds and bodies of its documents.
 pub(super) type Defaults = Vec<(&'static str, Bytes)>;
@@ -63,7 +65,7 @@ pub(super) async fn defaults(
             Subresource::Present(xml) => {
                 let document = lock::imported_document(&xml).unwrap_or_else(|error| {
                     losses.push(format!("the default retention: {}", cause(&error)));
-                    lock::enabled_document()
+                    enabled_document()
                 });
                 documents.push((OBJECT_LOCK, document));
             }
@@ -116,7 +118,7 @@ pub(super) async fn encryption(
     headers: &HeaderMap,
     losses: &mut Vec<String>,
 ) -> Result<Option<Encryption>, JobError> {
-    let Some(source) = sse::managed_source(headers).transpose() else {
+    let Some(source) = managed_source(headers).transpose() else {
         return Ok(None);
     };
     // An older gateway would take the plaintext of the original for frames.

@@ -12,12 +12,13 @@ use enfilade_placement::BucketId;
 use enfilade_storage_node::api::Owner;
 use futures::{StreamExt as _, stream};
 
-use super::{MOVED_MIN, cold_days, cutoff_ms};
+use super::MOVED_MIN;
 use crate::jobs::{Handler, JobError, JobSpec, ScanOptions, Shape, TaskContext};
 use crate::path::digest::crc64::Crc64;
 use crate::path::types::WriteBody;
 use crate::store::class;
-use crate::tasks::reencode::{Obstacle, Route};
+use crate::store::rules::inline::{cold_days, cutoff_ms};
+use crate::store::targets::{Obstacle, Route};
 use crate::tasks::tiering::Version;
 use crate::tasks::tiering::rules::last_use_ms;
 

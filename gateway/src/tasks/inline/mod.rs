@@ -1,62 +1,10 @@
 //! Moves cold inline objects into volumes, to free space on the metadata devices (PROTOCOLS 17).
-//!
-//! This file holds the setting. `job` scans and moves.
 
 mod job;
 
-use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_core::api::level::Level;
-use enfilade_core::api::root::RootView;
-
 pub(crate) use self::job::handler;
-use crate::jobs;
-
-/// The age in days at which inline objects move, unless an operator has set another.
-pub const COLD_DAYS_DEFAULT: u32 = 30;
-
-/// The largest age that can be set.
-pub const COLD_DAYS_MAX: u32 = 36_500;
+pub use crate::store::rules::inline::{COLD_DAYS_DEFAULT, COLD_DAYS_MAX, cold_days, set_cold_days};
 
 /// Blobs with fewer stored bytes stay inline. A move adds about 40 bytes to the metadata for good,
 /// and the result of its command for an hour.
 pub const MOVED_MIN: u64 = 256;
-
-/// The kind of the cluster document that holds the age: decimal days, or `off`.
-pub(crate) const KIND: &str = "inline-days";
-
-/// The age in [days](jobs::day) at which inline objects move; `None` if the schedule is off.
-pub fn cold_days(documents: &Documents) -> Option<u32> {
-    match documents.get(&DocumentKey::cluster(KIND, "")) {
-        Some(document) => std::str::from_utf8(&document.body).ok()?.parse().ok(),
-        None => Some(COLD_DAYS_DEFAULT),
-    }
-}
-
-/// The edit that sets [`cold_days`]; `None` if `days` exceeds [`COLD_DAYS_MAX`].
-pub fn set_cold_days(days: Option<u32>) -> Option<DocumentEdit> {
-    let body = match days {
-        Some(days) if days > COLD_DAYS_MAX => return None,
-        Some(days) => days.to_string(),
-        None => "off".to_owned(),
-    };
-    Some(DocumentEdit::put(DocumentKey::cluster(KIND, ""), body))
-}
-
-/// Whether the standing job can have work. It has none while all buckets are too young.
-pub(crate) fn is_scheduled(root: &RootView, documents: &Documents, now_ms: u64) -> bool {
-    let Some(days) = cold_days(documents).filter(|_| root.level >= Level::SECOND.get()) else {
-        return false;
-    };
-    let cutoff_ms = cutoff_ms(documents, days, now_ms);
-    let mut buckets = root.buckets.values();
-    buckets.any(|bucket| root.tight || bucket.created_ms <= cutoff_ms)
-}
-
-/// The latest Unix time that is `days` old. For 0 days, that includes times from fast clocks.
-fn cutoff_ms(documents: &Documents, days: u32, now_ms: u64) -> u64 {
-    if days == 0 {
-        return u64::MAX;
-    }
-    let age = jobs::day(documents).saturating_mul(days).as_millis();
-    now_ms.saturating_sub(u64::try_from(age).unwrap_or(u64::MAX))
-}

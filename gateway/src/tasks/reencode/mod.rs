@@ -6,8 +6,6 @@
 
 mod job;
 mod redundancy;
-mod target;
-mod tolerance;
 mod version;
 
 use bytes::Bytes;
@@ -20,7 +18,6 @@ use enfilade_placement::{BucketId, Profile, VolumeKind};
 
 pub(crate) use self::job::handler;
 pub(crate) use self::redundancy::check_redundancy;
-pub(crate) use self::target::{Obstacle, Route, Targets};
 pub(crate) use self::version::move_to_class;
 use crate::path::settings::PathSettings;
 

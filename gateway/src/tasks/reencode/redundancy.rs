@@ -11,8 +11,8 @@ use enfilade_placement::spread::violations;
 use enfilade_placement::{BlobId, DriveId, EnclosureState, Volume, VolumeId};
 use enfilade_storage_node::api::shape::Shape;
 
-use super::tolerance::Tolerance;
 use crate::jobs::{JobError, TaskContext};
+use crate::store::tolerance::Tolerance;
 
 /// The most ledger rows that are examined. Those of the volume in question come first.
 const LEDGER_ROWS: u32 = 1000;

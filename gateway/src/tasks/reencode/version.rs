@@ -18,9 +18,10 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::redundancy::blobs_of;
-use super::{Obstacle, Route, class_of, kind_of, needs_rewrite};
+use super::{class_of, kind_of, needs_rewrite};
 use crate::jobs::{JobError, TaskContext};
 use crate::path::types::{ReadContent, ReadStream, WriteBody};
+use crate::store::targets::{Obstacle, Route};
 use crate::tasks::tiering::{Version, read_failed};
 
 /// The number of batches of a version with many blobs. Each commit rewrites all its location rows,

@@ -12,9 +12,11 @@ use enfilade_placement::BucketId;
 
 use super::local::LocalKey;
 use super::queue::{SHORT_QUEUE, find_bucket, rules_of};
-use super::{Intent, Rules, rule_for, state_of};
+use super::{rule_for, state_of};
 use crate::jobs::{Handler, JobError, Shape, TaskContext};
 use crate::store::remotes::Remote;
+use crate::store::replication::Intent;
+use crate::store::rules::replication::Rules;
 
 /// The number of versions that are queued between two checks of the queue's length.
 const CHECK_EVERY: u64 = 1000;

@@ -20,11 +20,13 @@ use super::destination::{Current, Destination, Replica};
 use super::local::LocalKey;
 use super::queue::refused;
 use super::refusal::{RETURNED, SUPERSEDED};
-use super::{Intent, Removal, Rule, Rules, origin, rule_for, state_of, upload};
+use super::{rule_for, state_of, upload};
 use crate::front::s3::backend::AMENDMENTS_MAX;
 use crate::jobs::{JobError, TaskContext};
+use crate::store::event;
 use crate::store::remotes::Remote;
-use crate::tasks::notification;
+use crate::store::replication::{Intent, Removal, origin};
+use crate::store::rules::replication::{Rule, Rules};
 
 /// The reason for skipping a change whose rule was removed while it waited.
 pub(super) const NO_RULE: &str = "no rule asks for the change any longer";
@@ -202,7 +204,7 @@ impl<'a> Delivery<'a> {
     fn failure_events(&self) -> Vec<Message> {
         let LocalKey { task, bucket, key } = self.local;
         let event = "Replication:OperationFailedReplication";
-        notification::messages(task.backend(), bucket, key, event, None)
+        event::messages(task.backend(), bucket, key, event, None)
     }
 
     async fn transfer(

@@ -13,13 +13,14 @@ use http::{HeaderMap, HeaderValue};
 use s3s::S3Result;
 
 use super::refusal::{self, Response};
+use super::tags;
 use super::upload::METADATA_MAX;
-use super::{origin, tags};
-use crate::front::s3::document::iso8601;
-use crate::front::s3::lock::mode_name;
-use crate::front::s3::tagging::{self, Tags};
 use crate::front::s3::{Backend, Document};
 use crate::jobs::JobError;
+use crate::store::replication::origin;
+use crate::store::rules::lock::mode_name;
+use crate::store::text::iso8601;
+use crate::store::text::tags::{Tags, to_document};
 
 /// The room that an origin needs in user metadata, with its name.
 const ORIGIN_ROOM: usize = 128;
@@ -67,7 +68,7 @@ impl Replica {
             is_marker: text("x-amz-delete-marker") == Some("true"),
             len: text(CONTENT_LENGTH.as_str()).and_then(|len| len.parse().ok()),
             etag: text("etag").map(|etag| etag.trim_matches('"').to_owned()),
-            tagged_ms: tags::time_of(headers),
+            tagged_ms: origin::time_of(headers),
             modified_ms: modified.map_or(0, |time| time.as_secs() * 1000),
             retain_until: until_ms.map(|until_ms| (until_ms, compliance)),
             legal_hold: text("x-amz-object-lock-legal-hold") == Some("ON"),
@@ -377,7 +378,7 @@ impl<'a> Destination<'a> {
         tags: &Tags,
         marks: &HeaderMap,
     ) -> Result<(), JobError> {
-        (self.put_subresource(replica, "tagging", tagging::to_document(tags), marks)).await
+        (self.put_subresource(replica, "tagging", to_document(tags), marks)).await
     }
 
     /// Strengthens a replica's lock to match `record`. A lock is never weakened, because it may be

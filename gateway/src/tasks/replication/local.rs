@@ -10,10 +10,10 @@ use enfilade_core::api::root::Bucket;
 use enfilade_core::api::work::Message;
 use enfilade_placement::Stamp;
 
-use super::Intent;
 use super::queue::refused;
 use crate::front::s3::backend::AMENDMENTS_MAX;
 use crate::jobs::{JobError, TaskContext};
+use crate::store::replication::Intent;
 
 /// The versions in one page of a key's history. Most keys have few, and a page includes other keys.
 const PAGE_LEN: u32 = 64;

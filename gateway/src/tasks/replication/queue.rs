@@ -13,12 +13,14 @@ use enfilade_placement::BucketId;
 
 use super::delivery::Delivery;
 use super::destination::Destination;
-use super::{Intent, Rules, sources};
+use super::sources;
 use crate::front::s3::Backend;
-use crate::front::s3::config::BucketConfig;
-use crate::front::s3::tagging::Tags;
 use crate::jobs::{self, Handler, JobError, JobSpec, Shape, TaskContext};
+use crate::store::config::BucketConfig;
 use crate::store::remotes;
+use crate::store::replication::Intent;
+use crate::store::rules::replication::Rules;
+use crate::store::text::tags::Tags;
 
 /// The length of a partition's queue below which a backfill may add to it.
 pub(super) const SHORT_QUEUE: u64 = 10_000;

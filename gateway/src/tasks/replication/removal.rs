@@ -1,60 +1,18 @@
-//! Permanent deletes: their messages, and their delivery.
+//! The delivery of permanent deletes.
 //!
 //! The record of a deleted version is gone when its message is delivered, so from cluster level 3
 //! the message says which write the version was.
 
 use enfilade_core::api::extension::ReplicaOrigin;
-use enfilade_core::api::record::{ObjectRecord, VersionKind};
+use enfilade_core::api::record::VersionKind;
 use enfilade_core::api::work::VersionSummary;
-use enfilade_placement::Stamp;
 
 use super::delivery::Delivery;
 use super::destination::{Current, Replica};
 use super::refusal::SUPERSEDED;
-use super::{Intent, origin};
-use crate::front::s3::tagging::Tags;
 use crate::jobs::JobError;
-
-/// The part of a message's body that follows the intent.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Removal {
-    /// The time of the delete.
-    at_ms: u64,
-    /// The version that the gateway found before the delete, which a concurrent write may have
-    /// replaced.
-    found: Option<(Stamp, ReplicaOrigin)>,
-}
-
-impl Removal {
-    /// `None` for a version that replication never handled, such as an imported one. Its delete
-    /// must not affect the objects of others.
-    pub(super) fn new(source: &str, at_ms: u64, found: Option<&ObjectRecord>) -> Option<Self> {
-        let is_handled = |record: &ObjectRecord| {
-            record.extensions().replica().is_some() || !record.residency().replication.is_empty()
-        };
-        found.is_none_or(is_handled).then(|| Self {
-            at_ms,
-            found: found.map(|record| (record.stamp, origin::of(source, record))),
-        })
-    }
-
-    pub(super) fn to_text(&self) -> String {
-        match &self.found {
-            Some((stamp, origin)) => format!("{} {stamp} {}", self.at_ms, origin::to_text(origin)),
-            None => self.at_ms.to_string(),
-        }
-    }
-
-    pub(super) fn parse(text: &str) -> Option<Self> {
-        let mut fields = text.splitn(3, ' ');
-        let at_ms = fields.next()?.parse().ok()?;
-        let found = match fields.next() {
-            Some(stamp) => Some((stamp.parse().ok()?, origin::of_text(fields.next()?)?)),
-            None => None,
-        };
-        Some(Self { at_ms, found })
-    }
-}
+use crate::store::replication::{Intent, Removal, origin};
+use crate::store::text::tags::Tags;
 
 /// A deleted version.
 struct Deleted<'a> {

@@ -8,10 +8,11 @@ use enfilade_remote::Location;
 
 use super::delivery::Delivery;
 use super::destination::{Current, Replica};
-use super::{Rules, origin};
 use crate::front::s3::Backend;
 use crate::jobs::JobError;
 use crate::store::remotes::{self, Remote};
+use crate::store::replication::origin;
+use crate::store::rules::replication::Rules;
 
 /// The bucket of a remote, and its folder there.
 fn place(remote: &Remote) -> Option<(&str, &str)> {

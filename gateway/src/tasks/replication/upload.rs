@@ -13,15 +13,16 @@ use tokio::sync::Semaphore;
 
 use super::destination::{Destination, Replica};
 use super::local::LocalKey;
-use super::{Rule, origin, tags};
-use crate::front::s3::document::iso8601;
-use crate::front::s3::lock::mode_name;
-use crate::front::s3::object::attributes;
 use crate::front::s3::sse::Cipher;
-use crate::front::s3::{checksum, tagging};
 use crate::jobs::JobError;
 use crate::path::types::{ReadError, ReadStream};
-use crate::store::object_io;
+use crate::store::replication::origin;
+use crate::store::rules::lock::mode_name;
+use crate::store::rules::replication::Rule;
+use crate::store::text::attributes::ALGORITHMS;
+use crate::store::text::iso8601;
+use crate::store::text::tags::to_header;
+use crate::store::{object_io, text};
 
 /// The largest object or part that keeps its boundaries, and so its ETag.
 const PIECE_MAX: u64 = 64 << 20;
@@ -69,10 +70,10 @@ pub(super) fn headers(
         add("x-amz-storage-class", class);
     }
     if !stored.tags.is_empty() {
-        add("x-amz-tagging", &tagging::to_header(&stored.tags));
+        add("x-amz-tagging", &to_header(&stored.tags));
     }
     if let Some(changed_ms) = record.extensions().tagged_ms() {
-        add(tags::HEADER, &changed_ms.to_string());
+        add(origin::TAGGED, &changed_ms.to_string());
     }
     if stored.lock.legal_hold {
         add("x-amz-object-lock-legal-hold", "ON");
@@ -96,7 +97,7 @@ pub(super) fn headers(
     for (name, value) in &metadata {
         add(&named(name), &encoded(value));
     }
-    let mut headers = attributes::headers(record);
+    let mut headers = text::attributes::headers(record);
     for (name, value) in pairs {
         let header = HeaderName::try_from(&name)
             .ok()
@@ -149,9 +150,7 @@ pub(super) async fn send(
         // Not all stores know CRC-64/NVME, and those that do add it by default.
         if let Some(checksum) = checksum.filter(|one| one.scope == ChecksumScope::FullObject)
             && checksum.algorithm != ChecksumAlgorithm::Crc64Nvme
-            && let Some(row) = checksum::ALGORITHMS
-                .iter()
-                .find(|row| row.0 == checksum.algorithm)
+            && let Some(row) = ALGORITHMS.iter().find(|row| row.0 == checksum.algorithm)
             && let Ok(value) = HeaderValue::try_from(checksum.value)
         {
             headers.insert(row.1, value);

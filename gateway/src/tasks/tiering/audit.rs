@@ -15,15 +15,17 @@ use enfilade_remote::TierStore;
 use futures::TryStreamExt;
 use parking_lot::Mutex;
 
-use super::format::{self, Component};
-use super::inventory::{exists, insist, is_ours, require_owner};
+use super::inventory::{exists, insist, require_owner};
 use super::manifest::{BucketDescription, Manifest};
-use super::read::BlockReader;
 use super::recover::Follower;
 use super::sweep::Sweep;
-use super::{Goal, Local, TierError, contended, place, reload, sync_manifest};
+use super::{Goal, Local, contended, place, reload, sync_manifest};
 use crate::front::s3::backend::AMENDMENTS_MAX;
 use crate::jobs::{Handler, JobError, JobSpec, Shape, TaskContext};
+use crate::path::types::TierError;
+use crate::store::tier::format::{self, Component};
+use crate::store::tier::is_ours;
+use crate::store::tier::read::BlockReader;
 
 /// The handler of an audit or a sweep.
 pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {

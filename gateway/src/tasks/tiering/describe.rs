@@ -1,64 +1,29 @@
 //! Keeps the manifests and bucket descriptions on tiers in step with the metadata.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::root::Bucket;
-use enfilade_placement::{BucketId, Stamp};
+use enfilade_placement::Stamp;
 use enfilade_remote::{RemoteError, TierStore};
 use futures::TryStreamExt;
-use parking_lot::Mutex;
 
-use super::format::{Component, CopyName, crc64};
-use super::inventory::is_ours;
 use super::locks::{beyond, stronger};
 use super::manifest::{self, BUCKETS, BucketDescription, Manifest};
-use super::{TierError, contended, find_bucket, name_of, reload};
+use super::{contended, find_bucket, reload};
 use crate::front::s3::Backend;
 use crate::front::s3::backend::AMENDMENTS_MAX;
 use crate::jobs::JobError;
+use crate::path::types::TierError;
 use crate::store::remotes::RemoteKind;
+use crate::store::tier::format::{Component, CopyName, crc64};
+use crate::store::tier::transfers::Sighting;
+use crate::store::tier::{is_ours, name_of};
 
 /// How long a gateway trusts that a description is on the tier.
 const TRUSTED: Duration = Duration::from_secs(60);
-
-/// The most descriptions that a gateway remembers, at about 100 bytes each.
-const REMEMBERED_MAX: usize = 10_000;
-
-/// The descriptions that this gateway has seen on tiers.
-#[derive(Default)]
-pub(super) struct Descriptions(Mutex<HashMap<(RemoteId, BucketId), Slot>>);
-
-type Slot = Arc<tokio::sync::Mutex<Sighting>>;
-
-#[derive(Default)]
-enum Sighting {
-    #[default]
-    Unknown,
-    /// The tier held the description with this CRC at this time.
-    Seen { crc: u64, at: Duration },
-    /// The last upload to the tier failed.
-    Failed,
-}
-
-impl Descriptions {
-    fn slot(&self, tier: RemoteId, bucket: BucketId) -> Slot {
-        let mut slots = self.0.lock();
-        if slots.len() >= REMEMBERED_MAX {
-            slots.clear();
-        }
-        Arc::clone(slots.entry((tier, bucket)).or_default())
-    }
-
-    /// Makes the next upload write the description first. A tier that refuses writes then costs no
-    /// intent and no garbage for each further version.
-    pub(super) async fn upload_failed(&self, tier: RemoteId, bucket: BucketId) {
-        *self.slot(tier, bucket).lock().await = Sighting::Failed;
-    }
-}
 
 /// Ensures that the tier holds the current description of a bucket, and returns its name.
 ///

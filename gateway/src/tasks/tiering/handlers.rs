@@ -8,12 +8,12 @@ use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::residency::{RemoteId, Restore};
 use enfilade_core::api::work::{Item, OutboxEntry, Queue};
 
-use super::format::{Component, delete_copy};
 use super::inventory::{has_lasting, outlives_release};
 use super::locks::{apply_lift, is_locked_on_tier};
 use super::upload::put_verified;
 use super::{Goal, find_bucket, moves, place, reload, rules, sync_manifest};
 use crate::jobs::{Handler, JobError, JobSpec, Shape, TaskContext};
+use crate::store::tier::format::{Component, delete_copy};
 
 /// The reason why a released copy stays on its tier.
 const LOCKED_ON_TIER: &str =

@@ -12,11 +12,12 @@ use enfilade_placement::{BucketId, PartitionId, Stamp};
 use enfilade_remote::{Listed, RemoteError, TierStore};
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::format::{Component, CopyName, OBJECTS, crc64};
 use super::manifest::{BUCKETS, BucketDescription};
-use super::{TierError, name_of};
 use crate::front::s3::Backend;
 use crate::jobs::{JobError, TaskContext};
+use crate::path::types::TierError;
+use crate::store::tier::format::{Component, CopyName, OBJECTS, crc64};
+use crate::store::tier::{is_ours, name_of};
 
 /// The most copies that a walk holds in memory, at about 500 bytes each. A larger folder is listed
 /// once per page, which adds a listing request per copy only beyond two billion copies on a tier.
@@ -54,18 +55,6 @@ impl ListedCopy {
     pub(super) const fn is_complete(&self) -> bool {
         self.has_manifest && !self.has_tombstone
     }
-}
-
-/// Whether this cluster owns the tier, and wrote a copy in its current term. The metadata then has
-/// the last word on it. All other copies are *inherited*.
-pub(super) fn is_ours(backend: &Backend, tier: RemoteId, name: &str) -> bool {
-    let (Some(remote), Some(id)) = (backend.remotes.get(tier), CopyName::parse(name)) else {
-        return false;
-    };
-    let root = backend.view.root();
-    (id.cluster, id.incarnation) == (root.cluster, root.incarnation)
-        && remote.with_term(id.random) == id.random
-        && remote.is_owned(&root, &backend.view.documents())
 }
 
 /// Whether a version has a confirmed copy that is inherited.

@@ -4,65 +4,23 @@
 //! unlocked by a client. Only the second comes with a [`Lift`] in the queue of manifests.
 
 use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::record::{Lock, ObjectRecord};
-use enfilade_core::api::residency::{RemoteCopy, RemoteId};
-use enfilade_core::api::work::{Item, Message, OutboxEntry, Queue};
+use enfilade_core::api::record::Lock;
+use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::work::{OutboxEntry, Queue};
 use enfilade_placement::Stamp;
-use serde::{Deserialize, Serialize};
 
-use super::format::Component;
-use super::inventory::{exists, insist, is_ours};
+use super::inventory::{exists, insist};
 use super::manifest::Manifest;
-use super::{TierError, find_bucket, reload};
+use super::{find_bucket, reload};
 use crate::front::s3::Backend;
 use crate::jobs::{JobError, TaskContext};
+use crate::path::types::TierError;
+use crate::store::tier::format::Component;
+use crate::store::tier::is_ours;
+use crate::store::tier::lift::Lift;
 
 /// The most entries that one delete adds to a queue: a release and a lift for each of 16 copies.
 const DELETE_ENTRIES_MAX: u32 = 32;
-
-/// The message that a client has changed a version's lock, or deleted the version in spite of it.
-#[derive(Serialize, Deserialize)]
-struct Lift {
-    /// The name of an inherited copy.
-    copy: String,
-    /// The lock that the version had.
-    lock: Lock,
-}
-
-impl Lift {
-    fn of(item: &Item) -> Option<Self> {
-        match item {
-            Item::Message { body, .. } => serde_json::from_slice(body).ok(),
-            _ => None,
-        }
-    }
-
-    fn encode(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("it has only strings, numbers and flags")
-    }
-}
-
-/// The messages for a command that may weaken or bypass the lock of `record`.
-pub(crate) fn lifts(backend: &Backend, record: &ObjectRecord) -> Vec<Message> {
-    let lock = &record.attributes.lock;
-    let is_affected = |copy: &&RemoteCopy| {
-        *lock != Lock::default()
-            && copy.state.is_confirmed()
-            && !is_ours(backend, copy.remote, &copy.name)
-    };
-    let message = |copy: &RemoteCopy| {
-        let lift = Lift {
-            copy: copy.name.clone(),
-            lock: lock.clone(),
-        };
-        Message {
-            queue: Queue::Manifests(copy.remote),
-            body: lift.encode().into(),
-        }
-    };
-    let copies = record.residency().copies.iter();
-    copies.filter(is_affected).map(message).collect()
-}
 
 /// Combines two locks. Compliance retention that still applies outranks a later date.
 pub(super) fn stronger(one: &Lock, other: &Lock, now_ms: u64) -> Lock {
@@ -190,15 +148,5 @@ mod tests {
             let rest = beyond(&lock(Some(found), true), &lock(known, true), 10);
             assert_eq!(rest, lock((!is_known).then_some(found), false));
         }
-    }
-
-    #[test]
-    fn a_lift_keeps_its_stored_form() {
-        let lift = Lift {
-            copy: "4c".to_owned(),
-            lock: lock(Some((20, false)), true),
-        };
-        let golden = include_str!("../../tiering/golden/level3-lift.txt");
-        assert_eq!(lift.encode(), golden.trim_end().as_bytes());
     }
 }

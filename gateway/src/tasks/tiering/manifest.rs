@@ -16,9 +16,9 @@ use enfilade_remote::TierStore;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::TierError;
-use super::format::{Component, crc64};
 use super::upload::put_verified;
+use crate::path::types::TierError;
+use crate::store::tier::format::{Component, crc64};
 
 /// The folder of the bucket descriptions.
 pub(crate) const BUCKETS: &str = "buckets/";

@@ -6,14 +6,12 @@
 
 pub(crate) mod audit;
 mod describe;
-pub(crate) mod format;
 mod handlers;
 mod inventory;
 mod locks;
 pub(crate) mod manifest;
 mod moves;
 mod place;
-mod read;
 mod recall;
 pub(crate) mod recover;
 pub mod rules;
@@ -21,8 +19,6 @@ mod sweep;
 #[cfg(test)]
 mod tests;
 mod upload;
-
-use std::sync::Arc;
 
 use enfilade_core::api::error::MetadataError;
 use enfilade_core::api::key::ObjectKey;
@@ -32,48 +28,17 @@ use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId};
 use enfilade_core::api::root::Bucket;
 use enfilade_placement::{BucketId, Stamp};
 use enfilade_remote::{RemoteError, TierStore};
-use tokio::sync::Semaphore;
 
 pub(crate) use self::describe::{describe_bucket, refresh_descriptions, sync_manifest};
 pub(crate) use self::handlers::handler;
-pub(crate) use self::locks::lifts;
 pub(crate) use self::place::{
     Goal, Local, Version, drop_copies, place, place_publishing, read_failed,
 };
-pub(crate) use self::read::{read_copy, read_stored};
 pub(crate) use self::upload::is_uploading;
 use crate::front::s3::Backend;
 use crate::jobs::JobError;
-pub(crate) use crate::path::types::TierError;
-
-/// Bytes that the uploads of a gateway may buffer: four chunks, and room for small objects.
-pub const UPLOAD_MEMORY: usize = 68 << 20;
-
-/// The state that the transfers of a gateway share.
-pub(crate) struct Transfers {
-    /// Bytes of [`UPLOAD_MEMORY`].
-    budget: Arc<Semaphore>,
-    descriptions: describe::Descriptions,
-}
-
-impl Default for Transfers {
-    fn default() -> Self {
-        Self {
-            budget: Arc::new(Semaphore::new(UPLOAD_MEMORY)),
-            descriptions: describe::Descriptions::default(),
-        }
-    }
-}
-
-impl From<RemoteError> for TierError {
-    /// A tier reports an object as missing only after it has found its marker.
-    fn from(error: RemoteError) -> Self {
-        match error {
-            RemoteError::NotFound(_) => Self::Damaged(error.to_string()),
-            _ => Self::Unavailable(error.to_string()),
-        }
-    }
-}
+use crate::store::tier::format;
+pub use crate::store::tier::transfers::UPLOAD_MEMORY;
 
 /// Reads a version again, and whether it is the newest of its key. `None` if it was deleted.
 pub(crate) async fn reload(
@@ -134,12 +99,6 @@ pub async fn find_copy(store: &TierStore, copy: &str) -> Result<(), RemoteError>
             .await?;
     }
     Ok(())
-}
-
-/// The name of a remote, for messages and as a storage class.
-pub(crate) fn name_of(backend: &Backend, remote: RemoteId) -> String {
-    let known = backend.remotes.get(remote);
-    known.map_or_else(|| remote.to_string(), |remote| remote.name.clone())
 }
 
 fn contended(key: &str) -> JobError {

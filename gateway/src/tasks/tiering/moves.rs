@@ -12,6 +12,7 @@ use futures::TryStreamExt as _;
 use super::place::{PlaceOutcome, REQUIRED_LOCALLY, migrates};
 use super::{Goal, Local, Version, copy_in, fetch, find_bucket, read_failed, rules};
 use crate::jobs::{Handler, JobError, JobSpec, MoveAction, Selection, Shape, TaskContext};
+use crate::store::rules::tiering::is_resident;
 use crate::tasks::reencode::check_redundancy;
 
 /// The reason why `--drop-remote` leaves a copy.
@@ -117,7 +118,7 @@ impl Move {
                 check_local(&version).await?;
             }
             let spare = |record: &ObjectRecord, copy: &RemoteCopy| {
-                rules::is_resident(record) && self.concerns(copy)
+                is_resident(record) && self.concerns(copy)
             };
             if version.drop_copies(spare).await? {
                 outcome = PlaceOutcome::Changed;
@@ -125,7 +126,7 @@ impl Move {
         }
         let mut copies = record.residency().copies.iter();
         let keeps_copy = drops && copies.any(|it| self.concerns(it) && is_required(it));
-        let was_done = keeps_copy && !version.leaves_tier && rules::is_resident(&record);
+        let was_done = keeps_copy && !version.leaves_tier && is_resident(&record);
         match outcome {
             _ if was_done => {}
             PlaceOutcome::Changed => task.progress(|progress| {

@@ -14,15 +14,17 @@ use enfilade_placement::{RequestId, Stamp};
 use enfilade_remote::{RemoteError, TierStore};
 use futures::TryStreamExt;
 
-use super::format::{self, Component};
 use super::recall::recall;
 use super::rules::{self, Requirement};
 use super::upload::upload;
-use super::{TierError, contended, copy_in, fetch, read_copy, reload, sync_manifest};
+use super::{contended, copy_in, fetch, reload, sync_manifest};
 use crate::front::s3::Backend;
 use crate::front::s3::backend::AMENDMENTS_MAX;
-use crate::jobs::{self, JobError, TaskContext};
-use crate::path::types::ReadError;
+use crate::jobs::{JobError, TaskContext};
+use crate::path::types::{ReadError, TierError};
+use crate::store::rules::day;
+use crate::store::tier::format::{self, Component};
+use crate::store::tier::read::read_copy;
 use crate::tasks::reencode::check_redundancy;
 
 /// The most steps for one version: one for each of its 16 copies, and attempts that lose a race.
@@ -71,7 +73,7 @@ impl Goal {
 
     /// The end of a restore for `days` that completes now.
     pub(crate) fn restore_end(backend: &Backend, days: u32) -> Option<u64> {
-        let time = jobs::day(&backend.view.documents()).saturating_mul(days);
+        let time = day(&backend.view.documents()).saturating_mul(days);
         let time = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         (days > 0).then(|| backend.env.clock.wall_ms().saturating_add(time))
     }

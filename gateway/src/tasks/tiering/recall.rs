@@ -13,15 +13,15 @@ use futures::{StreamExt, TryStreamExt};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::format::CHUNK_LEN;
 use super::place::{Version, read_failed, refused};
-use super::read_stored;
 use crate::jobs::JobError;
 use crate::path::settings::PathSettings;
 use crate::path::types::{ReadStream, WriteBody};
-use crate::store::class;
-use crate::tasks::notification;
-use crate::tasks::reencode::{self, Obstacle, Route};
+use crate::store::targets::{Obstacle, Route};
+use crate::store::tier::format::CHUNK_LEN;
+use crate::store::tier::read::read_stored;
+use crate::store::{class, event};
+use crate::tasks::reencode;
 
 /// The longest blob: the largest PUT, with room for its frames.
 const BLOB_MAX: u64 = 6 << 30;
@@ -271,7 +271,7 @@ fn completion_events(version: &Version<'_>, record: &ObjectRecord) -> Vec<Messag
         return Vec::new();
     }
     let (backend, key) = (version.task.backend(), &version.at.key);
-    notification::messages(
+    event::messages(
         backend,
         version.bucket,
         key,

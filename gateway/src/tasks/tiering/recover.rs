@@ -23,12 +23,13 @@ use enfilade_remote::TierStore;
 use tokio::sync::Mutex;
 
 pub(super) use self::follow::Follower;
-use super::format::crc64;
-use super::inventory::{self, Descriptions, ListedCopy, Releases, Verdict, is_ours};
+use super::inventory::{self, Descriptions, ListedCopy, Releases, Verdict};
 use super::manifest::{BucketDescription, Manifest};
 use super::sync_manifest;
 use crate::front::s3::Backend;
 use crate::jobs::{self, Handler, JobError, JobSpec, READ_ONLY, Shape, TaskContext};
+use crate::store::tier::format::crc64;
+use crate::store::tier::is_ours;
 
 /// The locks that serialize the work on each key: four for every visit in flight.
 const TURNS: usize = 4 * inventory::IN_FLIGHT;

@@ -10,12 +10,13 @@ use enfilade_core::api::residency::RemoteId;
 use enfilade_placement::Stamp;
 use enfilade_remote::TierStore;
 
-use super::TierError;
-use super::format::{self, Component};
-use super::inventory::{self, Descriptions, ListedCopy, Releases, Verdict, insist, is_ours};
+use super::inventory::{self, Descriptions, ListedCopy, Releases, Verdict, insist};
 use super::manifest::{BucketDescription, Manifest};
 use super::upload::put_verified;
 use crate::jobs::{Handler, JobError, Shape, TaskContext};
+use crate::path::types::TierError;
+use crate::store::tier::format::{self, Component};
+use crate::store::tier::is_ours;
 
 pub(super) struct Sweep {
     pub(super) tier: RemoteId,

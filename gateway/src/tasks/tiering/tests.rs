@@ -10,11 +10,13 @@ use enfilade_remote::{Credentials, Location, TierStore};
 use futures::TryStreamExt;
 use tempfile::TempDir;
 
-use super::TierError;
-use super::format::{self, BLOCK_LEN, CHUNK_LEN, ChunkEncoder, Component, CopyName, Trailer};
 use super::manifest::{self, BucketDescription, Manifest};
-use super::read::BlockReader;
 use crate::path::tests::noise;
+use crate::path::types::TierError;
+use crate::store::tier::format::{
+    self, BLOCK_LEN, CHUNK_LEN, ChunkEncoder, Component, CopyName, Trailer,
+};
+use crate::store::tier::read::BlockReader;
 
 const NAME: &str = "ab000000000000000000000000000001-00000000000000000000000000000002-3-2a-1";
 

@@ -13,13 +13,15 @@ use futures::TryStreamExt;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 
-use super::format::{self, ChunkEncoder, Component, CopyName, Trailer};
 use super::manifest::Manifest;
 use super::place::{Version, read_failed};
-use super::{TierError, contended, copy_in, describe_bucket, name_of, read_stored};
+use super::{contended, copy_in, describe_bucket};
 use crate::front::s3::backend::AMENDMENTS_MAX;
 use crate::jobs::{JobError, TaskContext};
-use crate::path::types::ReadStream;
+use crate::path::types::{ReadStream, TierError};
+use crate::store::tier::format::{self, ChunkEncoder, Component, CopyName, Trailer};
+use crate::store::tier::name_of;
+use crate::store::tier::read::read_stored;
 
 /// Chunks of one copy that are written or read back at the same time.
 const CHUNKS_IN_FLIGHT: usize = 4;

@@ -23,11 +23,12 @@ use serde::{Deserialize, Serialize};
 use self::request::{GROUPS, PERMISSIONS};
 use crate::front::request::RequestContext;
 use crate::front::s3::backend::response_version_id;
-use crate::front::s3::bucket::owner::{self, account_of};
+use crate::front::s3::bucket::owner;
 use crate::front::s3::bucket::ownership::Ownership;
 use crate::front::s3::bucket::public_access::PublicAccessBlock;
-use crate::front::s3::config::BucketConfig;
 use crate::front::s3::{Backend, errors};
+use crate::store::config::BucketConfig;
+use crate::store::owner::account_of;
 
 /// The ACL of a bucket. Stored as JSON.
 #[derive(Serialize, Deserialize)]

@@ -7,9 +7,10 @@ use http::HeaderMap;
 use s3s::{S3ErrorCode, S3Result};
 
 use crate::front::request::RequestContext;
-use crate::front::s3::bucket::owner::{self, account_of};
-use crate::front::s3::document::Element;
+use crate::front::s3::bucket::owner;
 use crate::front::s3::{Backend, errors};
+use crate::store::owner::account_of;
+use crate::store::text::xml::Element;
 
 /// The most grants of one ACL, as in S3.
 const GRANTS_MAX: usize = 100;

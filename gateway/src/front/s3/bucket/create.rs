@@ -12,10 +12,12 @@ use crate::front::auth::signature_required;
 use crate::front::request::RequestContext;
 use crate::front::s3::acl::{self, BucketAcl};
 use crate::front::s3::bucket::ownership::{self, Ownership};
-use crate::front::s3::bucket::{CLASSIC, owner, propose};
-use crate::front::s3::config::BucketConfig;
-use crate::front::s3::{Backend, errors, lock};
+use crate::front::s3::bucket::{CLASSIC, propose};
+use crate::front::s3::{Backend, errors};
+use crate::store::config::BucketConfig;
+use crate::store::owner::{account_of, stored_owner};
 use crate::store::quota::creator_document;
+use crate::store::rules::lock::enabled_document;
 
 /// The settings that a request's headers give the new bucket.
 struct Options {
@@ -75,7 +77,7 @@ impl Options {
             documents.push((Ownership::KIND.to_owned(), ownership.to_document()));
         }
         if self.has_lock {
-            documents.push((OBJECT_LOCK.to_owned(), lock::enabled_document()));
+            documents.push((OBJECT_LOCK.to_owned(), enabled_document()));
         }
         Ok(documents)
     }
@@ -107,7 +109,7 @@ pub(crate) async fn create(
     let command = match backend.is_level_2() {
         true => RootCommand::CreateBucketWith {
             name,
-            owner: owner::stored(account),
+            owner: stored_owner(account),
             created_ms,
             versioning: match options.has_lock {
                 true => Versioning::Enabled,
@@ -126,7 +128,7 @@ pub(crate) async fn create(
             let root = backend.view.root();
             let bucket = root.buckets.get(&input.bucket).filter(|one| !one.deleting);
             let bucket = bucket.ok_or_else(|| errors::root_refusal(RootRefusal::BucketBusy))?;
-            if owner::account_of(bucket) != account {
+            if account_of(bucket) != account {
                 let text = "The bucket belongs to another account. Choose a different name";
                 return Err(errors::error(S3ErrorCode::BucketAlreadyExists, text));
             }
@@ -153,7 +155,7 @@ async fn recreate(
     if backend.settings.region != CLASSIC || options.has_lock || differs {
         return Ok(false);
     }
-    let private = || acl::private(owner::account_of(bucket));
+    let private = || acl::private(account_of(bucket));
     let grants = options.grants.unwrap_or_else(private);
     if acl::of_bucket(backend, bucket)? == grants {
         return Ok(true);

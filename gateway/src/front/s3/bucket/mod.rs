@@ -23,6 +23,7 @@ use crate::front::request::RequestContext;
 use crate::front::s3::list::encoding;
 use crate::front::s3::object::conditions::timestamp;
 use crate::front::s3::{Backend, errors};
+use crate::store::owner::account_of;
 
 /// The region in which S3 has no location constraint.
 const CLASSIC: &str = "us-east-1";
@@ -186,7 +187,7 @@ pub(crate) async fn list(
     let mut buckets: Vec<dto::Bucket> = root
         .buckets
         .values()
-        .filter(|bucket| owner::account_of(bucket) == account)
+        .filter(|bucket| account_of(bucket) == account)
         .filter(|bucket| !elsewhere && bucket.name.starts_with(&prefix))
         .filter(|bucket| after.as_ref().is_none_or(|after| bucket.name > *after))
         .take(usize::try_from(max).unwrap_or(0) + 1)
@@ -207,4 +208,17 @@ pub(crate) async fn list(
         owner: Some(owner::to_dto(backend, account)),
         prefix: input.prefix,
     }))
+}
+
+/// Checks that S3 clients could create and address a bucket of this name.
+///
+/// # Errors
+/// A message that gives the rules.
+pub fn check_bucket_name(name: &str) -> Result<(), String> {
+    match s3s::path::check_bucket_name(name) {
+        true => Ok(()),
+        false => Err(format!(
+            "invalid bucket name {name:?}: use 3 to 63 lower-case letters, digits, dots and hyphens"
+        )),
+    }
 }

@@ -14,10 +14,10 @@ use s3s::{S3Response, S3Result};
 
 use crate::front::request::RequestContext;
 use crate::front::s3::acl::{self, BucketAcl};
-use crate::front::s3::bucket::owner::account_of;
-use crate::front::s3::config::BucketConfig;
-use crate::front::s3::document::Element;
 use crate::front::s3::{Backend, errors};
+use crate::store::config::BucketConfig;
+use crate::store::owner::account_of;
+use crate::store::text::xml::Element;
 
 /// The values that S3 accepts, for error messages.
 pub(super) const NAMES: &str = "ObjectWriter, BucketOwnerPreferred or BucketOwnerEnforced";

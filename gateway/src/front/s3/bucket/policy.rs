@@ -11,8 +11,8 @@ use s3s::{S3ErrorCode, S3Response, S3Result};
 use crate::front::request::RequestContext;
 use crate::front::s3::acl::{self, BucketAcl};
 use crate::front::s3::bucket::public_access::PublicAccessBlock;
-use crate::front::s3::config::BucketConfig;
 use crate::front::s3::{Backend, errors};
+use crate::store::config::BucketConfig;
 
 /// The longest policy, as in S3.
 const LEN_MAX: usize = 20 << 10;

@@ -10,9 +10,9 @@ use s3s::dto::{
 use s3s::{S3Response, S3Result};
 
 use crate::front::request::RequestContext;
-use crate::front::s3::config::BucketConfig;
-use crate::front::s3::document::Element;
 use crate::front::s3::{Backend, errors};
+use crate::store::config::BucketConfig;
+use crate::store::text::xml::Element;
 
 /// The settings that keep a bucket from being public. Stored as the XML of the request.
 #[derive(Debug, Clone, Copy, Default)]

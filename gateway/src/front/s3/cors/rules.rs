@@ -5,8 +5,8 @@ use s3s::xml::{SerResult, Serializer};
 use s3s::{S3ErrorCode, S3Result};
 
 use crate::front::s3::Document;
-use crate::front::s3::config::BucketConfig;
-use crate::front::s3::document::Element;
+use crate::store::config::BucketConfig;
+use crate::store::text::xml::Element;
 
 const ROOT: &str = "CORSConfiguration";
 

@@ -1,4 +1,5 @@
 use super::*;
+use crate::store::rules::lifecycle::rule;
 
 const ENABLED: &str = "<Status>Enabled</Status>";
 const EXPIRE: &str = "<Expiration><Days>1</Days></Expiration>";

@@ -2,8 +2,8 @@
 
 use s3s::xml::{SerResult, Serializer};
 
-use super::rule::{Due, Filter, FilterForm, Noncurrent, Rule};
-use crate::front::s3::document::iso8601;
+use crate::store::rules::lifecycle::rule::{Due, Filter, FilterForm, Noncurrent, Rule};
+use crate::store::text::iso8601;
 
 type Xml<'a> = Serializer<&'a mut Vec<u8>>;
 

@@ -15,11 +15,11 @@ use s3s::{S3Response, S3Result};
 
 use super::encoding::Encoding;
 use crate::front::request::RequestContext;
-use crate::front::s3::backend::{NULL, version_text};
 use crate::front::s3::list::{FILL_TIME, limit, object_dto, some};
 use crate::front::s3::object::class::{ListedClass, listed_classes};
 use crate::front::s3::object::conditions::timestamp;
 use crate::front::s3::{Backend, Document, acl, errors};
+use crate::store::text::{NULL, version_text};
 
 /// Where a listing begins: after a key, or after a version of it.
 type VersionMarker = Option<(String, Option<Stamp>)>;

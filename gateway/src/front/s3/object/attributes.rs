@@ -3,28 +3,14 @@
 use std::collections::BTreeMap;
 
 use enfilade_core::api::record::{Attributes, Checksum, ObjectRecord};
-use http::header::CONTENT_TYPE;
-use http::{HeaderMap, HeaderValue};
+use http::HeaderMap;
 use s3s::dto::{GetObjectOutput, HeadObjectOutput, Metadata};
 use s3s::{S3ErrorCode, S3Result};
 
 use super::conditions::{strong, timestamp};
 use crate::front::s3::checksum::{self, scope_type, set_checksum};
 use crate::front::s3::errors;
-
-/// Standard headers that are stored with an object.
-const KEPT: [&str; 7] = [
-    "cache-control",
-    "content-disposition",
-    "content-encoding",
-    "content-language",
-    "content-type",
-    "expires",
-    "x-amz-website-redirect-location",
-];
-
-/// S3's default content type.
-const TYPE_UNKNOWN: &str = "binary/octet-stream";
+use crate::store::text::attributes::{KEPT, without_chunking};
 
 /// The most bytes of user metadata, names and values together, as in S3.
 const METADATA_MAX: usize = 2048;
@@ -66,33 +52,7 @@ pub(crate) fn of_request(headers: &HeaderMap, metadata: Option<Metadata>) -> S3R
     })
 }
 
-/// `aws-chunked` is the framing of the request, not of the object.
-fn without_chunking(value: &str) -> String {
-    let codings = value.split(',');
-    let kept: Vec<&str> = codings
-        .filter(|coding| !coding.trim().eq_ignore_ascii_case("aws-chunked"))
-        .collect();
-    kept.join(",").trim().to_owned()
-}
-
-/// The standard headers of an object, exactly as they were stored.
-pub(crate) fn headers(record: &ObjectRecord) -> HeaderMap {
-    let mut headers = HeaderMap::new();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(TYPE_UNKNOWN));
-    for name in KEPT {
-        if let Some(Ok(value)) = record
-            .attributes
-            .headers
-            .get(name)
-            .map(HeaderValue::try_from)
-        {
-            headers.insert(name, value);
-        }
-    }
-    headers
-}
-
-/// The output for reading a whole object, without its body and its standard [`headers`].
+/// The output for reading a whole object, without its body and its standard headers.
 pub(crate) fn output(record: &ObjectRecord) -> GetObjectOutput {
     let metadata = &record.attributes.metadata;
     GetObjectOutput {

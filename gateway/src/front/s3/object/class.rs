@@ -14,7 +14,7 @@ use super::conditions::timestamp;
 use crate::front::s3::{Backend, errors};
 use crate::store::class::{self, ClassError, Storage};
 use crate::store::remotes::RemoteKind;
-use crate::tasks::tiering;
+use crate::store::tier;
 
 /// The header that names a class.
 pub(crate) const HEADER: &str = "x-amz-storage-class";
@@ -72,7 +72,7 @@ pub(super) fn name_of(backend: &Backend, record: &ObjectRecord) -> String {
 }
 
 fn name(backend: &Backend, tier: Option<RemoteId>, local: &str) -> String {
-    tier.map_or_else(|| local.to_owned(), |tier| tiering::name_of(backend, tier))
+    tier.map_or_else(|| local.to_owned(), |id| tier::name_of(backend, id))
 }
 
 /// Adds `x-amz-storage-class`. As in S3, it is omitted for `STANDARD`.

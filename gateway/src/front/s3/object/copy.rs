@@ -30,6 +30,7 @@ use crate::front::s3::sse::{Cipher, Mode};
 use crate::front::s3::{Backend, errors, tagging};
 use crate::store::class;
 use crate::store::quota::{self, Addition};
+use crate::store::text::tags;
 
 const REDIRECT: &str = "x-amz-website-redirect-location";
 
@@ -190,7 +191,7 @@ impl<'a> CopyRequest<'a> {
         if !self.replaces_tags && !old.tags.is_empty() {
             source.authorize_tags()?;
             // Conditions on the tags of a new object also apply to inherited ones.
-            let (to, tags) = (&self.target, tagging::to_header(&old.tags));
+            let (to, tags) = (&self.target, tags::to_header(&old.tags));
             let context = described_by(to.context, [("x-amz-tagging", &tags)])?;
             for action in ["s3:PutObject", "s3:PutObjectTagging"] {
                 context.authorize(to.backend, action, to.bucket, Some(to.key), None, None)?;

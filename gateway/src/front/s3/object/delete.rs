@@ -16,11 +16,12 @@ use s3s::{S3Error, S3ErrorCode, S3Response, S3Result};
 use super::conditions::Preconditions;
 use crate::front::auth::Action;
 use crate::front::request::RequestContext;
-use crate::front::s3::backend::{checked_key, version_of, version_text};
+use crate::front::s3::backend::{checked_key, version_of};
 use crate::front::s3::publish::{Effect, publish};
-use crate::front::s3::{Backend, errors, lock};
-use crate::tasks::replication::{self, replica};
-use crate::tasks::tiering;
+use crate::front::s3::{Backend, errors, lock, replica};
+use crate::store::replication;
+use crate::store::text::version_text;
+use crate::store::tier::lift::lifts;
 
 /// The most objects of one multi-delete, as in S3.
 const OBJECTS_MAX: usize = 1000;
@@ -99,7 +100,7 @@ async fn delete(
         let at = ObjectKey::new(bucket.id, key);
         let found = backend.metadata.record(&at, named).await;
         if let Some(record) = found.map_err(errors::metadata)? {
-            op = op.publishing(tiering::lifts(backend, &record));
+            op = op.publishing(lifts(backend, &record));
         }
     }
     let op = publish(backend, context, key, effect, op)?;

@@ -19,10 +19,9 @@ use super::{class, restore};
 use crate::front::request::RequestContext;
 use crate::front::s3::backend::response_version_id;
 use crate::front::s3::sse::{self, Cipher, CustomerKey};
-use crate::front::s3::{Backend, errors, lifecycle, lock, tagging};
-use crate::store::object_io;
+use crate::front::s3::{Backend, errors, lifecycle, lock, replica, tagging};
 use crate::store::qos::Direction;
-use crate::tasks::replication::replica;
+use crate::store::{object_io, text};
 use crate::tasks::tiering;
 
 pub(crate) async fn get(
@@ -98,7 +97,7 @@ impl<'a> Read<'a> {
         checksum: Option<ChecksumMode>,
     ) -> S3Result<(Selection, S3Response<GetObjectOutput>)> {
         let (record, extras) = (&self.found.record, &self.context.extras);
-        let mut headers = attributes::headers(record);
+        let mut headers = text::attributes::headers(record);
         headers.extend(extras.overrides.clone());
         check_preconditions(record, &extras.headers, &headers)?;
         self.add_features(&mut headers)?;

@@ -14,9 +14,9 @@ use s3s::{S3Error, S3ErrorCode, S3Response, S3Result};
 
 use crate::front::request::RequestContext;
 use crate::front::s3::backend::{AMENDMENTS_MAX, contended};
-use crate::front::s3::document::Element;
 use crate::front::s3::{Backend, errors};
-use crate::tasks::notification;
+use crate::store::event;
+use crate::store::text::xml::Element;
 use crate::tasks::tiering::Goal;
 
 /// The longest restore, in days.
@@ -35,7 +35,7 @@ pub(crate) async fn restore(
         let days = days_of_body(&context.extras.body)?;
         check_restorable(&record)?;
         let event = "ObjectRestore:Post";
-        let mut messages = notification::messages(backend, bucket, key, event, Some(context));
+        let mut messages = event::messages(backend, bucket, key, event, Some(context));
         let (status, restore) = if record.is_local() {
             let end = Goal::restore_end(backend, days);
             (StatusCode::OK, end.map(Restore::Until))

@@ -14,17 +14,18 @@ use super::conditions::{Preconditions, strong};
 use super::incoming::Destination;
 use super::{attributes, class};
 use crate::front::request::RequestContext;
-use crate::front::s3::backend::{NULL, checked_key};
+use crate::front::s3::backend::checked_key;
 use crate::front::s3::body::upload_len;
 use crate::front::s3::checksum::{Claims, scope_type, set_checksum};
 use crate::front::s3::publish::{Effect, publish};
 use crate::front::s3::sse::{self, Cipher, Mode};
-use crate::front::s3::tagging::{self, Tags};
-use crate::front::s3::{Backend, acl, lifecycle, lock};
+use crate::front::s3::{Backend, acl, lifecycle, lock, replica, tagging};
 use crate::store::class::Storage;
 use crate::store::object_io::StoredBlob;
 use crate::store::quota::{self, Addition};
-use crate::tasks::replication::{self, replica};
+use crate::store::replication::origin::METADATA;
+use crate::store::text::NULL;
+use crate::store::text::tags::Tags;
 
 pub(crate) async fn put(
     backend: &Backend,
@@ -159,10 +160,10 @@ impl<'a> Target<'a> {
         let origin = replica::of_request(backend, context, self.key, "s3:ReplicateObject")?;
         let origin = origin.filter(|_| !context.operation.is_copy());
         if let (Some(_), Some(metadata)) = (&origin, &mut metadata) {
-            metadata.remove(replication::METADATA);
+            metadata.remove(METADATA);
         }
         let tagged_ms = match &origin {
-            Some(_) => replication::tags::of_request(backend, context)?,
+            Some(_) => replica::tagged_ms(backend, context)?,
             None => None,
         };
         let mut attributes = attributes::of_request(&context.extras.headers, metadata)?;

@@ -1,28 +1,18 @@
 //! The `x-amz-server-side-encryption*` headers of requests and responses.
 
-use std::collections::BTreeMap;
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use enfilade_core::api::extension::{Encryption, KeySource};
 use enfilade_crypto::DataKey;
 use http::{HeaderMap, HeaderValue};
 use md5::{Digest, Md5};
-use s3s::{S3Error, S3ErrorCode, S3Result};
+use s3s::{S3ErrorCode, S3Result};
 
 use crate::front::request::RequestContext;
 use crate::front::s3::errors;
-use crate::store::kms::DEFAULT_KEY;
-
-pub(super) const AES256: &str = "AES256";
-pub(super) const AWS_KMS: &str = "aws:kms";
-
-/// The longest KMS key ID, as in AWS KMS.
-const KEY_ID_MAX: usize = 2048;
-
-const ALGORITHM: &str = "x-amz-server-side-encryption";
-const KMS_KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
-const KMS_CONTEXT: &str = "x-amz-server-side-encryption-context";
+use crate::store::rules::encryption::{
+    AES256, ALGORITHM, AWS_KMS, KMS_CONTEXT, KMS_KEY_ID, invalid,
+};
 
 /// The algorithm, the key and the key's MD5, for the object that a request addresses.
 const CUSTOMER: [&str; 3] = [
@@ -95,51 +85,6 @@ fn is_private(context: &RequestContext) -> bool {
     context.secure || peer.is_some_and(|peer| peer.is_loopback())
 }
 
-fn invalid(name: &str, problem: &str) -> S3Error {
-    errors::invalid_argument(format!("The header {name} {problem}"))
-}
-
-/// Whether `id` may name a KMS key. The key service decides whether that key exists.
-pub(super) fn is_key_id(id: &str) -> bool {
-    (1..=KEY_ID_MAX).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_graphic())
-}
-
-/// The SSE-S3 or SSE-KMS key that a request names.
-pub(crate) fn managed_source(headers: &HeaderMap) -> S3Result<Option<KeySource>> {
-    let text = |name| {
-        let value = headers.get(name).map(HeaderValue::to_str).transpose();
-        value.map_err(|_| invalid(name, "must be ASCII"))
-    };
-    match (text(ALGORITHM)?, text(KMS_KEY_ID)?, text(KMS_CONTEXT)?) {
-        (None, None, None) => Ok(None),
-        (Some(AES256), None, None) => Ok(Some(KeySource::Cluster)),
-        (Some(AWS_KMS), key_id, context) => {
-            let key_id = key_id.unwrap_or(DEFAULT_KEY);
-            if !is_key_id(key_id) {
-                return Err(invalid(KMS_KEY_ID, "is not a valid key ID"));
-            }
-            if !context.is_none_or(is_context) {
-                let problem = "must be a JSON object of strings, in base64";
-                return Err(invalid(KMS_CONTEXT, problem));
-            }
-            Ok(Some(KeySource::Kms {
-                key_id: key_id.to_owned(),
-                context: context.unwrap_or_default().to_owned(),
-            }))
-        }
-        (None | Some(AES256), key_id, _) => {
-            let name = key_id.map_or(KMS_CONTEXT, |_| KMS_KEY_ID);
-            Err(invalid(name, &format!("requires {ALGORITHM}: {AWS_KMS}")))
-        }
-        (Some(_), ..) => Err(invalid(ALGORITHM, "must be AES256 or aws:kms")),
-    }
-}
-
-fn is_context(text: &str) -> bool {
-    let json = STANDARD.decode(text).unwrap_or_default();
-    serde_json::from_slice::<BTreeMap<String, String>>(&json).is_ok()
-}
-
 /// Adds the headers that report an object's `encryption` to the response to `request`.
 pub(crate) fn add_headers(
     encryption: Option<&Encryption>,
@@ -177,6 +122,8 @@ pub(crate) fn add_headers(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::kms::DEFAULT_KEY;
+    use crate::store::rules::encryption::managed_source;
 
     fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
         let pairs = pairs.iter();

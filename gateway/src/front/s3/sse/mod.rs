@@ -12,10 +12,10 @@ use enfilade_crypto::DataKey;
 use http::HeaderMap;
 use s3s::S3Result;
 
-use self::default::DefaultEncryption;
-pub(crate) use self::headers::{CustomerKey, add_headers, managed_source};
+pub(crate) use self::headers::{CustomerKey, add_headers};
 use crate::front::request::RequestContext;
 use crate::front::s3::{Backend, errors};
+use crate::store::rules::encryption::{DefaultEncryption, managed_source};
 
 /// How a new object is to be encrypted.
 pub(crate) enum Mode {
@@ -31,7 +31,7 @@ impl Mode {
     /// # Errors
     /// 400 for malformed or contradictory headers; 501 at cluster level 1.
     pub(crate) fn requested(backend: &Backend, context: &RequestContext) -> S3Result<Option<Self>> {
-        let managed = headers::managed_source(&context.extras.headers)?;
+        let managed = managed_source(&context.extras.headers)?;
         let mode = match (managed, CustomerKey::of_target(context)?) {
             (None, None) => return Ok(None),
             (Some(source), None) => Self::Managed(source),
@@ -172,7 +172,7 @@ pub(crate) fn check_customer_key(
 /// # Errors
 /// 400 when the request names a mode and the upload is not encrypted.
 pub(crate) fn check_repeated(request: &HeaderMap, upload: Option<&Encryption>) -> S3Result<()> {
-    match (headers::managed_source(request)?, upload) {
+    match (managed_source(request)?, upload) {
         (Some(_), None) => Err(errors::invalid_argument(
             "The upload is not encrypted. Send x-amz-server-side-encryption with \
              CreateMultipartUpload",

@@ -13,10 +13,11 @@ use enfilade_remote::TierStore;
 
 use crate::front::s3::backend::AMENDMENTS_MAX;
 use crate::jobs::{JobError, TaskContext};
+use crate::path::types::TierError;
 use crate::tasks::tiering::inventory::{Releases, has_inherited_copy, insist, predates_restore};
 use crate::tasks::tiering::locks::stronger;
 use crate::tasks::tiering::manifest::Manifest;
-use crate::tasks::tiering::{TierError, contended, place, reload};
+use crate::tasks::tiering::{contended, place, reload};
 
 /// The most delete markers in a row that a recovery looks through.
 const MARKERS_MAX: u32 = 100;

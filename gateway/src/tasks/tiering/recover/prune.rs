@@ -17,9 +17,10 @@ use super::Recovery;
 use super::follow::amend;
 use crate::front::s3::backend::AMENDMENTS_MAX;
 use crate::jobs::JobError;
-use crate::tasks::tiering::format::{Component, CopyName};
+use crate::store::tier::format::{Component, CopyName};
+use crate::store::tier::is_ours;
 use crate::tasks::tiering::inventory::{
-    CHECKPOINT_EVERY, IN_FLIGHT, exists, has_lasting, is_ours, predates_restore,
+    CHECKPOINT_EVERY, IN_FLIGHT, exists, has_lasting, predates_restore,
 };
 use crate::tasks::tiering::{contended, reload};
 

@@ -15,9 +15,10 @@ use s3s::S3Result;
 use tokio::task::JoinSet;
 
 use super::goal::{Calendar, is_demoted, last_use_ms, spill_tier};
-use super::{Policy, Shortage, Watermarks};
 use crate::front::s3::{Backend, errors};
-use crate::jobs;
+use crate::path::watermarks::{Shortage, Watermarks};
+use crate::store::rules::day;
+use crate::store::rules::tiering::Policy;
 
 /// The most updates in flight. Further reads are not recorded; the next read of the object is.
 const IN_FLIGHT_MAX: usize = 256;
@@ -54,7 +55,7 @@ pub(crate) fn on_read(backend: &Backend, bucket: &Bucket, key: &str, record: &Ob
     let rule = policy.rule_for(key);
     let calendar = Calendar {
         now_ms: backend.env.clock.wall_ms(),
-        day: jobs::day(&documents),
+        day: day(&documents),
     };
     let step_ms = calendar.access_step_ms(rule);
     // A cluster that is spilling has no room for recalled data.

@@ -12,10 +12,13 @@ use enfilade_core::api::work::{Item, OutboxEntry, Queue, ScannedVersion};
 use enfilade_placement::{BucketId, Stamp};
 
 use super::goal::{Calendar, class_after_read, class_goal, goal, last_use_ms, spill_tier};
-use super::{Policy, Shortage, Watermarks, buckets, objection, policy_of, staging};
-use crate::front::s3::config::BucketConfig as _;
+use super::{buckets, objection, policy_of, staging};
 use crate::jobs::{self, Handler, JobError, JobSpec, Shape, TaskContext};
+use crate::path::watermarks::{Shortage, Watermarks};
 use crate::store::class;
+use crate::store::config::BucketConfig as _;
+use crate::store::rules::day;
+use crate::store::rules::tiering::Policy;
 use crate::tasks::reencode;
 use crate::tasks::tiering::place::PlaceOutcome;
 use crate::tasks::tiering::{
@@ -180,7 +183,7 @@ impl Handler for Placement {
 fn calendar(task: &TaskContext) -> Calendar {
     Calendar {
         now_ms: task.now_ms(),
-        day: jobs::day(&task.backend().view.documents()),
+        day: day(&task.backend().view.documents()),
     }
 }
 

@@ -6,7 +6,8 @@ use enfilade_core::api::class::STANDARD;
 use enfilade_core::api::record::{ObjectRecord, Place, VersionKind};
 use enfilade_core::api::residency::{CopyState, RemoteId, Restore};
 
-use super::{Policy, Rule, Watermarks};
+use crate::path::watermarks::Watermarks;
+use crate::store::rules::tiering::{Policy, Rule, is_resident};
 use crate::tasks::tiering::{Goal, Local};
 
 const DAY_SECONDS: u64 = 24 * 3600;
@@ -146,11 +147,6 @@ pub(super) fn is_demoted(rule: &Rule, record: &ObjectRecord) -> bool {
     chosen.is_some_and(|class| Some(&class.name) == rule.class.as_ref())
         && is_resident(record)
         && record.len >= rule.min_size
-}
-
-/// Whether a version has local data that stays. Rules change the class of no other version.
-pub(crate) fn is_resident(record: &ObjectRecord) -> bool {
-    record.kind == VersionKind::Object && record.is_local() && record.residency().class.is_none()
 }
 
 /// Whether a version meets every condition of a rule that migrates by age or by last access.

@@ -7,13 +7,11 @@
 mod access;
 mod enforce;
 mod goal;
-mod policy;
 mod safeguards;
 mod spill;
 mod staging;
 mod survey;
 mod watch;
-mod watermarks;
 
 use std::sync::Arc;
 
@@ -25,14 +23,13 @@ use enfilade_core::api::work::{Message, Queue};
 
 pub(crate) use self::access::{AccessRecorder, on_read};
 pub(crate) use self::enforce::promote;
-pub(crate) use self::goal::{is_resident, last_use_ms};
-pub use self::policy::{KIND, Policy, Rule};
+pub(crate) use self::goal::last_use_ms;
 pub use self::safeguards::{Allowance, forget_tier, warnings};
 pub(crate) use self::safeguards::{objection, read_only, record_expiry};
-pub use self::watermarks::{Fill, Shortage, Watermarks};
-pub(crate) use self::watermarks::{expects_space, spill_revision};
 use crate::front::s3::Backend;
 use crate::jobs::{Handler, JobError, JobSpec};
+pub use crate::path::watermarks::{Fill, Shortage, Watermarks};
+pub use crate::store::rules::tiering::{KIND, Policy, Rule};
 
 /// The copies of a key's versions that no job may drop.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -85,14 +82,6 @@ pub fn refers_to(documents: &Documents, tier: RemoteId) -> Option<String> {
         let names = |rule: &Rule| rule.tier == Some(tier) || rule.copies.contains(&tier);
         let refers = policy.map_or(true, |policy| policy.rules.values().any(names));
         refers.then(|| "a tiering rule (see `enfilade tier rule list`)".to_owned())
-    })
-}
-
-/// Whether a rule of any bucket moves versions to a storage class.
-pub(crate) fn names_class(documents: &Documents, class: &str) -> bool {
-    let names = |rule: &Rule| rule.class.as_deref() == Some(class);
-    documents.of_buckets(KIND).any(|(bucket, _)| {
-        Policy::load(documents, bucket).map_or(true, |policy| policy.rules.values().any(names))
     })
 }
 

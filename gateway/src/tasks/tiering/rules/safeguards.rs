@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::front::s3::Backend;
 use crate::jobs::JobError;
 use crate::store::remotes;
-use crate::tasks::tiering::name_of;
+use crate::store::tier::name_of;
 
 /// The kinds of the cluster documents that hold a tier's [`Allowance`], an [`Expiry`] that it has
 /// announced, and its [`MigratedLocks`]. Their name is the tier's id.

@@ -13,10 +13,9 @@ use enfilade_core::api::space;
 use enfilade_placement::units::ByteSize;
 
 use super::survey::{Survey, Tally};
-use super::watermarks::FULL_PERCENT;
-use super::{Fill, Shortage, Watermarks};
 use crate::front::s3::Backend;
 use crate::jobs::{Handler, JobError, Shape, TaskContext};
+use crate::path::watermarks::{FULL_PERCENT, Fill, Shortage, Watermarks};
 
 /// The shortest pause between two rounds.
 const PAUSE_MIN: Duration = Duration::from_secs(2);

@@ -12,8 +12,9 @@ use enfilade_core::api::work::{ScanQuery, ScannedVersion};
 use enfilade_placement::{PartitionId, Profile};
 
 use super::goal::{last_use_ms, spill_tier};
-use super::{Watermarks, buckets, objection, policy_of};
+use super::{buckets, objection, policy_of};
 use crate::jobs::{JobError, TaskContext};
+use crate::path::watermarks::Watermarks;
 
 /// The most bins: 2 MiB or so. They resolve ten years of continuous writes to 2.3 hours.
 const BINS_MAX: usize = 1 << 16;

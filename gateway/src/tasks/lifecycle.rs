@@ -16,12 +16,14 @@ use enfilade_core::api::work::ScannedVersion;
 use enfilade_placement::{BucketId, Stamp};
 use parking_lot::Mutex;
 
-use super::action::Calendar;
-use super::{Destination, KIND, Lifecycle};
 use crate::front::s3::Backend;
 use crate::jobs::{self, Handler, JobError, JobSpec, Shape, TaskContext};
+use crate::store::event;
+use crate::store::rules::day;
+use crate::store::rules::lifecycle::action::Calendar;
+use crate::store::rules::lifecycle::{Destination, KIND, Lifecycle};
+use crate::tasks::reencode;
 use crate::tasks::tiering::{self, Goal, Local};
-use crate::tasks::{notification, reencode};
 
 /// After this many consecutive failures, a pass leaves a tier or class alone, so that the timeouts
 /// of one that is down do not hold up expiration.
@@ -100,7 +102,7 @@ fn rules_of(backend: &Backend, bucket: &Bucket) -> Result<Option<Arc<Lifecycle>>
 }
 
 fn day_ms(backend: &Backend) -> u64 {
-    jobs::day(&backend.view.documents()).as_millis() as u64
+    day(&backend.view.documents()).as_millis() as u64
 }
 
 /// One run over a partition.
@@ -196,7 +198,7 @@ impl Pass<'_> {
                 at_ms,
                 position,
             };
-            let events = notification::messages(task.backend(), bucket, &version.key, event, None);
+            let events = event::messages(task.backend(), bucket, &version.key, event, None);
             (task.write(bucket, &version.key, None, op.publishing(events))).await?
         };
         match outcome {
@@ -253,9 +255,8 @@ impl Pass<'_> {
             ));
             return Ok(());
         }
-        let event = notification::TRANSITION;
-        let events =
-            notification::messages_with_class(backend, bucket, key, event, None, Some(class));
+        let event = event::TRANSITION;
+        let events = event::messages_with_class(backend, bucket, key, event, None, Some(class));
         let result = match destination {
             Destination::Tier(tier) => {
                 if let Some(reason) = tiering::rules::read_only(backend, tier) {

@@ -1,7 +1,7 @@
 //! The receiving side: writes that another cluster marks as replicas.
 
 use enfilade_core::api::command::{Conditions, ETags};
-use enfilade_core::api::extension::ReplicaOrigin;
+use enfilade_core::api::extension::{Amendment, ReplicaOrigin};
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::record::{ObjectRecord, VersionKind};
 use enfilade_core::api::residency::ReplicationState;
@@ -9,9 +9,10 @@ use enfilade_placement::BucketId;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use s3s::S3Result;
 
-use super::{is_level_3, origin, tags};
 use crate::front::request::RequestContext;
 use crate::front::s3::{Backend, errors};
+use crate::store::replication::origin::{TAGGED, time_of};
+use crate::store::replication::{is_level_3, origin};
 
 /// The origin that a request names, if the caller may perform the replication `action`. Without
 /// that check, any writer could exempt its objects from replication.
@@ -101,7 +102,7 @@ pub(crate) fn add_original(
 ) {
     if is_level_3(backend) {
         let changed_ms = record.extensions().tagged_ms().unwrap_or(0);
-        headers.insert(tags::HEADER, changed_ms.into());
+        headers.insert(TAGGED, changed_ms.into());
     }
     if record.extensions().replica().is_none()
         && let Some(value) =
@@ -128,4 +129,56 @@ pub(crate) fn add_headers(record: &ObjectRecord, headers: &mut HeaderMap) {
         None => "COMPLETED",
     };
     headers.insert("x-amz-replication-status", HeaderValue::from_static(status));
+}
+
+/// The time of the tags in a request of replication, if this cluster can store it.
+///
+/// # Errors
+/// 400 if it is malformed.
+pub(crate) fn tagged_ms(backend: &Backend, context: &RequestContext) -> S3Result<Option<u64>> {
+    let headers = &context.extras.headers;
+    let changed_ms = time_of(headers);
+    if changed_ms.is_none() && headers.contains_key(TAGGED) {
+        return Err(errors::invalid_argument(format!("{TAGGED} is malformed")));
+    }
+    Ok(changed_ms.filter(|_| is_level_3(backend)))
+}
+
+/// Dates a request's change to the tags of `record`. Other changes stay as they are.
+///
+/// # Errors
+/// As [`tagged_ms`]. If replication would replace later tags: 412, so that the sender looks again,
+/// or a final 400 if it sent no date.
+pub(crate) fn dated(
+    backend: &Backend,
+    context: &RequestContext,
+    key: &str,
+    record: &ObjectRecord,
+    change: Amendment,
+) -> S3Result<Amendment> {
+    let Amendment::Tags(tags) = change else {
+        return Ok(change);
+    };
+    let (bucket, stored_ms) = (context.bucket()?, record.extensions().tagged_ms());
+    let is_replication = context.extras.headers.contains_key(origin::HEADER)
+        && context.allows(backend, "s3:ReplicateTags", bucket, Some(key), None, None);
+    let now_ms = backend.env.clock.wall_ms();
+    let changed_ms = match (is_replication, stored_ms) {
+        (true, _) => tagged_ms(backend, context)?,
+        // A client's change follows the one that it replaces, whatever the clocks say.
+        (false, Some(stored_ms)) => Some(now_ms.max(stored_ms.saturating_add(1))),
+        (false, None) => is_level_3(backend).then_some(now_ms),
+    };
+    let stored = (stored_ms, &record.attributes.tags);
+    match changed_ms {
+        Some(_) if is_replication && (changed_ms, &tags) < stored => {
+            Err(errors::precondition_failed())
+        }
+        Some(changed_ms) => Ok(Amendment::DatedTags { tags, changed_ms }),
+        None if stored_ms.is_some() => Err(errors::invalid_request(
+            "The destination has changed the tags, and the source does not date its own. Raise \
+             the source to cluster level 3, and put the tags again",
+        )),
+        None => Ok(Amendment::Tags(tags)),
+    }
 }

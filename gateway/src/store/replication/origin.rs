@@ -5,21 +5,21 @@ use enfilade_core::api::record::ObjectRecord;
 use enfilade_placement::{BucketId, Stamp};
 use http::{HeaderMap, HeaderValue};
 
-use super::Intent;
 use crate::front::s3::Backend;
+use crate::store::replication::Intent;
 
 /// Marks a write as a replica. Enfilade also returns it when a replica is read.
-pub(super) const HEADER: &str = "x-enfilade-replica";
+pub(crate) const HEADER: &str = "x-enfilade-replica";
 
 /// The origin of a version that is not a replica, in the response to a HEAD request.
-pub(super) const ORIGINAL: &str = "x-enfilade-original";
+pub(crate) const ORIGINAL: &str = "x-enfilade-original";
 
 /// Marks a write that deliberately goes on top of newer versions from one source. The value is the
 /// origin of the newest of them, which the source sends again.
-pub(super) const REORDER: &str = "x-enfilade-replica-reorder";
+pub(crate) const REORDER: &str = "x-enfilade-replica-reorder";
 
 /// Marks a write that may go back to the bucket in which the version was first written.
-pub(super) const RETURN: &str = "x-enfilade-replica-return";
+pub(crate) const RETURN: &str = "x-enfilade-replica-return";
 
 /// The name in user metadata under which other stores keep the origin.
 pub(crate) const METADATA: &str = "enfilade-origin";
@@ -27,12 +27,12 @@ pub(crate) const METADATA: &str = "enfilade-origin";
 const LEN_MAX: usize = 200;
 
 /// Identifies a bucket among all clusters.
-pub(super) fn source(backend: &Backend, bucket: BucketId) -> String {
+pub(crate) fn source(backend: &Backend, bucket: BucketId) -> String {
     format!("{}.{bucket}", backend.view.root().cluster)
 }
 
 /// The client's write that a version of `source` stems from. Every replica of it has this origin.
-pub(super) fn of(source: &str, record: &ObjectRecord) -> ReplicaOrigin {
+pub(crate) fn of(source: &str, record: &ObjectRecord) -> ReplicaOrigin {
     let own = || ReplicaOrigin {
         cluster: source.to_owned(),
         version: record.stamp.to_string(),
@@ -43,7 +43,7 @@ pub(super) fn of(source: &str, record: &ObjectRecord) -> ReplicaOrigin {
 
 /// Whether `this` was written after `other`. Senders and receivers at all sites use this order, so
 /// they choose the same winner.
-pub(super) fn is_later(this: &ReplicaOrigin, other: &ReplicaOrigin) -> bool {
+pub(crate) fn is_later(this: &ReplicaOrigin, other: &ReplicaOrigin) -> bool {
     match this.cluster == other.cluster {
         true => precedes(other, this),
         false => (this.modified_ms, &this.cluster) > (other.modified_ms, &other.cluster),
@@ -51,7 +51,7 @@ pub(super) fn is_later(this: &ReplicaOrigin, other: &ReplicaOrigin) -> bool {
 }
 
 /// Whether sending `newest` again makes up for covering `current`.
-pub(super) fn restores(newest: &ReplicaOrigin, current: &ReplicaOrigin) -> bool {
+pub(crate) fn restores(newest: &ReplicaOrigin, current: &ReplicaOrigin) -> bool {
     current == newest || precedes(current, newest)
 }
 
@@ -65,19 +65,19 @@ fn precedes(this: &ReplicaOrigin, other: &ReplicaOrigin) -> bool {
         && this.modified_ms <= other.modified_ms
 }
 
-pub(super) fn to_text(origin: &ReplicaOrigin) -> String {
+pub(crate) fn to_text(origin: &ReplicaOrigin) -> String {
     format!(
         "{}/{}/{}",
         origin.cluster, origin.version, origin.modified_ms
     )
 }
 
-pub(super) fn to_header(origin: &ReplicaOrigin) -> Option<HeaderValue> {
+pub(crate) fn to_header(origin: &ReplicaOrigin) -> Option<HeaderValue> {
     to_text(origin).try_into().ok()
 }
 
 /// The headers that tell another Enfilade cluster that a request is replication.
-pub(super) fn marks(origin: &ReplicaOrigin) -> HeaderMap {
+pub(crate) fn marks(origin: &ReplicaOrigin) -> HeaderMap {
     let mut headers = HeaderMap::new();
     if let Some(value) = to_header(origin) {
         headers.insert(HEADER, value);
@@ -86,7 +86,7 @@ pub(super) fn marks(origin: &ReplicaOrigin) -> HeaderMap {
 }
 
 /// The headers of a write of `record`. `next` is the newer version that will be sent again.
-pub(super) fn marks_of(
+pub(crate) fn marks_of(
     record: &ObjectRecord,
     origin: &ReplicaOrigin,
     next: Option<&ReplicaOrigin>,
@@ -103,11 +103,11 @@ pub(super) fn marks_of(
     headers
 }
 
-pub(super) fn parse(value: &HeaderValue) -> Option<ReplicaOrigin> {
+pub(crate) fn parse(value: &HeaderValue) -> Option<ReplicaOrigin> {
     of_text(value.to_str().ok()?)
 }
 
-pub(super) fn of_text(text: &str) -> Option<ReplicaOrigin> {
+pub(crate) fn of_text(text: &str) -> Option<ReplicaOrigin> {
     let text = Some(text).filter(|text| text.len() <= LEN_MAX)?;
     let mut fields = text.splitn(3, '/').filter(|field| !field.is_empty());
     Some(ReplicaOrigin {
@@ -118,8 +118,16 @@ pub(super) fn of_text(text: &str) -> Option<ReplicaOrigin> {
 }
 
 /// The origin in a destination's response to a HEAD request.
-pub(super) fn of_response(headers: &HeaderMap) -> Option<ReplicaOrigin> {
+pub(crate) fn of_response(headers: &HeaderMap) -> Option<ReplicaOrigin> {
     let in_metadata = || headers.get(format!("x-amz-meta-{METADATA}"));
     let stored = headers.get(HEADER).or_else(|| headers.get(ORIGINAL));
     parse(stored.or_else(in_metadata)?)
+}
+
+/// The time of the tags, in replication's requests and in the response to a HEAD request.
+pub(crate) const TAGGED: &str = "x-enfilade-tagged";
+
+/// The time in [`TAGGED`].
+pub(crate) fn time_of(headers: &HeaderMap) -> Option<u64> {
+    headers.get(TAGGED)?.to_str().ok()?.parse().ok()
 }

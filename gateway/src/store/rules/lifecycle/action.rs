@@ -13,9 +13,9 @@ const TRANSITION_LEN_MIN: u64 = 128 << 10;
 
 /// The time at which rules are evaluated.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Calendar {
-    pub(super) now_ms: u64,
-    pub(super) day_ms: u64,
+pub(crate) struct Calendar {
+    pub(crate) now_ms: u64,
+    pub(crate) day_ms: u64,
 }
 
 impl Calendar {
@@ -26,16 +26,16 @@ impl Calendar {
 
 /// The actions that are due for a version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Actions<'a> {
+pub(crate) struct Actions<'a> {
     /// Expiration, which applies while the version is in this position.
-    pub(super) expire: Option<Position>,
+    pub(crate) expire: Option<Position>,
     /// The storage class of the latest transition. It applies unless the version is deleted.
-    pub(super) transition: Option<&'a str>,
+    pub(crate) transition: Option<&'a str>,
 }
 
 impl Lifecycle {
     /// The actions of all enabled rules that are due for a version.
-    pub(super) fn actions(&self, version: &ScannedVersion, calendar: Calendar) -> Actions<'_> {
+    pub(crate) fn actions(&self, version: &ScannedVersion, calendar: Calendar) -> Actions<'_> {
         let record = &version.record;
         let (mut actions, mut latest) = (Actions::default(), 0);
         for rule in self.rules.iter().filter(|rule| rule.enabled) {
@@ -67,7 +67,7 @@ impl Lifecycle {
     }
 
     /// Whether an incomplete upload is due to be aborted.
-    pub(super) fn aborts(&self, upload: &ListedUpload, calendar: Calendar) -> bool {
+    pub(crate) fn aborts(&self, upload: &ListedUpload, calendar: Calendar) -> bool {
         self.upload_rules().any(|(prefix, days)| {
             upload.key.starts_with(prefix)
                 && calendar.has_passed(Due::Days(days), upload.created_ms)
@@ -75,13 +75,13 @@ impl Lifecycle {
     }
 
     /// The prefix and the days of each enabled rule that aborts uploads.
-    pub(super) fn upload_rules(&self) -> impl Iterator<Item = (&str, u64)> {
+    pub(crate) fn upload_rules(&self) -> impl Iterator<Item = (&str, u64)> {
         let enabled = self.rules.iter().filter(|rule| rule.enabled);
         enabled.filter_map(|rule| Some((rule.filter.prefix(), rule.abort_upload_days?)))
     }
 
     /// The prefixes of the enabled rules that act on versions.
-    pub(super) fn prefixes(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn prefixes(&self) -> impl Iterator<Item = &str> {
         let acts = |rule: &&Rule| {
             rule.expiration.is_some()
                 || rule.noncurrent_expiration.is_some()

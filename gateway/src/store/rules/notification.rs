@@ -2,8 +2,8 @@
 
 use s3s::{S3ErrorCode, S3Result};
 
-use crate::front::s3::config::BucketConfig;
-use crate::front::s3::document::Element;
+use crate::store::config::BucketConfig;
+use crate::store::text::xml::Element;
 
 /// S3's limit.
 const SUBSCRIPTIONS_MAX: usize = 100;
@@ -43,8 +43,8 @@ const EVENTS: [&str; 15] = [
 
 /// A request to send some events of some keys to a webhook.
 #[derive(Debug)]
-pub(super) struct Subscription {
-    pub(super) id: String,
+pub(crate) struct Subscription {
+    pub(crate) id: String,
     webhook: String,
     /// Members of [`EVENTS`].
     events: Vec<&'static str>,
@@ -93,7 +93,7 @@ impl Subscriptions {
     }
 
     /// The first subscription of a webhook that matches an event.
-    pub(super) fn find(&self, webhook: &str, event: &str, key: &str) -> Option<&Subscription> {
+    pub(crate) fn find(&self, webhook: &str, event: &str, key: &str) -> Option<&Subscription> {
         self.0.iter().find(|one| {
             one.webhook == webhook
                 && one.events.contains(&event)

@@ -8,8 +8,9 @@ use s3s::S3ErrorCode::{InvalidArgument, InvalidRequest};
 use s3s::S3Result;
 
 use super::rule::{DAY_MS, Due, Expiration, Filter, FilterForm, Noncurrent, Rule, Transition};
-use crate::front::s3::document::Element;
-use crate::front::s3::tagging::{self, OBJECT_TAGS_MAX, Tags};
+use crate::store::text::tags;
+use crate::store::text::tags::{OBJECT_TAGS_MAX, Tags};
+use crate::store::text::xml::Element;
 
 /// S3's limits.
 const RULES_MAX: usize = 1000;
@@ -27,7 +28,7 @@ const CONDITIONS: [&str; 4] = [
 ];
 
 /// The rules of a `LifecycleConfiguration` element.
-pub(super) fn rules(root: &Element) -> S3Result<Vec<Rule>> {
+pub(crate) fn rules(root: &Element) -> S3Result<Vec<Rule>> {
     if !(1..=RULES_MAX).contains(&root.all("Rule").count()) {
         return Err(root.malformed(format!("must have 1 to {RULES_MAX} Rule elements")));
     }
@@ -128,7 +129,7 @@ fn filter(rule: &Element) -> S3Result<Filter> {
 fn conditions(holder: &Element) -> S3Result<Filter> {
     let (mut seen, mut tags) = (Tags::new(), Vec::new());
     for tag in holder.all("Tag") {
-        tagging::add_element(&mut seen, tag, OBJECT_TAGS_MAX)?;
+        tags::add_element(&mut seen, tag, OBJECT_TAGS_MAX)?;
         tags.push((
             tag.required("Key")?.string()?,
             tag.required("Value")?.string()?,

@@ -14,10 +14,10 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 
 use super::format::{self, BLOCK_LEN, CHUNK_LEN, CRC_LEN, Component};
-use super::{TierError, name_of};
+use super::name_of;
+use super::source::read_source;
 use crate::front::s3::Backend;
-use crate::path::types::{ReadError, ReadStream};
-use crate::tasks::import;
+use crate::path::types::{ReadError, ReadStream, TierError};
 
 /// Requests for one block before its copy is given up. Bytes may be corrupted in transit.
 const ATTEMPTS: u32 = 3;
@@ -181,7 +181,7 @@ pub(crate) async fn read_copy(
     range: Range<u64>,
 ) -> Result<ReadStream, TierError> {
     if copy.state == CopyState::Source {
-        return import::read_source(backend, at, record, copy, range).await;
+        return read_source(backend, at, record, copy, range).await;
     }
     let store = backend.remotes.tier(copy.remote).await;
     let store = store.map_err(|error| TierError::Unavailable(error.to_string()));
@@ -218,7 +218,7 @@ fn report(backend: &Backend, tier: RemoteId, at: &ObjectKey, error: TierError) -
 }
 
 /// Reads and verifies the blocks of one copy, with one request per chunk.
-pub(super) struct BlockReader {
+pub(crate) struct BlockReader {
     store: TierStore,
     name: String,
     /// The stored length of the whole copy.
@@ -230,7 +230,7 @@ pub(super) struct BlockReader {
 }
 
 impl BlockReader {
-    pub(super) fn new(store: TierStore, name: &str, len: u64, range: Range<u64>) -> Self {
+    pub(crate) fn new(store: TierStore, name: &str, len: u64, range: Range<u64>) -> Self {
         Self {
             store,
             name: name.to_owned(),
@@ -240,7 +240,7 @@ impl BlockReader {
         }
     }
 
-    pub(super) fn into_stream(self) -> BoxStream<'static, Result<Bytes, TierError>> {
+    pub(crate) fn into_stream(self) -> BoxStream<'static, Result<Bytes, TierError>> {
         let blocks = stream::try_unfold(self, |mut reader| async {
             Ok(reader.next().await?.map(|block| (block, reader)))
         });

@@ -8,10 +8,8 @@ use enfilade_placement::EnclosureState;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::jobs::WATERMARKS;
-
 /// The fill level in percent above which drives get no new volumes (PROTOCOLS 15).
-pub(super) const FULL_PERCENT: u8 = 90;
+pub(crate) const FULL_PERCENT: u8 = 90;
 
 /// The fill levels between which the cluster spills its coldest data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,7 +81,7 @@ impl Shortage {
         blocked.then(|| text.to_owned())
     }
 
-    pub(super) fn edit(shortage: Option<Self>) -> DocumentEdit {
+    pub(crate) fn edit(shortage: Option<Self>) -> DocumentEdit {
         edit(SPACE_SHORTAGE, shortage)
     }
 }
@@ -176,10 +174,13 @@ impl Fill {
     }
 
     /// A percentage of the capacity, in bytes.
-    pub(super) fn level(self, percent: u8) -> u64 {
+    pub(crate) fn level(self, percent: u8) -> u64 {
         self.capacity / 100 * u64::from(percent)
     }
 }
+
+/// The kind of the cluster document that holds the watermarks.
+pub const WATERMARKS: &str = "watermarks";
 
 #[cfg(test)]
 mod tests {

@@ -6,24 +6,27 @@ use bytes::Bytes;
 use enfilade_core::api::command::Versioning;
 use enfilade_core::api::record::VersionKind;
 use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::VersionSummary;
+use enfilade_core::api::work::{Message, Queue, VersionSummary};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::front::request::RequestContext;
 use crate::front::s3::Backend;
-use crate::front::s3::backend::version_text;
-use crate::front::s3::bucket::owner::account_of;
-use crate::front::s3::document::iso8601;
+use crate::store::owner::account_of;
+use crate::store::rules::notification::Subscriptions;
+use crate::store::text::{iso8601, version_text};
+
+/// The event of a lifecycle transition.
+pub(crate) const TRANSITION: &str = "LifecycleTransition";
 
 /// The most characters of a principal's ARN. With the other limits, a message fits in 4 KiB.
 const PRINCIPAL_LEN_MAX: usize = 300;
 
 /// The body of a message. It is stored, so a new field needs a default.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Event {
-    pub(super) name: String,
-    pub(super) time_ms: u64,
+pub(crate) struct Event {
+    pub(crate) name: String,
+    pub(crate) time_ms: u64,
     bucket: String,
     owner: String,
     /// Whether versioning was ever enabled.
@@ -37,7 +40,7 @@ pub(super) struct Event {
 }
 
 impl Event {
-    pub(super) fn new(
+    pub(crate) fn new(
         backend: &Backend,
         bucket: &Bucket,
         name: &str,
@@ -63,17 +66,17 @@ impl Event {
         }
     }
 
-    pub(super) fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         let json = serde_json::to_vec(self);
         json.expect("an event has only strings and numbers").into()
     }
 
-    pub(super) fn decode(body: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(body: &[u8]) -> Option<Self> {
         serde_json::from_slice(body).ok()
     }
 
     /// The JSON document in the structure of S3's event messages.
-    pub(super) fn document(
+    pub(crate) fn document(
         &self,
         region: &str,
         key: &str,
@@ -118,16 +121,48 @@ impl Event {
                 "object": object,
             },
         });
-        if let Some(class) = self
-            .class
-            .as_ref()
-            .filter(|_| self.name == super::TRANSITION)
-        {
+        if let Some(class) = self.class.as_ref().filter(|_| self.name == TRANSITION) {
             let transition = json!({ "destinationStorageClass": class });
             record["lifecycleEventData"] = json!({ "transitionEventData": transition });
         }
         json!({ "Records": [record] }).to_string().into()
     }
+}
+
+/// The messages to publish with an `event`, such as `ObjectCreated:Put`. `request` is `None` for
+/// the cluster's own actions.
+pub(crate) fn messages(
+    backend: &Backend,
+    bucket: &Bucket,
+    key: &str,
+    event: &str,
+    request: Option<&RequestContext>,
+) -> Vec<Message> {
+    messages_with_class(backend, bucket, key, event, request, None)
+}
+
+/// As [`messages`], for an event that may put a version into the storage class or tier `class`.
+pub(crate) fn messages_with_class(
+    backend: &Backend,
+    bucket: &Bucket,
+    key: &str,
+    event: &str,
+    request: Option<&RequestContext>,
+    class: Option<&str>,
+) -> Vec<Message> {
+    // An unreadable configuration has been logged, and is no reason to refuse a write.
+    let Ok(Some(subscriptions)) = backend.config::<Subscriptions>(bucket) else {
+        return Vec::new();
+    };
+    let message = |name| {
+        let subscription = subscriptions.find(name, event, key)?;
+        Some(Message {
+            queue: Queue::Notifications(backend.remotes.named(name)?.id),
+            body: Event::new(backend, bucket, event, &subscription.id, request, class).encode(),
+        })
+    };
+    let webhooks = subscriptions.webhooks();
+    webhooks.into_iter().filter_map(message).collect()
 }
 
 #[cfg(test)]

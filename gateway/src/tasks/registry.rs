@@ -1,8 +1,9 @@
 //! The table of handlers.
 
-use super::{Handler, JobSpec};
-use crate::front::s3::lifecycle;
-use crate::tasks::{extraction, import, inline, notification, reencode, replication, tiering};
+use crate::jobs::{Handler, JobSpec};
+use crate::tasks::{
+    extraction, import, inline, lifecycle, notification, reencode, replication, tiering,
+};
 
 type Lookup = fn(&JobSpec) -> Option<Box<dyn Handler>>;
 
@@ -21,6 +22,6 @@ const LOOKUPS: [Lookup; 11] = [
 ];
 
 /// The handler of a job.
-pub(super) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
+pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
     LOOKUPS.iter().find_map(|lookup| lookup(spec))
 }

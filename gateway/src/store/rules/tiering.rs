@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_core::api::key::KEY_LEN_MAX;
+use enfilade_core::api::record::{ObjectRecord, VersionKind};
 use enfilade_core::api::residency::RemoteId;
 use enfilade_placement::BucketId;
 use serde::{Deserialize, Serialize};
 
-use crate::front::s3::config::BucketConfig;
+use crate::store::config::BucketConfig;
 
 /// The kind of the bucket document that holds a [`Policy`].
 pub const KIND: &str = "tiering";
@@ -68,7 +69,7 @@ impl Rule {
 
     /// The time without reads after which a version migrates. With recall on read, the age counts
     /// from the last read too; otherwise a recalled version would migrate again at once.
-    pub(super) fn quiet_seconds(&self) -> Option<u64> {
+    pub(crate) fn quiet_seconds(&self) -> Option<u64> {
         let after = self.after_seconds.filter(|_| self.recall_on_read);
         self.idle_seconds.or(after)
     }
@@ -193,6 +194,19 @@ impl BucketConfig for Policy {
     fn parse(body: &[u8]) -> Result<Self, String> {
         serde_json::from_slice(body).map_err(|error| error.to_string())
     }
+}
+
+/// Whether a version has local data that stays. Rules change the class of no other version.
+pub(crate) fn is_resident(record: &ObjectRecord) -> bool {
+    record.kind == VersionKind::Object && record.is_local() && record.residency().class.is_none()
+}
+
+/// Whether a rule of any bucket moves versions to a storage class.
+pub(crate) fn names_class(documents: &Documents, class: &str) -> bool {
+    let names = |rule: &Rule| rule.class.as_deref() == Some(class);
+    documents.of_buckets(KIND).any(|(bucket, _)| {
+        Policy::load(documents, bucket).map_or(true, |policy| policy.rules.values().any(names))
+    })
 }
 
 #[cfg(test)]

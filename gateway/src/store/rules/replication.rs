@@ -5,9 +5,10 @@ use enfilade_placement::BucketId;
 use s3s::{S3ErrorCode, S3Result};
 
 use crate::front::s3::Document;
-use crate::front::s3::config::BucketConfig;
-use crate::front::s3::document::Element;
-use crate::front::s3::tagging::{self, OBJECT_TAGS_MAX, Tags};
+use crate::store::config::BucketConfig;
+use crate::store::text::tags;
+use crate::store::text::tags::{OBJECT_TAGS_MAX, Tags};
+use crate::store::text::xml::Element;
 
 const ROOT: &str = "ReplicationConfiguration";
 
@@ -233,7 +234,7 @@ fn filter(element: &Element, rule: &mut Rule) -> S3Result<()> {
     let prefix = conditions.optional("Prefix", Element::string)?;
     rule.prefix = prefix.unwrap_or_default();
     (conditions.all("Tag"))
-        .try_for_each(|tag| tagging::add_element(&mut rule.tags, tag, OBJECT_TAGS_MAX))
+        .try_for_each(|tag| tags::add_element(&mut rule.tags, tag, OBJECT_TAGS_MAX))
 }
 
 /// Accepts only the criteria that describe what replication does anyway.

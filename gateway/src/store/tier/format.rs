@@ -10,7 +10,7 @@ use enfilade_placement::{BucketId, ClusterId, Incarnation, Stamp};
 use enfilade_remote::{Listed, RemoteError, TierStore};
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::TierError;
+use crate::path::types::TierError;
 
 /// Stored bytes in a block.
 pub(crate) const BLOCK_LEN: u64 = 64 << 10;
@@ -19,7 +19,7 @@ pub(crate) const BLOCK_LEN: u64 = 64 << 10;
 pub(crate) const CHUNK_LEN: u64 = 256 * BLOCK_LEN;
 
 /// Bytes of the CRC that follows each block.
-pub(super) const CRC_LEN: u64 = 8;
+pub(crate) const CRC_LEN: u64 = 8;
 
 /// The folder of all copies. It has 256 subfolders, `00/` to `ff/`.
 pub(crate) const OBJECTS: &str = "objects/";
@@ -109,12 +109,12 @@ pub(crate) const fn chunk_count(len: u64) -> u64 {
 }
 
 /// The stored bytes that a chunk holds.
-pub(super) fn chunk_range(len: u64, index: u64) -> Range<u64> {
+pub(crate) fn chunk_range(len: u64, index: u64) -> Range<u64> {
     len.min(index * CHUNK_LEN)..len.min((index + 1) * CHUNK_LEN)
 }
 
 /// The length of `len` stored bytes with the CRCs of their blocks.
-pub(super) const fn encoded_len(len: u64) -> u64 {
+pub(crate) const fn encoded_len(len: u64) -> u64 {
     len + len.div_ceil(BLOCK_LEN) * CRC_LEN
 }
 
@@ -125,19 +125,19 @@ pub(crate) fn chunk_object_len(len: u64, index: u64, key: &str) -> u64 {
 }
 
 /// The CRC-64/NVME of the concatenated `parts`.
-pub(super) fn crc64(parts: &[&[u8]]) -> u64 {
+pub(crate) fn crc64(parts: &[&[u8]]) -> u64 {
     let mut digest = Digest::new(CrcAlgorithm::Crc64Nvme);
     parts.iter().for_each(|part| digest.update(part));
     digest.finalize()
 }
 
 /// The CRC of a block. The name and the block's index in the copy expose misplaced bytes.
-pub(super) fn block_crc(name: &str, index: u64, block: &[u8]) -> [u8; 8] {
+pub(crate) fn block_crc(name: &str, index: u64, block: &[u8]) -> [u8; 8] {
     crc64(&[name.as_bytes(), &index.to_be_bytes(), block]).to_be_bytes()
 }
 
 /// Builds one chunk object from pieces of any size.
-pub(super) struct ChunkEncoder<'a> {
+pub(crate) struct ChunkEncoder<'a> {
     name: &'a str,
     buffer: BytesMut,
     /// The stored bytes that are still to come, as offsets in the copy.
@@ -147,7 +147,7 @@ pub(super) struct ChunkEncoder<'a> {
 }
 
 impl<'a> ChunkEncoder<'a> {
-    pub(super) fn new(name: &'a str, len: u64, index: u64, key: &str) -> Self {
+    pub(crate) fn new(name: &'a str, len: u64, index: u64, key: &str) -> Self {
         let capacity = usize::try_from(chunk_object_len(len, index, key));
         Self {
             name,
@@ -157,12 +157,12 @@ impl<'a> ChunkEncoder<'a> {
         }
     }
 
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.missing.is_empty()
     }
 
     /// Takes as much from the front of `bytes` as the chunk has room for.
-    pub(super) fn fill(&mut self, bytes: &mut Bytes) {
+    pub(crate) fn fill(&mut self, bytes: &mut Bytes) {
         while !bytes.is_empty() && !self.is_full() {
             let block = self.missing.start / BLOCK_LEN;
             let end = self.missing.end.min((block + 1) * BLOCK_LEN);
@@ -178,7 +178,7 @@ impl<'a> ChunkEncoder<'a> {
         }
     }
 
-    pub(super) fn finish(mut self, trailer: &Trailer) -> Bytes {
+    pub(crate) fn finish(mut self, trailer: &Trailer) -> Bytes {
         debug_assert!(self.is_full());
         self.buffer.extend_from_slice(&trailer.encode(self.name));
         self.buffer.freeze()
@@ -194,7 +194,7 @@ pub(crate) struct Trailer {
 }
 
 impl Trailer {
-    pub(super) fn encode(&self, name: &str) -> Bytes {
+    pub(crate) fn encode(&self, name: &str) -> Bytes {
         let mut bytes = BytesMut::from(self.key.as_bytes());
         bytes.put_u64(self.bucket.get());
         bytes.put_u64(self.stamp.get());
@@ -205,7 +205,7 @@ impl Trailer {
     }
 
     /// Decodes the trailer with which `bytes` end.
-    pub(super) fn decode(name: &str, bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(name: &str, bytes: &[u8]) -> Option<Self> {
         let (covered, crc) = bytes.strip_suffix(&MAGIC)?.split_last_chunk::<8>()?;
         let (rest, key_len) = covered.split_last_chunk::<2>()?;
         let (rest, stamp) = rest.split_last_chunk::<8>()?;

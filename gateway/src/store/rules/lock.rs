@@ -1,13 +1,22 @@
-//! The object lock configuration of a bucket.
+//! The object lock configuration of a bucket, and the headers and documents that express a lock.
 
+use bytes::Bytes;
 use enfilade_core::api::document::OBJECT_LOCK;
-use http::StatusCode;
+use enfilade_core::api::record::Lock;
+use http::{HeaderMap, HeaderValue, StatusCode};
 use s3s::S3Result;
 
-use super::{COMPLIANCE, DAY_MS, GOVERNANCE, mode_name};
-use crate::front::s3::Document;
-use crate::front::s3::config::BucketConfig;
-use crate::front::s3::document::{Element, iso8601};
+use crate::front::s3::{Document, errors};
+use crate::store::config::BucketConfig;
+use crate::store::text::iso8601;
+use crate::store::text::xml::Element;
+
+pub(crate) const MODE: &str = "x-amz-object-lock-mode";
+pub(crate) const RETAIN_UNTIL: &str = "x-amz-object-lock-retain-until-date";
+pub(crate) const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
+pub(crate) const GOVERNANCE: &str = "GOVERNANCE";
+pub(crate) const COMPLIANCE: &str = "COMPLIANCE";
+const DAY_MS: u64 = 86_400_000;
 
 const ROOT: &str = "ObjectLockConfiguration";
 
@@ -16,7 +25,7 @@ const YEARS_MAX: u16 = 100;
 
 /// Object lock is enabled on exactly the buckets that have this document.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Configuration {
+pub(crate) struct Configuration {
     default: Option<DefaultRetention>,
 }
 
@@ -41,7 +50,7 @@ impl BucketConfig for Configuration {
 }
 
 impl Configuration {
-    pub(super) fn from_xml(xml: &[u8]) -> S3Result<Self> {
+    pub(crate) fn from_xml(xml: &[u8]) -> S3Result<Self> {
         let root = Element::parse(xml, ROOT)?;
         root.only(&["ObjectLockEnabled", "Rule"])?;
         root.required("ObjectLockEnabled")?.one_of(&["Enabled"])?;
@@ -52,7 +61,7 @@ impl Configuration {
         Ok(Self { default })
     }
 
-    pub(super) fn to_xml(&self) -> S3Result<Document> {
+    pub(crate) fn to_xml(&self) -> S3Result<Document> {
         Document::new(ROOT, |xml| {
             xml.content("ObjectLockEnabled", "Enabled")?;
             let Some(default) = &self.default else {
@@ -71,7 +80,7 @@ impl Configuration {
     }
 
     /// The retention of a version that is created at `now_ms` without one of its own.
-    pub(super) fn default_retention(&self, now_ms: u64) -> Option<(u64, bool)> {
+    pub(crate) fn default_retention(&self, now_ms: u64) -> Option<(u64, bool)> {
         let default = self.default.as_ref()?;
         let days = match default.period {
             Period::Days(days) => u64::from(days),
@@ -117,6 +126,77 @@ fn length(element: &Element, max: u16) -> S3Result<u16> {
     })
 }
 
+/// The end of a retention period in milliseconds of Unix time, and whether its mode is compliance.
+pub(crate) type Retention = (u64, bool);
+
+pub(crate) fn mode_name(compliance: bool) -> &'static str {
+    if compliance { COMPLIANCE } else { GOVERNANCE }
+}
+
+pub(crate) fn hold_name(on: bool) -> &'static str {
+    if on { "ON" } else { "OFF" }
+}
+
+/// The configuration of a bucket that is created with object lock.
+pub(crate) fn enabled_document() -> Bytes {
+    Bytes::from_static(
+        b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>\
+          </ObjectLockConfiguration>",
+    )
+}
+
+/// The stored form of another server's configuration.
+pub(crate) fn imported_document(xml: &[u8]) -> S3Result<Bytes> {
+    Ok(Configuration::from_xml(xml)?.to_xml()?.0)
+}
+
+/// The lock in another server's response about a version. A retention may have ended.
+pub(crate) fn of_response(headers: &HeaderMap) -> S3Result<Lock> {
+    let mut headers = headers.clone();
+    for name in [MODE, RETAIN_UNTIL, LEGAL_HOLD] {
+        if headers.get(name).is_some_and(HeaderValue::is_empty) {
+            headers.remove(name);
+        }
+    }
+    Ok(Lock {
+        retain_until: retention_of_headers(&headers, 0)?,
+        legal_hold: keyword(&headers, LEGAL_HOLD, "ON", "OFF")? == Some(true),
+    })
+}
+
+/// Whether a header is `yes` or `no`; `None` if it is absent.
+pub(crate) fn keyword(
+    headers: &HeaderMap,
+    name: &str,
+    yes: &str,
+    no: &str,
+) -> S3Result<Option<bool>> {
+    match headers.get(name) {
+        None => Ok(None),
+        Some(value) if value == yes || value == no => Ok(Some(value == yes)),
+        Some(_) => Err(errors::invalid_argument(format!(
+            "{name} must be {yes} or {no}"
+        ))),
+    }
+}
+
+pub(crate) fn retention_of_headers(
+    headers: &HeaderMap,
+    now_ms: u64,
+) -> S3Result<Option<Retention>> {
+    let compliance = keyword(headers, MODE, COMPLIANCE, GOVERNANCE)?;
+    let until = headers.get(RETAIN_UNTIL);
+    let until = until.map(|date| date.to_str().ok().and_then(iso8601::parse));
+    let problem = match (compliance, until) {
+        (None, None) => return Ok(None),
+        (Some(compliance), Some(Some(ms))) if ms > now_ms => return Ok(Some((ms, compliance))),
+        (Some(_), Some(Some(_))) => format!("{RETAIN_UNTIL} must be in the future"),
+        (_, Some(None)) => format!("{RETAIN_UNTIL} must be a date such as 2030-01-01T00:00:00Z"),
+        _ => format!("{MODE} and {RETAIN_UNTIL} must both be supplied"),
+    };
+    Err(errors::invalid_argument(problem))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -159,7 +239,7 @@ mod tests {
 
     #[test]
     fn a_new_bucket_has_no_default_retention() {
-        let parsed = Configuration::parse(&super::super::enabled_document()).unwrap();
+        let parsed = Configuration::parse(&enabled_document()).unwrap();
         assert_eq!(parsed.default_retention(0), None);
     }
 }

@@ -14,8 +14,7 @@ use http::HeaderMap;
 use super::seal::{plain_range, seal};
 use crate::front::s3::Backend;
 use crate::path::digest::md5::Md5;
-use crate::path::types::{ReadError, ReadStream};
-use crate::tasks::tiering::TierError;
+use crate::path::types::{ReadError, ReadStream, TierError};
 
 /// Reads a range of a version's stored bytes from its original.
 ///

@@ -10,16 +10,15 @@ use enfilade_crypto::DataKey;
 use enfilade_crypto::frame::{PLAIN_LEN, STORED_LEN, Sealer};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use crate::path::types::{ReadError, ReadStream};
-use crate::tasks::tiering::TierError;
+use crate::path::types::{ReadError, ReadStream, TierError};
 
 /// The plaintext of the frames that hold `stored`, in an object of `len` bytes.
-pub(super) fn plain_range(stored: &Range<u64>, len: u64) -> Range<u64> {
+pub(crate) fn plain_range(stored: &Range<u64>, len: u64) -> Range<u64> {
     stored.start / STORED_LEN * PLAIN_LEN..len.min(stored.end.div_ceil(STORED_LEN) * PLAIN_LEN)
 }
 
 /// Turns the bytes of [`plain_range`] into those of `stored`.
-pub(super) fn seal(plain: ReadStream, key: &DataKey, stored: Range<u64>, len: u64) -> ReadStream {
+pub(crate) fn seal(plain: ReadStream, key: &DataKey, stored: Range<u64>, len: u64) -> ReadStream {
     let frames = Frames {
         plain,
         sealer: Sealer::repeatable(key, stored.start / STORED_LEN),

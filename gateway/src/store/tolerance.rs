@@ -11,7 +11,7 @@ use enfilade_placement::{DriveId, Profile, VolumeKind};
 
 /// The failures that leave the data of a volume readable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Tolerance {
+pub(crate) struct Tolerance {
     /// The number of enclosures that may be lost at once.
     enclosures: usize,
     /// Whether any one chain may be cut.
@@ -20,7 +20,7 @@ pub(super) struct Tolerance {
 
 impl Tolerance {
     /// The tolerance of a volume with these members. A vacant member counts as lost.
-    pub(super) fn of(topology: &Topology, profile: Profile, members: &[Option<DriveId>]) -> Self {
+    pub(crate) fn of(topology: &Topology, profile: Profile, members: &[Option<DriveId>]) -> Self {
         let mut counts = BTreeMap::new();
         for drive in members.iter().flatten() {
             if let Some(enclosure) = topology.enclosure_of(*drive) {
@@ -42,7 +42,7 @@ impl Tolerance {
 
     /// The tolerance of a new volume of a kind, if all drives of its pool that are meant to stay
     /// were healthy. An outage therefore does not lower it. `None` if they are too few.
-    pub(super) fn of_kind(
+    pub(crate) fn of_kind(
         root: &RootView,
         catalog: &ClassCatalog,
         kind: VolumeKind,
@@ -63,7 +63,7 @@ impl Tolerance {
     }
 
     /// The failures that both survive.
-    pub(super) fn common(self, other: Self) -> Self {
+    pub(crate) fn common(self, other: Self) -> Self {
         Self {
             enclosures: self.enclosures.min(other.enclosures),
             chain_cut: self.chain_cut && other.chain_cut,
@@ -71,7 +71,7 @@ impl Tolerance {
     }
 
     /// Whether this survives every failure that `other` does.
-    pub(super) fn covers(self, other: Self) -> bool {
+    pub(crate) fn covers(self, other: Self) -> bool {
         self.common(other) == other
     }
 }

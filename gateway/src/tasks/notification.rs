@@ -3,68 +3,23 @@
 //! A write commits a message for each subscribed webhook together with the change. The message
 //! holds everything that the event needs, so it is delivered even if the bucket is deleted first.
 
-mod event;
-mod subscriptions;
-
 use std::time::Duration;
 
 use enfilade_core::api::document::Documents;
 use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::{Item, Message, OutboxEntry, Queue, TaskOp};
+use enfilade_core::api::work::{Item, OutboxEntry, Queue, TaskOp};
 use enfilade_remote::RemoteError;
 
-use self::event::Event;
-pub(crate) use self::subscriptions::Subscriptions;
-use crate::front::request::RequestContext;
-use crate::front::s3::Backend;
-use crate::front::s3::config::BucketConfig;
 use crate::jobs::{Handler, JobError, JobSpec, Shape, TaskContext};
+use crate::store::config::BucketConfig;
+use crate::store::event::Event;
 use crate::store::remotes;
+use crate::store::rules::notification::Subscriptions;
 use crate::tasks::replication::Response;
 
 /// Once no bucket names a webhook, older events are discarded and newer ones get one attempt.
 /// Otherwise a webhook that is gone for good could never be removed.
 const UNSUBSCRIBED_AGE_MAX_MS: u64 = 60_000;
-
-/// The event of a lifecycle transition.
-pub(crate) const TRANSITION: &str = "LifecycleTransition";
-
-/// The messages to publish with an `event`, such as `ObjectCreated:Put`. `request` is `None` for
-/// the cluster's own actions.
-pub(crate) fn messages(
-    backend: &Backend,
-    bucket: &Bucket,
-    key: &str,
-    event: &str,
-    request: Option<&RequestContext>,
-) -> Vec<Message> {
-    messages_with_class(backend, bucket, key, event, request, None)
-}
-
-/// As [`messages`], for an event that may put a version into the storage class or tier `class`.
-pub(crate) fn messages_with_class(
-    backend: &Backend,
-    bucket: &Bucket,
-    key: &str,
-    event: &str,
-    request: Option<&RequestContext>,
-    class: Option<&str>,
-) -> Vec<Message> {
-    // An unreadable configuration has been logged, and is no reason to refuse a write.
-    let Ok(Some(subscriptions)) = backend.config::<Subscriptions>(bucket) else {
-        return Vec::new();
-    };
-    let message = |name| {
-        let subscription = subscriptions.find(name, event, key)?;
-        Some(Message {
-            queue: Queue::Notifications(backend.remotes.named(name)?.id),
-            body: Event::new(backend, bucket, event, &subscription.id, request, class).encode(),
-        })
-    };
-    let webhooks = subscriptions.webhooks();
-    webhooks.into_iter().filter_map(message).collect()
-}
 
 /// Describes a notification configuration that names a remote, if there is one.
 pub fn refers_to(documents: &Documents, remote: RemoteId) -> Option<String> {
