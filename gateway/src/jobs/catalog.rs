@@ -15,7 +15,6 @@ use super::{JobError, JobSpec, Progress};
 use crate::path::watermarks::{WATERMARKS, spill_revision};
 use crate::store::remotes::{self, RemoteKind};
 use crate::store::rules::{extraction, inline, lifecycle, tiering};
-use crate::tasks::tiering::rules;
 
 /// The kind of a job's document. Its name is the id in hex.
 const KIND: &str = "job";

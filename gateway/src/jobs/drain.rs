@@ -45,7 +45,7 @@ impl TaskContext {
         let Shape::Drain(queue) = self.shape else {
             return Err(JobError::Failed("the job has no queue".to_owned()));
         };
-        let clock = &self.backend().env.clock;
+        let clock = &self.store().env.clock;
         let (began, mut after) = (clock.now(), 0);
         while clock.now().saturating_sub(began) < TURN {
             let entries = self.due_entries(queue, after, min_age).await?;
@@ -59,7 +59,7 @@ impl TaskContext {
                 after = *last;
                 self.position.lock().state.clear_error();
                 self.progress(|progress| progress.scanned += delivered as u64);
-                self.store(Lease::Renew, Some((queue, after))).await?;
+                self.persist(Lease::Renew, Some((queue, after))).await?;
             }
             result?;
         }
@@ -72,15 +72,15 @@ impl TaskContext {
         after: u64,
         wanted: Duration,
     ) -> Result<Vec<OutboxEntry>, JobError> {
-        let (backend, work) = (self.backend(), self.backend().metadata.work());
+        let (store, work) = (self.store(), self.store().metadata.work());
         let mut entries = work.outbox(self.partition, queue, after, BATCH).await?;
         if entries.is_empty() {
             return Ok(entries);
         }
         // Read second, so that it includes everything that was queued with the entries.
         let status = work.partition_status(self.partition).await?;
-        backend.view.wait_fresh().await?;
-        let age = min_age(queue, &backend.view.documents());
+        store.view.wait_fresh().await?;
+        let age = min_age(queue, &store.view.documents());
         let age = age.unwrap_or(Duration::MAX).max(wanted);
         let is_due =
             |entry: &&OutboxEntry| schedule::is_entry_due(queue, entry.since, age, &status);
@@ -110,7 +110,7 @@ impl TaskContext {
             let work = visit(entry);
             async move {
                 let object = || {
-                    let root = self.backend().view.root();
+                    let root = self.store().view.root();
                     let found = root.buckets.values().find(|one| one.id == bucket);
                     let name = found.map_or("(deleted bucket)", |one| &one.name);
                     format!("{name}/{key}")

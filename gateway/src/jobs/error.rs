@@ -3,8 +3,10 @@
 use enfilade_core::api::error::MetadataError;
 use enfilade_remote::RemoteError;
 
-use crate::path::types::TierError;
+use crate::path::types::{ReadError, TierError};
 use crate::path::view::StaleView;
+use crate::store::StoreError;
+use crate::store::kms::KmsError;
 
 /// A failure of a job, classified by how the job continues.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -47,6 +49,40 @@ impl From<TierError> for JobError {
         match error {
             TierError::Unavailable(_) => Self::Retry(error.to_string()),
             TierError::Damaged(_) => Self::Failed(error.to_string()),
+        }
+    }
+}
+
+impl From<ReadError> for JobError {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Tier(error) => error.into(),
+            ReadError::Metadata(error) => error.into(),
+            ReadError::Gone(_) | ReadError::Busy => Self::Retry(error.to_string()),
+            // One unreadable version must not hold up the others.
+            ReadError::Lost { .. }
+            | ReadError::Mismatch(_)
+            | ReadError::Undecryptable(_)
+            | ReadError::Undecodable(_) => Self::Failed(error.to_string()),
+        }
+    }
+}
+
+impl From<StoreError> for JobError {
+    fn from(error: StoreError) -> Self {
+        match error {
+            StoreError::Metadata(error) => error.into(),
+            StoreError::Read(error) => error.into(),
+            // One version whose key is unusable must not hold up the others.
+            StoreError::Kms(KmsError::NoSuchKey(_) | KmsError::Corrupt)
+            | StoreError::Damaged(_) => Self::Failed(error.to_string()),
+            StoreError::Kms(KmsError::Unavailable(_))
+            | StoreError::Blocked(_)
+            | StoreError::BucketDeleted
+            | StoreError::BucketReplaced
+            | StoreError::QuotaExceeded(_)
+            | StoreError::Unavailable(_)
+            | StoreError::Internal(_) => Self::Retry(error.to_string()),
         }
     }
 }

@@ -18,7 +18,6 @@ use super::state::{TaskState, printable};
 use super::task::{LEASE, Lease, Position};
 use super::{Handler, JobError, JobSpec, JobState, MoveAction, Shape, TaskContext, shortfall_key};
 use crate::store::targets::Targets;
-use crate::tasks::registry;
 
 /// The interval at which a changed cursor or progress is stored, which renews the lease.
 const RENEWAL: Duration = Duration::from_secs(1);
@@ -42,18 +41,19 @@ pub(super) async fn run(
     stop: CancellationToken,
 ) -> bool {
     let (kind, partition) = (job.record.spec.kind(), claim.partition);
-    let Some(handler) = registry::handler(&job.record.spec) else {
+    let Some((handler, shape)) = (shared.handlers)(&job.record.spec).zip(job.record.spec.shape())
+    else {
         return false;
     };
     let attempt = async {
-        let claimed = shared.backend.env.clock.now();
-        let task = acquire(&shared, job, handler.shape(), claim, stop).await?;
+        let claimed = shared.store.env.clock.now();
+        let task = acquire(&shared, job, shape, claim, stop).await?;
         let ended = CancellationToken::new();
         let work = async {
             let work = AssertUnwindSafe(perform(&task, &*handler)).catch_unwind();
             let stopped = async {
                 task.stop.cancelled().await;
-                shared.backend.env.clock.sleep(WIND_DOWN).await;
+                shared.store.env.clock.sleep(WIND_DOWN).await;
             };
             let result = tokio::select! {
                 biased;
@@ -82,7 +82,7 @@ async fn acquire(
     claim: Claim,
     stop: CancellationToken,
 ) -> Result<TaskContext, JobError> {
-    let (work, fence) = (shared.backend.metadata.work(), claim.fence + 1);
+    let (work, fence) = (shared.store.metadata.work(), claim.fence + 1);
     // A restart erases the state of the previous pass.
     let previous = match claim.restart {
         true => {
@@ -137,11 +137,11 @@ async fn perform(task: &TaskContext, handler: &dyn Handler) -> Result<(), JobErr
 
 /// Closes the tasks of a job that is complete or has failed, and stores its result.
 async fn end_job(task: &TaskContext, handler: &dyn Handler) -> Result<(), JobError> {
-    let (backend, id) = (task.backend(), task.job.id);
-    let metadata = &*backend.metadata;
+    let (store, id) = (task.store(), task.job.id);
+    let metadata = &*store.metadata;
     let current = async || {
-        backend.view.refresh().await?;
-        let documents = backend.view.documents();
+        store.view.refresh().await?;
+        let documents = store.view.documents();
         let job = catalog::stored(&documents).find(|job| job.id == id);
         let job = job.filter(|job| job.record.state == JobState::Running);
         job.ok_or(JobError::Interrupted)
@@ -156,10 +156,10 @@ async fn end_job(task: &TaskContext, handler: &dyn Handler) -> Result<(), JobErr
     catalog::close(metadata, id, &partitions).await?;
     if matches!(task.job.record.spec, JobSpec::Move { .. }) {
         // The end of a recall tells the operator that the source of an import may be emptied.
-        journal::await_recorded(metadata.work(), &*backend.env.clock, None).await?;
+        journal::await_recorded(metadata.work(), &*store.env.clock, None).await?;
     }
     if failure.is_none() {
-        match handler.finish(backend).await {
+        match handler.finish(store).await {
             Err(JobError::Failed(cause)) => failure = Some(printable(&cause)),
             result => result?,
         }
@@ -176,7 +176,7 @@ async fn end_job(task: &TaskContext, handler: &dyn Handler) -> Result<(), JobErr
     let job = current().await?;
     let (name, kind) = (catalog::key(id).name, job.record.spec.kind());
     edits.push(job.end(state, failure.clone(), &partitions, task.now_ms()));
-    let outcome = catalog::edit(metadata, &backend.env, edits).await?;
+    let outcome = catalog::edit(metadata, &store.env, edits).await?;
     outcome.map_err(|refusal| JobError::Retry(refusal.to_string()))?;
     tracing::info!(
         job = name,
@@ -185,7 +185,7 @@ async fn end_job(task: &TaskContext, handler: &dyn Handler) -> Result<(), JobErr
         ?failure,
         "a job has ended"
     );
-    backend.view.refresh().await?;
+    store.view.refresh().await?;
     Ok(())
 }
 
@@ -209,7 +209,7 @@ fn shortfall(task: &TaskContext) -> Option<(DocumentKey, String)> {
     };
     let (key, documents) = (
         shortfall_key(*bucket, prefix),
-        task.backend().view.documents(),
+        task.store().view.documents(),
     );
     let text = printable(&String::from_utf8_lossy(&documents.get(&key)?.body));
     Some((key, text))
@@ -217,7 +217,7 @@ fn shortfall(task: &TaskContext) -> Option<(DocumentKey, String)> {
 
 /// Renews the lease until the work has `ended`. Ends the work when the lease may be lost.
 async fn renew(task: &TaskContext, mut confirmed: Duration, ended: &CancellationToken) {
-    let clock = &task.backend().env.clock;
+    let clock = &task.store().env.clock;
     let mut stored = None;
     while ended
         .run_until_cancelled(clock.sleep(RENEWAL))
@@ -230,7 +230,7 @@ async fn renew(task: &TaskContext, mut confirmed: Duration, ended: &Cancellation
         }
         let left = (confirmed + UNCONFIRMED_MAX).saturating_sub(sent);
         let result = tokio::select! {
-            result = task.store(Lease::Renew, None) => result,
+            result = task.persist(Lease::Renew, None) => result,
             () = clock.sleep(left) => Err(JobError::Interrupted),
         };
         match result {
@@ -275,5 +275,5 @@ async fn release(task: &TaskContext, result: Result<(), JobError>) -> Result<boo
     } else {
         Lease::Release
     };
-    task.store(lease, None).await.map(|()| done)
+    task.persist(lease, None).await.map(|()| done)
 }

@@ -15,6 +15,7 @@ mod lanes;
 mod metrics;
 mod pace;
 pub(crate) mod read_only;
+pub(crate) mod relocation;
 mod report;
 mod runner;
 mod scan;
@@ -44,8 +45,8 @@ pub(crate) use self::selection::Selection;
 pub use self::spec::{JobSpec, MoveAction};
 pub use self::state::Progress;
 pub(crate) use self::task::TaskContext;
-use crate::front::s3::Backend;
 pub use crate::path::watermarks::WATERMARKS;
+use crate::store::Store;
 pub use crate::store::rules::{REAL_DAY, day, set_day};
 
 /// The kind of the bucket document that refuses S3 writes while an import or a recovery lists.
@@ -71,18 +72,18 @@ pub(crate) enum Shape {
     Drain(Queue),
 }
 
+/// Looks up the handler of a job.
+pub(crate) type Handlers = fn(&JobSpec) -> Option<Box<dyn Handler>>;
+
 /// The work of one kind of job.
 #[async_trait]
 pub(crate) trait Handler: Send + Sync {
-    /// How the job divides into tasks.
-    fn shape(&self) -> Shape;
-
     /// Runs one task. `Ok` means that the task is done, or that a queue has nothing due. The
     /// future is dropped when the lease is lost or the job is paused.
     async fn run(&self, task: &TaskContext) -> Result<(), JobError>;
 
     /// Runs at least once, under a lease, after all tasks have succeeded and were closed.
-    async fn finish(&self, _backend: &Backend) -> Result<(), JobError> {
+    async fn finish(&self, _store: &Store) -> Result<(), JobError> {
         Ok(())
     }
 }

@@ -11,7 +11,6 @@ use super::catalog::{self, Job};
 use super::state::{TaskState, printable};
 use super::{JobSpec, JobState, Shape, schedule};
 use crate::store::remotes;
-use crate::tasks::registry;
 
 /// The state and progress of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -191,7 +190,7 @@ async fn total(
     root: &RootView,
     spec: &JobSpec,
 ) -> Result<Option<u64>, MetadataError> {
-    if registry::handler(spec).is_none_or(|handler| handler.shape() != Shape::Scan) {
+    if spec.shape() != Some(Shape::Scan) {
         return Ok(None);
     }
     let exists = |id: &_| root.buckets.values().any(|bucket| bucket.id == *id);
@@ -245,7 +244,7 @@ fn describe(
 }
 
 fn tasks(job: &Job, partitions: &[WorkStatus]) -> Vec<TaskReport> {
-    let shape = registry::handler(&job.record.spec).map_or(Shape::Scan, |handler| handler.shape());
+    let shape = job.record.spec.shape().unwrap_or(Shape::Scan);
     let describe = |partition: &WorkStatus| {
         let task = partition.task(job.id);
         let state = task.map(TaskState::of).unwrap_or_default();

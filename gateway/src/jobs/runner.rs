@@ -12,15 +12,15 @@ use enfilade_core::workers::Supervisor;
 use tokio::task::{self, JoinSet};
 use tokio_util::sync::CancellationToken;
 
+use super::Handlers;
 use super::catalog::{self, Job};
 use super::schedule::{self, Claim, Timing};
 use super::spec::SUBMITTED_END;
 use super::statuses::Statuses;
 use super::{JobError, JobMetrics, JobSpec, JobState, Pacer, Shape, drain, execution};
-use crate::front::s3::Backend;
 use crate::jobs::extractor::Extractor;
+use crate::store::Store;
 use crate::store::rules::{day, inline};
-use crate::tasks::registry;
 
 /// The interval between two looks at the partitions, and its growth with each that was read.
 const POLL: Duration = Duration::from_millis(250);
@@ -63,7 +63,8 @@ pub struct JobRunner {
 
 /// The parts of a gateway that tasks use.
 pub(super) struct Shared {
-    pub(super) backend: Backend,
+    pub(super) store: Store,
+    pub(super) handlers: Handlers,
     pub(super) metrics: JobMetrics,
     pub(super) pacer: Pacer,
     /// The name of this gateway in leases.
@@ -75,16 +76,18 @@ pub(super) struct Shared {
 
 impl JobRunner {
     pub(crate) fn start(
-        backend: Backend,
+        store: Store,
+        handlers: Handlers,
         metrics: JobMetrics,
         pacer: Pacer,
         holder: &str,
         extractor: Option<Extractor>,
     ) -> Self {
         let stop = CancellationToken::new();
-        let workers = Supervisor::new(Arc::clone(&backend.env.clock), stop.clone());
+        let workers = Supervisor::new(Arc::clone(&store.env.clock), stop.clone());
         let shared = Arc::new(Shared {
-            backend,
+            store,
+            handlers,
             metrics,
             pacer,
             holder: holder.to_owned(),
@@ -168,14 +171,14 @@ impl Dispatcher {
         stop.run_until_cancelled(work).await;
         tokio::select! {
             () = async { while self.tasks.join_next().await.is_some() {} } => {}
-            () = shared.backend.env.clock.sleep(RELEASE_TIMEOUT) => {}
+            () = shared.store.env.clock.sleep(RELEASE_TIMEOUT) => {}
         }
     }
 
     /// Waits until the documents or the conditions in root change, a task is done, or `interval`
     /// has passed. A burst of changes causes one round per [`POLL`].
     async fn wait(&mut self, interval: Duration) {
-        let Backend { env, view, .. } = &self.shared.backend;
+        let Store { env, view, .. } = &self.shared.store;
         let (mut changes, known) = (view.changes(), self.documents.revision());
         let conditions = |root: &RootView| (root.is_recovering(), root.tight);
         let before = (changes.borrow().is_recovering(), self.tight);
@@ -204,7 +207,7 @@ impl Dispatcher {
     /// Starts the due tasks. Returns the time until the next round; `None` without any work.
     async fn round(&mut self) -> Result<Option<Duration>, JobError> {
         let shared = Arc::clone(&self.shared);
-        let Backend { view, env, .. } = &shared.backend;
+        let Store { view, env, .. } = &shared.store;
         while let Some(ended) = self.tasks.try_join_next_with_id() {
             self.slots
                 .remove(&ended.map_or_else(|error| error.id(), |(id, _)| id));
@@ -244,7 +247,7 @@ impl Dispatcher {
             self.purge(now_ms).await?;
             return Ok(None);
         };
-        let work = shared.backend.metadata.work();
+        let work = shared.store.metadata.work();
         let read = self.statuses.refresh(work, env.clock.now(), now_ms).await?;
         if read > 0 {
             self.plan_reads();
@@ -297,7 +300,7 @@ impl Dispatcher {
     }
 
     fn start_due(&mut self) {
-        let (now, seen) = (self.shared.backend.env.clock.now(), take(&mut self.expired));
+        let (now, seen) = (self.shared.store.env.clock.now(), take(&mut self.expired));
         let extracts = self.shared.extractor.is_some();
         let running = (self.jobs.iter()).filter(|job| job.record.spec.is_extraction() == extracts);
         for job in running.filter(|job| job.record.state == JobState::Running) {
@@ -306,7 +309,7 @@ impl Dispatcher {
             };
             let mut claims = schedule::due(job, shape, timing, self.statuses.all());
             // In random order, gateways rarely compete for a task and no partition starves.
-            claims.sort_by_cached_key(|_| self.shared.backend.env.random.next_u64());
+            claims.sort_by_cached_key(|_| self.shared.store.env.random.next_u64());
             for claim in claims {
                 if claim.expired.is_some() {
                     let since = seen.get(&claim).copied().unwrap_or(now);
@@ -338,7 +341,7 @@ impl Dispatcher {
 
     /// Removes the rows of jobs that ended long ago or no longer exist.
     async fn remove_rows(&mut self, now_ms: u64) -> Result<(), JobError> {
-        let backend = &self.shared.backend;
+        let store = &self.shared.store;
         let is_obsolete = |row: JobId| {
             let standing = row.0 >> 56 != 0;
             let id = JobId(if standing {
@@ -363,10 +366,10 @@ impl Dispatcher {
         }
         self.statuses.invalidate();
         // A row may belong to a job that is newer than this gateway's documents.
-        backend.view.refresh().await?;
-        if backend.view.documents().revision() == self.documents.revision() {
+        store.view.refresh().await?;
+        if store.view.documents().revision() == self.documents.revision() {
             for (partition, id) in obsolete.into_iter().take(16) {
-                let removed = backend.metadata.work().task(partition, id, TaskOp::Remove);
+                let removed = store.metadata.work().task(partition, id, TaskOp::Remove);
                 drop(removed.await?);
             }
         }
@@ -384,7 +387,7 @@ impl Dispatcher {
         let count = expired.max(ended.len().saturating_sub(ENDED_MAX)).min(16);
         if count > 0 && self.shared.extractor.is_none() {
             let edits = ended[..count].iter().map(|(_, job)| job.delete()).collect();
-            let Backend { metadata, env, .. } = &self.shared.backend;
+            let Store { metadata, env, .. } = &self.shared.store;
             // A refusal means that another gateway was first.
             drop(catalog::edit(&**metadata, env, edits).await?);
         }
@@ -394,7 +397,7 @@ impl Dispatcher {
 
 /// The inputs of a job's schedule; `None` if this release has no handler for it.
 fn shape_and_timing(job: &Job, documents: &Documents, tight: bool) -> Option<(Shape, Timing)> {
-    let shape = registry::handler(&job.record.spec)?.shape();
+    let shape = job.record.spec.shape()?;
     let min_age = match shape {
         Shape::Drain(queue) => drain::min_age(queue, documents),
         Shape::Scan | Shape::Single => None,

@@ -68,7 +68,7 @@ impl TaskContext {
                     limit: PAGE,
                     inline_min: options.inline_min,
                 };
-                let work = self.backend().metadata.work();
+                let work = self.store().metadata.work();
                 let ScanPage { versions, next } = work.scan(self.partition, query).await?;
                 self.visit_page(bucket, versions, options.lanes, &select, &visit)
                     .await?;

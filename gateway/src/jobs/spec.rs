@@ -8,6 +8,7 @@ use enfilade_core::api::work::{JobId, Queue};
 use enfilade_placement::BucketId;
 use serde::{Deserialize, Serialize};
 
+use super::Shape;
 use super::state::printable;
 use crate::store::remotes;
 
@@ -163,6 +164,33 @@ pub enum MoveAction {
 }
 
 impl JobSpec {
+    /// How the job divides into tasks; `None` if gateways do not run it.
+    pub(super) const fn shape(&self) -> Option<Shape> {
+        Some(match self {
+            Self::Queue(Queue::Moves) => return None,
+            Self::Queue(queue) => Shape::Drain(*queue),
+            Self::Move { .. }
+            | Self::Rules { .. }
+            | Self::Audit { .. }
+            | Self::Backfill { .. }
+            | Self::MoveInline { .. }
+            | Self::Reencode { .. }
+            | Self::Extract { .. }
+            | Self::RemoveFields { .. }
+            | Self::Inline
+            | Self::Lifecycle
+            | Self::Tiering
+            | Self::Spill => Shape::Scan,
+            Self::Sweep { .. }
+            | Self::Recover { .. }
+            | Self::Import { .. }
+            | Self::ImportPreview { .. }
+            | Self::SpillPreview { .. }
+            | Self::Watermarks
+            | Self::Safeguards => Shape::Single,
+        })
+    }
+
     /// The fixed id of a standing job; `None` for a job that is submitted and ends.
     pub const fn standing_id(&self) -> Option<JobId> {
         let (kind, remote) = match self {

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_core::api::class::ClassCatalog;
-use enfilade_core::api::command::{KeyOp, Outcome, Refusal, WriteRequest};
+use enfilade_core::api::command::{KeyOp, Outcome, Refusal};
 use enfilade_core::api::key::RowPrefix;
-use enfilade_core::api::root::{Bucket, RootView};
+use enfilade_core::api::root::Bucket;
 use enfilade_core::api::work::{JobId, Queue, ScanCursor, TaskOp};
 use enfilade_placement::{PartitionId, RequestId};
 use parking_lot::Mutex;
@@ -19,28 +19,25 @@ use super::execution::WIND_DOWN;
 use super::runner::Shared;
 use super::state::{CHECKPOINT_MAX, TaskState};
 use super::{JobError, JobSpec, Progress, Shape};
-use crate::front::s3::Backend;
 use crate::jobs::extractor::Extractor;
 use crate::store::targets::Targets;
+use crate::store::{Change, Fence, Store, StoreError, Write};
 
 /// The duration of a lease, in partition time.
 pub(super) const LEASE: Duration = Duration::from_secs(10);
-
-/// The most attempts of a write while the bucket's settings keep changing.
-const REVISIONS_MAX: usize = 5;
 
 /// The largest difference between the clocks of a gateway and a partition's leader at which
 /// versions still expire.
 const SKEW_MAX: Duration = Duration::from_secs(60);
 
-/// The part of a task that [`TaskContext::store`] makes durable.
+/// The part of a task that [`TaskContext::persist`] makes durable.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Position {
     pub(super) cursor: Option<ScanCursor>,
     pub(super) state: TaskState,
 }
 
-/// The effect of [`TaskContext::store`] on the lease.
+/// The effect of [`TaskContext::persist`] on the lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lease {
     Renew,
@@ -67,12 +64,13 @@ pub(crate) struct TaskContext {
     pub(super) position: Mutex<Position>,
     /// Orders the updates of the row.
     pub(super) storing: tokio::sync::Mutex<()>,
+    /// The volumes to which the task moves blobs.
     pub(super) targets: Targets,
 }
 
 impl TaskContext {
-    pub(crate) fn backend(&self) -> &Backend {
-        &self.shared.backend
+    pub(crate) fn store(&self) -> &Store {
+        &self.shared.store
     }
 
     pub(crate) const fn partition(&self) -> PartitionId {
@@ -89,7 +87,7 @@ impl TaskContext {
     /// `Retry` until the gateway has a root state.
     pub(crate) fn catalog(&self) -> Result<Arc<ClassCatalog>, JobError> {
         let unknown = || JobError::Retry("the storage classes are not known yet".to_owned());
-        self.backend().view.catalog().ok_or_else(unknown)
+        self.store().view.catalog().ok_or_else(unknown)
     }
 
     /// The extractor of this process.
@@ -98,11 +96,6 @@ impl TaskContext {
     /// `Interrupted` in a runner that has none, and therefore claims no task that needs one.
     pub(crate) fn extractor(&self) -> Result<&Extractor, JobError> {
         self.shared.extractor.as_ref().ok_or(JobError::Interrupted)
-    }
-
-    /// The volumes to which the task moves blobs.
-    pub(crate) const fn targets(&self) -> &Targets {
-        &self.targets
     }
 
     /// Runs a step, but ends it early enough after a pause or at shutdown that the caller can still
@@ -119,7 +112,7 @@ impl TaskContext {
         }
         let stopped = async {
             self.stop.cancelled().await;
-            self.backend().env.clock.sleep(WIND_DOWN / 2).await;
+            self.store().env.clock.sleep(WIND_DOWN / 2).await;
         };
         tokio::select! {
             biased;
@@ -130,7 +123,7 @@ impl TaskContext {
 
     /// This gateway's Unix time.
     pub(crate) fn now_ms(&self) -> u64 {
-        self.backend().env.clock.wall_ms()
+        self.store().env.clock.wall_ms()
     }
 
     /// A Unix time that has passed for both this gateway and the partition's leader.
@@ -138,7 +131,7 @@ impl TaskContext {
     /// # Errors
     /// `Retry` when their clocks disagree, because one of them would expire data early.
     pub(crate) async fn agreed_ms(&self) -> Result<u64, JobError> {
-        let work = self.backend().metadata.work();
+        let work = self.store().metadata.work();
         let theirs = work.partition_status(self.partition).await?.wall_ms;
         let ours = self.now_ms();
         match Duration::from_millis(ours.abs_diff(theirs)) {
@@ -184,8 +177,8 @@ impl TaskContext {
         Some(key).filter(|key| !key.is_empty())
     }
 
-    /// Proposes a command under the task's fence and the bucket's current revision. `request` is
-    /// the blob's id if the command references one. A deleted bucket is [`Refusal::BucketFenced`].
+    /// Commits a command under the task's fence. `request` is the blob's id if the command
+    /// references one. A deleted bucket is [`Refusal::BucketFenced`].
     ///
     /// # Errors
     /// `Interrupted` when the lease is lost; `Retry` when the outcome is unknown.
@@ -193,52 +186,30 @@ impl TaskContext {
         &self,
         bucket: &Bucket,
         key: &str,
-        mut request: Option<RequestId>,
+        request: Option<RequestId>,
         op: KeyOp,
+        change: Change<'_>,
     ) -> Result<Outcome, JobError> {
-        let backend = self.backend();
-        let op = KeyOp::Fenced {
+        let fence = Some(Fence {
             job: self.job.id,
             // Only a scan stays within the partition that holds its lease.
-            fence: (self.shape == Shape::Scan).then_some(self.fence),
-            op: Box::new(op),
+            lease: (self.shape == Shape::Scan).then_some(self.fence),
+        });
+        let write = Write {
+            request,
+            fence,
+            ..Write::new(bucket, key, op, change)
         };
-        let current = |root: &RootView| {
-            let found = root.buckets.get(&bucket.name);
-            let found = found.filter(|found| found.id == bucket.id);
-            found.map(|found| (found.revision, found.deleting))
-        };
-        let mut known = current(&backend.view.root());
-        for _ in 0..REVISIONS_MAX {
-            if known.is_none_or(|(_, deleting)| deleting) {
-                known = current(&*backend.view.refresh().await?);
+        match self.store().commit(write).await {
+            Err(StoreError::BucketDeleted | StoreError::BucketReplaced) => {
+                Ok(Err(Refusal::BucketFenced))
             }
-            let revision = match known {
-                None => return Ok(Err(Refusal::BucketFenced)),
-                // The deletion fails unless the bucket is empty.
-                Some((_, true)) => break,
-                Some((revision, false)) => revision,
-            };
-            let command = WriteRequest {
-                request: request.take().unwrap_or_else(|| backend.request()),
-                bucket: bucket.id,
-                revision,
-                key: key.to_owned(),
-                op: op.clone(),
-            };
-            match backend.metadata.write(command).await? {
-                Err(Refusal::LeaseLost) => return Err(JobError::Interrupted),
-                Err(Refusal::StaleRevision(_) | Refusal::BucketFenced) => known = None,
-                Err(refusal @ (Refusal::Expired | Refusal::StaleRoute(_))) => {
-                    return Err(JobError::Retry(refusal.to_string()));
-                }
-                outcome => return Ok(outcome),
+            Ok(Err(Refusal::LeaseLost)) => Err(JobError::Interrupted),
+            Ok(Err(refusal @ (Refusal::Expired | Refusal::StaleRoute(_)))) => {
+                Err(JobError::Retry(refusal.to_string()))
             }
+            result => Ok(result?),
         }
-        let name = &bucket.name;
-        Err(JobError::Retry(format!(
-            "bucket {name} is being changed or deleted"
-        )))
     }
 
     /// The last value passed to [`Self::save`], by any holder of the task.
@@ -263,7 +234,7 @@ impl TaskContext {
                 state.clear_error();
             }
         }
-        self.store(Lease::Renew, None).await
+        self.persist(Lease::Renew, None).await
     }
 
     /// Changes the task's counters. They become durable with the next renewal of the lease.
@@ -288,7 +259,7 @@ impl TaskContext {
         let Shared { pacer, metrics, .. } = &*self.shared;
         // A spill that waited for writers would let them fill the cluster.
         if self.job.record.spec != JobSpec::Spill {
-            let Backend { env, qos, .. } = self.backend();
+            let Store { env, qos, .. } = self.store();
             let step = async { qos.job_pass().step(bytes).await };
             self.stop.run_until_cancelled(step).await;
             let waited = pacer.wait(&*env.clock, qos.job_share()).await;
@@ -320,7 +291,7 @@ impl TaskContext {
     }
 
     /// Stores the cursor and the progress, and removes a queue's entries up to a sequence number.
-    pub(super) async fn store(
+    pub(super) async fn persist(
         &self,
         lease: Lease,
         ack: Option<(Queue, u64)>,
@@ -340,7 +311,7 @@ impl TaskContext {
                 ack,
             }
         };
-        let work = self.backend().metadata.work();
+        let work = self.store().metadata.work();
         match work.task(self.partition, self.row, op).await? {
             Ok(_) => Ok(()),
             Err(Refusal::LeaseLost) => Err(JobError::Interrupted),

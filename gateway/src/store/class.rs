@@ -6,7 +6,7 @@ use enfilade_core::api::extension::{Extensions, StoredClass};
 use enfilade_core::api::root::Bucket;
 use enfilade_placement::VolumeKind;
 
-use crate::front::s3::Backend;
+use crate::store::Store;
 use crate::store::remotes::RemoteKind;
 use crate::store::rules::{lifecycle, tiering};
 
@@ -66,20 +66,20 @@ pub(crate) enum ClassError {
 /// Resolves the class that a request or a rule names. No name and [`STANDARD`] both mean the
 /// bucket's class, because some clients always send [`STANDARD`].
 pub(crate) fn resolve(
-    backend: &Backend,
+    store: &Store,
     bucket: &Bucket,
     requested: Option<&str>,
 ) -> Result<Storage, ClassError> {
     match requested {
-        None | Some(STANDARD) => Ok(of_bucket(backend, bucket)),
-        Some(name) => named(backend, bucket, name, true),
+        None | Some(STANDARD) => Ok(of_bucket(store, bucket)),
+        Some(name) => named(store, bucket, name, true),
     }
 }
 
 /// The bucket's class.
-pub(crate) fn of_bucket(backend: &Backend, bucket: &Bucket) -> Storage {
-    let settings = BucketStorage::of(&backend.view.documents(), bucket.id);
-    let Some(catalog) = backend.view.catalog() else {
+pub(crate) fn of_bucket(store: &Store, bucket: &Bucket) -> Storage {
+    let settings = BucketStorage::of(&store.view.documents(), bucket.id);
+    let Some(catalog) = store.view.catalog() else {
         return Storage {
             class: StoredClass::standard(),
             kind: None,
@@ -93,33 +93,28 @@ pub(crate) fn of_bucket(backend: &Backend, bucket: &Bucket) -> Storage {
 
 /// The class that a version or an upload records, for further bytes that belong to it.
 pub(crate) fn of_stored(
-    backend: &Backend,
+    store: &Store,
     bucket: &Bucket,
     extensions: &Extensions,
 ) -> Result<Storage, ClassError> {
     let chosen = extensions.class().is_some_and(|class| class.chosen);
-    named(backend, bucket, extensions.class_name(), chosen)
+    named(store, bucket, extensions.class_name(), chosen)
 }
 
 /// The class in which all bytes of a version are written again: the one that was chosen for it, if
 /// this cluster has it, or else the bucket's current class.
-pub(crate) fn of_rewrite(backend: &Backend, bucket: &Bucket, extensions: &Extensions) -> Storage {
+pub(crate) fn of_rewrite(store: &Store, bucket: &Bucket, extensions: &Extensions) -> Storage {
     let chosen = extensions.class().filter(|class| class.chosen);
-    let kept = chosen.and_then(|class| named(backend, bucket, &class.name, true).ok());
-    kept.unwrap_or_else(|| of_bucket(backend, bucket))
+    let kept = chosen.and_then(|class| named(store, bucket, &class.name, true).ok());
+    kept.unwrap_or_else(|| of_bucket(store, bucket))
 }
 
-fn named(
-    backend: &Backend,
-    bucket: &Bucket,
-    name: &str,
-    chosen: bool,
-) -> Result<Storage, ClassError> {
-    let is_tier = || (backend.remotes.named(name)).is_some_and(|it| it.kind == RemoteKind::Tier);
-    let catalog = backend.view.catalog();
+fn named(store: &Store, bucket: &Bucket, name: &str, chosen: bool) -> Result<Storage, ClassError> {
+    let is_tier = || (store.remotes.named(name)).is_some_and(|it| it.kind == RemoteKind::Tier);
+    let catalog = store.view.catalog();
     match catalog.as_ref().and_then(|all| all.get_with_removed(name)) {
         Some(class) if !class.removed => {
-            let settings = BucketStorage::of(&backend.view.documents(), bucket.id);
+            let settings = BucketStorage::of(&store.view.documents(), bucket.id);
             Ok(Storage::new(class, chosen, &settings))
         }
         _ if is_tier() => Err(ClassError::Tier(name.to_owned())),

@@ -4,14 +4,11 @@ use std::any::{Any, TypeId};
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_core::api::root::{Bucket, RootCommand};
+use enfilade_core::api::document::{DocumentKey, Documents};
+use enfilade_core::api::root::Bucket;
 use parking_lot::RwLock;
-use s3s::S3Result;
 
-use crate::front::s3::{Backend, errors};
-use crate::store::remotes::RemoteKind;
+use crate::store::{Store, StoreError, StoreResult};
 
 /// A configuration that is stored as one document per bucket.
 pub(crate) trait BucketConfig: Send + Sync + Sized + 'static {
@@ -74,93 +71,30 @@ impl ConfigCache {
     }
 }
 
-impl Backend {
+impl Store {
+    /// Whether a bucket has any document.
+    pub(crate) fn is_configured(&self, bucket: &Bucket) -> bool {
+        self.view.documents().of_bucket(bucket.id).next().is_some()
+    }
+
     /// A configuration of a bucket, from the cached view.
     ///
     /// # Errors
-    /// 500 when the document does not parse. Treating it as absent could lift a restriction.
-    pub(crate) fn config<T: BucketConfig>(&self, bucket: &Bucket) -> S3Result<Option<Arc<T>>> {
+    /// When the document does not parse. Treating it as absent could lift a restriction.
+    pub(crate) fn config<T: BucketConfig>(&self, bucket: &Bucket) -> StoreResult<Option<Arc<T>>> {
         let key = DocumentKey::bucket(bucket.id, T::KIND);
         self.configs
             .get(&self.view.documents(), key)
             .map_err(|cause| {
                 let cause = format!("bucket {}, {}: {cause}", bucket.name, T::KIND);
-                errors::internal("failed to parse a stored bucket configuration", cause)
+                StoreError::internal("failed to parse a stored bucket configuration", cause)
             })
-    }
-
-    /// As [`Self::config`], but sees every change that any gateway has acknowledged.
-    ///
-    /// # Errors
-    /// Also 503 when the metadata service is unavailable.
-    pub(crate) async fn latest_config<T: BucketConfig>(
-        &self,
-        bucket: &Bucket,
-    ) -> S3Result<Option<Arc<T>>> {
-        self.root().await?;
-        self.config(bucket)
-    }
-
-    /// Checks that a new configuration names only registered remotes of one kind.
-    ///
-    /// # Errors
-    /// `InvalidArgument` otherwise.
-    pub(crate) async fn require_remotes(&self, kind: RemoteKind, names: &[&str]) -> S3Result<()> {
-        self.root().await?;
-        let is_usable = |name: &str| {
-            let found = self.remotes.named(name);
-            found.is_some_and(|remote| remote.kind == kind && !remote.removing)
-        };
-        let Some(name) = names.iter().find(|name| !is_usable(name)) else {
-            return Ok(());
-        };
-        let noun = match kind {
-            RemoteKind::Webhook => "webhook",
-            _ => "remote bucket",
-        };
-        Err(errors::invalid_argument(format!(
-            "No {noun} is named {name:?}. An administrator registers one with `enfilade remote add`"
-        )))
-    }
-
-    /// Stores or replaces a configuration, which this gateway applies at once.
-    ///
-    /// # Errors
-    /// 501 below cluster level 2; see also [`errors::root_refusal`].
-    pub(crate) async fn put_config(
-        &self,
-        bucket: &Bucket,
-        kind: &str,
-        body: Bytes,
-    ) -> S3Result<()> {
-        let key = DocumentKey::bucket(bucket.id, kind);
-        self.edit_config(DocumentEdit::put(key, body)).await
-    }
-
-    /// Deletes a configuration, if it exists.
-    ///
-    /// # Errors
-    /// As for [`Self::put_config`].
-    pub(crate) async fn delete_config(&self, bucket: &Bucket, kind: &str) -> S3Result<()> {
-        let key = DocumentKey::bucket(bucket.id, kind);
-        self.edit_config(DocumentEdit::delete(key)).await
-    }
-
-    async fn edit_config(&self, edit: DocumentEdit) -> S3Result<()> {
-        self.require_level_2("Changing this bucket configuration")?;
-        let command = RootCommand::EditDocuments {
-            edits: vec![edit],
-            expected: None,
-        };
-        let outcome = self.metadata.root(self.request(), command).await;
-        let outcome = outcome.map_err(errors::metadata)?;
-        self.root().await?;
-        outcome.map(|_| ()).map_err(errors::root_refusal)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use enfilade_core::api::document::Document;
     use enfilade_placement::BucketId;
 

@@ -6,15 +6,13 @@ use bytes::Bytes;
 use enfilade_core::api::command::Versioning;
 use enfilade_core::api::record::VersionKind;
 use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::{Message, Queue, VersionSummary};
+use enfilade_core::api::work::VersionSummary;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::front::request::RequestContext;
-use crate::front::s3::Backend;
 use crate::store::owner::account_of;
-use crate::store::rules::notification::Subscriptions;
 use crate::store::text::{iso8601, version_text};
+use crate::store::{Origin, Store};
 
 /// The event of a lifecycle transition.
 pub(crate) const TRANSITION: &str = "LifecycleTransition";
@@ -41,27 +39,26 @@ pub(crate) struct Event {
 
 impl Event {
     pub(crate) fn new(
-        backend: &Backend,
+        store: &Store,
         bucket: &Bucket,
         name: &str,
         subscription: &str,
-        request: Option<&RequestContext>,
+        origin: Origin<'_>,
         class: Option<&str>,
     ) -> Self {
-        let principal = match request.map(RequestContext::caller) {
-            Some(Some(caller)) => caller.arn(),
-            Some(None) => "Anonymous",
-            None => "enfilade",
+        let (principal, address) = match origin {
+            Origin::Client(actor) | Origin::Site(actor) => (actor.principal, actor.address),
+            Origin::Cluster => ("enfilade", None),
         };
         Self {
             name: name.to_owned(),
-            time_ms: backend.env.clock.wall_ms(),
+            time_ms: store.env.clock.wall_ms(),
             bucket: bucket.name.clone(),
             owner: account_of(bucket).to_owned(),
             versioned: bucket.versioning != Versioning::Off,
             subscription: subscription.to_owned(),
             principal: principal.chars().take(PRINCIPAL_LEN_MAX).collect(),
-            address: request.and_then(|request| request.peer),
+            address,
             class: class.map(str::to_owned),
         }
     }
@@ -127,42 +124,6 @@ impl Event {
         }
         json!({ "Records": [record] }).to_string().into()
     }
-}
-
-/// The messages to publish with an `event`, such as `ObjectCreated:Put`. `request` is `None` for
-/// the cluster's own actions.
-pub(crate) fn messages(
-    backend: &Backend,
-    bucket: &Bucket,
-    key: &str,
-    event: &str,
-    request: Option<&RequestContext>,
-) -> Vec<Message> {
-    messages_with_class(backend, bucket, key, event, request, None)
-}
-
-/// As [`messages`], for an event that may put a version into the storage class or tier `class`.
-pub(crate) fn messages_with_class(
-    backend: &Backend,
-    bucket: &Bucket,
-    key: &str,
-    event: &str,
-    request: Option<&RequestContext>,
-    class: Option<&str>,
-) -> Vec<Message> {
-    // An unreadable configuration has been logged, and is no reason to refuse a write.
-    let Ok(Some(subscriptions)) = backend.config::<Subscriptions>(bucket) else {
-        return Vec::new();
-    };
-    let message = |name| {
-        let subscription = subscriptions.find(name, event, key)?;
-        Some(Message {
-            queue: Queue::Notifications(backend.remotes.named(name)?.id),
-            body: Event::new(backend, bucket, event, &subscription.id, request, class).encode(),
-        })
-    };
-    let webhooks = subscriptions.webhooks();
-    webhooks.into_iter().filter_map(message).collect()
 }
 
 #[cfg(test)]

@@ -16,11 +16,8 @@ use enfilade_crypto::{CryptoError, Keyring};
 use enfilade_iam::directory::KINDS;
 use enfilade_iam::{Caller, Directory, Session, SessionError, SessionSource, secret_context};
 use parking_lot::RwLock;
-use s3s::{S3Error, S3ErrorCode};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
-
-use crate::front::s3::errors;
 
 /// The longest session token. It must fit in the 8 KiB of a request's headers.
 pub(crate) const TOKEN_LEN_MAX: usize = 6 << 10;
@@ -62,18 +59,6 @@ pub enum IdentityError {
     /// This process cannot decrypt the secret. The request may be retried.
     #[error("Cannot verify the credentials: {0}")]
     Unavailable(String),
-}
-
-impl From<IdentityError> for S3Error {
-    fn from(error: IdentityError) -> Self {
-        let code = match error {
-            IdentityError::UnknownKey => S3ErrorCode::InvalidAccessKeyId,
-            IdentityError::InvalidToken => S3ErrorCode::InvalidToken,
-            IdentityError::ExpiredToken => S3ErrorCode::ExpiredToken,
-            IdentityError::Unavailable(_) => return errors::unavailable(error.to_string()),
-        };
-        errors::error(code, error.to_string())
-    }
 }
 
 /// The root user, the users in the cluster's documents, and their sessions.

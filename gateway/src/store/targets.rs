@@ -14,8 +14,8 @@ use enfilade_placement::{Volume, VolumeKind, VolumeState};
 use tokio::sync::Mutex;
 
 use super::tolerance::Tolerance;
-use crate::front::s3::Backend;
 use crate::path::types::WriteBody;
+use crate::store::Store;
 
 /// The time for which a task keeps its volumes, or waits after an obstacle.
 const CHOICE_KEPT: Duration = Duration::from_secs(5);
@@ -59,60 +59,60 @@ pub(crate) struct Targets(Mutex<BTreeMap<Route, (Choice, Duration)>>);
 
 impl Targets {
     /// Checks that a volume qualifies, so that a blob is not read in vain.
-    pub(crate) async fn check(&self, backend: &Backend, route: Route) -> Result<(), Obstacle> {
-        self.eligible(backend, route).await.map(drop)
+    pub(crate) async fn check(&self, store: &Store, route: Route) -> Result<(), Obstacle> {
+        self.eligible(store, route).await.map(drop)
     }
 
     /// Writes a body as a blob with all its fragments. An error leaves at most an orphan.
     pub(crate) async fn write(
         &self,
-        backend: &Backend,
+        store: &Store,
         route: Route,
         body: WriteBody,
     ) -> Result<Blob, Obstacle> {
-        let eligible = self.eligible(backend, route).await?;
+        let eligible = self.eligible(store, route).await?;
         let index = match body.len_max > route.to.profile.stripe_len() {
-            true => backend.env.random.next_u64() % eligible.volumes.len() as u64,
+            true => store.env.random.next_u64() % eligible.volumes.len() as u64,
             false => 0,
         };
         let volume = Arc::clone(&eligible.volumes[index as usize]);
-        let obstacle = match backend.path.write_to(volume, body).await {
-            Ok(written) => match verify(backend, &written.blob, eligible.required).await {
+        let obstacle = match store.path.write_to(volume, body).await {
+            Ok(written) => match verify(store, &written.blob, eligible.required).await {
                 Ok(()) => return Ok(written.blob),
                 Err(obstacle) => obstacle,
             },
             Err(error) => Obstacle::Unavailable(error.to_string()),
         };
-        let until = backend.env.clock.now() + CHOICE_KEPT;
+        let until = store.env.clock.now() + CHOICE_KEPT;
         (self.0.lock().await).insert(route, (Err(obstacle.clone()), until));
         Err(obstacle)
     }
 
-    async fn eligible(&self, backend: &Backend, route: Route) -> Choice {
+    async fn eligible(&self, store: &Store, route: Route) -> Choice {
         let mut latest = self.0.lock().await;
-        let root = backend.view.root();
+        let root = store.view.root();
         let is_valid = |eligible: &Arc<Eligible>| {
             (eligible.volumes.iter()).all(|volume| is_current(&root, volume))
         };
         if let Some((choice, until)) = latest.get(&route)
-            && backend.env.clock.now() < *until
+            && store.env.clock.now() < *until
             && choice.as_ref().ok().is_none_or(is_valid)
         {
             return choice.clone();
         }
-        let choice = choose(backend, route).await;
-        let until = backend.env.clock.now() + CHOICE_KEPT;
+        let choice = choose(store, route).await;
+        let until = store.env.clock.now() + CHOICE_KEPT;
         latest.insert(route, (choice.clone(), until));
         choice
     }
 }
 
 /// Finds the writable volumes whose drives are all below the fill limit (PROTOCOLS 15).
-async fn choose(backend: &Backend, route: Route) -> Choice {
-    let reports = backend.metadata.drive_reports().await;
+async fn choose(store: &Store, route: Route) -> Choice {
+    let reports = store.metadata.drive_reports().await;
     let reports = reports.map_err(|error| Obstacle::Unavailable(error.to_string()))?;
-    let root = backend.view.root();
-    let catalog = backend.view.catalog().ok_or(Obstacle::Incomplete)?;
+    let root = store.view.root();
+    let catalog = store.view.catalog().ok_or(Obstacle::Incomplete)?;
     let mut full = BTreeSet::new();
     for beat in reports.into_iter().map(|report| report.beat) {
         if !is_below_fill_limit(beat.used, beat.capacity)
@@ -138,7 +138,7 @@ async fn choose(backend: &Backend, route: Route) -> Choice {
             (true, false) => Obstacle::Incomplete,
         });
     }
-    volumes.sort_by_cached_key(|_| backend.env.random.next_u64());
+    volumes.sort_by_cached_key(|_| store.env.random.next_u64());
     let volumes = volumes.into_iter().cloned().map(Arc::new).collect();
     Ok(Arc::new(Eligible { volumes, required }))
 }
@@ -162,16 +162,16 @@ fn is_current(root: &RootView, chosen: &Volume) -> bool {
 
 /// Checks all volumes of a new blob. A write continues in any volume of its kind when the first
 /// one fills up or fails.
-async fn verify(backend: &Backend, blob: &Blob, required: Tolerance) -> Result<(), Obstacle> {
+async fn verify(store: &Store, blob: &Blob, required: Tolerance) -> Result<(), Obstacle> {
     let Place::Striped { extents, .. } = &blob.place else {
         return Err(Obstacle::Incomplete);
     };
     for extent in extents {
-        let volume = backend.view.volume(extent.volume).await;
+        let volume = store.view.volume(extent.volume).await;
         let volume = volume.map_err(|error| Obstacle::Unavailable(error.to_string()))?;
         let complete = volume.filter(|volume| volume.vacant() == 0);
         let volume = complete.ok_or(Obstacle::Incomplete)?;
-        if !tolerance(&backend.view.root(), &volume).covers(required) {
+        if !tolerance(&store.view.root(), &volume).covers(required) {
             return Err(Obstacle::PoorSpread);
         }
     }

@@ -16,12 +16,11 @@ use enfilade_core::api::work::ScannedVersion;
 use enfilade_placement::{BucketId, Stamp};
 use parking_lot::Mutex;
 
-use crate::front::s3::Backend;
-use crate::jobs::{self, Handler, JobError, JobSpec, Shape, TaskContext};
-use crate::store::event;
+use crate::jobs::{self, Handler, JobError, JobSpec, TaskContext};
 use crate::store::rules::day;
 use crate::store::rules::lifecycle::action::Calendar;
 use crate::store::rules::lifecycle::{Destination, KIND, Lifecycle};
+use crate::store::{Change, Store};
 use crate::tasks::reencode;
 use crate::tasks::tiering::{self, Goal, Local};
 
@@ -42,17 +41,13 @@ struct LifecycleJob;
 
 #[async_trait]
 impl Handler for LifecycleJob {
-    fn shape(&self) -> Shape {
-        Shape::Scan
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
-        let backend = task.backend();
-        let root = backend.view.wait_fresh().await?;
+        let store = task.store();
+        let root = store.view.wait_fresh().await?;
         let (mut rules, mut prefixes) = (HashMap::new(), Vec::new());
         let buckets = || root.buckets.values().filter(|bucket| task.covers(bucket));
         for bucket in buckets() {
-            match rules_of(backend, bucket) {
+            match rules_of(store, bucket) {
                 Ok(Some(lifecycle)) => {
                     let own = lifecycle.prefixes();
                     prefixes.extend(own.map(|prefix| (bucket.clone(), prefix.to_owned())));
@@ -65,21 +60,21 @@ impl Handler for LifecycleJob {
         if rules.is_empty() {
             return Ok(());
         }
-        let documents = backend.view.documents();
+        let documents = store.view.documents();
         let mut stored = rules
             .keys()
             .filter_map(|id| documents.get(&DocumentKey::bucket(*id, KIND)));
         if stored.any(|document| task.is_new(document.revision)) {
-            backend.env.clock.sleep(SETTLING).await;
+            store.env.clock.sleep(SETTLING).await;
         }
         let pass = Pass {
             task,
             rules,
             calendar: Calendar {
                 now_ms: task.agreed_ms().await?,
-                day_ms: day_ms(backend),
+                day_ms: day_ms(store),
             },
-            began: backend.env.clock.now(),
+            began: store.env.clock.now(),
             failures: Mutex::default(),
         };
         let select = |bucket: &Bucket, version: &ScannedVersion| pass.select(bucket, version);
@@ -93,16 +88,16 @@ impl Handler for LifecycleJob {
 }
 
 /// A bucket's configuration; `None` while its versions are still being imported.
-fn rules_of(backend: &Backend, bucket: &Bucket) -> Result<Option<Arc<Lifecycle>>, JobError> {
-    if jobs::read_only::applies(&backend.view.documents(), bucket) {
+fn rules_of(store: &Store, bucket: &Bucket) -> Result<Option<Arc<Lifecycle>>, JobError> {
+    if jobs::read_only::applies(&store.view.documents(), bucket) {
         return Ok(None);
     }
     let text = "the lifecycle configuration is unreadable; store it again";
-    (backend.config(bucket)).map_err(|_| JobError::Failed(text.to_owned()))
+    (store.config(bucket)).map_err(|_| JobError::Failed(text.to_owned()))
 }
 
-fn day_ms(backend: &Backend) -> u64 {
-    day(&backend.view.documents()).as_millis() as u64
+fn day_ms(store: &Store) -> u64 {
+    day(&store.view.documents()).as_millis() as u64
 }
 
 /// One run over a partition.
@@ -122,7 +117,7 @@ impl Pass<'_> {
     fn select(&self, bucket: &Bucket, version: &ScannedVersion) -> Option<()> {
         let actions = self.rules.get(&bucket.id)?.actions(version, self.calendar);
         let moves = |class| {
-            let destination = Destination::named(self.task.backend(), bucket, class);
+            let destination = Destination::named(self.task.store(), bucket, class);
             (destination.ok()).is_none_or(|destination| destination.awaits(&version.record))
         };
         (actions.expire.is_some() || actions.transition.is_some_and(moves)).then_some(())
@@ -134,19 +129,19 @@ impl Pass<'_> {
         &self,
         bucket: &Bucket,
     ) -> Result<Option<(Arc<Lifecycle>, Calendar)>, JobError> {
-        let backend = self.task.backend();
+        let store = self.task.store();
         self.task.pace(0).await;
-        backend.view.wait_fresh().await?;
+        store.view.wait_fresh().await?;
         let calendar = Calendar {
-            day_ms: day_ms(backend),
+            day_ms: day_ms(store),
             ..self.calendar
         };
-        Ok(rules_of(backend, bucket)?.map(|rules| (rules, calendar)))
+        Ok(rules_of(store, bucket)?.map(|rules| (rules, calendar)))
     }
 
     /// The checked time, carried forward so that a jump of the wall clock cannot end a retention.
     fn now_ms(&self) -> u64 {
-        let now = self.task.backend().env.clock.now();
+        let now = self.task.store().env.clock.now();
         self.calendar.now_ms + now.saturating_sub(self.began).as_millis() as u64
     }
 
@@ -188,18 +183,14 @@ impl Pass<'_> {
         let outcome = if is_locked && !marks {
             Err(Refusal::Locked)
         } else {
-            let event = match marks {
-                true => "LifecycleExpiration:DeleteMarkerCreated",
-                false => "LifecycleExpiration:Delete",
-            };
             let op = KeyOp::Expire {
                 stamp: record.stamp,
                 revision: record.revision(),
                 at_ms,
                 position,
             };
-            let events = event::messages(task.backend(), bucket, &version.key, event, None);
-            (task.write(bucket, &version.key, None, op.publishing(events))).await?
+            task.write(bucket, &version.key, None, op, Change::Expired(position))
+                .await?
         };
         match outcome {
             Ok(_) => self.count(record.len),
@@ -229,7 +220,7 @@ impl Pass<'_> {
         }
         let at = ObjectKey::new(bucket.id, version.key.as_str());
         let next = Stamp::new(version.record.stamp.get() + 1);
-        let metadata = &self.task.backend().metadata;
+        let metadata = &self.task.store().metadata;
         let found = metadata.object(&at, Some(next.into())).await?;
         Ok(found.is_some_and(|found| found.record.extensions().is_placeholder()))
     }
@@ -241,8 +232,8 @@ impl Pass<'_> {
         record: ObjectRecord,
         class: &str,
     ) -> Result<(), JobError> {
-        let (task, backend) = (self.task, self.task.backend());
-        let destination = Destination::named(backend, bucket, class)
+        let (task, store) = (self.task, self.task.store());
+        let destination = Destination::named(store, bucket, class)
             .map_err(|cause| JobError::Failed(format!("cannot transition: {cause}")))?;
         if !destination.awaits(&record) {
             return Ok(());
@@ -255,11 +246,9 @@ impl Pass<'_> {
             ));
             return Ok(());
         }
-        let event = event::TRANSITION;
-        let events = event::messages_with_class(backend, bucket, key, event, None, Some(class));
         let result = match destination {
             Destination::Tier(tier) => {
-                if let Some(reason) = tiering::rules::read_only(backend, tier) {
+                if let Some(reason) = tiering::rules::read_only(store, tier) {
                     task.skip(reason);
                     return Ok(());
                 }
@@ -267,13 +256,13 @@ impl Pass<'_> {
                     copies: vec![tier],
                     local: Local::Drop { class: tier },
                 };
-                tiering::place_publishing(task, bucket, key, record, &goal, events).await
+                tiering::place_publishing(task, bucket, key, record, &goal, Some(class)).await
             }
-            Destination::Class(_) if tiering::rules::decides_class(backend, bucket, key)? => {
+            Destination::Class(_) if tiering::rules::decides_class(store, bucket, key)? => {
                 Ok(false)
             }
             Destination::Class(to) => {
-                reencode::move_to_class(task, bucket, key, record, &to, events).await
+                reencode::move_to_class(task, bucket, key, record, &to, Some(class)).await
             }
         };
         match &result {
@@ -306,7 +295,7 @@ impl Pass<'_> {
                 limit: PAGE_MAX,
                 ..UploadsQuery::default()
             };
-            let page = task.backend().metadata.uploads(bucket.id, query).await?;
+            let page = task.store().metadata.uploads(bucket.id, query).await?;
             for upload in page.uploads {
                 let row = ObjectKey::new(bucket.id, &*upload.key).row_prefix();
                 match task.locate(&row) {
@@ -333,7 +322,7 @@ impl Pass<'_> {
             // A refusal means that the upload was completed or aborted meanwhile.
             if self
                 .task
-                .write(bucket, &upload.key, None, op)
+                .write(bucket, &upload.key, None, op, Change::Internal)
                 .await?
                 .is_ok()
             {

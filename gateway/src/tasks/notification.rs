@@ -10,7 +10,7 @@ use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::work::{Item, OutboxEntry, Queue, TaskOp};
 use enfilade_remote::RemoteError;
 
-use crate::jobs::{Handler, JobError, JobSpec, Shape, TaskContext};
+use crate::jobs::{Handler, JobError, JobSpec, TaskContext};
 use crate::store::config::BucketConfig;
 use crate::store::event::Event;
 use crate::store::remotes;
@@ -54,14 +54,10 @@ struct Drainer(RemoteId);
 
 #[async_trait::async_trait]
 impl Handler for Drainer {
-    fn shape(&self) -> Shape {
-        Shape::Drain(Queue::Notifications(self.0))
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
-        let backend = task.backend();
-        backend.view.refresh().await?;
-        let documents = backend.view.documents();
+        let store = task.store();
+        store.view.refresh().await?;
+        let documents = store.view.documents();
         // Events after this time come from a new subscription.
         let unsubscribed = refers_to(&documents, self.0).is_none();
         let unsubscribed_at = unsubscribed.then(|| task.now_ms());
@@ -78,7 +74,7 @@ impl Drainer {
         entry: OutboxEntry,
         unsubscribed_at: Option<u64>,
     ) -> Result<(), JobError> {
-        let (backend, key) = (task.backend(), entry.key.as_str());
+        let (store, key) = (task.store(), entry.key.as_str());
         let unknown = || JobError::Retry("the event has an unknown format".to_owned());
         let Item::Message { version, body } = &entry.item else {
             return Err(unknown());
@@ -89,18 +85,18 @@ impl Drainer {
             task.skip("no bucket subscribes to the webhook any longer");
             return Ok(());
         }
-        let document = event.document(&backend.settings.region, key, entry.sequence, version);
+        let document = event.document(&store.region, key, entry.sequence, version);
         let len = document.len() as u64;
-        let result = backend.remotes.webhook(self.0).await?.post(document).await;
+        let result = store.remotes.webhook(self.0).await?.post(document).await;
         let Err(error) = result else {
-            backend.remotes.report(self.0, Ok(()));
+            store.remotes.report(self.0, Ok(()));
             task.progress(|progress| {
                 progress.objects += 1;
                 progress.bytes += len;
             });
             return Ok(());
         };
-        backend.remotes.report(self.0, Err(&error.to_string()));
+        store.remotes.report(self.0, Err(&error.to_string()));
         let text = format!("failed to post {}: {error}", event.name);
         match rejects_event(&error) || abandoned_for.is_some() {
             true => Err(JobError::Failed(text)),
@@ -110,7 +106,7 @@ impl Drainer {
 
     /// Moves the count of the events that a full queue dropped into the job's report.
     async fn report_overflow(&self, task: &TaskContext) -> Result<(), JobError> {
-        let (work, queue) = (task.backend().metadata.work(), Queue::Notifications(self.0));
+        let (work, queue) = (task.store().metadata.work(), Queue::Notifications(self.0));
         let status = work.partition_status(task.partition()).await?;
         let count = status.queue(queue).map_or(0, |queue| queue.dropped);
         if count > 0 {

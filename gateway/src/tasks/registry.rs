@@ -1,13 +1,11 @@
 //! The table of handlers.
 
-use crate::jobs::{Handler, JobSpec};
+use crate::jobs::{Handler, Handlers, JobSpec};
 use crate::tasks::{
     extraction, import, inline, lifecycle, notification, reencode, replication, tiering,
 };
 
-type Lookup = fn(&JobSpec) -> Option<Box<dyn Handler>>;
-
-const LOOKUPS: [Lookup; 11] = [
+const LOOKUPS: [Handlers; 11] = [
     lifecycle::handler,
     tiering::handler,
     tiering::rules::handler,

@@ -17,9 +17,11 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::net::TcpListener;
+use tokio::sync::Barrier;
 
 use crate::support::client::{Call, Client, call};
 use crate::support::cluster::{Cluster, account_id};
+use crate::support::scripted::Turn;
 
 const QUEUE: Queue = Queue::Notifications(RemoteId(1));
 
@@ -272,4 +274,31 @@ async fn only_a_new_subscription_needs_a_grant_and_wildcards_give_tenants_none()
         let user = cluster.add_user(name, user).await;
         user.send(own.clone()).await.expect(status);
     }
+}
+
+#[tokio::test]
+async fn a_delete_that_versioning_overtakes_is_posted_as_the_marker_that_it_creates() {
+    let (cluster, client, webhook) = start().await;
+    client.put("/bucket/in", "1").await.expect(200);
+    client.send(subscribe("HOOK")).await.expect(200);
+    let barrier = Arc::new(Barrier::new(2));
+    cluster.metadata.next([Turn::Held(Arc::clone(&barrier))]);
+    let enable = async {
+        barrier.wait().await;
+        let xml = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+        let put = call("PUT", "/bucket").query("versioning", "").body(xml);
+        client.send(put).await.expect(200);
+        barrier.wait().await;
+    };
+    let (marker, ()) = tokio::join!(client.delete("/bucket/in"), enable);
+    cluster.drain(QUEUE).await;
+
+    assert_eq!(
+        webhook.all("/eventName"),
+        ["ObjectRemoved:DeleteMarkerCreated"]
+    );
+    assert_eq!(
+        webhook.all("/s3/object/versionId"),
+        [marker.expect(204).header("x-amz-version-id")]
+    );
 }

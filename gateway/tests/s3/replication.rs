@@ -6,10 +6,15 @@ mod tags;
 
 use std::time::Duration;
 
+use enfilade_core::api::MetadataClient as _;
 use enfilade_core::api::class::Compression;
+use enfilade_core::api::command::{KeyOp, WriteRequest};
+use enfilade_core::api::extension::{Amendment, Extension};
+use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::work::Queue;
 use enfilade_gateway::jobs::{JobReport, JobSpec};
+use enfilade_placement::RequestId;
 
 use crate::support::client::{Call, Client, call};
 use crate::support::cluster::Cluster;
@@ -446,6 +451,43 @@ async fn a_customer_key_fails_visibly_until_no_rule_applies() {
         .await;
     here.backfill(false, false).await;
     assert!(!head().await.expect(200).headers.contains_key(STATUS));
+}
+
+#[tokio::test]
+async fn an_object_with_a_corrupt_key_fails_and_holds_up_no_other() {
+    let (here, there) = sites([true, true]).await;
+    here.replicate("").await;
+    let put = here.call("PUT", "key").body("1");
+    here.ok(put.header("x-amz-server-side-encryption", "AES256"))
+        .await;
+    let metadata = &here.cluster.metadata.inner;
+    let bucket = here.cluster.gateway.view().root().buckets[here.bucket].clone();
+    let at = ObjectKey::new(bucket.id, "key");
+    let record = metadata.record(&at, None).await.unwrap().unwrap();
+    let mut encryption = record.extensions().encryption().unwrap().clone();
+    *encryption.wrapped_key.last_mut().unwrap() ^= 1;
+    let corrupt = WriteRequest {
+        request: RequestId::new(1),
+        bucket: bucket.id,
+        revision: bucket.revision,
+        key: at.key,
+        op: KeyOp::Amend {
+            stamp: record.stamp,
+            revision: record.revision(),
+            at_ms: record.modified_ms,
+            change: Amendment::Extension(Extension::Encryption(encryption)),
+        },
+    };
+    metadata.write(corrupt).await.unwrap().unwrap();
+    here.put("key", "2").await;
+
+    let report = here.drain().await;
+    assert_eq!(report.failed, 1, "{report:?}");
+    assert!(
+        format!("{report:?}").contains("wrapped key is corrupt"),
+        "{report:?}"
+    );
+    assert_eq!(there.history("key").await, ["2"]);
 }
 
 #[tokio::test]

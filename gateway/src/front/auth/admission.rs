@@ -7,7 +7,7 @@ use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::root::Bucket;
 use enfilade_iam::Caller;
 use http::header::{IF_MATCH, IF_NONE_MATCH, REFERER, USER_AGENT};
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use s3s::S3Result;
 
 use crate::front::auth::decision::{Access, Controls, arn};
@@ -18,6 +18,9 @@ use crate::front::s3::{Backend, POST_OBJECT, acl, errors};
 use crate::front::service::Client;
 use crate::jobs::read_only;
 use crate::store::owner::account_of;
+
+/// The operations that remove a bucket whose job was cancelled or has failed.
+const REMOVALS: [&str; 3] = ["DeleteBucket", "DeleteObject", "DeleteObjects"];
 
 impl RequestContext {
     /// Authorizes the operation on the bucket and key that the request names, and keeps the bucket
@@ -63,7 +66,16 @@ impl RequestContext {
         if operation.has(Flag::Conditional) && self.tests_etag() {
             self.authorize_if_match(backend, access)?;
         }
-        read_only::check(&backend.view.documents(), &bucket, operation)?;
+        if !matches!(operation.method, "GET" | "HEAD") {
+            let removes = REMOVALS.contains(&operation.name);
+            if let Some(text) = read_only::objection(&backend.view.documents(), &bucket, removes) {
+                return Err(errors::custom(
+                    "InvalidBucketState",
+                    StatusCode::CONFLICT,
+                    text,
+                ));
+            }
+        }
         self.admitted = Some(bucket);
         Ok(())
     }

@@ -1,85 +1,74 @@
 //! Steps shared by all handlers: looking up an object and proposing a command.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::command::{KeyOp, KeyReply, Refusal, Versioning, WriteRequest};
+use enfilade_core::api::command::{KeyOp, KeyReply, Refusal, Versioning};
 use enfilade_core::api::extension::Amendment;
 use enfilade_core::api::key::{KEY_LEN_MAX, ObjectKey};
 use enfilade_core::api::level::Level;
 use enfilade_core::api::query::FetchedObject;
 use enfilade_core::api::record::{ObjectRecord, VersionId, VersionKind};
 use enfilade_core::api::root::{Bucket, RootView};
-use enfilade_core::env::Env;
-use enfilade_placement::{RequestId, Stamp};
+use enfilade_placement::Stamp;
 use http::HeaderMap;
 use s3s::{S3ErrorCode, S3Result};
 
 use crate::front::request::{Operation, RequestContext};
-use crate::front::s3::publish::{Effect, publish};
 use crate::front::s3::{S3Settings, errors, replica};
 use crate::front::select::Selects;
-use crate::path::DataPath;
-use crate::path::view::View;
-use crate::store::config::ConfigCache;
-use crate::store::identity::Identities;
-use crate::store::kms::Kms;
-use crate::store::qos::Qos;
-use crate::store::quota::{self, Addition, Enforcer};
-use crate::store::remotes::Remotes;
+use crate::store::replication::is_passive;
 use crate::store::text::{NULL, version_text};
-use crate::store::tier::transfers::Transfers;
+use crate::store::{AMENDMENTS_MAX, Actor, Change, Origin, Store, Write};
 use crate::tasks::tiering::rules::AccessRecorder;
 
-/// The most attempts to propose a command while the bucket's settings keep changing.
-const REVISIONS_MAX: usize = 5;
-
-/// The most attempts to amend a version that other requests keep changing.
-pub(crate) const AMENDMENTS_MAX: usize = 16;
-
-/// The settings and cluster clients that handlers use. Cheap to clone.
+/// The store, with the state that only S3 handlers use. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Backend {
+    pub(crate) store: Store,
     pub(crate) settings: Arc<S3Settings>,
-    pub(crate) env: Env,
-    pub(crate) metadata: Arc<dyn MetadataClient>,
-    /// The cached root state.
-    pub(crate) view: Arc<View>,
-    pub(crate) path: Arc<DataPath>,
-    /// Wraps and unwraps the data keys of objects.
-    pub(crate) kms: Kms,
-    /// Resolves access keys to callers.
-    pub(crate) identities: Arc<Identities>,
-    /// The parsed configuration documents of buckets.
-    pub(crate) configs: Arc<ConfigCache>,
-    /// The clients of tiers, remote buckets and webhooks.
-    pub(crate) remotes: Arc<Remotes>,
-    /// The memory budget of uploads to tiers, and the bucket descriptions that they have seen.
-    pub(crate) transfers: Arc<Transfers>,
-    /// The limits and shares of tenants.
-    pub(crate) qos: Arc<Qos>,
     /// The access time updates in flight.
     pub(crate) accesses: Arc<AccessRecorder>,
-    /// The usage under each quota.
-    pub(crate) quotas: Arc<Enforcer>,
     /// The resources of S3 Select queries.
     pub(crate) selects: Arc<Selects>,
+}
+
+impl std::ops::Deref for Backend {
+    type Target = Store;
+
+    fn deref(&self) -> &Store {
+        &self.store
+    }
+}
+
+impl RequestContext {
+    /// A command on behalf of the request's caller.
+    pub(crate) fn write<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        key: &'a str,
+        op: KeyOp,
+        change: Change<'a>,
+    ) -> Write<'a> {
+        Write {
+            origin: Origin::Client(self.actor()),
+            ..Write::new(bucket, key, op, change)
+        }
+    }
+
+    fn actor(&self) -> Actor<'_> {
+        let principal = self.caller().map_or("Anonymous", |caller| caller.arn());
+        Actor {
+            principal,
+            address: self.peer,
+        }
+    }
 }
 
 impl Backend {
     /// Refreshes and returns the root state.
     pub(crate) async fn root(&self) -> S3Result<Arc<RootView>> {
         self.view.refresh().await.map_err(errors::metadata)
-    }
-
-    async fn refreshed(&self, name: &str) -> S3Result<Bucket> {
-        let root = self.root().await?;
-        root.buckets
-            .get(name)
-            .cloned()
-            .ok_or_else(errors::no_such_bucket)
     }
 
     /// Whether the cluster's level allows documents, extensions and amendments.
@@ -114,102 +103,19 @@ impl Backend {
         }
     }
 
-    /// Proposes a command for a key under `request`, which is the blob's ID if the command
-    /// references a blob (PROTOCOLS 2). A refusal for changed bucket settings is final for that ID,
-    /// so the command is retried under a new one unless the bucket was replaced.
+    /// As [`Store::commit`], for a handler to which every refusal is final.
     ///
     /// # Errors
     /// See [`errors::refusal`]; 503 when the outcome is unknown.
-    pub(crate) async fn commit(
-        &self,
-        bucket: &Bucket,
-        key: &str,
-        request: RequestId,
-        op: KeyOp,
-    ) -> S3Result<KeyReply> {
-        let outcome = self.propose(bucket, key, request, op).await?;
-        outcome.map_err(errors::refusal)
-    }
-
-    /// Like [`Self::commit`], for a command that adds data of the given logical size.
-    ///
-    /// # Errors
-    /// Also `QuotaExceeded`.
-    pub(crate) async fn commit_addition(
-        &self,
-        (bucket, key): (&Bucket, &str),
-        request: RequestId,
-        op: KeyOp,
-        added: (Addition, u64),
-    ) -> S3Result<KeyReply> {
-        let outcome = self.propose_adding(bucket, key, request, op, Some(added));
-        outcome.await?.map_err(errors::refusal)
-    }
-
-    /// Like [`Self::commit`], but leaves the state machine's refusal to the caller.
-    pub(crate) async fn propose(
-        &self,
-        bucket: &Bucket,
-        key: &str,
-        request: RequestId,
-        op: KeyOp,
-    ) -> S3Result<Result<KeyReply, Refusal>> {
-        self.propose_adding(bucket, key, request, op, None).await
-    }
-
-    /// Each attempt is admitted on its own: the versioning mode decides what a write replaces.
-    async fn propose_adding(
-        &self,
-        bucket: &Bucket,
-        key: &str,
-        mut request: RequestId,
-        op: KeyOp,
-        added: Option<(Addition, u64)>,
-    ) -> S3Result<Result<KeyReply, Refusal>> {
-        let mut bucket = Cow::Borrowed(bucket);
-        for _ in 0..REVISIONS_MAX {
-            let command = WriteRequest {
-                request,
-                bucket: bucket.id,
-                revision: bucket.revision,
-                key: key.to_owned(),
-                op: op.clone(),
-            };
-            let outcome = match added {
-                Some(added) => quota::write(self, &bucket, added, command).await,
-                None => self.metadata.write(command).await.map_err(errors::metadata),
-            };
-            let refusal = match outcome? {
-                Ok(reply) => return Ok(Ok(reply)),
-                Err(refusal) => refusal,
-            };
-            let (Refusal::StaleRevision(_) | Refusal::BucketFenced) = refusal else {
-                return Ok(Err(refusal));
-            };
-            let now = self.refreshed(&bucket.name).await?;
-            if now.id != bucket.id {
-                // The bucket was deleted and recreated, and the blob's owner is a key of the old
-                // one.
-                return Err(errors::unavailable(
-                    "The bucket was deleted and recreated during the request. Retry the request",
-                ));
-            }
-            if now.deleting {
-                return Err(errors::unavailable("The bucket is being deleted"));
-            }
-            bucket = Cow::Owned(now);
-            request = self.request();
-        }
-        Err(errors::unavailable(
-            "The bucket's settings changed repeatedly during the request. Retry the request",
-        ))
+    pub(crate) async fn apply(&self, write: Write<'_>) -> S3Result<KeyReply> {
+        self.commit(write).await?.map_err(errors::refusal)
     }
 
     /// Changes a version in place and returns its record as it was before. `change` decides from
     /// the record, and is called again if another request changed the version first.
     ///
     /// # Errors
-    /// As [`Self::found`] and [`Self::commit`], and those of `change`.
+    /// As [`Self::found`] and [`Self::apply`], and those of `change`.
     pub(crate) async fn amend(
         &self,
         context: &RequestContext,
@@ -223,14 +129,20 @@ impl Backend {
             let record = self.found(&at, version, context.operation).await?.record;
             let change = replica::dated(self, context, key, &record, change(&record)?)?;
             self.require_level_2("Changing a stored object")?;
-            let op = KeyOp::Amend {
-                stamp: record.stamp,
-                revision: record.revision(),
-                at_ms: self.env.clock.wall_ms(),
-                change: change.clone(),
+            let op = self.amendment(&record, change.clone());
+            let change = match context.operation.method {
+                "DELETE" => Change::Untagged(&record, &change),
+                _ => Change::Amended(&record, &change),
             };
-            let op = publish(self, context, key, Effect::Amend(&record, &change), op)?;
-            match self.propose(bucket, key, self.request(), op).await? {
+            let mut write = context.write(bucket, key, op, change);
+            // Elsewhere the origin decides nothing, and needs no permission.
+            if self.is_configured(bucket)
+                && !is_passive(&record)
+                && replica::of_request(self, context, key, "s3:ReplicateTags")?.is_some()
+            {
+                write.origin = Origin::Site(context.actor());
+            }
+            match self.commit(write).await? {
                 Ok(_) => return Ok(record),
                 Err(Refusal::StaleVersion) => {}
                 Err(refusal) => return Err(errors::refusal(refusal)),
@@ -264,11 +176,6 @@ impl Backend {
             None if version.is_some() => Err(no_such_version()),
             None => Err(absent_key()),
         }
-    }
-
-    /// A new request ID, for a command that references no blob.
-    pub(crate) fn request(&self) -> RequestId {
-        RequestId::new(self.env.random.next_u128())
     }
 }
 

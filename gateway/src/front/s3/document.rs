@@ -5,8 +5,7 @@ use s3s::xml::{SerResult, Serializer};
 use s3s::{S3Response, S3Result};
 
 use crate::front::s3::errors;
-
-const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
+use crate::store::text::xml::NAMESPACE;
 
 /// An XML document in the extensions of a response, which the service sends as the body.
 #[derive(Clone)]

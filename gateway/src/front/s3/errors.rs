@@ -17,8 +17,11 @@ use crate::path::types::{
     BodyError, CLASS_UNAVAILABLE, ReadError, SPILLING, STORAGE_FULL, TierError, WriteError,
 };
 use crate::path::view::StaleView;
+use crate::store::StoreError;
+use crate::store::identity::IdentityError;
 use crate::store::kms::KmsError;
 use crate::store::qos::Throttled;
+use crate::store::text::{Code, Invalid};
 
 /// The `Retry-After` value of a 503 response, in seconds.
 const RETRY_AFTER: &str = "1";
@@ -58,6 +61,52 @@ impl From<Throttled> for S3Error {
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         error.set_headers(headers);
         error
+    }
+}
+
+impl From<IdentityError> for S3Error {
+    fn from(error: IdentityError) -> Self {
+        let code = match error {
+            IdentityError::UnknownKey => S3ErrorCode::InvalidAccessKeyId,
+            IdentityError::InvalidToken => S3ErrorCode::InvalidToken,
+            IdentityError::ExpiredToken => S3ErrorCode::ExpiredToken,
+            IdentityError::Unavailable(_) => return unavailable(error.to_string()),
+        };
+        self::error(code, error.to_string())
+    }
+}
+
+impl From<Invalid> for S3Error {
+    fn from(Invalid { code, message }: Invalid) -> Self {
+        let code = match code {
+            Code::InvalidArgument => S3ErrorCode::InvalidArgument,
+            Code::InvalidRequest => S3ErrorCode::InvalidRequest,
+            Code::InvalidRetentionPeriod => {
+                return custom("InvalidRetentionPeriod", StatusCode::BAD_REQUEST, message);
+            }
+            Code::InvalidTag => S3ErrorCode::InvalidTag,
+            Code::MalformedXML => S3ErrorCode::MalformedXML,
+            Code::MaxMessageLengthExceeded => S3ErrorCode::MaxMessageLengthExceeded,
+            Code::NotImplemented => S3ErrorCode::NotImplemented,
+        };
+        error(code, message)
+    }
+}
+
+impl From<StoreError> for S3Error {
+    fn from(cause: StoreError) -> Self {
+        match cause {
+            StoreError::Metadata(cause) => metadata(cause),
+            StoreError::Read(cause) => read(cause),
+            StoreError::Kms(cause) => kms(cause),
+            StoreError::BucketDeleted => no_such_bucket(),
+            StoreError::QuotaExceeded(text) => custom("QuotaExceeded", StatusCode::FORBIDDEN, text),
+            StoreError::Blocked(_) | StoreError::BucketReplaced | StoreError::Unavailable(_) => {
+                unavailable(cause.to_string())
+            }
+            StoreError::Damaged(text) => internal("an object is damaged", text),
+            StoreError::Internal(text) => error(S3ErrorCode::InternalError, text),
+        }
     }
 }
 
@@ -117,7 +166,7 @@ pub(crate) fn stale_view(cause: StaleView) -> S3Error {
 }
 
 /// Maps refusals that mean the same for every operation.
-/// [`Backend::commit`](super::Backend::commit) handles stale revisions and fenced buckets.
+/// `Store::commit` handles stale revisions and fenced buckets.
 pub(crate) fn refusal(cause: Refusal) -> S3Error {
     let text = cause.to_string();
     match cause {

@@ -14,7 +14,7 @@ use s3s::dto::{
     PutObjectLegalHoldInput, PutObjectLegalHoldOutput, PutObjectLockConfigurationInput,
     PutObjectLockConfigurationOutput, PutObjectRetentionInput, PutObjectRetentionOutput,
 };
-use s3s::{S3Error, S3ErrorCode, S3Response, S3Result};
+use s3s::{S3Error, S3Response, S3Result};
 
 use crate::front::request::RequestContext;
 use crate::front::s3::amendment::{amend, described_by, unless_denied};
@@ -22,11 +22,11 @@ use crate::front::s3::backend::version_of;
 use crate::front::s3::{Backend, Document, errors};
 use crate::store::config::BucketConfig;
 use crate::store::rules::lock::{
-    COMPLIANCE, Configuration, GOVERNANCE, LEGAL_HOLD, MODE, RETAIN_UNTIL, Retention, hold_name,
-    keyword, mode_name, retention_of_headers,
+    COMPLIANCE, Configuration, GOVERNANCE, LEGAL_HOLD, MODE, RETAIN_UNTIL, Retention,
+    hold_document, hold_name, keyword, mode_name, retention_document, retention_of_headers,
 };
-use crate::store::text::iso8601;
 use crate::store::text::xml::Element;
+use crate::store::text::{Code, iso8601};
 
 const BYPASS: &str = "x-amz-bypass-governance-retention";
 
@@ -59,7 +59,9 @@ fn retention_of_body(xml: &[u8], now_ms: u64) -> S3Result<Option<Retention>> {
     let until = root.required("RetainUntilDate")?;
     match until.date()? {
         ms if ms > now_ms => Ok(Some((ms, mode == COMPLIANCE))),
-        _ => Err(until.error(S3ErrorCode::InvalidArgument, "must be in the future")),
+        _ => Err(until
+            .error(Code::InvalidArgument, "must be in the future")
+            .into()),
     }
 }
 
@@ -161,7 +163,7 @@ pub(crate) async fn get_configuration(
         let code = "ObjectLockConfigurationNotFoundError";
         return Err(errors::custom(code, StatusCode::NOT_FOUND, text));
     };
-    Ok(configuration.to_xml()?.replacing(Default::default()))
+    Ok(Document(configuration.to_xml()).replacing(Default::default()))
 }
 
 pub(crate) async fn put_configuration(
@@ -169,11 +171,11 @@ pub(crate) async fn put_configuration(
     context: &RequestContext,
     _input: PutObjectLockConfigurationInput,
 ) -> S3Result<S3Response<PutObjectLockConfigurationOutput>> {
-    let document = Configuration::from_xml(&context.extras.body)?.to_xml()?;
+    let document = Configuration::from_xml(&context.extras.body)?.to_xml();
     // The root group refuses the document unless versioning is enabled.
     let bucket = context.bucket()?;
     backend
-        .put_config(bucket, Configuration::KIND, document.0)
+        .put_config(bucket, Configuration::KIND, document)
         .await?;
     Ok(S3Response::new(Default::default()))
 }
@@ -199,18 +201,14 @@ pub(crate) async fn get_retention(
     input: GetObjectRetentionInput,
 ) -> S3Result<S3Response<GetObjectRetentionOutput>> {
     let lock = read(backend, context, &input.key, input.version_id.as_deref()).await?;
-    let Some((until_ms, compliance)) = lock.retain_until else {
+    let Some(retention) = lock.retain_until else {
         let (code, text) = (
             "NoSuchObjectLockConfiguration",
             "The object has no retention",
         );
         return Err(errors::custom(code, StatusCode::NOT_FOUND, text));
     };
-    let document = Document::new("Retention", |xml| {
-        xml.content("Mode", mode_name(compliance))?;
-        xml.content("RetainUntilDate", &iso8601::format(until_ms))
-    })?;
-    Ok(document.replacing(Default::default()))
+    Ok(Document(retention_document(retention)).replacing(Default::default()))
 }
 
 pub(crate) async fn put_retention(
@@ -256,9 +254,7 @@ pub(crate) async fn get_legal_hold(
     input: GetObjectLegalHoldInput,
 ) -> S3Result<S3Response<GetObjectLegalHoldOutput>> {
     let lock = read(backend, context, &input.key, input.version_id.as_deref()).await?;
-    let status = hold_name(lock.legal_hold);
-    let document = Document::new("LegalHold", |xml| xml.content("Status", status))?;
-    Ok(document.replacing(Default::default()))
+    Ok(Document(hold_document(lock.legal_hold)).replacing(Default::default()))
 }
 
 fn hold_of_body(xml: &[u8]) -> S3Result<bool> {

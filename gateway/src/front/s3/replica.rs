@@ -11,8 +11,8 @@ use s3s::S3Result;
 
 use crate::front::request::RequestContext;
 use crate::front::s3::{Backend, errors};
-use crate::store::replication::origin::{TAGGED, time_of};
-use crate::store::replication::{is_level_3, origin};
+use crate::store::replication::is_level_3;
+use crate::store::replication::origin::{self, TAGGED, time_of};
 
 /// The origin that a request names, if the caller may perform the replication `action`. Without
 /// that check, any writer could exempt its objects from replication.

@@ -114,7 +114,7 @@ pub(crate) fn add_headers(
     }
 }
 
-pub(crate) fn tag_set(tags: &Tags) -> Vec<Tag> {
+fn tag_set(tags: &Tags) -> Vec<Tag> {
     let tag = |(key, value): (&String, &String)| Tag {
         key: Some(key.clone()),
         value: Some(value.clone()),
@@ -151,9 +151,7 @@ pub(crate) async fn put_bucket(
     if tags.is_empty() {
         backend.delete_config(bucket, kind).await?;
     } else {
-        backend
-            .put_config(bucket, kind, to_document(&tags)?.0)
-            .await?;
+        backend.put_config(bucket, kind, to_document(&tags)).await?;
     }
     Ok(S3Response::new(PutBucketTaggingOutput {}))
 }

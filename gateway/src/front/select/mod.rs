@@ -42,7 +42,6 @@ use crate::path::compute::Compute;
 use crate::path::settings::PathSettings;
 use crate::path::types::ReadStream;
 use crate::store::object_io;
-use crate::tasks::tiering;
 
 /// The bound on the memory of one query: its scanner, its plan, and the batches in transit.
 pub const QUERY_MEMORY: u64 = MEMORY_MAX as u64 + (8 << 20);
@@ -127,7 +126,9 @@ pub(crate) async fn object_content(
     let pass = context.extras.pass.clone();
     pass.prepay(found.record.len).await?;
     let places = take_places(backend, context, &parameters.request.input).await?;
-    tiering::rules::on_read(backend, bucket, &input.key, &found.record);
+    backend
+        .accesses
+        .on_read(backend, bucket, &input.key, &found.record);
     let object = Object {
         backend: backend.clone(),
         at,

@@ -197,7 +197,7 @@ impl Layer {
     }
 
     fn parse(&self, request: Request<Incoming>, exchange: &Exchange) -> S3Result<ParsedRequest> {
-        let Backend { env, settings, .. } = &self.0.backend;
+        let (env, settings) = (&self.0.backend.env, &self.0.backend.settings);
         let (mut parts, body) = request.into_parts();
         let idle = IdleTimer::new(env.clone(), settings.body.idle);
         let mut request = ParsedRequest {

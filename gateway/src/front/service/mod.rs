@@ -35,15 +35,18 @@ use crate::jobs::{JobMetrics, JobRunner, Pacer};
 use crate::path::DataPath;
 use crate::path::settings::{PathSettings, ViewSettings};
 use crate::path::view::View;
+use crate::store::Store;
 use crate::store::identity::Identities;
 use crate::store::kms::Kms;
 use crate::store::qos::Qos;
 use crate::store::quota::Enforcer;
 use crate::store::remotes::Remotes;
+use crate::tasks::registry;
 pub(crate) use alive::LateStatus;
 use layer::Layer;
 use metrics::Metrics;
 use server::Server;
+use tokio_util::sync::CancellationToken;
 
 /// All settings of a gateway.
 #[derive(Debug, Clone)]
@@ -182,9 +185,9 @@ impl Gateway {
             kms.keyring().clone(),
             registry,
         )?;
-        let backend = Backend {
+        let store = Store {
             qos: Qos::start(&env, &view, &metadata, s3.connections_max, registry)?,
-            settings: Arc::new(s3),
+            region: s3.region.as_str().into(),
             env,
             metadata,
             view,
@@ -194,8 +197,12 @@ impl Gateway {
             configs: Arc::default(),
             remotes,
             transfers: Arc::default(),
-            accesses: Arc::default(),
             quotas: Arc::new(Enforcer::new(registry)?),
+        };
+        let backend = Backend {
+            store,
+            settings: Arc::new(s3),
+            accesses: Arc::default(),
             selects,
         };
         let pacer = Pacer::default();
@@ -212,14 +219,18 @@ impl Gateway {
     /// Takes part in the cluster's jobs until the runner is stopped or dropped. `name` identifies
     /// this gateway in leases. Must be called within a tokio runtime.
     pub fn run_jobs(&self, name: &str) -> JobRunner {
-        let (metrics, pacer) = (self.job_metrics.clone(), self.pacer.clone());
-        JobRunner::start(self.backend.clone(), metrics, pacer, name, None)
+        self.runner(name, None)
     }
 
     /// Like [`Gateway::run_jobs`], for the jobs of extraction, which that runner leaves alone.
     pub fn run_extraction(&self, name: &str, extractor: Extractor) -> JobRunner {
+        self.runner(name, Some(extractor))
+    }
+
+    fn runner(&self, name: &str, extractor: Option<Extractor>) -> JobRunner {
         let (metrics, pacer) = (self.job_metrics.clone(), self.pacer.clone());
-        JobRunner::start(self.backend.clone(), metrics, pacer, name, Some(extractor))
+        let store = self.backend.store.clone();
+        JobRunner::start(store, registry::handler, metrics, pacer, name, extractor)
     }
 
     /// Returns the next page of the objects that match a search, and that the caller may read.
@@ -232,7 +243,16 @@ impl Gateway {
         requester: Requester,
         request: &SearchRequest,
     ) -> Result<SearchResults, SearchError> {
-        search::page(&self.backend, requester, request).await
+        self.search_boxed(requester, request).await
+    }
+
+    /// Boxed like [`Self::accept`].
+    fn search_boxed<'a>(
+        &'a self,
+        requester: Requester,
+        request: &'a SearchRequest,
+    ) -> BoxFuture<'a, Result<SearchResults, SearchError>> {
+        Box::pin(search::page(&self.backend, requester, request))
     }
 
     /// Adds an observer, which receives the record of every request that arrives from now on.
@@ -295,6 +315,23 @@ impl Gateway {
         tls: Option<ServerTls>,
         shutdown: impl Future<Output = ()>,
     ) {
+        let stop = CancellationToken::new();
+        let mut serving = self.accept(listener, tls, stop.clone());
+        tokio::select! {
+            biased;
+            () = shutdown => stop.cancel(),
+            () = &mut serving => return,
+        }
+        serving.await;
+    }
+
+    /// Neither generic nor `async`, so that the server is compiled here and not in each caller.
+    fn accept(
+        &self,
+        listener: TcpListener,
+        tls: Option<ServerTls>,
+        stop: CancellationToken,
+    ) -> BoxFuture<'_, ()> {
         let settings = &self.backend.settings;
         let (max, clock) = (
             settings.connections_max,
@@ -302,13 +339,13 @@ impl Gateway {
         );
         let acceptor = Acceptor::new(listener, Port::S3, max, settings.head_time, clock);
         let server = Server::new(self.layer.clone(), settings, tls);
-        let handler = |connection, watcher| {
+        let handler = move |connection, watcher| {
             let (server, open) = (server.clone(), self.metrics.connection());
             async move {
                 server.serve(connection, watcher).await;
                 drop(open);
             }
         };
-        acceptor.serve(shutdown, settings.drain_time, handler).await;
+        Box::pin(acceptor.serve(stop.cancelled_owned(), settings.drain_time, handler))
     }
 }

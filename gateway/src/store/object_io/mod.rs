@@ -23,11 +23,11 @@ use enfilade_placement::VolumeKind;
 use self::decompression::Part;
 use self::layout::FrameRange;
 pub(crate) use self::pushdown::{Pushdown, Segment};
-use crate::front::s3::Backend;
 use crate::path::DataPath;
 use crate::path::compression::probe::BODY_LEN_MIN;
 pub(crate) use crate::path::types::StoredBlob;
 use crate::path::types::{Framing, ReadError, ReadStream, WriteBody, WriteError};
+use crate::store::Store;
 use crate::store::tier::read::read_stored;
 
 /// How the bytes of an object or a part are stored.
@@ -90,13 +90,13 @@ pub(crate) async fn write(
 /// # Errors
 /// As [`DataPath::read`], and [`ReadError::Tier`].
 pub(crate) async fn read(
-    backend: &Backend,
+    store: &Store,
     at: ObjectKey,
     found: FetchedObject,
     key: Option<DataKey>,
     range: Range<u64>,
 ) -> Result<ReadStream, ReadError> {
-    let stored = |found, range| read_stored(backend, &at, found, range);
+    let stored = |found, range| read_stored(store, &at, found, range);
     read_from(stored, found, key, range).await
 }
 

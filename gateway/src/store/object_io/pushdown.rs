@@ -11,9 +11,9 @@ use enfilade_core::api::query::FetchedObject;
 use enfilade_query::select::{Filtered, Request};
 use futures::TryStreamExt;
 
-use crate::front::s3::Backend;
 use crate::path::types::{ReadError, ReadStream};
 use crate::path::{FilteredRead, Span};
+use crate::store::Store;
 
 /// The next part of the range.
 pub(crate) enum Segment {
@@ -25,7 +25,7 @@ pub(crate) enum Segment {
 
 /// A range of an object as consecutive segments. Dropping it cancels the work of the nodes.
 pub(crate) struct Pushdown {
-    backend: Backend,
+    store: Store,
     at: ObjectKey,
     found: FetchedObject,
     spans: FilteredRead,
@@ -42,7 +42,7 @@ impl Pushdown {
     /// Opens `range`, truncated to the object's length. Returns `None` if nodes cannot evaluate the
     /// query, for example because they do not store the object's bytes as the client wrote them.
     pub(crate) fn open(
-        backend: &Backend,
+        store: &Store,
         at: &ObjectKey,
         found: &FetchedObject,
         query: Request,
@@ -56,10 +56,8 @@ impl Pushdown {
         let (start, end) = (range.start, range.end.min(record.stored_len()));
         let content = found.clone().into();
         Some(Self {
-            spans: backend
-                .path
-                .filter(at.clone(), content, query, start..end)?,
-            backend: backend.clone(),
+            spans: store.path.filter(at.clone(), content, query, start..end)?,
+            store: store.clone(),
             at: at.clone(),
             found: found.clone(),
             last: start..start,
@@ -78,7 +76,7 @@ impl Pushdown {
         loop {
             if std::mem::take(&mut self.unread) {
                 let (at, found) = (self.at.clone(), self.found.clone());
-                let read = super::read(&self.backend, at, found, None, self.last.clone());
+                let read = super::read(&self.store, at, found, None, self.last.clone());
                 self.stream = Some(Box::pin(read).await?);
             }
             if let Some(stream) = &mut self.stream {

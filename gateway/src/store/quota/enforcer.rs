@@ -6,16 +6,14 @@ use std::sync::Arc;
 use enfilade_core::api::document::Documents;
 use enfilade_core::api::root::Bucket;
 use enfilade_placement::units::ByteSize;
-use http::StatusCode;
 use parking_lot::Mutex;
 use prometheus::{IntCounterVec, Registry};
-use s3s::{S3Error, S3Result};
 
 use super::meter::Meter;
 use super::{Excess, Quota, metrics, owners};
-use crate::front::s3::errors;
 use crate::store::identity::Identities;
 use crate::store::subject::{QUOTA, Subject};
+use crate::store::{StoreError, StoreResult};
 
 /// A gateway's state for all quotas.
 pub(crate) struct Enforcer {
@@ -54,13 +52,13 @@ impl Enforcer {
     /// The quotas of a bucket and its owners.
     ///
     /// # Errors
-    /// 500 when a quota does not parse. Treating it as absent would lift it.
+    /// When a quota does not parse. Treating it as absent would lift it.
     pub(super) fn limits(
         &self,
         identities: &Identities,
         documents: &Documents,
         bucket: &Bucket,
-    ) -> S3Result<Vec<Limit>> {
+    ) -> StoreResult<Vec<Limit>> {
         let mut limits = Vec::new();
         for subject in self.subjects(identities, documents, bucket) {
             let Some(document) = documents.get(&subject.key(QUOTA)) else {
@@ -68,7 +66,7 @@ impl Enforcer {
             };
             let quota = Quota::parse(document).map_err(|cause| {
                 let cause = format!("bucket {}, {subject:?}: {cause}", bucket.name);
-                errors::internal("failed to parse a stored quota", cause)
+                StoreError::internal("failed to parse a stored quota", cause)
             })?;
             limits.push(Limit {
                 meter: self.meter(documents, &subject),
@@ -82,7 +80,7 @@ impl Enforcer {
 
     /// Counts a refusal and returns its error. The message does not name the user, because the
     /// caller may be anonymous.
-    pub(super) fn refuse(&self, subject: &Subject, excess: Excess) -> S3Error {
+    pub(super) fn refuse(&self, subject: &Subject, excess: Excess) -> StoreError {
         let (resource, limit) = match excess {
             Excess::Bytes(max) => ("bytes", format!("size quota ({})", ByteSize::bytes(max))),
             Excess::Objects(max) => ("objects", format!("object quota ({max})")),
@@ -97,7 +95,7 @@ impl Enforcer {
             "The request would exceed the {limit} of {holder}. Delete objects, noncurrent \
              versions or incomplete uploads, or ask an administrator to raise the quota"
         );
-        errors::custom("QuotaExceeded", StatusCode::FORBIDDEN, text)
+        StoreError::QuotaExceeded(text)
     }
 
     /// The bucket and those of its owners that have a quota. All writes take their meters in this

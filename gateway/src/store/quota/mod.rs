@@ -2,7 +2,7 @@
 //!
 //! Usage is read from the counters that the partitions update with every write. Gateways do not
 //! coordinate: each limits what it commits between two readings, which bounds the overshoot (see
-//! `meter`). Only S3 requests are checked, so jobs are never refused.
+//! `meter`). Only the writes of clients are checked, so jobs are never refused.
 
 mod addition;
 mod admission;
@@ -20,7 +20,7 @@ use enfilade_placement::BucketId;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::addition::Addition;
-pub(crate) use self::admission::{check, check_body, write};
+pub(crate) use self::admission::{check, write};
 pub(crate) use self::enforcer::Enforcer;
 pub use self::owners::Owners;
 pub(crate) use self::owners::creator_document;

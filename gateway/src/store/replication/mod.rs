@@ -15,11 +15,10 @@ use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::root::Bucket;
 use enfilade_core::api::work::{Message, Queue};
 use enfilade_placement::Stamp;
-use s3s::S3Result;
 
-use crate::front::s3::{Backend, errors};
 use crate::store::rules::replication::{Rule, Rules};
 use crate::store::text::tags::Tags;
+use crate::store::{Store, StoreResult};
 
 /// The part of a message's body that follows the intent.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,7 +63,7 @@ impl Removal {
 
 /// A client's change that rules may replicate.
 #[derive(Clone, Copy)]
-pub(crate) enum Change<'a> {
+pub(crate) enum Replicated<'a> {
     /// A new object with these tags.
     Object(&'a Tags),
     /// A new delete marker.
@@ -97,14 +96,14 @@ pub(crate) enum Intent {
     Verify = 7,
 }
 
-pub(crate) fn is_level_3(backend: &Backend) -> bool {
-    Level::new(backend.view.root().level) >= Level::THIRD
+pub(crate) fn is_level_3(store: &Store) -> bool {
+    Level::new(store.view.root().level) >= Level::THIRD
 }
 
 impl Intent {
     /// [`Self::Verify`], if the cluster's level allows it.
-    pub(crate) fn verify(backend: &Backend) -> Self {
-        match is_level_3(backend) {
+    pub(crate) fn verify(store: &Store) -> Self {
+        match is_level_3(store) {
             true => Self::Verify,
             false => Self::Compare,
         }
@@ -137,6 +136,12 @@ impl Intent {
     }
 }
 
+/// Whether a version only follows its source. After a failback, a replica that a backfill has
+/// handled takes its source's place.
+pub(crate) fn is_passive(record: &ObjectRecord) -> bool {
+    record.extensions().replica().is_some() && record.residency().replication.is_empty()
+}
+
 /// The facts about a delete that replication needs before the commit.
 pub(crate) struct Deletion {
     /// Whether the bucket's rules apply to it.
@@ -149,15 +154,15 @@ pub(crate) struct Deletion {
 /// and its queues deliver the delete after the version.
 ///
 /// # Errors
-/// As [`Backend::config`]; 503 when the metadata service is unavailable.
+/// As [`Store::config`], and when the metadata service is unavailable.
 pub(crate) async fn deletion(
-    backend: &Backend,
+    store: &Store,
     (bucket, key): (&Bucket, &str),
     version: Option<VersionId>,
     origin: Option<&ReplicaOrigin>,
-) -> S3Result<Deletion> {
+) -> StoreResult<Deletion> {
     let is_permanent = version.is_some() || bucket.versioning == Versioning::Off;
-    let Some(rules) = backend.config::<Rules>(bucket)? else {
+    let Some(rules) = store.config::<Rules>(bucket)? else {
         let (is_replicated, removal) = (origin.is_none(), None);
         return Ok(Deletion {
             is_replicated,
@@ -165,17 +170,14 @@ pub(crate) async fn deletion(
         });
     };
     let describes =
-        is_permanent && rules.0.iter().any(|rule| rule.permanent_deletes) && is_level_3(backend);
+        is_permanent && rules.0.iter().any(|rule| rule.permanent_deletes) && is_level_3(store);
     let mut found = None;
     if describes || origin.is_some() {
         let at = ObjectKey::new(bucket.id, key);
-        found = (backend.metadata.record(&at, version).await).map_err(errors::metadata)?;
+        found = store.metadata.record(&at, version).await?;
     }
     let is_original = |record: &ObjectRecord| record.extensions().replica().is_none();
-    let (source, at_ms) = (
-        origin::source(backend, bucket.id),
-        backend.env.clock.wall_ms(),
-    );
+    let (source, at_ms) = (origin::source(store, bucket.id), store.env.clock.wall_ms());
     Ok(Deletion {
         is_replicated: origin.is_none() || found.as_ref().is_some_and(is_original),
         removal: Removal::new(&source, at_ms, found.as_ref()).filter(|_| describes),
@@ -185,32 +187,34 @@ pub(crate) async fn deletion(
 /// The messages to publish with a change.
 ///
 /// # Errors
-/// As [`Backend::config`].
+/// As [`Store::config`].
 pub(crate) fn messages(
-    backend: &Backend,
+    store: &Store,
     bucket: &Bucket,
     key: &str,
-    change: Change<'_>,
-) -> S3Result<Vec<Message>> {
-    let Some(rules) = backend.config::<Rules>(bucket)? else {
+    change: Replicated<'_>,
+) -> StoreResult<Vec<Message>> {
+    let Some(rules) = store.config::<Rules>(bucket)? else {
         return Ok(Vec::new());
     };
     let untagged = Tags::new();
     let (intent, tags, applies): (_, _, fn(&Rule) -> bool) = match change {
-        Change::Object(tags) => (Intent::Written, tags, |_| true),
-        Change::Tags(tags) => (Intent::Compare, tags, |_| true),
-        Change::Lock(tags) => (Intent::verify(backend), tags, |_| true),
-        Change::Marker => (Intent::Written, &untagged, |rule| rule.delete_markers),
-        Change::VersionDeleted(_) => (Intent::VersionDeleted, &untagged, |r| r.permanent_deletes),
-        Change::KeyDeleted(_) => (Intent::KeyDeleted, &untagged, |r| r.permanent_deletes),
+        Replicated::Object(tags) => (Intent::Written, tags, |_| true),
+        Replicated::Tags(tags) => (Intent::Compare, tags, |_| true),
+        Replicated::Lock(tags) => (Intent::verify(store), tags, |_| true),
+        Replicated::Marker => (Intent::Written, &untagged, |rule| rule.delete_markers),
+        Replicated::VersionDeleted(_) => {
+            (Intent::VersionDeleted, &untagged, |r| r.permanent_deletes)
+        }
+        Replicated::KeyDeleted(_) => (Intent::KeyDeleted, &untagged, |r| r.permanent_deletes),
     };
     let removal = match change {
-        Change::VersionDeleted(removal) | Change::KeyDeleted(removal) => removal,
+        Replicated::VersionDeleted(removal) | Replicated::KeyDeleted(removal) => removal,
         _ => None,
     };
     let names = rules.remotes().into_iter();
     let names = names.filter(|name| rules.find(name, key, tags).is_some_and(applies));
-    let found = names.filter_map(|name| backend.remotes.named(name));
+    let found = names.filter_map(|name| store.remotes.named(name));
     Ok(found
         .map(|remote| intent.message(remote.id, removal))
         .collect())

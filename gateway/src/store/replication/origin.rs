@@ -5,7 +5,7 @@ use enfilade_core::api::record::ObjectRecord;
 use enfilade_placement::{BucketId, Stamp};
 use http::{HeaderMap, HeaderValue};
 
-use crate::front::s3::Backend;
+use crate::store::Store;
 use crate::store::replication::Intent;
 
 /// Marks a write as a replica. Enfilade also returns it when a replica is read.
@@ -27,8 +27,8 @@ pub(crate) const METADATA: &str = "enfilade-origin";
 const LEN_MAX: usize = 200;
 
 /// Identifies a bucket among all clusters.
-pub(crate) fn source(backend: &Backend, bucket: BucketId) -> String {
-    format!("{}.{bucket}", backend.view.root().cluster)
+pub(crate) fn source(store: &Store, bucket: BucketId) -> String {
+    format!("{}.{bucket}", store.view.root().cluster)
 }
 
 /// The client's write that a version of `source` stems from. Every replica of it has this origin.

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use enfilade_core::api::extension::KeySource;
 use http::{HeaderMap, HeaderValue};
-use s3s::{S3Error, S3ErrorCode, S3Result};
 
-use crate::front::s3::{Document, errors};
 use crate::store::config::BucketConfig;
 use crate::store::kms::DEFAULT_KEY;
-use crate::store::text::xml::Element;
+use crate::store::text::xml::{Element, document, leaf, parent};
+use crate::store::text::{Code, Invalid, Parsed};
 
 pub(crate) const AES256: &str = "AES256";
 
@@ -69,7 +69,7 @@ impl DefaultEncryption {
         self.blocked == Some("SSE-C")
     }
 
-    pub(crate) fn from_xml(xml: &[u8]) -> S3Result<Self> {
+    pub(crate) fn from_xml(xml: &[u8]) -> Parsed<Self> {
         let root = Element::parse(xml, ROOT)?;
         let rule = root.only(&["Rule"])?.required("Rule")?;
         rule.only(&[BY_DEFAULT, BUCKET_KEY, BLOCKED])?;
@@ -90,7 +90,7 @@ impl DefaultEncryption {
         let algorithm = default.required("SSEAlgorithm")?;
         parsed.algorithm = Some(algorithm.one_of(&[AES256, AWS_KMS])?);
         if let Some(key) = default.child("KMSMasterKeyID")? {
-            let invalid = |problem| Err(key.error(S3ErrorCode::InvalidArgument, problem));
+            let invalid = |problem| Err(key.error(Code::InvalidArgument, problem));
             match key.text()?.trim() {
                 // Terraform sends the element empty when no key is configured.
                 "" => {}
@@ -102,22 +102,23 @@ impl DefaultEncryption {
         Ok(parsed)
     }
 
-    pub(crate) fn to_xml(&self) -> S3Result<Document> {
-        Document::new(ROOT, |xml| {
-            xml.element("Rule", |xml| {
-                if let Some(algorithm) = self.algorithm {
-                    xml.element(BY_DEFAULT, |xml| {
-                        xml.content("SSEAlgorithm", algorithm)?;
-                        let key_id = self.key_id.as_ref();
-                        key_id.map_or(Ok(()), |id| xml.content("KMSMasterKeyID", id))
-                    })?;
-                }
-                xml.content(BUCKET_KEY, &self.bucket_key)?;
-                self.blocked.map_or(Ok(()), |blocked| {
-                    xml.element(BLOCKED, |xml| xml.content("EncryptionType", blocked))
-                })
-            })
-        })
+    pub(crate) fn to_xml(&self) -> Bytes {
+        let default = self.algorithm.map(|algorithm| {
+            let key_id = self.key_id.as_ref().map(|id| leaf("KMSMasterKeyID", id));
+            parent(
+                BY_DEFAULT,
+                &[leaf("SSEAlgorithm", algorithm), key_id.unwrap_or_default()],
+            )
+        });
+        let blocked = self
+            .blocked
+            .map(|blocked| parent(BLOCKED, &[leaf("EncryptionType", blocked)]));
+        let fields = [
+            default.unwrap_or_default(),
+            leaf(BUCKET_KEY, self.bucket_key),
+            blocked.unwrap_or_default(),
+        ];
+        document(ROOT, &[parent("Rule", &fields)])
     }
 }
 
@@ -129,8 +130,8 @@ impl BucketConfig for DefaultEncryption {
     }
 }
 
-pub(crate) fn invalid(name: &str, problem: &str) -> S3Error {
-    errors::invalid_argument(format!("The header {name} {problem}"))
+pub(crate) fn invalid(name: &str, problem: &str) -> Invalid {
+    Invalid::argument(format!("The header {name} {problem}"))
 }
 
 /// Whether `id` may name a KMS key. The key service decides whether that key exists.
@@ -139,7 +140,7 @@ fn is_key_id(id: &str) -> bool {
 }
 
 /// The SSE-S3 or SSE-KMS key that a request names.
-pub(crate) fn managed_source(headers: &HeaderMap) -> S3Result<Option<KeySource>> {
+pub(crate) fn managed_source(headers: &HeaderMap) -> Parsed<Option<KeySource>> {
     let text = |name| {
         let value = headers.get(name).map(HeaderValue::to_str).transpose();
         value.map_err(|_| invalid(name, "must be ASCII"))

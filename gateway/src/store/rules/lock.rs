@@ -3,13 +3,11 @@
 use bytes::Bytes;
 use enfilade_core::api::document::OBJECT_LOCK;
 use enfilade_core::api::record::Lock;
-use http::{HeaderMap, HeaderValue, StatusCode};
-use s3s::S3Result;
+use http::{HeaderMap, HeaderValue};
 
-use crate::front::s3::{Document, errors};
 use crate::store::config::BucketConfig;
-use crate::store::text::iso8601;
-use crate::store::text::xml::Element;
+use crate::store::text::xml::{Element, document, leaf, parent};
+use crate::store::text::{Code, Invalid, Parsed, iso8601};
 
 pub(crate) const MODE: &str = "x-amz-object-lock-mode";
 pub(crate) const RETAIN_UNTIL: &str = "x-amz-object-lock-retain-until-date";
@@ -50,7 +48,7 @@ impl BucketConfig for Configuration {
 }
 
 impl Configuration {
-    pub(crate) fn from_xml(xml: &[u8]) -> S3Result<Self> {
+    pub(crate) fn from_xml(xml: &[u8]) -> Parsed<Self> {
         let root = Element::parse(xml, ROOT)?;
         root.only(&["ObjectLockEnabled", "Rule"])?;
         root.required("ObjectLockEnabled")?.one_of(&["Enabled"])?;
@@ -61,22 +59,22 @@ impl Configuration {
         Ok(Self { default })
     }
 
-    pub(crate) fn to_xml(&self) -> S3Result<Document> {
-        Document::new(ROOT, |xml| {
-            xml.content("ObjectLockEnabled", "Enabled")?;
-            let Some(default) = &self.default else {
-                return Ok(());
+    pub(crate) fn to_xml(&self) -> Bytes {
+        let rule = self.default.as_ref().map(|default| {
+            let period = match default.period {
+                Period::Days(days) => leaf("Days", days),
+                Period::Years(years) => leaf("Years", years),
             };
-            xml.element("Rule", |xml| {
-                xml.element("DefaultRetention", |xml| {
-                    xml.content("Mode", mode_name(default.compliance))?;
-                    match default.period {
-                        Period::Days(days) => xml.content("Days", &i32::from(days)),
-                        Period::Years(years) => xml.content("Years", &i32::from(years)),
-                    }
-                })
-            })
-        })
+            let mode = leaf("Mode", mode_name(default.compliance));
+            parent("Rule", &[parent("DefaultRetention", &[mode, period])])
+        });
+        document(
+            ROOT,
+            &[
+                leaf("ObjectLockEnabled", "Enabled"),
+                rule.unwrap_or_default(),
+            ],
+        )
     }
 
     /// The retention of a version that is created at `now_ms` without one of its own.
@@ -101,7 +99,7 @@ fn days_in(years: u16, from_ms: u64) -> u64 {
 }
 
 impl DefaultRetention {
-    fn parse(element: &Element) -> S3Result<Self> {
+    fn parse(element: &Element) -> Parsed<Self> {
         element.only(&["Mode", "Days", "Years"])?;
         let mode = element
             .required("Mode")?
@@ -116,13 +114,13 @@ impl DefaultRetention {
     }
 }
 
-fn length(element: &Element, max: u16) -> S3Result<u16> {
+fn length(element: &Element, max: u16) -> Parsed<u16> {
     let value = u16::try_from(element.integer()?).ok();
     value.filter(|n| (1..=max).contains(n)).ok_or_else(|| {
-        let code = s3s::S3ErrorCode::Custom("InvalidRetentionPeriod".into());
-        let mut error = element.error(code, format!("must be from 1 to {max}"));
-        error.set_status_code(StatusCode::BAD_REQUEST);
-        error
+        element.error(
+            Code::InvalidRetentionPeriod,
+            format!("must be from 1 to {max}"),
+        )
     })
 }
 
@@ -146,12 +144,12 @@ pub(crate) fn enabled_document() -> Bytes {
 }
 
 /// The stored form of another server's configuration.
-pub(crate) fn imported_document(xml: &[u8]) -> S3Result<Bytes> {
-    Ok(Configuration::from_xml(xml)?.to_xml()?.0)
+pub(crate) fn imported_document(xml: &[u8]) -> Parsed<Bytes> {
+    Ok(Configuration::from_xml(xml)?.to_xml())
 }
 
 /// The lock in another server's response about a version. A retention may have ended.
-pub(crate) fn of_response(headers: &HeaderMap) -> S3Result<Lock> {
+pub(crate) fn of_response(headers: &HeaderMap) -> Parsed<Lock> {
     let mut headers = headers.clone();
     for name in [MODE, RETAIN_UNTIL, LEGAL_HOLD] {
         if headers.get(name).is_some_and(HeaderValue::is_empty) {
@@ -170,20 +168,15 @@ pub(crate) fn keyword(
     name: &str,
     yes: &str,
     no: &str,
-) -> S3Result<Option<bool>> {
+) -> Parsed<Option<bool>> {
     match headers.get(name) {
         None => Ok(None),
         Some(value) if value == yes || value == no => Ok(Some(value == yes)),
-        Some(_) => Err(errors::invalid_argument(format!(
-            "{name} must be {yes} or {no}"
-        ))),
+        Some(_) => Err(Invalid::argument(format!("{name} must be {yes} or {no}"))),
     }
 }
 
-pub(crate) fn retention_of_headers(
-    headers: &HeaderMap,
-    now_ms: u64,
-) -> S3Result<Option<Retention>> {
+pub(crate) fn retention_of_headers(headers: &HeaderMap, now_ms: u64) -> Parsed<Option<Retention>> {
     let compliance = keyword(headers, MODE, COMPLIANCE, GOVERNANCE)?;
     let until = headers.get(RETAIN_UNTIL);
     let until = until.map(|date| date.to_str().ok().and_then(iso8601::parse));
@@ -194,14 +187,23 @@ pub(crate) fn retention_of_headers(
         (_, Some(None)) => format!("{RETAIN_UNTIL} must be a date such as 2030-01-01T00:00:00Z"),
         _ => format!("{MODE} and {RETAIN_UNTIL} must both be supplied"),
     };
-    Err(errors::invalid_argument(problem))
+    Err(Invalid::argument(problem))
+}
+
+pub(crate) fn retention_document((until_ms, compliance): Retention) -> Bytes {
+    let until = leaf("RetainUntilDate", iso8601::format(until_ms));
+    document("Retention", &[leaf("Mode", mode_name(compliance)), until])
+}
+
+pub(crate) fn hold_document(on: bool) -> Bytes {
+    document("LegalHold", &[leaf("Status", hold_name(on))])
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn with_default(fields: &str) -> S3Result<Configuration> {
+    fn with_default(fields: &str) -> Parsed<Configuration> {
         let xml = format!(
             "<{ROOT}><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
              <Mode>COMPLIANCE</Mode>{fields}</DefaultRetention></Rule></{ROOT}>"
@@ -219,7 +221,7 @@ mod tests {
             let ms = |date| iso8601::parse(&format!("{date}T12:00:00Z")).unwrap();
             let parsed = with_default(fields).unwrap();
             assert_eq!(parsed.default_retention(ms(from)), Some((ms(until), true)));
-            let stored = parsed.to_xml().unwrap().0;
+            let stored = parsed.to_xml();
             assert_eq!(Configuration::parse(&stored).unwrap(), parsed);
         }
     }
@@ -233,7 +235,10 @@ mod tests {
             ("<Days>0</Days>", "InvalidRetentionPeriod"),
             ("<Years>101</Years>", "InvalidRetentionPeriod"),
         ] {
-            assert_eq!(with_default(fields).unwrap_err().code().as_str(), code);
+            assert_eq!(
+                format!("{:?}", with_default(fields).unwrap_err().code),
+                code
+            );
         }
     }
 

@@ -1,9 +1,8 @@
 //! The notification configuration of a bucket. The stored document is the XML that was sent.
 
-use s3s::{S3ErrorCode, S3Result};
-
 use crate::store::config::BucketConfig;
 use crate::store::text::xml::Element;
+use crate::store::text::{Code, Parsed};
 
 /// S3's limit.
 const SUBSCRIPTIONS_MAX: usize = 100;
@@ -66,8 +65,8 @@ impl BucketConfig for Subscriptions {
 
 impl Subscriptions {
     /// # Errors
-    /// 400 for an invalid configuration.
-    pub(crate) fn of_xml(xml: &[u8]) -> S3Result<Self> {
+    /// For an invalid configuration.
+    pub(crate) fn of_xml(xml: &[u8]) -> Parsed<Self> {
         let root = Element::parse(xml, "NotificationConfiguration")?;
         root.only(&FORMS.map(|(name, _)| name))?;
         let mut all = Self(Vec::new());
@@ -79,7 +78,7 @@ impl Subscriptions {
         if all.0.len() > SUBSCRIPTIONS_MAX || all.webhooks().len() > WEBHOOKS_MAX {
             let problem =
                 format!("has more than {SUBSCRIPTIONS_MAX} entries or {WEBHOOKS_MAX} webhooks");
-            return Err(root.error(S3ErrorCode::InvalidArgument, problem));
+            return Err(root.error(Code::InvalidArgument, problem));
         }
         Ok(all)
     }
@@ -103,8 +102,8 @@ impl Subscriptions {
     }
 }
 
-fn subscription(element: &Element, arn: &str) -> S3Result<Subscription> {
-    let invalid = |at: &Element, problem: &str| at.error(S3ErrorCode::InvalidArgument, problem);
+fn subscription(element: &Element, arn: &str) -> Parsed<Subscription> {
+    let invalid = |at: &Element, problem: &str| at.error(Code::InvalidArgument, problem);
     element.only(&["Id", "Event", "Filter", arn])?;
     let id = element.optional("Id", Element::string)?.unwrap_or_default();
     if id.len() > ID_LEN_MAX {
@@ -157,7 +156,7 @@ fn expand(name: &str) -> Vec<&'static str> {
 }
 
 /// The prefix and the suffix.
-fn filter(element: &Element) -> S3Result<(String, String)> {
+fn filter(element: &Element) -> Parsed<(String, String)> {
     let key = element.only(&["S3Key"])?;
     let key = key.optional("S3Key", |key| key.only(&["FilterRule"]))?;
     let (mut prefix, mut suffix) = (None, None);
@@ -166,10 +165,10 @@ fn filter(element: &Element) -> S3Result<(String, String)> {
         let slot = match name.text()?.trim().to_ascii_lowercase().as_str() {
             "prefix" => &mut prefix,
             "suffix" => &mut suffix,
-            _ => return Err(name.error(S3ErrorCode::InvalidArgument, "must be prefix or suffix")),
+            _ => return Err(name.error(Code::InvalidArgument, "must be prefix or suffix")),
         };
         if slot.replace(rule.required("Value")?.string()?).is_some() {
-            return Err(name.error(S3ErrorCode::InvalidArgument, "is repeated"));
+            return Err(name.error(Code::InvalidArgument, "is repeated"));
         }
     }
     Ok((prefix.unwrap_or_default(), suffix.unwrap_or_default()))
@@ -179,7 +178,7 @@ fn filter(element: &Element) -> S3Result<(String, String)> {
 mod tests {
     use super::*;
 
-    fn parse(arn: &str, event: &str, rules: &[(&str, &str)]) -> S3Result<Subscriptions> {
+    fn parse(arn: &str, event: &str, rules: &[(&str, &str)]) -> Parsed<Subscriptions> {
         let rule = |(name, value): &(&str, &str)| {
             format!("<FilterRule><Name>{name}</Name><Value>{value}</Value></FilterRule>")
         };
@@ -214,7 +213,7 @@ mod tests {
             parse(arn, event, &[("regex", "a")]),
             parse(arn, event, &[("prefix", "a"), ("prefix", "b")]),
         ] {
-            assert_eq!(refused.unwrap_err().code(), &S3ErrorCode::InvalidArgument);
+            assert_eq!(refused.unwrap_err().code, Code::InvalidArgument);
         }
     }
 }

@@ -2,13 +2,11 @@
 
 use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_placement::BucketId;
-use s3s::{S3ErrorCode, S3Result};
 
-use crate::front::s3::Document;
 use crate::store::config::BucketConfig;
-use crate::store::text::tags;
-use crate::store::text::tags::{OBJECT_TAGS_MAX, Tags};
-use crate::store::text::xml::Element;
+use crate::store::text::tags::{self, OBJECT_TAGS_MAX, Tags};
+use crate::store::text::xml::{Element, document, leaf, parent};
+use crate::store::text::{Code, Parsed};
 
 const ROOT: &str = "ReplicationConfiguration";
 
@@ -72,7 +70,7 @@ impl BucketConfig for Rules {
     const KIND: &'static str = "replication";
 
     fn parse(body: &[u8]) -> Result<Self, String> {
-        Self::of_xml(body).map_err(|error| error.message().unwrap_or_default().to_owned())
+        Self::of_xml(body).map_err(|error| error.message)
     }
 }
 
@@ -82,8 +80,8 @@ impl Rules {
     /// # Errors
     /// When the document does not parse.
     pub fn stored(documents: &Documents, bucket: BucketId) -> Result<Option<Self>, String> {
-        let document = documents.get(&DocumentKey::bucket(bucket, Self::KIND));
-        document.map(|found| Self::parse(&found.body)).transpose()
+        let stored = documents.get(&DocumentKey::bucket(bucket, Self::KIND));
+        stored.map(|found| Self::parse(&found.body)).transpose()
     }
 
     /// The edit that replaces a bucket's configuration with these rules, or deletes it if there
@@ -97,39 +95,37 @@ impl Rules {
             return Ok(DocumentEdit::delete(key));
         }
         let status = |on| if on { "Enabled" } else { "Disabled" };
-        let document = Document::new(ROOT, |xml| {
-            xml.content("Role", "")?;
-            self.0.iter().zip(1..).try_for_each(|(rule, priority)| {
-                xml.element("Rule", |xml| {
-                    xml.content("ID", &rule.remote)?;
-                    xml.content::<i32>("Priority", &priority)?;
-                    xml.content("Status", "Enabled")?;
-                    xml.element("Filter", |xml| xml.content("Prefix", &rule.prefix))?;
-                    for (name, on) in [
-                        ("DeleteMarkerReplication", rule.delete_markers),
-                        ("DeleteReplication", rule.permanent_deletes),
-                    ] {
-                        xml.element(name, |xml| xml.content("Status", status(on)))?;
-                    }
-                    let arn = [ARNS[0], &rule.remote].concat();
-                    xml.element("Destination", |xml| xml.content("Bucket", &arn))
-                })
-            })
-        });
-        let body = document.map_err(|error| error.to_string())?.0;
+        let mut children = vec![leaf("Role", "")];
+        for (rule, priority) in self.0.iter().zip(1..) {
+            let switch = |name, on| parent(name, &[leaf("Status", status(on))]);
+            let fields = [
+                leaf("ID", &rule.remote),
+                leaf("Priority", priority),
+                leaf("Status", "Enabled"),
+                parent("Filter", &[leaf("Prefix", &rule.prefix)]),
+                switch("DeleteMarkerReplication", rule.delete_markers),
+                switch("DeleteReplication", rule.permanent_deletes),
+                parent(
+                    "Destination",
+                    &[leaf("Bucket", [ARNS[0], &rule.remote].concat())],
+                ),
+            ];
+            children.push(parent("Rule", &fields));
+        }
+        let body = document(ROOT, &children);
         Self::parse(&body)?;
         Ok(DocumentEdit::put(key, body))
     }
 
     /// # Errors
-    /// 400 for an invalid configuration; 501 for an option that is not implemented.
-    pub(crate) fn of_xml(xml: &[u8]) -> S3Result<Self> {
+    /// For an invalid configuration, or an option that is not implemented.
+    pub(crate) fn of_xml(xml: &[u8]) -> Parsed<Self> {
         let root = Element::parse(xml, ROOT)?;
         let mut rules = Self(Vec::new());
         for element in root.only(&["Role", "Rule"])?.all("Rule") {
             let rule = rule(element)?;
             if !rule.id.is_empty() && rules.0.iter().any(|other| other.id == rule.id) {
-                return Err(element.error(S3ErrorCode::InvalidArgument, "repeats an ID"));
+                return Err(element.error(Code::InvalidArgument, "repeats an ID"));
             }
             rules.0.push(rule);
         }
@@ -138,7 +134,7 @@ impl Rules {
         }
         if rules.remotes().len() > DESTINATIONS_MAX {
             let problem = format!("has more than {DESTINATIONS_MAX} destinations");
-            return Err(root.error(S3ErrorCode::InvalidArgument, problem));
+            return Err(root.error(Code::InvalidArgument, problem));
         }
         Ok(rules)
     }
@@ -171,17 +167,17 @@ impl Rules {
     }
 }
 
-fn is_enabled(element: &Element) -> S3Result<bool> {
+fn is_enabled(element: &Element) -> Parsed<bool> {
     let status = element.required("Status")?;
     Ok(status.one_of(&["Enabled", "Disabled"])? == "Enabled")
 }
 
 /// The status of an optional child that holds nothing else.
-fn switch(parent: &Element, name: &str) -> S3Result<Option<bool>> {
-    parent.optional(name, |child| is_enabled(child.only(&["Status"])?))
+fn switch(holder: &Element, name: &str) -> Parsed<Option<bool>> {
+    holder.optional(name, |child| is_enabled(child.only(&["Status"])?))
 }
 
-fn rule(element: &Element) -> S3Result<Rule> {
+fn rule(element: &Element) -> Parsed<Rule> {
     element.only(&[
         "ID",
         "Priority",
@@ -218,14 +214,14 @@ fn rule(element: &Element) -> S3Result<Rule> {
     }
     if !rule.tags.is_empty() && (rule.delete_markers || rule.permanent_deletes) {
         let problem = "cannot replicate deletes, because it filters by tag";
-        return Err(element.error(S3ErrorCode::InvalidRequest, problem));
+        return Err(element.error(Code::InvalidRequest, problem));
     }
     element.optional("SourceSelectionCriteria", criteria)?;
     destination(element.required("Destination")?, &mut rule)?;
     Ok(rule)
 }
 
-fn filter(element: &Element, rule: &mut Rule) -> S3Result<()> {
+fn filter(element: &Element, rule: &mut Rule) -> Parsed<()> {
     if element.only(&["Prefix", "Tag", "And"])?.child_count() > 1 {
         return Err(element.malformed("must have only one of Prefix, Tag and And"));
     }
@@ -238,7 +234,7 @@ fn filter(element: &Element, rule: &mut Rule) -> S3Result<()> {
 }
 
 /// Accepts only the criteria that describe what replication does anyway.
-fn criteria(element: &Element) -> S3Result<()> {
+fn criteria(element: &Element) -> Parsed<()> {
     element.only(&["SseKmsEncryptedObjects", "ReplicaModifications"])?;
     let problem = if switch(element, "SseKmsEncryptedObjects")? == Some(false) {
         "cannot exclude objects that are encrypted with SSE-KMS"
@@ -247,17 +243,17 @@ fn criteria(element: &Element) -> S3Result<()> {
     } else {
         return Ok(());
     };
-    Err(element.error(S3ErrorCode::NotImplemented, problem))
+    Err(element.error(Code::NotImplemented, problem))
 }
 
-fn destination(element: &Element, rule: &mut Rule) -> S3Result<()> {
+fn destination(element: &Element, rule: &mut Rule) -> Parsed<()> {
     element.only(&["Bucket", "StorageClass", "EncryptionConfiguration"])?;
     let bucket = element.required("Bucket")?;
     let arn = bucket.text()?.trim();
     let name = ARNS.iter().find_map(|prefix| arn.strip_prefix(prefix));
     let name = name.filter(|name| !name.is_empty()).ok_or_else(|| {
         let problem = format!("must be {}NAME, where NAME is a remote", ARNS[0]);
-        bucket.error(S3ErrorCode::InvalidArgument, problem)
+        bucket.error(Code::InvalidArgument, problem)
     })?;
     name.clone_into(&mut rule.remote);
     rule.storage_class = element.optional("StorageClass", header_text)?;
@@ -269,11 +265,11 @@ fn destination(element: &Element, rule: &mut Rule) -> S3Result<()> {
 }
 
 /// A value that is sent to the destination as a header.
-fn header_text(element: &Element) -> S3Result<String> {
+fn header_text(element: &Element) -> Parsed<String> {
     let text = element.text()?.trim();
     if !(1..=2048).contains(&text.len()) || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
         let problem = "must be 1 to 2048 printable ASCII characters";
-        return Err(element.error(S3ErrorCode::InvalidArgument, problem));
+        return Err(element.error(Code::InvalidArgument, problem));
     }
     Ok(text.to_owned())
 }
@@ -286,7 +282,7 @@ mod tests {
     const TAG: &str = "<Tag><Key>k</Key><Value>v</Value></Tag>";
     const DELETES: &str = "<DeleteReplication><Status>Enabled</Status></DeleteReplication>";
 
-    fn parse(rules: &[&str]) -> S3Result<Rules> {
+    fn parse(rules: &[&str]) -> Parsed<Rules> {
         let rule = |rule| format!("<Rule><Status>Enabled</Status>{rule}</Rule>");
         let rules: String = rules.iter().map(rule).collect();
         Rules::of_xml(format!("<{ROOT}><Role/>{rules}</{ROOT}>").as_bytes())
@@ -328,7 +324,11 @@ mod tests {
                 "InvalidRequest",
             ),
         ] {
-            assert_eq!(parse(&[&rule]).unwrap_err().code().as_str(), code, "{rule}");
+            assert_eq!(
+                format!("{:?}", parse(&[&rule]).unwrap_err().code),
+                code,
+                "{rule}"
+            );
         }
         assert!(parse(&[]).is_err());
     }

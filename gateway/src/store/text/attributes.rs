@@ -1,11 +1,15 @@
 //! The headers that carry the attributes and the checksum of an object.
 
+use std::collections::BTreeMap;
+
 use enfilade_core::api::record::{ChecksumAlgorithm, ObjectRecord};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 
+use super::{Invalid, Parsed};
+
 /// Standard headers that are stored with an object.
-pub(crate) const KEPT: [&str; 7] = [
+const KEPT: [&str; 7] = [
     "cache-control",
     "content-disposition",
     "content-encoding",
@@ -19,7 +23,7 @@ pub(crate) const KEPT: [&str; 7] = [
 const TYPE_UNKNOWN: &str = "binary/octet-stream";
 
 /// `aws-chunked` is the framing of the request, not of the object.
-pub(crate) fn without_chunking(value: &str) -> String {
+fn without_chunking(value: &str) -> String {
     let codings = value.split(',');
     let kept: Vec<&str> = codings
         .filter(|coding| !coding.trim().eq_ignore_ascii_case("aws-chunked"))
@@ -56,3 +60,23 @@ pub(crate) const ALGORITHMS: [(ChecksumAlgorithm, &str, &str); 5] = [
     (ChecksumAlgorithm::Sha1, "x-amz-checksum-sha1", "SHA1"),
     (ChecksumAlgorithm::Sha256, "x-amz-checksum-sha256", "SHA256"),
 ];
+
+/// The standard headers that an object keeps.
+pub(crate) fn kept_headers(headers: &HeaderMap) -> Parsed<BTreeMap<String, String>> {
+    let mut kept = BTreeMap::new();
+    for name in KEPT {
+        let Some(value) = headers.get(name) else {
+            continue;
+        };
+        let malformed = || Invalid::argument(format!("The header {name} is not valid UTF-8"));
+        let value = std::str::from_utf8(value.as_bytes()).map_err(|_| malformed())?;
+        let value = match name {
+            "content-encoding" => without_chunking(value),
+            _ => value.to_owned(),
+        };
+        if !value.is_empty() {
+            kept.insert(name.to_owned(), value);
+        }
+    }
+    Ok(kept)
+}

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use s3s::{S3ErrorCode, S3Result};
+use bytes::Bytes;
 
-use super::xml::Element;
-use crate::front::s3::Document;
-use crate::front::s3::tagging::tag_set;
+use super::xml::{Element, document, leaf, parent};
+use super::{Code, Parsed};
 
 /// Tag values by key.
 pub(crate) type Tags = BTreeMap<String, String>;
@@ -45,10 +44,10 @@ pub(crate) fn insert(tags: &mut Tags, key: &str, value: &str, max: usize) -> Res
 ///
 /// # Errors
 /// `MalformedXML` or `InvalidTag`.
-pub(crate) fn add_element(tags: &mut Tags, tag: &Element, max: usize) -> S3Result<()> {
+pub(crate) fn add_element(tags: &mut Tags, tag: &Element, max: usize) -> Parsed<()> {
     let key = tag.only(&["Key", "Value"])?.required("Key")?.text()?;
     insert(tags, key, tag.required("Value")?.text()?, max)
-        .map_err(|problem| tag.error(S3ErrorCode::InvalidTag, problem))
+        .map_err(|problem| tag.error(Code::InvalidTag, problem))
 }
 
 /// Encodes tags as the value of `x-amz-tagging`.
@@ -58,6 +57,10 @@ pub(crate) fn to_header(tags: &Tags) -> String {
 }
 
 /// Encodes tags as a `Tagging` document.
-pub(crate) fn to_document(tags: &Tags) -> S3Result<Document> {
-    Document::new("Tagging", |xml| xml.list("TagSet", "Tag", &tag_set(tags)))
+pub(crate) fn to_document(tags: &Tags) -> Bytes {
+    let tag = |(key, value)| parent("Tag", &[leaf("Key", key), leaf("Value", value)]);
+    document(
+        "Tagging",
+        &[parent("TagSet", &Vec::from_iter(tags.iter().map(tag)))],
+    )
 }

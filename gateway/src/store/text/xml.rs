@@ -1,14 +1,16 @@
-//! A strict reader of small XML documents, whose errors name the element.
+//! Small XML documents: a strict reader whose errors name the element, and a writer.
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 
+use bytes::Bytes;
 use quick_xml::Reader;
-use quick_xml::escape::resolve_xml_entity;
+use quick_xml::escape::{escape, resolve_xml_entity};
 use quick_xml::events::{BytesRef, BytesStart, Event};
-use s3s::{S3Error, S3ErrorCode, S3Result};
 
-use crate::front::s3::errors;
+use super::{Code, Invalid, Parsed};
+
+pub(crate) const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
 /// With the two limits below, this bounds the memory of a parsed document.
 const ELEMENTS_MAX: usize = 30_000;
@@ -31,17 +33,17 @@ impl Element {
     ///
     /// # Errors
     /// `MalformedXML`, as for all other methods.
-    pub(crate) fn parse(document: &[u8], root: &str) -> S3Result<Self> {
+    pub(crate) fn parse(document: &[u8], root: &str) -> Parsed<Self> {
         Self::parse_with(document, &[root], false)
     }
 
     /// As [`Self::parse`], for a document that is never sent back to a client and may therefore
     /// contain control characters. Its root element has one of these names.
-    pub(crate) fn parse_transient(document: &[u8], roots: &[&str]) -> S3Result<Self> {
+    pub(crate) fn parse_transient(document: &[u8], roots: &[&str]) -> Parsed<Self> {
         Self::parse_with(document, roots, true)
     }
 
-    fn parse_with(document: &[u8], roots: &[&str], allows_controls: bool) -> S3Result<Self> {
+    fn parse_with(document: &[u8], roots: &[&str], allows_controls: bool) -> Parsed<Self> {
         // The bottom of the stack stands for the document.
         let mut current = Self::named(String::new(), roots.join(" or "), allows_controls);
         let mut open = Vec::new();
@@ -89,7 +91,7 @@ impl Element {
         }
     }
 
-    fn open(&self, start: &BytesStart<'_>) -> S3Result<Self> {
+    fn open(&self, start: &BytesStart<'_>) -> Parsed<Self> {
         let name = start.local_name();
         if name.as_ref().len() > NAME_LEN_MAX {
             return Err(self.malformed("has an element whose name is too long"));
@@ -114,7 +116,7 @@ impl Element {
         index.map_or(1, usize::from)
     }
 
-    fn append(&mut self, text: &[u8]) -> S3Result<()> {
+    fn append(&mut self, text: &[u8]) -> Parsed<()> {
         let text = std::str::from_utf8(text).map_err(|_| self.malformed("is not UTF-8"))?;
         // XML 1.0 cannot represent these, so no client could read the document back.
         let illegal = |c| matches!(c, '\0'..='\u{1f}' | '\u{fffe}' | '\u{ffff}');
@@ -127,7 +129,7 @@ impl Element {
         Ok(())
     }
 
-    fn append_reference(&mut self, name: &BytesRef<'_>) -> S3Result<()> {
+    fn append_reference(&mut self, name: &BytesRef<'_>) -> Parsed<()> {
         let character = name.resolve_char_ref();
         if let Some(character) = character.map_err(|cause| self.syntax(cause))? {
             return self.append(character.encode_utf8(&mut [0; 4]).as_bytes());
@@ -139,7 +141,7 @@ impl Element {
     }
 
     /// Checks that the element has no text, and no children other than those named.
-    pub(crate) fn only(&self, names: &[&str]) -> S3Result<&Self> {
+    pub(crate) fn only(&self, names: &[&str]) -> Parsed<&Self> {
         let is_unknown = |child: &&Self| !names.contains(&child.name.as_str());
         let expected = || names.join(", ");
         match self.children.iter().find(is_unknown) {
@@ -165,7 +167,7 @@ impl Element {
     }
 
     /// A child that may appear at most once.
-    pub(crate) fn child(&self, name: &str) -> S3Result<Option<&Self>> {
+    pub(crate) fn child(&self, name: &str) -> Parsed<Option<&Self>> {
         let mut found = self.all(name);
         match (found.next(), found.next()) {
             (first, None) => Ok(first),
@@ -174,22 +176,22 @@ impl Element {
     }
 
     /// Parses a child that may appear at most once.
-    pub(crate) fn optional<'a, T>(
+    pub(crate) fn optional<'a, T, E: From<Invalid>>(
         &'a self,
         name: &str,
-        parse: impl FnOnce(&'a Self) -> S3Result<T>,
-    ) -> S3Result<Option<T>> {
+        parse: impl FnOnce(&'a Self) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
         self.child(name)?.map(parse).transpose()
     }
 
     /// A child that must appear exactly once.
-    pub(crate) fn required(&self, name: &str) -> S3Result<&Self> {
+    pub(crate) fn required(&self, name: &str) -> Parsed<&Self> {
         self.child(name)?
             .ok_or_else(|| self.malformed(format!("has no {name}")))
     }
 
     /// The exact text of an element without children.
-    pub(crate) fn text(&self) -> S3Result<&str> {
+    pub(crate) fn text(&self) -> Parsed<&str> {
         match self.children.first() {
             Some(child) => Err(child.malformed("is unknown; expected text")),
             None => Ok(&self.text),
@@ -197,59 +199,79 @@ impl Element {
     }
 
     /// As [`Self::text`], but owned.
-    pub(crate) fn string(&self) -> S3Result<String> {
+    pub(crate) fn string(&self) -> Parsed<String> {
         self.text().map(str::to_owned)
     }
 
     /// The keyword that the element contains.
-    pub(crate) fn one_of(&self, keywords: &[&'static str]) -> S3Result<&'static str> {
+    pub(crate) fn one_of(&self, keywords: &[&'static str]) -> Parsed<&'static str> {
         let text = self.text()?.trim();
         let found = keywords.iter().copied().find(|keyword| *keyword == text);
         found.ok_or_else(|| self.malformed(format!("must be {}", keywords.join(" or "))))
     }
 
     /// The integer that the element contains.
-    pub(crate) fn integer(&self) -> S3Result<i64> {
+    pub(crate) fn integer(&self) -> Parsed<i64> {
         let integer = self.text()?.trim().parse();
         integer.map_err(|_| self.malformed("must be an integer"))
     }
 
     /// As [`Self::integer`], with `InvalidArgument` for a value outside `range`.
-    pub(crate) fn integer_in(&self, range: RangeInclusive<u64>) -> S3Result<u64> {
+    pub(crate) fn integer_in(&self, range: RangeInclusive<u64>) -> Parsed<u64> {
         let value = u64::try_from(self.integer()?).ok();
         value.filter(|value| range.contains(value)).ok_or_else(|| {
             let problem = format!("must be from {} to {}", range.start(), range.end());
-            self.error(S3ErrorCode::InvalidArgument, problem)
+            self.error(Code::InvalidArgument, problem)
         })
     }
 
     /// The date that the element contains, in milliseconds of Unix time.
-    pub(crate) fn date(&self) -> S3Result<u64> {
+    pub(crate) fn date(&self) -> Parsed<u64> {
         super::iso8601::parse(self.text()?)
             .ok_or_else(|| self.malformed("must be a date such as 2030-01-01T00:00:00Z"))
     }
 
     /// An error whose message is the element's path followed by `problem`.
-    pub(crate) fn error(&self, code: S3ErrorCode, problem: impl Display) -> S3Error {
-        errors::error(code, format!("{} {problem}", self.path))
+    pub(crate) fn error(&self, code: Code, problem: impl Display) -> Invalid {
+        let message = format!("{} {problem}", self.path);
+        Invalid { code, message }
     }
 
     /// As [`Self::error`], with the code `MalformedXML`.
-    pub(crate) fn malformed(&self, problem: impl Display) -> S3Error {
-        self.error(S3ErrorCode::MalformedXML, problem)
+    pub(crate) fn malformed(&self, problem: impl Display) -> Invalid {
+        self.error(Code::MalformedXML, problem)
     }
 
-    fn syntax(&self, cause: impl Display) -> S3Error {
+    fn syntax(&self, cause: impl Display) -> Invalid {
         let cause = cause.to_string().replace(char::is_control, " ");
         self.malformed(format!("is not well-formed XML: {cause:.200}"))
     }
+}
+
+/// Writes an element that holds text.
+pub(crate) fn leaf(name: &str, text: impl Display) -> String {
+    parent(name, &[escape(text.to_string()).into_owned()])
+}
+
+/// Writes an element around children that are written already.
+pub(crate) fn parent(name: &str, children: &[String]) -> String {
+    format!("<{name}>{}</{name}>", children.concat())
+}
+
+/// As [`parent`], for the root element of a document.
+pub(crate) fn document(root: &str, children: &[String]) -> Bytes {
+    let (declaration, children) = (
+        r#"<?xml version="1.0" encoding="UTF-8"?>"#,
+        children.concat(),
+    );
+    format!("{declaration}<{root} xmlns=\"{NAMESPACE}\">{children}</{root}>").into()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn values(document: &str) -> S3Result<Vec<String>> {
+    fn values(document: &str) -> Parsed<Vec<String>> {
         let root = Element::parse(document.as_bytes(), "A")?;
         let items = root.only(&["B"])?.all("B");
         items.map(|item| item.required("C")?.string()).collect()
@@ -287,8 +309,8 @@ mod tests {
             (&wide, "too many elements or levels"),
         ] {
             let error = values(document).unwrap_err();
-            assert_eq!(error.code(), &S3ErrorCode::MalformedXML);
-            assert!(error.message().unwrap().contains(expected), "{error}");
+            assert_eq!(error.code, Code::MalformedXML);
+            assert!(error.message.contains(expected), "{error}");
         }
     }
 }

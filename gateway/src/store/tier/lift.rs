@@ -6,7 +6,7 @@ use enfilade_core::api::work::{Item, Message, Queue};
 use serde::{Deserialize, Serialize};
 
 use super::is_ours;
-use crate::front::s3::Backend;
+use crate::store::Store;
 
 /// The message that a client has changed a version's lock, or deleted the version in spite of it.
 #[derive(Serialize, Deserialize)]
@@ -31,12 +31,12 @@ impl Lift {
 }
 
 /// The messages for a command that may weaken or bypass the lock of `record`.
-pub(crate) fn lifts(backend: &Backend, record: &ObjectRecord) -> Vec<Message> {
+pub(crate) fn lifts(store: &Store, record: &ObjectRecord) -> Vec<Message> {
     let lock = &record.attributes.lock;
     let is_affected = |copy: &&RemoteCopy| {
         *lock != Lock::default()
             && copy.state.is_confirmed()
-            && !is_ours(backend, copy.remote, &copy.name)
+            && !is_ours(store, copy.remote, &copy.name)
     };
     let message = |copy: &RemoteCopy| {
         let lift = Lift {

@@ -11,12 +11,12 @@ use enfilade_core::api::residency::RemoteId;
 use enfilade_remote::RemoteError;
 
 use self::format::CopyName;
-use crate::front::s3::Backend;
 use crate::path::types::TierError;
+use crate::store::Store;
 
 /// The name of a remote, for messages and as a storage class.
-pub(crate) fn name_of(backend: &Backend, remote: RemoteId) -> String {
-    let known = backend.remotes.get(remote);
+pub(crate) fn name_of(store: &Store, remote: RemoteId) -> String {
+    let known = store.remotes.get(remote);
     known.map_or_else(|| remote.to_string(), |remote| remote.name.clone())
 }
 
@@ -32,12 +32,12 @@ impl From<RemoteError> for TierError {
 
 /// Whether this cluster owns the tier, and wrote a copy in its current term. The metadata then has
 /// the last word on it. All other copies are *inherited*.
-pub(crate) fn is_ours(backend: &Backend, tier: RemoteId, name: &str) -> bool {
-    let (Some(remote), Some(id)) = (backend.remotes.get(tier), CopyName::parse(name)) else {
+pub(crate) fn is_ours(store: &Store, tier: RemoteId, name: &str) -> bool {
+    let (Some(remote), Some(id)) = (store.remotes.get(tier), CopyName::parse(name)) else {
         return false;
     };
-    let root = backend.view.root();
+    let root = store.view.root();
     (id.cluster, id.incarnation) == (root.cluster, root.incarnation)
         && remote.with_term(id.random) == id.random
-        && remote.is_owned(&root, &backend.view.documents())
+        && remote.is_owned(&root, &store.view.documents())
 }

@@ -16,8 +16,8 @@ use futures::{StreamExt, TryStreamExt};
 use super::format::{self, BLOCK_LEN, CHUNK_LEN, CRC_LEN, Component};
 use super::name_of;
 use super::source::read_source;
-use crate::front::s3::Backend;
 use crate::path::types::{ReadError, ReadStream, TierError};
+use crate::store::Store;
 
 /// Requests for one block before its copy is given up. Bytes may be corrupted in transit.
 const ATTEMPTS: u32 = 3;
@@ -33,16 +33,16 @@ const RELOADS_MAX: u32 = 8;
 /// # Errors
 /// The first failure, once no location is left.
 pub(crate) async fn read_stored(
-    backend: &Backend,
+    store: &Store,
     at: &ObjectKey,
     found: FetchedObject,
     range: Range<u64>,
 ) -> Result<ReadStream, ReadError> {
     if found.record.is_local() && found.record.residency().copies.is_empty() {
-        return backend.path.read(at.clone(), found.into(), range).await;
+        return store.path.read(at.clone(), found.into(), range).await;
     }
     let mut reader = Box::new(VersionReader {
-        backend: backend.clone(),
+        store: store.clone(),
         at: at.clone(),
         range: range.start..range.end.min(found.record.stored_len()),
         untried: locations(&found.record),
@@ -79,7 +79,7 @@ fn locations(record: &ObjectRecord) -> Vec<Location> {
 }
 
 struct VersionReader {
-    backend: Backend,
+    store: Store,
     at: ObjectKey,
     found: FetchedObject,
     /// The bytes that have not been returned yet.
@@ -120,15 +120,13 @@ impl VersionReader {
     }
 
     async fn open(&mut self, location: Location) -> Result<(), ReadError> {
-        let (backend, at, range) = (&self.backend, &self.at, self.range.clone());
+        let (store, at, range) = (&self.store, &self.at, self.range.clone());
         let bytes = match &location {
             Location::Local => {
                 let content = self.found.clone().into();
-                backend.path.read(at.clone(), content, range).await?
+                store.path.read(at.clone(), content, range).await?
             }
-            Location::Remote(copy) => {
-                read_copy(backend, at, &self.found.record, copy, range).await?
-            }
+            Location::Remote(copy) => read_copy(store, at, &self.found.record, copy, range).await?,
         };
         self.current = Some((location, bytes));
         Ok(())
@@ -137,10 +135,7 @@ impl VersionReader {
     /// Reads the record again, and returns whether the version has moved since.
     async fn follow(&mut self) -> bool {
         let old = &self.found.record;
-        let found = self
-            .backend
-            .metadata
-            .object(&self.at, Some(old.stamp.into()));
+        let found = self.store.metadata.object(&self.at, Some(old.stamp.into()));
         let Ok(Some(found)) = found.await else {
             return false;
         };
@@ -174,23 +169,23 @@ fn no_location() -> ReadError {
 /// # Errors
 /// When the first block cannot be fetched or is invalid.
 pub(crate) async fn read_copy(
-    backend: &Backend,
+    store: &Store,
     at: &ObjectKey,
     record: &ObjectRecord,
     copy: &RemoteCopy,
     range: Range<u64>,
 ) -> Result<ReadStream, TierError> {
     if copy.state == CopyState::Source {
-        return read_source(backend, at, record, copy, range).await;
+        return read_source(store, at, record, copy, range).await;
     }
-    let store = backend.remotes.tier(copy.remote).await;
-    let store = store.map_err(|error| TierError::Unavailable(error.to_string()));
-    let store = store.map_err(|error| report(backend, copy.remote, at, error))?;
-    let blocks = BlockReader::new(store, &copy.name, record.stored_len(), range);
-    let (backend, tier, at) = (backend.clone(), copy.remote, at.clone());
+    let tier_store = store.remotes.tier(copy.remote).await;
+    let tier_store = tier_store.map_err(|error| TierError::Unavailable(error.to_string()));
+    let tier_store = tier_store.map_err(|error| report(store, copy.remote, at, error))?;
+    let blocks = BlockReader::new(tier_store, &copy.name, record.stored_len(), range);
+    let (store, tier, at) = (store.clone(), copy.remote, at.clone());
     let mut blocks = blocks.into_stream().map(move |block| {
-        let block = block.map_err(|error| report(&backend, tier, &at, error))?;
-        let read = &backend.path.metrics().tier_read_bytes;
+        let block = block.map_err(|error| report(&store, tier, &at, error))?;
+        let read = &store.path.metrics().tier_read_bytes;
         read.inc_by(block.len() as u64);
         Ok::<_, TierError>(block)
     });
@@ -200,15 +195,15 @@ pub(crate) async fn read_copy(
 }
 
 /// Counts and logs a failed read, and names the tier in its error.
-fn report(backend: &Backend, tier: RemoteId, at: &ObjectKey, error: TierError) -> TierError {
-    let name = name_of(backend, tier);
+fn report(store: &Store, tier: RemoteId, at: &ObjectKey, error: TierError) -> TierError {
+    let name = name_of(store, tier);
     match error {
         TierError::Unavailable(cause) => {
-            backend.remotes.report(tier, Err(&cause));
+            store.remotes.report(tier, Err(&cause));
             TierError::Unavailable(format!("tier {name} is unavailable: {cause}"))
         }
         TierError::Damaged(cause) => {
-            backend.path.metrics().tier_damaged_reads.inc();
+            store.path.metrics().tier_damaged_reads.inc();
             tracing::error!(tier = name, key = %at, cause, "a copy on a tier is damaged");
             TierError::Damaged(format!(
                 "the copy on tier {name} is damaged: {cause}; run `enfilade tier audit {name}`"

@@ -12,36 +12,36 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::HeaderMap;
 
 use super::seal::{plain_range, seal};
-use crate::front::s3::Backend;
 use crate::path::digest::md5::Md5;
 use crate::path::types::{ReadError, ReadStream, TierError};
+use crate::store::Store;
 
 /// Reads a range of a version's stored bytes from its original.
 ///
 /// # Errors
 /// `Damaged` when the original was changed or deleted.
 pub(crate) async fn read_source(
-    backend: &Backend,
+    store: &Store,
     at: &ObjectKey,
     record: &ObjectRecord,
     copy: &RemoteCopy,
     range: Range<u64>,
 ) -> Result<ReadStream, TierError> {
     let Some(encryption) = record.extensions().encryption() else {
-        return read_original(backend, at, record, copy, range).await;
+        return read_original(store, at, record, copy, range).await;
     };
-    let key = Box::pin(backend.kms.unwrap_key(encryption)).await;
+    let key = Box::pin(store.kms.unwrap_key(encryption)).await;
     let key = key.map_err(|error| {
         TierError::Unavailable(format!("cannot encrypt the source of the import: {error}"))
     })?;
-    let plain = read_original(backend, at, record, copy, plain_range(&range, record.len));
+    let plain = read_original(store, at, record, copy, plain_range(&range, record.len));
     Ok(seal(plain.await?, &key, range, record.len))
 }
 
 /// Reads a range, pinned by version id and ETag. A read of the whole object is compared with an
 /// ETag that is an MD5, before its last bytes are returned.
 async fn read_original(
-    backend: &Backend,
+    store: &Store,
     at: &ObjectKey,
     record: &ObjectRecord,
     copy: &RemoteCopy,
@@ -50,7 +50,7 @@ async fn read_original(
     if range.is_empty() {
         return Ok(stream::empty().boxed());
     }
-    let (remotes, remote) = (Arc::clone(&backend.remotes), copy.remote);
+    let (remotes, remote) = (Arc::clone(&store.remotes), copy.remote);
     let opened = async {
         let client = remotes.bucket(remote).await.map_err(unavailable)?;
         let version = Some(copy.name.as_str()).filter(|name| !name.is_empty());
@@ -73,7 +73,7 @@ async fn read_original(
         error
     };
     let (first, checked) = opened.map_err(&report)?;
-    backend.remotes.report(remote, Ok(()));
+    store.remotes.report(remote, Ok(()));
     let rest = stream::try_unfold(checked, |mut checked| async move {
         Ok(checked.next().await?.map(|bytes| (bytes, checked)))
     });

@@ -10,7 +10,7 @@ use enfilade_core::api::work::{Item, OutboxEntry, Queue, ScannedVersion, TaskOp}
 use enfilade_placement::BucketId;
 
 use super::version::settle;
-use crate::jobs::{self, Handler, JobError, JobSpec, ScanOptions, Shape, TaskContext};
+use crate::jobs::{self, Handler, JobError, JobSpec, ScanOptions, TaskContext};
 use crate::store::rules::extraction::{KIND, Setting, Step};
 use crate::tasks::tiering::find_bucket;
 
@@ -43,23 +43,19 @@ struct BucketScan {
 
 #[async_trait]
 impl Handler for BucketScan {
-    fn shape(&self) -> Shape {
-        Shape::Scan
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
-        let backend = task.backend();
-        let bucket = find_bucket(backend, self.bucket).await?;
+        let store = task.store();
+        let bucket = find_bucket(store, self.bucket).await?;
         let Some(bucket) = bucket.filter(|bucket| task.covers(bucket)) else {
             return Ok(());
         };
         if task.checkpoint().is_empty() {
             // Until its lease ends, another process may act on the previous setting.
-            backend.env.clock.sleep(backend.view.lease()).await;
+            store.env.clock.sleep(store.view.lease()).await;
             task.save(Bytes::from_static(b"waited")).await?;
         }
-        backend.view.refresh().await?;
-        let setting = Setting::of(&backend.view.documents(), self.bucket);
+        store.view.refresh().await?;
+        let setting = Setting::of(&store.view.documents(), self.bucket);
         // Skips are counted by the visit, because a page that is repeated is selected again.
         let select = |_: &Bucket, version: &ScannedVersion| {
             let is_left =
@@ -91,10 +87,6 @@ struct Drainer(Queue);
 
 #[async_trait]
 impl Handler for Drainer {
-    fn shape(&self) -> Shape {
-        Shape::Drain(self.0)
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         self.repair_overflow(task).await?;
         let visit = |entry| Box::pin(self.visit(task, entry));
@@ -108,33 +100,33 @@ impl Drainer {
         let Item::Message { version, .. } = entry.item else {
             return Ok(());
         };
-        let (backend, at) = (task.backend(), ObjectKey::new(entry.bucket, entry.key));
-        let Some(bucket) = find_bucket(backend, at.bucket).await? else {
+        let (store, at) = (task.store(), ObjectKey::new(entry.bucket, entry.key));
+        let Some(bucket) = find_bucket(store, at.bucket).await? else {
             return Ok(());
         };
         let result = settle(task, &bucket, &at, version.stamp).await;
         if self.0 == Queue::ExtractionRetries && matches!(result, Err(JobError::Failed(_))) {
-            backend.env.clock.sleep(RETRY_PAUSE).await;
+            store.env.clock.sleep(RETRY_PAUSE).await;
         }
         result
     }
 
     /// Starts backfills for the versions whose messages a full queue dropped, once it has room.
     async fn repair_overflow(&self, task: &TaskContext) -> Result<(), JobError> {
-        let (backend, queue) = (task.backend(), self.0);
-        let work = backend.metadata.work();
+        let (store, queue) = (task.store(), self.0);
+        let work = store.metadata.work();
         let status = work.partition_status(task.partition()).await?;
         let found = status.queue(queue);
         let Some(found) = found.filter(|one| one.dropped > 0 && one.len < SHORT_QUEUE) else {
             return Ok(());
         };
-        backend.view.refresh().await?;
-        let documents = backend.view.documents();
+        store.view.refresh().await?;
+        let documents = store.view.documents();
         let buckets = Vec::from_iter(documents.of_buckets(KIND).map(|(bucket, _)| bucket));
         for bucket in buckets {
             if Setting::of(&documents, bucket).enabled {
                 let spec = JobSpec::Extract { bucket };
-                jobs::submit(&*backend.metadata, &backend.env, spec).await?;
+                jobs::submit(&*store.metadata, &store.env, spec).await?;
             }
         }
         let count = found.dropped;

@@ -7,11 +7,7 @@ mod job;
 mod setting;
 mod version;
 
-use bytes::Bytes;
 use enfilade_core::api::document::Documents;
-use enfilade_core::api::extension::Extensions;
-use enfilade_core::api::work::{Message, Queue};
-use enfilade_placement::BucketId;
 
 pub(crate) use self::job::handler;
 pub use self::setting::{Change, Jobs};
@@ -28,21 +24,4 @@ pub fn is_used(documents: &Documents) -> bool {
     let is_extraction = |(_, spec): &(_, crate::jobs::JobSpec)| spec.is_extraction();
     documents.of_buckets(KIND).next().is_some()
         || crate::jobs::unfinished(documents).iter().any(is_extraction)
-}
-
-/// The message that queues a new version with these extensions, if its bucket extracts from it.
-pub(crate) fn message(
-    documents: &Documents,
-    bucket: BucketId,
-    extensions: &Extensions,
-) -> Option<Message> {
-    let setting = Setting::of(documents, bucket);
-    (setting.enabled && setting.permits(extensions)).then(|| message_to(Queue::Extraction))
-}
-
-const fn message_to(queue: Queue) -> Message {
-    Message {
-        queue,
-        body: Bytes::new(),
-    }
 }

@@ -5,23 +5,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use enfilade_core::api::command::{KeyOp, Refusal};
+use enfilade_core::api::command::Refusal;
 use enfilade_core::api::extension::Amendment;
 use enfilade_core::api::extracted::{ERROR_FIELD, EXTRACTED_MAX, Extracted, FieldValue};
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::query::FetchedObject;
 use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::Queue;
 use enfilade_crypto::DataKey;
 use enfilade_formats::{self as formats, EXTRACTOR_VERSION, Failure, Source, SourceError};
 use enfilade_placement::Stamp;
 use futures::TryStreamExt as _;
 
-use super::message_to;
-use crate::front::s3::Backend;
 use crate::jobs::{JobError, TaskContext};
-use crate::store::object_io;
 use crate::store::rules::extraction::{Setting, Step};
+use crate::store::{Change, Store, object_io};
 use crate::tasks::tiering::fetch;
 
 /// The most attempts to store a result while other requests keep changing the version.
@@ -45,17 +42,17 @@ pub(super) async fn settle(
     at: &ObjectKey,
     stamp: Stamp,
 ) -> Result<(), JobError> {
-    let (backend, mut reading) = (task.backend(), None);
+    let (store, mut reading) = (task.store(), None);
     for _ in 0..ATTEMPTS_MAX {
-        let Some((found, _)) = fetch(backend, at, stamp).await? else {
+        let Some((found, _)) = fetch(store, at, stamp).await? else {
             return Ok(());
         };
         let record = &found.record;
-        backend.view.wait_fresh().await?;
-        let current = || Setting::of(&backend.view.documents(), bucket.id);
+        store.view.wait_fresh().await?;
+        let current = || Setting::of(&store.view.documents(), bucket.id);
         if !(current().enabled && current().permits(record.extensions())) {
             // The gateway that queued the version may have seen a newer setting.
-            backend.view.refresh().await?;
+            store.view.refresh().await?;
         }
         let setting = current();
         let (fields, failure) = match (setting.step(record), &reading) {
@@ -71,15 +68,16 @@ pub(super) async fn settle(
                 (record.extensions().extracted().cloned(), Some(cause))
             }
         };
-        let op = KeyOp::Amend {
-            stamp,
-            revision: record.revision(),
-            at_ms: task.now_ms(),
-            change: Amendment::Extracted(fields),
+        let amendment = Amendment::Extracted(fields);
+        let op = task.store().amendment(record, amendment.clone());
+        let change = match failure {
+            Some(_) => Change::ExtractionFailed,
+            None => Change::Amended(record, &amendment),
         };
-        let retry = failure.map(|_| message_to(Queue::ExtractionRetries));
-        let op = op.publishing(Vec::from_iter(retry));
-        match (task.write(bucket, &at.key, None, op).await?, failure) {
+        match (
+            task.write(bucket, &at.key, None, op, change).await?,
+            failure,
+        ) {
             (Ok(_), None) => {
                 task.progress(|progress| {
                     progress.objects += 1;
@@ -108,16 +106,16 @@ async fn read(
     found: FetchedObject,
     round: u32,
 ) -> Result<Reading, JobError> {
-    let (backend, extractor) = (task.backend(), task.extractor()?);
+    let (store, extractor) = (task.store(), task.extractor()?);
     let key = match found.record.extensions().encryption() {
         None => None,
-        Some(encryption) => match backend.kms.unwrap_key(encryption).await {
+        Some(encryption) => match store.kms.unwrap_key(encryption).await {
             Ok(key) => Some(key),
             Err(error) => return Ok(Err(error.to_string())),
         },
     };
     let mut source = VersionSource {
-        backend: backend.clone(),
+        store: store.clone(),
         at: at.clone(),
         found,
         key,
@@ -176,7 +174,7 @@ fn to_stored(result: formats::Extracted, round: u32) -> Extracted {
 /// The bytes of a version as clients see them. A read neither recalls the version nor records an
 /// access.
 struct VersionSource {
-    backend: Backend,
+    store: Store,
     at: ObjectKey,
     found: FetchedObject,
     key: Option<DataKey>,
@@ -199,7 +197,7 @@ impl Source for VersionSource {
         let len = range.end - range.start;
         self.bytes.fetch_add(len, Ordering::Relaxed);
         let (at, found, key) = (self.at.clone(), self.found.clone(), self.key.clone());
-        let mut stream = object_io::read(&self.backend, at, found, key, range).await?;
+        let mut stream = object_io::read(&self.store, at, found, key, range).await?;
         let mut bytes = BytesMut::with_capacity(usize::try_from(len)?);
         while let Some(piece) = stream.try_next().await? {
             bytes.extend_from_slice(&piece);

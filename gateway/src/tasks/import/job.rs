@@ -15,11 +15,8 @@ use super::Parameters;
 use super::keys::{KeyGrouper, SourceKey, VERSIONS_MAX};
 use super::protection::{self, Defaults};
 use super::version::{Source, classify};
-use crate::front::s3::Backend;
-use crate::jobs::{
-    self, Handler, JobError, JobSpec, MoveAction, Progress, READ_ONLY, Shape, TaskContext,
-};
-use crate::store::class;
+use crate::jobs::{self, Handler, JobError, JobSpec, MoveAction, Progress, READ_ONLY, TaskContext};
+use crate::store::{Change, Store, class};
 
 /// The most keys that are imported at once.
 const KEYS_IN_FLIGHT_MAX: usize = 32;
@@ -60,13 +57,13 @@ impl ImportJob {
         client: S3Client,
         is_versioned: bool,
     ) -> Result<Run<'a>, JobError> {
-        let backend = task.backend();
-        let root = backend.view.refresh().await?;
+        let store = task.store();
+        let root = store.view.refresh().await?;
         let (mut bucket, mut parameters) = (None, self.parameters);
         if let Some(id) = self.bucket {
             let gone = "the bucket was deleted, or is no longer being imported";
             bucket = root.buckets.values().find(|one| one.id == id).cloned();
-            let stored = Parameters::of(&backend.view.documents(), id).filter(|_| bucket.is_some());
+            let stored = Parameters::of(&store.view.documents(), id).filter(|_| bucket.is_some());
             (parameters, _) = stored.ok_or_else(|| JobError::Failed(gone.to_owned()))?;
         }
         let mut losses = Vec::new();
@@ -87,7 +84,7 @@ impl ImportJob {
             has_lock: defaults.iter().any(|(kind, _)| *kind == OBJECT_LOCK),
         };
         if let Some(bucket) = &bucket {
-            configure(backend, bucket, is_versioned, defaults).await?;
+            configure(store, bucket, is_versioned, defaults).await?;
         }
         Ok(Run {
             task,
@@ -100,16 +97,8 @@ impl ImportJob {
 
 #[async_trait]
 impl Handler for ImportJob {
-    fn shape(&self) -> Shape {
-        Shape::Single
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
-        let client = task
-            .backend()
-            .remotes
-            .bucket(self.parameters.source)
-            .await?;
+        let client = task.store().remotes.bucket(self.parameters.source).await?;
         let is_versioned = client.is_versioned().await.map_err(classify)?;
         let run = self.prepare(task, client, is_versioned).await?;
         let source = &run.source;
@@ -144,12 +133,12 @@ impl Handler for ImportJob {
     }
 
     /// Makes the bucket writable and starts the copy, atomically and once.
-    async fn finish(&self, backend: &Backend) -> Result<(), JobError> {
+    async fn finish(&self, store: &Store) -> Result<(), JobError> {
         let Some(bucket) = self.bucket else {
             return Ok(());
         };
-        backend.view.refresh().await?;
-        let Some((_, revision)) = Parameters::of(&backend.view.documents(), bucket) else {
+        store.view.refresh().await?;
+        let Some((_, revision)) = Parameters::of(&store.view.documents(), bucket) else {
             return Ok(());
         };
         let copy = JobSpec::Move {
@@ -162,7 +151,7 @@ impl Handler for ImportJob {
             dry_run: false,
         };
         let edit = DocumentEdit::delete(DocumentKey::bucket(bucket, READ_ONLY)).expecting(revision);
-        let submitted = jobs::submit_with(&*backend.metadata, &backend.env, copy, vec![edit]).await;
+        let submitted = jobs::submit_with(&*store.metadata, &store.env, copy, vec![edit]).await;
         let retry = |error: JobError| JobError::Retry(error.to_string());
         submitted.map(drop).map_err(retry)
     }
@@ -170,7 +159,7 @@ impl Handler for ImportJob {
 
 /// Gives the new bucket the versioning and the defaults of its source.
 async fn configure(
-    backend: &Backend,
+    store: &Store,
     bucket: &Bucket,
     is_versioned: bool,
     defaults: Defaults,
@@ -194,11 +183,11 @@ async fn configure(
         });
     }
     for command in commands {
-        let outcome = backend.metadata.root(backend.request(), command).await?;
+        let outcome = store.metadata.root(store.request(), command).await?;
         let retry = |refusal| JobError::Retry(format!("cannot configure the bucket: {refusal}"));
         outcome.map_err(retry)?;
     }
-    backend.view.refresh().await?;
+    store.view.refresh().await?;
     Ok(())
 }
 
@@ -302,7 +291,7 @@ impl Run<'_> {
         for entry in &key.versions {
             task.pace(0).await;
             let class = match &self.bucket {
-                Some(bucket) => class::of_bucket(task.backend(), bucket).class,
+                Some(bucket) => class::of_bucket(task.store(), bucket).class,
                 None => StoredClass::standard(),
             };
             match self.source.record(task, entry, class, &mut losses).await {
@@ -330,15 +319,13 @@ impl Run<'_> {
             return Ok(report);
         };
         for (_, record) in records.into_iter().rev() {
-            let documents = task.backend().view.documents();
-            let queued =
-                crate::tasks::extraction::message(&documents, bucket.id, record.extensions());
+            let extensions = record.extensions().clone();
             let op = KeyOp::Import {
                 record: Box::new(record),
                 placement: ImportAs::Newest,
             };
-            let op = op.publishing(Vec::from_iter(queued));
-            let outcome = task.write(bucket, &key.key, None, op).await?;
+            let change = Change::Adopted(&extensions);
+            let outcome = task.write(bucket, &key.key, None, op, change).await?;
             let failed = |refusal| format!("cannot import {}: {refusal}", key.key);
             outcome.map_err(failed).map_err(JobError::Failed)?;
         }
@@ -360,7 +347,7 @@ impl Run<'_> {
             return Ok(false);
         }
         let at = ObjectKey::new(bucket.id, key.key.as_str());
-        let current = self.task.backend().metadata.object(&at, None).await?;
+        let current = self.task.store().metadata.object(&at, None).await?;
         let Some(current) = current.filter(|it| has_same_original(&it.record, newest)) else {
             return Ok(false);
         };

@@ -12,15 +12,13 @@ use enfilade_crypto::DataKey;
 use enfilade_remote::RemoteError;
 use enfilade_remote::s3::{Entry, S3Client};
 use http::HeaderMap;
-use s3s::S3Error;
 
-use crate::front::s3::Backend;
 use crate::jobs::{JobError, TaskContext};
+use crate::store::Store;
 use crate::store::config::BucketConfig;
 use crate::store::kms::KmsError;
 use crate::store::rules::encryption::{DefaultEncryption, managed_source};
-use crate::store::rules::lock;
-use crate::store::rules::lock::enabled_document;
+use crate::store::rules::lock::{self, enabled_document};
 
 /// The configurations that the new bucket gets, as the kinds and bodies of its documents.
 pub(super) type Defaults = Vec<(&'static str, Bytes)>;
@@ -46,10 +44,6 @@ impl Subresource {
     }
 }
 
-fn cause(error: &S3Error) -> &str {
-    error.message().unwrap_or("it is invalid")
-}
-
 /// Reads the source's object lock configuration and default encryption.
 pub(super) async fn defaults(
     task: &TaskContext,
@@ -64,7 +58,7 @@ pub(super) async fn defaults(
         match Subresource::of(response, "<ObjectLockEnabled>Enabled<")? {
             Subresource::Present(xml) => {
                 let document = lock::imported_document(&xml).unwrap_or_else(|error| {
-                    losses.push(format!("the default retention: {}", cause(&error)));
+                    losses.push(format!("the default retention: {error}"));
                     enabled_document()
                 });
                 documents.push((OBJECT_LOCK, document));
@@ -77,7 +71,7 @@ pub(super) async fn defaults(
     }
     match Subresource::of(client.bucket_subresource("encryption").await, "<Rule>")? {
         Subresource::Present(xml) => {
-            let document = default_encryption(task.backend(), &xml, losses).await?;
+            let document = default_encryption(task.store(), &xml, losses).await?;
             documents.push((DefaultEncryption::KIND, document));
         }
         // No stored version depends on it, and few credentials for reading have the permission.
@@ -93,28 +87,25 @@ pub(super) async fn defaults(
 }
 
 async fn default_encryption(
-    backend: &Backend,
+    store: &Store,
     xml: &[u8],
     losses: &mut Vec<String>,
 ) -> Result<Bytes, JobError> {
-    let mut config = DefaultEncryption::from_xml(xml).map_err(|error| cause(&error).to_owned());
+    let mut config = DefaultEncryption::from_xml(xml).map_err(|error| error.message);
     if let Some(source) = config.as_ref().ok().and_then(DefaultEncryption::source) {
-        config = new_key(backend, source).await?.and(config);
+        config = new_key(store, source).await?.and(config);
     }
     let config = config.unwrap_or_else(|cause| {
         losses.push(format!("the key of the default encryption: {cause}"));
         DefaultEncryption::with_cluster_key()
     });
-    let document = config.to_xml();
-    Ok(document
-        .map_err(|error| JobError::Failed(error.to_string()))?
-        .0)
+    Ok(config.to_xml())
 }
 
 /// The encryption of a version with these headers, under a new data key. If the source's key does
 /// not exist here, the cluster's own key stands in.
 pub(super) async fn encryption(
-    backend: &Backend,
+    store: &Store,
     headers: &HeaderMap,
     losses: &mut Vec<String>,
 ) -> Result<Option<Encryption>, JobError> {
@@ -122,19 +113,19 @@ pub(super) async fn encryption(
         return Ok(None);
     };
     // An older gateway would take the plaintext of the original for frames.
-    if Level::new(backend.view.root().level) < Level::THIRD {
+    if Level::new(store.view.root().level) < Level::THIRD {
         losses.push("encryption: it needs cluster level 3; run `enfilade upgrade finish`".into());
         return Ok(None);
     }
     let wanted = match source {
-        Ok(source) => new_key(backend, source).await?,
-        Err(error) => Err(cause(&error).to_owned()),
+        Ok(source) => new_key(store, source).await?,
+        Err(error) => Err(error.message),
     };
     let encryption = match wanted {
         Ok(encryption) => encryption,
         Err(cause) => {
             losses.push(format!("the encryption key: {cause}"));
-            let own = new_key(backend, KeySource::Cluster).await?;
+            let own = new_key(store, KeySource::Cluster).await?;
             own.map_err(JobError::Retry)?
         }
     };
@@ -142,12 +133,9 @@ pub(super) async fn encryption(
 }
 
 /// Generates and wraps a data key. The inner error is that `source` does not exist.
-async fn new_key(
-    backend: &Backend,
-    source: KeySource,
-) -> Result<Result<Encryption, String>, JobError> {
-    let (documents, key) = (backend.view.documents(), DataKey::generate());
-    match Box::pin(backend.kms.wrap(&documents, &source, &key)).await {
+async fn new_key(store: &Store, source: KeySource) -> Result<Result<Encryption, String>, JobError> {
+    let (documents, key) = (store.view.documents(), DataKey::generate());
+    match Box::pin(store.kms.wrap(&documents, &source, &key)).await {
         Ok(wrapped_key) => Ok(Ok(Encryption {
             source,
             wrapped_key,
@@ -166,7 +154,7 @@ pub(super) async fn lock(
     losses: &mut Vec<String>,
 ) -> Result<Lock, JobError> {
     let lock = lock::of_response(headers).unwrap_or_else(|error| {
-        losses.push(format!("the object lock: {}", cause(&error)));
+        losses.push(format!("the object lock: {error}"));
         Lock::default()
     });
     if !has_lock {

@@ -13,8 +13,8 @@ use http::HeaderMap;
 use http::header::ETAG;
 
 use super::protection;
-use crate::front::s3::object::attributes;
 use crate::jobs::{JobError, TaskContext};
+use crate::store::text::attributes::kept_headers;
 
 /// The storage classes in which S3 keeps objects offline.
 const ARCHIVE_CLASSES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
@@ -64,7 +64,7 @@ impl Source {
             attributes = self.attributes(task, entry, &headers).await?;
             let source = (&self.client, self.has_lock);
             attributes.lock = protection::lock(source, entry, &headers, losses).await?;
-            let encryption = protection::encryption(task.backend(), &headers, losses).await?;
+            let encryption = protection::encryption(task.store(), &headers, losses).await?;
             extensions = encryption.map(Extension::Encryption).into_iter().collect();
             extensions.set_class(class);
         }
@@ -142,8 +142,10 @@ impl Source {
 
 /// The standard headers and the user metadata in the response to a HEAD request.
 fn of_response(headers: &HeaderMap) -> Result<Attributes, String> {
-    let mut attributes = attributes::of_request(headers, None)
-        .map_err(|error| error.message().unwrap_or("invalid headers").to_owned())?;
+    let mut attributes = Attributes {
+        headers: kept_headers(headers).map_err(|error| error.message)?,
+        ..Attributes::default()
+    };
     for (name, value) in headers {
         let Some(short) = name.as_str().strip_prefix("x-amz-meta-") else {
             continue;

@@ -1,7 +1,6 @@
 //! The scan that finds cold inline blobs, and the move of one blob.
 
 use async_trait::async_trait;
-use bytes::Bytes;
 use enfilade_core::api::extension::{Amendment, NewContent};
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::query::BlobAt;
@@ -9,16 +8,15 @@ use enfilade_core::api::record::{Blob, ObjectRecord, Place};
 use enfilade_core::api::root::Bucket;
 use enfilade_core::api::work::ScannedVersion;
 use enfilade_placement::BucketId;
-use enfilade_storage_node::api::Owner;
 use futures::{StreamExt as _, stream};
 
 use super::MOVED_MIN;
-use crate::jobs::{Handler, JobError, JobSpec, ScanOptions, Shape, TaskContext};
+use crate::jobs::relocation::{Redundancy, Relocation};
+use crate::jobs::{Handler, JobError, JobSpec, ScanOptions, TaskContext};
 use crate::path::digest::crc64::Crc64;
-use crate::path::types::WriteBody;
-use crate::store::class;
 use crate::store::rules::inline::{cold_days, cutoff_ms};
 use crate::store::targets::{Obstacle, Route};
+use crate::store::{StoreError, StoreResult, class};
 use crate::tasks::tiering::Version;
 use crate::tasks::tiering::rules::last_use_ms;
 
@@ -54,12 +52,8 @@ struct InlineJob {
 
 #[async_trait]
 impl Handler for InlineJob {
-    fn shape(&self) -> Shape {
-        Shape::Scan
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
-        let view = &task.backend().view;
+        let view = &task.store().view;
         let (root, documents) = (view.root(), view.documents());
         let Some(days) = self.days.or_else(|| cold_days(&documents)) else {
             return Ok(());
@@ -136,7 +130,7 @@ async fn last_blob(
             blob: blob.clone(),
         }));
     }
-    let (metadata, last_byte) = (&task.backend().metadata, len.saturating_sub(1));
+    let (metadata, last_byte) = (&task.store().metadata, len.saturating_sub(1));
     let mut blobs = (metadata.blobs(at, record.content_stamp(), last_byte, 1)).await?;
     Ok(blobs.pop())
 }
@@ -150,46 +144,21 @@ async fn relocate(
     record: ObjectRecord,
     old: &BlobAt,
 ) -> Result<Result<bool, Obstacle>, JobError> {
-    let (backend, targets) = (task.backend(), task.targets());
+    let store = task.store();
     let (catalog, class) = (task.catalog()?, record.extensions().class().cloned());
     // A removed class has no open volumes, so the blob goes to the bucket's class instead.
     let own = catalog.get(record.extensions().class_name());
-    let other = own
-        .is_none()
-        .then(|| class::of_bucket(backend, bucket).class);
+    let other = own.is_none().then(|| class::of_bucket(store, bucket).class);
     let to = own.or_else(|| catalog.get(&other.as_ref()?.name));
     let route = Route {
         from: None,
         to: to.unwrap_or(catalog.standard()).kind(),
     };
-    if let Err(obstacle) = targets.check(backend, route).await {
-        return Ok(Err(obstacle));
-    }
-    task.pace(old.blob.len).await;
-    let Some(bytes) = backend.metadata.inline(&version.at, old.blob.id).await? else {
-        return Ok(Ok(false));
-    };
-    if (bytes.len() as u64, Crc64::of(&bytes)) != (old.blob.len, old.blob.crc64) {
-        let text = "its inline data does not match its checksum; upload the object again";
-        return Err(JobError::Failed(text.to_owned()));
-    }
-    let body = WriteBody {
-        owner: Owner {
-            at: version.at.clone(),
-            upload: None,
-        },
-        body: stream::iter([Ok(bytes)]).boxed(),
-        len: Some(old.blob.len),
-        len_max: old.blob.len,
-        digest: None,
-        md5: false,
-    };
-    let content = match targets.write(backend, route, body).await {
-        Ok(blob) => NewContent::Blob {
-            blob,
-            inline: Bytes::new(),
-        },
-        Err(obstacle) => return Ok(Err(obstacle)),
+    let content = match copy(task, &version.at, &old.blob, route).await {
+        Ok(Some(content)) => content,
+        Ok(None) => return Ok(Ok(false)),
+        Err(StoreError::Blocked(obstacle)) => return Ok(Err(obstacle)),
+        Err(error) => return Err(error.into()),
     };
     let generation = record.content_stamp();
     let op = |latest: &ObjectRecord| {
@@ -204,7 +173,27 @@ async fn relocate(
         };
         let has_blob = latest.is_local() && latest.content_stamp() == generation;
         let has_class = latest.extensions().class() == class.as_ref();
-        (has_blob && has_class).then(|| version.amendment(latest, change))
+        (has_blob && has_class).then_some(change)
     };
     version.install(&content, Some(record), op).await.map(Ok)
+}
+
+/// Writes an inline blob to a volume. `None` if the version no longer has it.
+async fn copy(
+    task: &TaskContext,
+    at: &ObjectKey,
+    old: &Blob,
+    route: Route,
+) -> StoreResult<Option<NewContent>> {
+    let mut relocation = Relocation::begin(task, at, Redundancy::Full(route), old.len).await?;
+    let Some(bytes) = task.store().metadata.inline(at, old.id).await? else {
+        return Ok(None);
+    };
+    if (bytes.len() as u64, Crc64::of(&bytes)) != (old.len, old.crc64) {
+        let text = "its inline data does not match its checksum; upload the object again";
+        return Err(StoreError::Damaged(text));
+    }
+    let mut source = stream::iter([Ok(bytes)]).boxed();
+    let (blob, inline) = relocation.write(&mut source, old.len, None).await?;
+    Ok(Some(NewContent::Blob { blob, inline }))
 }

@@ -13,7 +13,7 @@ use enfilade_core::api::work::{Item, OutboxEntry, Queue, ScannedVersion};
 use enfilade_placement::{BucketId, VolumeKind};
 
 use super::{class_of, is_convertible, move_to_class, needs_rewrite};
-use crate::jobs::{Handler, JobError, JobSpec, Shape, TaskContext};
+use crate::jobs::{Handler, JobError, JobSpec, TaskContext};
 use crate::tasks::tiering::{find_bucket, reload};
 
 /// The most moves of one version whose class keeps changing.
@@ -44,13 +44,9 @@ struct Conversion {
 
 #[async_trait]
 impl Handler for Conversion {
-    fn shape(&self) -> Shape {
-        Shape::Scan
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
-        let backend = task.backend();
-        let Some(bucket) = find_bucket(backend, self.bucket).await? else {
+        let store = task.store();
+        let Some(bucket) = find_bucket(store, self.bucket).await? else {
             return Ok(());
         };
         if !task.covers(&bucket) {
@@ -58,10 +54,10 @@ impl Handler for Conversion {
         }
         if task.checkpoint().is_empty() {
             // Until its lease ends, a gateway may commit in the old class and queue nothing.
-            backend.env.clock.sleep(backend.view.lease()).await;
+            store.env.clock.sleep(store.view.lease()).await;
             task.save(Bytes::from_static(b"waited")).await?;
         }
-        backend.view.refresh().await?;
+        store.view.refresh().await?;
         let catalog = task.catalog()?;
         let class = catalog.get(&self.class.name);
         let Some(class) = class.filter(|_| self.is_current(task)) else {
@@ -112,12 +108,8 @@ struct LateWrites;
 
 #[async_trait]
 impl Handler for LateWrites {
-    fn shape(&self) -> Shape {
-        Shape::Drain(Queue::Reencoding)
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
-        task.backend().view.refresh().await?;
+        task.store().view.refresh().await?;
         let visit = |entry| Self::visit(task, entry);
         task.drain(Duration::ZERO, visit).await
     }
@@ -128,11 +120,11 @@ impl LateWrites {
         let Item::Message { version, .. } = entry.item else {
             return Ok(());
         };
-        let (backend, at) = (task.backend(), ObjectKey::new(entry.bucket, entry.key));
-        let Some(bucket) = find_bucket(backend, at.bucket).await? else {
+        let (store, at) = (task.store(), ObjectKey::new(entry.bucket, entry.key));
+        let Some(bucket) = find_bucket(store, at.bucket).await? else {
             return Ok(());
         };
-        match reload(backend, &at, version.stamp).await? {
+        match reload(store, &at, version.stamp).await? {
             Some((record, _)) => convert(task, &bucket, &at.key, record, false).await,
             None => Ok(()),
         }
@@ -141,7 +133,7 @@ impl LateWrites {
 
 /// The class of the versions that follow their bucket.
 fn bucket_class(task: &TaskContext, bucket: BucketId) -> StoredClass {
-    let settings = BucketStorage::of(&task.backend().view.documents(), bucket);
+    let settings = BucketStorage::of(&task.store().view.documents(), bucket);
     StoredClass {
         name: settings.class_name().to_owned(),
         chosen: false,
@@ -168,7 +160,7 @@ async fn convert(
         }
         let class = bucket_class(task, bucket.id);
         let is_labelled = class_of(&record) == class;
-        let moved = move_to_class(task, bucket, key, record, &class, Vec::new()).await?;
+        let moved = move_to_class(task, bucket, key, record, &class, None).await?;
         if (moved || is_labelled) && bucket_class(task, bucket.id) == class {
             task.progress(|progress| {
                 progress.objects += u64::from(moved);
@@ -176,7 +168,7 @@ async fn convert(
             });
             return Ok(());
         }
-        match reload(task.backend(), &at, stamp).await? {
+        match reload(task.store(), &at, stamp).await? {
             Some((latest, _)) => record = latest,
             None => return Ok(()),
         }

@@ -8,13 +8,9 @@ mod job;
 mod redundancy;
 mod version;
 
-use bytes::Bytes;
-use enfilade_core::api::class::BucketStorage;
-use enfilade_core::api::document::Documents;
 use enfilade_core::api::extension::{Extensions, StoredClass};
 use enfilade_core::api::record::{Blob, Layout, ObjectRecord, Place, VersionKind};
-use enfilade_core::api::work::{Message, Queue};
-use enfilade_placement::{BucketId, Profile, VolumeKind};
+use enfilade_placement::{Profile, VolumeKind};
 
 pub(crate) use self::job::handler;
 pub(crate) use self::redundancy::check_redundancy;
@@ -60,21 +56,6 @@ pub fn recoded(blob: &Blob, profile: Profile) -> Blob {
         extents: Vec::new(),
     };
     Blob { place, ..*blob }
-}
-
-/// The message that queues a new version for conversion, if its bucket has changed its class since
-/// the write began. The scan of a conversion may have passed the key by then.
-pub(crate) fn message(
-    documents: &Documents,
-    bucket: BucketId,
-    extensions: &Extensions,
-) -> Option<Message> {
-    let is_behind = !is_chosen(extensions)
-        && extensions.class_name() != BucketStorage::of(documents, bucket).class_name();
-    is_behind.then(|| Message {
-        queue: Queue::Reencoding,
-        body: Bytes::new(),
-    })
 }
 
 fn is_chosen(extensions: &Extensions) -> bool {

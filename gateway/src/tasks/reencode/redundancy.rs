@@ -43,13 +43,13 @@ pub(crate) async fn check_redundancy(
     }
     for (id, stripe) in volumes {
         // Not from the view, which does not follow the members of sealed volumes.
-        let found = task.backend().metadata.volumes(&[id]).await?;
+        let found = task.store().metadata.volumes(&[id]).await?;
         let volume = found.iter().find(|volume| volume.id == id);
         let volume = volume.ok_or_else(|| incomplete(id))?;
         check_members(task, volume).await?;
         check_ledger(task, volume, &blobs).await?;
         // An enclosure that has stopped counts as up until its heartbeat is late.
-        let path = &task.backend().path;
+        let path = &task.store().path;
         if !path.is_complete(at, Arc::new(volume.clone()), stripe).await {
             return Err(incomplete(id));
         }
@@ -74,7 +74,7 @@ pub(super) async fn blobs_of(
             });
         }
     }
-    let metadata = &task.backend().metadata;
+    let metadata = &task.store().metadata;
     while offset < record.stored_len() {
         let page = metadata.blobs(at, record.content_stamp(), offset, PAGE_MAX as usize);
         let page = page.await?;
@@ -87,7 +87,7 @@ pub(super) async fn blobs_of(
 }
 
 async fn check_members(task: &TaskContext, volume: &Volume) -> Result<(), JobError> {
-    let root = task.backend().view.wait_fresh().await?;
+    let root = task.store().view.wait_fresh().await?;
     let (topology, members) = (&root.topology, &volume.members);
     let is_up = |drive: DriveId| {
         let state = topology.enclosure_of(drive).map(|it| it.state);
@@ -123,7 +123,7 @@ async fn check_ledger(
         after: previous.map(|id| (VolumeId::new(id), u8::MAX)),
         limit: LEDGER_ROWS,
     };
-    let rows = task.backend().metadata.ledger_of(query).await?;
+    let rows = task.store().metadata.ledger_of(query).await?;
     let mut rows = rows.iter().filter(|row| row.volume == volume.id);
     let is_damaged = rows.any(|row| match &row.what {
         LedgerRange::Whole => true,

@@ -10,19 +10,15 @@ use enfilade_core::api::extension::{Amendment, Extension, NewContent, StoredClas
 use enfilade_core::api::query::BlobAt;
 use enfilade_core::api::record::{Blob, ObjectRecord, VersionKind};
 use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::Message;
 use enfilade_placement::VolumeKind;
-use enfilade_storage_node::api::Owner;
-use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _};
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 
 use super::redundancy::blobs_of;
 use super::{class_of, kind_of, needs_rewrite};
+use crate::jobs::relocation::{Redundancy, Relocation, relocation_failed};
 use crate::jobs::{JobError, TaskContext};
-use crate::path::types::{ReadContent, ReadStream, WriteBody};
-use crate::store::targets::{Obstacle, Route};
-use crate::tasks::tiering::{Version, read_failed};
+use crate::path::types::ReadContent;
+use crate::store::targets::Route;
+use crate::tasks::tiering::Version;
 
 /// The number of batches of a version with many blobs. Each commit rewrites all its location rows,
 /// and the old ones are kept for a day.
@@ -34,15 +30,9 @@ const BATCH_TIME_MAX: Duration = Duration::from_secs(300);
 /// The most batches of one move that lose a race with other jobs.
 const RACES_MAX: usize = 4;
 
-/// The bytes that are copied between two calls of [`TaskContext::pace`].
-const PACED_BYTES: u64 = 4 << 20;
-
-/// Pieces that wait between the read and the write.
-const PIECES_AHEAD: usize = 2;
-
-/// Moves a version to a class. The command that changes its class publishes `events`. Returns
-/// `false` if the version is there already, has no local bytes, or was deleted or moved to another
-/// class meanwhile.
+/// Moves a version to a class, as a lifecycle `transition` if that names one. Returns `false` if
+/// the version is there already, has no local bytes, or was deleted or moved to another class
+/// meanwhile.
 ///
 /// # Errors
 /// `Retry` while the class has no volume with full redundancy and free space; `Failed` when the
@@ -53,20 +43,21 @@ pub(crate) async fn move_to_class(
     key: &str,
     record: ObjectRecord,
     class: &StoredClass,
-    events: Vec<Message>,
+    transition: Option<&str>,
 ) -> Result<bool, JobError> {
     let catalog = task.catalog()?;
     let Some(kind) = catalog.get(&class.name).map(|class| class.kind()) else {
         let text = format!("storage class {} does not exist", class.name);
         return Err(JobError::Failed(text));
     };
+    let mut version = Version::new(task, bucket, key, record.stamp);
+    version.transition = transition;
     let transition = Transition {
         task,
-        version: Version::new(task, bucket, key, record.stamp),
+        version,
         from: class_of(&record),
         to: class,
         kind,
-        events,
     };
     // Boxed, because scans hold many of these futures.
     Box::pin(transition.run(record)).await
@@ -80,7 +71,6 @@ struct Transition<'a> {
     to: &'a StoredClass,
     /// The kind of the volumes of `to`.
     kind: VolumeKind,
-    events: Vec<Message>,
 }
 
 impl Transition<'_> {
@@ -142,7 +132,7 @@ impl Transition<'_> {
         left: &[BlobAt],
         total: usize,
     ) -> (Vec<Blob>, Option<JobError>) {
-        let clock = &self.task.backend().env.clock;
+        let clock = &self.task.store().env.clock;
         let (mut copies, mut end, began) = (Vec::new(), None, clock.now());
         for old in left.iter().take(total.div_ceil(BATCHES)) {
             let is_late = clock.now().saturating_sub(began) >= BATCH_TIME_MAX;
@@ -161,65 +151,27 @@ impl Transition<'_> {
 
     /// Writes the stored bytes of a blob to the class, and compares their CRC-64.
     async fn copy(&self, record: &ObjectRecord, old: &BlobAt) -> Result<Blob, JobError> {
-        let (backend, targets, len) = (self.task.backend(), self.task.targets(), old.blob.len);
+        let (at, len) = (&self.version.at, old.blob.len);
         let route = Route {
             from: kind_of(&old.blob),
             to: self.kind,
         };
-        let blocked = |obstacle: Obstacle| {
-            JobError::Retry(format!("storage class {}: {obstacle}", self.to.name))
-        };
-        self.task.pace(PACED_BYTES.min(len)).await;
-        targets.check(backend, route).await.map_err(blocked)?;
+        let failed = |error| relocation_failed(&format!("storage class {}", self.to.name), error);
+        let relocation = Relocation::begin(self.task, at, Redundancy::Full(route), len).await;
+        let mut relocation = relocation.map_err(failed)?;
         let content = ReadContent {
             stamp: record.stamp,
             content: record.content.clone(),
             inline: Bytes::new(),
         };
-        let (at, range) = (&self.version.at, old.offset..old.offset + len);
-        let bytes = backend.path.read(at.clone(), content, range).await;
-        let (sender, receiver) = mpsc::channel(PIECES_AHEAD);
-        let body = WriteBody {
-            owner: Owner {
-                at: at.clone(),
-                upload: None,
-            },
-            body: ReceiverStream::new(receiver).map(Ok).boxed(),
-            len: Some(len),
-            len_max: len,
-            digest: None,
-            md5: false,
-        };
-        let feed = self.feed(bytes.map_err(read_failed)?, len, sender);
-        let write = targets.write(backend, route, body).map_err(blocked);
-        let ((), new) = futures::try_join!(feed, write)?;
+        let (path, range) = (&self.task.store().path, old.offset..old.offset + len);
+        let mut source = path.read(at.clone(), content, range).await?;
+        let (new, _) = (relocation.write(&mut source, len, None).await).map_err(failed)?;
         if (new.len, new.crc64) != (len, old.blob.crc64) {
             let text = format!("blob {} does not match its checksum", old.blob.id);
             return Err(JobError::Failed(text));
         }
         Ok(new)
-    }
-
-    /// Passes on the bytes of a blob, of which the first [`PACED_BYTES`] are paced already.
-    async fn feed(
-        &self,
-        mut bytes: ReadStream,
-        len: u64,
-        sender: mpsc::Sender<Bytes>,
-    ) -> Result<(), JobError> {
-        let (mut sent, mut paced) = (0, PACED_BYTES);
-        while let Some(piece) = bytes.try_next().await.map_err(read_failed)? {
-            sent += piece.len() as u64;
-            while paced < sent.min(len) {
-                self.task.pace(PACED_BYTES.min(len - paced)).await;
-                paced += PACED_BYTES;
-            }
-            if sender.send(piece).await.is_err() {
-                // The write has failed, and reports the cause.
-                break;
-            }
-        }
-        Ok(())
     }
 
     /// Replaces the blobs at `offset`, and with the last ones the class. `false` if the blobs or
@@ -243,12 +195,10 @@ impl Transition<'_> {
                 content,
             },
         };
-        let events = if is_last { &self.events[..] } else { &[] };
         let op = |latest: &ObjectRecord| {
             let is_same =
                 self.applies_to(latest) && latest.content_stamp() == record.content_stamp();
-            let op = is_same.then(|| self.version.amendment(latest, change.clone()))?;
-            Some(op.publishing(events.to_vec()))
+            is_same.then(|| change.clone())
         };
         self.version.install(&blobs, Some(record.clone()), op).await
     }

@@ -13,7 +13,7 @@ use enfilade_placement::BucketId;
 use super::local::LocalKey;
 use super::queue::{SHORT_QUEUE, find_bucket, rules_of};
 use super::{rule_for, state_of};
-use crate::jobs::{Handler, JobError, Shape, TaskContext};
+use crate::jobs::{Handler, JobError, TaskContext};
 use crate::store::remotes::Remote;
 use crate::store::replication::Intent;
 use crate::store::rules::replication::Rules;
@@ -37,22 +37,18 @@ struct Plan {
 
 #[async_trait::async_trait]
 impl Handler for Backfill {
-    fn shape(&self) -> Shape {
-        Shape::Scan
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
-        let backend = task.backend();
+        let store = task.store();
         if !self.dry_run {
             // Until its lease ends, a gateway may write without the configuration, behind the scan.
-            backend.env.clock.sleep(backend.view.lease()).await;
+            store.env.clock.sleep(store.view.lease()).await;
         }
-        backend.view.refresh().await?;
+        store.view.refresh().await?;
         let deleted = || JobError::Failed("the bucket was deleted".to_owned());
-        let bucket = find_bucket(backend, self.bucket).ok_or_else(deleted)?;
-        let rules = rules_of(backend, &bucket)?;
+        let bucket = find_bucket(store, self.bucket).ok_or_else(deleted)?;
+        let rules = rules_of(store, &bucket)?;
         let names = rules.remotes().into_iter();
-        let remotes: Vec<_> = names.filter_map(|one| backend.remotes.named(one)).collect();
+        let remotes: Vec<_> = names.filter_map(|one| store.remotes.named(one)).collect();
         let visited = AtomicU64::new(0);
         task.scan(
             vec![(bucket, String::new())],
@@ -108,7 +104,7 @@ impl Backfill {
             visited.fetch_add(1, Ordering::Relaxed);
             for remote in &plan.cleared {
                 let is_unchanged = |now: &ObjectRecord| now.attributes == record.attributes;
-                (local.set_state(record, (*remote, None), Vec::new(), is_unchanged)).await?;
+                (local.set_state(record, (*remote, None), None, is_unchanged)).await?;
             }
             let intent = match self.recheck {
                 true => Intent::Recheck,
@@ -139,15 +135,15 @@ impl Backfill {
 /// Waits until the queues are short, so that a backfill neither overflows them nor delays new
 /// writes for long.
 async fn wait_for_room(task: &TaskContext, remotes: &[RemoteId]) -> Result<(), JobError> {
-    let backend = task.backend();
+    let store = task.store();
     loop {
-        let status = (backend.metadata.work().partition_status(task.partition())).await?;
+        let status = (store.metadata.work().partition_status(task.partition())).await?;
         let mut queues = remotes
             .iter()
             .map(|id| status.queue(Queue::Replication(*id)));
         if queues.all(|queue| queue.is_none_or(|queue| queue.len < SHORT_QUEUE)) {
             return Ok(());
         }
-        backend.env.clock.sleep(Duration::from_secs(1)).await;
+        store.env.clock.sleep(Duration::from_secs(1)).await;
     }
 }

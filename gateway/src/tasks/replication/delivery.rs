@@ -12,7 +12,7 @@ use enfilade_core::api::query::FetchedObject;
 use enfilade_core::api::record::{ObjectRecord, VersionKind};
 use enfilade_core::api::residency::ReplicationState;
 use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::{Message, VersionSummary};
+use enfilade_core::api::work::VersionSummary;
 use enfilade_placement::Stamp;
 use http::HeaderMap;
 
@@ -21,9 +21,8 @@ use super::local::LocalKey;
 use super::queue::refused;
 use super::refusal::{RETURNED, SUPERSEDED};
 use super::{rule_for, state_of, upload};
-use crate::front::s3::backend::AMENDMENTS_MAX;
 use crate::jobs::{JobError, TaskContext};
-use crate::store::event;
+use crate::store::AMENDMENTS_MAX;
 use crate::store::remotes::Remote;
 use crate::store::replication::{Intent, Removal, origin};
 use crate::store::rules::replication::{Rule, Rules};
@@ -73,7 +72,7 @@ impl<'a> Delivery<'a> {
             remote,
             rules,
             destination,
-            source: origin::source(task.backend(), bucket.id),
+            source: origin::source(task.store(), bucket.id),
         }
     }
 
@@ -167,22 +166,18 @@ impl<'a> Delivery<'a> {
                 Some(rule) => self.transfer(found, rule, intent).await,
                 None => Ok(()),
             };
-            let (state, messages, skip) = match &result {
-                Ok(()) if rule.is_some() => (Some(ReplicationState::Completed), Vec::new(), None),
-                Ok(()) => (
-                    None,
-                    Vec::new(),
-                    (intent != Intent::Recheck).then_some(NO_RULE),
-                ),
+            let (state, skip) = match &result {
+                Ok(()) if rule.is_some() => (Some(ReplicationState::Completed), None),
+                Ok(()) => (None, (intent != Intent::Recheck).then_some(NO_RULE)),
                 Err(JobError::Failed(cause)) if is_moot(cause, &record, intent) => {
-                    (None, Vec::new(), Some(cause.as_str()))
+                    (None, Some(cause.as_str()))
                 }
                 Err(JobError::Failed(cause)) => {
                     if cause != SUPERSEDED {
                         // This version cannot make up for an older one that covered another.
                         self.send_newest_again(Some(stamp)).await?;
                     }
-                    (Some(ReplicationState::Failed), self.failure_events(), None)
+                    (Some(ReplicationState::Failed), None)
                 }
                 Err(_) => return result,
             };
@@ -190,7 +185,7 @@ impl<'a> Delivery<'a> {
                 (&now.attributes, now.modified_ms) == (&record.attributes, record.modified_ms)
             };
             let state = (self.remote.id, state);
-            if (self.local.set_state(&record, state, messages, is_unchanged)).await? {
+            if (self.local.set_state(&record, state, None, is_unchanged)).await? {
                 let Some(reason) = skip else {
                     return result;
                 };
@@ -199,12 +194,6 @@ impl<'a> Delivery<'a> {
             }
         }
         Err(refused(Refusal::StaleVersion))
-    }
-
-    fn failure_events(&self) -> Vec<Message> {
-        let LocalKey { task, bucket, key } = self.local;
-        let event = "Replication:OperationFailedReplication";
-        event::messages(task.backend(), bucket, key, event, None)
     }
 
     async fn transfer(
@@ -395,7 +384,7 @@ impl<'a> Delivery<'a> {
         };
         let intent = match is_replica(record) {
             true => Intent::Backfill,
-            false => Intent::verify(self.local.task.backend()),
+            false => Intent::verify(self.local.task.store()),
         };
         self.local.enqueue(record, self.remote.id, intent).await
     }

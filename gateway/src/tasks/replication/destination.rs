@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::UNIX_EPOCH;
 
+use bytes::Bytes;
 use enfilade_core::api::extension::ReplicaOrigin;
 use enfilade_core::api::record::ObjectRecord;
 use enfilade_core::api::residency::RemoteId;
@@ -10,15 +11,13 @@ use enfilade_remote::RemoteError;
 use enfilade_remote::s3::S3Client;
 use http::header::{CONTENT_LENGTH, IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderValue};
-use s3s::S3Result;
 
 use super::refusal::{self, Response};
-use super::tags;
 use super::upload::METADATA_MAX;
-use crate::front::s3::{Backend, Document};
 use crate::jobs::JobError;
+use crate::store::Store;
 use crate::store::replication::origin;
-use crate::store::rules::lock::mode_name;
+use crate::store::rules::lock::{hold_document, retention_document};
 use crate::store::text::iso8601;
 use crate::store::text::tags::{Tags, to_document};
 
@@ -130,7 +129,7 @@ fn preconditions(seen: Option<&Replica>) -> HeaderMap {
 }
 
 pub(super) struct Destination<'a> {
-    backend: &'a Backend,
+    store: &'a Store,
     remote: RemoteId,
     pub(super) client: S3Client,
     key: &'a str,
@@ -141,13 +140,13 @@ pub(super) struct Destination<'a> {
 
 impl<'a> Destination<'a> {
     pub(super) const fn new(
-        backend: &'a Backend,
+        store: &'a Store,
         remote: RemoteId,
         client: S3Client,
         key: &'a str,
     ) -> Self {
         Self {
-            backend,
+            store,
             remote,
             client,
             key,
@@ -158,7 +157,7 @@ impl<'a> Destination<'a> {
     /// Records the destination's health. Only a refusal of this very object is final; after any
     /// other error the message stays in the queue.
     pub(super) fn checked<T>(&self, result: Result<T, RemoteError>) -> Result<T, JobError> {
-        let remotes = &self.backend.remotes;
+        let remotes = &self.store.remotes;
         match result {
             Ok(value) => {
                 remotes.report(self.remote, Ok(()));
@@ -329,7 +328,7 @@ impl<'a> Destination<'a> {
             // Many stores have preconditions only for uploads, and asking again costs little.
             return (self.guarded(Some(replica), marks, &AtomicBool::new(false), send)).await;
         }
-        let now_ms = self.backend.env.clock.wall_ms();
+        let now_ms = self.store.env.clock.wall_ms();
         let is_locked = |text: &str| {
             replica.legal_hold
                 || replica.retain_until.is_some_and(|lock| lock.0 > now_ms)
@@ -350,11 +349,10 @@ impl<'a> Destination<'a> {
         &self,
         replica: &Replica,
         name: &str,
-        document: S3Result<Document>,
+        xml: Bytes,
         marks: &HeaderMap,
     ) -> Result<(), JobError> {
-        let xml = document.map_err(|error| JobError::Failed(error.to_string()))?;
-        let xml = String::from_utf8_lossy(&xml.0).into_owned();
+        let xml = String::from_utf8_lossy(&xml).into_owned();
         let (version, marks) = (replica.version.as_deref(), marks.clone());
         let sent = (self.client).put_subresource(self.key, version, name, xml, marks);
         self.checked(sent.await)
@@ -393,10 +391,9 @@ impl<'a> Destination<'a> {
             |name: &'static str, document| self.put_subresource(replica, name, document, marks);
         let lock = &record.attributes.lock;
         if lock.legal_hold && !replica.legal_hold {
-            let document = Document::new("LegalHold", |xml| xml.content("Status", "ON"));
-            put("legal-hold", document).await?;
+            put("legal-hold", hold_document(true)).await?;
         }
-        let now_ms = self.backend.env.clock.wall_ms();
+        let now_ms = self.store.env.clock.wall_ms();
         let active = |lock: Option<(u64, bool)>| lock.filter(|(until_ms, _)| *until_ms > now_ms);
         let Some(wanted) = active(lock.retain_until) else {
             return Ok(());
@@ -405,11 +402,7 @@ impl<'a> Destination<'a> {
         let (until_ms, compliance) = (wanted.0.max(stored.0), wanted.1 || stored.1);
         // Some stores keep whole seconds.
         if (until_ms / 1000, compliance) != (stored.0 / 1000, stored.1) {
-            let document = Document::new("Retention", |xml| {
-                xml.content("Mode", mode_name(compliance))?;
-                xml.content("RetainUntilDate", &iso8601::format(until_ms))
-            });
-            put("retention", document).await?;
+            put("retention", retention_document((until_ms, compliance))).await?;
         }
         Ok(())
     }

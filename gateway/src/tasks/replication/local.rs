@@ -1,19 +1,18 @@
 //! One key of a source bucket: its versions, and their replication states.
 
-use enfilade_core::api::command::{KeyOp, Refusal};
+use enfilade_core::api::command::Refusal;
 use enfilade_core::api::extension::Amendment;
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::query::{FetchedObject, VersionsQuery};
 use enfilade_core::api::record::ObjectRecord;
 use enfilade_core::api::residency::{RemoteId, ReplicationState};
 use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::Message;
 use enfilade_placement::Stamp;
 
 use super::queue::refused;
-use crate::front::s3::backend::AMENDMENTS_MAX;
 use crate::jobs::{JobError, TaskContext};
 use crate::store::replication::Intent;
+use crate::store::{AMENDMENTS_MAX, Change};
 
 /// The versions in one page of a key's history. Most keys have few, and a page includes other keys.
 const PAGE_LEN: u32 = 64;
@@ -35,7 +34,7 @@ impl LocalKey<'_> {
         &self,
         stamp: Option<Stamp>,
     ) -> Result<Option<FetchedObject>, JobError> {
-        let metadata = &self.task.backend().metadata;
+        let metadata = &self.task.store().metadata;
         Ok(metadata.object(&self.at(), stamp.map(Into::into)).await?)
     }
 
@@ -49,7 +48,7 @@ impl LocalKey<'_> {
                 after,
                 limit: PAGE_LEN,
             };
-            let metadata = &self.task.backend().metadata;
+            let metadata = &self.task.store().metadata;
             let page = metadata.versions(self.bucket.id, query).await?;
             let listed = page.versions.iter().map(|version| &version.object);
             stamps.extend(
@@ -64,31 +63,30 @@ impl LocalKey<'_> {
         }
     }
 
-    /// Sets a version's state for a remote and publishes `messages`. Returns false, having changed
-    /// nothing, if the version has changed so that `holds` no longer does.
+    /// Sets a version's state for a remote and queues it with `intent`, if any. Returns false,
+    /// having changed nothing, if the version has changed so that `holds` no longer does.
     pub(super) async fn set_state(
         &self,
         record: &ObjectRecord,
         (remote, state): (RemoteId, Option<ReplicationState>),
-        messages: Vec<Message>,
+        intent: Option<Intent>,
         holds: impl Fn(&ObjectRecord) -> bool + Send + Sync,
     ) -> Result<bool, JobError> {
-        let (stamp, mut revision) = (record.stamp, record.revision());
+        let (task, mut record) = (self.task, record.clone());
+        let amendment = Amendment::Replication { remote, state };
         for _ in 0..AMENDMENTS_MAX {
-            let op = KeyOp::Amend {
-                stamp,
-                revision,
-                at_ms: self.task.now_ms(),
-                change: Amendment::Replication { remote, state },
+            let op = task.store().amendment(&record, amendment.clone());
+            let change = match intent {
+                Some(intent) => Change::Requeued(remote, intent),
+                None => Change::Amended(&record, &amendment),
             };
-            let op = op.publishing(messages.clone());
-            match self.task.write(self.bucket, self.key, None, op).await? {
+            match task.write(self.bucket, self.key, None, op, change).await? {
                 Ok(_) => return Ok(true),
                 Err(Refusal::StaleVersion) => {}
                 Err(refusal) => return Err(refused(refusal)),
             }
-            match self.load(Some(stamp)).await? {
-                Some(found) if holds(&found.record) => revision = found.record.revision(),
+            match self.load(Some(record.stamp)).await? {
+                Some(found) if holds(&found.record) => record = found.record,
                 Some(_) => return Ok(false),
                 None => return Ok(true),
             }
@@ -104,8 +102,7 @@ impl LocalKey<'_> {
         intent: Intent,
     ) -> Result<(), JobError> {
         let pending = (remote, Some(ReplicationState::Pending));
-        let messages = vec![intent.message(remote, None)];
-        let set = self.set_state(record, pending, messages, |_| true);
+        let set = self.set_state(record, pending, Some(intent), |_| true);
         set.await.map(drop)
     }
 }

@@ -14,13 +14,12 @@ use enfilade_placement::BucketId;
 use super::delivery::Delivery;
 use super::destination::Destination;
 use super::sources;
-use crate::front::s3::Backend;
-use crate::jobs::{self, Handler, JobError, JobSpec, Shape, TaskContext};
+use crate::jobs::{self, Handler, JobError, JobSpec, TaskContext};
 use crate::store::config::BucketConfig;
-use crate::store::remotes;
 use crate::store::replication::Intent;
 use crate::store::rules::replication::Rules;
 use crate::store::text::tags::Tags;
+use crate::store::{Store, remotes};
 
 /// The length of a partition's queue below which a backfill may add to it.
 pub(super) const SHORT_QUEUE: u64 = 10_000;
@@ -32,10 +31,6 @@ pub(super) struct Drainer(pub(super) RemoteId);
 
 #[async_trait::async_trait]
 impl Handler for Drainer {
-    fn shape(&self) -> Shape {
-        Shape::Drain(Queue::Replication(self.0))
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         self.repair_overflow(task).await?;
         let visit = |entry| Box::pin(self.deliver(task, entry));
@@ -47,21 +42,21 @@ impl Handler for Drainer {
 impl Drainer {
     /// Starts backfills for the versions whose messages a full queue dropped, once it has room.
     async fn repair_overflow(&self, task: &TaskContext) -> Result<(), JobError> {
-        let (backend, queue) = (task.backend(), Queue::Replication(self.0));
-        let work = backend.metadata.work();
+        let (store, queue) = (task.store(), Queue::Replication(self.0));
+        let work = store.metadata.work();
         let status = work.partition_status(task.partition()).await?;
         let overflowed = status.queue(queue);
         let Some(found) = overflowed.filter(|one| one.dropped > 0 && one.len < SHORT_QUEUE) else {
             return Ok(());
         };
-        backend.view.refresh().await?;
-        for bucket in sources(&backend.view.documents(), self.0) {
+        store.view.refresh().await?;
+        for bucket in sources(&store.view.documents(), self.0) {
             let spec = JobSpec::Backfill {
                 bucket,
                 recheck: false,
                 dry_run: false,
             };
-            jobs::submit(&*backend.metadata, &backend.env, spec).await?;
+            jobs::submit(&*store.metadata, &store.env, spec).await?;
         }
         let count = found.dropped;
         let reason =
@@ -74,46 +69,38 @@ impl Drainer {
     }
 
     async fn deliver(&self, task: &TaskContext, entry: OutboxEntry) -> Result<(), JobError> {
-        let (backend, key) = (task.backend(), entry.key.as_str());
+        let (store, key) = (task.store(), entry.key.as_str());
         let unknown = || JobError::Retry("the message has an unknown format".to_owned());
         let Item::Message { version, body } = &entry.item else {
             return Err(unknown());
         };
         let (intent, removal) = Intent::parse(body).ok_or_else(unknown)?;
         // Another gateway may have written under a configuration that this one has yet to see.
-        let inherits = || is_inherited(&backend.view.documents(), entry.bucket);
-        if !self.is_expected(backend, &entry, version) || inherits() {
-            backend.view.refresh().await?;
+        let inherits = || is_inherited(&store.view.documents(), entry.bucket);
+        if !self.is_expected(store, &entry, version) || inherits() {
+            store.view.refresh().await?;
         }
         // If the entry waited, setting the rule again would deliver the deletes of a rehearsal.
         if inherits() {
             return Err(JobError::Failed(INHERITED.to_owned()));
         }
-        let found = (
-            find_bucket(backend, entry.bucket),
-            backend.remotes.get(self.0),
-        );
+        let found = (find_bucket(store, entry.bucket), store.remotes.get(self.0));
         let (Some(bucket), Some(remote)) = found else {
             task.skip("the bucket or the remote was deleted");
             return Ok(());
         };
-        let rules = rules_of(backend, &bucket)?;
-        let client = backend.remotes.bucket(self.0).await?;
-        let destination = Destination::new(backend, self.0, client, key);
+        let rules = rules_of(store, &bucket)?;
+        let client = store.remotes.bucket(self.0).await?;
+        let destination = Destination::new(store, self.0, client, key);
         let mut delivery = Delivery::new(task, &bucket, key, &remote, &rules, destination);
         delivery.run(intent, version, removal).await
     }
 
     /// Whether the cached configuration certainly asks for an entry's delivery.
-    fn is_expected(
-        &self,
-        backend: &Backend,
-        entry: &OutboxEntry,
-        version: &VersionSummary,
-    ) -> bool {
+    fn is_expected(&self, store: &Store, entry: &OutboxEntry, version: &VersionSummary) -> bool {
         let expected = || {
-            let rules = rules_of(backend, &find_bucket(backend, entry.bucket)?).ok()?;
-            let remote = backend.remotes.get(self.0)?;
+            let rules = rules_of(store, &find_bucket(store, entry.bucket)?).ok()?;
+            let remote = store.remotes.get(self.0)?;
             let rule = rules.find(&remote.name, &entry.key, &Tags::new())?;
             Some(match (version.removed, version.kind) {
                 (true, _) => rule.permanent_deletes,
@@ -134,19 +121,19 @@ fn is_inherited(documents: &Documents, bucket: BucketId) -> bool {
     both.is_some_and(|(rules, copy)| rules < copy)
 }
 
-pub(super) fn find_bucket(backend: &Backend, id: BucketId) -> Option<Bucket> {
-    backend.view.bucket(id)
+pub(super) fn find_bucket(store: &Store, id: BucketId) -> Option<Bucket> {
+    store.view.bucket(id)
 }
 
 /// The rules of a bucket; none if it has no configuration.
-pub(super) fn rules_of(backend: &Backend, bucket: &Bucket) -> Result<Arc<Rules>, JobError> {
+pub(super) fn rules_of(store: &Store, bucket: &Bucket) -> Result<Arc<Rules>, JobError> {
     let unreadable = |_| {
         let name = &bucket.name;
         JobError::Retry(format!(
             "the replication rules of bucket {name} are unreadable; set them again"
         ))
     };
-    let rules = backend.config(bucket).map_err(unreadable)?;
+    let rules = store.config(bucket).map_err(unreadable)?;
     Ok(rules.unwrap_or_else(|| Arc::new(Rules(Vec::new()))))
 }
 

@@ -8,8 +8,8 @@ use enfilade_remote::Location;
 
 use super::delivery::Delivery;
 use super::destination::{Current, Replica};
-use crate::front::s3::Backend;
 use crate::jobs::JobError;
+use crate::store::Store;
 use crate::store::remotes::{self, Remote};
 use crate::store::replication::origin;
 use crate::store::rules::replication::Rules;
@@ -24,24 +24,19 @@ fn place(remote: &Remote) -> Option<(&str, &str)> {
 
 /// The other bucket of this cluster that wrote a replica and still replicates to the same
 /// destination. Buckets that also replicate to each other hold one set of keys, and are no rivals.
-fn rival(
-    backend: &Backend,
-    (bucket, remote): (&Bucket, &Remote),
-    replica: &Replica,
-) -> Option<String> {
+fn rival(store: &Store, (bucket, remote): (&Bucket, &Remote), replica: &Replica) -> Option<String> {
     let writer = &replica.origin.as_ref()?.cluster;
-    let root = backend.view.root();
-    if *writer == origin::source(backend, bucket.id)
-        || !writer.starts_with(&root.cluster.to_string())
+    let root = store.view.root();
+    if *writer == origin::source(store, bucket.id) || !writer.starts_with(&root.cluster.to_string())
     {
         return None;
     }
     let mut buckets = root.buckets.values();
-    let other = buckets.find(|other| origin::source(backend, other.id) == *writer)?;
-    let rules = backend.config::<Rules>(other).ok()??;
+    let other = buckets.find(|other| origin::source(store, other.id) == *writer)?;
+    let rules = store.config::<Rules>(other).ok()??;
     let replicates_to = |wanted: &str| {
         let enabled = rules.0.iter().filter(|rule| rule.enabled);
-        let mut targets = enabled.filter_map(|rule| backend.remotes.named(&rule.remote));
+        let mut targets = enabled.filter_map(|rule| store.remotes.named(&rule.remote));
         targets.any(|target| place(&target).is_some_and(|(name, _)| name == wanted))
     };
     let (shared, _) = place(remote)?;
@@ -53,9 +48,9 @@ impl Delivery<'_> {
     /// # Errors
     /// `Failed` if the key at the destination belongs to another bucket of this cluster.
     pub(super) fn check_rival(&self, current: &Current) -> Result<(), JobError> {
-        let (backend, bucket) = (self.local.task.backend(), self.local.bucket);
+        let (store, bucket) = (self.local.task.store(), self.local.bucket);
         let write = current.write.as_ref().filter(|write| !write.is_original);
-        match write.and_then(|write| rival(backend, (bucket, self.remote), write)) {
+        match write.and_then(|write| rival(store, (bucket, self.remote), write)) {
             Some(other) => Err(JobError::Failed(format!(
                 "bucket {other} has replicated the same key to {}; give each bucket a remote with \
                  its own prefix",

@@ -13,16 +13,15 @@ use tokio::sync::Semaphore;
 
 use super::destination::{Destination, Replica};
 use super::local::LocalKey;
-use crate::front::s3::sse::Cipher;
 use crate::jobs::JobError;
 use crate::path::types::{ReadError, ReadStream};
 use crate::store::replication::origin;
 use crate::store::rules::lock::mode_name;
 use crate::store::rules::replication::Rule;
 use crate::store::text::attributes::ALGORITHMS;
-use crate::store::text::iso8601;
 use crate::store::text::tags::to_header;
-use crate::store::{object_io, text};
+use crate::store::text::{self, iso8601};
+use crate::store::{StoreError, object_io};
 
 /// The largest object or part that keeps its boundaries, and so its ETag.
 const PIECE_MAX: u64 = 64 << 20;
@@ -215,23 +214,16 @@ struct Source<'a> {
 
 impl<'a> Source<'a> {
     async fn open(local: &'a LocalKey<'a>, found: FetchedObject) -> Result<Self, JobError> {
-        let backend = local.task.backend();
-        let cipher = Cipher::unlock(backend, found.record.extensions().encryption(), None).await;
-        let cipher = cipher.map_err(|error| {
-            let text = format!(
-                "cannot unwrap its key: {}",
-                error.message().unwrap_or_default()
-            );
-            match error
-                .status_code()
-                .is_some_and(|code| code.is_client_error())
-            {
-                true => JobError::Failed(text),
-                false => JobError::Retry(text),
-            }
-        })?;
-        let (key, whole) = (cipher.map(|cipher| cipher.key), 0..found.record.len);
-        let stream = object_io::read(backend, local.at(), found, key, whole).await;
+        let store = local.task.store();
+        let key = match found.record.extensions().encryption() {
+            Some(encryption) => Some(Box::pin(store.kms.unwrap_key(encryption)).await),
+            None => None,
+        };
+        let (key, whole) = (
+            key.transpose().map_err(StoreError::Kms)?,
+            0..found.record.len,
+        );
+        let stream = object_io::read(store, local.at(), found, key, whole).await;
         Ok(Self {
             local,
             stream: stream.map_err(unreadable)?,
@@ -272,6 +264,7 @@ fn wrong_length() -> JobError {
     JobError::Failed("the stored bytes do not have the object's length".to_owned())
 }
 
+/// Unlike a scan, a queue waits for missing fragments and copies, so that its order is kept.
 fn unreadable(error: ReadError) -> JobError {
     let text = format!("failed to read the object: {error}");
     match error {

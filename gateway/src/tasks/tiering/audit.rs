@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use async_trait::async_trait;
-use enfilade_core::api::command::{KeyOp, Refusal};
+use enfilade_core::api::command::Refusal;
 use enfilade_core::api::extension::Amendment;
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::record::ObjectRecord;
@@ -20,12 +20,12 @@ use super::manifest::{BucketDescription, Manifest};
 use super::recover::Follower;
 use super::sweep::Sweep;
 use super::{Goal, Local, contended, place, reload, sync_manifest};
-use crate::front::s3::backend::AMENDMENTS_MAX;
-use crate::jobs::{Handler, JobError, JobSpec, Shape, TaskContext};
+use crate::jobs::{Handler, JobError, JobSpec, TaskContext};
 use crate::path::types::TierError;
 use crate::store::tier::format::{self, Component};
 use crate::store::tier::is_ours;
 use crate::store::tier::read::BlockReader;
+use crate::store::{AMENDMENTS_MAX, Change};
 
 /// The handler of an audit or a sweep.
 pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
@@ -44,19 +44,15 @@ struct Audit {
 
 #[async_trait]
 impl Handler for Audit {
-    fn shape(&self) -> Shape {
-        Shape::Scan
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         if self.repair {
-            require_owner(task.backend(), self.tier).await?;
+            require_owner(task.store(), self.tier).await?;
         }
-        let root = task.backend().view.refresh().await?;
+        let root = task.store().view.refresh().await?;
         let pass = Pass {
             job: self,
             task,
-            store: task.backend().remotes.tier(self.tier).await?,
+            tier_store: task.store().remotes.tier(self.tier).await?,
             described: Mutex::default(),
         };
         let buckets = root.buckets.values().map(|it| (it.clone(), String::new()));
@@ -74,7 +70,7 @@ impl Handler for Audit {
 struct Pass<'a> {
     job: &'a Audit,
     task: &'a TaskContext,
-    store: TierStore,
+    tier_store: TierStore,
     /// The bucket descriptions that were found intact.
     described: Mutex<HashSet<String>>,
 }
@@ -156,13 +152,15 @@ impl Pass<'_> {
         subject: &Subject<'_>,
         record: &ObjectRecord,
     ) -> Result<(), TierError> {
-        let (store, name, len) = (&self.store, subject.name, record.stored_len());
+        let (tier_store, name, len) = (&self.tier_store, subject.name, record.stored_len());
         self.task.pace(0).await;
-        if exists(store, name, Component::Tombstone).await? {
+        if exists(tier_store, name, Component::Tombstone).await? {
             return Err(TierError::Damaged("it is marked as deleted".to_owned()));
         }
         for index in 0..format::chunk_count(len) {
-            let chunk = store.head(&Component::Chunk(index).object(name)).await?;
+            let chunk = tier_store
+                .head(&Component::Chunk(index).object(name))
+                .await?;
             let expected = format::chunk_object_len(len, index, &subject.at.key);
             if chunk.len != expected {
                 let text = format!("{} has {} bytes, not {expected}", chunk.name, chunk.len);
@@ -171,22 +169,23 @@ impl Pass<'_> {
             if self.job.deep {
                 self.task.pace(chunk.len).await;
                 let range = format::chunk_range(len, index);
-                let mut blocks = BlockReader::new(store.clone(), name, len, range).into_stream();
+                let mut blocks =
+                    BlockReader::new(tier_store.clone(), name, len, range).into_stream();
                 while blocks.try_next().await?.is_some() {}
-                format::read_trailer(store, &chunk).await?;
+                format::read_trailer(tier_store, &chunk).await?;
             }
         }
         Ok(())
     }
 
     async fn audit_manifest(&self, subject: &Subject<'_>) -> Result<(), JobError> {
-        let (backend, tier) = (self.task.backend(), self.job.tier);
+        let (store, tier) = (self.task.store(), self.job.tier);
         if self.check_manifest(subject).await?.is_none() {
             return Ok(());
         }
         // A queued update may explain the difference, or may have just removed it.
         let queue = Queue::Manifests(tier);
-        let partitions = backend.metadata.work().status().await?;
+        let partitions = store.metadata.work().status().await?;
         let queued = partitions
             .iter()
             .any(|status| status.queue(queue).is_some());
@@ -210,12 +209,12 @@ impl Pass<'_> {
         if !self.job.repair {
             return Err(JobError::Failed(finding));
         }
-        backend
+        store
             .transfers
             .descriptions
             .upload_failed(tier, subject.bucket.id)
             .await;
-        sync_manifest(backend, tier, &subject.at, subject.stamp).await?;
+        sync_manifest(store, tier, &subject.at, subject.stamp).await?;
         self.repaired(subject, &finding);
         Ok(())
     }
@@ -226,9 +225,9 @@ impl Pass<'_> {
         subject: &Subject<'_>,
     ) -> Result<Option<ManifestFault>, JobError> {
         let read = async {
-            let manifest = insist(|| Manifest::read(&self.store, subject.name)).await?;
+            let manifest = insist(|| Manifest::read(&self.tier_store, subject.name)).await?;
             if !self.described.lock().contains(&manifest.bucket) {
-                insist(|| BucketDescription::read(&self.store, &manifest.bucket)).await?;
+                insist(|| BucketDescription::read(&self.tier_store, &manifest.bucket)).await?;
                 self.described.lock().insert(manifest.bucket.clone());
             }
             Ok(manifest)
@@ -248,11 +247,11 @@ impl Pass<'_> {
                 let follower = Follower {
                     task: self.task,
                     tier: self.job.tier,
-                    store: &self.store,
+                    tier_store: &self.tier_store,
                     dry_run: true,
                 };
                 let is_behind = follower.is_behind(subject.bucket, &record, current, &found);
-                let is_inherited = !is_ours(self.task.backend(), self.job.tier, subject.name);
+                let is_inherited = !is_ours(self.task.store(), self.job.tier, subject.name);
                 Ok(Some(match is_inherited && is_behind.await? {
                     true => ManifestFault::Inherited,
                     false => ManifestFault::Stale,
@@ -268,7 +267,7 @@ impl Pass<'_> {
         &self,
         subject: &Subject<'_>,
     ) -> Result<Option<(ObjectRecord, bool)>, JobError> {
-        let found = reload(self.task.backend(), &subject.at, subject.stamp).await?;
+        let found = reload(self.task.store(), &subject.at, subject.stamp).await?;
         Ok(found.filter(|(record, _)| {
             let mut copies = record.residency().copies.iter();
             copies.any(|copy| copy.name == subject.name)
@@ -287,17 +286,10 @@ impl Pass<'_> {
             let Some((record, _)) = self.reload(subject).await? else {
                 return Ok(false);
             };
-            let op = KeyOp::Amend {
-                stamp: subject.stamp,
-                revision: record.revision(),
-                at_ms: self.task.now_ms(),
-                change: change.clone(),
-            };
-            match self
-                .task
-                .write(subject.bucket, &subject.at.key, None, op)
-                .await?
-            {
+            let (task, key) = (self.task, &subject.at.key);
+            let op = task.store().amendment(&record, change.clone());
+            let change = Change::Amended(&record, &change);
+            match task.write(subject.bucket, key, None, op, change).await? {
                 Ok(_) => return Ok(true),
                 Err(Refusal::StaleVersion) => {}
                 Err(refusal) => return Err(place::refused(refusal)),
@@ -317,7 +309,7 @@ impl Pass<'_> {
             local: Local::Unchanged,
         };
         // A placement would pass over a tier that was claimed since the audit began.
-        self.task.backend().remotes.owned_tier(remote).await?;
+        self.task.store().remotes.owned_tier(remote).await?;
         place(self.task, subject.bucket, &subject.at.key, record, &goal).await?;
         // The damaged copy remains if the tier already had a second, verified one.
         let keep = vec![remote];

@@ -12,7 +12,7 @@ use super::inventory::{has_lasting, outlives_release};
 use super::locks::{apply_lift, is_locked_on_tier};
 use super::upload::put_verified;
 use super::{Goal, find_bucket, moves, place, reload, rules, sync_manifest};
-use crate::jobs::{Handler, JobError, JobSpec, Shape, TaskContext};
+use crate::jobs::{Handler, JobError, JobSpec, TaskContext};
 use crate::store::tier::format::{Component, delete_copy};
 
 /// The reason why a released copy stays on its tier.
@@ -39,16 +39,16 @@ async fn drain_owned<F: Future<Output = Result<(), JobError>> + Send>(
     min_age: Duration,
     visit: impl Fn(OutboxEntry) -> F + Send + Sync,
 ) -> Result<(), JobError> {
-    let backend = task.backend();
-    let owns = backend.remotes.confirm_owner(tier).await?;
-    let document = &backend.remotes.get(tier);
+    let store = task.store();
+    let owns = store.remotes.confirm_owner(tier).await?;
+    let document = &store.remotes.get(tier);
     let visit = |entry| {
         let work = visit(entry);
         async move {
             if !owns {
-                backend.view.refresh().await?;
+                store.view.refresh().await?;
             }
-            if backend.remotes.owns(tier) != owns || backend.remotes.get(tier) != *document {
+            if store.remotes.owns(tier) != owns || store.remotes.get(tier) != *document {
                 return Err(JobError::Retry("the tier was changed".to_owned()));
             }
             if owns {
@@ -66,25 +66,25 @@ struct Manifests(RemoteId);
 
 impl Manifests {
     async fn visit(&self, task: &TaskContext, entry: OutboxEntry) -> Result<(), JobError> {
-        let backend = task.backend();
+        let store = task.store();
         match entry.item.clone() {
             Item::Changed { stamp } => {
                 let at = ObjectKey::new(entry.bucket, entry.key);
-                sync_manifest(backend, self.0, &at, stamp).await?;
+                sync_manifest(store, self.0, &at, stamp).await?;
             }
             Item::Released { name, confirmed }
-                if outlives_release(backend, self.0, &name, confirmed) => {}
+                if outlives_release(store, self.0, &name, confirmed) => {}
             Item::Released { name, confirmed } => {
                 if is_locked_on_tier(task, self.0, &entry, &name).await? {
                     task.skip(LOCKED_ON_TIER);
                     return Ok(());
                 }
-                let store = backend.remotes.owned_tier(self.0).await?;
+                let tier_store = store.remotes.owned_tier(self.0).await?;
                 let tombstone = Component::Tombstone.object(&name);
                 match confirmed {
-                    true => put_verified(&store, &tombstone, Bytes::new()).await?,
+                    true => put_verified(&tier_store, &tombstone, Bytes::new()).await?,
                     // No read depends on a copy that was never confirmed.
-                    false => delete_copy(&store, &name).await?,
+                    false => delete_copy(&tier_store, &name).await?,
                 }
             }
             Item::Message { .. } => apply_lift(task, self.0, &entry).await?,
@@ -96,10 +96,6 @@ impl Manifests {
 
 #[async_trait]
 impl Handler for Manifests {
-    fn shape(&self) -> Shape {
-        Shape::Drain(Queue::Manifests(self.0))
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         // A failed entry would be acknowledged, and leave the tier with a stale description.
         let visit = |entry| async move {
@@ -117,22 +113,18 @@ struct Garbage(RemoteId);
 
 #[async_trait]
 impl Handler for Garbage {
-    fn shape(&self) -> Shape {
-        Shape::Drain(Queue::Garbage(self.0))
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
-        let remotes = &task.backend().remotes;
+        let remotes = &task.store().remotes;
         let unknown = || JobError::Retry(format!("tier {} is not registered", self.0));
         let keep = remotes.get(self.0).ok_or_else(unknown)?.keep_deleted_ms;
         let visit = |entry: OutboxEntry| async move {
             let Item::Released { name, confirmed } = entry.item else {
                 return Ok(());
             };
-            let store = remotes.tier(self.0).await?;
+            let tier_store = remotes.tier(self.0).await?;
             // Without a tombstone, the release was discarded, or a sweep has deleted the copy.
-            if outlives_release(task.backend(), self.0, &name, confirmed)
-                || (confirmed && !has_lasting(&store, &name, Component::Tombstone).await?)
+            if outlives_release(task.store(), self.0, &name, confirmed)
+                || (confirmed && !has_lasting(&tier_store, &name, Component::Tombstone).await?)
             {
                 task.skip("the copy is not this cluster's to delete, or is gone already");
                 return Ok(());
@@ -150,15 +142,15 @@ struct Recalls;
 
 impl Recalls {
     async fn visit(task: &TaskContext, entry: OutboxEntry) -> Result<(), JobError> {
-        let backend = task.backend();
+        let store = task.store();
         let Item::Message { version, body } = entry.item else {
             return Ok(());
         };
         let at = ObjectKey::new(entry.bucket, entry.key);
-        let Some(bucket) = find_bucket(backend, at.bucket).await? else {
+        let Some(bucket) = find_bucket(store, at.bucket).await? else {
             return Ok(());
         };
-        let Some((record, _)) = reload(backend, &at, version.stamp).await? else {
+        let Some((record, _)) = reload(store, &at, version.stamp).await? else {
             return Ok(());
         };
         let days = match record.residency().restore {
@@ -166,7 +158,7 @@ impl Recalls {
             Some(Restore::Requested { days }) => days,
             _ => return Ok(()),
         };
-        let (len, goal) = (record.len, Goal::restore(backend, days));
+        let (len, goal) = (record.len, Goal::restore(store, days));
         let recalled = place(task, &bucket, &at.key, record, &goal).await?;
         let promoted =
             !body.is_empty() && rules::promote(task, &bucket, &at.key, version.stamp).await?;
@@ -182,10 +174,6 @@ impl Recalls {
 
 #[async_trait]
 impl Handler for Recalls {
-    fn shape(&self) -> Shape {
-        Shape::Drain(Queue::Recalls)
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let visit = |entry| Self::visit(task, entry);
         task.drain(Duration::ZERO, visit).await

@@ -13,9 +13,9 @@ use enfilade_remote::{Listed, RemoteError, TierStore};
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::manifest::{BUCKETS, BucketDescription};
-use crate::front::s3::Backend;
 use crate::jobs::{JobError, TaskContext};
 use crate::path::types::TierError;
+use crate::store::Store;
 use crate::store::tier::format::{Component, CopyName, OBJECTS, crc64};
 use crate::store::tier::{is_ours, name_of};
 
@@ -58,36 +58,36 @@ impl ListedCopy {
 }
 
 /// Whether a version has a confirmed copy that is inherited.
-pub(super) fn has_inherited_copy(backend: &Backend, record: &ObjectRecord) -> bool {
+pub(super) fn has_inherited_copy(store: &Store, record: &ObjectRecord) -> bool {
     let mut copies = record.residency().copies.iter();
-    copies.any(|copy| copy.state.is_confirmed() && !is_ours(backend, copy.remote, &copy.name))
+    copies.any(|copy| copy.state.is_confirmed() && !is_ours(store, copy.remote, &copy.name))
 }
 
 /// Whether a copy is inherited from this cluster as it was before a metadata restore.
-pub(super) fn predates_restore(backend: &Backend, tier: RemoteId, name: &str) -> bool {
-    let root = backend.view.root();
+pub(super) fn predates_restore(store: &Store, tier: RemoteId, name: &str) -> bool {
+    let root = store.view.root();
     let is_earlier = |id: CopyName| id.cluster == root.cluster && id.incarnation < root.incarnation;
     CopyName::parse(name).is_some_and(is_earlier)
-        || (backend.remotes.get(tier)).is_some_and(|tier| tier.predates_restore(&root))
+        || (store.remotes.get(tier)).is_some_and(|tier| tier.predates_restore(&root))
 }
 
 /// The key's `null` version, unless it has this stamp.
 pub(super) async fn rival(
-    backend: &Backend,
+    store: &Store,
     at: &ObjectKey,
     stamp: Stamp,
 ) -> Result<Option<ObjectRecord>, JobError> {
-    let found = backend.metadata.record(at, Some(VersionId::Null)).await?;
+    let found = store.metadata.record(at, Some(VersionId::Null)).await?;
     Ok(found.filter(|it| it.stamp != stamp))
 }
 
 /// Fails a repair unless this cluster owns the tier.
-pub(super) async fn require_owner(backend: &Backend, tier: RemoteId) -> Result<(), JobError> {
-    match backend.remotes.confirm_owner(tier).await? {
+pub(super) async fn require_owner(store: &Store, tier: RemoteId) -> Result<(), JobError> {
+    match store.remotes.confirm_owner(tier).await? {
         true => Ok(()),
         false => Err(JobError::Failed(format!(
             "cannot repair tier {}: another cluster owns it; see `enfilade tier claim --help`",
-            name_of(backend, tier)
+            name_of(store, tier)
         ))),
     }
 }
@@ -106,7 +106,7 @@ pub(super) enum Verdict {
 /// Visits every copy on the tier from the task's checkpoint on. `Failed` is counted and passed.
 pub(super) async fn walk<F: Future<Output = Result<Verdict, JobError>> + Send>(
     task: &TaskContext,
-    store: &TierStore,
+    tier_store: &TierStore,
     visit: impl Fn(ListedCopy) -> F + Send + Sync,
 ) -> Result<(), JobError> {
     let mut last = String::from_utf8_lossy(&task.checkpoint()).into_owned();
@@ -117,7 +117,7 @@ pub(super) async fn walk<F: Future<Output = Result<Verdict, JobError>> + Send>(
     let mut unsaved = 0;
     let visits = async {
         while folder < 256 {
-            let page = list_page(store, folder, &last, PAGE).await?;
+            let page = list_page(tier_store, folder, &last, PAGE).await?;
             folder += u16::from(page.len() < PAGE);
             let start = |copy: ListedCopy| {
                 let (name, work) = (copy.name.clone(), visit(copy));
@@ -169,7 +169,7 @@ fn count(
 
 /// The first `limit` copies of a folder whose names follow `after`. The listing may be unordered.
 pub(super) async fn list_page(
-    store: &TierStore,
+    tier_store: &TierStore,
     folder: u16,
     after: &str,
     limit: usize,
@@ -178,7 +178,7 @@ pub(super) async fn list_page(
     // The manifest sorts last among the objects of a copy.
     let start = Some(Component::Manifest.object(after));
     let start = start.filter(|start| !after.is_empty() && start.starts_with(&folder));
-    let mut listing = store.list(&folder, start.as_deref());
+    let mut listing = tier_store.list(&folder, start.as_deref());
     let mut page = BTreeMap::<String, ListedCopy>::new();
     while let Some(listed) = listing.try_next().await? {
         let parsed = Component::parse(&listed.name).filter(|(name, _)| *name > after);
@@ -227,11 +227,11 @@ pub(super) async fn insist<T, F: Future<Output = Result<T, TierError>>>(
 
 /// Whether an object of a copy exists.
 pub(super) async fn exists(
-    store: &TierStore,
+    tier_store: &TierStore,
     name: &str,
     component: Component,
 ) -> Result<bool, RemoteError> {
-    match store.head(&component.object(name)).await {
+    match tier_store.head(&component.object(name)).await {
         Err(RemoteError::NotFound(_)) => Ok(false),
         result => result.map(|_| true),
     }
@@ -239,12 +239,12 @@ pub(super) async fn exists(
 
 /// The state in which a version lists the copy; `None` if it does not.
 pub(super) async fn reference(
-    backend: &Backend,
+    store: &Store,
     at: &ObjectKey,
     stamp: Stamp,
     name: &str,
 ) -> Result<Option<CopyState>, JobError> {
-    let found = backend.metadata.object(at, Some(stamp.into())).await?;
+    let found = store.metadata.object(at, Some(stamp.into())).await?;
     Ok(found.and_then(|found| {
         let mut copies = found.record.residency().copies.iter();
         Some(copies.find(|copy| copy.name == name)?.state)
@@ -253,13 +253,8 @@ pub(super) async fn reference(
 
 /// Whether a release must leave the copy on the tier. An inherited copy that is pending in this
 /// metadata may have been confirmed elsewhere, and then become the version's only data.
-pub(super) fn outlives_release(
-    backend: &Backend,
-    tier: RemoteId,
-    name: &str,
-    confirmed: bool,
-) -> bool {
-    !confirmed && !is_ours(backend, tier, name)
+pub(super) fn outlives_release(store: &Store, tier: RemoteId, name: &str, confirmed: bool) -> bool {
+    !confirmed && !is_ours(store, tier, name)
 }
 
 /// The bucket descriptions on a tier. A recovery changes a bucket's id, so a bucket is identified
@@ -272,15 +267,15 @@ pub(super) struct Descriptions {
 }
 
 impl Descriptions {
-    pub(super) async fn load(store: &TierStore) -> Result<Self, JobError> {
+    pub(super) async fn load(tier_store: &TierStore) -> Result<Self, JobError> {
         let (mut identities, mut latest) = (HashMap::new(), HashMap::new());
-        let mut listing = store.list(BUCKETS, None);
+        let mut listing = tier_store.list(BUCKETS, None);
         while let Some(listed) = listing.try_next().await? {
             let name = listed.name.strip_prefix(BUCKETS);
             let Some(name) = name.and_then(|name| name.strip_suffix(".json")) else {
                 continue;
             };
-            let found = match insist(|| BucketDescription::read(store, name)).await {
+            let found = match insist(|| BucketDescription::read(tier_store, name)).await {
                 Err(TierError::Damaged(_)) => continue,
                 result => result?,
             };
@@ -354,9 +349,9 @@ impl Releases {
     }
 
     /// Reads the entries that were queued since the last call.
-    pub(super) async fn refresh(&self, backend: &Backend) -> Result<(), JobError> {
-        let (work, queue) = (backend.metadata.work(), Queue::Manifests(self.tier));
-        if !backend.remotes.owns(self.tier) {
+    pub(super) async fn refresh(&self, store: &Store) -> Result<(), JobError> {
+        let (work, queue) = (store.metadata.work(), Queue::Manifests(self.tier));
+        if !store.remotes.owns(self.tier) {
             *self.state.lock().await = Default::default();
             return Ok(());
         }
@@ -370,7 +365,7 @@ impl Releases {
                 *after = last.sequence;
                 ids.extend(entries.iter().filter_map(|entry| match &entry.item {
                     Item::Released { name, confirmed }
-                        if !outlives_release(backend, self.tier, name, *confirmed) =>
+                        if !outlives_release(store, self.tier, name, *confirmed) =>
                     {
                         Some(CopyName::parse(name)?.random)
                     }
@@ -397,11 +392,11 @@ impl Releases {
     /// Whether the manifests of a version may lack a change to it.
     pub(super) async fn has_change(
         &self,
-        backend: &Backend,
+        store: &Store,
         at: &ObjectKey,
         stamp: Stamp,
     ) -> Result<bool, JobError> {
-        self.refresh(backend).await?;
+        self.refresh(store).await?;
         let id = version_id(at.bucket, &at.key, stamp);
         Ok(self.state.lock().await.1.contains(&id))
     }
@@ -410,14 +405,14 @@ impl Releases {
     /// queue, then has a tombstone, and then has no manifest, so the checks follow that order.
     pub(super) async fn explain(
         &self,
-        backend: &Backend,
-        store: &TierStore,
+        store: &Store,
+        tier_store: &TierStore,
         copy: &ListedCopy,
     ) -> Result<bool, JobError> {
-        self.refresh(backend).await?;
+        self.refresh(store).await?;
         Ok(self.contains(copy).await
-            || exists(store, &copy.name, Component::Tombstone).await?
-            || !has_lasting(store, &copy.name, Component::Manifest).await?)
+            || exists(tier_store, &copy.name, Component::Tombstone).await?
+            || !has_lasting(tier_store, &copy.name, Component::Manifest).await?)
     }
 }
 
@@ -429,12 +424,12 @@ fn version_id(bucket: BucketId, key: &str, stamp: Stamp) -> u128 {
 
 /// As [`exists`], but only a lasting absence counts.
 pub(super) async fn has_lasting(
-    store: &TierStore,
+    tier_store: &TierStore,
     name: &str,
     component: Component,
 ) -> Result<bool, JobError> {
     let object = component.object(name);
-    match insist(|| async { Ok(store.head(&object).await?) }).await {
+    match insist(|| async { Ok(tier_store.head(&object).await?) }).await {
         Err(TierError::Damaged(_)) => Ok(false),
         result => Ok(result.map(|_| true)?),
     }
@@ -452,7 +447,7 @@ mod tests {
     async fn pages_of_an_unordered_folder_hold_every_copy_once_and_whole() {
         let folder = tempfile::tempdir().unwrap();
         let location = Location::Folder(folder.path().to_owned());
-        let store = TierStore::open(&location.into(), &Credentials::None).unwrap();
+        let tier_store = TierStore::open(&location.into(), &Credentials::None).unwrap();
         let name = |random| CopyName {
             random,
             cluster: ClusterId::new(1),
@@ -468,13 +463,13 @@ mod tests {
                 Component::Manifest,
             ] {
                 let body = vec![Bytes::from_static(b"x")];
-                store.put(&component.object(name), body).await.unwrap();
+                tier_store.put(&component.object(name), body).await.unwrap();
             }
         }
         let mut found: Vec<ListedCopy> = Vec::new();
         for expected in [3, 3, 2, 0] {
             let after = found.last().map_or("", |copy| &copy.name);
-            let page = list_page(&store, 0, after, 3).await.unwrap();
+            let page = list_page(&tier_store, 0, after, 3).await.unwrap();
             assert_eq!(page.len(), expected);
             found.extend(page);
         }

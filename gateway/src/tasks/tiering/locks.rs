@@ -12,9 +12,9 @@ use enfilade_placement::Stamp;
 use super::inventory::{exists, insist};
 use super::manifest::Manifest;
 use super::{find_bucket, reload};
-use crate::front::s3::Backend;
 use crate::jobs::{JobError, TaskContext};
 use crate::path::types::TierError;
+use crate::store::Store;
 use crate::store::tier::format::Component;
 use crate::store::tier::is_ours;
 use crate::store::tier::lift::Lift;
@@ -52,22 +52,22 @@ pub(super) async fn apply_lift(
     let Some(lift) = Lift::of(&entry.item) else {
         return Ok(());
     };
-    let (backend, now_ms) = (task.backend(), task.now_ms());
-    let store = backend.remotes.tier(tier).await?;
+    let (store, now_ms) = (task.store(), task.now_ms());
+    let tier_store = store.remotes.tier(tier).await?;
     // A write could bring back a manifest that garbage collection is deleting.
-    if exists(&store, &lift.copy, Component::Tombstone).await? {
+    if exists(&tier_store, &lift.copy, Component::Tombstone).await? {
         return Ok(());
     }
-    let Some(mut manifest) = read(backend, tier, &lift.copy).await? else {
+    let Some(mut manifest) = read(store, tier, &lift.copy).await? else {
         return Ok(());
     };
-    let own = own_lock(backend, entry, manifest.stamp).await?;
+    let own = own_lock(store, entry, manifest.stamp).await?;
     let unknown = beyond(&manifest.attributes.lock, &lift.lock, now_ms);
     let lock = stronger(&own, &unknown, now_ms);
     if lock != manifest.attributes.lock {
         manifest.attributes.lock = lock;
-        let store = backend.remotes.owned_tier(tier).await?;
-        manifest.write(&store).await?;
+        let tier_store = store.remotes.owned_tier(tier).await?;
+        manifest.write(&tier_store).await?;
     }
     Ok(())
 }
@@ -79,21 +79,21 @@ pub(super) async fn is_locked_on_tier(
     entry: &OutboxEntry,
     name: &str,
 ) -> Result<bool, JobError> {
-    let (backend, now_ms) = (task.backend(), task.now_ms());
-    if is_ours(backend, tier, name) {
+    let (store, now_ms) = (task.store(), task.now_ms());
+    if is_ours(store, tier, name) {
         return Ok(false);
     }
-    let Some(manifest) = read(backend, tier, name).await? else {
+    let Some(manifest) = read(store, tier, name).await? else {
         return Ok(false);
     };
     let mut unknown = beyond(&manifest.attributes.lock, &Lock::default(), now_ms);
     if unknown == Lock::default() {
         return Ok(false);
     }
-    let own = own_lock(backend, entry, manifest.stamp).await?;
+    let own = own_lock(store, entry, manifest.stamp).await?;
     unknown = beyond(&unknown, &own, now_ms);
     // A delete that bypasses governance retention queues its lifts right after its releases.
-    let (work, queue) = (backend.metadata.work(), Queue::Manifests(tier));
+    let (work, queue) = (store.metadata.work(), Queue::Manifests(tier));
     let next = work.outbox(task.partition(), queue, entry.sequence, DELETE_ENTRIES_MAX);
     for later in next.await? {
         if let Some(lift) = Lift::of(&later.item).filter(|lift| lift.copy == name) {
@@ -104,19 +104,19 @@ pub(super) async fn is_locked_on_tier(
 }
 
 /// The manifest of a copy, unless it is missing or corrupt.
-async fn read(backend: &Backend, tier: RemoteId, name: &str) -> Result<Option<Manifest>, JobError> {
-    let store = backend.remotes.tier(tier).await?;
-    match insist(|| Manifest::read(&store, name)).await {
+async fn read(store: &Store, tier: RemoteId, name: &str) -> Result<Option<Manifest>, JobError> {
+    let tier_store = store.remotes.tier(tier).await?;
+    match insist(|| Manifest::read(&tier_store, name)).await {
         Err(TierError::Damaged(_)) => Ok(None),
         result => Ok(Some(result?)),
     }
 }
 
 /// The lock of a version of the entry's key. A deleted version has none.
-async fn own_lock(backend: &Backend, entry: &OutboxEntry, stamp: Stamp) -> Result<Lock, JobError> {
+async fn own_lock(store: &Store, entry: &OutboxEntry, stamp: Stamp) -> Result<Lock, JobError> {
     let at = ObjectKey::new(entry.bucket, entry.key.as_str());
-    if find_bucket(backend, at.bucket).await?.is_some()
-        && let Some((record, _)) = reload(backend, &at, stamp).await?
+    if find_bucket(store, at.bucket).await?.is_some()
+        && let Some((record, _)) = reload(store, &at, stamp).await?
     {
         return Ok(record.attributes.lock);
     }

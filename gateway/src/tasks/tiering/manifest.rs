@@ -122,9 +122,9 @@ impl Manifest {
     ///
     /// # Errors
     /// `Damaged` if it is missing, invalid, or belongs to another copy.
-    pub(crate) async fn read(store: &TierStore, name: &str) -> Result<Self, TierError> {
+    pub(crate) async fn read(tier_store: &TierStore, name: &str) -> Result<Self, TierError> {
         let object = Component::Manifest.object(name);
-        let manifest: Self = read(store, &object).await?;
+        let manifest: Self = read(tier_store, &object).await?;
         match manifest.name == name {
             true => Ok(manifest),
             false => Err(TierError::Damaged(format!(
@@ -134,8 +134,13 @@ impl Manifest {
     }
 
     /// Writes the manifest and reads it back.
-    pub(crate) async fn write(&self, store: &TierStore) -> Result<(), TierError> {
-        put_verified(store, &Component::Manifest.object(&self.name), encode(self)).await
+    pub(crate) async fn write(&self, tier_store: &TierStore) -> Result<(), TierError> {
+        put_verified(
+            tier_store,
+            &Component::Manifest.object(&self.name),
+            encode(self),
+        )
+        .await
     }
 }
 
@@ -202,18 +207,18 @@ impl BucketDescription {
     ///
     /// # Errors
     /// `Damaged` if it is missing or invalid.
-    pub(crate) async fn read(store: &TierStore, name: &str) -> Result<Self, TierError> {
-        read(store, &Self::object(name)).await
+    pub(crate) async fn read(tier_store: &TierStore, name: &str) -> Result<Self, TierError> {
+        read(tier_store, &Self::object(name)).await
     }
 
     /// Writes the description and reads it back.
-    pub(super) async fn write(&self, store: &TierStore, name: &str) -> Result<(), TierError> {
-        put_verified(store, &Self::object(name), encode(self)).await
+    pub(super) async fn write(&self, tier_store: &TierStore, name: &str) -> Result<(), TierError> {
+        put_verified(tier_store, &Self::object(name), encode(self)).await
     }
 }
 
-async fn read<T: DeserializeOwned>(store: &TierStore, object: &str) -> Result<T, TierError> {
-    let bytes = store.get_bytes(object, LEN_MAX).await?;
+async fn read<T: DeserializeOwned>(tier_store: &TierStore, object: &str) -> Result<T, TierError> {
+    let bytes = tier_store.get_bytes(object, LEN_MAX).await?;
     decode(&bytes).map_err(|problem| TierError::Damaged(format!("{object} {problem}")))
 }
 

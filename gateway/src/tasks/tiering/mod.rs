@@ -31,35 +31,33 @@ use enfilade_remote::{RemoteError, TierStore};
 
 pub(crate) use self::describe::{describe_bucket, refresh_descriptions, sync_manifest};
 pub(crate) use self::handlers::handler;
-pub(crate) use self::place::{
-    Goal, Local, Version, drop_copies, place, place_publishing, read_failed,
-};
+pub(crate) use self::place::{Goal, Local, Version, drop_copies, place, place_publishing};
 pub(crate) use self::upload::is_uploading;
-use crate::front::s3::Backend;
 use crate::jobs::JobError;
+use crate::store::Store;
 use crate::store::tier::format;
 pub use crate::store::tier::transfers::UPLOAD_MEMORY;
 
 /// Reads a version again, and whether it is the newest of its key. `None` if it was deleted.
 pub(crate) async fn reload(
-    backend: &Backend,
+    store: &Store,
     at: &ObjectKey,
     stamp: Stamp,
 ) -> Result<Option<(ObjectRecord, bool)>, MetadataError> {
-    let found = fetch(backend, at, stamp).await?;
+    let found = fetch(store, at, stamp).await?;
     Ok(found.map(|(found, current)| (found.record, current)))
 }
 
 /// As [`reload`], with the version's inline bytes.
 pub(crate) async fn fetch(
-    backend: &Backend,
+    store: &Store,
     at: &ObjectKey,
     stamp: Stamp,
 ) -> Result<Option<(FetchedObject, bool)>, MetadataError> {
-    match backend.metadata.object(at, None).await? {
+    match store.metadata.object(at, None).await? {
         Some(newest) if newest.record.stamp == stamp => Ok(Some((newest, true))),
         _ => {
-            let found = backend.metadata.object(at, Some(stamp.into())).await?;
+            let found = store.metadata.object(at, Some(stamp.into())).await?;
             Ok(found.map(|found| (found, false)))
         }
     }
@@ -67,14 +65,14 @@ pub(crate) async fn fetch(
 
 /// The bucket with this id; `None` if it was deleted.
 pub(crate) async fn find_bucket(
-    backend: &Backend,
+    store: &Store,
     id: BucketId,
 ) -> Result<Option<Bucket>, MetadataError> {
-    if let Some(bucket) = backend.view.bucket(id) {
+    if let Some(bucket) = store.view.bucket(id) {
         return Ok(Some(bucket));
     }
-    backend.view.refresh().await?;
-    Ok(backend.view.bucket(id))
+    store.view.refresh().await?;
+    Ok(store.view.bucket(id))
 }
 
 /// A version's copy on `tier` in the given state.
@@ -92,9 +90,9 @@ pub fn manifest_path(copy: &str) -> String {
 ///
 /// # Errors
 /// `NotFound` if the chunk is gone; others if the tier fails.
-pub async fn find_copy(store: &TierStore, copy: &str) -> Result<(), RemoteError> {
+pub async fn find_copy(tier_store: &TierStore, copy: &str) -> Result<(), RemoteError> {
     if format::CopyName::parse(copy).is_some_and(|name| name.chunks > 0) {
-        store
+        tier_store
             .head(&format::Component::Chunk(0).object(copy))
             .await?;
     }

@@ -10,8 +10,8 @@ use enfilade_placement::BucketId;
 use futures::TryStreamExt as _;
 
 use super::place::{PlaceOutcome, REQUIRED_LOCALLY, migrates};
-use super::{Goal, Local, Version, copy_in, fetch, find_bucket, read_failed, rules};
-use crate::jobs::{Handler, JobError, JobSpec, MoveAction, Selection, Shape, TaskContext};
+use super::{Goal, Local, Version, copy_in, fetch, find_bucket, rules};
+use crate::jobs::{Handler, JobError, JobSpec, MoveAction, Selection, TaskContext};
 use crate::store::rules::tiering::is_resident;
 use crate::tasks::reencode::check_redundancy;
 
@@ -96,7 +96,7 @@ impl Move {
         ScannedVersion { key, record, .. }: ScannedVersion,
         goal: &Goal,
     ) -> Result<(), JobError> {
-        let required = rules::requirement(task.backend(), &bucket, &key)?;
+        let required = rules::requirement(task.store(), &bucket, &key)?;
         let mut version = Version::new(task, &bucket, &key, record.stamp);
         let is_required = |copy: &RemoteCopy| required.copies.contains(&copy.remote);
         let mut copies = record.residency().copies.iter();
@@ -108,7 +108,7 @@ impl Move {
                 let pinned = required.local.then(|| REQUIRED_LOCALLY.to_owned());
                 let now_ms = task.now_ms();
                 let kept =
-                    pinned.or_else(|| rules::objection(task.backend(), class, &record, now_ms));
+                    pinned.or_else(|| rules::objection(task.store(), class, &record, now_ms));
                 kept.map_or(PlaceOutcome::Changed, PlaceOutcome::Kept)
             }
             _ => PlaceOutcome::Changed,
@@ -147,7 +147,7 @@ impl Move {
 /// Reads the local data of a version in full, before it becomes the only copy.
 async fn check_local(version: &Version<'_>) -> Result<(), JobError> {
     let (task, at) = (version.task, &version.at);
-    let found = fetch(task.backend(), at, version.stamp).await?;
+    let found = fetch(task.store(), at, version.stamp).await?;
     let Some((found, _)) = found.filter(|(found, _)| found.record.is_local()) else {
         return Ok(());
     };
@@ -155,23 +155,19 @@ async fn check_local(version: &Version<'_>) -> Result<(), JobError> {
     check_redundancy(task, at, &found.record).await?;
     let len = found.record.stored_len();
     task.pace(len).await;
-    let bytes = task.backend().path.read(at.clone(), found.into(), 0..len);
-    let mut bytes = bytes.await.map_err(read_failed)?;
-    while bytes.try_next().await.map_err(read_failed)?.is_some() {}
+    let bytes = task.store().path.read(at.clone(), found.into(), 0..len);
+    let mut bytes = bytes.await?;
+    while bytes.try_next().await?.is_some() {}
     Ok(())
 }
 
 #[async_trait]
 impl Handler for Move {
-    fn shape(&self) -> Shape {
-        Shape::Scan
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let goal = self.goal()?;
         // Rules that were set before the job was submitted apply to it.
-        task.backend().view.refresh().await?;
-        let Some(bucket) = find_bucket(task.backend(), self.bucket).await? else {
+        task.store().view.refresh().await?;
+        let Some(bucket) = find_bucket(task.store(), self.bucket).await? else {
             return Err(JobError::Failed("the bucket was deleted".to_owned()));
         };
         let selection = self.condition.as_ref();

@@ -4,12 +4,11 @@
 //! run beside clients and other jobs.
 
 use enfilade_core::api::command::{KeyOp, Outcome, Refusal};
-use enfilade_core::api::extension::{Amendment, NewContent};
+use enfilade_core::api::extension::{Amendment, Extension, NewContent};
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::record::{ObjectRecord, VersionKind};
 use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId, Restore};
 use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::Message;
 use enfilade_placement::{RequestId, Stamp};
 use enfilade_remote::{RemoteError, TierStore};
 use futures::TryStreamExt;
@@ -18,13 +17,12 @@ use super::recall::recall;
 use super::rules::{self, Requirement};
 use super::upload::upload;
 use super::{contended, copy_in, fetch, reload, sync_manifest};
-use crate::front::s3::Backend;
-use crate::front::s3::backend::AMENDMENTS_MAX;
 use crate::jobs::{JobError, TaskContext};
 use crate::path::types::{ReadError, TierError};
 use crate::store::rules::day;
 use crate::store::tier::format::{self, Component};
 use crate::store::tier::read::read_copy;
+use crate::store::{AMENDMENTS_MAX, Change, Store};
 use crate::tasks::reencode::check_redundancy;
 
 /// The most steps for one version: one for each of its 16 copies, and attempts that lose a race.
@@ -54,11 +52,11 @@ pub(crate) enum Local {
 
 impl Goal {
     /// The goal of a `RestoreObject` request. Zero days is a permanent recall.
-    pub(crate) fn restore(backend: &Backend, days: u32) -> Self {
+    pub(crate) fn restore(store: &Store, days: u32) -> Self {
         Self {
             copies: Vec::new(),
             local: Local::Recall {
-                until_ms: Self::restore_end(backend, days),
+                until_ms: Self::restore_end(store, days),
             },
         }
     }
@@ -72,10 +70,10 @@ impl Goal {
     }
 
     /// The end of a restore for `days` that completes now.
-    pub(crate) fn restore_end(backend: &Backend, days: u32) -> Option<u64> {
-        let time = day(&backend.view.documents()).saturating_mul(days);
+    pub(crate) fn restore_end(store: &Store, days: u32) -> Option<u64> {
+        let time = day(&store.view.documents()).saturating_mul(days);
         let time = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        (days > 0).then(|| backend.env.clock.wall_ms().saturating_add(time))
+        (days > 0).then(|| store.env.clock.wall_ms().saturating_add(time))
     }
 }
 
@@ -151,20 +149,20 @@ pub(crate) async fn place(
     record: ObjectRecord,
     goal: &Goal,
 ) -> Result<bool, JobError> {
-    place_publishing(task, bucket, key, record, goal, Vec::new()).await
+    place_publishing(task, bucket, key, record, goal, None).await
 }
 
-/// Like [`place`], and publishes `on_migration` with the command that changes the storage class.
+/// Like [`place`], with a [`Version::transition`].
 pub(crate) async fn place_publishing(
     task: &TaskContext,
     bucket: &Bucket,
     key: &str,
     record: ObjectRecord,
     goal: &Goal,
-    on_migration: Vec<Message>,
+    transition: Option<&str>,
 ) -> Result<bool, JobError> {
     let mut version = Version::new(task, bucket, key, record.stamp);
-    version.on_migration = on_migration;
+    version.transition = transition;
     Ok(version.bring_to(goal, &record).await? == PlaceOutcome::Changed)
 }
 
@@ -190,7 +188,8 @@ pub(crate) struct Version<'a> {
     pub(super) stamp: Stamp,
     /// Whether the caller will release the remote copies after a recall.
     pub(super) leaves_tier: bool,
-    on_migration: Vec<Message>,
+    /// The class or tier that a lifecycle rule names, if that moves the version.
+    pub(crate) transition: Option<&'a str>,
 }
 
 impl<'a> Version<'a> {
@@ -201,7 +200,7 @@ impl<'a> Version<'a> {
             at: ObjectKey::new(bucket.id, key),
             stamp,
             leaves_tier: false,
-            on_migration: Vec::new(),
+            transition: None,
         }
     }
 
@@ -227,12 +226,12 @@ impl<'a> Version<'a> {
     /// `restore` is the state from which the goal was chosen. A client that has restored the
     /// version since keeps its local data.
     async fn place(&self, goal: &Goal, restore: Option<Restore>) -> Result<PlaceOutcome, JobError> {
-        let backend = self.task.backend();
+        let store = self.task.store();
         // The tiers whose copies this call has read in full, and the tier that the version left.
         let (mut checked, mut left, mut changed) = (Vec::new(), None, false);
         let (mut goal, mut expiries, mut barred) = (goal.clone(), None, None);
         for _ in 0..STEPS_MAX {
-            let Some((found, _)) = fetch(backend, &self.at, self.stamp).await? else {
+            let Some((found, _)) = fetch(store, &self.at, self.stamp).await? else {
                 return Ok(PlaceOutcome::Unchanged);
             };
             let (record, mut required) = (&found.record, self.requirement()?);
@@ -246,7 +245,7 @@ impl<'a> Version<'a> {
             required.local |= kept.is_some();
             changed |= match next_step(record, &goal, &required) {
                 Step::Upload(tier) => {
-                    if let Some(reason) = rules::read_only(backend, tier) {
+                    if let Some(reason) = rules::read_only(store, tier) {
                         goal.forgo(tier);
                         barred = Some(reason);
                         continue;
@@ -299,14 +298,14 @@ impl<'a> Version<'a> {
         tier: RemoteId,
         expiries: &mut Option<(TierStore, u64)>,
     ) -> Result<Option<String>, JobError> {
-        let backend = self.task.backend();
-        let store = backend.remotes.tier(tier).await?;
-        let count = store.expiry_count();
-        if let Some((store, before)) = expiries.replace((store, count))
-            && store.expiry_count() > before
-            && let Some(expiry) = store.last_expiry()
+        let store = self.task.store();
+        let tier_store = store.remotes.tier(tier).await?;
+        let count = tier_store.expiry_count();
+        if let Some((tier_store, before)) = expiries.replace((tier_store, count))
+            && tier_store.expiry_count() > before
+            && let Some(expiry) = tier_store.last_expiry()
         {
-            rules::record_expiry(backend, tier, &expiry).await?;
+            rules::record_expiry(store, tier, &expiry).await?;
         }
         let mut now_ms = self.task.now_ms();
         let retention = record.attributes.lock.retain_until;
@@ -314,7 +313,7 @@ impl<'a> Version<'a> {
         if retention.is_some_and(|(end, _)| end <= now_ms) {
             now_ms = self.task.agreed_ms().await?;
         }
-        Ok(rules::objection(backend, tier, record, now_ms))
+        Ok(rules::objection(store, tier, record, now_ms))
     }
 
     /// Reads an existing copy in full before the version comes to depend on it, and brings its
@@ -323,24 +322,27 @@ impl<'a> Version<'a> {
         let Some(copy) = copy_in(record, tier, CopyState::Verified) else {
             return Ok(false);
         };
-        let (backend, len) = (self.task.backend(), record.stored_len());
-        let store = backend.remotes.owned_tier(tier).await?;
+        let (store, len) = (self.task.store(), record.stored_len());
+        let tier_store = store.remotes.owned_tier(tier).await?;
         let read = async {
             for index in 0..format::chunk_count(len) {
                 let range = format::chunk_range(len, index);
                 self.task.pace(range.end - range.start).await;
-                let mut blocks = read_copy(backend, &self.at, record, copy, range).await?;
+                let mut blocks = read_copy(store, &self.at, record, copy, range).await?;
                 while blocks.try_next().await?.is_some() {}
             }
             // After a metadata restore, a record may name a copy that was released since.
-            match store.head(&Component::Tombstone.object(&copy.name)).await {
+            match tier_store
+                .head(&Component::Tombstone.object(&copy.name))
+                .await
+            {
                 Err(RemoteError::NotFound(_)) => Ok(()),
                 Err(error) => Err(ReadError::Tier(error.into())),
                 Ok(_) => Err(TierError::Damaged("the copy has a tombstone".to_owned()).into()),
             }
         };
         match read.await {
-            Ok(()) => sync_manifest(backend, tier, &self.at, self.stamp)
+            Ok(()) => sync_manifest(store, tier, &self.at, self.stamp)
                 .await
                 .map(|_| true),
             Err(ReadError::Tier(TierError::Damaged(_))) => {
@@ -349,7 +351,7 @@ impl<'a> Version<'a> {
                     .await?;
                 Ok(false)
             }
-            Err(error) => Err(read_failed(error)),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -380,8 +382,8 @@ impl<'a> Version<'a> {
             }
             let (remote, name) = (copy.remote, copy.name.clone());
             let keep = Vec::new();
-            let op = self.amendment(&record, Amendment::DropCopy { remote, name, keep });
-            match self.write(None, op).await? {
+            let change = Amendment::DropCopy { remote, name, keep };
+            match self.propose(None, &record, change).await? {
                 Ok(_) => changed = true,
                 Err(Refusal::StaleVersion) => {}
                 Err(Refusal::LastCopy) => return Ok(changed),
@@ -392,11 +394,11 @@ impl<'a> Version<'a> {
     }
 
     fn requirement(&self) -> Result<Requirement, JobError> {
-        rules::requirement(self.task.backend(), self.bucket, &self.at.key)
+        rules::requirement(self.task.store(), self.bucket, &self.at.key)
     }
 
     pub(crate) async fn reload(&self) -> Result<Option<(ObjectRecord, bool)>, JobError> {
-        Ok(reload(self.task.backend(), &self.at, self.stamp).await?)
+        Ok(reload(self.task.store(), &self.at, self.stamp).await?)
     }
 
     /// As [`Self::reload`], but `None` unless the copy `name` is still pending.
@@ -416,20 +418,20 @@ impl<'a> Version<'a> {
         record: &ObjectRecord,
         change: Amendment,
     ) -> Result<bool, JobError> {
-        match self.write(None, self.amendment(record, change)).await? {
+        match self.propose(None, record, change).await? {
             Ok(_) => Ok(true),
             Err(Refusal::StaleVersion) => Ok(false),
             Err(refusal) => Err(refused(refusal)),
         }
     }
 
-    /// Commits new blobs with the operation that `op` derives from the latest record, which is
+    /// Commits new blobs with the amendment that `op` derives from the latest record, which is
     /// first assumed to be `known`. `false` if the version was deleted or `op` returns `None`.
     pub(crate) async fn install(
         &self,
         content: &NewContent,
         mut known: Option<ObjectRecord>,
-        op: impl Fn(&ObjectRecord) -> Option<KeyOp> + Send + Sync,
+        op: impl Fn(&ObjectRecord) -> Option<Amendment> + Send + Sync,
     ) -> Result<bool, JobError> {
         let blobs = match content {
             NewContent::Blob { blob, .. } => std::slice::from_ref(blob),
@@ -444,13 +446,13 @@ impl<'a> Version<'a> {
                 Some(record) => Some(record),
                 None => self.reload().await?.map(|(record, _)| record),
             };
-            let Some(next) = record.as_ref().and_then(&op) else {
+            let Some((change, record)) = record.as_ref().and_then(&op).zip(record) else {
                 return Ok(false);
             };
-            match self.write(request.take(), next).await? {
+            match self.propose(request.take(), &record, change).await? {
                 Ok(_) => {
                     for blob in blobs {
-                        self.task.backend().path.committed(blob);
+                        self.task.store().path.committed(blob);
                     }
                     return Ok(true);
                 }
@@ -461,27 +463,35 @@ impl<'a> Version<'a> {
         Err(contended(&self.at.key))
     }
 
-    pub(crate) fn amendment(&self, record: &ObjectRecord, change: Amendment) -> KeyOp {
-        let messages = match change {
-            Amendment::DropLocal { .. } => self.on_migration.clone(),
-            _ => Vec::new(),
+    async fn propose(
+        &self,
+        request: Option<RequestId>,
+        record: &ObjectRecord,
+        amendment: Amendment,
+    ) -> Result<Outcome, JobError> {
+        let sets_class = matches!(
+            amendment,
+            Amendment::DropLocal { .. }
+                | Amendment::Reclassify { .. }
+                | Amendment::Extension(Extension::Class(_))
+        );
+        let change = match self.transition.filter(|_| sets_class) {
+            Some(class) => Change::Transitioned(class),
+            None => Change::Amended(record, &amendment),
         };
-        let op = KeyOp::Amend {
-            stamp: self.stamp,
-            revision: record.revision(),
-            at_ms: self.task.now_ms(),
-            change,
-        };
-        op.publishing(messages)
+        let (task, key) = (self.task, &self.at.key);
+        let op = task.store().amendment(record, amendment.clone());
+        task.write(self.bucket, key, request, op, change).await
     }
 
+    /// Commits a command for the upload in which a recall stages its blobs.
     pub(super) async fn write(
         &self,
         request: Option<RequestId>,
         op: KeyOp,
     ) -> Result<Outcome, JobError> {
         self.task
-            .write(self.bucket, &self.at.key, request, op)
+            .write(self.bucket, &self.at.key, request, op, Change::Internal)
             .await
     }
 }
@@ -494,19 +504,6 @@ fn is_superseded(record: &ObjectRecord, copy: &RemoteCopy, left: Option<RemoteId
         CopyState::Source => record.is_local() || residency.class.is_some(),
         CopyState::Pending => false,
         _ => left == Some(copy.remote) && residency.class != left,
-    }
-}
-
-pub(crate) fn read_failed(error: ReadError) -> JobError {
-    match error {
-        ReadError::Tier(error) => error.into(),
-        ReadError::Metadata(error) => error.into(),
-        ReadError::Gone(_) | ReadError::Busy => JobError::Retry(error.to_string()),
-        // One unreadable version must not hold up the others.
-        ReadError::Lost { .. }
-        | ReadError::Mismatch(_)
-        | ReadError::Undecryptable(_)
-        | ReadError::Undecodable(_) => JobError::Failed(error.to_string()),
     }
 }
 

@@ -1,27 +1,20 @@
 //! Writes the stored bytes of a remote version to new blobs and attaches them to its record.
 
-use bytes::Bytes;
 use enfilade_core::api::command::KeyOp;
 use enfilade_core::api::extension::{Amendment, Extension, NewContent};
 use enfilade_core::api::query::FetchedObject;
-use enfilade_core::api::record::{Attributes, Blob, ObjectRecord, PartRecord};
+use enfilade_core::api::record::{Attributes, ObjectRecord, PartRecord};
 use enfilade_core::api::residency::CopyState;
-use enfilade_core::api::work::Message;
 use enfilade_placement::{RequestId, UploadId, VolumeKind};
-use enfilade_storage_node::api::Owner;
-use futures::{StreamExt, TryStreamExt};
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 
-use super::place::{Version, read_failed, refused};
+use super::place::{Version, refused};
 use crate::jobs::JobError;
+use crate::jobs::relocation::{Redundancy, Relocation, relocation_failed};
 use crate::path::settings::PathSettings;
-use crate::path::types::{ReadStream, WriteBody};
-use crate::store::targets::{Obstacle, Route};
-use crate::store::tier::format::CHUNK_LEN;
+use crate::path::types::ReadStream;
+use crate::store::targets::Route;
 use crate::store::tier::read::read_stored;
-use crate::store::{class, event};
-use crate::tasks::reencode;
+use crate::store::{StoreError, class};
 
 /// The longest blob: the largest PUT, with room for its frames.
 const BLOB_MAX: u64 = 6 << 30;
@@ -32,9 +25,6 @@ const BLOB_MIN: u64 = 1 << 20;
 /// The most parts of an upload.
 const PARTS_MAX: u64 = 10_000;
 
-/// Pieces of about 64 KiB that wait between the read and the write.
-const PIECES_AHEAD: usize = 8;
-
 /// Gives a version local data, until `until_ms` or for good. `false` if the version was deleted or
 /// recalled by another job meanwhile, or if it needed another class first.
 pub(super) async fn recall(
@@ -42,9 +32,9 @@ pub(super) async fn recall(
     found: FetchedObject,
     until_ms: Option<u64>,
 ) -> Result<bool, JobError> {
-    let backend = version.task.backend();
+    let store = version.task.store();
     let extensions = found.record.extensions();
-    let storage = class::of_rewrite(backend, version.bucket, extensions);
+    let storage = class::of_rewrite(store, version.bucket, extensions);
     if storage.class.name != extensions.class_name() {
         // The class is recorded first, so that local data is never in another one.
         let change = Amendment::Extension(Extension::Class(storage.class));
@@ -52,27 +42,16 @@ pub(super) async fn recall(
         return Ok(false);
     }
     let (lens, len) = (blob_lens(&found.record), found.record.stored_len());
-    let route = route_of_last_copy(version, &found.record, storage.kind)?;
-    if let Some(route) = route {
-        let targets = version.task.targets();
-        targets.check(backend, route).await.map_err(blocked)?;
-    }
-    let bytes = read_stored(backend, &version.at, found, 0..len).await;
-    let mut recall = Recall {
-        version,
-        kind: storage.kind,
-        route,
-        bytes: bytes.map_err(read_failed)?,
-        rest: Bytes::new(),
-        offset: 0,
-        len,
-    };
+    let redundancy = redundancy(version, &found.record, storage.kind)?;
+    let relocation = Relocation::begin(version.task, &version.at, redundancy, len).await;
+    let mut relocation = relocation.map_err(failed)?;
+    let mut source = read_stored(store, &version.at, found, 0..len).await?;
     if lens.len() <= 1 {
-        let (blob, inline) = recall.write_blob(len, None).await?;
+        let (blob, inline) = (relocation.write(&mut source, len, None).await).map_err(failed)?;
         return attach(version, NewContent::Blob { blob, inline }, until_ms).await;
     }
-    let upload = UploadId::new(backend.env.random.next_u128());
-    let result = match recall.stage(upload, &lens).await {
+    let upload = UploadId::new(store.env.random.next_u128());
+    let result = match stage(version, relocation, source, upload, &lens).await {
         Ok(()) => attach(version, NewContent::Staged(upload), until_ms).await,
         Err(error) => Err(error),
     };
@@ -83,24 +62,24 @@ pub(super) async fn recall(
     result
 }
 
-/// The route of a recall after which a remote copy is released, so that the new blobs need full
-/// redundancy. `None` if the copies stay, or if the data is stored with its record.
-fn route_of_last_copy(
+/// A recall after which a remote copy is released needs full redundancy, unless the data is stored
+/// with its record.
+fn redundancy(
     version: &Version<'_>,
     record: &ObjectRecord,
     kind: Option<VolumeKind>,
-) -> Result<Option<Route>, JobError> {
+) -> Result<Redundancy, JobError> {
     let is_adopted = record.residency().in_state(CopyState::Source).count() > 0;
     let is_inline = record.stored_len() <= PathSettings::default().inline_limit;
     if is_inline || !(is_adopted || version.leaves_tier) {
-        return Ok(None);
+        return Ok(Redundancy::Ordinary(kind));
     }
     let to = kind.unwrap_or(version.task.catalog()?.standard().kind());
-    Ok(Some(Route { from: None, to }))
+    Ok(Redundancy::Full(Route { from: None, to }))
 }
 
-fn blocked(obstacle: Obstacle) -> JobError {
-    JobError::Retry(format!("failed to recall with full redundancy: {obstacle}"))
+fn failed(error: StoreError) -> JobError {
+    relocation_failed("failed to recall", error)
 }
 
 /// The lengths of the new blobs: one for each part, or for several that are short. Only an adopted
@@ -123,119 +102,43 @@ fn blob_lens(record: &ObjectRecord) -> Vec<u64> {
     starts.map(|start| step.min(total - start)).collect()
 }
 
-struct Recall<'a> {
-    version: &'a Version<'a>,
-    /// The volumes of the version's class.
-    kind: Option<VolumeKind>,
-    /// See [`route_of_last_copy`].
-    route: Option<Route>,
-    bytes: ReadStream,
-    /// The bytes of the last piece that belong to the next blob.
-    rest: Bytes,
-    /// The number of bytes that were passed on.
-    offset: u64,
-    len: u64,
-}
-
-impl Recall<'_> {
-    /// Writes the blobs as the parts of an internal upload, so that each is referenced as soon as
-    /// it is complete (PROTOCOLS 19).
-    async fn stage(&mut self, upload: UploadId, lens: &[u64]) -> Result<(), JobError> {
-        let version = self.version;
-        let create = KeyOp::CreateUpload {
-            upload,
-            created_ms: version.task.now_ms(),
-            attributes: Attributes::default(),
+/// Writes the blobs as the parts of an internal upload, so that each is referenced as soon as
+/// it is complete (PROTOCOLS 19).
+async fn stage(
+    version: &Version<'_>,
+    mut relocation: Relocation<'_>,
+    mut source: ReadStream,
+    upload: UploadId,
+    lens: &[u64],
+) -> Result<(), JobError> {
+    let create = KeyOp::CreateUpload {
+        upload,
+        created_ms: version.task.now_ms(),
+        attributes: Attributes::default(),
+        checksum: None,
+    };
+    let create = create.with([Extension::Staging].into_iter().collect());
+    version.write(None, create).await?.map_err(refused)?;
+    for (number, len) in (1..=u16::MAX).zip(lens) {
+        let written = relocation.write(&mut source, *len, Some((upload, number)));
+        let (blob, inline) = written.await.map_err(failed)?;
+        let part = PartRecord {
+            number,
+            etag: String::new(),
+            modified_ms: version.task.now_ms(),
             checksum: None,
+            blob: blob.clone(),
         };
-        let create = create.with([Extension::Staging].into_iter().collect());
-        version.write(None, create).await?.map_err(refused)?;
-        for (number, len) in (1..=u16::MAX).zip(lens) {
-            let (blob, inline) = self.write_blob(*len, Some((upload, number))).await?;
-            let part = PartRecord {
-                number,
-                etag: String::new(),
-                modified_ms: version.task.now_ms(),
-                checksum: None,
-                blob: blob.clone(),
-            };
-            let put = KeyOp::PutPart {
-                upload,
-                part,
-                inline,
-            };
-            let request = Some(RequestId::new(blob.id.get()));
-            version.write(request, put).await?.map_err(refused)?;
-            version.task.backend().path.committed(&blob);
-        }
-        Ok(())
-    }
-
-    /// Writes the next `len` bytes as a blob, and returns it with its inline bytes.
-    async fn write_blob(
-        &mut self,
-        len: u64,
-        upload: Option<(UploadId, u16)>,
-    ) -> Result<(Blob, Bytes), JobError> {
-        let version = self.version;
-        let (sender, receiver) = mpsc::channel(PIECES_AHEAD);
-        let body = WriteBody {
-            owner: Owner {
-                at: version.at.clone(),
-                upload,
-            },
-            body: ReceiverStream::new(receiver).map(Ok).boxed(),
-            len: Some(len),
-            len_max: len,
-            digest: None,
-            md5: false,
+        let put = KeyOp::PutPart {
+            upload,
+            part,
+            inline,
         };
-        let (backend, kind, route) = (version.task.backend(), self.kind, self.route);
-        let write = async move {
-            if let Some(route) = route {
-                let blob = version.task.targets().write(backend, route, body).await;
-                return Ok::<_, JobError>((blob.map_err(blocked)?, Bytes::new()));
-            }
-            match backend.path.write_as(kind, body).await {
-                Ok(written) => Ok((written.blob, written.inline)),
-                Err(error) => Err(JobError::Retry(format!("failed to recall: {error}"))),
-            }
-        };
-        let ((), written) = futures::try_join!(self.feed(len, sender), write)?;
-        Ok(written)
+        let request = Some(RequestId::new(blob.id.get()));
+        version.write(request, put).await?.map_err(refused)?;
+        version.task.store().path.committed(&blob);
     }
-
-    /// Sends the next `len` bytes. After the last ones it awaits the end of the source, which may
-    /// compare a checksum there.
-    async fn feed(&mut self, len: u64, sender: mpsc::Sender<Bytes>) -> Result<(), JobError> {
-        let wrong_length = || JobError::Failed("the data does not have its recorded length".into());
-        let (end, mut paced) = (self.offset + len, self.offset);
-        while self.offset < end {
-            if self.offset >= paced {
-                let bytes = CHUNK_LEN.min(end - self.offset);
-                self.version.task.pace(bytes).await;
-                paced = self.offset + bytes;
-            }
-            if self.rest.is_empty() {
-                let piece = self.bytes.try_next().await.map_err(read_failed)?;
-                self.rest = piece.ok_or_else(wrong_length)?;
-            }
-            let wanted = usize::try_from(end - self.offset).unwrap_or(usize::MAX);
-            let piece = self.rest.split_to(wanted.min(self.rest.len()));
-            self.offset += piece.len() as u64;
-            if sender.send(piece).await.is_err() {
-                // The write has failed, and reports the cause.
-                return Ok(());
-            }
-        }
-        if end == self.len {
-            let more = self.bytes.try_next().await.map_err(read_failed)?;
-            if more.is_some() || !self.rest.is_empty() {
-                return Err(wrong_length());
-            }
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
 /// Attaches the content to the latest revision of the version, unless that has local data.
@@ -245,37 +148,10 @@ async fn attach(
     until_ms: Option<u64>,
 ) -> Result<bool, JobError> {
     let op = |record: &ObjectRecord| {
-        if record.is_local() {
-            return None;
-        }
-        let attach = Amendment::Attach {
+        (!record.is_local()).then(|| Amendment::Attach {
             content: content.clone(),
             until_ms: until_ms.filter(|_| record.residency().class.is_some()),
-        };
-        let op = version.amendment(record, attach);
-        let documents = version.task.backend().view.documents();
-        let mut messages = completion_events(version, record);
-        messages.extend(reencode::message(
-            &documents,
-            version.bucket.id,
-            record.extensions(),
-        ));
-        Some(op.publishing(messages))
+        })
     };
     version.install(&content, None, op).await
-}
-
-/// The events for a recall that a client requested with `RestoreObject`.
-fn completion_events(version: &Version<'_>, record: &ObjectRecord) -> Vec<Message> {
-    if record.residency().restore.is_none() {
-        return Vec::new();
-    }
-    let (backend, key) = (version.task.backend(), &version.at.key);
-    event::messages(
-        backend,
-        version.bucket,
-        key,
-        "ObjectRestore:Completed",
-        None,
-    )
 }

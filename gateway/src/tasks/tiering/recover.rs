@@ -26,10 +26,10 @@ pub(super) use self::follow::Follower;
 use super::inventory::{self, Descriptions, ListedCopy, Releases, Verdict};
 use super::manifest::{BucketDescription, Manifest};
 use super::sync_manifest;
-use crate::front::s3::Backend;
-use crate::jobs::{self, Handler, JobError, JobSpec, READ_ONLY, Shape, TaskContext};
+use crate::jobs::{self, Handler, JobError, JobSpec, READ_ONLY, TaskContext};
 use crate::store::tier::format::crc64;
 use crate::store::tier::is_ours;
+use crate::store::{Change, Store};
 
 /// The locks that serialize the work on each key: four for every visit in flight.
 const TURNS: usize = 4 * inventory::IN_FLIGHT;
@@ -59,23 +59,19 @@ impl Recover {
 
 #[async_trait]
 impl Handler for Recover {
-    fn shape(&self) -> Shape {
-        Shape::Single
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
-        let backend = task.backend();
-        let owns = backend.remotes.confirm_owner(self.tier).await?;
-        let store = backend.remotes.tier(self.tier).await?;
+        let store = task.store();
+        let owns = store.remotes.confirm_owner(self.tier).await?;
+        let tier_store = store.remotes.tier(self.tier).await?;
         // An unmounted folder or an emptied bucket must not pass as a tier without copies.
-        store.expected_marker().await?;
+        tier_store.expected_marker().await?;
         let releases = Releases::new(self.tier);
-        releases.refresh(backend).await?;
+        releases.refresh(store).await?;
         let recovery = Recovery {
             job: self,
             task,
-            descriptions: Descriptions::load(&store).await?,
-            store: &store,
+            descriptions: Descriptions::load(&tier_store).await?,
+            tier_store: &tier_store,
             releases,
             created: Mutex::default(),
             turns: std::array::from_fn(|_| Mutex::default()),
@@ -87,7 +83,7 @@ impl Handler for Recover {
             if !owns && !self.dry_run {
                 recovery.update_buckets().await?;
             }
-            inventory::walk(task, &store, |copy| recovery.visit(copy)).await?;
+            inventory::walk(task, &tier_store, |copy| recovery.visit(copy)).await?;
         }
         let result = recovery.prune(cursor).await;
         recovery.note_removals();
@@ -95,14 +91,14 @@ impl Handler for Recover {
     }
 
     /// Makes the buckets writable, including those of an earlier run that was cancelled.
-    async fn finish(&self, backend: &Backend) -> Result<(), JobError> {
-        backend.view.refresh().await?;
-        let (documents, mark) = (backend.view.documents(), self.mark());
+    async fn finish(&self, store: &Store) -> Result<(), JobError> {
+        store.view.refresh().await?;
+        let (documents, mark) = (store.view.documents(), self.mark());
         for (bucket, document) in documents.of_buckets(READ_ONLY) {
             if document.body == mark && !self.dry_run {
                 let edits = vec![DocumentEdit::delete(DocumentKey::bucket(bucket, READ_ONLY))];
                 let expected = None;
-                propose(backend, RootCommand::EditDocuments { edits, expected }).await?;
+                propose(store, RootCommand::EditDocuments { edits, expected }).await?;
             }
         }
         Ok(())
@@ -113,7 +109,7 @@ impl Handler for Recover {
 struct Recovery<'a> {
     job: &'a Recover,
     task: &'a TaskContext,
-    store: &'a TierStore,
+    tier_store: &'a TierStore,
     descriptions: Descriptions,
     releases: Releases,
     /// The buckets that this run has created. The lock serializes changes to buckets.
@@ -125,8 +121,8 @@ struct Recovery<'a> {
 
 impl Recovery<'_> {
     async fn visit(&self, copy: ListedCopy) -> Result<Verdict, JobError> {
-        let backend = self.task.backend();
-        if is_ours(backend, self.job.tier, &copy.name) {
+        let store = self.task.store();
+        if is_ours(store, self.job.tier, &copy.name) {
             return Ok(Verdict::Passed);
         }
         if copy.has_tombstone || self.releases.contains(&copy).await {
@@ -137,14 +133,14 @@ impl Recovery<'_> {
             let reason = "no manifest; the upload may not have finished";
             return Ok(Verdict::Skipped(reason));
         }
-        let manifest = follow::read_manifest(self.task, self.store, &copy.name).await?;
+        let manifest = follow::read_manifest(self.task, self.tier_store, &copy.name).await?;
         if !(1..=KEY_LEN_MAX).contains(&manifest.key.len()) {
             return Err(JobError::Failed(
                 "its manifest has an invalid key".to_owned(),
             ));
         }
         let _turn = self.turn(&manifest.key).lock().await;
-        let root = backend.view.root();
+        let root = store.view.root();
         let Some(bucket) = self.descriptions.bucket(&root, &manifest.bucket) else {
             return self.add(&copy, &manifest).await;
         };
@@ -162,26 +158,26 @@ impl Recovery<'_> {
         copy: &ListedCopy,
         manifest: &Manifest,
     ) -> Result<Verdict, JobError> {
-        let (backend, stamp) = (self.task.backend(), manifest.stamp);
+        let (store, stamp) = (self.task.store(), manifest.stamp);
         let at = ObjectKey::new(bucket.id, manifest.key.as_str());
-        let state = inventory::reference(backend, &at, stamp, &copy.name).await?;
+        let state = inventory::reference(store, &at, stamp, &copy.name).await?;
         let (mut verdict, mut is_reconciled) = (Verdict::Passed, false);
         let follower = self.follower();
         if !state.is_some_and(CopyState::is_confirmed) {
             // Importing a released copy would bring back a version whose data is being collected.
-            if self.releases.explain(backend, self.store, copy).await? {
+            if self.releases.explain(store, self.tier_store, copy).await? {
                 return Ok(Verdict::Skipped("the copy was deleted"));
             }
             if manifest.null_version
-                && let Some(rival) = inventory::rival(backend, &at, stamp).await?
+                && let Some(rival) = inventory::rival(store, &at, stamp).await?
             {
                 // The import releases the older of the two, which is right only if both come from
                 // the tier, and takes effect only for the owner.
                 let (tier, is_newer) = (self.job.tier, rival.stamp > stamp);
-                let is_own = !inventory::has_inherited_copy(backend, &rival);
+                let is_own = !inventory::has_inherited_copy(store, &rival);
                 let stays = match is_own {
-                    true => inventory::predates_restore(backend, tier, &copy.name),
-                    false => !backend.remotes.owns(tier),
+                    true => inventory::predates_restore(store, tier, &copy.name),
+                    false => !store.remotes.owns(tier),
                 };
                 if is_newer && stays {
                     return Ok(Verdict::Skipped("a newer version has replaced it"));
@@ -190,20 +186,20 @@ impl Recovery<'_> {
                     return Err(JobError::Failed(text));
                 }
             }
-            if backend.remotes.owns(self.job.tier) && !self.job.dry_run {
+            if store.remotes.owns(self.job.tier) && !self.job.dry_run {
                 is_reconciled = follower.reconcile(bucket, manifest).await?;
             }
             verdict = self.add(copy, manifest).await?;
             if self.job.dry_run {
                 return Ok(verdict);
             }
-        } else if jobs::read_only::applies(&backend.view.documents(), bucket) {
+        } else if jobs::read_only::applies(&store.view.documents(), bucket) {
             // The run that imported it has not reported it.
             verdict = self.add(copy, manifest).await?;
         }
         let updated = match is_reconciled {
             // A client may have changed the version just before it got the copy.
-            true => sync_manifest(backend, self.job.tier, &at, stamp).await?,
+            true => sync_manifest(store, self.job.tier, &at, stamp).await?,
             false => follower.update(bucket, manifest, &self.releases).await?,
         };
         if follower.is_overwritten(bucket, manifest).await? {
@@ -237,7 +233,7 @@ impl Recovery<'_> {
         Follower {
             task: self.task,
             tier: self.job.tier,
-            store: self.store,
+            tier_store: self.tier_store,
             dry_run: self.job.dry_run,
         }
     }
@@ -265,9 +261,9 @@ impl Recovery<'_> {
     /// Gives the buckets of an earlier recovery their newer settings. A cluster that owns another
     /// tier may have changed them itself, and only gains object lock.
     async fn update_buckets(&self) -> Result<(), JobError> {
-        let backend = self.task.backend();
-        let (root, documents) = (backend.view.root(), backend.view.documents());
-        let tiers = backend.remotes.all();
+        let store = self.task.store();
+        let (root, documents) = (store.view.root(), store.view.documents());
+        let tiers = store.remotes.all();
         let follows = !tiers.iter().any(|tier| tier.is_owned(&root, &documents));
         for bucket in root.buckets.values() {
             let Some(settings) = self.descriptions.inherited(&root, bucket) else {
@@ -285,11 +281,11 @@ impl Recovery<'_> {
             let (own, wanted) = (bucket.versioning, settings.versioning);
             let is_stricter = own == Versioning::Off || wanted == Versioning::Enabled;
             if own != wanted && is_stricter {
-                set_versioning(backend, bucket, wanted).await?;
+                set_versioning(store, bucket, wanted).await?;
             }
             if !edits.is_empty() {
                 let expected = None;
-                propose(backend, RootCommand::EditDocuments { edits, expected }).await?;
+                propose(store, RootCommand::EditDocuments { edits, expected }).await?;
             }
         }
         Ok(())
@@ -297,7 +293,7 @@ impl Recovery<'_> {
 
     /// Returns the name of the bucket that would receive the version.
     fn preview(&self, manifest: &Manifest) -> Result<String, JobError> {
-        let root = self.task.backend().view.root();
+        let root = self.task.store().view.root();
         if let Some(bucket) = self.descriptions.bucket(&root, &manifest.bucket) {
             return Ok(bucket.name.clone());
         }
@@ -326,10 +322,9 @@ impl Recovery<'_> {
                 current: manifest.current,
             },
         };
-        let documents = self.task.backend().view.documents();
-        let queued = crate::tasks::extraction::message(&documents, bucket.id, &manifest.extensions);
-        let op = op.publishing(Vec::from_iter(queued));
-        let cause = match self.task.write(&bucket, &manifest.key, None, op).await? {
+        let change = Change::Adopted(&manifest.extensions);
+        let outcome = self.task.write(&bucket, &manifest.key, None, op, change);
+        let cause = match outcome.await? {
             Ok(_) => return Ok(bucket.name),
             Err(Refusal::PreconditionFailed) => CONFLICT.to_owned(),
             Err(Refusal::InvalidExtension) => "its manifest is inconsistent".to_owned(),
@@ -343,10 +338,10 @@ impl Recovery<'_> {
 
     /// Finds or creates the bucket of a version. Its description may predate its versioning.
     async fn bucket(&self, manifest: &Manifest) -> Result<Bucket, JobError> {
-        let backend = self.task.backend();
+        let store = self.task.store();
         let find = || {
             self.descriptions
-                .bucket(&backend.view.root(), &manifest.bucket)
+                .bucket(&store.view.root(), &manifest.bucket)
                 .cloned()
         };
         let fits = |bucket: &Bucket| {
@@ -365,15 +360,15 @@ impl Recovery<'_> {
         }
         if let Some(bucket) = find().filter(|bucket| !fits(bucket)) {
             let versioning = bucket.pending.unwrap_or(Versioning::Enabled);
-            set_versioning(backend, &bucket, versioning).await?;
+            set_versioning(store, &bucket, versioning).await?;
         }
         let changing = || JobError::Retry("a recovered bucket is being changed".to_owned());
         find().filter(fits).ok_or_else(changing)
     }
 
     async fn create(&self, settings: BucketDescription) -> Result<(), JobError> {
-        let (backend, name) = (self.task.backend(), &settings.name);
-        if backend.view.root().buckets.contains_key(name) {
+        let (store, name) = (self.task.store(), &settings.name);
+        if store.view.root().buckets.contains_key(name) {
             return Err(name_taken(name));
         }
         let documents = settings
@@ -389,21 +384,21 @@ impl Recovery<'_> {
                 .map(|(kind, body)| (kind.to_owned(), body))
                 .collect(),
         };
-        propose(backend, create).await?;
+        propose(store, create).await?;
         if settings.created_ms == 0 {
             self.note(format!(
                 "a bucket's description is lost; its objects are in {name}"
             ));
         }
         let (name, etag) = (name.clone(), settings.etag);
-        propose(backend, RootCommand::SetEtag { name, etag }).await
+        propose(store, RootCommand::SetEtag { name, etag }).await
     }
 
     /// Notes a data key that cannot be unwrapped yet. The version is recovered regardless.
     async fn check_key(&self, manifest: &Manifest) {
         let encryption = manifest.extensions.encryption();
         if let Some(encryption) = encryption.filter(|it| it.source != KeySource::Customer)
-            && let Err(error) = self.task.backend().kms.unwrap_key(encryption).await
+            && let Err(error) = self.task.store().kms.unwrap_key(encryption).await
         {
             self.note(format!(
                 "some encrypted objects cannot be read yet: {error}; add the old keys with \
@@ -414,7 +409,7 @@ impl Recovery<'_> {
 }
 
 async fn set_versioning(
-    backend: &Backend,
+    store: &Store,
     bucket: &Bucket,
     versioning: Versioning,
 ) -> Result<(), JobError> {
@@ -423,7 +418,7 @@ async fn set_versioning(
         name: name.clone(),
         versioning,
     });
-    propose(backend, RootCommand::IfBucket { name, id, command }).await
+    propose(store, RootCommand::IfBucket { name, id, command }).await
 }
 
 fn name_taken(name: &str) -> JobError {
@@ -433,9 +428,9 @@ fn name_taken(name: &str) -> JobError {
 }
 
 /// Proposes a root command, and waits until this gateway's view shows its effect.
-async fn propose(backend: &Backend, command: RootCommand) -> Result<(), JobError> {
-    let outcome = backend.metadata.root(backend.request(), command).await?;
-    backend.view.refresh().await?;
+async fn propose(store: &Store, command: RootCommand) -> Result<(), JobError> {
+    let outcome = store.metadata.root(store.request(), command).await?;
+    store.view.refresh().await?;
     outcome.map(drop).map_err(|refusal| {
         let text = format!("failed to change a recovered bucket: {refusal}");
         match refusal {

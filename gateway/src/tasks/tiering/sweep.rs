@@ -13,7 +13,7 @@ use enfilade_remote::TierStore;
 use super::inventory::{self, Descriptions, ListedCopy, Releases, Verdict, insist};
 use super::manifest::{BucketDescription, Manifest};
 use super::upload::put_verified;
-use crate::jobs::{Handler, JobError, Shape, TaskContext};
+use crate::jobs::{Handler, JobError, TaskContext};
 use crate::path::types::TierError;
 use crate::store::tier::format::{self, Component};
 use crate::store::tier::is_ours;
@@ -25,26 +25,22 @@ pub(super) struct Sweep {
 
 #[async_trait]
 impl Handler for Sweep {
-    fn shape(&self) -> Shape {
-        Shape::Single
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
-        let backend = task.backend();
+        let store = task.store();
         match self.repair {
-            true => inventory::require_owner(backend, self.tier).await?,
-            false => drop(backend.remotes.confirm_owner(self.tier).await?),
+            true => inventory::require_owner(store, self.tier).await?,
+            false => drop(store.remotes.confirm_owner(self.tier).await?),
         }
-        let store = backend.remotes.tier(self.tier).await?;
-        store.expected_marker().await?;
+        let tier_store = store.remotes.tier(self.tier).await?;
+        tier_store.expected_marker().await?;
         let pass = Pass {
             job: self,
             task,
-            descriptions: Descriptions::load(&store).await?,
-            store: &store,
+            descriptions: Descriptions::load(&tier_store).await?,
+            tier_store: &tier_store,
             releases: Releases::new(self.tier),
         };
-        inventory::walk(task, &store, |copy| pass.visit(copy)).await
+        inventory::walk(task, &tier_store, |copy| pass.visit(copy)).await
     }
 }
 
@@ -60,15 +56,15 @@ struct Subject {
 struct Pass<'a> {
     job: &'a Sweep,
     task: &'a TaskContext,
-    store: &'a TierStore,
+    tier_store: &'a TierStore,
     descriptions: Descriptions,
     releases: Releases,
 }
 
 impl Pass<'_> {
     async fn visit(&self, copy: ListedCopy) -> Result<Verdict, JobError> {
-        let backend = self.task.backend();
-        let keep_ms = backend
+        let store = self.task.store();
+        let keep_ms = store
             .remotes
             .get(self.job.tier)
             .map(|tier| tier.keep_deleted_ms);
@@ -99,7 +95,7 @@ impl Pass<'_> {
     /// `None` for a tombstone that is all that remains of a copy.
     async fn identify(&self, copy: &ListedCopy) -> Result<Option<Subject>, TierError> {
         if copy.has_manifest {
-            match insist(|| Manifest::read(self.store, &copy.name)).await {
+            match insist(|| Manifest::read(self.tier_store, &copy.name)).await {
                 Err(TierError::Damaged(_)) if copy.chunk.is_some() => {}
                 result => {
                     let Manifest {
@@ -117,7 +113,7 @@ impl Pass<'_> {
         let Some(chunk) = &copy.chunk else {
             return Ok(None);
         };
-        let trailer = insist(|| format::read_trailer(self.store, chunk)).await?;
+        let trailer = insist(|| format::read_trailer(self.tier_store, chunk)).await?;
         Ok(Some(Subject {
             description: BucketDescription::name_of(copy.id.cluster, trailer.bucket),
             key: trailer.key,
@@ -131,26 +127,26 @@ impl Pass<'_> {
             .as_ref()
             .and_then(|it| Component::parse(&it.name));
         let witness = chunk.map_or(Component::Manifest, |(_, component)| component);
-        Ok(!inventory::exists(self.store, &copy.name, witness).await?)
+        Ok(!inventory::exists(self.tier_store, &copy.name, witness).await?)
     }
 
     /// Before a foreign copy can be deleted, every bucket is asked: a recovered version keeps its
     /// key and stamp, but the description that led to its bucket may be lost.
     async fn is_referenced(&self, subject: &Subject, copy: &ListedCopy) -> Result<bool, JobError> {
-        let backend = self.task.backend();
+        let store = self.task.store();
         let is_in = |bucket| {
             let at = ObjectKey::new(bucket, subject.key.as_str());
-            async move { inventory::reference(backend, &at, subject.stamp, &copy.name).await }
+            async move { inventory::reference(store, &at, subject.stamp, &copy.name).await }
         };
-        let root = backend.view.root();
+        let root = store.view.root();
         let likely = self.descriptions.bucket(&root, &subject.description);
         if let Some(bucket) = likely
             && is_in(bucket.id).await?.is_some()
         {
             return Ok(true);
         }
-        let root = backend.view.refresh().await?;
-        let anywhere = !is_ours(backend, self.job.tier, &copy.name) && !copy.is_complete();
+        let root = store.view.refresh().await?;
+        let anywhere = !is_ours(store, self.job.tier, &copy.name) && !copy.is_complete();
         for bucket in root.buckets.values() {
             let own = BucketDescription::name_of(root.cluster, bucket.id) == subject.description;
             if (own || anywhere) && is_in(bucket.id).await?.is_some() {
@@ -163,11 +159,11 @@ impl Pass<'_> {
     /// Handles an unreferenced copy that a recovery would import. The time of its release is
     /// unknown, so a repair only writes its tombstone, and a later one deletes it.
     async fn stray(&self, copy: &ListedCopy, subject: &Subject) -> Result<Verdict, JobError> {
-        let (backend, key) = (self.task.backend(), &subject.key);
-        if self.releases.explain(backend, self.store, copy).await? {
+        let (store, key) = (self.task.store(), &subject.key);
+        if self.releases.explain(store, self.tier_store, copy).await? {
             return Ok(Verdict::Passed);
         }
-        if !is_ours(backend, self.job.tier, &copy.name) {
+        if !is_ours(store, self.job.tier, &copy.name) {
             if self.was_overwritten(copy, subject).await? {
                 let reason = "kept an inherited copy whose key was overwritten";
                 return Ok(Verdict::Skipped(reason));
@@ -181,9 +177,9 @@ impl Pass<'_> {
                 "it holds a deleted version of {key:?} but has no tombstone; run with --repair"
             )));
         }
-        let store = backend.remotes.owned_tier(self.job.tier).await?;
+        let tier_store = store.remotes.owned_tier(self.job.tier).await?;
         let tombstone = Component::Tombstone.object(&copy.name);
-        put_verified(&store, &tombstone, Bytes::new()).await?;
+        put_verified(&tier_store, &tombstone, Bytes::new()).await?;
         Ok(Verdict::Counted(copy.bytes))
     }
 
@@ -193,14 +189,14 @@ impl Pass<'_> {
         copy: &ListedCopy,
         subject: &Subject,
     ) -> Result<bool, JobError> {
-        let (backend, stamp) = (self.task.backend(), subject.stamp);
-        let root = backend.view.root();
+        let (store, stamp) = (self.task.store(), subject.stamp);
+        let root = store.view.root();
         let Some(bucket) = self.descriptions.bucket(&root, &subject.description) else {
             return Ok(false);
         };
         let at = ObjectKey::new(bucket.id, subject.key.as_str());
-        let rival = inventory::rival(backend, &at, stamp).await?;
-        let manifest = || Manifest::read(self.store, &copy.name);
+        let rival = inventory::rival(store, &at, stamp).await?;
+        let manifest = || Manifest::read(self.tier_store, &copy.name);
         Ok(rival.is_some_and(|rival| rival.stamp > stamp) && insist(manifest).await?.null_version)
     }
 
@@ -208,12 +204,12 @@ impl Pass<'_> {
     async fn garbage(&self, copy: &ListedCopy) -> Result<Verdict, JobError> {
         // A listing may have missed the manifest.
         if !copy.has_tombstone
-            && inventory::has_lasting(self.store, &copy.name, Component::Manifest).await?
+            && inventory::has_lasting(self.tier_store, &copy.name, Component::Manifest).await?
         {
             return Ok(Verdict::Skipped("finished while the tier was listed"));
         }
         let is_whole = !copy.has_tombstone && copy.chunks >= copy.id.chunks;
-        if is_whole && !is_ours(self.task.backend(), self.job.tier, &copy.name) {
+        if is_whole && !is_ours(self.task.store(), self.job.tier, &copy.name) {
             let note = format!("kept copy {}: it lacks only its manifest", copy.name);
             self.task.progress(|progress| progress.note(note));
             return Ok(Verdict::Skipped(
@@ -221,13 +217,8 @@ impl Pass<'_> {
             ));
         }
         if self.job.repair {
-            let store = self
-                .task
-                .backend()
-                .remotes
-                .owned_tier(self.job.tier)
-                .await?;
-            format::delete_copy(&store, &copy.name).await?;
+            let tier_store = self.task.store().remotes.owned_tier(self.job.tier).await?;
+            format::delete_copy(&tier_store, &copy.name).await?;
         }
         Ok(Verdict::Counted(copy.bytes))
     }

@@ -14,11 +14,11 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 
 use super::manifest::Manifest;
-use super::place::{Version, read_failed};
+use super::place::Version;
 use super::{contended, copy_in, describe_bucket};
-use crate::front::s3::backend::AMENDMENTS_MAX;
 use crate::jobs::{JobError, TaskContext};
 use crate::path::types::{ReadStream, TierError};
+use crate::store::AMENDMENTS_MAX;
 use crate::store::tier::format::{self, ChunkEncoder, Component, CopyName, Trailer};
 use crate::store::tier::name_of;
 use crate::store::tier::read::read_stored;
@@ -46,16 +46,16 @@ pub(super) const fn time_limit_ms(len: u64) -> u64 {
 
 /// Writes an object and compares it with what the tier returns.
 pub(super) async fn put_verified(
-    store: &TierStore,
+    tier_store: &TierStore,
     object: &str,
     bytes: Bytes,
 ) -> Result<(), TierError> {
     for _ in 0..ATTEMPTS {
-        store
+        tier_store
             .put(object, vec![bytes.clone()])
             .await
             .map_err(unavailable)?;
-        if reads_back(store, object, &bytes)
+        if reads_back(tier_store, object, &bytes)
             .await
             .map_err(unavailable)?
         {
@@ -73,11 +73,11 @@ fn unavailable(error: RemoteError) -> TierError {
 }
 
 async fn reads_back(
-    store: &TierStore,
+    tier_store: &TierStore,
     object: &str,
     mut bytes: &[u8],
 ) -> Result<bool, RemoteError> {
-    let mut response = match store.get(object, None).await {
+    let mut response = match tier_store.get(object, None).await {
         Err(RemoteError::NotFound(_)) => return Ok(false),
         response => response?,
     };
@@ -104,7 +104,7 @@ pub(crate) async fn is_uploading(
     if task.now_ms().saturating_sub(copy.since_ms) > time_limit_ms(record.len) {
         return false;
     }
-    let work = task.backend().metadata.work();
+    let work = task.store().metadata.work();
     match work.partition_status(task.partition()).await {
         Ok(status) => status.task(job).is_some_and(|it| it.is_leased(status.now)),
         Err(_) => true,
@@ -118,18 +118,18 @@ pub(super) async fn upload(
     found: FetchedObject,
     tier: RemoteId,
 ) -> Result<bool, JobError> {
-    let (task, backend) = (version.task, version.task.backend());
+    let (task, store) = (version.task, version.task.store());
     if wait_for_other_job(version, &found.record, tier).await? {
         return Ok(false);
     }
-    let store = backend.remotes.owned_tier(tier).await?;
-    let description = describe_bucket(backend, (tier, &store), version.bucket).await;
+    let tier_store = store.remotes.owned_tier(tier).await?;
+    let description = describe_bucket(store, (tier, &tier_store), version.bucket).await;
     let description = description.map_err(|error| write_failed(version, tier, &error))??;
-    let (record, root) = (found.record.clone(), backend.view.root());
+    let (record, root) = (found.record.clone(), store.view.root());
     let len = record.stored_len();
-    let source = read_stored(backend, &version.at, found, 0..len).await;
-    let source = source.map_err(read_failed)?;
-    let (random, remote) = (backend.env.random.next_u128(), backend.remotes.get(tier));
+    let source = read_stored(store, &version.at, found, 0..len).await;
+    let source = source?;
+    let (random, remote) = (store.env.random.next_u128(), store.remotes.get(tier));
     let name = CopyName {
         random: remote.map_or(random, |remote| remote.with_term(random)),
         cluster: root.cluster,
@@ -140,7 +140,7 @@ pub(super) async fn upload(
     let upload = Upload {
         version,
         tier,
-        store,
+        tier_store,
         name: name.to_string(),
         len,
     };
@@ -180,7 +180,7 @@ async fn wait_for_other_job(
     let mut waited = false;
     while is_uploading(version.task, record, copy).await {
         waited = true;
-        version.task.backend().env.clock.sleep(POLL).await;
+        version.task.store().env.clock.sleep(POLL).await;
         if version.while_pending(tier, &copy.name).await?.is_none() {
             break;
         }
@@ -189,9 +189,9 @@ async fn wait_for_other_job(
 }
 
 fn write_failed(version: &Version<'_>, tier: RemoteId, error: &TierError) -> JobError {
-    let (backend, cause) = (version.task.backend(), error.to_string());
-    backend.remotes.report(tier, Err(&cause));
-    let tier = name_of(backend, tier);
+    let (store, cause) = (version.task.store(), error.to_string());
+    store.remotes.report(tier, Err(&cause));
+    let tier = name_of(store, tier);
     JobError::Retry(format!("failed to write to tier {tier}: {cause}"))
 }
 
@@ -199,7 +199,7 @@ fn write_failed(version: &Version<'_>, tier: RemoteId, error: &TierError) -> Job
 struct Upload<'a> {
     version: &'a Version<'a>,
     tier: RemoteId,
-    store: TierStore,
+    tier_store: TierStore,
     name: String,
     /// The number of stored bytes.
     len: u64,
@@ -230,13 +230,15 @@ impl Upload<'_> {
                 break;
             }
             let (chunk, lease) = self.encode(&mut source, index).await?;
-            let (store, object) = (
-                self.store.clone(),
+            let (tier_store, object) = (
+                self.tier_store.clone(),
                 Component::Chunk(index).object(&self.name),
             );
             puts.spawn(async move {
                 let (_lease, len) = (lease, chunk.len() as u64);
-                put_verified(&store, &object, chunk).await.map(|()| len)
+                put_verified(&tier_store, &object, chunk)
+                    .await
+                    .map(|()| len)
             });
         }
         drop(source);
@@ -251,7 +253,7 @@ impl Upload<'_> {
         if let Some(result) = puts.join_next().await {
             let result = result.map_err(|error| JobError::Retry(error.to_string()))?;
             let len = result.map_err(|error| write_failed(self.version, self.tier, &error))?;
-            let metrics = self.version.task.backend().path.metrics();
+            let metrics = self.version.task.store().path.metrics();
             metrics.tier_written_bytes.inc_by(len);
         }
         Ok(())
@@ -266,20 +268,20 @@ impl Upload<'_> {
         let version = self.version;
         let size = format::chunk_object_len(self.len, index, &version.at.key);
         version.task.pace(size).await;
-        let budget = Arc::clone(&version.task.backend().transfers.budget);
+        let budget = Arc::clone(&version.task.store().transfers.budget);
         let lease = budget.acquire_many_owned(u32::try_from(size).expect("about 16 MiB"));
         let lease = lease.await.map_err(|_| JobError::Interrupted)?;
         let wrong_length = || JobError::Failed("the data does not have its recorded length".into());
         let mut encoder = ChunkEncoder::new(&self.name, self.len, index, &version.at.key);
         encoder.fill(&mut source.rest);
         while !encoder.is_full() {
-            let piece = source.bytes.try_next().await.map_err(read_failed)?;
+            let piece = source.bytes.try_next().await?;
             source.rest = piece.ok_or_else(wrong_length)?;
             encoder.fill(&mut source.rest);
         }
         if index + 1 == format::chunk_count(self.len) {
             // The source may compare a checksum at its end.
-            let more = source.bytes.try_next().await.map_err(read_failed)?;
+            let more = source.bytes.try_next().await?;
             if more.is_some() || !source.rest.is_empty() {
                 return Err(wrong_length());
             }
@@ -303,7 +305,7 @@ impl Upload<'_> {
             self.check_owner().await?;
             let manifest = Manifest::of(description.clone(), key, &record, current, &self.name);
             if written.as_ref() != Some(&manifest) {
-                let result = manifest.write(&self.store).await;
+                let result = manifest.write(&self.tier_store).await;
                 result.map_err(|error| write_failed(self.version, self.tier, &error))?;
                 written = Some(manifest);
             }
@@ -326,14 +328,14 @@ impl Upload<'_> {
         if copies.into_iter().all(|copy| copy.name != self.name) {
             // A new owner may have recovered the copy.
             self.check_owner().await?;
-            format::delete_copy(&self.store, &self.name).await?;
+            format::delete_copy(&self.tier_store, &self.name).await?;
         }
         Ok(())
     }
 
     /// Condemns the intent, unless a confirmation with an unknown outcome took effect.
     async fn abandon(&self) -> Result<(), JobError> {
-        let descriptions = &self.version.task.backend().transfers.descriptions;
+        let descriptions = &self.version.task.store().transfers.descriptions;
         let bucket = self.version.at.bucket;
         descriptions.upload_failed(self.tier, bucket).await;
         let ours = |_: &ObjectRecord, copy: &RemoteCopy| {
@@ -347,7 +349,7 @@ impl Upload<'_> {
 
     /// The tier may have been removed before the intent was committed, or claimed since.
     async fn check_owner(&self) -> Result<(), JobError> {
-        let remotes = &self.version.task.backend().remotes;
+        let remotes = &self.version.task.store().remotes;
         Ok(remotes.owned_tier(self.tier).await.map(drop)?)
     }
 

@@ -155,7 +155,9 @@ fn of_xml(backend: &Backend, body: &[u8], bucket: &Bucket, owner: &str) -> S3Res
         let name = grant.required("Permission")?;
         let text = name.text()?.trim();
         let Some(&(.., permission)) = PERMISSIONS.iter().find(|row| row.0 == text) else {
-            return Err(name.malformed("must be READ, WRITE, READ_ACP, WRITE_ACP or FULL_CONTROL"));
+            return Err(name
+                .malformed("must be READ, WRITE, READ_ACP, WRITE_ACP or FULL_CONTROL")
+                .into());
         };
         let grantee = grantee_of_xml(backend, grant.required("Grantee")?)?;
         grants.push(Grant {
@@ -175,7 +177,9 @@ fn grantee_of_xml(backend: &Backend, element: &Element) -> S3Result<Grantee> {
             return grantee(backend, "Grantee", kind, value);
         }
     }
-    Err(element.malformed("needs an ID, a URI or an EmailAddress"))
+    Err(element
+        .malformed("needs an ID, a URI or an EmailAddress")
+        .into())
 }
 
 /// Resolves a grantee. `field` names its place in the request.

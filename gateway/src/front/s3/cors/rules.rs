@@ -1,11 +1,12 @@
 //! The CORS configuration of a bucket.
 
 use http::HeaderName;
+use s3s::S3Result;
 use s3s::xml::{SerResult, Serializer};
-use s3s::{S3ErrorCode, S3Result};
 
 use crate::front::s3::Document;
 use crate::store::config::BucketConfig;
+use crate::store::text::Code;
 use crate::store::text::xml::Element;
 
 const ROOT: &str = "CORSConfiguration";
@@ -43,7 +44,9 @@ impl Rules {
     pub(super) fn from_xml(xml: &[u8]) -> S3Result<Self> {
         let root = Element::parse(xml, ROOT)?;
         if !(1..=RULES_MAX).contains(&root.only(&["CORSRule"])?.child_count()) {
-            return Err(root.malformed(format!("must have 1 to {RULES_MAX} CORSRule elements")));
+            return Err(root
+                .malformed(format!("must have 1 to {RULES_MAX} CORSRule elements"))
+                .into());
         }
         let rules = Self(
             root.all("CORSRule")
@@ -52,7 +55,7 @@ impl Rules {
         );
         if rules.to_xml()?.0.len() > DOCUMENT_LEN_MAX {
             let problem = format!("exceeds {DOCUMENT_LEN_MAX} bytes");
-            return Err(root.error(S3ErrorCode::MaxMessageLengthExceeded, problem));
+            return Err(root.error(Code::MaxMessageLengthExceeded, problem).into());
         }
         Ok(rules)
     }
@@ -102,7 +105,7 @@ impl Rule {
         let list = |name, valid: fn(&str) -> bool, problem| -> S3Result<Vec<String>> {
             let value = |item: &Element| match item.text()?.trim() {
                 text if valid(text) => Ok(text.to_owned()),
-                _ => Err(item.error(S3ErrorCode::InvalidRequest, problem)),
+                _ => Err(item.error(Code::InvalidRequest, problem).into()),
             };
             rule.all(name).map(value).collect()
         };
@@ -126,7 +129,9 @@ impl Rule {
             max_age_s: rule.optional("MaxAgeSeconds", |age| age.integer_in(0..=(1 << 31) - 1))?,
         };
         if parsed.origins.is_empty() || parsed.methods.is_empty() {
-            return Err(rule.malformed("must have an AllowedOrigin and an AllowedMethod"));
+            return Err(rule
+                .malformed("must have an AllowedOrigin and an AllowedMethod")
+                .into());
         }
         if parsed
             .id
@@ -134,7 +139,7 @@ impl Rule {
             .is_some_and(|id| id.chars().count() > ID_LEN_MAX)
         {
             let problem = format!("has an ID of more than {ID_LEN_MAX} characters");
-            return Err(rule.error(S3ErrorCode::InvalidArgument, problem));
+            return Err(rule.error(Code::InvalidArgument, problem).into());
         }
         Ok(parsed)
     }

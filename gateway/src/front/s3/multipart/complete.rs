@@ -21,6 +21,7 @@ use crate::front::s3::object::conditions::strong;
 use crate::front::s3::object::write::{Target, put_version};
 use crate::front::s3::sse::{self, CustomerKey};
 use crate::front::s3::{Backend, errors};
+use crate::store::{Change, Write};
 
 pub(crate) async fn upload(
     backend: &Backend,
@@ -48,7 +49,7 @@ pub(crate) async fn upload(
     let named_etag = etag_of_parts(named.iter().map(|part| part.chosen.etag.as_str()))?;
     let modified_ms = backend.env.clock.wall_ms();
     let opened = open.as_ref().map_or(Extensions::none(), |open| &open.1);
-    let mut op = KeyOp::CompleteUpload {
+    let op = KeyOp::CompleteUpload {
         upload,
         etag: named_etag.clone(),
         parts: named.into_iter().map(|part| part.chosen).collect(),
@@ -56,12 +57,12 @@ pub(crate) async fn upload(
         modified_ms,
         conditions: target.conditions(opened).await?,
     };
-    if let Some((record, _)) = &open {
-        op = target.publish(op, &record.attributes.tags, opened)?;
-    }
-    let reply = backend
-        .commit(bucket, &input.key, backend.request(), op.with(extensions))
-        .await?;
+    let op = op.with(extensions);
+    let write = match &open {
+        Some((record, _)) => target.creation(op, &record.attributes.tags, opened),
+        None => Write::new(bucket, &input.key, op, Change::Internal),
+    };
+    let reply = backend.apply(write).await?;
     let version_id = put_version(bucket, &reply);
     let (summary, len) = completed(reply, &named_etag)?;
     summary.check(&input)?;

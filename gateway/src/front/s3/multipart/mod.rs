@@ -28,6 +28,7 @@ use crate::front::s3::object::write::Target;
 use crate::front::s3::sse::{self, Cipher, Mode};
 use crate::front::s3::{Backend, acl, errors, tagging};
 use crate::store::quota::Addition;
+use crate::store::{Change, Write};
 
 /// The most parts of an upload, as in S3.
 pub(crate) const PARTS_MAX: usize = 10_000;
@@ -66,10 +67,11 @@ pub(crate) async fn create(
         attributes: properties.attributes,
         checksum: chosen,
     };
-    let (op, added) = (op.with(extensions), (Addition::Upload, 0));
-    backend
-        .commit_addition((bucket, &input.key), backend.request(), op, added)
-        .await?;
+    let write = Write {
+        added: Some((Addition::Upload, 0)),
+        ..Write::new(bucket, &input.key, op.with(extensions), Change::Internal)
+    };
+    backend.apply(write).await?;
     let algorithm = chosen.map(|(algorithm, _)| checksum::name(algorithm));
     let mut response = S3Response::new(CreateMultipartUploadOutput {
         bucket: Some(input.bucket),
@@ -166,9 +168,8 @@ pub(crate) async fn abort(
     let upload = upload_id(&input.upload_id)?;
     find(backend, &ObjectKey::new(bucket.id, &input.key), upload).await?;
     let op = KeyOp::AbortUpload { upload };
-    backend
-        .commit(bucket, &input.key, backend.request(), op)
-        .await?;
+    let write = Write::new(bucket, &input.key, op, Change::Internal);
+    backend.apply(write).await?;
     Ok(S3Response::new(AbortMultipartUploadOutput::default()))
 }
 

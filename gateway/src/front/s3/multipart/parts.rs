@@ -19,11 +19,13 @@ use crate::front::s3::object::class::writable;
 use crate::front::s3::object::conditions::{strong, timestamp};
 use crate::front::s3::object::incoming::Destination;
 use crate::front::s3::object::write::Target;
+use crate::front::s3::quota::check_body;
 use crate::front::s3::sse::{self, Cipher, CustomerKey};
 use crate::front::s3::{Backend, acl, errors};
 use crate::store::class::{self, Storage};
 use crate::store::object_io::StoredBlob;
-use crate::store::quota::{self, Addition};
+use crate::store::quota::Addition;
+use crate::store::{Change, Write};
 
 /// A part of an open upload that is about to be written.
 pub(crate) struct OpenPart<'a> {
@@ -121,10 +123,12 @@ impl<'a> OpenPart<'a> {
             inline: stored.inline,
         };
         let op = op.with(compression);
-        let (at, added) = ((target.bucket, target.key), (self.addition(), stored.len));
-        backend
-            .commit_addition(at, record.blob.id.into(), op, added)
-            .await?;
+        let write = Write {
+            request: Some(record.blob.id.into()),
+            added: Some((self.addition(), stored.len)),
+            ..Write::new(target.bucket, target.key, op, Change::Internal)
+        };
+        backend.apply(write).await?;
         backend.path.committed(&record.blob);
         Ok(record)
     }
@@ -163,7 +167,7 @@ pub(crate) async fn put(
     let len = upload_len(&context.extras.headers)?;
     let request = (&context.extras, &claims);
     let at = (context.bucket()?, key.as_str());
-    let body = quota::check_body(backend, at, part.addition(), input.body, len).await?;
+    let body = check_body(backend, at, part.addition(), input.body, len).await?;
     let stored = destination.receive(backend, request, body, len);
     let record = part.commit(&destination, stored.await?).await?;
     let mut output = UploadPartOutput {

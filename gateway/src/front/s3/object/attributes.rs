@@ -10,7 +10,7 @@ use s3s::{S3ErrorCode, S3Result};
 use super::conditions::{strong, timestamp};
 use crate::front::s3::checksum::{self, scope_type, set_checksum};
 use crate::front::s3::errors;
-use crate::store::text::attributes::{KEPT, without_chunking};
+use crate::store::text::attributes::kept_headers;
 
 /// The most bytes of user metadata, names and values together, as in S3.
 const METADATA_MAX: usize = 2048;
@@ -29,24 +29,8 @@ pub(crate) fn of_request(headers: &HeaderMap, metadata: Option<Metadata>) -> S3R
         let text = "Your metadata headers exceed the maximum allowed metadata size";
         return Err(errors::error(S3ErrorCode::MetadataTooLarge, text));
     }
-    let mut kept = BTreeMap::new();
-    for name in KEPT {
-        let Some(value) = headers.get(name) else {
-            continue;
-        };
-        let malformed =
-            || errors::invalid_argument(format!("The header {name} is not valid UTF-8"));
-        let value = std::str::from_utf8(value.as_bytes()).map_err(|_| malformed())?;
-        let value = match name {
-            "content-encoding" => without_chunking(value),
-            _ => value.to_owned(),
-        };
-        if !value.is_empty() {
-            kept.insert(name.to_owned(), value);
-        }
-    }
     Ok(Attributes {
-        headers: kept,
+        headers: kept_headers(headers)?,
         metadata,
         ..Attributes::default()
     })

@@ -23,14 +23,14 @@ use super::range::of_copy_source;
 use super::write::{Created, Properties, Target};
 use crate::front::request::RequestContext;
 use crate::front::s3::amendment::described_by;
-use crate::front::s3::backend::{AMENDMENTS_MAX, contended};
+use crate::front::s3::backend::contended;
 use crate::front::s3::checksum::{self, scope_type, set_checksum};
 use crate::front::s3::multipart::parts::OpenPart;
 use crate::front::s3::sse::{Cipher, Mode};
 use crate::front::s3::{Backend, errors, tagging};
-use crate::store::class;
 use crate::store::quota::{self, Addition};
 use crate::store::text::tags;
+use crate::store::{AMENDMENTS_MAX, class};
 
 const REDIRECT: &str = "x-amz-website-redirect-location";
 
@@ -261,9 +261,10 @@ impl<'a> CopyRequest<'a> {
                 conditions,
             },
         };
-        let op = target.publish(op, &tags, &extensions)?;
-        let outcome = backend.propose(target.bucket, target.key, backend.request(), op);
-        match outcome.await? {
+        match backend
+            .commit(target.creation(op, &tags, &extensions))
+            .await?
+        {
             Ok(_) => Ok(Some(created)),
             Err(Refusal::StaleVersion) => Ok(None),
             Err(refusal) => Err(errors::refusal(refusal)),

@@ -17,11 +17,9 @@ use super::conditions::Preconditions;
 use crate::front::auth::Action;
 use crate::front::request::RequestContext;
 use crate::front::s3::backend::{checked_key, version_of};
-use crate::front::s3::publish::{Effect, publish};
 use crate::front::s3::{Backend, errors, lock, replica};
-use crate::store::replication;
 use crate::store::text::version_text;
-use crate::store::tier::lift::lifts;
+use crate::store::{Change, replication};
 
 /// The most objects of one multi-delete, as in S3.
 const OBJECTS_MAX: usize = 1000;
@@ -89,22 +87,23 @@ async fn delete(
             modified_ms,
         },
     };
-    let effect = Effect::Delete {
-        is_named: named.is_some(),
-        deletion: &deletion,
-    };
     if let Some(origin) = origin {
         op = op.with([Extension::Replica(origin)].into_iter().collect());
     }
+    let mut bypassed = None;
     if bypasses {
         let at = ObjectKey::new(bucket.id, key);
-        let found = backend.metadata.record(&at, named).await;
-        if let Some(record) = found.map_err(errors::metadata)? {
-            op = op.publishing(lifts(backend, &record));
-        }
+        bypassed = (backend.metadata.record(&at, named).await).map_err(errors::metadata)?;
     }
-    let op = publish(backend, context, key, effect, op)?;
-    match backend.commit(bucket, key, backend.request(), op).await? {
+    let change = Change::Deleted {
+        is_named: named.is_some(),
+        deletion: &deletion,
+        bypassed: bypassed.as_ref(),
+    };
+    match backend
+        .apply(context.write(bucket, key, op, change))
+        .await?
+    {
         KeyReply::Deleted { marker, .. } => Ok(DeleteOutcome {
             marker: marker.map(|stamp| match version {
                 Some(version) => version.to_owned(),

@@ -22,7 +22,6 @@ use crate::front::s3::sse::{self, Cipher, CustomerKey};
 use crate::front::s3::{Backend, errors, lifecycle, lock, replica, tagging};
 use crate::store::qos::Direction;
 use crate::store::{object_io, text};
-use crate::tasks::tiering;
 
 pub(crate) async fn get(
     backend: &Backend,
@@ -36,7 +35,9 @@ pub(crate) async fn get(
     let key = cipher.map(|cipher| cipher.key);
     let len = selection.bytes.end - selection.bytes.start;
     let at = ObjectKey::new(context.bucket()?.id, &input.key);
-    tiering::rules::on_read(backend, context.bucket()?, &input.key, &read.found.record);
+    backend
+        .accesses
+        .on_read(backend, context.bucket()?, &input.key, &read.found.record);
     let pass = &context.extras.pass;
     pass.prepay(len).await?;
     let bytes = object_io::read(backend, at, read.found, key, selection.bytes).await;

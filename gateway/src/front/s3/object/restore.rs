@@ -2,21 +2,19 @@
 //!
 //! A migrated version can be read without a restore. A restore only brings back local data.
 
-use bytes::Bytes;
-use enfilade_core::api::command::{KeyOp, Refusal};
+use enfilade_core::api::command::Refusal;
 use enfilade_core::api::extension::Amendment;
 use enfilade_core::api::record::ObjectRecord;
 use enfilade_core::api::residency::Restore;
-use enfilade_core::api::work::{Message, Queue};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use s3s::dto::{RestoreObjectInput, RestoreObjectOutput};
 use s3s::{S3Error, S3ErrorCode, S3Response, S3Result};
 
 use crate::front::request::RequestContext;
-use crate::front::s3::backend::{AMENDMENTS_MAX, contended};
+use crate::front::s3::backend::contended;
 use crate::front::s3::{Backend, errors};
-use crate::store::event;
 use crate::store::text::xml::Element;
+use crate::store::{AMENDMENTS_MAX, Change};
 use crate::tasks::tiering::Goal;
 
 /// The longest restore, in days.
@@ -34,26 +32,16 @@ pub(crate) async fn restore(
         let record = found.await?.record;
         let days = days_of_body(&context.extras.body)?;
         check_restorable(&record)?;
-        let event = "ObjectRestore:Post";
-        let mut messages = event::messages(backend, bucket, key, event, Some(context));
         let (status, restore) = if record.is_local() {
             let end = Goal::restore_end(backend, days);
             (StatusCode::OK, end.map(Restore::Until))
         } else {
-            messages.push(Message {
-                queue: Queue::Recalls,
-                body: Bytes::new(),
-            });
             (StatusCode::ACCEPTED, Some(Restore::Requested { days }))
         };
-        let op = KeyOp::Amend {
-            stamp: record.stamp,
-            revision: record.revision(),
-            at_ms: backend.env.clock.wall_ms(),
-            change: Amendment::Restore(restore),
-        };
-        let outcome = backend.propose(bucket, key, backend.request(), op.publishing(messages));
-        match outcome.await? {
+        let change = Amendment::Restore(restore);
+        let op = backend.amendment(&record, change.clone());
+        let write = context.write(bucket, key, op, Change::Amended(&record, &change));
+        match backend.commit(write).await? {
             Ok(_) => {
                 let mut response = S3Response::new(RestoreObjectOutput::default());
                 response.extensions.insert(status);

@@ -17,15 +17,16 @@ use crate::front::request::RequestContext;
 use crate::front::s3::backend::checked_key;
 use crate::front::s3::body::upload_len;
 use crate::front::s3::checksum::{Claims, scope_type, set_checksum};
-use crate::front::s3::publish::{Effect, publish};
+use crate::front::s3::quota::check_body;
 use crate::front::s3::sse::{self, Cipher, Mode};
 use crate::front::s3::{Backend, acl, lifecycle, lock, replica, tagging};
 use crate::store::class::Storage;
 use crate::store::object_io::StoredBlob;
-use crate::store::quota::{self, Addition};
+use crate::store::quota::Addition;
 use crate::store::replication::origin::METADATA;
 use crate::store::text::NULL;
 use crate::store::text::tags::Tags;
+use crate::store::{Change, Creation, Write};
 
 pub(crate) async fn put(
     backend: &Backend,
@@ -65,7 +66,7 @@ pub(crate) async fn store(
     let cipher = Cipher::generate(backend, mode).await?;
     let destination = target.destination(&properties, claims.algorithm(), cipher.as_ref());
     let request = (&context.extras, &claims);
-    let body = quota::check_body(backend, (bucket, key), Addition::Object, body, len).await?;
+    let body = check_body(backend, (bucket, key), Addition::Object, body, len).await?;
     let stored = destination.receive(backend, request, body, len).await?;
     let created = target.commit(properties, &destination, stored).await?;
     let mut output = PutObjectOutput {
@@ -193,18 +194,21 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// Adds the messages for a new object with these tags and extensions to its command.
-    ///
-    /// # Errors
-    /// As [`publish`].
-    pub(crate) fn publish(
-        &self,
+    /// The command `op`, which creates an object with these tags and extensions.
+    pub(crate) fn creation<'c>(
+        &'c self,
         op: KeyOp,
-        tags: &Tags,
-        extensions: &Extensions,
-    ) -> S3Result<KeyOp> {
-        let effect = Effect::Create { tags, extensions };
-        publish(self.backend, self.context, self.key, effect, op)
+        tags: &'c Tags,
+        extensions: &'c Extensions,
+    ) -> Write<'c> {
+        let creation = match self.context.operation.name {
+            "PostObject" => Creation::Form,
+            "CopyObject" => Creation::Copy,
+            "CompleteMultipartUpload" => Creation::Multipart,
+            _ => Creation::Put,
+        };
+        let change = Change::Created(creation, tags, extensions);
+        self.context.write(self.bucket, self.key, op, change)
     }
 
     /// How the bytes of the whole object are stored.
@@ -229,7 +233,7 @@ impl<'a> Target<'a> {
     /// Makes a blob that was written to `destination` the current object of the key.
     ///
     /// # Errors
-    /// As [`Backend::commit`].
+    /// As [`Backend::apply`].
     pub(crate) async fn commit(
         &self,
         properties: Properties,
@@ -255,11 +259,13 @@ impl<'a> Target<'a> {
             inline: stored.inline,
         };
         let conditions = self.conditions(&extensions).await?;
-        let op = self.publish(KeyOp::Put { object, conditions }, &tags, &extensions)?;
-        let op = op.with(extensions);
-        let request = stored.blob.id.into();
-        let (at, added) = ((self.bucket, self.key), (Addition::Object, stored.len));
-        let reply = backend.commit_addition(at, request, op, added).await?;
+        let op = KeyOp::Put { object, conditions }.with(extensions.clone());
+        let write = Write {
+            request: Some(stored.blob.id.into()),
+            added: Some((Addition::Object, stored.len)),
+            ..self.creation(op, &tags, &extensions)
+        };
+        let reply = backend.apply(write).await?;
         backend.path.committed(&stored.blob);
         Ok(Created {
             etag,

@@ -26,7 +26,7 @@ pub(crate) async fn get(
         ));
     };
     let output = GetBucketEncryptionOutput::default();
-    Ok(config.to_xml()?.replacing(output))
+    Ok(Document(config.to_xml()).replacing(output))
 }
 
 pub(crate) async fn put(
@@ -34,7 +34,7 @@ pub(crate) async fn put(
     context: &RequestContext,
     _input: PutBucketEncryptionInput,
 ) -> S3Result<S3Response<PutBucketEncryptionOutput>> {
-    let Document(xml) = DefaultEncryption::from_xml(&context.extras.body)?.to_xml()?;
+    let xml = DefaultEncryption::from_xml(&context.extras.body)?.to_xml();
     let (bucket, kind) = (context.bucket()?, DefaultEncryption::KIND);
     backend.put_config(bucket, kind, xml).await?;
     Ok(S3Response::new(PutBucketEncryptionOutput::default()))

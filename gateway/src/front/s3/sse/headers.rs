@@ -73,7 +73,7 @@ impl CustomerKey {
         let key = key.and_then(|key| DataKey::from_opened(key).ok());
         let key = key.ok_or_else(|| invalid(names[1], "must be 32 bytes in base64"))?;
         if STANDARD.decode(md5?).ok() != Some(Md5::digest(key.expose()).to_vec()) {
-            return Err(invalid(names[2], "is not the MD5 of the key"));
+            return Err(invalid(names[2], "is not the MD5 of the key").into());
         }
         Ok(Some(Self { key }))
     }
@@ -121,6 +121,8 @@ pub(crate) fn add_headers(
 
 #[cfg(test)]
 mod tests {
+    use s3s::S3Error;
+
     use super::*;
     use crate::store::kms::DEFAULT_KEY;
     use crate::store::rules::encryption::managed_source;
@@ -185,7 +187,7 @@ mod tests {
             (vec![(ALGORITHM, AWS_KMS), (KMS_CONTEXT, "{}")], KMS_CONTEXT),
             (vec![(ALGORITHM, AWS_KMS), (KMS_KEY_ID, "a b")], KMS_KEY_ID),
         ] {
-            let error = managed_source(&headers(&pairs)).unwrap_err();
+            let error = S3Error::from(managed_source(&headers(&pairs)).unwrap_err());
             assert_eq!(error.code(), &S3ErrorCode::InvalidArgument);
             assert!(error.message().unwrap().contains(named), "{pairs:?}");
         }

@@ -14,11 +14,10 @@ use enfilade_placement::BucketId;
 
 use self::rule::Rule;
 use super::tiering::is_resident;
-use crate::front::s3::Backend;
-use crate::store::class;
 use crate::store::config::BucketConfig;
 use crate::store::remotes::RemoteKind;
 use crate::store::text::xml::Element;
+use crate::store::{Store, class};
 
 /// The kind of the document that holds the lifecycle configuration of a bucket.
 pub const KIND: &str = "lifecycle";
@@ -73,15 +72,15 @@ pub(crate) enum Destination {
 
 impl Destination {
     /// Looks up the tier or the class with this name. The error is the cause of a refusal.
-    pub(crate) fn named(backend: &Backend, bucket: &Bucket, name: &str) -> Result<Self, String> {
+    pub(crate) fn named(store: &Store, bucket: &Bucket, name: &str) -> Result<Self, String> {
         if name == STANDARD {
             return Err("STANDARD stands for the bucket's own class".to_owned());
         }
-        let remote = backend.remotes.named(name);
+        let remote = store.remotes.named(name);
         match remote.filter(|remote| remote.kind == RemoteKind::Tier) {
             Some(tier) if tier.removing => Err(format!("the tier {name} is being removed")),
             Some(tier) => Ok(Self::Tier(tier.id)),
-            None => class::resolve(backend, bucket, Some(name))
+            None => class::resolve(store, bucket, Some(name))
                 .map(|storage| Self::Class(storage.class))
                 .map_err(|_| format!("there is no storage class or tier {name:?}")),
         }

@@ -4,12 +4,10 @@
 use std::collections::BTreeSet;
 use std::mem::discriminant;
 
-use s3s::S3ErrorCode::{InvalidArgument, InvalidRequest};
-use s3s::S3Result;
-
 use super::rule::{DAY_MS, Due, Expiration, Filter, FilterForm, Noncurrent, Rule, Transition};
-use crate::store::text::tags;
-use crate::store::text::tags::{OBJECT_TAGS_MAX, Tags};
+use crate::store::text::Code::{InvalidArgument, InvalidRequest};
+use crate::store::text::Parsed;
+use crate::store::text::tags::{self, OBJECT_TAGS_MAX, Tags};
 use crate::store::text::xml::Element;
 
 /// S3's limits.
@@ -28,7 +26,7 @@ const CONDITIONS: [&str; 4] = [
 ];
 
 /// The rules of a `LifecycleConfiguration` element.
-pub(crate) fn rules(root: &Element) -> S3Result<Vec<Rule>> {
+pub(crate) fn rules(root: &Element) -> Parsed<Vec<Rule>> {
     if !(1..=RULES_MAX).contains(&root.all("Rule").count()) {
         return Err(root.malformed(format!("must have 1 to {RULES_MAX} Rule elements")));
     }
@@ -45,7 +43,7 @@ pub(crate) fn rules(root: &Element) -> S3Result<Vec<Rule>> {
     root.all("Rule").map(parse).collect()
 }
 
-fn rule(rule: &Element) -> S3Result<Rule> {
+fn rule(rule: &Element) -> Parsed<Rule> {
     rule.only(&[
         "ID",
         "Status",
@@ -70,7 +68,7 @@ fn rule(rule: &Element) -> S3Result<Rule> {
         transitions: rule
             .all("Transition")
             .map(transition)
-            .collect::<S3Result<_>>()?,
+            .collect::<Parsed<_>>()?,
         noncurrent_expiration: rule.optional("NoncurrentVersionExpiration", |action| {
             noncurrent(
                 action.only(&["NoncurrentDays", "NewerNoncurrentVersions"])?,
@@ -79,7 +77,7 @@ fn rule(rule: &Element) -> S3Result<Rule> {
         })?,
         noncurrent_transitions: (rule.all("NoncurrentVersionTransition"))
             .map(noncurrent_transition)
-            .collect::<S3Result<_>>()?,
+            .collect::<Parsed<_>>()?,
         abort_upload_days: rule.optional("AbortIncompleteMultipartUpload", |action| {
             let name = "DaysAfterInitiation";
             action
@@ -90,7 +88,7 @@ fn rule(rule: &Element) -> S3Result<Rule> {
     })
 }
 
-fn filter(rule: &Element) -> S3Result<Filter> {
+fn filter(rule: &Element) -> Parsed<Filter> {
     let (holder, and) = match (rule.child("Prefix")?, rule.child("Filter")?) {
         (Some(_), None) => (rule, None),
         (None, Some(filter)) => {
@@ -126,7 +124,7 @@ fn filter(rule: &Element) -> S3Result<Filter> {
 }
 
 /// The conditions directly in an element.
-fn conditions(holder: &Element) -> S3Result<Filter> {
+fn conditions(holder: &Element) -> Parsed<Filter> {
     let (mut seen, mut tags) = (Tags::new(), Vec::new());
     for tag in holder.all("Tag") {
         tags::add_element(&mut seen, tag, OBJECT_TAGS_MAX)?;
@@ -168,7 +166,7 @@ impl Filter {
     }
 }
 
-fn due(action: &Element, days_min: u64) -> S3Result<Option<Due>> {
+fn due(action: &Element, days_min: u64) -> Parsed<Option<Due>> {
     match (action.child("Days")?, action.child("Date")?) {
         (None, None) => Ok(None),
         (Some(days), None) => Ok(Some(Due::Days(days.integer_in(days_min..=DAYS_MAX)?))),
@@ -180,10 +178,11 @@ fn due(action: &Element, days_min: u64) -> S3Result<Option<Due>> {
     }
 }
 
-fn expiration(action: &Element) -> S3Result<Expiration> {
+fn expiration(action: &Element) -> Parsed<Expiration> {
     let name = "ExpiredObjectDeleteMarker";
     let due = due(action.only(&["Days", "Date", name])?, 1)?;
-    let marker = action.optional(name, |flag| Ok(flag.one_of(&["true", "false"])? == "true"))?;
+    let marker = action.optional(name, |flag| flag.one_of(&["true", "false"]))?;
+    let marker = marker.map(|flag| flag == "true");
     match (due, marker) {
         (None, None) | (Some(_), Some(true)) => {
             Err(action.malformed(format!("must have one of Days, Date and {name}")))
@@ -195,7 +194,7 @@ fn expiration(action: &Element) -> S3Result<Expiration> {
     }
 }
 
-fn transition(action: &Element) -> S3Result<Transition> {
+fn transition(action: &Element) -> Parsed<Transition> {
     let due = due(action.only(&["Days", "Date", "StorageClass"])?, 0)?;
     Ok(Transition {
         due: due.ok_or_else(|| action.malformed("must have Days or Date"))?,
@@ -203,7 +202,7 @@ fn transition(action: &Element) -> S3Result<Transition> {
     })
 }
 
-fn noncurrent(action: &Element, days_min: u64) -> S3Result<Noncurrent> {
+fn noncurrent(action: &Element, days_min: u64) -> Parsed<Noncurrent> {
     let newer = |count: &Element| count.integer_in(1..=NEWER_VERSIONS_MAX);
     Ok(Noncurrent {
         days: action
@@ -213,7 +212,7 @@ fn noncurrent(action: &Element, days_min: u64) -> S3Result<Noncurrent> {
     })
 }
 
-fn noncurrent_transition(action: &Element) -> S3Result<(Noncurrent, String)> {
+fn noncurrent_transition(action: &Element) -> Parsed<(Noncurrent, String)> {
     action.only(&["NoncurrentDays", "NewerNoncurrentVersions", "StorageClass"])?;
     let class = action.required("StorageClass")?.string()?;
     Ok((noncurrent(action, 0)?, class))

@@ -11,9 +11,9 @@ use enfilade_core::api::root::Bucket;
 use enfilade_placement::Stamp;
 use enfilade_remote::TierStore;
 
-use crate::front::s3::backend::AMENDMENTS_MAX;
 use crate::jobs::{JobError, TaskContext};
 use crate::path::types::TierError;
+use crate::store::{AMENDMENTS_MAX, Change};
 use crate::tasks::tiering::inventory::{Releases, has_inherited_copy, insist, predates_restore};
 use crate::tasks::tiering::locks::stronger;
 use crate::tasks::tiering::manifest::Manifest;
@@ -26,7 +26,7 @@ const MARKERS_MAX: u32 = 100;
 pub(in crate::tasks::tiering) struct Follower<'a> {
     pub(in crate::tasks::tiering) task: &'a TaskContext,
     pub(in crate::tasks::tiering) tier: RemoteId,
-    pub(in crate::tasks::tiering) store: &'a TierStore,
+    pub(in crate::tasks::tiering) tier_store: &'a TierStore,
     pub(in crate::tasks::tiering) dry_run: bool,
 }
 
@@ -38,10 +38,10 @@ impl Follower<'_> {
         manifest: &Manifest,
         releases: &Releases,
     ) -> Result<bool, JobError> {
-        let backend = self.task.backend();
+        let store = self.task.store();
         let at = ObjectKey::new(bucket.id, manifest.key.as_str());
         for _ in 0..AMENDMENTS_MAX {
-            let Some((record, current)) = reload(backend, &at, manifest.stamp).await? else {
+            let Some((record, current)) = reload(store, &at, manifest.stamp).await? else {
                 return Ok(false);
             };
             let mut plan = self.plan(bucket, &record, current, manifest).await?;
@@ -50,11 +50,11 @@ impl Follower<'_> {
             }
             // An owner's change is in the queue until the manifest has it, so this order tells it
             // from a change by a former owner.
-            if releases.has_change(backend, &at, record.stamp).await? {
+            if releases.has_change(store, &at, record.stamp).await? {
                 self.task.skip("changed by this cluster since its claim");
                 return Ok(false);
             }
-            let latest = read_manifest(self.task, self.store, &manifest.name).await?;
+            let latest = read_manifest(self.task, self.tier_store, &manifest.name).await?;
             if latest != *manifest {
                 plan = self.plan(bucket, &record, current, &latest).await?;
             }
@@ -74,10 +74,10 @@ impl Follower<'_> {
         bucket: &Bucket,
         manifest: &Manifest,
     ) -> Result<bool, JobError> {
-        let backend = self.task.backend();
+        let store = self.task.store();
         let at = ObjectKey::new(bucket.id, manifest.key.as_str());
         for _ in 0..AMENDMENTS_MAX {
-            let found = reload(backend, &at, manifest.stamp).await?;
+            let found = reload(store, &at, manifest.stamp).await?;
             let Some((record, current)) = found.filter(|(it, _)| it.etag == manifest.etag) else {
                 return Ok(false);
             };
@@ -85,8 +85,8 @@ impl Follower<'_> {
             let plan = self.plan(bucket, &record, current, &merged).await?;
             if self.apply(bucket, &at.key, plan).await? {
                 if merged != *manifest {
-                    let store = backend.remotes.owned_tier(self.tier).await?;
-                    merged.write(&store).await?;
+                    let tier_store = store.remotes.owned_tier(self.tier).await?;
+                    merged.write(&tier_store).await?;
                 }
                 return Ok(true);
             }
@@ -103,7 +103,7 @@ impl Follower<'_> {
         current: bool,
         manifest: &Manifest,
     ) -> Result<bool, JobError> {
-        if predates_restore(self.task.backend(), self.tier, &manifest.name) {
+        if predates_restore(self.task.store(), self.tier, &manifest.name) {
             return Ok(self.lock(record, manifest).await != record.attributes.lock);
         }
         let manifest = storable(self.task, manifest.clone());
@@ -122,7 +122,12 @@ impl Follower<'_> {
             return Ok(true);
         }
         for op in plan {
-            match self.task.write(bucket, key, None, op).await? {
+            // The former owner has published these changes.
+            match self
+                .task
+                .write(bucket, key, None, op, Change::Internal)
+                .await?
+            {
                 Ok(_) => {}
                 Err(Refusal::StaleVersion | Refusal::PreconditionFailed) => return Ok(false),
                 Err(refusal) => return Err(place::refused(refusal)),
@@ -138,10 +143,10 @@ impl Follower<'_> {
         current: bool,
         manifest: &Manifest,
     ) -> Result<Vec<KeyOp>, JobError> {
-        let backend = self.task.backend();
+        let store = self.task.store();
         let mut plan = self.relock(record, &self.lock(record, manifest).await);
         // The metadata has the last word on a version that it describes on another tier.
-        if (self.other_copies(record)).any(|copy| backend.remotes.owns(copy.remote)) {
+        if (self.other_copies(record)).any(|copy| store.remotes.owns(copy.remote)) {
             return Ok(plan);
         }
         let is_versioned = bucket.versioning != Versioning::Off;
@@ -155,7 +160,7 @@ impl Follower<'_> {
         }
         if !is_versioned
             || current == manifest.current
-            || predates_restore(backend, self.tier, &manifest.name)
+            || predates_restore(store, self.tier, &manifest.name)
         {
             return Ok(plan);
         }
@@ -173,20 +178,20 @@ impl Follower<'_> {
     /// The lock that a version should have. It is weakened only if the manifests on all tiers
     /// agree, and never after a restore, because the record may be the newer of the two.
     pub(super) async fn lock(&self, record: &ObjectRecord, manifest: &Manifest) -> Lock {
-        let (backend, now_ms) = (self.task.backend(), self.task.now_ms());
+        let (store, now_ms) = (self.task.store(), self.task.now_ms());
         let (own, mut lock) = (&record.attributes.lock, manifest.attributes.lock.clone());
         if stronger(&lock, own, now_ms) == lock {
             return lock;
         }
-        if predates_restore(backend, self.tier, &manifest.name) {
+        if predates_restore(store, self.tier, &manifest.name) {
             return stronger(&lock, own, now_ms);
         }
         let others: Vec<_> = self.other_copies(record).collect();
         for copy in others {
-            let store = backend.remotes.tier(copy.remote).await;
-            let theirs = match store {
-                Ok(store) if !backend.remotes.owns(copy.remote) => {
-                    Manifest::read(&store, &copy.name).await.ok()
+            let tier_store = store.remotes.tier(copy.remote).await;
+            let theirs = match tier_store {
+                Ok(tier_store) if !store.remotes.owns(copy.remote) => {
+                    Manifest::read(&tier_store, &copy.name).await.ok()
                 }
                 _ => None,
             };
@@ -239,7 +244,7 @@ impl Follower<'_> {
             after: None,
             limit: MARKERS_MAX,
         };
-        let metadata = &self.task.backend().metadata;
+        let metadata = &self.task.store().metadata;
         let (page, mut markers) = (metadata.versions(at.bucket, query).await?, Vec::new());
         for version in page.versions.iter().filter(|it| it.object.key == at.key) {
             match version.kind {
@@ -259,12 +264,12 @@ impl Follower<'_> {
         if !manifest.current || bucket.versioning == Versioning::Off {
             return Ok(false);
         }
-        let backend = self.task.backend();
+        let store = self.task.store();
         let at = ObjectKey::new(bucket.id, manifest.key.as_str());
-        Ok(backend.metadata.record(&at, None).await?.is_some_and(|it| {
+        Ok(store.metadata.record(&at, None).await?.is_some_and(|it| {
             it.stamp > manifest.stamp
                 && it.kind == VersionKind::Object
-                && !has_inherited_copy(backend, &it)
+                && !has_inherited_copy(store, &it)
         }))
     }
 
@@ -278,7 +283,7 @@ impl Follower<'_> {
 
     /// The manifest of a copy, unless it is missing or corrupt.
     pub(super) async fn manifest(&self, name: &str) -> Result<Option<Manifest>, JobError> {
-        match read_manifest(self.task, self.store, name).await {
+        match read_manifest(self.task, self.tier_store, name).await {
             Err(TierError::Damaged(_)) => Ok(None),
             result => Ok(Some(result?)),
         }
@@ -288,16 +293,16 @@ impl Follower<'_> {
 /// The manifest of the copy `name`, as far as the cluster can store it.
 pub(super) async fn read_manifest(
     task: &TaskContext,
-    store: &TierStore,
+    tier_store: &TierStore,
     name: &str,
 ) -> Result<Manifest, TierError> {
-    let manifest = insist(|| Manifest::read(store, name)).await?;
+    let manifest = insist(|| Manifest::read(tier_store, name)).await?;
     Ok(storable(task, manifest))
 }
 
 /// Drops the time of the tags below level 3.
 fn storable(task: &TaskContext, mut manifest: Manifest) -> Manifest {
-    if Level::new(task.backend().view.root().level) < Level::THIRD {
+    if Level::new(task.store().view.root().level) < Level::THIRD {
         manifest.extensions.set_tagged_ms(None);
     }
     manifest

@@ -15,8 +15,8 @@ use futures::{StreamExt, stream};
 
 use super::Recovery;
 use super::follow::amend;
-use crate::front::s3::backend::AMENDMENTS_MAX;
 use crate::jobs::JobError;
+use crate::store::AMENDMENTS_MAX;
 use crate::store::tier::format::{Component, CopyName};
 use crate::store::tier::is_ours;
 use crate::tasks::tiering::inventory::{
@@ -29,8 +29,8 @@ const LOCKED: &str = "deleted on the tier, but locked; recall it";
 impl Recovery<'_> {
     /// Checks every inherited copy from `after` on, except in the buckets that this run created.
     pub(super) async fn prune(&self, after: Option<ScanCursor>) -> Result<(), JobError> {
-        let backend = self.task.backend();
-        let root = backend.view.refresh().await?;
+        let store = self.task.store();
+        let root = store.view.refresh().await?;
         let created = self.created.lock().await.clone();
         let mut buckets: Vec<_> = root.buckets.values().collect();
         buckets.sort_by_key(|bucket| bucket.id);
@@ -38,7 +38,7 @@ impl Recovery<'_> {
             !created.contains(&bucket.name)
                 && after.as_ref().is_none_or(|at| at.bucket <= bucket.id)
         });
-        let work = backend.metadata.work();
+        let work = store.metadata.work();
         for bucket in buckets {
             let mut next = Some(RowPrefix::of_bucket(bucket.id));
             while let Some(from) = next {
@@ -70,7 +70,7 @@ impl Recovery<'_> {
                 limit: CHECKPOINT_EVERY as u32,
                 inline_min: 0,
             };
-            let work = self.task.backend().metadata.work();
+            let work = self.task.store().metadata.work();
             let page = work.scan(partition, query).await?;
             let visits = page.versions.iter().map(|it| self.check(bucket, it));
             let visits = stream::iter(Vec::from_iter(visits));
@@ -88,13 +88,13 @@ impl Recovery<'_> {
     }
 
     async fn check(&self, bucket: &Bucket, version: &ScannedVersion) -> Result<(), JobError> {
-        let (backend, tier) = (self.task.backend(), self.job.tier);
+        let (store, tier) = (self.task.store(), self.job.tier);
         for copy in &version.record.residency().copies {
             // A restore undoes the deletions after its backup; an audit replaces their copies.
             if copy.remote != tier
                 || !copy.state.is_confirmed()
-                || is_ours(backend, tier, &copy.name)
-                || predates_restore(backend, tier, &copy.name)
+                || is_ours(store, tier, &copy.name)
+                || predates_restore(store, tier, &copy.name)
                 || !self.is_deleted(&copy.name).await?
             {
                 continue;
@@ -115,16 +115,16 @@ impl Recovery<'_> {
     /// Whether a copy has a tombstone or was collected. For the owner, the latter is damage.
     async fn is_deleted(&self, name: &str) -> Result<bool, JobError> {
         self.task.pace(0).await;
-        if exists(self.store, name, Component::Tombstone).await? {
+        if exists(self.tier_store, name, Component::Tombstone).await? {
             return Ok(true);
         }
-        if self.task.backend().remotes.owns(self.job.tier)
-            || has_lasting(self.store, name, Component::Manifest).await?
+        if self.task.store().remotes.owns(self.job.tier)
+            || has_lasting(self.tier_store, name, Component::Manifest).await?
         {
             return Ok(false);
         }
         let has_chunks = CopyName::parse(name).is_some_and(|name| name.chunks > 0);
-        Ok(!has_chunks || !has_lasting(self.store, name, Component::Chunk(0)).await?)
+        Ok(!has_chunks || !has_lasting(self.tier_store, name, Component::Chunk(0)).await?)
     }
 
     /// Drops a deleted copy, or its version if that has no other data.
@@ -138,7 +138,7 @@ impl Recovery<'_> {
         let _turn = self.turn(&at.key).lock().await;
         let (follower, remote) = (self.follower(), self.job.tier);
         for _ in 0..AMENDMENTS_MAX {
-            let Some((record, _)) = reload(self.task.backend(), at, stamp).await? else {
+            let Some((record, _)) = reload(self.task.store(), at, stamp).await? else {
                 return Ok(());
             };
             let copies = &record.residency().copies;
@@ -196,7 +196,7 @@ impl Recovery<'_> {
     /// Whether this cluster may have set a lock as the owner, and so after the copy's deletion.
     fn is_owners_lock(&self, lock: &Lock) -> bool {
         let is_retained = (lock.retain_until).is_some_and(|(end, _)| end > self.task.now_ms());
-        (lock.legal_hold || is_retained) && self.task.backend().remotes.owns(self.job.tier)
+        (lock.legal_hold || is_retained) && self.task.store().remotes.owns(self.job.tier)
     }
 
     fn protects(&self, lock: &Lock) -> bool {
@@ -211,19 +211,19 @@ impl Recovery<'_> {
 
     /// After a version's removal, lets the manifest of the next one decide whether it is current.
     async fn settle(&self, bucket: &Bucket, at: &ObjectKey) -> Result<(), JobError> {
-        let (follower, backend) = (self.follower(), self.task.backend());
+        let (follower, store) = (self.follower(), self.task.store());
         let (markers, newest) = follower.top(at).await?;
         let Some(stamp) = newest.or(markers.first().copied()) else {
             return Ok(());
         };
-        let Some((record, current)) = reload(backend, at, stamp).await? else {
+        let Some((record, current)) = reload(store, at, stamp).await? else {
             return Ok(());
         };
         if current && record.extensions().is_placeholder() {
             let plan = vec![follower.delete(stamp)];
             follower.apply(bucket, &at.key, plan).await?;
         } else if let Some(copy) = record.residency().verified_on(self.job.tier)
-            && !is_ours(backend, self.job.tier, &copy.name)
+            && !is_ours(store, self.job.tier, &copy.name)
             && let Some(manifest) = follower.manifest(&copy.name).await?
         {
             follower.update(bucket, &manifest, &self.releases).await?;

@@ -13,7 +13,7 @@ use enfilade_placement::{BucketId, Stamp};
 
 use super::goal::{Calendar, class_after_read, class_goal, goal, last_use_ms, spill_tier};
 use super::{buckets, objection, policy_of, staging};
-use crate::jobs::{self, Handler, JobError, JobSpec, Shape, TaskContext};
+use crate::jobs::{self, Handler, JobError, JobSpec, TaskContext};
 use crate::path::watermarks::{Shortage, Watermarks};
 use crate::store::class;
 use crate::store::config::BucketConfig as _;
@@ -30,14 +30,10 @@ pub(super) struct StandingPass;
 
 #[async_trait]
 impl Handler for StandingPass {
-    fn shape(&self) -> Shape {
-        Shape::Scan
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let select = |bucket: &Bucket, version: &ScannedVersion| {
             let (key, record) = (&version.key, &version.record);
-            let is_placed = policy_of(task.backend(), bucket)
+            let is_placed = policy_of(task.store(), bucket)
                 .is_ok_and(|policy| !has_work(task, &policy, key, record));
             let mut pending = record.residency().in_state(CopyState::Pending);
             (!is_placed || pending.next().is_some()).then_some(())
@@ -48,7 +44,7 @@ impl Handler for StandingPass {
             if has_own_job(task, &bucket, &key) || has_queued_restore(task, &record).await? {
                 return Ok(());
             }
-            let policy = policy_of(task.backend(), &bucket)?;
+            let policy = policy_of(task.store(), &bucket)?;
             if skips(task, goal(&policy, &key, &record, calendar(task)), &record) {
                 return Ok(());
             }
@@ -57,7 +53,7 @@ impl Handler for StandingPass {
         task.scan(whole_buckets(task), select, visit).await?;
         staging::abort_abandoned(task, calendar(task)).await?;
         if task.locate(&RowPrefix::from_bytes(Vec::new())).is_eq() {
-            refresh_descriptions(task.backend()).await;
+            refresh_descriptions(task.store()).await;
         }
         Ok(())
     }
@@ -74,12 +70,8 @@ pub(super) struct BucketPass {
 
 #[async_trait]
 impl Handler for BucketPass {
-    fn shape(&self) -> Shape {
-        Shape::Scan
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
-        let Some(bucket) = find_bucket(task.backend(), self.bucket).await? else {
+        let Some(bucket) = find_bucket(task.store(), self.bucket).await? else {
             return Err(JobError::Failed("the bucket was deleted".to_owned()));
         };
         let proposed = self
@@ -91,7 +83,7 @@ impl Handler for BucketPass {
             .map_err(JobError::Failed)?
             .map(Arc::new);
         let select = |bucket: &Bucket, version: &ScannedVersion| {
-            let stored = || policy_of(task.backend(), bucket);
+            let stored = || policy_of(task.store(), bucket);
             let policy = proposed.clone().map_or_else(stored, Ok);
             let (key, record) = (&version.key, &version.record);
             let wanted = |policy: Arc<Policy>| {
@@ -122,12 +114,8 @@ pub(super) struct SpillPass;
 
 #[async_trait]
 impl Handler for SpillPass {
-    fn shape(&self) -> Shape {
-        Shape::Scan
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
-        let documents = task.backend().view.documents();
+        let documents = task.store().view.documents();
         let cutoff = Shortage::load(&documents).and_then(|shortage| shortage.colder_than_ms);
         let (Some(marks), Some(cutoff)) = (Watermarks::load(&documents), cutoff) else {
             return Ok(());
@@ -140,7 +128,7 @@ impl Handler for SpillPass {
             })
         };
         let select = |bucket: &Bucket, version: &ScannedVersion| {
-            let policy = policy_of(task.backend(), bucket).ok()?;
+            let policy = policy_of(task.store(), bucket).ok()?;
             decide(&policy, &version.key, &version.record, calendar(task))
         };
         let visit = |bucket: Bucket, version: ScannedVersion, goal: Goal| async move {
@@ -162,16 +150,12 @@ pub(super) struct Placement;
 
 #[async_trait]
 impl Handler for Placement {
-    fn shape(&self) -> Shape {
-        Shape::Drain(Queue::Placement)
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let visit = |entry: OutboxEntry| async move {
             let Item::Message { version, .. } = entry.item else {
                 return Ok(());
             };
-            match find_bucket(task.backend(), entry.bucket).await? {
+            match find_bucket(task.store(), entry.bucket).await? {
                 Some(bucket) => enforce(task, &bucket, &entry.key, version.stamp).await,
                 None => Ok(()),
             }
@@ -183,18 +167,18 @@ impl Handler for Placement {
 fn calendar(task: &TaskContext) -> Calendar {
     Calendar {
         now_ms: task.now_ms(),
-        day: day(&task.backend().view.documents()),
+        day: day(&task.store().view.documents()),
     }
 }
 
 fn whole_buckets(task: &TaskContext) -> Vec<(Bucket, String)> {
-    let buckets = buckets(task.backend()).into_iter();
+    let buckets = buckets(task.store()).into_iter();
     buckets.map(|bucket| (bucket, String::new())).collect()
 }
 
 /// Whether a submitted job enforces the rules on a key. Its progress then covers all the work.
 fn has_own_job(task: &TaskContext, of: &Bucket, key: &str) -> bool {
-    let jobs = jobs::unfinished(&task.backend().view.documents());
+    let jobs = jobs::unfinished(&task.store().view.documents());
     jobs.iter().any(|(_, spec)| {
         matches!(spec, JobSpec::Rules { bucket, prefix, dry_run: false, .. }
             if *bucket == of.id && key.starts_with(prefix))
@@ -207,7 +191,7 @@ async fn has_queued_restore(task: &TaskContext, record: &ObjectRecord) -> Result
     if !matches!(record.residency().restore, Some(Restore::Requested { .. })) {
         return Ok(false);
     }
-    let work = task.backend().metadata.work();
+    let work = task.store().metadata.work();
     let status = work.partition_status(task.partition()).await?;
     let recalls = status.queue(Queue::Recalls);
     Ok(recalls.is_some_and(|queue| queue.len > 0))
@@ -241,7 +225,7 @@ fn skips(task: &TaskContext, goal: Option<Goal>, record: &ObjectRecord) -> bool 
     let Some(Local::Drop { class }) = local.map(|goal| goal.local) else {
         return false;
     };
-    let reason = objection(task.backend(), class, record, task.now_ms());
+    let reason = objection(task.store(), class, record, task.now_ms());
     reason.map(|reason| task.skip(reason)).is_some()
 }
 
@@ -289,10 +273,10 @@ async fn place_by(
     decide: impl Fn(&Policy, &str, &ObjectRecord, Calendar) -> Option<Goal> + Send,
 ) -> Result<Option<u64>, JobError> {
     let at = ObjectKey::new(bucket.id, key);
-    let Some((record, _)) = reload(task.backend(), &at, stamp).await? else {
+    let Some((record, _)) = reload(task.store(), &at, stamp).await? else {
         return Ok(None);
     };
-    let (policy, len) = (policy_of(task.backend(), bucket)?, record.len);
+    let (policy, len) = (policy_of(task.store(), bucket)?, record.len);
     let Some(goal) = decide(&policy, key, &record, calendar(task)) else {
         return Ok(None);
     };
@@ -315,21 +299,21 @@ async fn reclassify_by(
     stamp: Stamp,
     decide: for<'a> fn(&'a Policy, &str, &ObjectRecord, Calendar) -> Option<&'a str>,
 ) -> Result<Option<u64>, JobError> {
-    let (backend, at) = (task.backend(), ObjectKey::new(bucket.id, key));
-    let policy = policy_of(backend, bucket)?;
+    let (store, at) = (task.store(), ObjectKey::new(bucket.id, key));
+    let policy = policy_of(store, bucket)?;
     if policy.rule_for(key).is_none_or(|rule| rule.class.is_none()) {
         return Ok(None);
     }
-    let Some((record, _)) = reload(backend, &at, stamp).await? else {
+    let Some((record, _)) = reload(store, &at, stamp).await? else {
         return Ok(None);
     };
     let Some(name) = decide(&policy, key, &record, calendar(task)) else {
         return Ok(None);
     };
-    let storage = class::resolve(backend, bucket, Some(name))
+    let storage = class::resolve(store, bucket, Some(name))
         .map_err(|cause| JobError::Failed(format!("cannot apply the rule: {cause}")))?;
     let len = record.len;
-    let moved = reencode::move_to_class(task, bucket, key, record, &storage.class, Vec::new());
+    let moved = reencode::move_to_class(task, bucket, key, record, &storage.class, None);
     Ok(moved.await?.then_some(len))
 }
 

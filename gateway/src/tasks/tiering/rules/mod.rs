@@ -15,20 +15,19 @@ mod watch;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use enfilade_core::api::document::{Documents, Scope};
 use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::{Message, Queue};
+use enfilade_core::api::work::Queue;
 
-pub(crate) use self::access::{AccessRecorder, on_read};
+pub(crate) use self::access::AccessRecorder;
 pub(crate) use self::enforce::promote;
 pub(crate) use self::goal::last_use_ms;
 pub use self::safeguards::{Allowance, forget_tier, warnings};
 pub(crate) use self::safeguards::{objection, read_only, record_expiry};
-use crate::front::s3::Backend;
 use crate::jobs::{Handler, JobError, JobSpec};
 pub use crate::path::watermarks::{Fill, Shortage, Watermarks};
+use crate::store::Store;
 pub use crate::store::rules::tiering::{KIND, Policy, Rule};
 
 /// The copies of a key's versions that no job may drop.
@@ -45,28 +44,16 @@ pub(crate) struct Requirement {
 /// # Errors
 /// When the bucket's rules cannot be parsed. Ignoring them could drop a required copy.
 pub(crate) fn requirement(
-    backend: &Backend,
+    store: &Store,
     bucket: &Bucket,
     key: &str,
 ) -> Result<Requirement, JobError> {
-    let policy = policy_of(backend, bucket)?;
+    let policy = policy_of(store, bucket)?;
     let copies = policy.rule_for(key).map(|rule| rule.copies.clone());
     Ok(Requirement {
         local: policy.keeps_local(key),
         copies: copies.unwrap_or_default(),
     })
-}
-
-/// The messages to publish with a new version, so that it is copied without waiting for a scan.
-pub(crate) fn messages(backend: &Backend, bucket: &Bucket, key: &str) -> Vec<Message> {
-    let policy = backend.config::<Policy>(bucket).ok().flatten();
-    let rule = policy.as_ref().and_then(|policy| policy.rule_for(key));
-    let urgent = rule.filter(|rule| !rule.copies.is_empty() || rule.after_seconds == Some(0));
-    let message = |_| Message {
-        queue: Queue::Placement,
-        body: Bytes::new(),
-    };
-    urgent.map(message).into_iter().collect()
 }
 
 /// Describes a rule or watermark that names a tier, and so prevents its removal.
@@ -90,12 +77,8 @@ pub fn refers_to(documents: &Documents, tier: RemoteId) -> Option<String> {
 ///
 /// # Errors
 /// As [`requirement`].
-pub(crate) fn decides_class(
-    backend: &Backend,
-    bucket: &Bucket,
-    key: &str,
-) -> Result<bool, JobError> {
-    let policy = policy_of(backend, bucket)?;
+pub(crate) fn decides_class(store: &Store, bucket: &Bucket, key: &str) -> Result<bool, JobError> {
+    let policy = policy_of(store, bucket)?;
     let rule = policy.rule_for(key);
     Ok(policy.pin_for(key).is_some() || rule.is_some_and(|rule| rule.class.is_some()))
 }
@@ -127,8 +110,8 @@ pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
 }
 
 /// A bucket's rules and pins, from the cached view; empty if it has none.
-fn policy_of(backend: &Backend, bucket: &Bucket) -> Result<Arc<Policy>, JobError> {
-    let policy = backend.config::<Policy>(bucket).map_err(|_| {
+fn policy_of(store: &Store, bucket: &Bucket) -> Result<Arc<Policy>, JobError> {
+    let policy = store.config::<Policy>(bucket).map_err(|_| {
         JobError::Failed(format!(
             "failed to parse the tiering rules of bucket {}: see the gateway's log",
             bucket.name
@@ -138,8 +121,8 @@ fn policy_of(backend: &Backend, bucket: &Bucket) -> Result<Arc<Policy>, JobError
 }
 
 /// The buckets that are in service.
-fn buckets(backend: &Backend) -> Vec<Bucket> {
-    let root = backend.view.root();
+fn buckets(store: &Store) -> Vec<Bucket> {
+    let root = store.view.root();
     let live = root.buckets.values().filter(|bucket| !bucket.deleting);
     live.cloned().collect()
 }

@@ -11,10 +11,9 @@ use enfilade_remote::Expiry;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::front::s3::Backend;
 use crate::jobs::JobError;
-use crate::store::remotes;
 use crate::store::tier::name_of;
+use crate::store::{Store, remotes};
 
 /// The kinds of the cluster documents that hold a tier's [`Allowance`], an [`Expiry`] that it has
 /// announced, and its [`MigratedLocks`]. Their name is the tier's id.
@@ -60,10 +59,10 @@ pub(super) fn is_locked(record: &ObjectRecord, now_ms: u64) -> bool {
 }
 
 /// The reason of a skip if a tier is registered, but belongs to another cluster.
-pub(crate) fn read_only(backend: &Backend, tier: RemoteId) -> Option<String> {
-    let remote = backend.remotes.get(tier)?;
+pub(crate) fn read_only(store: &Store, tier: RemoteId) -> Option<String> {
+    let remote = store.remotes.get(tier)?;
     let name = &remote.name;
-    (!backend.remotes.owns(tier)).then(|| {
+    (!store.remotes.owns(tier)).then(|| {
         format!(
             "tier {name} is read-only; to take it over, run `enfilade tier recover {name}` and \
              `enfilade tier claim {name}`"
@@ -73,39 +72,39 @@ pub(crate) fn read_only(backend: &Backend, tier: RemoteId) -> Option<String> {
 
 /// The reason why a version must not come to depend on a tier, as the reason of a skip.
 pub(crate) fn objection(
-    backend: &Backend,
+    store: &Store,
     tier: RemoteId,
     record: &ObjectRecord,
     now_ms: u64,
 ) -> Option<String> {
-    let documents = backend.view.documents();
+    let documents = store.view.documents();
     let allowance = || Allowance::load(&documents, tier);
     if is_locked(record, now_ms) && !allowance().locked {
-        let name = name_of(backend, tier);
+        let name = name_of(store, tier);
         return Some(format!(
             "under retention or a legal hold, and tier {name} does not lock its copies; override \
              with `enfilade tier allow {name} --locked`"
         ));
     }
     if documents.get(&key(EXPIRY, tier)).is_some() && !allowance().expiry {
-        let name = name_of(backend, tier);
+        let name = name_of(store, tier);
         return Some(format!(
             "tier {name} announces that it will expire the copy; remove its lifecycle rule, or \
              override with `enfilade tier allow {name} --expiry`"
         ));
     }
-    read_only(backend, tier)
+    read_only(store, tier)
 }
 
 /// Stores that a tier expires its objects, unless that is known. The view has it on return.
 pub(crate) async fn record_expiry(
-    backend: &Backend,
+    store: &Store,
     tier: RemoteId,
     expiry: &Expiry,
 ) -> Result<(), JobError> {
-    match backend.view.documents().get(&key(EXPIRY, tier)) {
+    match store.view.documents().get(&key(EXPIRY, tier)) {
         Some(_) => Ok(()),
-        None => publish(backend, EXPIRY, tier, Some(expiry)).await,
+        None => publish(store, EXPIRY, tier, Some(expiry)).await,
     }
 }
 
@@ -143,12 +142,12 @@ pub fn forget_tier(tier: RemoteId) -> Vec<DocumentEdit> {
 
 /// Stores or deletes a finding, unless the view has it already.
 pub(super) async fn publish<T: Serialize + Sync>(
-    backend: &Backend,
+    store: &Store,
     kind: &str,
     tier: RemoteId,
     finding: Option<&T>,
 ) -> Result<(), JobError> {
-    let (edit, documents) = (edit(kind, tier, finding), backend.view.documents());
+    let (edit, documents) = (edit(kind, tier, finding), store.view.documents());
     if documents.get(&edit.key).map(|old| &old.body) == edit.body.as_ref() {
         return Ok(());
     }
@@ -156,9 +155,9 @@ pub(super) async fn publish<T: Serialize + Sync>(
         edits: vec![edit],
         expected: None,
     };
-    let outcome = backend.metadata.root(backend.request(), command).await?;
+    let outcome = store.metadata.root(store.request(), command).await?;
     outcome.map_err(|refusal| JobError::Retry(format!("failed to store {kind}: {refusal}")))?;
-    backend.view.refresh().await?;
+    store.view.refresh().await?;
     Ok(())
 }
 

@@ -13,9 +13,9 @@ use enfilade_core::api::space;
 use enfilade_placement::units::ByteSize;
 
 use super::survey::{Survey, Tally};
-use crate::front::s3::Backend;
-use crate::jobs::{Handler, JobError, Shape, TaskContext};
+use crate::jobs::{Handler, JobError, TaskContext};
 use crate::path::watermarks::{FULL_PERCENT, Fill, Shortage, Watermarks};
+use crate::store::Store;
 
 /// The shortest pause between two rounds.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
@@ -51,20 +51,16 @@ pub(super) struct Controller;
 
 #[async_trait]
 impl Handler for Controller {
-    fn shape(&self) -> Shape {
-        Shape::Single
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
-        let backend = task.backend();
-        let clock = &backend.env.clock;
+        let store = task.store();
+        let clock = &store.env.clock;
         let (mut high_since, mut other) = (clock.now(), OtherUsage::default());
         loop {
-            let (began, documents) = (clock.now(), backend.view.documents());
+            let (began, documents) = (clock.now(), store.view.documents());
             let Some(marks) = Watermarks::load(&documents) else {
                 return Ok(());
             };
-            let Some(mut pressure) = Pressure::measure(backend, marks).await? else {
+            let Some(mut pressure) = Pressure::measure(store, marks).await? else {
                 return Ok(());
             };
             if !pressure.is_high && Shortage::load(&documents).is_none() {
@@ -78,12 +74,7 @@ impl Handler for Controller {
                 survey.live = pressure.fill.used.saturating_sub(pressure.fill.other);
                 high_since = began;
             }
-            publish(
-                backend,
-                marks,
-                pressure.decide(&survey).map(|(next, _)| next),
-            )
-            .await?;
+            publish(store, marks, pressure.decide(&survey).map(|(next, _)| next)).await?;
             let took = clock.now().saturating_sub(began);
             clock.sleep(PAUSE_MIN.max(took * PAUSE_FACTOR)).await;
         }
@@ -92,12 +83,8 @@ impl Handler for Controller {
 
 /// Stores the state of spilling, unless the watermarks have changed. A repeated order to spill
 /// starts another pass, which retries the versions that the last one failed to move.
-async fn publish(
-    backend: &Backend,
-    marks: Watermarks,
-    next: Option<Shortage>,
-) -> Result<(), JobError> {
-    let documents = backend.view.documents();
+async fn publish(store: &Store, marks: Watermarks, next: Option<Shortage>) -> Result<(), JobError> {
+    let documents = store.view.documents();
     let current = Shortage::load(&documents);
     let is_order = next.is_some_and(|next| next.colder_than_ms.is_some());
     if Watermarks::load(&documents) != Some(marks) || next == current && !is_order {
@@ -108,13 +95,13 @@ async fn publish(
         expected: Some(documents.revision()),
     };
     // After a refusal for a concurrent edit, the next round decides again.
-    let outcome = backend.metadata.root(backend.request(), command).await?;
+    let outcome = store.metadata.root(store.request(), command).await?;
     match (outcome, current, next) {
         (Ok(_), None, Some(_)) => tracing::info!(marks.high, "reached the high watermark"),
         (Ok(_), Some(_), None) => tracing::info!(marks.low, "stopped spilling"),
         _ => {}
     }
-    backend.view.refresh().await?;
+    store.view.refresh().await?;
     Ok(())
 }
 
@@ -123,13 +110,9 @@ pub(super) struct Preview(pub(super) Watermarks);
 
 #[async_trait]
 impl Handler for Preview {
-    fn shape(&self) -> Shape {
-        Shape::Single
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let silent = || JobError::Retry("no drive has reported its fill level yet".to_owned());
-        let pressure = Pressure::measure(task.backend(), self.0).await?;
+        let pressure = Pressure::measure(task.store(), self.0).await?;
         let pressure = pressure.ok_or_else(silent)?;
         let survey = Survey::take(task, self.0).await?;
         let decision = pressure.decide(&survey).filter(|_| pressure.is_high);
@@ -159,9 +142,9 @@ struct Pressure {
 
 impl Pressure {
     /// `None` until a new root leader has heard from the nodes.
-    async fn measure(backend: &Backend, marks: Watermarks) -> Result<Option<Self>, JobError> {
-        let reports = backend.metadata.drive_reports().await?;
-        let root = backend.view.root();
+    async fn measure(store: &Store, marks: Watermarks) -> Result<Option<Self>, JobError> {
+        let reports = store.metadata.drive_reports().await?;
+        let root = store.view.root();
         let is_full = space::is_full(&root, &reports);
         Ok(Fill::of(&root, &reports).map(|fill| Self::new(marks, fill, is_full, &reports)))
     }

@@ -8,6 +8,7 @@ use enfilade_core::api::root::Bucket;
 use super::buckets;
 use super::goal::Calendar;
 use crate::jobs::{JobError, TaskContext};
+use crate::store::Change;
 
 /// Aborts the staging uploads in the task's partition that have stopped growing. A pass handles
 /// one page per bucket, far more than the recalls that run at once.
@@ -15,8 +16,8 @@ pub(super) async fn abort_abandoned(
     task: &TaskContext,
     calendar: Calendar,
 ) -> Result<(), JobError> {
-    let work = task.backend().metadata.work();
-    let mut buckets = buckets(task.backend());
+    let work = task.store().metadata.work();
+    let mut buckets = buckets(task.store());
     buckets.retain(|bucket| task.covers(bucket));
     for bucket in buckets {
         for listed in work.staging(task.partition(), bucket.id, PAGE_MAX).await? {
@@ -25,7 +26,8 @@ pub(super) async fn abort_abandoned(
                     upload: listed.upload,
                 };
                 // A refusal means that the upload has ended meanwhile.
-                task.write(&bucket, &listed.key, None, op).await.map(drop)?;
+                let abort = task.write(&bucket, &listed.key, None, op, Change::Internal);
+                abort.await.map(drop)?;
             }
         }
     }
@@ -49,7 +51,7 @@ async fn is_abandoned(
             after,
             limit: PAGE_MAX,
         };
-        let Some(page) = task.backend().metadata.parts(&at, query).await? else {
+        let Some(page) = task.store().metadata.parts(&at, query).await? else {
             return Ok(false);
         };
         let mut parts = page.parts.iter();

@@ -86,18 +86,18 @@ pub(super) struct Survey {
 impl Survey {
     /// Scans every bucket.
     pub(super) async fn take(task: &TaskContext, marks: Watermarks) -> Result<Self, JobError> {
-        let (backend, mut survey) = (task.backend(), Self::default());
-        let Some(catalog) = backend.view.catalog() else {
+        let (store, mut survey) = (task.store(), Self::default());
+        let Some(catalog) = store.view.catalog() else {
             return Ok(survey);
         };
-        for bucket in buckets(backend) {
-            let parts = backend.metadata.usage(bucket.id).await?.part_bytes;
+        for bucket in buckets(store) {
+            let parts = store.metadata.usage(bucket.id).await?.part_bytes;
             let parts = u64::try_from(parts).unwrap_or(0);
-            let settings = BucketStorage::of(&backend.view.documents(), bucket.id);
+            let settings = BucketStorage::of(&store.view.documents(), bucket.id);
             let profile = profile_of(&catalog, settings.class_name());
             survey.live = survey.live.saturating_add(striped_len(profile, parts));
             // Nothing spills from a bucket whose rules cannot be read.
-            let (policy, now_ms) = (policy_of(backend, &bucket).ok(), task.now_ms());
+            let (policy, now_ms) = (policy_of(store, &bucket).ok(), task.now_ms());
             let add = |ScannedVersion { key, record, .. }: &ScannedVersion| {
                 let tally = Tally {
                     objects: 1,
@@ -106,7 +106,7 @@ impl Survey {
                 };
                 survey.live = survey.live.saturating_add(tally.raw);
                 let tier = (policy.as_ref()).and_then(|it| spill_tier(marks, it, key, record));
-                if tier.is_some_and(|tier| objection(backend, tier, record, now_ms).is_none()) {
+                if tier.is_some_and(|tier| objection(store, tier, record, now_ms).is_none()) {
                     survey.movable.add(last_use_ms(record), tally);
                 }
             };
@@ -122,7 +122,7 @@ pub(super) async fn for_each_version(
     bucket: &Bucket,
     mut visit: impl FnMut(&ScannedVersion) + Send,
 ) -> Result<(), JobError> {
-    let (root, work) = (task.backend().view.root(), task.backend().metadata.work());
+    let (root, work) = (task.store().view.root(), task.store().metadata.work());
     let partitions = root.partitions.values().filter(|one| covers(one, bucket));
     let partitions: Vec<PartitionId> = partitions.map(|one| one.id).collect();
     for partition in partitions {

@@ -14,8 +14,8 @@ use futures::TryStreamExt as _;
 use super::buckets;
 use super::safeguards::{self, Allowance, EXPIRY, MIGRATED_LOCKS, MigratedLocks, is_locked};
 use super::survey::for_each_version;
-use crate::front::s3::Backend;
-use crate::jobs::{Handler, JobError, Shape, TaskContext};
+use crate::jobs::{Handler, JobError, TaskContext};
+use crate::store::Store;
 use crate::store::remotes::{self, RemoteKind};
 
 /// A pause lasts this many times as long as the count before it, which bounds the cost of scans.
@@ -31,13 +31,9 @@ pub(super) struct Watch;
 
 #[async_trait]
 impl Handler for Watch {
-    fn shape(&self) -> Shape {
-        Shape::Single
-    }
-
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
-        let (backend, clock) = (task.backend(), &task.backend().env.clock);
-        check_expiries(backend).await;
+        let (store, clock) = (task.store(), &task.store().env.clock);
+        check_expiries(store).await;
         let locks = async {
             let began = clock.now();
             count_locks(task).await?;
@@ -49,7 +45,7 @@ impl Handler for Watch {
         loop {
             let expiries = async {
                 clock.sleep(EXPIRY_PERIOD).await;
-                check_expiries(backend).await;
+                check_expiries(store).await;
             };
             tokio::select! {
                 result = &mut locks => return result,
@@ -59,8 +55,8 @@ impl Handler for Watch {
     }
 }
 
-fn tiers(backend: &Backend) -> Vec<RemoteId> {
-    let mut all = backend.remotes.all();
+fn tiers(store: &Store) -> Vec<RemoteId> {
+    let mut all = store.remotes.all();
     all.retain(|remote| remote.kind == RemoteKind::Tier && !remote.removing);
     all.iter().map(|remote| remote.id).collect()
 }
@@ -68,12 +64,12 @@ fn tiers(backend: &Backend) -> Vec<RemoteId> {
 /// Counts the locked versions that have migrated. Only buckets with object lock are scanned, and
 /// only while a tier without the allowance holds migrated versions.
 async fn count_locks(task: &TaskContext) -> Result<(), JobError> {
-    let backend = task.backend();
-    let (documents, mut buckets) = (backend.view.documents(), buckets(backend));
+    let store = task.store();
+    let (documents, mut buckets) = (store.view.documents(), buckets(store));
     buckets.retain(|one| (documents.get(&DocumentKey::bucket(one.id, OBJECT_LOCK))).is_some());
     let mut found = BTreeMap::new();
     if !buckets.is_empty() {
-        for (tier, usage) in remotes::usage(&backend.metadata.work().status().await?) {
+        for (tier, usage) in remotes::usage(&store.metadata.work().status().await?) {
             if usage.migrated > 0 && !Allowance::load(&documents, tier).locked {
                 found.insert(tier, MigratedLocks::default());
             }
@@ -96,48 +92,52 @@ async fn count_locks(task: &TaskContext) -> Result<(), JobError> {
         };
         for_each_version(task, bucket, count).await?;
     }
-    for tier in tiers(backend) {
+    for tier in tiers(store) {
         let locks = found.get(&tier).filter(|locks| locks.versions > 0);
-        safeguards::publish(backend, MIGRATED_LOCKS, tier, locks).await?;
+        safeguards::publish(store, MIGRATED_LOCKS, tier, locks).await?;
     }
     Ok(())
 }
 
 /// Records the announcements that this gateway has received, and withdraws outdated ones. A tier
 /// that is down keeps its finding.
-async fn check_expiries(backend: &Backend) {
+async fn check_expiries(store: &Store) {
     let check = |tier: RemoteId| async move {
-        if let Err(error) = check_expiry(backend, tier).await {
+        if let Err(error) = check_expiry(store, tier).await {
             tracing::debug!(%tier, %error, "failed to check whether a tier expires its objects");
         }
     };
-    futures::future::join_all(tiers(backend).into_iter().map(check)).await;
+    futures::future::join_all(tiers(store).into_iter().map(check)).await;
 }
 
-async fn check_expiry(backend: &Backend, tier: RemoteId) -> Result<(), JobError> {
-    let store = backend.remotes.tier(tier).await?;
-    let known = safeguards::load::<Expiry>(&backend.view.documents(), EXPIRY, tier);
-    let earlier: Vec<Expiry> = known.iter().cloned().chain(store.last_expiry()).collect();
+async fn check_expiry(store: &Store, tier: RemoteId) -> Result<(), JobError> {
+    let tier_store = store.remotes.tier(tier).await?;
+    let known = safeguards::load::<Expiry>(&store.view.documents(), EXPIRY, tier);
+    let earlier: Vec<Expiry> = known
+        .iter()
+        .cloned()
+        .chain(tier_store.last_expiry())
+        .collect();
     for Expiry { object, .. } in earlier {
-        if let Some(expiry) = ask(&store, &object).await? {
-            return safeguards::publish(backend, EXPIRY, tier, Some(&expiry)).await;
+        if let Some(expiry) = ask(&tier_store, &object).await? {
+            return safeguards::publish(store, EXPIRY, tier, Some(&expiry)).await;
         }
     }
     match known {
-        Some(_) => safeguards::publish::<Expiry>(backend, EXPIRY, tier, None).await,
+        Some(_) => safeguards::publish::<Expiry>(store, EXPIRY, tier, None).await,
         None => Ok(()),
     }
 }
 
 /// The expiry of an object. One that is gone may have expired, so another stands in for it.
-async fn ask(store: &TierStore, object: &str) -> Result<Option<Expiry>, RemoteError> {
-    match store.expiry_of(object).await {
+async fn ask(tier_store: &TierStore, object: &str) -> Result<Option<Expiry>, RemoteError> {
+    match tier_store.expiry_of(object).await {
         Err(RemoteError::NotFound(_)) => {}
         result => return result,
     }
-    let other = store.list("objects", None).try_next().await?;
+    let other = tier_store.list("objects", None).try_next().await?;
     match other {
-        Some(other) => store.expiry_of(&other.name).await,
+        Some(other) => tier_store.expiry_of(&other.name).await,
         None => Ok(None),
     }
 }
