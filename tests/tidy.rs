@@ -13,6 +13,8 @@ mod alerts;
 mod crates;
 #[path = "tidy/documents.rs"]
 mod documents;
+#[path = "tidy/layers.rs"]
+mod layers;
 #[path = "tidy/licence.rs"]
 mod licence;
 #[path = "tidy/metrics.rs"]
@@ -141,6 +143,11 @@ fn time_and_randomness_come_from_the_environment() {
 #[test]
 fn crates_see_of_each_other_what_the_architecture_shows() {
     check("door", rules::door);
+}
+
+#[test]
+fn the_layers_of_the_gateway_import_only_downwards() {
+    check("layer", layers::direction);
 }
 
 #[test]
