@@ -25,9 +25,10 @@ const FILTER_DEFAULT: &str = "warn,openraft=error,s3s=off,enfilade=info,\
                               enfilade_storage_node=info,enfilade_gateway=info";
 
 /// Log targets of earlier releases, and the targets of that code now.
-const MOVED_TARGETS: [(&str, &str); 11] = [
+const MOVED_TARGETS: [(&str, &str); 12] = [
     ("enfilade_cluster", "enfilade_core"),
     ("enfilade_gateway::", "enfilade_gateway::front::"),
+    ("enfilade_gateway::", "enfilade_gateway::path::"),
     ("enfilade_gateway::", "enfilade_gateway::store::"),
     ("enfilade_gateway::", "enfilade_gateway::tasks::"),
     ("enfilade::", "enfilade_host::"),

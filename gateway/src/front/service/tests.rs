@@ -23,13 +23,13 @@ use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::client::{ACCESS_KEY, Answer, Call, Client, SECRET_KEY, call};
+use super::{Gateway, GatewaySettings};
 use crate::front::auth::{Payload, Signed};
 use crate::front::request::{
     BodyKind, Extras, Flag, Head, Hosts, Operation, RequestContext, Selector, Target,
 };
 use crate::front::s3::OPERATIONS;
 use crate::store::kms::Kms;
-use crate::{Gateway, GatewaySettings};
 
 const OTHER_ACCOUNT: &str = "111122223333";
 

@@ -1,6 +1,6 @@
 //! Extracts fields from the bytes of versions, in the processes that have the node role.
 //!
-//! `setting` holds the choice of a bucket, and a write to such a bucket queues a message. `job`
+//! `setting` changes the choice of a bucket, and a write to such a bucket queues a message. `job`
 //! drains the queues and scans existing versions, and `version` handles one version.
 
 mod job;

@@ -1,8 +1,7 @@
 //! Moves versions between storage classes (PROTOCOLS 17).
 //!
-//! `version` moves one version, `target` chooses the volumes and `tolerance` judges their spread.
-//! `job` converts a bucket, and the versions that are written in its former class afterwards.
-//! `redundancy` applies the same standard to recalled data.
+//! `version` moves one version. `job` converts a bucket, and the versions that are written in its
+//! former class afterwards. `redundancy` holds recalled data to the standard of moved blobs.
 
 mod job;
 mod redundancy;

@@ -1,8 +1,8 @@
-//! Copies of versions on tiers: writing, reading, recalling and deleting them.
+//! Copies of versions on tiers: writing, recalling and deleting them.
 //!
 //! `place` decides the steps that bring a version to a goal; `upload` and `recall` move the
-//! bytes; `read` serves them from wherever they are. `format` and `manifest` define the objects on
-//! a tier, `describe` keeps them current, and `handlers` connects all this to jobs and queues.
+//! bytes. `manifest` describes the copies, `describe` keeps that current, and `handlers` connects
+//! all this to jobs and queues. The format of chunks, and reads, are in `store::tier`.
 
 pub(crate) mod audit;
 mod describe;
