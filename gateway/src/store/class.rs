@@ -97,8 +97,13 @@ pub(crate) fn of_stored(
     bucket: &Bucket,
     extensions: &Extensions,
 ) -> Result<Storage, ClassError> {
-    let chosen = extensions.class().is_some_and(|class| class.chosen);
+    let chosen = is_chosen(extensions);
     named(store, bucket, extensions.class_name(), chosen)
+}
+
+/// Whether a request or a rule named the class of a version, which then ignores its bucket's class.
+pub(crate) fn is_chosen(extensions: &Extensions) -> bool {
+    extensions.class().is_some_and(|class| class.chosen)
 }
 
 /// The class in which all bytes of a version are written again: the one that was chosen for it, if

@@ -11,6 +11,7 @@ use enfilade_core::api::residency::{RemoteId, ReplicationState, Restore};
 use enfilade_core::api::root::Bucket;
 use enfilade_core::api::work::{Message, Queue};
 
+use super::class::is_chosen;
 use super::event::{Event, TRANSITION};
 use super::replication::{self, Deletion, Intent, Replicated};
 use super::rules::extraction::Setting;
@@ -257,8 +258,7 @@ impl Outbox<'_> {
     /// of a conversion may have passed the key by then.
     fn reencode(&mut self, extensions: &Extensions) {
         let settings = BucketStorage::of(&self.store.view.documents(), self.bucket.id);
-        let is_chosen = extensions.class().is_some_and(|class| class.chosen);
-        if !is_chosen && extensions.class_name() != settings.class_name() {
+        if !is_chosen(extensions) && extensions.class_name() != settings.class_name() {
             self.queue(Queue::Reencoding, b"");
         }
     }

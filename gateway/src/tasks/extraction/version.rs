@@ -18,11 +18,8 @@ use futures::TryStreamExt as _;
 
 use crate::jobs::{JobError, TaskContext};
 use crate::store::rules::extraction::{Setting, Step};
-use crate::store::{Change, Store, object_io};
+use crate::store::{AMENDMENTS_MAX, Change, Store, object_io};
 use crate::tasks::tiering::fetch;
-
-/// The most attempts to store a result while other requests keep changing the version.
-const ATTEMPTS_MAX: usize = 16;
 
 /// The bytes that are read before a version waits for its turn. Every extractor needs them, and a
 /// version whose drives or tier do not respond thus fails without delaying the others.
@@ -43,7 +40,7 @@ pub(super) async fn settle(
     stamp: Stamp,
 ) -> Result<(), JobError> {
     let (store, mut reading) = (task.store(), None);
-    for _ in 0..ATTEMPTS_MAX {
+    for _ in 0..AMENDMENTS_MAX {
         let Some((found, _)) = fetch(store, at, stamp).await? else {
             return Ok(());
         };

@@ -7,7 +7,7 @@ mod job;
 mod redundancy;
 mod version;
 
-use enfilade_core::api::extension::{Extensions, StoredClass};
+use enfilade_core::api::extension::StoredClass;
 use enfilade_core::api::record::{Blob, Layout, ObjectRecord, Place, VersionKind};
 use enfilade_placement::{Profile, VolumeKind};
 
@@ -15,6 +15,7 @@ pub(crate) use self::job::handler;
 pub(crate) use self::redundancy::check_redundancy;
 pub(crate) use self::version::move_to_class;
 use crate::path::settings::PathSettings;
+use crate::store::class::is_chosen;
 
 /// Whether the conversion of its bucket applies to a version. A version whose class was chosen by a
 /// request or a rule is converted only with `all`.
@@ -55,10 +56,6 @@ pub fn recoded(blob: &Blob, profile: Profile) -> Blob {
         extents: Vec::new(),
     };
     Blob { place, ..*blob }
-}
-
-fn is_chosen(extensions: &Extensions) -> bool {
-    extensions.class().is_some_and(|class| class.chosen)
 }
 
 fn class_of(record: &ObjectRecord) -> StoredClass {

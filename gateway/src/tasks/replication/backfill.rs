@@ -11,7 +11,7 @@ use enfilade_core::api::work::{Queue, ScannedVersion};
 use enfilade_placement::BucketId;
 
 use super::local::LocalKey;
-use super::queue::{SHORT_QUEUE, find_bucket, rules_of};
+use super::queue::{SHORT_QUEUE, rules_of};
 use super::{rule_for, state_of};
 use crate::jobs::{Handler, JobError, TaskContext};
 use crate::store::remotes::Remote;
@@ -45,7 +45,7 @@ impl Handler for Backfill {
         }
         store.view.refresh().await?;
         let deleted = || JobError::Failed("the bucket was deleted".to_owned());
-        let bucket = find_bucket(store, self.bucket).ok_or_else(deleted)?;
+        let bucket = store.view.bucket(self.bucket).ok_or_else(deleted)?;
         let rules = rules_of(store, &bucket)?;
         let names = rules.remotes().into_iter();
         let remotes: Vec<_> = names.filter_map(|one| store.remotes.named(one)).collect();

@@ -84,7 +84,7 @@ impl Drainer {
         if inherits() {
             return Err(JobError::Failed(INHERITED.to_owned()));
         }
-        let found = (find_bucket(store, entry.bucket), store.remotes.get(self.0));
+        let found = (store.view.bucket(entry.bucket), store.remotes.get(self.0));
         let (Some(bucket), Some(remote)) = found else {
             task.skip("the bucket or the remote was deleted");
             return Ok(());
@@ -99,7 +99,7 @@ impl Drainer {
     /// Whether the cached configuration certainly asks for an entry's delivery.
     fn is_expected(&self, store: &Store, entry: &OutboxEntry, version: &VersionSummary) -> bool {
         let expected = || {
-            let rules = rules_of(store, &find_bucket(store, entry.bucket)?).ok()?;
+            let rules = rules_of(store, &store.view.bucket(entry.bucket)?).ok()?;
             let remote = store.remotes.get(self.0)?;
             let rule = rules.find(&remote.name, &entry.key, &Tags::new())?;
             Some(match (version.removed, version.kind) {
@@ -119,10 +119,6 @@ fn is_inherited(documents: &Documents, bucket: BucketId) -> bool {
     let rules = revision(DocumentKey::bucket(bucket, Rules::KIND));
     let both = rules.zip(revision(remotes::copy_key()));
     both.is_some_and(|(rules, copy)| rules < copy)
-}
-
-pub(super) fn find_bucket(store: &Store, id: BucketId) -> Option<Bucket> {
-    store.view.bucket(id)
 }
 
 /// The rules of a bucket; none if it has no configuration.
