@@ -9,8 +9,9 @@ use enfilade_placement::Profile;
 use prometheus::proto::MetricFamily;
 use tokio::time::timeout;
 
+use crate::api::cluster::jobs;
+use crate::api::remotes;
 use crate::api::routes::Admin;
-use crate::api::{jobs, remotes};
 use crate::backups;
 use crate::status::gather::{Volumes, gather};
 use crate::status::{self, Facts};
@@ -110,7 +111,7 @@ impl Admin {
         }
         let mut measured = Vec::new();
         if let (Ok(facts), Ok(documents)) = (&facts, self.documents()) {
-            measured = api::quotas::report(self, &facts.view, documents.current()).await;
+            measured = api::tenants::quotas::report(self, &facts.view, documents.current()).await;
         }
         status.warnings.extend(quotas::warning(&measured));
         self.monitor.set_quotas(quotas::metrics::fullest(measured));

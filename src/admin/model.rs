@@ -1,43 +1,30 @@
 //! The JSON requests and responses of the admin API, shared by the server and the CLI. Field names
 //! are a stable interface: fields may be added, but not renamed or removed.
 
-pub mod bucket_settings;
-pub mod classes;
-pub mod directory;
-pub mod doctor;
-pub mod extents;
-pub mod identity;
-pub mod import;
-pub mod inline;
-pub mod jobs;
-pub mod join;
-pub mod keyring;
-mod local;
-mod moves;
-pub mod qos;
-pub mod quotas;
-pub mod recovery;
-pub mod remotes;
-pub mod replication;
-mod roles;
-pub mod subject;
-pub mod survey;
-pub mod tier_audit;
-pub mod tier_moves;
-pub mod tiering;
-pub mod traffic;
+mod buckets;
+mod cluster;
+mod hardware;
+mod tenants;
+mod tiers;
 
 use std::collections::BTreeMap;
 
 use enfilade_placement::DriveId;
 use serde::{Deserialize, Serialize};
 
-pub use self::local::{FileSystem, LocalDrive, LocalQuery, LocalReport, Space, UnreachablePort};
-pub use self::moves::{
+pub use self::buckets::{bucket_settings, extents, import, replication, survey};
+pub use self::cluster::roles::{MetaDevice, RoleLevel, Upgrade};
+pub use self::cluster::{directory, doctor, inline, jobs, join, keyring, recovery};
+pub use self::hardware::classes;
+pub use self::hardware::local::{
+    FileSystem, LocalDrive, LocalQuery, LocalReport, Space, UnreachablePort,
+};
+pub use self::hardware::moves::{
     Blocked, BlockedCause, Drain, Durability, Move, MoveRequest, MoveResponse, Moves, Plan,
     PlanSide, Tuning,
 };
-pub use self::roles::{MetaDevice, RoleLevel, Upgrade};
+pub use self::tenants::{identity, qos, quotas, subject, traffic};
+pub use self::tiers::{remotes, tier_audit, tier_moves, tiering};
 
 /// `GET /admin/v1/status`.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]

@@ -12,7 +12,7 @@ use enfilade_gateway::settings::ViewSettings;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::api::restore_check;
+use crate::api::metadata::restore_check;
 use crate::api::routes::Admin;
 use crate::model::Status;
 use crate::model::quotas::Quota;

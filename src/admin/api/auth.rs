@@ -203,7 +203,7 @@ async fn admit(admin: &Admin, route: &Route, request: Request) -> Result<Request
     };
     audit::verified(&parts, &caller);
     // A search needs S3 permissions instead, which its handler checks.
-    if !matches!(route, Route::Api(route) if route == super::search::ROUTE) {
+    if !matches!(route, Route::Api(route) if route == super::buckets::search::ROUTE) {
         authorize(&caller, route, &parts)?;
     }
     parts.extensions.insert(caller);

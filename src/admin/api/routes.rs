@@ -22,10 +22,7 @@ use enfilade_storage_node::api::Nodes;
 use prometheus::Registry;
 
 use super::error::AdminError;
-use super::{
-    auth, buckets, chains, cluster, drives, enclosures, groups, health, identity, jobs, keyring,
-    moves, objects, plans, recovery, remotes, replication, settings, tier_rules, upgrade, volumes,
-};
+use super::{auth, health, identity, remotes};
 use crate::console::proxy::Proxy;
 use crate::console::sessions::Sessions;
 use crate::directory::Directory;
@@ -201,41 +198,41 @@ pub(super) type Routes = Router<Arc<Admin>>;
 /// Builds the router for the admin API, the health probes and the metrics.
 pub(crate) fn router(admin: Arc<Admin>) -> Router {
     let resources = Routes::new()
-        .merge(super::activity::routes())
-        .merge(buckets::routes())
-        .merge(chains::routes())
-        .merge(super::classes::routes())
-        .merge(cluster::routes())
-        .merge(super::directory::routes())
-        .merge(drives::routes())
-        .merge(enclosures::routes())
-        .merge(groups::routes())
+        .merge(super::tenants::activity::routes())
+        .merge(super::buckets::catalog::routes())
+        .merge(super::hardware::chains::routes())
+        .merge(super::hardware::classes::routes())
+        .merge(super::cluster::status::routes())
+        .merge(super::cluster::directory::routes())
+        .merge(super::hardware::drives::routes())
+        .merge(super::hardware::enclosures::routes())
+        .merge(super::metadata::groups::routes())
         .merge(identity::routes())
-        .merge(super::inline_moves::routes())
-        .merge(jobs::routes())
-        .merge(super::join::routes())
-        .merge(keyring::routes())
-        .merge(super::labels::routes())
-        .merge(moves::routes())
-        .merge(objects::routes())
-        .merge(plans::routes())
-        .merge(super::qos::routes())
-        .merge(super::quotas::routes())
-        .merge(recovery::routes())
+        .merge(super::metadata::inline_moves::routes())
+        .merge(super::cluster::jobs::routes())
+        .merge(super::cluster::join::routes())
+        .merge(super::cluster::keyring::routes())
+        .merge(super::hardware::labels::routes())
+        .merge(super::hardware::moves::routes())
+        .merge(super::tiering::objects::routes())
+        .merge(super::hardware::plans::routes())
+        .merge(super::tenants::qos::routes())
+        .merge(super::tenants::quotas::routes())
+        .merge(super::metadata::recovery::routes())
         .merge(remotes::routes())
-        .merge(replication::routes())
-        .merge(super::search::routes())
-        .merge(settings::routes())
-        .merge(super::tier_audit::routes())
-        .merge(super::tier_moves::routes())
-        .merge(tier_rules::routes())
-        .merge(super::traffic::routes())
-        .merge(upgrade::routes())
-        .merge(volumes::routes());
+        .merge(super::buckets::replication::routes())
+        .merge(super::buckets::search::routes())
+        .merge(super::cluster::settings::routes())
+        .merge(super::tiering::tier_audit::routes())
+        .merge(super::tiering::tier_moves::routes())
+        .merge(super::tiering::tier_rules::routes())
+        .merge(super::tenants::traffic::routes())
+        .merge(super::cluster::upgrade::routes())
+        .merge(super::hardware::volumes::routes());
     health::routes()
         .merge(super::console::routes())
-        .merge(super::directory::discovery_routes())
-        .merge(super::join::enrolment_routes())
+        .merge(super::cluster::directory::discovery_routes())
+        .merge(super::cluster::join::enrolment_routes())
         .nest(PREFIX, resources)
         .fallback(unknown_route)
         .method_not_allowed_fallback(unknown_route)

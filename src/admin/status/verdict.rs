@@ -5,7 +5,7 @@ use enfilade_host::plural::counted;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{Drive, DriveState, Enclosure, EnclosureState, Profile};
 
-use crate::api::restore_check;
+use crate::api::metadata::restore_check;
 use crate::model;
 use crate::status::drives::DriveReports;
 use crate::status::durability;

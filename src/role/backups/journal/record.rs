@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use enfilade_admin::api::extents::blobs_of;
+use enfilade_admin::api::buckets::extents::blobs_of;
 use enfilade_admin::versions::VersionWalk;
 use enfilade_core::api::document::{Document, DocumentKey};
 use enfilade_core::api::encoding::{decode, encode};

@@ -1,0 +1,175 @@
+//! Lists the committed extents of a bucket, as its records reference them.
+//!
+//! Operators use the list to see which objects a volume holds, and checkers compare it with the
+//! contents of drives (PROTOCOLS 13, 22). Each page is linearizable, but the list is not a
+//! snapshot: concurrent writes and deletes may or may not appear.
+
+use std::borrow::Cow;
+
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::{ListedVersion, PAGE_MAX, PartsQuery, UploadsQuery, VersionsQuery};
+use enfilade_core::api::record::{Blob, Layout, ObjectRecord, Place, VersionKind};
+use enfilade_core::api::residency::CopyState;
+use enfilade_core::api::{MetadataClient, Result as MetadataResult};
+use enfilade_placement::{BucketId, Stamp};
+use futures::stream::{self, StreamExt as _, TryStreamExt as _};
+
+use crate::model::extents::{BlobPlace, Cursor, ExtentPlace, ExtentsRequest, Page};
+
+/// Concurrent record reads.
+const CONCURRENCY: usize = 16;
+/// Keys per page; few enough to finish within the timeout.
+const KEYS: u32 = 500;
+/// Blob rows per metadata request.
+const BLOBS: usize = 1000;
+/// Upload parts per metadata request.
+const PARTS: u32 = 1000;
+
+/// Returns one page of the bucket's blobs that are stored in volumes.
+///
+/// # Errors
+/// When the metadata service is unavailable.
+pub(crate) async fn page(
+    metadata: &dyn MetadataClient,
+    bucket: BucketId,
+    request: ExtentsRequest,
+) -> MetadataResult<Page> {
+    match request.after.unwrap_or_default() {
+        Cursor::Versions(after) => versions(metadata, bucket, after).await,
+        Cursor::Uploads(after) => uploads(metadata, bucket, after).await,
+    }
+}
+
+async fn versions(
+    metadata: &dyn MetadataClient,
+    bucket: BucketId,
+    after: Option<(String, Option<Stamp>)>,
+) -> MetadataResult<Page> {
+    let query = VersionsQuery {
+        after,
+        limit: KEYS,
+        ..VersionsQuery::default()
+    };
+    let listed = metadata.versions(bucket, query).await?;
+    let objects = listed.versions.into_iter();
+    let objects = objects.filter(|version| version.kind == VersionKind::Object);
+    let found: Vec<Vec<BlobPlace>> = stream::iter(objects)
+        .map(|version| of_version(metadata, bucket, version))
+        .buffered(CONCURRENCY)
+        .try_collect()
+        .await?;
+    Ok(Page {
+        blobs: found.into_iter().flatten().collect(),
+        next: Some(match listed.next {
+            Some(next) => Cursor::Versions(Some(next)),
+            None => Cursor::Uploads(None),
+        }),
+    })
+}
+
+async fn of_version(
+    metadata: &dyn MetadataClient,
+    bucket: BucketId,
+    listed: ListedVersion,
+) -> MetadataResult<Vec<BlobPlace>> {
+    let (key, stamp) = (listed.object.key, listed.object.stamp);
+    let at = ObjectKey::new(bucket, key.clone());
+    let Some(found) = metadata.object(&at, Some(stamp.into())).await? else {
+        // Deleted since it was listed.
+        return Ok(Vec::new());
+    };
+    let blobs = blobs_of(metadata, bucket, &key, &found.record).await?;
+    let mut verified = found.record.residency().in_state(CopyState::Verified);
+    let on_tier = verified.next().is_some();
+    let places = blobs.iter().filter_map(|blob| place(&key, blob));
+    Ok(places.map(|place| BlobPlace { on_tier, ..place }).collect())
+}
+
+/// All local blobs of a version, including those that are stored in separate rows.
+pub async fn blobs_of<'a>(
+    metadata: &dyn MetadataClient,
+    bucket: BucketId,
+    key: &str,
+    record: &'a ObjectRecord,
+) -> MetadataResult<Cow<'a, [Blob]>> {
+    if let Some(blobs) = record.content.in_record() {
+        return Ok(Cow::Borrowed(blobs));
+    }
+    // A recall or a move stores the rows under a new stamp.
+    let (at, stamp) = (ObjectKey::new(bucket, key), record.content_stamp());
+    let (mut blobs, mut offset) = (Vec::new(), 0);
+    while blobs.len() < record.content.blob_count() {
+        let rows = metadata.blobs(&at, stamp, offset, BLOBS).await?;
+        let Some(last) = rows.last() else { break };
+        offset = last.offset + last.blob.len;
+        blobs.extend(rows.into_iter().map(|row| row.blob));
+    }
+    Ok(Cow::Owned(blobs))
+}
+
+async fn uploads(
+    metadata: &dyn MetadataClient,
+    bucket: BucketId,
+    after: Option<(String, Option<enfilade_placement::UploadId>)>,
+) -> MetadataResult<Page> {
+    let query = UploadsQuery {
+        after,
+        limit: PAGE_MAX,
+        ..UploadsQuery::default()
+    };
+    let listed = metadata.uploads(bucket, query).await?;
+    let mut blobs = Vec::new();
+    for upload in listed.uploads {
+        let at = ObjectKey::new(bucket, upload.key.clone());
+        let mut after = 0;
+        loop {
+            let query = PartsQuery {
+                upload: upload.upload,
+                after,
+                limit: PARTS,
+            };
+            let Some(page) = metadata.parts(&at, query).await? else {
+                // Completed or aborted since it was listed.
+                break;
+            };
+            let parts = page.parts.iter();
+            blobs.extend(parts.filter_map(|part| place(&upload.key, &part.blob)));
+            match page.parts.last() {
+                Some(last) if page.more => after = last.number,
+                _ => break,
+            }
+        }
+    }
+    Ok(Page {
+        blobs,
+        next: listed.next.map(|next| Cursor::Uploads(Some(next))),
+    })
+}
+
+/// The location of a blob, or `None` if it is stored inline.
+pub(in crate::api) fn place(key: &str, blob: &Blob) -> Option<BlobPlace> {
+    let Place::Striped {
+        profile,
+        layout,
+        extents,
+    } = &blob.place
+    else {
+        return None;
+    };
+    let extent = |extent: &enfilade_core::api::record::Extent| ExtentPlace {
+        volume: extent.volume.get(),
+        first_stripe: extent.first_stripe,
+        stripes: extent.stripes,
+    };
+    Some(BlobPlace {
+        key: key.to_owned(),
+        blob: blob.id.to_string(),
+        bytes: blob.len,
+        k: profile.k(),
+        m: profile.m(),
+        unit: profile.unit(),
+        shortened: *layout == Layout::Shortened,
+        extents: extents.iter().map(extent).collect(),
+        on_tier: false,
+    })
+}

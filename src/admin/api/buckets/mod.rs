@@ -1,0 +1,10 @@
+//! Buckets: their settings, usage, replication, import and search.
+
+mod bucket_settings;
+pub(super) mod catalog;
+mod conversion_estimate;
+pub mod extents;
+mod import;
+pub(super) mod replication;
+pub(super) mod search;
+mod survey;

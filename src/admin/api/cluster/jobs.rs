@@ -1,0 +1,114 @@
+//! Background jobs.
+
+use axum::routing::{get, post};
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::work::JobId;
+use enfilade_core::env::Env;
+use enfilade_gateway::jobs::{self, Control, JobError, JobSpec};
+use tokio::time::timeout;
+
+use crate::api::error::{AdminError, Reply};
+use crate::api::extract::{Cluster, Json, Param};
+use crate::api::routes::Routes;
+use crate::health::FACTS_TIMEOUT;
+use crate::model::jobs::Job;
+
+pub(in crate::api) fn routes() -> Routes {
+    let control = |change| post(move |id, cluster| control(id, cluster, change));
+    Routes::new()
+        .route("/jobs", get(list))
+        .route("/jobs/{id}", get(show))
+        .route("/jobs/{id}/pause", control(Control::Pause))
+        .route("/jobs/{id}/resume", control(Control::Resume))
+        .route("/jobs/{id}/cancel", control(Control::Cancel))
+}
+
+impl From<JobError> for AdminError {
+    fn from(error: JobError) -> Self {
+        match error {
+            JobError::Failed(_) => Self::conflict(error),
+            JobError::Retry(_) => Self::unavailable(error),
+            JobError::Interrupted => {
+                Self::unavailable("jobs are suspended while the cluster recovers from a restore")
+            }
+        }
+    }
+}
+
+/// Submits a job and describes it.
+pub(in crate::api) async fn start(cluster: &Cluster, spec: JobSpec) -> Result<Job, AdminError> {
+    cluster.require_level_2("a background job").await?;
+    if cluster.view().await?.is_recovering() {
+        return Err(JobError::Interrupted.into());
+    }
+    if let JobSpec::Move {
+        bucket,
+        prefix,
+        action: jobs::MoveAction::Recall,
+        dry_run: false,
+        ..
+    } = &spec
+    {
+        crate::api::metadata::restore_check::settle(cluster, *bucket, prefix).await?;
+    }
+    let id = jobs::submit(&*cluster.metadata, &Env::real(), spec).await?;
+    describe(cluster, id).await
+}
+
+/// The current state of a job.
+pub(in crate::api) async fn describe(cluster: &Cluster, id: JobId) -> Result<Job, AdminError> {
+    let (documents, root) = (cluster.documents().await?, cluster.view().await?);
+    let report = jobs::report(&*cluster.metadata, &root, &documents, id);
+    let report = timeout(FACTS_TIMEOUT, report).await??;
+    report.ok_or_else(|| AdminError::not_found("the job no longer exists"))
+}
+
+async fn list(cluster: Cluster) -> Reply<Vec<Job>> {
+    let (documents, root) = (cluster.documents().await?, cluster.view().await?);
+    let reports = jobs::reports(&*cluster.metadata, &root, &documents);
+    Ok(Json(timeout(FACTS_TIMEOUT, reports).await??))
+}
+
+async fn show(Param(name): Param<String>, cluster: Cluster) -> Reply<Job> {
+    let id = find(&*cluster.documents().await?, &name)?;
+    Ok(Json(describe(&cluster, id).await?))
+}
+
+async fn control(Param(name): Param<String>, cluster: Cluster, change: Control) -> Reply<Job> {
+    let documents = cluster.documents().await?;
+    let id = find(&documents, &name)?;
+    let (metadata, root) = (&*cluster.metadata, cluster.view().await?);
+    jobs::control(metadata, &Env::real(), &documents, id, change).await?;
+    // A standing job without rules ceases to exist when it is resumed.
+    let after = cluster.documents().await?;
+    if let Some(job) = jobs::report(metadata, &root, &after, id).await? {
+        return Ok(Json(job));
+    }
+    let mut job = jobs::report(metadata, &root, &documents, id).await?;
+    job.iter_mut()
+        .for_each(|job| job.state = jobs::JobState::Done);
+    Ok(Json(job.ok_or_else(|| unknown(&name))?))
+}
+
+fn find(documents: &Documents, name: &str) -> Result<JobId, AdminError> {
+    jobs::id_of(documents, name).ok_or_else(|| unknown(name))
+}
+
+fn unknown(name: &str) -> AdminError {
+    AdminError::not_found(format!("there is no job {name:?}; see `enfilade job list`"))
+}
+
+/// The warnings of `status`: a shortened day, and paused jobs.
+pub(crate) fn warnings(documents: &Documents) -> Vec<String> {
+    let day = jobs::day(documents);
+    let short = (day < jobs::REAL_DAY).then(|| {
+        format!(
+            "a day of lifecycle and tiering rules lasts {}, so objects expire early: run \
+             `enfilade settings set --lifecycle-day 1d` unless this is a test",
+            humantime::format_duration(day)
+        )
+    });
+    let paused = jobs::paused(documents).into_iter();
+    let paused = paused.map(|id| format!("job {id} is paused: run `enfilade job resume {id}`"));
+    short.into_iter().chain(paused).collect()
+}

@@ -1,0 +1,9 @@
+//! The cluster as a whole: its status, processes, keys, settings and jobs.
+
+pub(super) mod directory;
+pub(crate) mod jobs;
+pub(super) mod join;
+pub(super) mod keyring;
+pub(super) mod settings;
+pub(super) mod status;
+pub(super) mod upgrade;

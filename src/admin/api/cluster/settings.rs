@@ -1,0 +1,85 @@
+//! Cluster-wide settings.
+
+use std::time::Duration;
+
+use axum::routing::get;
+use enfilade_core::api::level::Level;
+use enfilade_core::api::root::RootCommand;
+use enfilade_core::api::tuning::Tuning;
+use enfilade_gateway::{inline, jobs};
+use http::Uri;
+use tokio::time::timeout;
+
+use crate::api::error::{AdminError, Reply};
+use crate::api::extract::{Cluster, Json};
+use crate::api::metadata::inline_moves::invalid_age;
+use crate::api::routes::Routes;
+use crate::health::FACTS_TIMEOUT;
+use crate::model;
+use crate::model::inline::InlineDays;
+
+pub(in crate::api) fn routes() -> Routes {
+    Routes::new().route("/settings", get(show).post(set))
+}
+
+async fn show(cluster: Cluster, uri: Uri) -> Reply<model::Tuning> {
+    let view = timeout(FACTS_TIMEOUT, cluster.view()).await??;
+    describe(&cluster, view.tuning, &uri).await
+}
+
+async fn set(
+    cluster: Cluster,
+    uri: Uri,
+    Json(request): Json<model::Tuning>,
+) -> Reply<model::Tuning> {
+    let tuning = request.over(cluster.facts().await?.view.tuning);
+    tuning.check().map_err(AdminError::bad_request)?;
+    let mut edits = Vec::new();
+    if let Some(seconds) = request.lifecycle_day_seconds {
+        let range = "the lifecycle day must be from 1 second to 1 day";
+        let edit = jobs::set_day(Duration::from_secs(seconds));
+        edits.push(edit.ok_or_else(|| AdminError::bad_request(range))?);
+        cluster.require_level_2("the lifecycle day").await?;
+    }
+    if let Some(age) = request.inline_days {
+        edits.push(inline::set_cold_days(age.days()).ok_or_else(invalid_age)?);
+        cluster.require_level_2("moving inline objects").await?;
+    }
+    if !edits.is_empty() {
+        let expected = None;
+        (cluster.submit(RootCommand::EditDocuments { edits, expected })).await?;
+    }
+    cluster.submit(RootCommand::Tune(tuning)).await?;
+    describe(&cluster, tuning, &uri).await
+}
+
+/// Includes the settings of level 2 only for `?all`, because the command line of version 1 rejects
+/// fields that it does not know.
+async fn describe(cluster: &Cluster, tuning: Tuning, uri: &Uri) -> Reply<model::Tuning> {
+    let documents = cluster.documents().await?;
+    let shows_all =
+        uri.query() == Some("all") && cluster.view().await?.level >= Level::SECOND.get();
+    let age = inline::cold_days(&documents).map_or(InlineDays::Off, InlineDays::After);
+    Ok(Json(model::Tuning {
+        drive_failures_ppm: Some(tuning.drive_failures),
+        enclosure_losses_ppm: Some(tuning.enclosure_losses),
+        repair_rate: Some(tuning.repair_rate),
+        pace_floor: Some(tuning.pace_floor),
+        pace_ceiling: Some(tuning.pace_ceiling),
+        lifecycle_day_seconds: shows_all.then(|| jobs::day(&documents).as_secs()),
+        inline_days: shows_all.then_some(age),
+    }))
+}
+
+impl model::Tuning {
+    /// Overlays the requested settings on the current ones.
+    fn over(&self, now: Tuning) -> Tuning {
+        Tuning {
+            drive_failures: self.drive_failures_ppm.unwrap_or(now.drive_failures),
+            enclosure_losses: self.enclosure_losses_ppm.unwrap_or(now.enclosure_losses),
+            repair_rate: self.repair_rate.unwrap_or(now.repair_rate),
+            pace_floor: self.pace_floor.unwrap_or(now.pace_floor),
+            pace_ceiling: self.pace_ceiling.unwrap_or(now.pace_ceiling),
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! Cluster-wide routes: status, topology, token, TLS, bootstrap, and reports between processes.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use enfilade_core::api::document::Documents;
+use enfilade_core::api::level::Level;
+use enfilade_core::api::root::RootRefusal;
+use enfilade_core::env::Env;
+use enfilade_host::credentials::Token;
+use enfilade_host::transport::policy::{self, Policy, Progress};
+use enfilade_placement::Topology;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::api::error::{AdminError, Reply};
+use crate::api::extract::{Cluster, Json};
+use crate::api::routes::{Admin, Routes, Starting};
+use crate::backups;
+use crate::model;
+use crate::model::directory::ProcessVersion;
+
+/// The most attempts to edit the transport policy while processes keep advancing it.
+const EDITS_MAX: usize = 5;
+
+/// The body of `POST tls`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SwitchTls {
+    enabled: bool,
+    #[serde(default)]
+    force: bool,
+}
+
+/// The body of `POST token/rotate`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RotateToken {
+    #[serde(default)]
+    force: bool,
+}
+
+pub(in crate::api) fn routes() -> Routes {
+    Routes::new()
+        .route("/status", get(status))
+        .route("/doctor", get(doctor))
+        .route("/topology", get(topology))
+        .route("/token", get(token))
+        .route("/token/rotate", post(rotate_token))
+        .route("/tls", get(tls).post(switch_tls))
+        .route("/birth", post(bootstrap))
+        .route("/local", post(local_report))
+        .route("/local/version", post(local_version))
+        .route("/backups", get(local_backups))
+}
+
+/// Always succeeds: an unreachable metadata service is reported as a reason in the status.
+async fn status(State(admin): State<Arc<Admin>>) -> Json<model::Status> {
+    let (mut status, processes) = tokio::join!(admin.status(), admin.directory.versions());
+    status.processes = processes;
+    Json(status)
+}
+
+async fn local_version(State(admin): State<Arc<Admin>>) -> Reply<ProcessVersion> {
+    Ok(Json(admin.directory.own_version().ok_or(Starting)?))
+}
+
+/// Always succeeds, like the status.
+async fn doctor(State(admin): State<Arc<Admin>>) -> Json<model::doctor::Diagnosis> {
+    Json(admin.diagnose().await)
+}
+
+async fn topology(cluster: Cluster) -> Reply<Topology> {
+    Ok(Json(cluster.facts().await?.view.topology))
+}
+
+async fn token(State(admin): State<Arc<Admin>>) -> Json<model::TokenText> {
+    let token = admin.transport.token().text();
+    Json(model::TokenText { token })
+}
+
+async fn tls(cluster: Cluster) -> Reply<Progress> {
+    let view = cluster.view().await?;
+    progress(&*cluster.documents().await?, &view.topology)
+}
+
+async fn switch_tls(cluster: Cluster, Json(request): Json<SwitchTls>) -> Reply<Progress> {
+    change(&cluster, |policy, documents, topology| {
+        if let Some(name) = policy::requiring_tls(documents, topology) {
+            anyhow::ensure!(
+                request.enabled,
+                "cannot disable mutual TLS: {name} has tls.required set; unset it and restart \
+                 that process first"
+            );
+        }
+        policy.switch_tls(request.enabled, request.force)
+    })
+    .await
+}
+
+async fn rotate_token(cluster: Cluster, Json(request): Json<RotateToken>) -> Reply<Progress> {
+    let (admin, new) = (&cluster.admin, Token::generate(&Env::real()).credential);
+    change(&cluster, |policy, _, _| {
+        let old = admin.transport.token().credential;
+        policy.rotate((&old, &new), &admin.keyring, request.force)
+    })
+    .await
+}
+
+/// Begins or resumes a change of the transport policy. The processes carry it out.
+async fn change(
+    cluster: &Cluster,
+    decide: impl Fn(Policy, &Documents, &Topology) -> anyhow::Result<Policy>,
+) -> Reply<Progress> {
+    let view = cluster.view().await?;
+    if Level::new(view.level) < Level::SECOND {
+        return Err(AdminError::conflict(
+            "mutual TLS and token rotation require cluster level 2. Upgrade all processes, then \
+             run `enfilade upgrade finish`",
+        ));
+    }
+    let (cache, env) = (cluster.admin.documents()?, Env::real());
+    for _ in 0..EDITS_MAX {
+        let documents = cluster.documents().await?;
+        let edit = Policy::read(&documents)
+            .and_then(|policy| decide(policy, &documents, &view.topology)?.edit())
+            .map_err(|error| AdminError::conflict(format!("{error:#}")))?;
+        let edited = cache.edit(&env, vec![edit], None).await;
+        match edited.map_err(AdminError::unavailable)? {
+            Ok(documents) => return progress(&documents, &view.topology),
+            Err(RootRefusal::StaleDocument) => {}
+            Err(refusal) => return Err(AdminError::conflict(refusal)),
+        }
+    }
+    Err(AdminError::unavailable(
+        "the transport policy keeps changing; retry shortly",
+    ))
+}
+
+fn progress(documents: &Documents, topology: &Topology) -> Reply<Progress> {
+    let policy = Policy::read(documents).map_err(AdminError::internal)?;
+    Ok(Json(policy.progress(documents, topology)))
+}
+
+async fn bootstrap(
+    State(admin): State<Arc<Admin>>,
+    body: Result<Json<model::BootstrapRequest>, AdminError>,
+) -> Reply<Value> {
+    let Some(bootstrap) = admin.birth.get() else {
+        return Err(AdminError::conflict(
+            "this process is not waiting to bootstrap a cluster",
+        ));
+    };
+    let Json(request) = body?;
+    bootstrap
+        .begin(request)
+        .await
+        .map_err(AdminError::conflict)?;
+    Ok(Json(json!({})))
+}
+
+async fn local_report(
+    State(admin): State<Arc<Admin>>,
+    Json(query): Json<model::LocalQuery>,
+) -> Reply<model::LocalReport> {
+    let report = admin.local_report(&query).await;
+    report.map(Json).map_err(AdminError::unavailable)
+}
+
+async fn local_backups() -> Response {
+    Json(backups::local_reports()).into_response()
+}

@@ -1,0 +1,84 @@
+//! Draining and removal, which drives and enclosures share.
+
+use enfilade_core::api::moves::Subject;
+use enfilade_core::api::root::RootCommand;
+use enfilade_host::plural::counted;
+use enfilade_placement::DriveId;
+
+use super::plans::{Change, dry_run};
+use crate::api::error::{AdminError, Reply};
+use crate::api::extract::{Cluster, Json};
+use crate::model::{MoveRequest, MoveResponse};
+use crate::status::Facts;
+
+/// Starts or cancels the drain of `subjects`, and responds with one plan for all of them.
+pub(super) async fn drain_subjects(
+    cluster: &Cluster,
+    subjects: Vec<Subject>,
+    request: &MoveRequest,
+) -> Reply<MoveResponse> {
+    let facts = cluster.planning_facts().await?;
+    let on = !request.undo;
+    let mut response = MoveResponse::default();
+    if on {
+        let planned = dry_run(&facts, &Change::Drain(subjects.clone())).await?;
+        if let Some(reason) = planned.refusal().filter(|_| !request.force) {
+            return Err(AdminError::conflict(format!("{reason}, or use --force")));
+        }
+        response.plan = Some(planned.shown);
+    }
+    // The root leader replans after each command, before its previous plan has been carried out.
+    for subject in subjects {
+        cluster.submit(RootCommand::Drain { subject, on }).await?;
+    }
+    Ok(Json(response))
+}
+
+/// Removes a drive or an enclosure that holds no shards and no metadata replicas.
+pub(super) async fn remove_subject(cluster: &Cluster, subject: Subject) -> Result<(), AdminError> {
+    let facts = cluster.planning_facts().await?;
+    if let Some(reason) = removal_blockers(&facts, subject).first() {
+        return Err(AdminError::conflict(reason));
+    }
+    cluster.submit(RootCommand::Remove(subject)).await?;
+    Ok(())
+}
+
+/// The reasons why a drive or an enclosure cannot be removed yet.
+pub(super) fn removal_blockers(facts: &Facts, subject: Subject) -> Vec<String> {
+    let topology = &facts.view.topology;
+    let ours = |drive: DriveId| match subject {
+        Subject::Drive(id) => id == drive,
+        Subject::Enclosure(id) => topology.drives.get(&drive).map(|one| one.enclosure) == Some(id),
+    };
+    let mut reasons = Vec::new();
+    if let Subject::Enclosure(id) = subject {
+        let votes = facts
+            .groups
+            .iter()
+            .filter(|group| group.voters.contains(&id));
+        let placed = facts.view.partitions.values();
+        let placed = placed.filter(|partition| partition.replicas.contains(&id));
+        let mut groups: Vec<u32> = votes.map(|group| group.group.get()).collect();
+        groups.extend(placed.map(|partition| partition.id.get()));
+        groups.sort_unstable();
+        groups.dedup();
+        if !groups.is_empty() {
+            let groups = counted(groups.len(), "group", "groups");
+            reasons.push(format!(
+                "enclosure {id} holds metadata replicas of {groups}: move them to other \
+                 enclosures first"
+            ));
+        }
+    }
+    let shards = facts.tally.shards_on(ours);
+    if shards > 0 {
+        let name = match subject {
+            Subject::Drive(id) => format!("drive {id}"),
+            Subject::Enclosure(id) => format!("enclosure {id}"),
+        };
+        let shards = counted(shards, "shard", "shards");
+        reasons.push(format!("{name} still holds {shards}: drain it first"));
+    }
+    reasons
+}

@@ -1,0 +1,117 @@
+//! Lists, drains, fails, removes and replaces drives.
+
+use axum::routing::{get, post};
+use enfilade_core::api::damage;
+use enfilade_core::api::moves::Subject;
+use enfilade_core::api::root::RootCommand;
+use enfilade_host::plural::counted;
+use enfilade_placement::{DriveId, DriveState, VolumeState};
+use serde_json::{Value, json};
+
+use super::actions::{drain_subjects, remove_subject};
+use super::plans::{Change, dry_run};
+use crate::api::error::{AdminError, Reply};
+use crate::api::extract::{Cluster, Json, Param, Target};
+use crate::api::routes::Routes;
+use crate::health::Sources;
+use crate::model::{MoveRequest, MoveResponse};
+use crate::status::gather::Volumes;
+use crate::{model, status};
+
+pub(in crate::api) fn routes() -> Routes {
+    Routes::new()
+        .route("/drives", get(list))
+        .route("/drives/{id}/drain", post(drain))
+        .route("/drives/{id}/fail", post(fail))
+        .route("/drives/{id}/remove", post(remove))
+        .route("/drives/{id}/replace", post(replace))
+}
+
+async fn list(cluster: Cluster) -> Reply<Vec<model::Drive>> {
+    let facts = cluster
+        .facts_with(Volumes::Sums, Sources::Processes)
+        .await?;
+    Ok(Json(status::drives::list(
+        &facts,
+        &cluster.admin.processes(),
+    )))
+}
+
+async fn drain(
+    Target(id): Target<DriveId>,
+    cluster: Cluster,
+    Json(request): Json<MoveRequest>,
+) -> Reply<MoveResponse> {
+    drain_subjects(&cluster, vec![Subject::Drive(id)], &request).await
+}
+
+/// Marks a drive as failed, whether or not it works, so that its shards are rebuilt.
+async fn fail(
+    Target(id): Target<DriveId>,
+    cluster: Cluster,
+    Json(request): Json<MoveRequest>,
+) -> Reply<MoveResponse> {
+    let facts = cluster.planning_facts().await?;
+    let plan = dry_run(&facts, &Change::Fail(Subject::Drive(id)))
+        .await?
+        .shown;
+    let mut topology = facts.view.topology.clone();
+    if let Some(drive) = topology.drives.get_mut(&id) {
+        drive.state = DriveState::Replaced;
+    }
+    let present = facts.view.topology.is_present(id);
+    let live = facts.volumes.iter();
+    let live = live.filter(|one| one.state != VolumeState::Retired && one.member_of(id).is_some());
+    let (mut unreadable, mut at_risk) = (0usize, 0usize);
+    let live: Vec<_> = live.filter(|_| present).collect();
+    let ledger = damage::rows_of(cluster.metadata.as_ref(), &live).await?;
+    for volume in live {
+        match damage::spare(&topology, volume, &ledger) {
+            None => unreadable += 1,
+            Some(0) => at_risk += 1,
+            Some(_) => {}
+        }
+    }
+    if unreadable > 0 {
+        return Err(AdminError::conflict(format!(
+            "{} would be unreadable without this drive: drain it instead",
+            counted(unreadable, "volume", "volumes")
+        )));
+    }
+    if at_risk > 0 && !request.force {
+        return Err(AdminError::conflict(format!(
+            "{} would have no redundancy until rebuilt: drain the drive instead, or use --force",
+            counted(at_risk, "volume", "volumes")
+        )));
+    }
+    // Drain first, so that a drive that comes back serves reads but receives no new data.
+    let (subject, on) = (Subject::Drive(id), true);
+    cluster.submit(RootCommand::Drain { subject, on }).await?;
+    let state = DriveState::Replaced;
+    cluster
+        .submit(RootCommand::SetDrive { drive: id, state })
+        .await?;
+    Ok(Json(plan.into()))
+}
+
+async fn remove(
+    Target(id): Target<DriveId>,
+    cluster: Cluster,
+    _: Json<MoveRequest>,
+) -> Reply<MoveResponse> {
+    remove_subject(&cluster, Subject::Drive(id)).await?;
+    Ok(Json(MoveResponse::default()))
+}
+
+async fn replace(
+    Param(old): Param<DriveId>,
+    cluster: Cluster,
+    Json(request): Json<model::ReplaceDrive>,
+) -> Reply<Value> {
+    let new = request.by;
+    cluster
+        .submit(RootCommand::ReplaceDrive { old, new })
+        .await?;
+    super::labels::inherit(&cluster, old, new).await?;
+    Ok(Json(json!({})))
+}

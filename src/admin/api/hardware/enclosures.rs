@@ -1,0 +1,121 @@
+//! Lists enclosures, manages their membership, and starts and stops their processes.
+
+use axum::routing::{get, post};
+use enfilade_core::api::moves::Subject;
+use enfilade_core::api::root::RootCommand;
+use enfilade_placement::{EnclosureId, EnclosureState};
+
+use super::actions::{drain_subjects, remove_subject};
+use super::plans::{Change, dry_run};
+use crate::api::error::{AdminError, Reply};
+use crate::api::extract::{Cluster, EnclosureControl, Json, Param, Target};
+use crate::api::routes::Routes;
+use crate::health::Sources;
+use crate::model::{MoveRequest, MoveResponse};
+use crate::status::gather::Volumes;
+use crate::{model, status};
+
+pub(in crate::api) fn routes() -> Routes {
+    Routes::new()
+        .route("/enclosures", get(list).post(add))
+        .route("/enclosures/{id}/start", post(start))
+        .route("/enclosures/{id}/stop", post(stop))
+        .route("/enclosures/{id}/drain", post(drain))
+        .route("/enclosures/{id}/out", post(out))
+        .route("/enclosures/{id}/maintenance", post(maintenance))
+        .route("/enclosures/{id}/remove", post(remove))
+}
+
+async fn list(cluster: Cluster) -> Reply<Vec<model::Enclosure>> {
+    let processes = cluster.admin.processes();
+    let facts = cluster
+        .facts_with(Volumes::Sums, Sources::Processes)
+        .await?;
+    Ok(Json(status::build(&facts, &processes).enclosures))
+}
+
+async fn add(
+    EnclosureControl(control): EnclosureControl,
+    Json(request): Json<model::AddEnclosure>,
+) -> Reply<model::EnclosureResponse> {
+    Ok(Json(control.add(request).await?))
+}
+
+async fn start(
+    EnclosureControl(control): EnclosureControl,
+    Param(id): Param<u32>,
+) -> Reply<model::EnclosureResponse> {
+    Ok(Json(control.start(id).await?))
+}
+
+async fn stop(
+    EnclosureControl(control): EnclosureControl,
+    Param(id): Param<u32>,
+    Json(request): Json<model::StopEnclosure>,
+) -> Reply<model::EnclosureResponse> {
+    Ok(Json(control.stop(id, request).await?))
+}
+
+async fn drain(
+    Target(id): Target<EnclosureId>,
+    cluster: Cluster,
+    Json(request): Json<MoveRequest>,
+) -> Reply<MoveResponse> {
+    drain_subjects(&cluster, vec![Subject::Enclosure(id)], &request).await
+}
+
+/// Marks an enclosure that is not up as out, so that its shards are rebuilt.
+async fn out(
+    Target(id): Target<EnclosureId>,
+    cluster: Cluster,
+    _: Json<MoveRequest>,
+) -> Reply<MoveResponse> {
+    let facts = cluster.planning_facts().await?;
+    let enclosure = facts.view.topology.enclosures.get(&id);
+    if enclosure.is_some_and(|one| one.state == EnclosureState::Up) {
+        let message = format!("enclosure {id} is up: drain it, or stop it first");
+        return Err(AdminError::conflict(message));
+    }
+    let planned = dry_run(&facts, &Change::Fail(Subject::Enclosure(id))).await?;
+    let state = EnclosureState::Out;
+    cluster
+        .submit(RootCommand::SetEnclosure { id, state })
+        .await?;
+    Ok(Json(planned.shown.into()))
+}
+
+async fn maintenance(
+    Target(id): Target<EnclosureId>,
+    cluster: Cluster,
+    Json(request): Json<MoveRequest>,
+) -> Reply<MoveResponse> {
+    let for_ms = match request.for_seconds {
+        _ if request.undo => 0,
+        Some(seconds) if seconds > 0 => seconds.saturating_mul(1000),
+        _ => {
+            return Err(AdminError::bad_request(
+                "for_seconds must be a positive number",
+            ));
+        }
+    };
+    cluster
+        .submit_with_timeout(RootCommand::Maintain { id, for_ms })
+        .await?;
+    Ok(Json(MoveResponse::default()))
+}
+
+/// Removes an enclosure, and stops its process if this process supervises it.
+async fn remove(
+    Target(id): Target<EnclosureId>,
+    cluster: Cluster,
+    _: Json<MoveRequest>,
+) -> Reply<MoveResponse> {
+    remove_subject(&cluster, Subject::Enclosure(id)).await?;
+    if let Some(control) = cluster.admin.enclosures.get() {
+        control
+            .forget(id.get())
+            .await
+            .map_err(AdminError::internal)?;
+    }
+    Ok(Json(MoveResponse::default()))
+}

@@ -1,0 +1,366 @@
+//! Dry runs: the data movement that a change would cause, and its effect on durability.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::routing::post;
+use enfilade_core::api::class::ClassCatalog;
+use enfilade_core::api::moves::Subject;
+use enfilade_core::api::outlook::MoveForecast;
+use enfilade_core::api::root::RootView;
+use enfilade_host::plural::counted;
+use enfilade_placement::plan::pools::{self, ShardBytes};
+use enfilade_placement::plan::{self, Input, Refusal, Summary, Violations, Wait};
+use enfilade_placement::units::ByteSize;
+use enfilade_placement::{
+    ChainId, Drive, DriveId, DriveState, Enclosure, EnclosureId, EnclosureState, Generation,
+    Topology, Volume, VolumeState,
+};
+
+use super::actions::removal_blockers;
+use crate::api::error::{AdminError, Reply};
+use crate::api::extract::{Cluster, Json};
+use crate::api::routes::Routes;
+use crate::model;
+use crate::model::{MoveRequest, MoveResponse};
+use crate::status::tally::Tally;
+use crate::status::{Facts, blocked, durability};
+
+pub(in crate::api) fn routes() -> Routes {
+    Routes::new()
+        .route("/plan/add", post(plan_add))
+        .route("/plan/drain", post(plan_drain))
+        .route("/plan/fail", post(plan_fail))
+        .route("/plan/remove", post(plan_remove))
+}
+
+async fn plan_add(cluster: Cluster, Json(request): Json<MoveRequest>) -> Reply<MoveResponse> {
+    let change = Change::Add {
+        drives: request.drives.unwrap_or(24).clamp(1, 1000),
+        capacity: request.capacity,
+        chain: request.chain.map(ChainId::new),
+    };
+    let facts = cluster.planning_facts().await?;
+    Ok(Json(dry_run(&facts, &change).await?.shown.into()))
+}
+
+async fn plan_drain(cluster: Cluster, Json(request): Json<MoveRequest>) -> Reply<MoveResponse> {
+    let change = Change::Drain(subjects(&request)?);
+    let facts = cluster.planning_facts().await?;
+    Ok(Json(
+        dry_run(&facts, &change)
+            .await?
+            .with_refusals(Vec::new())
+            .into(),
+    ))
+}
+
+async fn plan_fail(cluster: Cluster, Json(request): Json<MoveRequest>) -> Reply<MoveResponse> {
+    let change = Change::Fail(subject(&request)?);
+    let facts = cluster.planning_facts().await?;
+    Ok(Json(dry_run(&facts, &change).await?.shown.into()))
+}
+
+async fn plan_remove(cluster: Cluster, Json(request): Json<MoveRequest>) -> Reply<MoveResponse> {
+    let subject = subject(&request)?;
+    let facts = cluster.planning_facts().await?;
+    let planned = dry_run(&facts, &Change::Drain(vec![subject])).await?;
+    Ok(Json(
+        planned
+            .with_refusals(removal_blockers(&facts, subject))
+            .into(),
+    ))
+}
+
+/// A hypothetical change to the cluster.
+#[derive(Debug, Clone)]
+pub(super) enum Change {
+    Add {
+        drives: u32,
+        capacity: Option<u64>,
+        chain: Option<ChainId>,
+    },
+    /// Drains the subjects together, so that no shard moves from one of them to another.
+    Drain(Vec<Subject>),
+    Fail(Subject),
+}
+
+/// The single drive or enclosure that a request specifies.
+///
+/// # Errors
+/// 400 unless it specifies exactly one.
+pub(super) fn subject(request: &MoveRequest) -> Result<Subject, AdminError> {
+    match subjects(request)?[..] {
+        [subject] => Ok(subject),
+        _ => Err(AdminError::bad_request(
+            "specify exactly one drive or enclosure",
+        )),
+    }
+}
+
+/// The drives and enclosures that a request specifies.
+///
+/// # Errors
+/// 400 if it specifies none, or a drive id is malformed.
+pub(super) fn subjects(request: &MoveRequest) -> Result<Vec<Subject>, AdminError> {
+    let enclosures = request.enclosure.iter().chain(&request.enclosures);
+    let enclosures = enclosures.map(|id| Ok(Subject::Enclosure(EnclosureId::new(*id))));
+    let drives = request.drive.iter().chain(&request.drive_ids).map(|drive| {
+        let id = drive.parse();
+        id.map(Subject::Drive)
+            .map_err(|_| AdminError::bad_request("invalid drive id: expected a UUID"))
+    });
+    let named: Vec<Subject> = enclosures
+        .chain(drives)
+        .collect::<Result<_, AdminError>>()?;
+    match named.is_empty() {
+        true => Err(AdminError::bad_request("specify a drive or an enclosure")),
+        false => Ok(named),
+    }
+}
+
+/// A plan and its summary for the response.
+pub(super) struct DryRun {
+    plan: plan::Plan,
+    pub(super) shown: model::Plan,
+}
+
+impl DryRun {
+    /// The planner's objection to a drain, if any.
+    pub(super) fn refusal(&self) -> Option<String> {
+        let refusal = self.plan.allowed().err()?;
+        let amount = match (refusal, self.shown.unplaced) {
+            (Refusal::OneEnclosureLoses { .. }, _) => return Some(refusal.to_string()),
+            (Refusal::NoRoom { bytes }, 0) => format!("{} of shards have", ByteSize::bytes(bytes)),
+            (_, shards) => counted(shards, "shard has", "shards have"),
+        };
+        let cause = self.shown.unplaced_cause.as_deref().unwrap_or_default();
+        Some(format!("{amount} no target drive: {cause}"))
+    }
+
+    /// The summary of a drain, with `refusals` followed by the planner's own objection, if any.
+    fn with_refusals(self, mut refusals: Vec<String>) -> model::Plan {
+        refusals.extend(self.refusal());
+        model::Plan {
+            refusals,
+            ..self.shown
+        }
+    }
+}
+
+/// Plans a change without applying it, and estimates durability before and after.
+///
+/// # Errors
+/// 404 if the drive or enclosure does not exist; 500 if the planner panics.
+pub(super) async fn dry_run(facts: &Facts, change: &Change) -> Result<DryRun, AdminError> {
+    let (topology, leaving) = changed(facts, change)?;
+    let waiting = match change {
+        Change::Fail(_) => BTreeMap::new(),
+        Change::Add { .. } | Change::Drain(_) => waiting(&facts.view, &leaving),
+    };
+    let drives = facts.reports.iter().map(|report| &report.beat);
+    let outlook = MoveForecast::new(&facts.view, |_| true, drives);
+    let (view, volumes) = (facts.view.clone(), facts.volumes.clone());
+    let hardware = facts.inspection.hardware();
+    let catalog = facts.catalog();
+    let labels = catalog.iter().flat_map(ClassCatalog::labels).collect();
+    let (_, obstacle) = blocked::obstacle(facts, &topology, &leaving);
+    let planned = tokio::task::spawn_blocking(move || {
+        let safe = |topology: &Topology, volumes: &[Volume]| {
+            durability::durability(
+                &view,
+                topology,
+                &hardware,
+                &Tally::of(topology, &hardware, volumes),
+            )
+        };
+        let now = safe(&view.topology, &volumes);
+        // Like the root leader, treat in-flight moves as complete.
+        let mut settled = volumes;
+        settled.retain(|volume| volume.state != VolumeState::Retired);
+        settled.iter_mut().for_each(|one| outlook.settle(one));
+        let mut bytes = ShardBytes::default();
+        settled.iter().for_each(|one| bytes.count(one));
+        let input = Input {
+            topology: &topology,
+            leaving: &leaving,
+            waiting: &waiting,
+            damaged: &BTreeSet::new(),
+            other: &outlook.other(&bytes.totals()),
+            seed: 1,
+        };
+        let of_pool = |pool| {
+            settled
+                .iter()
+                .filter(move |one| one.id.pool() == pool)
+                .cloned()
+        };
+        let plan = pools::plan(&input, &labels, bytes, of_pool);
+        let mut shown = shown(&plan, view.moves.rate);
+        shown.unplaced_cause = (shown.unplaced > 0 || shown.overflow_bytes > 0).then_some(obstacle);
+        shown.before.durability = now;
+        let mut after = settled.into_iter().map(|one| (one.id, one)).collect();
+        plan::apply(&plan, &mut after);
+        let after: Vec<Volume> = after.into_values().collect();
+        shown.after.durability = safe(&topology, &after);
+        DryRun { plan, shown }
+    });
+    planned
+        .await
+        .map_err(|error| AdminError::internal(format!("the planner failed: {error}")))
+}
+
+/// The topology and the draining drives after a change.
+fn changed(facts: &Facts, change: &Change) -> Result<(Topology, BTreeSet<DriveId>), AdminError> {
+    let mut topology = facts.view.topology.clone();
+    let mut leaving = facts.view.moves.leaving(&topology);
+    match change {
+        Change::Add {
+            drives,
+            capacity,
+            chain,
+        } => add(&mut topology, *drives, *capacity, *chain),
+        Change::Drain(subjects) => {
+            for subject in subjects {
+                leaving.extend(drives_of(&topology, *subject)?);
+            }
+        }
+        Change::Fail(subject) => {
+            for id in drives_of(&topology, *subject)? {
+                if let Some(drive) = topology.drives.get_mut(&id) {
+                    drive.state = DriveState::Gone;
+                }
+            }
+        }
+    }
+    Ok((topology, leaving))
+}
+
+/// Absent drives that are neither marked failed nor draining. The plan leaves their shards in
+/// place, because they are not part of the change.
+fn waiting(view: &RootView, leaving: &BTreeSet<DriveId>) -> BTreeMap<DriveId, Wait> {
+    let topology = &view.topology;
+    let kept = |drive: &&Drive| {
+        let gone = drive.state == DriveState::Replaced || leaving.contains(&drive.id);
+        !gone && !topology.is_present(drive.id)
+    };
+    let kept = topology.drives.values().filter(kept);
+    let wait = |drive: &Drive| match view.maintenance.contains_key(&drive.enclosure) {
+        true => Wait::Held,
+        false => Wait::Usual,
+    };
+    kept.map(|drive| (drive.id, wait(drive))).collect()
+}
+
+fn drives_of(topology: &Topology, subject: Subject) -> Result<Vec<DriveId>, AdminError> {
+    let drives = topology.drives.values();
+    let found: Vec<DriveId> = match subject {
+        Subject::Drive(id) => drives
+            .filter(|one| one.id == id)
+            .map(|one| one.id)
+            .collect(),
+        Subject::Enclosure(id) => drives
+            .filter(|one| one.enclosure == id)
+            .map(|one| one.id)
+            .collect(),
+    };
+    if found.is_empty() {
+        return Err(AdminError::not_found(match subject {
+            Subject::Drive(id) => format!("drive {id} does not exist"),
+            Subject::Enclosure(id) => format!("enclosure {id} does not exist or has no drives"),
+        }));
+    }
+    Ok(found)
+}
+
+/// Adds a hypothetical enclosure to the topology.
+fn add(topology: &mut Topology, drives: u32, capacity: Option<u64>, chain: Option<ChainId>) {
+    let length = |id: ChainId| {
+        topology
+            .enclosures
+            .values()
+            .filter(|e| e.chain == id)
+            .count()
+    };
+    let shortest = topology
+        .chains
+        .keys()
+        .copied()
+        .min_by_key(|id| (length(*id), *id));
+    let chain = chain.or(shortest).unwrap_or(ChainId::new(1));
+    let position = u32::try_from(length(chain)).unwrap_or(u32::MAX);
+    let last = topology.enclosures.keys().next_back();
+    let id = last.map_or(EnclosureId::new(1), |id| id.next());
+    topology.enclosures.insert(
+        id,
+        Enclosure {
+            id,
+            chain,
+            position,
+            state: EnclosureState::Up,
+            shard_address: String::new(),
+            meta_address: String::new(),
+            admin_address: String::new(),
+        },
+    );
+    let largest = topology.drives.values().map(|drive| drive.capacity).max();
+    let capacity = capacity.or(largest).unwrap_or(0);
+    for slot in 0..drives {
+        // Real drive ids are random, so these synthetic ones do not collide with them.
+        let number = (u128::from(id.get()) << 32) | u128::from(slot);
+        let drive = DriveId::new(u128::MAX - number);
+        topology.drives.insert(
+            drive,
+            Drive {
+                id: drive,
+                enclosure: id,
+                slot,
+                capacity,
+                state: DriveState::Healthy,
+                generation: Generation::new(1),
+            },
+        );
+    }
+}
+
+fn shown(plan: &plan::Plan, rate: u64) -> model::Plan {
+    let Summary {
+        moved_bytes,
+        bound_bytes,
+        rebuilt_bytes,
+        violations,
+        fullest,
+        emptiest,
+        unplaced,
+        unreadable,
+        overflow_bytes,
+        ..
+    } = plan.summary;
+    let side = |violated: Violations, fullest, emptiest| model::PlanSide {
+        drive_violations: violated.drive,
+        enclosure_violations: violated.enclosure,
+        chain_violations: violated.chain,
+        one_enclosure_loses: violated.one_enclosure_loses,
+        fullest,
+        emptiest,
+        durability: model::Durability::default(),
+    };
+    model::Plan {
+        moves: plan.moves.len(),
+        bytes: moved_bytes,
+        rebuilt_bytes,
+        bound_bytes,
+        rate,
+        seconds: moved_bytes.checked_div(rate),
+        seals: plan.seals.len(),
+        before: side(violations.0, fullest.0, emptiest.0),
+        after: side(violations.1, fullest.1, emptiest.1),
+        unplaced,
+        unplaced_cause: None,
+        unreadable,
+        overflow_bytes,
+        refusals: Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,7 @@
+//! Metadata groups, inline objects, backups and restores.
+
+pub(super) mod groups;
+pub(super) mod inline_moves;
+mod inventory;
+pub(super) mod recovery;
+pub(crate) mod restore_check;

@@ -1,0 +1,136 @@
+//! Metadata export for backups, and recovery after a restore (PROTOCOLS 9).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use enfilade_core::api::encoding::{decode, encode};
+use enfilade_core::api::level::Level;
+use enfilade_core::api::restore::ExportQuery;
+use enfilade_core::api::root::{RootCommand, RootView};
+use enfilade_placement::{Drive, EnclosureState};
+use tokio::time::{Instant, timeout};
+
+use super::inventory::Inventory;
+use crate::api::buckets::catalog::bucket_id;
+use crate::api::buckets::extents;
+use crate::api::error::{AdminError, Reply};
+use crate::api::extract::{Cluster, Json, Param, RawBody};
+use crate::api::routes::{Routes, Starting};
+use crate::model::recovery::{FinishRequest, GonePage, NewerPage, NewerRequest, Recovery};
+use crate::{model, status};
+
+/// The timeout for a page, which queries drives for hundreds of blobs.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long a listing waits for the reports of the drives, and the pause between two looks.
+const REPORTS_TIMEOUT: Duration = Duration::from_secs(20);
+const REPORTS_POLL: Duration = Duration::from_millis(200);
+
+pub(in crate::api) fn routes() -> Routes {
+    Routes::new()
+        .route("/export", post(export))
+        .route("/restore", get(progress))
+        .route("/restore/newer", post(newer))
+        .route("/restore/finish", post(finish))
+        .route("/buckets/{name}/gone", post(gone))
+}
+
+/// Returns the next part of a group's rows. Both bodies use the cluster's internal encoding.
+async fn export(cluster: Cluster, RawBody(body): RawBody) -> Result<Response, AdminError> {
+    let query: ExportQuery = decode(&body)
+        .map_err(|error| AdminError::bad_request(format!("invalid export request: {error}")))?;
+    let part = timeout(PAGE_TIMEOUT, cluster.metadata.export(query)).await??;
+    Ok(encode(&part).into_response())
+}
+
+async fn progress(cluster: Cluster) -> Reply<Recovery> {
+    // The shared view has the time of the last change, and the countdown needs the current time.
+    let view = cluster.metadata.watch(0, Duration::ZERO).await?;
+    Ok(Json(status::recovery(&view)))
+}
+
+/// Lists blobs on drives that no record references.
+async fn newer(cluster: Cluster, Json(request): Json<NewerRequest>) -> Reply<NewerPage> {
+    await_reports(&cluster).await?;
+    let inventory = inventory(&cluster).await?;
+    Ok(Json(
+        timeout(PAGE_TIMEOUT, inventory.newer(request.after)).await??,
+    ))
+}
+
+/// Lists a bucket's blobs that have lost stripes, unless a tier holds their version.
+async fn gone(
+    Param(name): Param<String>,
+    cluster: Cluster,
+    Json(request): Json<model::extents::ExtentsRequest>,
+) -> Reply<GonePage> {
+    await_reports(&cluster).await?;
+    let inventory = inventory(&cluster).await?;
+    let bucket = bucket_id(&inventory.view, &name)?;
+    let page = async {
+        let mut referenced = extents::page(cluster.metadata.as_ref(), bucket, request).await?;
+        referenced.blobs.retain(|blob| !blob.on_tier);
+        Ok(Json(GonePage {
+            blobs: inventory.gone(&name, &referenced.blobs).await?,
+            next: referenced.next,
+        }))
+    };
+    timeout(PAGE_TIMEOUT, page).await?
+}
+
+/// Ends recovery, so that the cluster accepts writes again.
+async fn finish(cluster: Cluster, Json(request): Json<FinishRequest>) -> Reply<Recovery> {
+    let view = cluster.view().await?;
+    if request.discard_newer && Level::new(view.level) < Level::THIRD {
+        return Err(AdminError::conflict(
+            "cannot discard data newer than the backup below cluster level 3: finish without \
+             --discard-newer, run `enfilade upgrade finish`, then retry",
+        ));
+    }
+    // The root group still waits for the listed drives that are present.
+    let without = match request.force {
+        true => view.topology.drives.keys().copied().collect(),
+        false => Vec::new(),
+    };
+    cluster.submit(RootCommand::EndRecovery { without }).await?;
+    if request.discard_newer {
+        cluster.submit(RootCommand::EndRetention).await?;
+    }
+    progress(cluster).await
+}
+
+/// Whether a drive in service has yet to replay its journal and report its shards. Data that has
+/// moved since the backup looks lost until then.
+pub(super) fn awaits_reports(view: &RootView) -> bool {
+    let in_service = |drive: &&Drive| {
+        let enclosure = view.topology.enclosures.get(&drive.enclosure);
+        drive.state.is_served() && enclosure.is_some_and(|one| one.state < EnclosureState::Down)
+    };
+    let drives = view.topology.drives.values().filter(in_service).count();
+    view.is_recovering() && status::recovery(view).drives_told < drives
+}
+
+async fn await_reports(cluster: &Cluster) -> Result<(), AdminError> {
+    let deadline = Instant::now() + REPORTS_TIMEOUT;
+    while awaits_reports(&*cluster.view().await?) {
+        if Instant::now() > deadline {
+            return Err(AdminError::unavailable(
+                "cannot compare the drives with the metadata: some have not reported their shards \
+                 yet; watch `enfilade meta restore status`, then retry",
+            ));
+        }
+        tokio::time::sleep(REPORTS_POLL).await;
+    }
+    Ok(())
+}
+
+pub(super) async fn inventory(cluster: &Cluster) -> Result<Inventory, AdminError> {
+    let nodes = Arc::clone(cluster.admin.nodes.get().ok_or(Starting)?);
+    Ok(Inventory {
+        view: Arc::unwrap_or_clone(cluster.view().await?),
+        metadata: Arc::clone(&cluster.metadata),
+        nodes,
+    })
+}

@@ -1,0 +1,7 @@
+//! The settings, usage, replication and import of buckets.
+
+pub mod bucket_settings;
+pub mod extents;
+pub mod import;
+pub mod replication;
+pub mod survey;

@@ -1,0 +1,10 @@
+//! The processes, keys, jobs and recovery of the cluster.
+
+pub mod directory;
+pub mod doctor;
+pub mod inline;
+pub mod jobs;
+pub mod join;
+pub mod keyring;
+pub mod recovery;
+pub(super) mod roles;

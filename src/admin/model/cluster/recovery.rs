@@ -1,0 +1,102 @@
+//! Recovery after a metadata restore, in the admin API (PROTOCOLS 9).
+
+use serde::{Deserialize, Serialize};
+
+/// `GET /admin/v1/restore`; also in the status.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Recovery {
+    /// `none`; `recovering`: the cluster is read-only and erases nothing; `kept`: it accepts writes
+    /// and retains unreferenced data.
+    pub state: String,
+    /// The start time of the backup, in seconds of Unix time.
+    pub backup_time: u64,
+    /// The number of drives, excluding replaced ones.
+    pub drives: usize,
+    /// The number of drives that have reported all their shards.
+    pub drives_told: usize,
+    /// The remaining retention time of unreferenced data; `None` unless the state is `kept`.
+    pub kept_seconds: Option<u64>,
+}
+
+/// `POST /admin/v1/restore/finish`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FinishRequest {
+    /// Finishes without waiting for absent drives.
+    #[serde(default)]
+    pub force: bool,
+    /// Also ends the retention of unreferenced data. Omitted if unset, for older servers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub discard_newer: bool,
+}
+
+/// `POST /admin/v1/restore/newer`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewerRequest {
+    /// The `next` cursor of the previous page.
+    #[serde(default)]
+    pub after: Option<NewerCursor>,
+}
+
+/// A position in the listing of blobs on drives.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewerCursor {
+    pub volume: u64,
+    /// The last blob examined in the volume; `None` starts at its beginning.
+    pub blob: Option<String>,
+}
+
+/// A page of blobs on drives that no record references.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct NewerPage {
+    /// May be empty even if more pages follow.
+    pub blobs: Vec<NewerBlob>,
+    /// The number of shards skipped because their drives did not respond.
+    pub silent: usize,
+    /// The cursor of the next page; `None` on the last page.
+    pub next: Option<NewerCursor>,
+}
+
+/// An unreferenced blob: it was written after the backup, or never acknowledged.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewerBlob {
+    /// The bucket's name, or its id if the backup does not contain the bucket.
+    pub bucket: String,
+    pub key: String,
+    /// Whether the blob is a part of a multipart upload.
+    pub part: bool,
+    /// The blob id: 32 hexadecimal digits.
+    pub blob: String,
+    pub volume: u64,
+    /// The size on drives, including parity.
+    pub stored: u64,
+}
+
+/// A page of a bucket's blobs that have lost stripes.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct GonePage {
+    /// May be empty even if more pages follow.
+    pub blobs: Vec<GoneBlob>,
+    /// The cursor of the next page; `None` on the last page.
+    pub next: Option<crate::model::extents::Cursor>,
+}
+
+/// A referenced blob that cannot be read in full.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GoneBlob {
+    pub bucket: String,
+    /// The key of the object, version or upload that owns the blob.
+    pub key: String,
+    /// The blob id: 32 hexadecimal digits.
+    pub blob: String,
+    /// The length of the blob.
+    pub bytes: u64,
+    /// The number of stripes.
+    pub stripes: usize,
+    /// The number of stripes with too few fragments to decode.
+    pub gone: usize,
+    /// The number of members that are vacant or did not respond, and may hold fragments.
+    pub silent: usize,
+}

@@ -1,0 +1,113 @@
+//! Space, and what one process reports about its own machine.
+
+use std::collections::BTreeMap;
+
+use enfilade_placement::DriveId;
+use serde::{Deserialize, Serialize};
+
+use crate::model::doctor::Examination;
+
+/// The space of a drive, an enclosure or the cluster, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Space {
+    /// Bytes that Enfilade stores, parity included.
+    pub used: u64,
+    /// Bytes that are free. Drives on one file system divide its free space among them.
+    pub free: u64,
+    /// Bytes of objects that still fit, after parity and the reserve of each drive.
+    pub usable: u64,
+    /// The part of `used` that belongs to deleted or moved data and is freed in the background.
+    pub reclaimable: u64,
+    /// The part of `reclaimable` that running reads may need, and that is freed after they end.
+    #[serde(default)]
+    pub retained: u64,
+}
+
+impl std::iter::Sum for Space {
+    fn sum<I: Iterator<Item = Self>>(spaces: I) -> Self {
+        spaces.fold(Self::default(), |sum, one| Self {
+            used: sum.used.saturating_add(one.used),
+            free: sum.free.saturating_add(one.free),
+            usable: sum.usable.saturating_add(one.usable),
+            reclaimable: sum.reclaimable.saturating_add(one.reclaimable),
+            retained: sum.retained.saturating_add(one.retained),
+        })
+    }
+}
+
+/// A port of an enclosure that does not accept connections.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnreachablePort {
+    pub enclosure: u32,
+    /// `data` or `metadata`; in an examination, also `admin`.
+    pub port: String,
+    /// The address, `host:port`.
+    pub address: String,
+    /// The enclosure that tried to connect; `None` for the responding process.
+    pub from: Option<u32>,
+    /// Why the connection failed.
+    pub error: String,
+}
+
+/// The body of `POST /admin/v1/local`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct LocalQuery {
+    /// The enclosures whose ports the process is to probe.
+    #[serde(default)]
+    pub probe: Vec<u32>,
+    /// Requests an [`Examination`] in place of the drives, and probes of the admin ports too.
+    #[serde(default)]
+    pub examine: bool,
+}
+
+/// The response to `POST /admin/v1/local`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct LocalReport {
+    /// Identifies the running kernel; empty when unknown.
+    pub machine: String,
+    /// The enclosures whose drives the process serves.
+    pub enclosures: Vec<u32>,
+    pub drives: Vec<LocalDrive>,
+    /// The probed ports that did not accept a connection.
+    pub unreachable: Vec<UnreachablePort>,
+    /// The last error of each remote that is failing for the process's gateway, by name.
+    #[serde(default)]
+    pub remote_faults: BTreeMap<String, String>,
+    /// The host name; `None` from older releases.
+    #[serde(default)]
+    pub host: Option<String>,
+    /// `None` unless it was requested, and from older releases.
+    #[serde(default)]
+    pub examination: Option<Examination>,
+}
+
+/// A drive that a process serves.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LocalDrive {
+    pub id: DriveId,
+    pub enclosure: u32,
+    /// `None` if unknown.
+    pub file_system: Option<FileSystem>,
+    /// See [`Space::reclaimable`].
+    pub reclaimable: u64,
+    /// See [`Space::retained`].
+    #[serde(default)]
+    pub retained: u64,
+    /// The size of the metadata backups on the drive.
+    #[serde(default)]
+    pub backups: u64,
+    /// The absolute path of the drive's folder; `None` if unknown, and from older releases.
+    #[serde(default)]
+    pub folder: Option<String>,
+}
+
+/// The file system of a drive. Its identifiers are unique within one machine.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileSystem {
+    /// Identifies the file system.
+    pub id: u64,
+    /// Identifies the block device; the partitions of one device have the same value.
+    pub device: String,
+    /// Free bytes.
+    pub available: u64,
+}

@@ -1,0 +1,165 @@
+//! Tiering rules, pins, watermarks, and the copies of an object.
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::jobs::Job;
+
+/// The name of the cluster's own copy in a list of copies.
+pub(crate) const LOCAL: &str = "local";
+
+/// A rule, with tiers by name.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Rule {
+    pub bucket: String,
+    pub prefix: String,
+    /// The copies that must exist: [`LOCAL`] and tiers.
+    pub copies: Vec<String>,
+    /// The tier to which data migrates or spills, or the storage class to which it moves.
+    pub to: Option<String>,
+    pub after_seconds: Option<u64>,
+    pub idle_seconds: Option<u64>,
+    pub min_size: u64,
+    pub spill: bool,
+    pub recall_on_read: bool,
+}
+
+/// A prefix in a bucket.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Prefix {
+    pub bucket: String,
+    #[serde(default)]
+    pub prefix: String,
+}
+
+/// The rules and pins of one or all buckets.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Rules {
+    pub rules: Vec<Rule>,
+    pub pins: Vec<Prefix>,
+}
+
+/// The body of `POST tiering/rules`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ChangeRules {
+    pub change: Change,
+    /// Stores nothing, and starts a job that counts the data that would move.
+    #[serde(default)]
+    pub dry_run: bool,
+    /// Moves the data in a job of its own, which can be followed, instead of the standing one.
+    #[serde(default)]
+    pub start_job: bool,
+}
+
+/// A change to a bucket's rules or pins.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Change {
+    Set(Rule),
+    Remove(Prefix),
+    Pin(Prefix),
+    Unpin(Prefix),
+}
+
+impl Change {
+    /// The bucket and the prefix.
+    pub fn target(&self) -> (&str, &str) {
+        match self {
+            Self::Set(Rule { bucket, prefix, .. })
+            | Self::Remove(Prefix { bucket, prefix })
+            | Self::Pin(Prefix { bucket, prefix })
+            | Self::Unpin(Prefix { bucket, prefix }) => (bucket, prefix),
+        }
+    }
+}
+
+/// The response to [`ChangeRules`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct RulesChanged {
+    /// The bucket's rules and pins with the change.
+    #[serde(flatten)]
+    pub bucket: Rules,
+    /// Consequences that the operator may not expect.
+    pub warnings: Vec<String>,
+    pub job: Option<Job>,
+}
+
+/// The body of `POST tiering/watermarks` and `POST tiering/watermarks/preview`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SetWatermarks {
+    pub high: u8,
+    pub low: u8,
+    pub to: Option<String>,
+}
+
+/// The watermarks and the state of spilling.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Watermarks {
+    pub high: Option<u8>,
+    pub low: Option<u8>,
+    pub to: Option<String>,
+    /// The used share of the drives; `None` until they have reported.
+    pub fill_percent: Option<f64>,
+    /// `off`, `idle`, `spilling` or `blocked`.
+    pub state: String,
+    pub warnings: Vec<String>,
+}
+
+/// The body of `POST objects/where`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FindObject {
+    pub bucket: String,
+    pub key: String,
+    pub version_id: Option<String>,
+}
+
+/// A version and all its copies. Times are in RFC 3339.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ObjectCopies {
+    pub bucket: String,
+    pub key: String,
+    pub version_id: String,
+    pub size: u64,
+    pub etag: String,
+    pub modified: String,
+    /// The last recorded read.
+    pub accessed: Option<String>,
+    /// `resident`, `premigrated`, `migrated`, `restoring`, `restored` or `importing`.
+    pub state: String,
+    pub restored_until: Option<String>,
+    pub copies: Vec<ObjectCopy>,
+    /// The copies that a rule or pin requires and that do not exist yet.
+    pub missing: Vec<String>,
+    /// The rule that applies.
+    pub rule: Option<Rule>,
+    /// The pinned prefix that covers the key.
+    pub pin: Option<String>,
+}
+
+/// One copy of a version.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ObjectCopy {
+    /// [`LOCAL`], or the name of a tier or remote bucket.
+    pub place: String,
+    /// `local`, `tier`, `source` or `replica`.
+    pub kind: String,
+    /// `stored`, `pending`, `verified`, `damaged`, `completed` or `failed`.
+    pub state: String,
+    pub since: Option<String>,
+    /// The layout of the local copy, or the URL of a remote one.
+    pub location: String,
+}
+
+/// The body of `POST tiering/allowances/{tier}`. An absent setting stays as it is.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SetAllowance {
+    /// Whether versions under retention or a legal hold may migrate to the tier.
+    pub locked: Option<bool>,
+    /// Whether versions may migrate although the tier announces that it will expire them.
+    pub expiry: Option<bool>,
+}
