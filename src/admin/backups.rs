@@ -12,6 +12,7 @@ use enfilade_host::transport::Transport;
 use enfilade_placement::{DriveState, EnclosureId, EnclosureState};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::client::AdminClient;
 use crate::status::duration;
@@ -33,11 +34,12 @@ pub struct Report {
     pub newest_time: Option<u64>,
 }
 
-/// The backups of the cluster, in `status`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+/// The scheduled metadata backups.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
+#[schema(as = Backups)]
 pub struct Summary {
-    /// The time between backups; none if they are off, or paused by a recovery.
+    /// The time between backups; `null` if they are off, or paused by a recovery.
     pub interval_seconds: Option<u64>,
     /// The age of the newest backup.
     pub age_seconds: Option<u64>,

@@ -3,6 +3,7 @@
 
 mod buckets;
 mod cluster;
+pub(crate) mod foreign;
 mod hardware;
 mod tenants;
 mod tiers;
@@ -11,6 +12,7 @@ use std::collections::BTreeMap;
 
 use enfilade_placement::DriveId;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 pub use self::buckets::{bucket_settings, extents, import, replication, survey};
 pub use self::cluster::roles::{MetaDevice, RoleLevel, Upgrade};
@@ -26,14 +28,14 @@ pub use self::hardware::moves::{
 pub use self::tenants::{identity, qos, quotas, subject, traffic};
 pub use self::tiers::{remotes, tier_audit, tier_moves, tiering};
 
-/// `GET /admin/v1/status`.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+/// The health of the cluster.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Status {
-    /// Whether no fault is known.
+    /// Whether no fault is known. It is never true while a component cannot be queried.
     pub healthy: bool,
     /// The faults that make the cluster unhealthy.
     pub reasons: Vec<String>,
-    /// Conditions that need attention but do not make the cluster unhealthy.
+    /// Conditions that need attention but do not make the cluster unhealthy, such as f < m.
     pub warnings: Vec<String>,
     /// Whether the metadata service responded. If not, the fields that depend on it are defaults.
     pub metadata: bool,
@@ -71,7 +73,7 @@ pub struct Status {
     /// Ports of enclosures that do not accept connections.
     #[serde(default)]
     pub unreachable_ports: Vec<UnreachablePort>,
-    /// Scheduled metadata backups; `None` if no enclosure that takes them responded.
+    /// Scheduled metadata backups; `null` if no enclosure that takes them responded.
     #[serde(default)]
     pub backups: Option<crate::backups::Summary>,
     /// The storage classes.
@@ -86,7 +88,7 @@ pub struct Status {
 }
 
 /// The number of failures that data and metadata tolerate (PROTOCOLS 1).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Tolerance {
     /// Fragments of a stripe that may be lost: the least m of the profiles in use.
     pub m: usize,
@@ -95,7 +97,7 @@ pub struct Tolerance {
 }
 
 /// A chain.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Chain {
     pub id: u32,
     /// Whether the chain is cabled as a ring.
@@ -105,7 +107,7 @@ pub struct Chain {
 }
 
 /// An enclosure.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Enclosure {
     pub id: u32,
     pub chain: u32,
@@ -132,24 +134,25 @@ pub struct Enclosure {
     /// The space of the drives that are present.
     #[serde(default)]
     pub space: Option<Space>,
-    /// The host name; `None` until the enclosure's process has reported it.
+    /// The host name, as last reported to the responding process; `null` until then, and from older
+    /// releases.
     #[serde(default)]
     pub host: Option<String>,
 }
 
 /// A process that `up` started.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Process {
     /// The enclosure id.
     pub id: u32,
-    /// `None` while the process is not running.
+    /// `null` while the process is not running.
     pub pid: Option<u32>,
     /// `starting`, `running`, `stopped` or `exited`.
     pub state: String,
 }
 
 /// Totals over all drives.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Drives {
     pub total: usize,
     /// Counts by state: `healthy`, `slow`, `full`, `failing`, `gone`, `foreign`, `returned`,
@@ -165,7 +168,7 @@ pub struct Drives {
 }
 
 /// The results of verifying randomly sampled blobs since the nodes started.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Samples {
     /// Blobs that were decoded and compared with their records.
     pub decoded: u64,
@@ -175,22 +178,22 @@ pub struct Samples {
     pub unclear: u64,
 }
 
-/// The scrub progress of a drive.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// The scrub progress of a drive. Times are in seconds of service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Scrub {
     /// The target time for a full scrub, in seconds.
     pub period: u64,
-    /// The age of the last full scrub, in seconds of drive service time; `None` if there was none
+    /// The age of the last full scrub, in seconds of drive service time; `null` if there was none
     /// or the drive is empty.
     pub complete: Option<u64>,
     /// The longest time that any shard has gone without a scrub, in seconds.
     pub oldest: u64,
-    /// The share of the drive's data that is not due for a scrub.
+    /// The share of the drive's data that is not due. A shard is due half a period after its scrub.
     pub percent: u8,
 }
 
-/// An element of `GET /admin/v1/drives`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A drive.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Drive {
     /// The drive's UUID.
     pub id: String,
@@ -211,35 +214,37 @@ pub struct Drive {
     pub generation: u64,
     /// The number of shards on the drive.
     pub shards: usize,
-    /// `None` until the node reports scrub progress.
+    /// `null` until the node reports scrub progress.
     pub scrub: Option<Scrub>,
     /// All zero while the drive is absent.
     #[serde(default)]
     pub space: Option<Space>,
-    /// The host name of the enclosure; `None` until its process has reported it.
+    /// The host name of the enclosure; `null` until its process has reported it.
     #[serde(default)]
     pub host: Option<String>,
-    /// The folder on that host; `None` until the enclosure's process has reported it.
+    /// The folder on that host; `null` until the enclosure's process has reported it.
     #[serde(default)]
     pub folder: Option<String>,
     /// The label of the drive's pool.
     #[serde(default)]
     pub label: Option<String>,
     /// Whether an operator has drained or failed the drive or its enclosure. It takes no new data.
+    /// This stays true when no shard is left.
     #[serde(default)]
     pub draining: bool,
 }
 
 /// `POST /admin/v1/drives/UUID/replace`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReplaceDrive {
     /// The replacement drive.
+    #[schema(value_type = String)]
     pub by: DriveId,
 }
 
 /// Volume counts.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Volumes {
     pub total: usize,
     /// By state: `open`, `suspended`, `sealing`, `sealed`.
@@ -257,7 +262,7 @@ pub struct Volumes {
 }
 
 /// Missing shards and the ledger's total (PROTOCOLS 22).
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct MissingData {
     /// Shards that are missing entirely: volume members that are vacant or absent.
     pub shards: usize,
@@ -271,7 +276,7 @@ pub struct MissingData {
 }
 
 /// A Raft group.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Group {
     /// The group id; 0 is the root group.
     pub id: u32,
@@ -283,20 +288,21 @@ pub struct Group {
     pub voters: Vec<u32>,
     /// Voters that do not respond.
     pub silent: Vec<u32>,
-    /// Voters that lost their state and do not vote until they have caught up.
+    /// Voters that do not vote until they have caught up, after a restart or a loss.
     #[serde(default)]
     pub catching_up: Vec<u32>,
     /// The enclosures of the non-voting replicas.
     pub learners: Vec<u32>,
     /// The target enclosures of a membership change in progress; otherwise empty.
     pub moving_to: Vec<u32>,
-    /// The new partition of a split in progress.
+    /// The new partition of a split in progress. It gets its own entry when the split is complete.
     pub splitting: Option<u32>,
     /// The bounds of the key range, as `BUCKET/KEY`; empty where the range is unbounded.
     pub range: (String, String),
     /// The version of the key range.
     pub epoch: u64,
-    /// The number of objects, including older versions.
+    /// The number of objects, including older versions. After a split, only the sum over all
+    /// partitions is meaningful, as for `bytes`.
     pub objects: i64,
     /// The size of the objects, older versions and uploaded parts.
     pub bytes: i64,
@@ -307,15 +313,15 @@ pub struct Group {
 }
 
 /// `POST /admin/v1/groups/ID/split`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SplitPartition {
-    /// The first key of the new partition, as `BUCKET/KEY`; `None` splits in the middle.
+    /// The first key of the new partition, as `BUCKET/KEY`; `null` splits in the middle.
     pub at: Option<String>,
 }
 
 /// The response to a split that has started.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SplitResponse {
     pub partition: u32,
     /// The new partition.
@@ -325,7 +331,7 @@ pub struct SplitResponse {
 }
 
 /// `POST /admin/v1/groups/ID/move`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MoveReplica {
     /// The source enclosure.
@@ -335,7 +341,7 @@ pub struct MoveReplica {
 }
 
 /// The response to a replica move that has started.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReplicaMoveResponse {
     pub group: u32,
     /// The enclosures of the group's replicas after the move.
@@ -343,7 +349,7 @@ pub struct ReplicaMoveResponse {
 }
 
 /// `POST /admin/v1/groups`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetReplicas {
     /// The maximum number of replicas per group; 0 follows the erasure code (2m+1).
@@ -351,7 +357,7 @@ pub struct SetReplicas {
 }
 
 /// A replica of a Raft group.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Replica {
     pub enclosure: u32,
     /// The leader's enclosure, as known to this replica.
@@ -361,8 +367,8 @@ pub struct Replica {
     pub applied: u64,
 }
 
-/// An element of `GET /admin/v1/volumes`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A volume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Volume {
     pub id: u64,
     /// `open`, `suspended`, `sealing` or `sealed`.
@@ -376,31 +382,31 @@ pub struct Volume {
     pub violation: bool,
     /// The indices of members that are vacant or absent.
     pub missing: Vec<usize>,
-    /// The members in order; `None` where vacant.
+    /// The members in order; `null` where vacant.
     pub members: Vec<Option<Member>>,
 }
 
 /// A member of a volume.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Member {
     pub drive: String,
-    /// `None` if the drive is unknown.
+    /// `null` if the drive is unknown.
     pub enclosure: Option<u32>,
 }
 
-/// An element of `GET /admin/v1/ledger`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A row of the ledger: fragments that are missing or corrupt.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Fault {
     pub volume: u64,
     pub member: u8,
-    /// `None` if the whole shard is affected.
+    /// `null` if the whole shard is affected.
     pub blob: Option<String>,
     /// The first and the last stripe.
     pub stripes: Option<(u32, u32)>,
 }
 
 /// `POST /admin/v1/enclosures`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AddEnclosure {
     /// The number of drives.
@@ -412,7 +418,7 @@ pub struct AddEnclosure {
 }
 
 /// `POST /admin/v1/enclosures/ID/stop`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StopEnclosure {
     /// Sends SIGKILL instead of SIGTERM.
@@ -421,36 +427,37 @@ pub struct StopEnclosure {
 }
 
 /// The response to adding, starting or stopping an enclosure.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EnclosureResponse {
     /// The enclosure id.
     pub id: u32,
     /// The resulting state: `running` or `stopped`.
     pub state: String,
-    /// `None` if no process is running.
+    /// `null` if no process is running.
     pub pid: Option<u32>,
 }
 
 /// `GET /admin/v1/buckets/NAME/access`.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct BucketAccess {
     /// The account that owns the bucket.
     pub account: String,
     /// The listen address of this process's gateway, if it runs one.
+    #[schema(value_type = Option<String>)]
     pub s3: Option<std::net::SocketAddr>,
     /// Whether that gateway uses TLS.
     pub tls: bool,
 }
 
-/// `GET /admin/v1/buckets/NAME/usage`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The counters of a bucket. Bytes exclude parity.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BucketUsage {
     pub name: String,
     /// The number of current objects.
     pub objects: i64,
     /// The size of the current objects.
     pub bytes: i64,
-    /// The number of noncurrent versions.
+    /// The number of versions that are noncurrent, or under a delete marker.
     pub older_versions: i64,
     /// The size of the noncurrent versions.
     pub older_bytes: i64,
@@ -466,15 +473,15 @@ pub struct BucketUsage {
     pub can_survey: bool,
 }
 
-/// `GET /admin/v1/token`. A secret.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The cluster token, which is a secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TokenText {
     /// The token that nodes present to join the cluster.
     pub token: String,
 }
 
 /// The body of every error response.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ErrorBody {
     /// A human-readable message.
     pub error: String,

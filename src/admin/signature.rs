@@ -3,7 +3,7 @@
 //! A signature covers the method, path, query, body, session token, a nonce, and a *challenge*: the
 //! receiving process's random id and its own time. So a recorded request is useless on any other
 //! process and after a restart, a process needs to remember nonces only briefly, and the client's
-//! clock does not matter. docs/reference/admin-api.md specifies the format.
+//! clock does not matter. docs/concepts/admin-api.md specifies the format.
 
 use std::collections::BTreeSet;
 use std::time::Instant;

@@ -15,7 +15,6 @@ use http::request::Parts;
 use http::{HeaderValue, StatusCode};
 use parking_lot::Mutex;
 
-use super::auth::QUERIES;
 use super::routes::{Admin, PREFIX};
 use crate::server::Client;
 use crate::signature::STALE;
@@ -104,8 +103,7 @@ fn is_sensitive(request: &Request) -> bool {
     let route = path.strip_prefix(PREFIX).unwrap_or_default();
     match route.split('/').nth(1).unwrap_or_default() {
         "token" => true,
-        "top" | "activity" => false,
-        resource if QUERIES.contains(&resource) => false,
+        "activity" | "explain" | "plan" | "top" => false,
         _ => !request.method().is_safe() && path != "/console/api/allowed",
     }
 }

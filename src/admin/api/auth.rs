@@ -26,33 +26,12 @@ use super::error::AdminError;
 use super::extract::RawBody;
 use super::identity::{now_s, time_context};
 use super::routes::{Admin, PREFIX};
-use crate::ranking::{LOCAL_REQUESTS, LOCAL_TOP};
+use super::table::{Access, ROUTES};
 use crate::server::{Client, FromPeer};
 use crate::signature::{CHALLENGE, Message, SESSION_TOKEN, STALE, Signature};
 
-/// Routes that other processes call. They also accept the cluster token.
-const INTERNAL_ROUTES: [&str; 8] = [
-    "local",
-    "local/version",
-    "local/traffic",
-    LOCAL_TOP,
-    LOCAL_REQUESTS,
-    "directory",
-    "backups",
-    "keyring/exchange",
-];
-
 /// The ARN of a resource is this prefix and the first segment of its routes.
-const RESOURCE_PREFIX: &str = "arn:enfilade:admin:::";
-
-/// The resources whose GET routes reveal no secret. All others need `admin:Write`.
-const READABLE: &str = "accounts backups buckets classes doctor drives enclosures groups jobs \
-                        keyring keys kms ledger moves oidc-providers policies qos quotas \
-                        replication restore roles settings status tiering tiers tls top topology \
-                        traffic upgrade user-groups users volumes";
-
-/// The resources whose POST routes change nothing and list no object keys.
-pub(super) const QUERIES: [&str; 3] = ["explain", "plan", "top"];
+pub(super) const RESOURCE_PREFIX: &str = "arn:enfilade:admin:::";
 
 /// The time allowed for reading the current identities.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -84,20 +63,19 @@ impl Route {
         }
     }
 
-    /// The action that the request needs, and the name of its resource.
-    fn permission(&self, method: &Method) -> (&'static str, &str) {
+    /// The access that the request needs, and the name of its resource.
+    fn permission(&self, method: &Method) -> (Access, &str) {
         let resource = match self {
-            Self::Probe(name) => return ("admin:Read", name),
+            Self::Probe(name) => return (Access::Read, name),
             Self::Api(route) => route.split('/').next().unwrap_or_default(),
         };
-        let reads = match *method {
-            Method::GET => READABLE
-                .split_ascii_whitespace()
-                .any(|name| name == resource),
-            // The handler of `objects` also checks the access to the object.
-            _ => QUERIES.contains(&resource) || resource == "objects",
-        };
-        (if reads { "admin:Read" } else { "admin:Write" }, resource)
+        (Access::of(method, resource), resource)
+    }
+
+    /// Whether the cluster token opens the path.
+    fn admits_peers(&self) -> bool {
+        let mut open = ROUTES.iter().filter(|route| route.admits_peers);
+        matches!(self, Self::Api(path) if open.any(|route| route.path[1..] == *path))
     }
 }
 
@@ -202,10 +180,7 @@ async fn admit(admin: &Admin, route: &Route, request: Request) -> Result<Request
         return Err(unauthorized(message).into());
     };
     audit::verified(&parts, &caller);
-    // A search needs S3 permissions instead, which its handler checks.
-    if !matches!(route, Route::Api(route) if route == super::buckets::search::ROUTE) {
-        authorize(&caller, route, &parts)?;
-    }
+    authorize(&caller, route, &parts)?;
     parts.extensions.insert(caller);
     Ok(Request::from_parts(parts, body))
 }
@@ -219,7 +194,7 @@ fn is_cross_origin(parts: &Parts) -> bool {
 }
 
 fn is_peer(admin: &Admin, route: &Route, parts: &Parts, user: &str, password: &str) -> bool {
-    matches!(route, Route::Api(route) if INTERNAL_ROUTES.contains(&route.as_str()))
+    route.admits_peers()
         && user == PEER_USER
         && admin
             .transport
@@ -309,7 +284,8 @@ pub(super) fn condition_keys(parts: &Parts) -> BTreeMap<String, Vec<String>> {
 /// Whether the caller may perform `action` on at least one resource.
 pub(super) fn allows_any(caller: &Caller, action: &str, parts: &Parts) -> bool {
     let context = &condition_keys(parts);
-    READABLE.split_ascii_whitespace().any(|name| {
+    let readable = ROUTES.iter().filter(|route| route.access == Access::Read);
+    readable.map(|route| route.resource()).any(|name| {
         let request = enfilade_iam::Request {
             action,
             resource: &format!("{RESOURCE_PREFIX}{name}"),
@@ -320,7 +296,10 @@ pub(super) fn allows_any(caller: &Caller, action: &str, parts: &Parts) -> bool {
 }
 
 fn authorize(caller: &Caller, route: &Route, parts: &Parts) -> Result<(), AdminError> {
-    let (action, name) = route.permission(&parts.method);
+    let (access, name) = route.permission(&parts.method);
+    let Some(action) = access.action() else {
+        return Ok(());
+    };
     let resource = &format!("{RESOURCE_PREFIX}{name}");
     let context = &condition_keys(parts);
     let cause = match caller.evaluate(&enfilade_iam::Request {

@@ -1,8 +1,7 @@
 //! The admin API: an axum router with one module per resource.
 //!
 //! `/health`, the routes below it, `/metrics` and `/prometheus/targets` are open by default.
-//! Everything under `/admin/v1/` requires `admin:Write`, unless [`auth`] lists it as a route that
-//! only reads. A search requires only S3 permissions.
+//! The routes under `/admin/v1/` are in [`table`], each with the permission that it needs.
 //!
 //! To add a route, write a handler in the resource's module and list it in that module's `routes`.
 //! Handlers take the extractors in [`extract`] and fail with [`error::AdminError`].
@@ -18,8 +17,10 @@ mod hardware;
 mod health;
 mod identity;
 pub(crate) mod metadata;
+mod openapi;
 pub(super) mod remotes;
 pub mod routes;
+mod table;
 pub(crate) mod tenants;
 mod tiering;
 

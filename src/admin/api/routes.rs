@@ -22,7 +22,8 @@ use enfilade_storage_node::api::Nodes;
 use prometheus::Registry;
 
 use super::error::AdminError;
-use super::{auth, health, identity, remotes};
+use super::table::ROUTES;
+use super::{auth, health};
 use crate::console::proxy::Proxy;
 use crate::console::sessions::Sessions;
 use crate::directory::Directory;
@@ -197,38 +198,9 @@ pub(super) type Routes = Router<Arc<Admin>>;
 
 /// Builds the router for the admin API, the health probes and the metrics.
 pub(crate) fn router(admin: Arc<Admin>) -> Router {
-    let resources = Routes::new()
-        .merge(super::tenants::activity::routes())
-        .merge(super::buckets::catalog::routes())
-        .merge(super::hardware::chains::routes())
-        .merge(super::hardware::classes::routes())
-        .merge(super::cluster::status::routes())
-        .merge(super::cluster::directory::routes())
-        .merge(super::hardware::drives::routes())
-        .merge(super::hardware::enclosures::routes())
-        .merge(super::metadata::groups::routes())
-        .merge(identity::routes())
-        .merge(super::metadata::inline_moves::routes())
-        .merge(super::cluster::jobs::routes())
-        .merge(super::cluster::join::routes())
-        .merge(super::cluster::keyring::routes())
-        .merge(super::hardware::labels::routes())
-        .merge(super::hardware::moves::routes())
-        .merge(super::tiering::objects::routes())
-        .merge(super::hardware::plans::routes())
-        .merge(super::tenants::qos::routes())
-        .merge(super::tenants::quotas::routes())
-        .merge(super::metadata::recovery::routes())
-        .merge(remotes::routes())
-        .merge(super::buckets::replication::routes())
-        .merge(super::buckets::search::routes())
-        .merge(super::cluster::settings::routes())
-        .merge(super::tiering::tier_audit::routes())
-        .merge(super::tiering::tier_moves::routes())
-        .merge(super::tiering::tier_rules::routes())
-        .merge(super::tenants::traffic::routes())
-        .merge(super::cluster::upgrade::routes())
-        .merge(super::hardware::volumes::routes());
+    let resources = ROUTES.iter().fold(Routes::new(), |routes, route| {
+        routes.route(&route.path, route.handler.clone())
+    });
     health::routes()
         .merge(super::console::routes())
         .merge(super::cluster::directory::discovery_routes())

@@ -7,6 +7,7 @@ mod directory;
 mod identity;
 mod inline;
 mod join;
+mod openapi;
 
 use std::sync::Arc;
 
@@ -128,14 +129,19 @@ async fn send(
 }
 
 async fn call(admin: &Arc<Admin>, request: http::request::Builder, body: &str) -> Received {
-    let request = request.body(Full::new(Bytes::from(body.to_owned())));
+    let request = request
+        .body(Full::new(Bytes::from(body.to_owned())))
+        .unwrap();
+    let (method, uri) = (request.method().clone(), request.uri().clone());
     let service = TowerToHyperService::new(router(Arc::clone(admin)));
-    let (parts, body) = service.call(request.unwrap()).await.unwrap().into_parts();
-    Received {
+    let (parts, content) = service.call(request).await.unwrap().into_parts();
+    let response = Received {
         status: parts.status.as_u16(),
         headers: parts.headers,
-        body: axum::body::to_bytes(body, usize::MAX).await.unwrap(),
-    }
+        body: axum::body::to_bytes(content, usize::MAX).await.unwrap(),
+    };
+    openapi::check_exchange(method.as_str(), uri.path(), body, &response);
+    response
 }
 
 /// Sends a request such as `GET status` below `/admin/v1/`, with the root credentials.

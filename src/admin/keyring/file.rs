@@ -8,6 +8,7 @@ use enfilade_crypto::{DataKey, KeyId};
 use enfilade_host::files::{self, Secrecy};
 use enfilade_placement::ClusterId;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 const VERSION: u32 = 1;
 
@@ -23,15 +24,16 @@ pub struct MasterKey {
 pub type Keys = BTreeMap<KeyId, MasterKey>;
 
 /// The serialized keys of a cluster. It contains secrets, so it does not implement `Debug`.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, ToSchema)]
 pub struct KeyFile {
     version: u32,
     cluster: String,
     keys: Vec<StoredKey>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, ToSchema)]
 struct StoredKey {
+    #[schema(value_type = String)]
     id: KeyId,
     generation: u32,
     secret: String,

@@ -1,6 +1,7 @@
 //! The busiest users, buckets and prefixes, and the most recent S3 requests.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// The longest window of a ranking.
 pub const WINDOW_SECONDS_MAX: u64 = 300;
@@ -20,8 +21,9 @@ pub enum Subject {
     Prefixes,
 }
 
-/// The order of a ranking.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+/// The order of a ranking: by bytes received and sent, by requests, or by the 99th percentile of
+/// the time to the first byte.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Order {
     /// Bytes received and sent.
@@ -33,11 +35,13 @@ pub enum Order {
 }
 
 /// The body of `POST /admin/v1/top/users`, `/top/buckets` and `/activity/prefixes`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct TopQuery {
     pub by: Order,
+    /// The most rows, up to 100.
     pub limit: usize,
+    /// The time to cover, from 10 to 300.
     pub window_seconds: u64,
     /// Counts only the requests to this bucket.
     pub bucket: Option<String>,
@@ -58,7 +62,7 @@ impl Default for TopQuery {
 }
 
 /// A ranking over all gateways that responded.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct Top {
     /// The time that the counts cover.
     pub seconds: f64,
@@ -74,7 +78,7 @@ pub struct Top {
 }
 
 /// One user, bucket or prefix.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct TopRow {
     pub name: String,
     #[serde(flatten)]
@@ -82,7 +86,7 @@ pub struct TopRow {
 }
 
 /// The totals of a set of requests.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, ToSchema)]
 pub struct TopUsage {
     pub requests: u64,
     /// Requests with a status of 400 or above.
@@ -97,7 +101,7 @@ pub struct TopUsage {
 }
 
 /// The most that any name may lack. The rows are exact if `requests` is zero.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, ToSchema)]
 pub struct TopError {
     pub requests: u64,
     pub bytes: u64,
@@ -106,9 +110,10 @@ pub struct TopError {
 }
 
 /// The body of `POST /admin/v1/activity/requests`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RecentQuery {
+    /// The most requests, up to 200.
     pub limit: usize,
     pub errors_only: bool,
     pub bucket: Option<String>,
@@ -127,7 +132,7 @@ impl Default for RecentQuery {
 }
 
 /// The most recent requests of all gateways that responded.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct Recent {
     pub gateways: usize,
     /// The admin addresses of the processes that did not respond.
@@ -137,14 +142,16 @@ pub struct Recent {
 }
 
 /// A finished request. Text that it lacks is empty.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct RecentRequest {
     /// The start of the request, in Unix milliseconds.
     pub time_ms: u64,
+    /// Its `x-amz-request-id`.
     pub request_id: String,
     /// The admin address of the process that served the request.
     pub gateway: String,
     pub user: String,
+    /// The client's IP address.
     pub client: String,
     pub operation: String,
     pub bucket: String,
@@ -153,8 +160,12 @@ pub struct RecentRequest {
     pub status: u16,
     /// The S3 error code.
     pub error: String,
+    /// The size of the request body.
     pub bytes_in: u64,
+    /// The size of the response body.
     pub bytes_out: u64,
+    /// The time to the first byte of the response.
     pub latency_ms: f64,
+    /// The time to its last byte.
     pub duration_ms: f64,
 }

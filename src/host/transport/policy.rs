@@ -13,6 +13,7 @@ use enfilade_crypto::tls::peer::Mode;
 use enfilade_placement::{EnclosureId, Topology};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use utoipa::ToSchema;
 
 /// The format of the documents and of the state file.
 pub(super) const VERSION: u32 = 1;
@@ -44,8 +45,9 @@ pub struct Policy {
 }
 
 /// One step of a change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
+#[schema(as = TlsPhase)]
 pub enum Phase {
     ConnectWithTls,
     RefusePlaintext,
@@ -82,9 +84,12 @@ pub struct Member {
     pub requires_tls: bool,
 }
 
-/// The response of `GET /admin/v1/tls`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The mode of mutual TLS, and the progress of a change to it or to the token.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = TlsProgress)]
 pub struct Progress {
+    /// `off`; `enabled`: processes connect with TLS; `required`: they also refuse plaintext.
+    #[schema(value_type = String)]
     pub mode: Mode,
     /// The phase of the change in progress.
     pub phase: Option<Phase>,

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use axum::routing::{get, post};
 use enfilade_core::api::level::Level;
 use enfilade_core::api::root::RootView;
 use enfilade_placement::BucketId;
@@ -13,29 +12,58 @@ use super::conversion_estimate;
 use super::extents;
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param};
-use crate::api::routes::Routes;
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, post};
 use crate::health::FACTS_TIMEOUT;
 use crate::model;
 
 /// The timeout for a page of extents, which reads hundreds of records.
 const EXTENTS_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new()
-        .route("/buckets", get(list))
-        .route(
-            "/buckets/{name}",
-            get(bucket_settings::show).post(bucket_settings::set),
-        )
-        .route(
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        get("/buckets", Read, list).about("Lists the names of the buckets."),
+        get("/buckets/{name}", Read, bucket_settings::show)
+            .about("Returns the settings of a bucket (`bucket show`)."),
+        post("/buckets/{name}", Write, bucket_settings::set)
+            .about(
+                "Changes the settings of a bucket (`bucket set`). Before setting `class` for a \
+             large bucket, complete the estimate, as the command does.",
+            )
+            .fails(
+                409,
+                "The first page of the estimate lacks space, or `extract_again` is set while \
+             extraction is off.",
+            ),
+        post(
             "/buckets/{name}/estimate",
-            post(conversion_estimate::estimate),
+            Write,
+            conversion_estimate::estimate,
         )
-        .route("/buckets/{name}/access", get(access))
-        .route("/buckets/{name}/usage", get(usage))
-        .route("/buckets/{name}/survey", get(super::survey::sizes))
-        .route("/buckets/{name}/extents", post(list_extents))
-        .route("/buckets/{name}/import", post(super::import::start))
+        .about(
+            "Estimates a conversion (`bucket set --dry-run`). A request reads about two \
+             seconds of records, and returns running totals. Send the whole response as \
+             `previous` until `next` is `null`.",
+        ),
+        get("/buckets/{name}/access", Read, access).about(
+            "Returns a bucket's owner and this process's gateway (`share smb`, `share nfs`).",
+        ),
+        get("/buckets/{name}/usage", Read, usage)
+            .about("Returns the counters of a bucket (`bucket du`)."),
+        get("/buckets/{name}/survey", Read, super::survey::sizes)
+            .about(
+                "Measures a bucket by class and tier (`bucket du`). Sum the entries of all pages.",
+            )
+            .query("after", "The `next` of the previous page."),
+        post("/buckets/{name}/extents", Write, list_extents).about(
+            "Lists the locations of a bucket's blobs (`bucket extents`). Each page is \
+             consistent, but writes continue between pages.",
+        ),
+        post("/buckets/{name}/import", Write, super::import::start).about(
+            "Imports a remote bucket (`bucket import`). The response is the job that lists \
+             the source.",
+        ),
+    ]
 }
 
 async fn list(cluster: Cluster) -> Reply<Vec<String>> {

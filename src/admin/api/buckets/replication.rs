@@ -1,6 +1,5 @@
 //! Replication rules, their backlog, and backfills.
 
-use axum::routing::{get, post};
 use enfilade_core::api::root::RootCommand;
 use enfilade_core::api::work::Queue;
 use enfilade_gateway::jobs::{self, JobReport, JobSpec, JobState};
@@ -11,17 +10,24 @@ use tokio::time::timeout;
 use super::catalog::bucket_id;
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param};
-use crate::api::routes::Routes;
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, post};
 use crate::health::FACTS_TIMEOUT;
 use crate::model::replication::{
     BackfillRequest, Destination, ReplicationRule, ReplicationStatus, SetReplication,
 };
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new()
-        .route("/replication", get(of_cluster))
-        .route("/buckets/{name}/replication", get(of_bucket).post(set))
-        .route("/buckets/{name}/replication/backfill", post(backfill))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        get("/replication", Read, of_cluster)
+            .about("Returns the replication of all buckets (`replication status`)."),
+        get("/buckets/{name}/replication", Read, of_bucket)
+            .about("Returns the replication of one bucket (`replication status`)."),
+        post("/buckets/{name}/replication", Write, set)
+            .about("Sets or removes replication (`replication set`, `remove`)."),
+        post("/buckets/{name}/replication/backfill", Write, backfill)
+            .about("Replicates existing versions (`replication backfill`)."),
+    ]
 }
 
 async fn of_cluster(cluster: Cluster) -> Reply<ReplicationStatus> {

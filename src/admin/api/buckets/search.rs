@@ -3,7 +3,6 @@
 use std::sync::{Arc, Weak};
 
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::post;
 use enfilade_core::env::Env;
 use enfilade_gateway::kms::Kms;
 use enfilade_gateway::search::{Requester, SearchRequest};
@@ -17,14 +16,31 @@ use prometheus::Registry;
 use crate::api::auth::unauthorized;
 use crate::api::error::AdminError;
 use crate::api::extract::{Cluster, Json};
-use crate::api::routes::{Routes, Starting};
+use crate::api::routes::Starting;
+use crate::api::table::Access::Authenticated;
+use crate::api::table::{Route, post};
+use crate::model::foreign::SearchPage;
 use crate::server::Client;
 
-/// The route below `/admin/v1/`.
-pub(in crate::api) const ROUTE: &str = "search";
-
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new().route("/search", post(search))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        post("/search", Authenticated, search)
+            .about(
+                "Finds the objects of a bucket that match an expression (`search`). It needs \
+             `s3:ListBucket` for the prefix, and returns only objects for which the caller \
+             has `s3:GetObject`. Send each `next` as `after` until it is `null`.",
+            )
+            .returns::<SearchPage>()
+            .fails(
+                400,
+                "The expression, the limit or the page token is invalid.",
+            )
+            .fails(409, "The cluster is below level 2.")
+            .fails(
+                503,
+                "The page could not be read; repeat the request with the same token.",
+            ),
+    ]
 }
 
 async fn search(

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::extract::State;
-use axum::routing::get;
+use http::Method;
 use http::header::HOST;
 use http::request::Parts;
 use http::uri::Authority;
@@ -14,19 +14,28 @@ use serde_json::{Value, json};
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::Json;
 use crate::api::routes::{Admin, Routes};
+use crate::api::table::Access::Write;
+use crate::api::table::{Route, internal};
 use crate::directory::{AnnouncementError, Entry};
 use crate::model::directory::{AgedAnnouncement, Announcement, Https, TargetGroup};
 use crate::server::Client;
 use crate::status::word;
 
 /// The routes below `/admin/v1`.
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new().route("/directory", get(announcements).post(announce))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        internal(Method::GET, "/directory", Write, announcements)
+            .about("Lists the announcements of processes.")
+            .for_peers(),
+        internal(Method::POST, "/directory", Write, announce)
+            .about("Announces a process.")
+            .for_peers(),
+    ]
 }
 
 /// The route that is open whenever `/metrics` is.
 pub(in crate::api) fn discovery_routes() -> Routes {
-    Routes::new().route("/prometheus/targets", get(targets))
+    Routes::new().route("/prometheus/targets", axum::routing::get(targets))
 }
 
 async fn announcements(State(admin): State<Arc<Admin>>) -> Json<Vec<AgedAnnouncement>> {

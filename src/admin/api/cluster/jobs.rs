@@ -1,6 +1,5 @@
 //! Background jobs.
 
-use axum::routing::{get, post};
 use enfilade_core::api::document::Documents;
 use enfilade_core::api::work::JobId;
 use enfilade_core::env::Env;
@@ -9,18 +8,23 @@ use tokio::time::timeout;
 
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param};
-use crate::api::routes::Routes;
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, post};
 use crate::health::FACTS_TIMEOUT;
 use crate::model::jobs::Job;
 
-pub(in crate::api) fn routes() -> Routes {
-    let control = |change| post(move |id, cluster| control(id, cluster, change));
-    Routes::new()
-        .route("/jobs", get(list))
-        .route("/jobs/{id}", get(show))
-        .route("/jobs/{id}/pause", control(Control::Pause))
-        .route("/jobs/{id}/resume", control(Control::Resume))
-        .route("/jobs/{id}/cancel", control(Control::Cancel))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    let control = |change| move |id, cluster| control(id, cluster, change);
+    vec![
+        get("/jobs", Read, list).about("Lists the jobs (`job list`)."),
+        get("/jobs/{id}", Read, show).about("Returns a job (`job show`)."),
+        post("/jobs/{id}/pause", Write, control(Control::Pause))
+            .about("Pauses a job (`job pause`)."),
+        post("/jobs/{id}/resume", Write, control(Control::Resume))
+            .about("Resumes a job (`job resume`)."),
+        post("/jobs/{id}/cancel", Write, control(Control::Cancel))
+            .about("Cancels a job (`job cancel`)."),
+    ]
 }
 
 impl From<JobError> for AdminError {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
-use axum::routing::post;
 use enfilade_core::env::Env;
 use enfilade_host::settings::MetaAddress;
 use enfilade_host::transport::policy::Policy;
@@ -15,19 +14,28 @@ use tokio::time::timeout;
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json};
 use crate::api::routes::{Admin, Routes};
+use crate::api::table::Access::Write;
+use crate::api::table::{Route, post};
 use crate::health::FACTS_TIMEOUT;
 use crate::join::enrolment;
 use crate::join::token::{JoinToken, VALID_SECONDS_DEFAULT, VALID_SECONDS_MAX};
 use crate::model::join::{Admission, ChainMembers, IssuedJoinToken, JoinTokenRequest};
 use crate::server::Client;
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new().route("/token/join", post(issue))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        post("/token/join", Write, issue)
+            .about(
+                "Issues a join token (`cluster token join`). `enfilade join` redeems it at \
+             `/join`, outside `/admin/v1`.",
+            )
+            .fails(409, "The cluster is embedded."),
+    ]
 }
 
 /// The route outside `/admin/v1/`, which a join token authenticates.
 pub(in crate::api) fn enrolment_routes() -> Routes {
-    Routes::new().route(enrolment::PATH, post(admit))
+    Routes::new().route(enrolment::PATH, axum::routing::post(admit))
 }
 
 async fn issue(cluster: Cluster, Json(request): Json<JoinTokenRequest>) -> Reply<IssuedJoinToken> {

@@ -4,31 +4,47 @@ use std::sync::Arc;
 
 use axum::Extension;
 use axum::extract::FromRequestParts;
-use axum::routing::{get, post};
+use http::Method;
 use http::request::Parts;
 use hyper::StatusCode;
 
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Json, RawBody};
-use crate::api::routes::{Admin, Routes, Starting};
+use crate::api::openapi::body::Payload;
+use crate::api::routes::{Admin, Starting};
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, internal, post};
 use crate::keyring::file::KeyFile;
 use crate::keyring::{Custodian, KeyringError};
 use crate::model::keyring::{KeyringStatus, KmsKey};
 use crate::server::{Client, FromPeer};
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new()
-        .route("/keyring", get(status))
-        .route("/keyring/rotate", post(rotate))
-        .route("/keyring/export", post(export))
-        .route("/keyring/import", post(import))
-        .route("/keyring/adopt", post(adopt))
-        .route("/keyring/exchange", post(exchange))
-        .route("/kms/keys", get(list_keys).post(create_key))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        get("/keyring", Read, status).about("Lists the master keys (`keyring status`)."),
+        post("/keyring/rotate", Write, rotate)
+            .about("Requests a new master key (`keyring rotate`)."),
+        post("/keyring/export", Write, export)
+            .about("Returns the master keys with their secrets (`keyring export`).")
+            .fails(400, "The connection is neither TLS nor loopback."),
+        post("/keyring/import", Write, import)
+            .about("Adds exported master keys (`keyring import`).")
+            .takes::<KeyFile>(),
+        post("/keyring/adopt", Write, adopt)
+            .about("Adds the master keys of another cluster (`keyring import --other-cluster`).")
+            .takes::<KeyFile>(),
+        internal(Method::POST, "/keyring/exchange", Write, exchange)
+            .about("Exchanges master keys with another process, over mutual TLS.")
+            .for_peers(),
+        get("/kms/keys", Read, list_keys).about("Lists the named keys for SSE-KMS (`kms list`)."),
+        post("/kms/keys", Write, create_key).about("Creates a named key (`kms create`)."),
+    ]
 }
 
 /// Access to the keys. Responds with 503 until the process has loaded them.
 struct Keys(Arc<Custodian>);
+
+impl Payload for Keys {}
 
 impl FromRequestParts<Arc<Admin>> for Keys {
     type Rejection = AdminError;

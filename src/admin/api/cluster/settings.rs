@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use axum::routing::get;
 use enfilade_core::api::level::Level;
 use enfilade_core::api::root::RootCommand;
 use enfilade_core::api::tuning::Tuning;
@@ -13,13 +12,22 @@ use tokio::time::timeout;
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json};
 use crate::api::metadata::inline_moves::invalid_age;
-use crate::api::routes::Routes;
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, post};
 use crate::health::FACTS_TIMEOUT;
 use crate::model;
 use crate::model::inline::InlineDays;
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new().route("/settings", get(show).post(set))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    let all = "Without a value. Adds `lifecycle_day_seconds` and `inline_days`, from level 2.";
+    vec![
+        get("/settings", Read, show)
+            .about("Returns the cluster's settings (`settings show`).")
+            .query("all", all),
+        post("/settings", Write, set)
+            .about("Changes the given settings (`settings set`).")
+            .query("all", all),
+    ]
 }
 
 async fn show(cluster: Cluster, uri: Uri) -> Reply<model::Tuning> {

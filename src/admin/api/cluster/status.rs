@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use enfilade_core::api::document::Documents;
 use enfilade_core::api::level::Level;
 use enfilade_core::api::root::RootRefusal;
@@ -12,12 +11,16 @@ use enfilade_core::env::Env;
 use enfilade_host::credentials::Token;
 use enfilade_host::transport::policy::{self, Policy, Progress};
 use enfilade_placement::Topology;
+use http::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use utoipa::ToSchema;
 
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json};
-use crate::api::routes::{Admin, Routes, Starting};
+use crate::api::routes::{Admin, Starting};
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, internal, post};
 use crate::backups;
 use crate::model;
 use crate::model::directory::ProcessVersion;
@@ -26,34 +29,50 @@ use crate::model::directory::ProcessVersion;
 const EDITS_MAX: usize = 5;
 
 /// The body of `POST tls`.
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct SwitchTls {
+pub(in crate::api) struct SwitchTls {
     enabled: bool,
+    /// Proceeds without the enclosures that do not respond.
     #[serde(default)]
     force: bool,
 }
 
 /// The body of `POST token/rotate`.
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct RotateToken {
+pub(in crate::api) struct RotateToken {
+    /// Proceeds without the enclosures that do not respond.
     #[serde(default)]
     force: bool,
 }
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new()
-        .route("/status", get(status))
-        .route("/doctor", get(doctor))
-        .route("/topology", get(topology))
-        .route("/token", get(token))
-        .route("/token/rotate", post(rotate_token))
-        .route("/tls", get(tls).post(switch_tls))
-        .route("/birth", post(bootstrap))
-        .route("/local", post(local_report))
-        .route("/local/version", post(local_version))
-        .route("/backups", get(local_backups))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        get("/status", Read, status).about(
+            "Returns the health of the cluster (`status`). It always succeeds, within 15 \
+             seconds: an unreachable metadata service is one of the `reasons`.",
+        ),
+        get("/doctor", Read, doctor).about("Checks the hosts and the network (`doctor`)."),
+        get("/topology", Read, topology).about("Returns the chains, enclosures and drives."),
+        get("/token", Write, token).about("Returns the cluster token (`cluster token`)."),
+        post("/token/rotate", Write, rotate_token)
+            .about("Replaces the cluster token (`cluster token rotate`)."),
+        get("/tls", Read, tls).about("Returns the mode of mutual TLS (`cluster tls status`)."),
+        post("/tls", Write, switch_tls)
+            .about("Switches mutual TLS (`cluster tls enable`, `disable`)."),
+        internal(Method::POST, "/birth", Write, bootstrap)
+            .about("Bootstraps the cluster (`cluster init`)."),
+        internal(Method::POST, "/local", Write, local_report)
+            .about("Reports this process's host, folders and devices, and probes ports.")
+            .for_peers(),
+        internal(Method::POST, "/local/version", Write, local_version)
+            .about("Returns the build of this process.")
+            .for_peers(),
+        internal(Method::GET, "/backups", Read, local_backups)
+            .about("Lists the scheduled backups on this process's drives.")
+            .for_peers(),
+    ]
 }
 
 /// Always succeeds: an unreachable metadata service is reported as a reason in the status.

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use axum::routing::{get, post};
 use enfilade_core::api::level::Level;
 use enfilade_core::api::roles::{Role, RoleReport, SILENCE, behind};
 use enfilade_core::api::root::{RootCommand, RootView};
@@ -10,7 +9,8 @@ use tokio::time::timeout;
 
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json};
-use crate::api::routes::Routes;
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, post};
 use crate::health::FACTS_TIMEOUT;
 use crate::model::{RoleLevel, Upgrade};
 
@@ -20,10 +20,12 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long `finish` then waits for the first master key.
 const KEYRING_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new()
-        .route("/upgrade", get(show))
-        .route("/upgrade/finish", post(finish))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        get("/upgrade", Read, show).about("Returns the feature levels (`upgrade status`)."),
+        post("/upgrade/finish", Write, finish)
+            .about("Raises the cluster's level (`upgrade finish`)."),
+    ]
 }
 
 async fn show(cluster: Cluster) -> Reply<Upgrade> {

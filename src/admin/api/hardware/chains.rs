@@ -1,18 +1,21 @@
 //! Records whether a chain is cabled as a ring.
 
-use axum::routing::post;
 use enfilade_core::api::root::RootCommand;
 use enfilade_placement::ChainId;
 
 use crate::api::error::Reply;
 use crate::api::extract::{Cluster, Json, Target};
-use crate::api::routes::Routes;
+use crate::api::table::Access::Write;
+use crate::api::table::{Route, post};
 use crate::model::{MoveRequest, MoveResponse};
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new()
-        .route("/chains/{id}/close", post(close))
-        .route("/chains/{id}/open", post(open))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        post("/chains/{id}/close", Write, close)
+            .about("Records that a chain is a ring (`chain close`)."),
+        post("/chains/{id}/open", Write, open)
+            .about("Records that a chain is no ring (`chain open`)."),
+    ]
 }
 
 async fn close(

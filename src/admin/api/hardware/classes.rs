@@ -1,6 +1,5 @@
 //! Adds, lists, changes and removes storage classes.
 
-use axum::routing::{get, post};
 use enfilade_core::api::class::{Class, STANDARD};
 use enfilade_core::api::document::DocumentEdit;
 use enfilade_core::api::root::RootRefusal;
@@ -15,7 +14,8 @@ use tokio::time::timeout;
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param};
 use crate::api::remotes::check_storage_class_name;
-use crate::api::routes::Routes;
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, post};
 use crate::health::{FACTS_TIMEOUT, Sources};
 use crate::model::classes::{AddClass, ClassInfo, ClassList, Intent, SetClass};
 use crate::status::Facts;
@@ -34,11 +34,17 @@ const ATTEMPTS: usize = 32;
 /// The overhead of profile 1+16.
 const OVERHEAD_MAX: f64 = 17.0;
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new()
-        .route("/classes", get(list).post(add))
-        .route("/classes/{name}", get(show).post(set))
-        .route("/classes/{name}/remove", post(remove))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        get("/classes", Read, list).about("Lists the storage classes and pools (`class list`)."),
+        post("/classes", Write, add)
+            .about("Adds a storage class (`class add`).")
+            .fails(409, "The hardware cannot provide the class."),
+        get("/classes/{name}", Read, show).about("Returns a storage class (`class show`)."),
+        post("/classes/{name}", Write, set).about("Changes a storage class (`class set`)."),
+        post("/classes/{name}/remove", Write, remove)
+            .about("Stops new writes to a class (`class remove`)."),
+    ]
 }
 
 async fn list(cluster: Cluster) -> Reply<ClassList> {

@@ -1,6 +1,5 @@
 //! Lists, drains, fails, removes and replaces drives.
 
-use axum::routing::{get, post};
 use enfilade_core::api::damage;
 use enfilade_core::api::moves::Subject;
 use enfilade_core::api::root::RootCommand;
@@ -12,19 +11,25 @@ use super::actions::{drain_subjects, remove_subject};
 use super::plans::{Change, dry_run};
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param, Target};
-use crate::api::routes::Routes;
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, post};
 use crate::health::Sources;
 use crate::model::{MoveRequest, MoveResponse};
 use crate::status::gather::Volumes;
 use crate::{model, status};
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new()
-        .route("/drives", get(list))
-        .route("/drives/{id}/drain", post(drain))
-        .route("/drives/{id}/fail", post(fail))
-        .route("/drives/{id}/remove", post(remove))
-        .route("/drives/{id}/replace", post(replace))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        get("/drives", Read, list).about("Lists the drives (`drive list`)."),
+        post("/drives/{id}/drain", Write, drain)
+            .about("Drains one drive. It uses `force` and `undo`."),
+        post("/drives/{id}/fail", Write, fail)
+            .about("Marks a drive as failed (`drive fail`). It uses `force`."),
+        post("/drives/{id}/remove", Write, remove)
+            .about("Removes an empty drive (`drive remove`)."),
+        post("/drives/{id}/replace", Write, replace)
+            .about("Replaces a drive (`drive replace`). The response is empty."),
+    ]
 }
 
 async fn list(cluster: Cluster) -> Reply<Vec<model::Drive>> {

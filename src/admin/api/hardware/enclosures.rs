@@ -1,6 +1,5 @@
 //! Lists enclosures, manages their membership, and starts and stops their processes.
 
-use axum::routing::{get, post};
 use enfilade_core::api::moves::Subject;
 use enfilade_core::api::root::RootCommand;
 use enfilade_placement::{EnclosureId, EnclosureState};
@@ -9,21 +8,34 @@ use super::actions::{drain_subjects, remove_subject};
 use super::plans::{Change, dry_run};
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, EnclosureControl, Json, Param, Target};
-use crate::api::routes::Routes;
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, post};
 use crate::health::Sources;
 use crate::model::{MoveRequest, MoveResponse};
 use crate::status::gather::Volumes;
 use crate::{model, status};
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new()
-        .route("/enclosures", get(list).post(add))
-        .route("/enclosures/{id}/start", post(start))
-        .route("/enclosures/{id}/stop", post(stop))
-        .route("/enclosures/{id}/drain", post(drain))
-        .route("/enclosures/{id}/out", post(out))
-        .route("/enclosures/{id}/maintenance", post(maintenance))
-        .route("/enclosures/{id}/remove", post(remove))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        get("/enclosures", Read, list).about("Lists the enclosures (`enclosure list`)."),
+        post("/enclosures", Write, add)
+            .about("Adds an enclosure to `up` (`enclosure add`).")
+            .fails(501, "This process supervises no enclosures."),
+        post("/enclosures/{id}/start", Write, start)
+            .about("Starts an enclosure of `up` (`enclosure start`)."),
+        post("/enclosures/{id}/stop", Write, stop)
+            .about("Stops an enclosure of `up` (`enclosure stop`)."),
+        post("/enclosures/{id}/drain", Write, drain)
+            .about("Drains one enclosure. It uses `force` and `undo`."),
+        post("/enclosures/{id}/out", Write, out)
+            .about("Marks an enclosure that is not up as out (`enclosure out`)."),
+        post("/enclosures/{id}/maintenance", Write, maintenance).about(
+            "Keeps an enclosure from being marked out (`enclosure maintenance`). It uses \
+             `for_seconds` or `undo`.",
+        ),
+        post("/enclosures/{id}/remove", Write, remove)
+            .about("Removes an empty enclosure (`enclosure remove`)."),
+    ]
 }
 
 async fn list(cluster: Cluster) -> Reply<Vec<model::Enclosure>> {

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use axum::routing::post;
 use enfilade_core::api::class::{ClassCatalog, Pool};
 use enfilade_core::api::document::DocumentEdit;
 use enfilade_placement::units::ByteSize;
@@ -11,7 +10,8 @@ use enfilade_placement::{DriveId, EnclosureId, PoolId, Topology};
 use super::classes::edit;
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json};
-use crate::api::routes::Routes;
+use crate::api::table::Access::Write;
+use crate::api::table::{Route, post};
 use crate::model::classes::{LabelledDrives, SetLabel};
 use crate::status::Facts;
 use crate::status::classes::ClassReview;
@@ -19,8 +19,8 @@ use crate::status::classes::ClassReview;
 const LABEL_MAX: usize = 32;
 const FEATURE: &str = "labelling drives";
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new().route("/labels", post(set))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![post("/labels", Write, set).about("Sets or removes the label of drives (`drive label`).")]
 }
 
 async fn set(cluster: Cluster, Json(request): Json<SetLabel>) -> Reply<LabelledDrives> {

@@ -1,6 +1,5 @@
 //! The progress of shard moves, and the operations that control them.
 
-use axum::routing::{get, post};
 use enfilade_core::api::moves::{Reason, Stage, Subject};
 use enfilade_core::api::root::{RootCommand, RootView};
 use enfilade_placement::{DriveId, EnclosureId, VolumeState};
@@ -9,18 +8,25 @@ use super::actions::drain_subjects;
 use super::plans::subjects;
 use crate::api::error::Reply;
 use crate::api::extract::{Cluster, Json};
-use crate::api::routes::Routes;
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, post};
 use crate::model;
 use crate::model::{Blocked, BlockedCause, MoveRequest, MoveResponse};
 use crate::status::{Facts, blocked, word};
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new()
-        .route("/moves", get(show))
-        .route("/moves/pause", post(pause))
-        .route("/moves/resume", post(resume))
-        .route("/moves/cancel", post(cancel))
-        .route("/moves/drain", post(drain))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        get("/moves", Read, show).about("Returns the progress of moves (`rebalance status`)."),
+        post("/moves/pause", Write, pause)
+            .about("Pauses all moves but repair (`rebalance pause`)."),
+        post("/moves/resume", Write, resume).about("Resumes moves (`rebalance resume`)."),
+        post("/moves/cancel", Write, cancel)
+            .about("Pauses moves, and aborts those that are copying (`rebalance cancel`)."),
+        post("/moves/drain", Write, drain).about(
+            "Drains drives and enclosures together (`drive drain`, `enclosure drain`). It \
+             uses `enclosures`, `drive_ids`, `force` and `undo`.",
+        ),
+    ]
 }
 
 async fn show(cluster: Cluster) -> Reply<model::Moves> {

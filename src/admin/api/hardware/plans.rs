@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use axum::routing::post;
 use enfilade_core::api::class::ClassCatalog;
 use enfilade_core::api::moves::Subject;
 use enfilade_core::api::outlook::MoveForecast;
@@ -19,18 +18,24 @@ use enfilade_placement::{
 use super::actions::removal_blockers;
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json};
-use crate::api::routes::Routes;
+use crate::api::table::Access::Read;
+use crate::api::table::{Route, post};
 use crate::model;
 use crate::model::{MoveRequest, MoveResponse};
 use crate::status::tally::Tally;
 use crate::status::{Facts, blocked, durability};
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new()
-        .route("/plan/add", post(plan_add))
-        .route("/plan/drain", post(plan_drain))
-        .route("/plan/fail", post(plan_fail))
-        .route("/plan/remove", post(plan_remove))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        post("/plan/add", Read, plan_add)
+            .about("Plans a new enclosure (`plan add`). It uses `drives`, `capacity` and `chain`."),
+        post("/plan/drain", Read, plan_drain)
+            .about("Plans a drain (`plan drain`). It uses `enclosures` and `drive_ids`."),
+        post("/plan/fail", Read, plan_fail)
+            .about("Plans the loss of a `drive` or an `enclosure` (`plan fail`)."),
+        post("/plan/remove", Read, plan_remove)
+            .about("Plans the removal of a `drive` or an `enclosure` (`plan remove`)."),
+    ]
 }
 
 async fn plan_add(cluster: Cluster, Json(request): Json<MoveRequest>) -> Reply<MoveResponse> {

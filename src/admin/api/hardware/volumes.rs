@@ -1,12 +1,12 @@
 //! Volumes and the ledger of missing or corrupt fragments.
 
-use axum::routing::get;
 use enfilade_core::api::root::{LedgerRange, LedgerRow};
 use tokio::time::timeout;
 
 use crate::api::error::Reply;
 use crate::api::extract::{Cluster, Json};
-use crate::api::routes::Routes;
+use crate::api::table::Access::Read;
+use crate::api::table::{Route, get};
 use crate::health::{FACTS_TIMEOUT, Sources};
 use crate::status::gather::Volumes;
 use crate::{model, status};
@@ -14,10 +14,12 @@ use crate::{model, status};
 /// The maximum number of ledger rows in a response: about 4 MiB.
 const LEDGER_MAX: usize = 30_000;
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new()
-        .route("/volumes", get(list))
-        .route("/ledger", get(ledger))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        get("/volumes", Read, list).about("Lists the volumes (`volume list`)."),
+        get("/ledger", Read, ledger)
+            .about("Lists the missing and corrupt fragments (`volume ledger`)."),
+    ]
 }
 
 async fn list(cluster: Cluster) -> Reply<Vec<model::Volume>> {

@@ -1,6 +1,5 @@
 //! Evaluates a hypothetical request against the stored policies.
 
-use axum::routing::post;
 use enfilade_core::api::document::{DocumentKey, Documents};
 use enfilade_core::api::root::Bucket;
 use enfilade_core::env::Env;
@@ -12,14 +11,18 @@ use tokio::time::timeout;
 use super::{check, find, time_context};
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json};
-use crate::api::routes::Routes;
+use crate::api::table::Access::Read;
+use crate::api::table::{Route, post};
 use crate::health::FACTS_TIMEOUT;
 use crate::model::identity as model;
 
 const S3_ARN: &str = "arn:aws:s3:::";
 
-pub(super) fn routes() -> Routes {
-    Routes::new().route("/explain", post(explain))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        post("/explain", Read, explain)
+            .about("Evaluates a hypothetical request (`policy explain`)."),
+    ]
 }
 
 async fn explain(cluster: Cluster, Json(query): Json<model::Explain>) -> Reply<model::Explanation> {

@@ -1,20 +1,24 @@
 //! Groups of users.
 
-use axum::routing::{get, post};
 use enfilade_iam::directory::{GROUP, USER};
 use enfilade_iam::{Directory, Group};
 
 use super::{check, directory, edit, find};
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param};
-use crate::api::routes::Routes;
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, post};
 use crate::model::identity as model;
 
-pub(super) fn routes() -> Routes {
-    Routes::new()
-        .route("/user-groups", get(list).post(add))
-        .route("/user-groups/{name}/members", post(change_members))
-        .route("/user-groups/{name}/remove", post(remove))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        get("/user-groups", Read, list).about("Lists the groups of users (`group list`)."),
+        post("/user-groups", Write, add).about("Adds a group (`group add`)."),
+        post("/user-groups/{name}/members", Write, change_members)
+            .about("Changes the members (`group add-user`, `remove-user`)."),
+        post("/user-groups/{name}/remove", Write, remove)
+            .about("Removes an empty group (`group remove`)."),
+    ]
 }
 
 fn members<'a>(directory: &'a Directory, group: &'a str) -> impl Iterator<Item = String> {

@@ -1,6 +1,5 @@
 //! Users' access keys.
 
-use axum::routing::{get, post};
 use enfilade_core::env::Env;
 use enfilade_host::transport::PEER_USER;
 use enfilade_iam::directory::USER;
@@ -10,7 +9,9 @@ use super::{Transaction, UPPER_CASE, check, directory, edit, find, missing};
 use super::{now_s, random_text, timestamp};
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param};
-use crate::api::routes::{Admin, Routes};
+use crate::api::routes::Admin;
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, post};
 use crate::model::identity as model;
 
 /// The most keys of one user, including disabled ones.
@@ -18,19 +19,19 @@ const KEYS_MAX: usize = 32;
 
 const SECRET_ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
 
-pub(super) fn routes() -> Routes {
-    Routes::new()
-        .route("/keys", get(list).post(add))
-        .route(
-            "/keys/{id}/enable",
-            post(|id, cluster| set_disabled(id, cluster, false)),
-        )
-        .route(
-            "/keys/{id}/disable",
-            post(|id, cluster| set_disabled(id, cluster, true)),
-        )
-        .route("/keys/{id}/rotate", post(rotate))
-        .route("/keys/{id}/remove", post(remove))
+pub(super) fn routes() -> Vec<Route> {
+    let switch = |disabled| move |id, cluster| set_disabled(id, cluster, disabled);
+    vec![
+        get("/keys", Read, list).about("Lists the access keys (`key list`)."),
+        post("/keys", Write, add).about("Issues an access key (`key add`)."),
+        post("/keys/{id}/enable", Write, switch(false))
+            .about("Enables an access key (`key enable`)."),
+        post("/keys/{id}/disable", Write, switch(true))
+            .about("Disables an access key (`key disable`)."),
+        post("/keys/{id}/rotate", Write, rotate)
+            .about("Disables a key and issues its successor (`key rotate`)."),
+        post("/keys/{id}/remove", Write, remove).about("Removes an access key (`key remove`)."),
+    ]
 }
 
 pub(super) fn describe(user: &User, key: &AccessKey) -> model::Key {

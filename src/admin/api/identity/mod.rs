@@ -22,7 +22,7 @@ use tokio::time::timeout;
 pub(super) use self::explain::bucket_policy;
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json};
-use super::routes::Routes;
+use super::table::Route;
 use crate::health::FACTS_TIMEOUT;
 use crate::model::identity::Name;
 
@@ -34,15 +34,17 @@ const GUARD: &str = "identity-guard";
 /// The time allowed for an edit, including its retries.
 const EDIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) fn routes() -> Routes {
-    Routes::new()
-        .merge(explain::routes())
-        .merge(groups::routes())
-        .merge(keys::routes())
-        .merge(oidc::routes())
-        .merge(policies::routes())
-        .merge(roles::routes())
-        .merge(users::routes())
+pub(super) fn routes() -> Vec<Route> {
+    let modules = [
+        explain::routes,
+        groups::routes,
+        keys::routes,
+        oidc::routes,
+        policies::routes,
+        roles::routes,
+        users::routes,
+    ];
+    modules.iter().flat_map(|routes| routes()).collect()
 }
 
 /// Edits to one snapshot of the identities.

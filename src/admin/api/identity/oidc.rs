@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 
-use axum::routing::{get, post};
 use enfilade_iam::OidcProvider;
 use enfilade_iam::directory::OIDC_PROVIDER;
 use http::Uri;
@@ -11,13 +10,18 @@ use serde_json::Value;
 use super::{check, directory, edit, unique_id};
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param};
-use crate::api::routes::Routes;
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, post};
 use crate::model::identity as model;
 
-pub(super) fn routes() -> Routes {
-    Routes::new()
-        .route("/oidc-providers", get(list).post(add))
-        .route("/oidc-providers/{name}/remove", post(remove))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        get("/oidc-providers", Read, list)
+            .about("Lists the OpenID Connect providers (`oidc list`)."),
+        post("/oidc-providers", Write, add).about("Adds or replaces a provider (`oidc add`)."),
+        post("/oidc-providers/{name}/remove", Write, remove)
+            .about("Removes a provider (`oidc remove`)."),
+    ]
 }
 
 fn describe(provider: &OidcProvider) -> model::OidcProvider {

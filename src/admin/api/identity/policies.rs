@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use axum::routing::{get, post};
 use enfilade_core::api::document::{DocumentEdit, DocumentKey};
 use enfilade_iam::directory::{GROUP, NamedPolicy, POLICY, ROLE, USER};
 use enfilade_iam::{Directory, Policy, PolicyKind};
@@ -10,16 +9,23 @@ use enfilade_iam::{Directory, Policy, PolicyKind};
 use super::{Transaction, check_name, directory, edit, find};
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param};
-use crate::api::routes::Routes;
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, post};
 use crate::model::identity::{self as model, Holder};
 
-pub(super) fn routes() -> Routes {
-    Routes::new()
-        .route("/policies", get(list).post(add))
-        .route("/policies/{name}", get(show))
-        .route("/policies/{name}/attach", post(attach))
-        .route("/policies/{name}/detach", post(detach))
-        .route("/policies/{name}/remove", post(remove))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        get("/policies", Read, list).about("Lists the policies (`policy list`)."),
+        post("/policies", Write, add).about("Adds or replaces a policy (`policy add`)."),
+        get("/policies/{name}", Read, show).about("Returns a policy (`policy show`)."),
+        post("/policies/{name}/attach", Write, attach).about(
+            "Attaches a policy (`policy attach`). The response names the holder's policies.",
+        ),
+        post("/policies/{name}/detach", Write, detach).about(
+            "Detaches a policy (`policy detach`). The response names the holder's policies.",
+        ),
+        post("/policies/{name}/remove", Write, remove).about("Removes a policy (`policy remove`)."),
+    ]
 }
 
 fn holders(directory: &Directory, policy: &str) -> Vec<String> {

@@ -1,23 +1,25 @@
 //! Roles.
 
-use axum::routing::{get, post};
 use enfilade_iam::directory::{ACCOUNT, ROLE};
 use enfilade_iam::{Policy, PolicyKind, ROOT_ACCOUNT, Role};
 
 use super::{check, directory, edit, find, unique_id};
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param};
-use crate::api::routes::Routes;
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, post};
 use crate::model::identity as model;
 
 /// AWS's range for the longest session of a role. The lower end is the default.
 const MAX_SESSION_S: std::ops::RangeInclusive<u32> = 3600..=43_200;
 
-pub(super) fn routes() -> Routes {
-    Routes::new()
-        .route("/roles", get(list).post(add))
-        .route("/roles/{name}", get(show))
-        .route("/roles/{name}/remove", post(remove))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        get("/roles", Read, list).about("Lists the roles (`role list`)."),
+        post("/roles", Write, add).about("Adds or replaces a role (`role add`)."),
+        get("/roles/{name}", Read, show).about("Returns a role (`role show`)."),
+        post("/roles/{name}/remove", Write, remove).about("Removes a role (`role remove`)."),
+    ]
 }
 
 fn describe(role: &Role) -> model::Role {

@@ -1,6 +1,5 @@
 //! Users and their accounts.
 
-use axum::routing::{get, post};
 use enfilade_core::api::document::DocumentEdit;
 use enfilade_core::env::Env;
 use enfilade_gateway::subject::{QOS, QUOTA, Subject};
@@ -11,23 +10,22 @@ use super::{Transaction, check, directory, edit, find, keys};
 use super::{now_s, random_text, timestamp, unique_id};
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param};
-use crate::api::routes::Routes;
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, post};
 use crate::model::identity as model;
 
-pub(super) fn routes() -> Routes {
-    Routes::new()
-        .route("/accounts", get(accounts))
-        .route("/users", get(list).post(add))
-        .route("/users/{name}", get(show))
-        .route(
-            "/users/{name}/enable",
-            post(|name, cluster| set_disabled(name, cluster, false)),
-        )
-        .route(
-            "/users/{name}/disable",
-            post(|name, cluster| set_disabled(name, cluster, true)),
-        )
-        .route("/users/{name}/remove", post(remove))
+pub(super) fn routes() -> Vec<Route> {
+    let switch = |disabled| move |name, cluster| set_disabled(name, cluster, disabled);
+    vec![
+        get("/accounts", Read, accounts).about("Lists the accounts (`user accounts`)."),
+        get("/users", Read, list).about("Lists the users (`user list`)."),
+        post("/users", Write, add).about("Adds a user with an access key (`user add`)."),
+        get("/users/{name}", Read, show).about("Returns a user (`user show`)."),
+        post("/users/{name}/enable", Write, switch(false)).about("Enables a user (`user enable`)."),
+        post("/users/{name}/disable", Write, switch(true))
+            .about("Disables a user (`user disable`)."),
+        post("/users/{name}/remove", Write, remove).about("Removes a user (`user remove`)."),
+    ]
 }
 
 fn describe(user: &User) -> model::User {

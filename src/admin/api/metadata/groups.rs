@@ -1,6 +1,5 @@
 //! Lists metadata groups, splits partitions and moves replicas.
 
-use axum::routing::{get, post};
 use enfilade_core::api::key::RowPrefix;
 use enfilade_core::api::root::{RootCommand, RootReply};
 use enfilade_placement::replicas::REPLICAS_MAX;
@@ -9,14 +8,18 @@ use enfilade_placement::{EnclosureId, PartitionId};
 use crate::api::buckets::catalog::bucket_id;
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param};
-use crate::api::routes::Routes;
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, post};
 use crate::{model, status};
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new()
-        .route("/groups", get(list).post(limit_replicas))
-        .route("/groups/{id}/split", post(split))
-        .route("/groups/{id}/move", post(move_replica))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        get("/groups", Read, list).about("Lists the metadata groups (`partition list`)."),
+        post("/groups", Write, limit_replicas)
+            .about("Limits the replicas of a group (`partition replicas`)."),
+        post("/groups/{id}/split", Write, split).about("Splits a partition (`partition split`)."),
+        post("/groups/{id}/move", Write, move_replica).about("Moves a replica (`partition move`)."),
+    ]
 }
 
 async fn list(cluster: Cluster) -> Reply<Vec<model::Group>> {

@@ -1,6 +1,5 @@
 //! Moves of inline objects into volumes on request.
 
-use axum::routing::post;
 use enfilade_gateway::inline::{self, COLD_DAYS_DEFAULT, COLD_DAYS_MAX};
 use enfilade_gateway::jobs::JobSpec;
 
@@ -8,12 +7,16 @@ use crate::api::buckets::catalog::bucket_id;
 use crate::api::cluster::jobs;
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json};
-use crate::api::routes::Routes;
+use crate::api::table::Access::Write;
+use crate::api::table::{Route, post};
 use crate::model::inline::InlineMoveRequest;
 use crate::model::jobs::Job;
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new().route("/inline-moves", post(start))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        post("/inline-moves", Write, start)
+            .about("Moves inline objects into volumes (`meta move-inline`)."),
+    ]
 }
 
 async fn start(cluster: Cluster, Json(request): Json<InlineMoveRequest>) -> Reply<Job> {

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use enfilade_core::api::encoding::{decode, encode};
 use enfilade_core::api::level::Level;
 use enfilade_core::api::restore::ExportQuery;
 use enfilade_core::api::root::{RootCommand, RootView};
 use enfilade_placement::{Drive, EnclosureState};
+use http::Method;
 use tokio::time::{Instant, timeout};
 
 use super::inventory::Inventory;
@@ -17,7 +17,9 @@ use crate::api::buckets::catalog::bucket_id;
 use crate::api::buckets::extents;
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param, RawBody};
-use crate::api::routes::{Routes, Starting};
+use crate::api::routes::Starting;
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, internal, post};
 use crate::model::recovery::{FinishRequest, GonePage, NewerPage, NewerRequest, Recovery};
 use crate::{model, status};
 
@@ -28,13 +30,18 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 const REPORTS_TIMEOUT: Duration = Duration::from_secs(20);
 const REPORTS_POLL: Duration = Duration::from_millis(200);
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new()
-        .route("/export", post(export))
-        .route("/restore", get(progress))
-        .route("/restore/newer", post(newer))
-        .route("/restore/finish", post(finish))
-        .route("/buckets/{name}/gone", post(gone))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        internal(Method::POST, "/export", Write, export)
+            .about("Returns a part of the metadata, in binary (`meta backup`)."),
+        get("/restore", Read, progress)
+            .about("Returns the state of recovery (`meta restore status`)."),
+        post("/restore/newer", Write, newer)
+            .about("Lists the blobs that no record references (`meta restore status --newer`)."),
+        post("/restore/finish", Write, finish).about("Ends recovery (`meta restore finish`)."),
+        post("/buckets/{name}/gone", Write, gone)
+            .about("Lists the blobs that have lost stripes (`meta restore status --gone`)."),
+    ]
 }
 
 /// Returns the next part of a group's rows. Both bodies use the cluster's internal encoding.

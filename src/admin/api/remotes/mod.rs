@@ -8,7 +8,6 @@ mod report;
 
 use std::sync::Arc;
 
-use axum::routing::{get, post};
 use enfilade_core::api::document::{DocumentEdit, Documents};
 use enfilade_core::api::root::RootRefusal;
 use enfilade_core::env::Env;
@@ -18,7 +17,8 @@ pub(super) use self::registration::check_storage_class_name;
 pub(crate) use self::report::warnings;
 use super::error::AdminError;
 use super::extract::{Cluster, Json, Param};
-use super::routes::Routes;
+use super::table::Access::{Read, Write};
+use super::table::{Route, get, post};
 
 /// The remotes that a group of routes manages. Both groups share one set of names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,24 +44,42 @@ impl Collection {
     }
 }
 
-pub(super) fn routes() -> Routes {
-    let claim = post(claim::claim);
-    let tiers = routes_of(Collection::Tiers).route("/tiers/{name}/claim", claim);
-    tiers.merge(routes_of(Collection::Others))
-}
+pub(super) fn routes() -> Vec<Route> {
+    use Collection::{Others, Tiers};
 
-fn routes_of(of: Collection) -> Routes {
-    let list = move |cluster| report::list(of, cluster);
-    let add = move |cluster, Json(settings)| registration::add(of, cluster, settings);
-    let show = move |Param(name), cluster| report::show(of, cluster, name);
+    let list = |of| move |cluster| report::list(of, cluster);
+    let add = |of| move |cluster, Json(settings)| registration::add(of, cluster, settings);
+    let show = |of| move |Param(name), cluster| report::show(of, cluster, name);
     let update =
-        move |Param(name), cluster, Json(new)| registration::update(of, cluster, name, new);
-    let remove = move |Param(name), cluster, Json(how)| removal::remove(of, cluster, name, how);
-    let base = format!("/{}s", of.noun());
-    Routes::new()
-        .route(&base, get(list).post(add))
-        .route(&format!("{base}/{{name}}"), get(show).post(update))
-        .route(&format!("{base}/{{name}}/remove"), post(remove))
+        |of| move |Param(name), cluster, Json(new)| registration::update(of, cluster, name, new);
+    let remove =
+        |of| move |Param(name), cluster, Json(how)| removal::remove(of, cluster, name, how);
+    vec![
+        get("/tiers", Read, list(Tiers)).about("Lists the tiers (`tier list`)."),
+        post("/tiers", Write, add(Tiers))
+            .about("Adds a tier (`tier add`).")
+            .fails(409, "The probe failed."),
+        get("/tiers/{name}", Read, show(Tiers)).about("Returns a tier (`tier show`)."),
+        post("/tiers/{name}", Write, update(Tiers))
+            .about("Changes a tier (`tier update`).")
+            .fails(409, "The probe failed."),
+        post("/tiers/{name}/claim", Write, claim::claim)
+            .about("Takes ownership of a tier (`tier claim`)."),
+        post("/tiers/{name}/remove", Write, remove(Tiers)).about("Removes a tier (`tier remove`)."),
+        get("/remotes", Write, list(Others)).about(
+            "Lists the remote buckets and webhooks (`remote list`). It needs `admin:Write`, \
+             because a webhook's URL may be a secret.",
+        ),
+        post("/remotes", Write, add(Others))
+            .about("Adds a remote (`remote add`).")
+            .fails(409, "The probe failed."),
+        get("/remotes/{name}", Write, show(Others)).about("Returns a remote (`remote show`)."),
+        post("/remotes/{name}", Write, update(Others))
+            .about("Changes a remote (`remote update`).")
+            .fails(409, "The probe failed."),
+        post("/remotes/{name}/remove", Write, remove(Others))
+            .about("Removes a remote (`remote remove`)."),
+    ]
 }
 
 /// Returns a remote and the revision of its document.

@@ -12,12 +12,11 @@ use enfilade_core::env::Env;
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
 use enfilade_gateway::settings::ViewSettings;
 use enfilade_gateway::{jobs, notification, replication, tiering, transitions_to};
-use serde_json::{Value, json};
 
 use super::{Collection, commit, find, report, store};
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json};
-use crate::model::remotes::RemoveRequest;
+use crate::model::remotes::{Removal, RemoveRequest};
 
 /// Each round drops one batch from every queue.
 const ROUNDS_MAX: usize = 10_000;
@@ -27,7 +26,7 @@ pub(super) async fn remove(
     cluster: Cluster,
     name: String,
     request: RemoveRequest,
-) -> Reply<Value> {
+) -> Reply<Removal> {
     // The task finishes without the client, whose disconnection must not leave the mark behind.
     let task = tokio::spawn(async move {
         let (mut remote, mut revision) = find(&*cluster.documents().await?, of, &name)?;
@@ -60,7 +59,7 @@ pub(super) async fn remove(
         let delete = DocumentEdit::delete(remote.key()).expecting(revision);
         commit(&cluster, vec![delete]).await?;
         tracing::info!(remote = name, "removed a remote");
-        Ok(Json(json!({ "name": name, "discarded": discarded })))
+        Ok(Json(Removal { name, discarded }))
     });
     task.await.map_err(AdminError::internal)?
 }

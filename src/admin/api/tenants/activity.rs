@@ -7,34 +7,41 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use axum::extract::State;
-use axum::routing::{MethodRouter, post};
 use enfilade_host::activity::Summary;
 use enfilade_host::activity::model::{
     RECENT_MAX, ROWS_MAX, Recent, RecentQuery, RecentRequest, Subject, Top, TopQuery,
     WINDOW_SECONDS_MAX,
 };
+use http::Method;
 
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::Json;
-use crate::api::routes::{Admin, Routes};
+use crate::api::routes::Admin;
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, internal, post};
 use crate::ranking::{self, LOCAL_REQUESTS, LOCAL_TOP, LocalTopQuery};
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new()
-        .route("/top/users", ranking(Subject::Users))
-        .route("/top/buckets", ranking(Subject::Buckets))
-        .route("/activity/prefixes", ranking(Subject::Prefixes))
-        .route("/activity/requests", post(recent))
-        .route(&format!("/{LOCAL_TOP}"), post(local_top))
-        .route(&format!("/{LOCAL_REQUESTS}"), post(local_recent))
-}
-
-fn ranking(subject: Subject) -> MethodRouter<Arc<Admin>> {
-    post(
-        move |State(admin): State<Arc<Admin>>, Json(query): Json<TopQuery>| {
-            top(admin, subject, query)
-        },
-    )
+pub(in crate::api) fn routes() -> Vec<Route> {
+    let ranking = |subject| move |State(admin), Json(query)| top(admin, subject, query);
+    let (top_path, recent_path) = (format!("/{LOCAL_TOP}"), format!("/{LOCAL_REQUESTS}"));
+    vec![
+        post("/top/users", Read, ranking(Subject::Users))
+            .about("Ranks users by their S3 traffic (`top users`)."),
+        post("/top/buckets", Read, ranking(Subject::Buckets))
+            .about("Ranks buckets by their S3 traffic (`top buckets`)."),
+        post("/activity/prefixes", Write, ranking(Subject::Prefixes))
+            .about("Ranks prefixes by their S3 traffic (`top prefixes`)."),
+        post("/activity/requests", Write, recent).about(
+            "Lists recent S3 requests. The filters select among the last 200 requests and the \
+             last 200 failed ones of each gateway.",
+        ),
+        internal(Method::POST, &top_path, Write, local_top)
+            .about("Returns this process's part of a ranking.")
+            .for_peers(),
+        internal(Method::POST, &recent_path, Write, local_recent)
+            .about("Returns this process's recent requests.")
+            .for_peers(),
+    ]
 }
 
 async fn top(admin: Arc<Admin>, subject: Subject, query: TopQuery) -> Reply<Top> {

@@ -1,6 +1,5 @@
 //! The limits and shares of tenants.
 
-use axum::routing::{get, post};
 use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_core::api::qos::{POLICIES_MAX, QosPolicy};
 use enfilade_core::api::root::{RootCommand, RootRefusal, RootView};
@@ -11,7 +10,8 @@ use enfilade_placement::RequestId;
 use super::subjects;
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json};
-use crate::api::routes::Routes;
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, post};
 use crate::model::qos::{
     BuiltInName, PolicyChange, PolicyValues, TenantName, TenantPolicies, TenantPolicy,
 };
@@ -23,10 +23,15 @@ const ATTEMPTS_MAX: usize = 16;
 /// The most shares that a refusal lists.
 const LISTED_MAX: usize = 5;
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new()
-        .route("/qos", get(list).post(set))
-        .route("/qos/remove", post(remove))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        get("/qos", Read, list).about("Lists the limits and shares (`qos list`, `show`)."),
+        post("/qos", Write, set)
+            .about("Changes the policy of a tenant (`qos set`).")
+            .fails(400, "A value is out of range.")
+            .fails(409, "The shares would exceed 100 %."),
+        post("/qos/remove", Write, remove).about("Removes the policy of a tenant (`qos remove`)."),
+    ]
 }
 
 async fn list(cluster: Cluster) -> Reply<TenantPolicies> {

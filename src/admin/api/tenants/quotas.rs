@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use axum::routing::{get, post};
 use enfilade_core::api::document::Documents;
 use enfilade_core::api::root::RootView;
 use enfilade_gateway::quota::{Amount, Owners, Quota};
@@ -16,7 +15,9 @@ use tokio::time::timeout;
 use super::subjects;
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json};
-use crate::api::routes::{Admin, Routes};
+use crate::api::routes::Admin;
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, post};
 use crate::health::FACTS_TIMEOUT;
 use crate::model::quotas::{self as model, Limit, SetQuota};
 use crate::model::subject::SubjectName;
@@ -24,11 +25,16 @@ use crate::model::subject::SubjectName;
 /// The largest limit: the usage counters are signed.
 const LIMIT_MAX: u64 = i64::MAX.unsigned_abs();
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new()
-        .route("/quotas", get(list).post(set))
-        .route("/quotas/show", get(show))
-        .route("/quotas/remove", post(remove))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        get("/quotas", Read, list).about("Lists the quotas (`quota list`)."),
+        post("/quotas", Write, set).about("Sets a quota (`quota set`)."),
+        get("/quotas/show", Read, show)
+            .about("Returns the quota of a bucket or a user (`quota show`).")
+            .query("bucket", "The name of a bucket.")
+            .query("user", "The name of a user, instead."),
+        post("/quotas/remove", Write, remove).about("Removes a quota (`quota remove`)."),
+    ]
 }
 
 /// The root state, and documents that are at least as new.

@@ -3,7 +3,6 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use axum::routing::post;
 use enfilade_core::api::document::Documents;
 use enfilade_core::api::key::{KEY_LEN_MAX, ObjectKey};
 use enfilade_core::api::record::{ObjectRecord, Place, VersionId, VersionKind};
@@ -23,7 +22,8 @@ use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json};
 use crate::api::identity::bucket_policy;
 use crate::api::metadata::restore_check;
-use crate::api::routes::Routes;
+use crate::api::table::Access::Read;
+use crate::api::table::{Route, post};
 use crate::health::FACTS_TIMEOUT;
 use crate::model::tiering::{FindObject, LOCAL, ObjectCopies, ObjectCopy};
 
@@ -33,8 +33,11 @@ const NULL: &str = "null";
 /// The last second that RFC 3339 can express.
 const SECONDS_MAX: u64 = 253_402_300_799;
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new().route("/objects/where", post(locate))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![post("/objects/where", Read, locate).about(
+        "Lists the copies of a version (`object where`). The caller also needs access to \
+             the object.",
+    )]
 }
 
 async fn locate(

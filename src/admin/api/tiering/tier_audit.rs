@@ -1,6 +1,5 @@
 //! Audits of a tier, and recovery from it.
 
-use axum::routing::post;
 use enfilade_core::env;
 use enfilade_gateway::jobs::{self, JobSpec};
 use enfilade_gateway::remotes::{self, Remote};
@@ -9,14 +8,18 @@ use super::tier_moves::find_tier;
 use crate::api::cluster::jobs::{describe, start};
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param};
-use crate::api::routes::Routes;
+use crate::api::table::Access::Write;
+use crate::api::table::{Route, post};
 use crate::model::jobs::Job;
 use crate::model::tier_audit::{Audit, AuditRequest, RecoverRequest};
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new()
-        .route("/tiers/{name}/audit", post(audit))
-        .route("/tiers/{name}/recover", post(recover))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        post("/tiers/{name}/audit", Write, audit)
+            .about("Checks the copies on a tier (`tier audit`)."),
+        post("/tiers/{name}/recover", Write, recover)
+            .about("Recovers objects from a tier (`tier recover`)."),
+    ]
 }
 
 async fn audit(

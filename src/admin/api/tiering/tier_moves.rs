@@ -1,6 +1,5 @@
 //! Premigration, migration and recall on request.
 
-use axum::routing::post;
 use enfilade_core::api::document::Documents;
 use enfilade_core::api::key::KEY_LEN_MAX;
 use enfilade_core::api::search::{Condition, Filter};
@@ -13,12 +12,16 @@ use crate::api::buckets::catalog::bucket_id;
 use crate::api::cluster::jobs;
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json};
-use crate::api::routes::Routes;
+use crate::api::table::Access::Write;
+use crate::api::table::{Route, post};
 use crate::model::jobs::Job;
 use crate::model::tier_moves::TierMoveRequest;
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new().route("/tier-moves", post(start))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        post("/tier-moves", Write, start)
+            .about("Moves versions once (`tier premigrate`, `migrate`, `recall`)."),
+    ]
 }
 
 async fn start(cluster: Cluster, Json(request): Json<TierMoveRequest>) -> Reply<Job> {

@@ -1,6 +1,5 @@
 //! Tiering rules, pins, allowances and watermarks.
 
-use axum::routing::{get, post};
 use enfilade_core::api::class::{BucketStorage, ClassCatalog, STANDARD};
 use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_core::api::residency::RemoteId;
@@ -16,7 +15,8 @@ use tokio::time::timeout;
 use crate::api::buckets::catalog::bucket_id;
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param};
-use crate::api::routes::Routes;
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, post};
 use crate::health::FACTS_TIMEOUT;
 use crate::model::jobs::Job;
 use crate::model::tiering::{self as model, Change, LOCAL};
@@ -27,13 +27,24 @@ const ATTEMPTS_MAX: usize = 16;
 /// Above this high watermark, little space is left for the writes that arrive during spilling.
 const HIGH_ADVISED_MAX: u8 = 85;
 
-pub(in crate::api) fn routes() -> Routes {
-    Routes::new()
-        .route("/tiering/rules", get(list).post(change))
-        .route("/tiering/allowances/{tier}", get(allowance).post(allow))
-        .route("/tiering/watermarks", get(watermarks).post(set_watermarks))
-        .route("/tiering/watermarks/preview", post(preview_watermarks))
-        .route("/tiering/watermarks/remove", post(remove_watermarks))
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        get("/tiering/rules", Read, list).about("Lists the rules and pins (`tier rule list`)."),
+        post("/tiering/rules", Write, change)
+            .about("Changes a rule or a pin (`tier rule set`, `remove`, `tier pin`, `unpin`)."),
+        get("/tiering/allowances/{tier}", Read, allowance)
+            .about("Returns the accepted risks of a tier (`tier allow`)."),
+        post("/tiering/allowances/{tier}", Write, allow)
+            .about("Changes the accepted risks of a tier (`tier allow`)."),
+        get("/tiering/watermarks", Read, watermarks)
+            .about("Returns the watermarks (`tier watermarks`)."),
+        post("/tiering/watermarks", Write, set_watermarks)
+            .about("Sets the watermarks (`tier watermarks`)."),
+        post("/tiering/watermarks/preview", Write, preview_watermarks)
+            .about("Counts the data that would spill (`tier watermarks --dry-run`)."),
+        post("/tiering/watermarks/remove", Write, remove_watermarks)
+            .about("Removes the watermarks."),
+    ]
 }
 
 async fn list(cluster: Cluster) -> Reply<model::Rules> {

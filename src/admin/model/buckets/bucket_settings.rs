@@ -4,9 +4,10 @@ use enfilade_core::api::class::{Compression, STANDARD};
 use enfilade_core::api::root::EtagKind;
 use enfilade_gateway::extraction::Change;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
-/// The ETag algorithm of new objects.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+/// The ETag algorithm of new objects: MD5 as in Amazon S3, or CRC-64/NVME and length.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Etag {
     /// MD5, as in Amazon S3.
@@ -33,8 +34,10 @@ impl From<EtagKind> for Etag {
     }
 }
 
-/// The compression of a bucket's new objects.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, clap::ValueEnum)]
+/// The compression of a bucket's new objects. `inherit` follows each object's class.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, clap::ValueEnum, ToSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum BucketCompression {
     /// Compresses them in every class.
@@ -66,14 +69,13 @@ impl From<Option<Compression>> for BucketCompression {
     }
 }
 
-/// The body of `POST /buckets/NAME`. An omitted setting keeps its value, and is not sent, because
-/// older servers refuse it.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+/// The settings to change. An omitted one keeps its value.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct SetBucket {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub etag: Option<Etag>,
-    /// The storage class. Setting it starts a conversion.
+    /// The storage class. Setting it starts a conversion, and cancels the previous one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub class: Option<String>,
     /// Whether the conversion includes versions whose class a request or a rule chose.
@@ -86,6 +88,7 @@ pub struct SetBucket {
     /// Whether fields are extracted. `true` starts a backfill, and `false` cancels it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub extract: Option<bool>,
+    /// Whether extraction includes SSE-S3 and SSE-KMS objects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub extract_encrypted: Option<bool>,
     /// Whether to start a backfill that includes the objects that have fields.
@@ -110,8 +113,8 @@ impl SetBucket {
     }
 }
 
-/// The response of `GET` and `POST /buckets/NAME`. Older servers send only the first two fields.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The settings of a bucket. Older servers send only `name` and `etag`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BucketSettings {
     pub name: String,
     pub etag: Etag,
@@ -129,13 +132,14 @@ pub struct BucketSettings {
     /// Whether fields are extracted from its objects.
     #[serde(default)]
     pub extract: bool,
-    /// Whether that includes SSE-S3 and SSE-KMS objects.
+    /// Whether extraction includes SSE-S3 and SSE-KMS objects.
     #[serde(default)]
     pub extract_encrypted: bool,
     /// The id of the backfill, while it is running or paused.
     #[serde(default)]
     pub extraction: Option<String>,
-    /// The id of the job that removes the fields of encrypted objects, likewise.
+    /// The id of the job that removes the fields of encrypted objects, while it is running or
+    /// paused.
     #[serde(default)]
     pub field_removal: Option<String>,
 }
@@ -145,11 +149,11 @@ fn standard() -> String {
 }
 
 /// The body of `POST /buckets/NAME/estimate`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EstimateRequest {
     pub class: String,
-    /// As [`SetBucket::all`].
+    /// Whether the conversion includes versions whose class a request or a rule chose.
     #[serde(default)]
     pub all: bool,
     /// The previous response, which this request continues.
@@ -158,7 +162,7 @@ pub struct EstimateRequest {
 }
 
 /// The effect of a conversion on the versions that were examined so far.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Estimate {
     /// The versions that would be converted.
@@ -185,6 +189,6 @@ pub struct Estimate {
     pub warning: Option<String>,
     /// The reason that the conversion would be refused.
     pub refusal: Option<String>,
-    /// The position from which the next request continues; `None` when the estimate is complete.
+    /// The position from which the next request continues; `null` when the estimate is complete.
     pub next: Option<String>,
 }

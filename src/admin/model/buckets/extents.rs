@@ -2,13 +2,15 @@
 
 use enfilade_placement::{Stamp, UploadId};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// `POST /admin/v1/buckets/NAME/extents`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ExtentsRequest {
-    /// The `next` cursor of the previous page.
+    /// The `next` of the previous page, unchanged.
     #[serde(default)]
+    #[schema(value_type = Option<Object>)]
     pub after: Option<Cursor>,
 }
 
@@ -29,16 +31,18 @@ impl Default for Cursor {
 }
 
 /// A page of the bucket's blobs that are stored in volumes.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[schema(as = ExtentsPage)]
 pub struct Page {
     /// May be empty even if more pages follow.
     pub blobs: Vec<BlobPlace>,
-    /// The cursor of the next page; `None` on the last page.
+    /// The cursor of the next page; `null` on the last page.
+    #[schema(value_type = Option<Object>)]
     pub next: Option<Cursor>,
 }
 
 /// The location of a blob that is stored in volumes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BlobPlace {
     /// The key of the object, version or upload that owns the blob.
     pub key: String,
@@ -62,7 +66,7 @@ pub struct BlobPlace {
 }
 
 /// Consecutive stripes of a blob in one volume.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ExtentPlace {
     pub volume: u64,
     pub first_stripe: u32,

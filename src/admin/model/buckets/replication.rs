@@ -4,13 +4,17 @@ use std::collections::BTreeMap;
 
 use enfilade_gateway::jobs::JobReport;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::model::foreign;
 
 /// `GET /admin/v1/replication`, and the same below a bucket.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ReplicationStatus {
     pub rules: Vec<ReplicationRule>,
     pub destinations: Vec<Destination>,
     /// The backfills that have not ended.
+    #[schema(value_type = Vec<foreign::Job>)]
     pub backfills: Vec<JobReport>,
     /// The buckets that replicate to the same keys.
     #[serde(default)]
@@ -18,7 +22,7 @@ pub struct ReplicationStatus {
 }
 
 /// A rule of a bucket.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ReplicationRule {
     pub bucket: String,
     pub id: String,
@@ -31,7 +35,7 @@ pub struct ReplicationRule {
 }
 
 /// The queue of a remote, which all buckets that replicate to it share.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Destination {
     pub remote: String,
     /// The changes that wait.
@@ -54,7 +58,7 @@ pub struct Destination {
 }
 
 /// `POST /admin/v1/buckets/NAME/replication`.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetReplication {
     /// The destinations. Without any, the configuration is deleted.
@@ -71,7 +75,7 @@ pub struct SetReplication {
 }
 
 /// `POST /admin/v1/buckets/NAME/replication/backfill`.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct BackfillRequest {
     pub recheck: bool,

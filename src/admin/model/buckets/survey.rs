@@ -3,9 +3,10 @@
 use std::ops::AddAssign;
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// The sizes of a set of object versions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Sizes {
     /// The number of current and noncurrent versions, without delete markers.
     pub versions: u64,
@@ -31,7 +32,7 @@ impl AddAssign for Sizes {
 }
 
 /// The versions that the cluster stores in one class.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClassSizes {
     pub class: String,
     #[serde(flatten)]
@@ -39,7 +40,7 @@ pub struct ClassSizes {
 }
 
 /// The versions whose data is only on one tier, or in an imported bucket.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TierSizes {
     pub tier: String,
     #[serde(flatten)]
@@ -47,7 +48,7 @@ pub struct TierSizes {
 }
 
 /// Sizes by location, each list sorted by name. A version is in exactly one entry.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Breakdown {
     pub classes: Vec<ClassSizes>,
     pub tiers: Vec<TierSizes>,
@@ -98,10 +99,10 @@ impl Breakdown {
 }
 
 /// One page of a survey. The client sums the pages.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SurveyPage {
     #[serde(flatten)]
     pub breakdown: Breakdown,
-    /// The `after` parameter of the next page; `None` at the end.
+    /// The `after` parameter of the next page; `null` at the end.
     pub next: Option<String>,
 }

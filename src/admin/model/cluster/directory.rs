@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
-/// The kind of a process.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// The kind of a process: an enclosure, with or without a gateway; only a gateway; or `up`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ProcessRole {
     /// The process of an enclosure. It may also run a gateway.
@@ -59,14 +60,14 @@ impl AgedAnnouncement {
     }
 }
 
-/// The build of a process. A process returns its own to `POST /admin/v1/local/version`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The build of a process.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ProcessVersion {
     /// The admin address.
     pub address: String,
     pub role: ProcessRole,
     pub enclosure: Option<u32>,
-    /// `None` if the process does not respond, or is older than 0.3.0.
+    /// `null` if the process does not respond, or is older than 0.3.0.
     pub version: Option<String>,
     pub commit: Option<String>,
 }

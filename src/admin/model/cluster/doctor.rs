@@ -1,9 +1,10 @@
 //! The results of `enfilade doctor`, and the description of a host that they are based on.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
-/// `GET /admin/v1/doctor`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+/// The results of `enfilade doctor`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Diagnosis {
     /// The number of enclosures that the responding process knows.
     pub enclosures: usize,
@@ -14,7 +15,7 @@ pub struct Diagnosis {
 }
 
 /// A problem and its remedy.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Finding {
     pub severity: Severity,
     /// `nodes`, `ports`, `clocks`, `kernel`, `devices` or `limits`.
@@ -27,7 +28,7 @@ pub struct Finding {
 }
 
 /// The weight of a finding.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// Something does not work, or will lose data.

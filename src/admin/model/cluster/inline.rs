@@ -2,6 +2,8 @@
 
 use enfilade_gateway::inline::COLD_DAYS_MAX;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa::openapi::{ObjectBuilder, OneOfBuilder, Type};
 
 /// The age at which inline objects move into volumes. In JSON, it is a number or `"off"`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,6 +18,17 @@ pub enum InlineDays {
 }
 
 impl InlineDays {
+    /// The derive macro does not support an untagged variant.
+    pub(in crate::model) fn schema() -> OneOfBuilder {
+        let of = |kind: Type| ObjectBuilder::new().schema_type(kind);
+        OneOfBuilder::new()
+            .item(of(Type::Integer))
+            .item(of(Type::String).enum_values(Some(["off"])))
+            .description(Some(
+                "The age in days at which inline objects move into volumes.",
+            ))
+    }
+
     /// Parses the value of a flag.
     pub fn parse(text: &str) -> Result<Self, String> {
         match text {
@@ -36,12 +49,12 @@ impl InlineDays {
 }
 
 /// The body of `POST /inline-moves`.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct InlineMoveRequest {
-    /// `None` selects all buckets.
+    /// `null` selects all buckets.
     pub bucket: Option<String>,
-    /// The minimum age. `None` selects the cluster setting, or its default while it is off.
+    /// The minimum age. `null` selects the cluster setting, or its default while it is off.
     pub days: Option<u32>,
     pub dry_run: bool,
 }

@@ -6,20 +6,22 @@ use enfilade_crypto::tls::peer::Mode;
 use enfilade_host::settings::MetaAddress;
 use enfilade_placement::{ChainId, EnclosureId};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// The enclosures of each chain, in cabling order.
 pub type ChainMembers = BTreeMap<ChainId, Vec<EnclosureId>>;
 
 /// The body of `POST token/join`.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JoinTokenRequest {
+    /// The time for which the token is valid; by default, 3600.
     #[serde(default)]
     pub valid_seconds: Option<u64>,
 }
 
 /// The response of `POST token/join`.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, ToSchema)]
 pub struct IssuedJoinToken {
     pub token: String,
     /// The admin port that a joining host contacts, `host:port`.

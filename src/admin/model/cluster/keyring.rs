@@ -2,11 +2,13 @@
 
 use enfilade_crypto::KeyId;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
-/// `GET /admin/v1/keyring`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+/// The master keys of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct KeyringStatus {
     /// The key that encrypts new data.
+    #[schema(value_type = Option<String>)]
     pub active: Option<KeyId>,
     /// The number of enclosures that must hold a key before it is used.
     pub required_holders: usize,
@@ -19,8 +21,9 @@ pub struct KeyringStatus {
 }
 
 /// A master key, without its secret.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct KeyStatus {
+    #[schema(value_type = String)]
     pub id: KeyId,
     /// 1 for the first key; each rotation adds 1.
     pub generation: u32,
@@ -34,8 +37,8 @@ pub struct KeyStatus {
     pub held_here: bool,
 }
 
-/// `POST /admin/v1/kms/keys`, and an element of the response to `GET`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A named key for SSE-KMS.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct KmsKey {
     pub name: String,

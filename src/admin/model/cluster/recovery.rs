@@ -1,9 +1,10 @@
 //! Recovery after a metadata restore, in the admin API (PROTOCOLS 9).
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
-/// `GET /admin/v1/restore`; also in the status.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+/// The progress of recovery after a metadata restore.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Recovery {
     /// `none`; `recovering`: the cluster is read-only and erases nothing; `kept`: it accepts writes
     /// and retains unreferenced data.
@@ -14,24 +15,24 @@ pub struct Recovery {
     pub drives: usize,
     /// The number of drives that have reported all their shards.
     pub drives_told: usize,
-    /// The remaining retention time of unreferenced data; `None` unless the state is `kept`.
+    /// The remaining retention time of unreferenced data; `null` unless the state is `kept`.
     pub kept_seconds: Option<u64>,
 }
 
 /// `POST /admin/v1/restore/finish`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FinishRequest {
     /// Finishes without waiting for absent drives.
     #[serde(default)]
     pub force: bool,
-    /// Also ends the retention of unreferenced data. Omitted if unset, for older servers.
+    /// Also ends the retention of unreferenced data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub discard_newer: bool,
 }
 
 /// `POST /admin/v1/restore/newer`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewerRequest {
     /// The `next` cursor of the previous page.
@@ -40,27 +41,27 @@ pub struct NewerRequest {
 }
 
 /// A position in the listing of blobs on drives.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewerCursor {
     pub volume: u64,
-    /// The last blob examined in the volume; `None` starts at its beginning.
+    /// The last blob examined in the volume; `null` starts at its beginning.
     pub blob: Option<String>,
 }
 
 /// A page of blobs on drives that no record references.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct NewerPage {
     /// May be empty even if more pages follow.
     pub blobs: Vec<NewerBlob>,
     /// The number of shards skipped because their drives did not respond.
     pub silent: usize,
-    /// The cursor of the next page; `None` on the last page.
+    /// The cursor of the next page; `null` on the last page.
     pub next: Option<NewerCursor>,
 }
 
 /// An unreferenced blob: it was written after the backup, or never acknowledged.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NewerBlob {
     /// The bucket's name, or its id if the backup does not contain the bucket.
     pub bucket: String,
@@ -75,16 +76,17 @@ pub struct NewerBlob {
 }
 
 /// A page of a bucket's blobs that have lost stripes.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct GonePage {
     /// May be empty even if more pages follow.
     pub blobs: Vec<GoneBlob>,
-    /// The cursor of the next page; `None` on the last page.
+    /// The cursor of the next page; `null` on the last page.
+    #[schema(value_type = Option<Object>)]
     pub next: Option<crate::model::extents::Cursor>,
 }
 
 /// A referenced blob that cannot be read in full.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GoneBlob {
     pub bucket: String,
     /// The key of the object, version or upload that owns the blob.

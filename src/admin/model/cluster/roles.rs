@@ -1,9 +1,10 @@
 //! Metadata devices and levels in the admin API.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// The device of a metadata service (PROTOCOLS 8).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MetaDevice {
     pub enclosure: u32,
     /// The metadata directory.
@@ -16,7 +17,8 @@ pub struct MetaDevice {
     pub reserve: u64,
     /// The bytes of the reserve that are allocated.
     pub reserved: u64,
-    /// `ample`; `tight`: small objects go to the drives; `full`: writes are refused.
+    /// `ample`; `tight`, from 85 %: small objects go to the drives; `full`, from 90 %: writes are
+    /// refused.
     pub room: String,
     /// The reason why the process's replicas have stopped; empty while they run.
     pub failure: String,
@@ -30,8 +32,8 @@ impl MetaDevice {
     }
 }
 
-/// `GET /admin/v1/upgrade`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+/// The feature levels of the cluster and its processes.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Upgrade {
     /// The cluster's level.
     pub level: u32,
@@ -44,7 +46,7 @@ pub struct Upgrade {
 }
 
 /// The newest level that the process of a role supports.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RoleLevel {
     /// `meta`, `node` or `gateway`.
     pub role: String,

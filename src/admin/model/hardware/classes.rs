@@ -4,9 +4,12 @@ use enfilade_core::api::class::Compression;
 use enfilade_placement::DriveId;
 use enfilade_placement::intent::ClassIntent;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
-/// `GET /admin/v1/classes`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+use crate::model::foreign;
+
+/// The storage classes and pools.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ClassList {
     /// `STANDARD`, then the others by name.
     pub classes: Vec<ClassInfo>,
@@ -15,15 +18,16 @@ pub struct ClassList {
 }
 
 /// A storage class, judged against the present hardware.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ClassInfo {
     pub name: String,
     /// The erasure code, `k+m`.
     pub profile: String,
     /// The ratio of raw to stored bytes.
     pub overhead: f64,
-    /// The label of its drives; `None` if it uses all drives.
+    /// The label of its drives; `null` if it uses all drives.
     pub pool: Option<String>,
+    #[schema(value_type = foreign::Compression)]
     pub compression: Compression,
     pub intent: Intent,
     /// The number of enclosures whose loss every object of the class survives.
@@ -55,8 +59,8 @@ pub struct ClassInfo {
     pub removed: bool,
 }
 
-/// The intent of a class.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+/// The intent of a class. A field is `null` if it is not demanded.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Intent {
     pub survive_enclosures: Option<u8>,
     pub nines: Option<u8>,
@@ -74,7 +78,7 @@ impl From<ClassIntent> for Intent {
 }
 
 /// The drives that have one label.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PoolInfo {
     pub label: String,
     /// The number of drives, not counting replaced ones.
@@ -88,7 +92,7 @@ pub struct PoolInfo {
 }
 
 /// A conversion that would save space and keep the protection.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClassSuggestion {
     /// The class to convert from.
     pub class: String,
@@ -101,7 +105,7 @@ pub struct ClassSuggestion {
 }
 
 /// `POST /admin/v1/classes`.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct AddClass {
     pub name: String,
@@ -112,13 +116,14 @@ pub struct AddClass {
     pub survive_enclosures: Option<u8>,
     pub nines: Option<u8>,
     pub max_overhead: Option<f64>,
+    #[schema(value_type = Option<foreign::Compression>)]
     pub compression: Option<Compression>,
     /// Returns the class without adding it.
     pub dry_run: bool,
 }
 
 /// `POST /admin/v1/classes/NAME`. Absent fields keep their values.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct SetClass {
     pub survive_enclosures: Option<u8>,
@@ -126,17 +131,20 @@ pub struct SetClass {
     pub max_overhead: Option<f64>,
     /// Drops the parts of the intent that the request does not give.
     pub clear_intent: bool,
+    #[schema(value_type = Option<foreign::Compression>)]
     pub compression: Option<Compression>,
 }
 
 /// `POST /admin/v1/labels`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetLabel {
     /// `null` removes the label. The field is required, so that an omission removes nothing.
     #[serde(deserialize_with = "Option::deserialize")]
+    #[schema(required)]
     pub label: Option<String>,
     #[serde(default)]
+    #[schema(value_type = Vec<String>)]
     pub drives: Vec<DriveId>,
     /// Enclosures whose drives all get the label. Drives that are added later do not.
     #[serde(default)]
@@ -146,10 +154,11 @@ pub struct SetLabel {
     pub force: bool,
 }
 
-/// The response to [`SetLabel`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The drives whose label was set.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LabelledDrives {
     pub label: Option<String>,
+    #[schema(value_type = Vec<String>)]
     pub drives: Vec<DriveId>,
     pub warnings: Vec<String>,
 }

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use enfilade_placement::DriveId;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::model::doctor::Examination;
 
 /// The space of a drive, an enclosure or the cluster, in bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Space {
     /// Bytes that Enfilade stores, parity included.
     pub used: u64,
@@ -36,14 +37,14 @@ impl std::iter::Sum for Space {
 }
 
 /// A port of an enclosure that does not accept connections.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct UnreachablePort {
     pub enclosure: u32,
     /// `data` or `metadata`; in an examination, also `admin`.
     pub port: String,
     /// The address, `host:port`.
     pub address: String,
-    /// The enclosure that tried to connect; `None` for the responding process.
+    /// The enclosure that tried to connect; `null` for the responding process.
     pub from: Option<u32>,
     /// Why the connection failed.
     pub error: String,

@@ -2,11 +2,12 @@
 
 use enfilade_host::plural::counted;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::model::inline::InlineDays;
 
-/// `GET /admin/v1/moves`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+/// The progress of shard moves.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Moves {
     /// Whether moves are paused. Repair continues regardless.
     pub paused: bool,
@@ -52,7 +53,7 @@ pub struct Moves {
 }
 
 /// Missing shards that are not rebuilt until something changes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Blocked {
     pub cause: BlockedCause,
     pub shards: u64,
@@ -69,7 +70,7 @@ impl Blocked {
 }
 
 /// A cause that keeps shards from being rebuilt or moved.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum BlockedCause {
     /// The possible targets are at the fill limit.
@@ -102,7 +103,7 @@ impl BlockedCause {
 }
 
 /// A shard move in flight.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Move {
     pub volume: u64,
     pub member: u8,
@@ -112,12 +113,12 @@ pub struct Move {
     pub to: String,
     /// `repair`, `drain`, `spread`, `rebalance`.
     pub reason: String,
-    /// `make`, `check`.
+    /// `make`, or `check`: moved, and being checked for deleted objects.
     pub stage: String,
 }
 
 /// A drive or an enclosure that is draining.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Drain {
     /// Set when a drive is draining.
     pub drive: Option<String>,
@@ -128,7 +129,7 @@ pub struct Drain {
 }
 
 /// The request body of the routes that plan or control moves.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MoveRequest {
     /// `plan/add`: the number of drives.
@@ -140,10 +141,10 @@ pub struct MoveRequest {
     /// `plan/add`: the chain.
     #[serde(default)]
     pub chain: Option<u32>,
-    /// `plan/drain`, `plan/fail`: a drive.
+    /// `plan/drain`, `plan/fail`, `plan/remove`: a drive.
     #[serde(default)]
     pub drive: Option<String>,
-    /// `plan/drain`, `plan/fail`: an enclosure.
+    /// `plan/drain`, `plan/fail`, `plan/remove`: an enclosure.
     #[serde(default)]
     pub enclosure: Option<u32>,
     /// `plan/drain`, `moves/drain`: enclosures to drain together.
@@ -164,7 +165,7 @@ pub struct MoveRequest {
 }
 
 /// The summary of a plan.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Plan {
     /// The number of moves and rebuilds.
     pub moves: usize,
@@ -176,7 +177,7 @@ pub struct Plan {
     pub bound_bytes: u64,
     /// The recent rate of moves and rebuilds, in bytes per second; 0 if unknown.
     pub rate: u64,
-    /// The estimated duration at that rate; `None` if unknown.
+    /// The estimated duration at that rate; `null` if unknown.
     pub seconds: Option<u64>,
     /// The number of open volumes that must be sealed.
     pub seals: usize,
@@ -196,7 +197,7 @@ pub struct Plan {
 }
 
 /// The state of the cluster before or after a plan.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, ToSchema)]
 pub struct PlanSide {
     /// Volumes with two members or more on one drive.
     pub drive_violations: usize,
@@ -214,7 +215,7 @@ pub struct PlanSide {
 }
 
 /// The annual durability estimate and its inputs.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Durability {
     /// The expected share of data that survives a year, in nines: 11 is 99.999999999 %.
     pub nines: f64,
@@ -238,8 +239,8 @@ pub struct Durability {
     pub limited_by: Vec<String>,
 }
 
-/// `GET` and `POST /admin/v1/settings`. Omitted fields are left unchanged.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+/// The cluster's settings. A request leaves omitted fields unchanged.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Tuning {
     /// The annual failure rate of a drive, in parts per million.
@@ -260,13 +261,13 @@ pub struct Tuning {
     /// The length of a day in lifecycle and tiering rules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lifecycle_day_seconds: Option<u64>,
-    /// The age at which inline objects move into volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(schema_with = InlineDays::schema)]
     pub inline_days: Option<InlineDays>,
 }
 
 /// The response of the routes that plan or control moves.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, ToSchema)]
 pub struct MoveResponse {
     /// The plan, if the route computes one.
     pub plan: Option<Plan>,

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// A user.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct User {
     pub name: String,
     pub id: String,
@@ -20,7 +21,7 @@ pub struct User {
 }
 
 /// An access key, without its secret.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Key {
     pub access_key: String,
     pub user: String,
@@ -29,7 +30,7 @@ pub struct Key {
 }
 
 /// A new access key. This is the only response that contains its secret.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, ToSchema)]
 pub struct IssuedKey {
     pub user: String,
     pub account: String,
@@ -39,7 +40,7 @@ pub struct IssuedKey {
 }
 
 /// The body of `POST users`.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct AddUser {
     pub name: String,
@@ -58,7 +59,7 @@ pub struct AddUser {
 }
 
 /// The body of `POST keys`.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct AddKey {
     pub user: String,
@@ -67,14 +68,15 @@ pub struct AddKey {
 }
 
 /// The body of `POST user-groups`, and the response to a removal.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Name {
     pub name: String,
 }
 
 /// A group of users.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[schema(as = UserGroup)]
 pub struct Group {
     pub name: String,
     pub members: BTreeSet<String>,
@@ -82,7 +84,7 @@ pub struct Group {
 }
 
 /// The body of `POST user-groups/NAME/members`.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ChangeMembers {
     pub add: BTreeSet<String>,
@@ -90,7 +92,7 @@ pub struct ChangeMembers {
 }
 
 /// An identity policy.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Policy {
     pub name: String,
     pub built_in: bool,
@@ -101,17 +103,18 @@ pub struct Policy {
 }
 
 /// The body of `POST policies`.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AddPolicy {
     pub name: String,
+    /// Its JSON text.
     pub document: String,
     #[serde(default)]
     pub replace: bool,
 }
 
 /// The holder of a policy: `{"user": NAME}`, `{"group": NAME}` or `{"role": NAME}`.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Holder {
     User(String),
@@ -130,7 +133,7 @@ impl std::fmt::Display for Holder {
 }
 
 /// The body of `POST explain`.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Explain {
     /// A user's name, `root` or `anonymous`.
@@ -144,7 +147,7 @@ pub struct Explain {
 }
 
 /// The decision on a hypothetical request.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Explanation {
     pub allowed: bool,
     /// `allow`, `explicit-deny` or `implicit-deny`.
@@ -157,7 +160,7 @@ pub struct Explanation {
 }
 
 /// A statement of a policy.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Statement {
     pub policy: String,
     pub index: usize,
@@ -165,7 +168,7 @@ pub struct Statement {
 }
 
 /// A role.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Role {
     pub name: String,
     pub arn: String,
@@ -175,10 +178,11 @@ pub struct Role {
 }
 
 /// The body of `POST roles`. A replacement keeps the role's account, policies and sessions.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AddRole {
     pub name: String,
+    /// Its JSON text.
     pub trust_policy: String,
     pub account: Option<String>,
     pub max_session_seconds: Option<u64>,
@@ -187,7 +191,7 @@ pub struct AddRole {
 }
 
 /// An OpenID Connect provider.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct OidcProvider {
     pub name: String,
     pub arn: String,
@@ -198,12 +202,13 @@ pub struct OidcProvider {
 }
 
 /// The body of `POST oidc-providers`. A replacement with the same issuer keeps its sessions.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AddOidcProvider {
     pub name: String,
     pub issuer: String,
     pub audiences: Vec<String>,
+    /// The key set as JSON text, instead of `jwks_url`.
     pub jwks: Option<String>,
     pub jwks_url: Option<String>,
     #[serde(default)]

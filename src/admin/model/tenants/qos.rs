@@ -4,11 +4,12 @@ use std::fmt;
 
 use enfilade_core::api::qos::{BuiltIn, QosPolicy};
 use serde::{Deserialize, Deserializer, Serialize};
+use utoipa::ToSchema;
 
 use super::subject::SubjectName;
 
 /// A tenant that every cluster has.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum BuiltInName {
     Jobs,
@@ -27,7 +28,7 @@ impl BuiltInName {
 }
 
 /// The tenant to which a policy applies.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TenantName {
     Bucket(String),
@@ -55,7 +56,7 @@ impl fmt::Display for TenantName {
 }
 
 /// The policy of a tenant.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TenantPolicy {
     #[serde(flatten)]
     pub tenant: TenantName,
@@ -85,7 +86,7 @@ impl TenantPolicy {
 }
 
 /// The response to `GET /qos`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TenantPolicies {
     /// Buckets, users, and then the built-in tenants.
     pub policies: Vec<TenantPolicy>,
@@ -94,7 +95,7 @@ pub struct TenantPolicies {
 }
 
 /// The body of `POST /qos`. An omitted value is kept, and `null` removes it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PolicyChange {
     #[serde(flatten)]
     pub tenant: TenantName,
@@ -102,8 +103,8 @@ pub struct PolicyChange {
     pub values: PolicyValues,
 }
 
-/// The values that a [`PolicyChange`] sets.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+/// The values that a change of a policy sets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct PolicyValues {
     #[serde(deserialize_with = "given", skip_serializing_if = "Option::is_none")]

@@ -1,17 +1,18 @@
 //! The requests and responses of `/admin/v1/quotas`.
 
 use serde::{Deserialize, Deserializer, Serialize};
+use utoipa::ToSchema;
 
 use super::subject::SubjectName;
 
 /// A quota and its usage.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Quota {
     #[serde(flatten)]
     pub subject: SubjectName,
-    /// The limit of `used_bytes`; `None` is unlimited.
+    /// The limit of `used_bytes`; `null` is unlimited.
     pub bytes: Option<u64>,
-    /// The limit of `used_objects`; `None` is unlimited.
+    /// The limit of `used_objects`; `null` is unlimited.
     pub objects: Option<u64>,
     /// The logical size of all object versions and uploaded parts.
     pub used_bytes: u64,
@@ -40,15 +41,17 @@ impl Quota {
 pub struct Limit(pub Option<u64>);
 
 /// `POST /admin/v1/quotas`. An omitted limit keeps its value, and `null` removes it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SetQuota {
     #[serde(flatten)]
     pub subject: SubjectName,
     #[serde(default, deserialize_with = "given")]
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
     pub bytes: Option<Limit>,
     #[serde(default, deserialize_with = "given")]
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
     pub objects: Option<Limit>,
     /// Accepts a limit below the current usage.
     #[serde(default)]

@@ -1,20 +1,21 @@
 //! The recent S3 traffic and space of the cluster.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::model::Space;
 
-/// `GET /admin/v1/traffic`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+/// The recent S3 traffic and space of the cluster.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Traffic {
-    /// The time that one sample covers.
+    /// The time that one sample covers: 5 seconds.
     pub interval_seconds: u64,
-    /// The samples, oldest first.
+    /// The samples, oldest first. The newest ends 1 to 6 seconds before the request.
     pub samples: Vec<TrafficSample>,
 }
 
 /// The cluster during one interval.
-#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize, ToSchema)]
 pub struct TrafficSample {
     /// The end of the interval, in Unix time.
     pub time_ms: u64,
@@ -24,12 +25,13 @@ pub struct TrafficSample {
     pub processes: usize,
     /// The number of processes that did not respond, and whose traffic is missing from the rates.
     pub silent: usize,
-    /// `None` if no responding process knows the space at that time.
+    /// Refreshed every 10 seconds or less often; `null` if unknown.
     pub space: Option<Space>,
 }
 
-/// S3 traffic, as totals or per second.
-#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
+/// S3 traffic; in a sample, per second. A request and its bytes count when it ends, so a long
+/// transfer appears as a peak.
+#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Flow {
     /// Bytes of request bodies.
     pub bytes_in: f64,
@@ -37,7 +39,7 @@ pub struct Flow {
     pub bytes_out: f64,
     /// Completed requests.
     pub requests: f64,
-    /// Requests that failed through a fault of the cluster.
+    /// Requests that failed through a fault of the cluster: 5xx except 501, and broken downloads.
     pub errors: f64,
 }
 

@@ -3,24 +3,29 @@
 use enfilade_gateway::remotes::RemoteKind;
 use enfilade_remote::Credentials;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::model::foreign;
 
 /// The settings of a remote. An update keeps those that are absent.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RemoteSettings {
     /// The name of a new remote.
     pub name: Option<String>,
     pub url: Option<String>,
-    /// Empty text removes this setting or one of the next two.
+    /// Empty text removes this setting, `region` or `ca_pem`.
     pub endpoint: Option<String>,
     pub region: Option<String>,
+    /// The certificates to trust for the remote, in PEM.
     pub ca_pem: Option<String>,
+    #[schema(value_type = Option<foreign::Credentials>)]
     pub credentials: Option<Credentials>,
     pub keep_deleted_seconds: Option<u64>,
 }
 
 /// The body of `POST tiers/{name}/claim`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ClaimRequest {
     /// Writes the marker again if it was lost.
@@ -28,7 +33,7 @@ pub struct ClaimRequest {
 }
 
 /// The response to `POST tiers/{name}/claim`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct Claim {
     #[serde(flatten)]
     pub tier: RemoteJson,
@@ -38,15 +43,24 @@ pub struct Claim {
 }
 
 /// The body of `POST tiers/{name}/remove` and `POST remotes/{name}/remove`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RemoveRequest {
     /// Drops the queued deletions or messages. It never overrides copies or rules.
     pub discard_queue: bool,
 }
 
-/// The result of checking a remote.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// A remote that was removed.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Removal {
+    pub name: String,
+    /// The number of queue entries that were dropped.
+    pub discarded: u64,
+}
+
+/// The result of checking a remote. A tier that another cluster or incarnation owns is `read-only`.
+/// A webhook without a known failure is `unchecked`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum RemoteState {
     Up,
@@ -59,10 +73,12 @@ pub enum RemoteState {
 }
 
 /// A remote, without its credentials.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = Remote)]
 pub struct RemoteJson {
     pub id: String,
     pub name: String,
+    #[schema(value_type = foreign::RemoteKind)]
     pub kind: RemoteKind,
     pub url: String,
     pub endpoint: Option<String>,
@@ -76,13 +92,16 @@ pub struct RemoteJson {
     pub error: Option<String>,
     /// The owner of a tier.
     pub owner: Option<String>,
+    /// Only for a tier.
     pub keep_deleted_seconds: Option<u64>,
     /// The copies on a tier, or the versions that still read from an imported bucket.
     pub copies: u64,
+    /// The size of the copies.
     pub bytes: u64,
     /// The versions whose storage class is this tier.
     pub migrated: u64,
     pub migrated_bytes: u64,
+    /// The number of damaged copies.
     pub damaged: u64,
     /// The entries in its queues.
     pub queued: u64,

@@ -1,11 +1,13 @@
 //! Requests to audit a tier, and to recover objects from it.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
+use crate::model::foreign;
 use crate::model::jobs::Job;
 
 /// The body of `POST /tiers/{name}/audit`.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AuditRequest {
     /// Whether to check only lengths and manifests.
@@ -16,16 +18,18 @@ pub struct AuditRequest {
 }
 
 /// The two jobs of an audit.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Audit {
     /// Checks the copies that records refer to.
+    #[schema(value_type = foreign::Job)]
     pub copies: Job,
     /// Finds the objects on the tier that no record refers to.
+    #[schema(value_type = foreign::Job)]
     pub unreferenced: Job,
 }
 
 /// The body of `POST /tiers/{name}/recover`.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RecoverRequest {
     #[serde(default)]

@@ -2,11 +2,15 @@
 
 use enfilade_gateway::jobs::MoveAction;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::model::foreign;
 
 /// The body of `POST /tier-moves`.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TierMoveRequest {
+    #[schema(value_type = foreign::MoveAction)]
     pub action: MoveAction,
     pub bucket: String,
     #[serde(default)]

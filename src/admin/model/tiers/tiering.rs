@@ -1,19 +1,21 @@
 //! Tiering rules, pins, watermarks, and the copies of an object.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
+use crate::model::foreign;
 use crate::model::jobs::Job;
 
 /// The name of the cluster's own copy in a list of copies.
 pub(crate) const LOCAL: &str = "local";
 
 /// A rule, with tiers by name.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Rule {
     pub bucket: String,
     pub prefix: String,
-    /// The copies that must exist: [`LOCAL`] and tiers.
+    /// The copies that must exist: `local` and tiers.
     pub copies: Vec<String>,
     /// The tier to which data migrates or spills, or the storage class to which it moves.
     pub to: Option<String>,
@@ -25,7 +27,7 @@ pub struct Rule {
 }
 
 /// A prefix in a bucket.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Prefix {
     pub bucket: String,
@@ -34,14 +36,14 @@ pub struct Prefix {
 }
 
 /// The rules and pins of one or all buckets.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct Rules {
     pub rules: Vec<Rule>,
     pub pins: Vec<Prefix>,
 }
 
 /// The body of `POST tiering/rules`.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ChangeRules {
     pub change: Change,
@@ -54,8 +56,9 @@ pub struct ChangeRules {
 }
 
 /// A change to a bucket's rules or pins.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
+#[schema(as = RuleChange)]
 pub enum Change {
     Set(Rule),
     Remove(Prefix),
@@ -75,19 +78,21 @@ impl Change {
     }
 }
 
-/// The response to [`ChangeRules`].
-#[derive(Debug, Serialize, Deserialize)]
+/// The bucket's rules and pins after a change.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct RulesChanged {
     /// The bucket's rules and pins with the change.
     #[serde(flatten)]
     pub bucket: Rules,
     /// Consequences that the operator may not expect.
     pub warnings: Vec<String>,
+    /// The job, if one was requested.
+    #[schema(value_type = Option<foreign::Job>)]
     pub job: Option<Job>,
 }
 
 /// The body of `POST tiering/watermarks` and `POST tiering/watermarks/preview`.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetWatermarks {
     pub high: u8,
@@ -96,12 +101,12 @@ pub struct SetWatermarks {
 }
 
 /// The watermarks and the state of spilling.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Watermarks {
     pub high: Option<u8>,
     pub low: Option<u8>,
     pub to: Option<String>,
-    /// The used share of the drives; `None` until they have reported.
+    /// The used share of the drives; `null` until they have reported.
     pub fill_percent: Option<f64>,
     /// `off`, `idle`, `spilling` or `blocked`.
     pub state: String,
@@ -109,7 +114,7 @@ pub struct Watermarks {
 }
 
 /// The body of `POST objects/where`.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FindObject {
     pub bucket: String,
@@ -118,7 +123,7 @@ pub struct FindObject {
 }
 
 /// A version and all its copies. Times are in RFC 3339.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ObjectCopies {
     pub bucket: String,
     pub key: String,
@@ -141,9 +146,9 @@ pub struct ObjectCopies {
 }
 
 /// One copy of a version.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ObjectCopy {
-    /// [`LOCAL`], or the name of a tier or remote bucket.
+    /// `local`, or the name of a tier or remote bucket.
     pub place: String,
     /// `local`, `tier`, `source` or `replica`.
     pub kind: String,
@@ -155,7 +160,7 @@ pub struct ObjectCopy {
 }
 
 /// The body of `POST tiering/allowances/{tier}`. An absent setting stays as it is.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetAllowance {
     /// Whether versions under retention or a legal hold may migrate to the tier.
