@@ -7,7 +7,7 @@
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
@@ -15,6 +15,7 @@ use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 /// A source of time.
 #[async_trait]
@@ -61,13 +62,17 @@ impl Env {
         }
     }
 
-    /// The system clock, and a deterministic generator with this seed.
+    /// The runtime's clock, which is virtual while tokio's time is paused, and a deterministic
+    /// generator with this seed.
     pub fn seeded(seed: u64) -> Self {
+        let clock = Self::real().clock;
+        #[cfg(any(test, feature = "test-util"))]
+        let clock: Arc<dyn Clock> = match tokio::runtime::Handle::try_current() {
+            Ok(_) => crate::testing::TestClock::at(clock.wall_ms()),
+            Err(_) => clock,
+        };
         let random = Arc::new(Generator(Mutex::new(StdRng::seed_from_u64(seed))));
-        Self {
-            random,
-            ..Self::real()
-        }
+        Self { clock, random }
     }
 }
 

@@ -3,11 +3,10 @@
 use std::fs;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use enfilade_core::testing::TestClock;
 use enfilade_placement::{
     BlobId, BucketId, ChainId, ClusterId, DriveId, EnclosureId, Epoch, Generation, Incarnation,
     IntentId, PartitionId, Profile, RequestId,
@@ -24,7 +23,7 @@ use crate::api::key::{ObjectKey, RowPrefix};
 use crate::api::record::{Attributes, Blob, Place};
 use crate::api::restore::{ExportHead, ExportPart, ExportQuery};
 use crate::api::root::{Addresses, BootstrapParams, Partition, RootCommand, RootEnvelope};
-use crate::env::{Clock, Env};
+use crate::env::Env;
 use crate::raft::memory::MemoryStore;
 use crate::raft::store::StateStore;
 use crate::rows::{MemoryRows, Rows, Table, Txn};
@@ -37,22 +36,6 @@ const SECOND: PartitionId = PartitionId::new(2);
 const KEPT: BucketId = BucketId::new(1);
 /// One that was deleted after its partition was read.
 const GONE: BucketId = BucketId::new(9);
-
-/// A clock that stands.
-struct Still;
-
-#[async_trait]
-impl Clock for Still {
-    fn now(&self) -> Duration {
-        Duration::ZERO
-    }
-
-    fn wall_ms(&self) -> u64 {
-        1_700_000_000_000
-    }
-
-    async fn sleep(&self, _: Duration) {}
-}
 
 /// Rows of a root group and of two partitions, which share the keys of a bucket.
 pub(crate) struct Sample {
@@ -232,10 +215,7 @@ impl Source for Sample {
 pub(crate) async fn backup() -> (TempDir, PathBuf, Manifest) {
     let dir = TempDir::new().unwrap();
     let folder = dir.path().join("backup");
-    let env = Env {
-        clock: Arc::new(Still),
-        ..Env::seeded(1)
-    };
+    let env = TestClock::at(1_700_000_000_000).env(1);
     let manifest = write(&Sample::new(), &folder, &env).await.unwrap();
     (dir, folder, manifest)
 }
@@ -248,7 +228,7 @@ pub(crate) fn files(folder: &Path) -> Vec<PathBuf> {
     files
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_backup_reads_back_and_a_folder_that_is_used_is_refused() {
     let (_dir, folder, manifest) = backup().await;
     assert_eq!(verify(&folder).unwrap(), manifest);
@@ -260,7 +240,7 @@ async fn a_backup_reads_back_and_a_folder_that_is_used_is_refused() {
     assert!(matches!(verify(&folder), Err(BackupError::None(_))));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn whatever_is_cut_off_changed_or_exchanged_is_refused_with_the_file() {
     let (_dir, folder, _) = backup().await;
     for file in files(&folder) {
@@ -291,7 +271,7 @@ async fn whatever_is_cut_off_changed_or_exchanged_is_refused_with_the_file() {
     assert!(matches!(verify(&folder), Err(BackupError::Damaged { .. })));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_newer_version_is_refused_by_its_number() {
     let (_dir, folder, _) = backup().await;
     for file in files(&folder) {
@@ -310,7 +290,7 @@ async fn a_newer_version_is_refused_by_its_number() {
 }
 
 /// PROTOCOLS 4 and 9.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_restored_state_is_sound_recovers_and_gives_nothing_out_twice() {
     let (dir, folder, _) = backup().await;
     let before = root::read::view(&Sample::new().rows).unwrap();

@@ -5,7 +5,7 @@ use std::fs;
 use super::Lines;
 use crate::backup::tests::{backup, files};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn files_of_backups_are_kept_as_they_were() {
     let mut lines = Lines::default();
     let (_dir, folder, _) = backup().await;

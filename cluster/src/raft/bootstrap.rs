@@ -305,7 +305,7 @@ mod tests {
         assert!(ask(&claims, two, (at("m"), Some(at("x")))));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_partition_that_is_sent_less_than_it_held_keeps_nothing_of_the_rest() {
         let (dir, group) = (TempDir::new().unwrap(), PartitionId::new(1));
         let (source, target) = (Arc::new(MemoryStore::default()), MemoryStore::default());

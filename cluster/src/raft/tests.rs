@@ -72,12 +72,12 @@ impl StoreBuilder<TypeConfig, GroupLog, GroupState, TempDir> for InMemory {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rocksdb_keeps_logs_and_state_as_openraft_needs_them() {
     Suite::test_all(OnRocks).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn memory_keeps_logs_and_state_as_openraft_needs_them() {
     Suite::test_all(InMemory).await.unwrap();
 }
@@ -221,7 +221,7 @@ fn writes_that_wait_together_share_a_sync() {
     assert!(syncs() - before < 50, "{} syncs", syncs() - before);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_that_a_crash_interrupted_is_installed_at_the_next_start() {
     let dir = TempDir::new().unwrap();
     let (source, target) = (Arc::new(MemoryStore::default()), rocks(&dir));

@@ -37,7 +37,7 @@ fn without_root_changes(settings: &mut Settings) {
     (settings.liveness.suspect, settings.liveness.down) = (hour, hour);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_service_in_memory_does_what_every_client_must() {
     let env = Env::seeded(1);
     let birth = Birth {
@@ -59,7 +59,7 @@ async fn the_service_in_memory_does_what_every_client_must() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_in_process_client_does_what_every_client_must() {
     let cluster = Cluster::start_tuned(1, without_root_changes).await;
     let client = Arc::new(in_process::client(cluster.service(1)));
@@ -73,7 +73,7 @@ async fn the_in_process_client_does_what_every_client_must() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_remote_client_does_what_every_client_must() {
     let cluster = Cluster::start_tuned(3, without_root_changes).await;
     let client = cluster.client();

@@ -8,14 +8,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
+use enfilade_core::testing::TestClock;
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation};
-use tokio::time::Instant;
 
 use super::device::Device;
 use super::network::{self, PORT, address, dial};
 use crate::api::root::Birth;
-use crate::env::{Clock, Env};
+use crate::env::Env;
 use crate::server::{MetadataService, Replica, Storage};
 use crate::settings::Settings;
 use crate::wire::{Identity, Peers};
@@ -39,30 +38,9 @@ pub(super) fn addresses(processes: u32) -> BTreeMap<EnclosureId, String> {
     ids.collect()
 }
 
-/// The clock of one host, from when it was made.
-struct HostClock(Instant);
-
-#[async_trait]
-impl Clock for HostClock {
-    fn now(&self) -> Duration {
-        self.0.elapsed()
-    }
-
-    fn wall_ms(&self) -> u64 {
-        u64::try_from(self.now().as_millis()).unwrap_or(u64::MAX)
-    }
-
-    async fn sleep(&self, time: Duration) {
-        tokio::time::sleep(time).await;
-    }
-}
-
 /// Time of the host that this is called on, and dice that follow from a seed.
 pub(super) fn env(seed: u64) -> Env {
-    Env {
-        clock: Arc::new(HostClock(Instant::now())),
-        ..Env::seeded(seed)
-    }
+    TestClock::at(0).env(seed)
 }
 
 /// What a process is started from, again and again. Clones are the same process.

@@ -158,6 +158,8 @@ struct Context {
     isolation: Mutex<Option<String>>,
     view: watch::Sender<Arc<RootView>>,
     own_shards: Mutex<OwnShards>,
+    #[cfg(test)]
+    rounds: tests::rounds::Rounds,
     stop: CancellationToken,
 }
 
@@ -200,6 +202,8 @@ impl Agent {
             isolation: Mutex::default(),
             view: watch::Sender::new(Arc::default()),
             own_shards: Mutex::default(),
+            #[cfg(test)]
+            rounds: tests::rounds::Rounds::default(),
             stop: CancellationToken::new(),
         });
         let (tried_sender, tried) = watch::channel(0);
@@ -356,6 +360,8 @@ impl Context {
 
     /// Sleeps. Returns `false` if the agent is stopping.
     async fn pause(&self, time: Duration) -> bool {
+        #[cfg(test)]
+        self.rounds.note();
         tokio::select! {
             () = self.stop.cancelled() => false,
             () = self.node.host().env.clock.sleep(time) => true,

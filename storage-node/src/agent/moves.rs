@@ -370,7 +370,7 @@ mod tests {
     use super::*;
     use enfilade_placement::{DriveId, VolumeId};
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_shard_that_is_made_and_waits_for_reads_to_end_takes_no_place() {
         let settings = Settings {
             moves_at_once: 1,

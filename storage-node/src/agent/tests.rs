@@ -12,6 +12,7 @@ mod refused;
 mod repair;
 mod retired;
 mod root;
+pub(super) mod rounds;
 mod sealed;
 mod ward;
 
@@ -22,6 +23,8 @@ use enfilade_core::api::command::KeyReply;
 use enfilade_core::api::garbage::GarbageEntry;
 use enfilade_core::api::record::Extent;
 use enfilade_core::env::Env;
+use enfilade_core::testing::eventually;
+use enfilade_core::testing::pace;
 use enfilade_placement::{
     BlobId, ClusterId, DriveId, DriveState, EnclosureId, Epoch, Generation, Incarnation, Profile,
     Volume, VolumeId, VolumeState,
@@ -114,16 +117,15 @@ impl Rig {
     }
 
     async fn start(root: Arc<FakeRoot>, drives: [MemoryDrive; 2], settings: Settings) -> Self {
+        pace();
         let host = Host::new(Env::seeded(4), settings);
-        let metadata: Arc<dyn MetadataClient> = Arc::clone(&root) as Arc<dyn MetadataClient>;
+        let metadata = root.client();
         let node = StorageNode::new(host, identity(), Arc::clone(&metadata));
         let spec = |((slot, id), drive)| DriveSpec::memory(id, slot, drive);
         let specs = (0..).zip(DRIVES).zip(&drives).map(spec).collect();
         let nodes = Arc::new(crate::client::in_process::LocalNodes::default());
         let mut agent = Agent::start(Arc::clone(&node), metadata, nodes, specs);
-        tokio::time::timeout(Duration::from_secs(240), agent.ready())
-            .await
-            .unwrap();
+        agent.ready().await;
         Self {
             root,
             drives,
@@ -171,22 +173,7 @@ impl Rig {
     }
 }
 
-/// Waits until something holds.
-#[track_caller]
-fn until(mut holds: impl AsyncFnMut() -> bool) -> impl Future<Output = ()> {
-    let caller = std::panic::Location::caller();
-    async move {
-        let wait = async {
-            while !holds().await {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        };
-        let came = tokio::time::timeout(Duration::from_secs(240), wait).await;
-        assert!(came.is_ok(), "it never came about: {caller}");
-    }
-}
-
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn drives_are_served_under_the_generation_that_the_root_group_gave() {
     let rig = Rig::new().await;
     assert_eq!(rig.root.generation(DRIVES[0]), Generation::new(1));
@@ -202,8 +189,8 @@ async fn drives_are_served_under_the_generation_that_the_root_group_gave() {
     assert_eq!(refused, Err(ShardError::NotHere(Generation::new(1))));
     let kept = superblock::load(&rig.drives[0]).unwrap();
     assert_eq!((kept.generation, kept.pending), (Generation::new(1), None));
-    until(async || rig.root.beats().iter().any(|beat| beat.drives.len() == 2)).await;
-    until(async || rig.root.beats().iter().any(|beat| beat.shards.len() == 1)).await;
+    eventually(async || rig.root.beats().iter().any(|beat| beat.drives.len() == 2)).await;
+    eventually(async || rig.root.beats().iter().any(|beat| beat.shards.len() == 1)).await;
     let Rig {
         root,
         drives,
@@ -216,7 +203,7 @@ async fn drives_are_served_under_the_generation_that_the_root_group_gave() {
     assert_eq!(rig.stripes(0, 1).await, [(0, 3)]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_crash_between_the_commit_and_the_superblock_is_no_second_attachment() {
     let rig = Rig::new().await;
     let Rig {
@@ -248,7 +235,7 @@ async fn a_crash_between_the_commit_and_the_superblock_is_no_second_attachment()
     );
     // However often it asks, a copy never takes the drive from who has it.
     let beats = rig.root.beats().len();
-    until(async || rig.root.beats().len() > beats + 20).await;
+    eventually(async || rig.root.beats().len() > beats + 20).await;
     assert_eq!(rig.root.generation(DRIVES[1]), Generation::new(2));
     assert_eq!(
         rig.agent.conditions()[&DRIVES[1]].state,
@@ -256,7 +243,7 @@ async fn a_crash_between_the_commit_and_the_superblock_is_no_second_attachment()
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_foreign_or_corrupt_drive_is_not_served() {
     let drives = [MemoryDrive::default(), MemoryDrive::default()];
     let foreign = Superblock {
@@ -273,15 +260,15 @@ async fn a_foreign_or_corrupt_drive_is_not_served() {
     assert_eq!(conditions[&DRIVES[0]].state, DriveState::Foreign);
     assert_eq!(conditions[&DRIVES[1]].state, DriveState::Failing);
     assert_eq!(rig.root.generation(DRIVES[0]), Generation::new(0));
-    until(async || rig.root.beats().iter().any(|beat| beat.drives.len() == 2)).await;
+    eventually(async || rig.root.beats().iter().any(|beat| beat.drives.len() == 2)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_sealing_volume_is_fenced_durably_and_reported() {
     let rig = Rig::new().await;
     rig.append(0, 1).await.unwrap();
     rig.root.set_volume(volume(2, VolumeState::Sealing));
-    until(async || rig.root.fenced().len() >= 2).await;
+    eventually(async || rig.root.fenced().len() >= 2).await;
     let mut members: Vec<(u8, u64)> = rig
         .root
         .fenced()
@@ -316,7 +303,7 @@ async fn a_sealing_volume_is_fenced_durably_and_reported() {
     assert_eq!(engine.shards()[0].fence, Epoch::new(2));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_volume_that_was_sealed_meanwhile_is_fenced_and_a_retired_one_dropped() {
     let rig = Rig::new().await;
     rig.append(0, 1).await.unwrap();
@@ -327,12 +314,12 @@ async fn a_volume_that_was_sealed_meanwhile_is_fenced_and_a_retired_one_dropped(
         .into_iter()
         .find(|e| e.id() == DRIVES[0])
         .unwrap();
-    until(async || engine.shards()[0].fence == Epoch::new(3)).await;
+    eventually(async || engine.shards()[0].fence == Epoch::new(3)).await;
     rig.root.set_volume(volume(3, VolumeState::Retired));
-    until(async || engine.shards().is_empty()).await;
+    eventually(async || engine.shards().is_empty()).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_unknown_volume_is_asked_for_and_never_dropped() {
     let rig = Rig::new().await;
     // Newer than the view: as when an append is faster than the watch.
@@ -373,11 +360,11 @@ async fn an_unknown_volume_is_asked_for_and_never_dropped() {
     );
     rig.root.forget(VOLUME);
     let asked = rig.root.asked();
-    until(async || rig.root.asked() > asked + 2).await;
+    eventually(async || rig.root.asked() > asked + 2).await;
     assert_eq!(rig.stripes(0, 1).await, [(0, 3)]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn garbage_is_dropped_and_acked_for_vacant_members_too() {
     let rig = Rig::new().await;
     rig.append(0, 1).await.unwrap();
@@ -392,7 +379,7 @@ async fn garbage_is_dropped_and_acked_for_vacant_members_too() {
     };
     rig.root
         .add_garbage(vec![entry(1, 0), entry(1, 1), entry(2, 1)]);
-    until(async || rig.root.garbage_left() == 0).await;
+    eventually(async || rig.root.garbage_left() == 0).await;
     assert_eq!(rig.stripes(0, 1).await, []);
     assert_eq!(rig.stripes(1, 1).await, []);
     assert_eq!(rig.stripes(0, 2).await, [(0, 3)]);
@@ -409,36 +396,36 @@ async fn garbage_is_dropped_and_acked_for_vacant_members_too() {
 }
 
 /// PROTOCOLS 14.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_stops_says_so_until_its_volumes_are_out_of_service() {
     let rig = Rig::new().await;
     let says_so = || rig.root.beats().iter().any(|beat| beat.leaves);
     assert!(!says_so());
     let taken_out = async {
-        until(async || says_so()).await;
+        eventually(async || says_so()).await;
         rig.root.set_volume(volume(1, VolumeState::Suspended));
     };
     tokio::join!(rig.agent.leave(), taken_out);
     // Also those that come as usual.
     let heard = rig.root.beats().len();
-    until(async || rig.root.beats().len() > heard + 1).await;
+    eventually(async || rig.root.beats().len() > heard + 1).await;
     assert!(rig.root.beats().last().unwrap().leaves);
     // Until it is gone it still takes what is on its way.
     assert_eq!(rig.append(0, 1).await, Ok(()));
 }
 
 /// PROTOCOLS 20.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn garbage_is_asked_for_but_for_what_may_still_be_read() {
     let rig = Rig::new().await;
     let hour = Duration::from_secs(3600);
     rig.root.set_spare(hour);
-    until(async || rig.root.spared() >= hour).await;
+    eventually(async || rig.root.spared() >= hour).await;
     rig.root.set_spare(Duration::ZERO);
-    until(async || rig.root.spared() < hour).await;
+    eventually(async || rig.root.spared() < hour).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn orphans_are_dropped_only_when_they_are_condemned() {
     let rig = Rig::new().await;
     let extent = Extent {
@@ -452,18 +439,18 @@ async fn orphans_are_dropped_only_when_they_are_condemned() {
     for blob in 1..=3 {
         rig.append(0, blob).await.unwrap();
     }
-    until(async || rig.stripes(0, 1).await.is_empty()).await;
-    until(async || rig.stripes(0, 2).await == [(1, 2)]).await;
+    eventually(async || rig.stripes(0, 1).await.is_empty()).await;
+    eventually(async || rig.stripes(0, 2).await == [(1, 2)]).await;
     // Nobody said anything about the third.
     assert_eq!(rig.stripes(0, 3).await, [(0, 3)]);
     // What is referenced is not asked about again.
     let asked = rig.root.condemns(BlobId::new(2));
     let third = rig.root.condemns(BlobId::new(3));
-    until(async || rig.root.condemns(BlobId::new(3)) > third + 2).await;
+    eventually(async || rig.root.condemns(BlobId::new(3)) > third + 2).await;
     assert!(rig.root.condemns(BlobId::new(2)) <= asked + 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn faults_are_reported_until_the_ledger_takes_them() {
     let rig = Rig::new().await;
     rig.append(0, 1).await.unwrap();
@@ -487,12 +474,12 @@ async fn faults_are_reported_until_the_ledger_takes_them() {
     }];
     let read = crate::api::read::ReadRequest::get(rig.at(0), BlobId::new(1), ranges);
     rig.node.read(read).await.unwrap()[0].clone().unwrap_err();
-    until(async || !rig.root.reported().is_empty()).await;
+    eventually(async || !rig.root.reported().is_empty()).await;
     let row = &rig.root.reported()[0];
     assert_eq!((row.volume, row.member), (VOLUME, 0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drive_that_fails_is_told_and_opened_again() {
     let rig = Rig::new().await;
     rig.append(0, 1).await.unwrap();
@@ -507,13 +494,13 @@ async fn a_drive_that_fails_is_told_and_opened_again() {
             .iter()
             .any(|drive| drive.state == DriveState::Failing)
     };
-    until(async || rig.root.beats().iter().any(failing)).await;
-    until(async || rig.root.generation(DRIVES[0]) > Generation::new(1)).await;
-    until(async || rig.append(0, 2).await.is_ok()).await;
+    eventually(async || rig.root.beats().iter().any(failing)).await;
+    eventually(async || rig.root.generation(DRIVES[0]) > Generation::new(1)).await;
+    eventually(async || rig.append(0, 2).await.is_ok()).await;
     assert_eq!(rig.stripes(0, 1).await, [(0, 3)]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_idle_drive_that_fails_is_found_before_anybody_needs_it() {
     for action in [Action::Sync, Action::Write, Action::Read] {
         let rig = Rig::new().await;
@@ -529,19 +516,19 @@ async fn an_idle_drive_that_fails_is_found_before_anybody_needs_it() {
         match action {
             Action::Read => {
                 let beats = rig.root.beats().len();
-                until(async || rig.root.beats().len() > beats + 10).await;
+                eventually(async || rig.root.beats().len() > beats + 10).await;
                 assert!(!failing());
             }
             _ => {
-                until(async || failing()).await;
-                until(async || rig.root.generation(DRIVES[0]) > Generation::new(1)).await;
+                eventually(async || failing()).await;
+                eventually(async || rig.root.generation(DRIVES[0]) > Generation::new(1)).await;
             }
         }
         rig.agent.shutdown().await;
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drive_that_cannot_be_read_says_what_could_not_be() {
     let rig = Rig::new().await;
     rig.append(0, 1).await.unwrap();
@@ -560,7 +547,7 @@ async fn a_drive_that_cannot_be_read_says_what_could_not_be() {
         })
     };
     let what = "read of ";
-    until(async || {
+    eventually(async || {
         let read = crate::api::read::ReadRequest::get(rig.at(0), BlobId::new(1), ranges.clone());
         let _ = rig.node.read(read).await;
         rig.root.beats().iter().any(told)
@@ -573,7 +560,7 @@ async fn a_drive_that_cannot_be_read_says_what_could_not_be() {
     assert!(beat.drives.iter().any(|d| d.reason.is_empty()));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn how_far_scrub_is_is_told_of_each_drive() {
     let rig = Rig::new().await;
     rig.append(0, 1).await.unwrap();
@@ -590,7 +577,7 @@ async fn how_far_scrub_is_is_told_of_each_drive() {
     let engines = rig.node.engines();
     let engine = engines.iter().find(|e| e.id() == DRIVES[0]).unwrap();
     engine.scrub(key).await.unwrap();
-    until(async || complete()).await;
+    eventually(async || complete()).await;
     let (held, empty) = told().unwrap();
     let period = Settings::default().scrub_period.as_secs();
     assert_eq!((held.period_s, held.percent), (period, 100));
@@ -600,29 +587,29 @@ async fn how_far_scrub_is_is_told_of_each_drive() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drive_that_was_attached_again_elsewhere_is_let_go() {
     let rig = Rig::new().await;
     rig.append(0, 1).await.unwrap();
     rig.root
         .set_attached(DRIVES[0], Generation::new(2), RequestId::new(9));
-    until(async || !rig.node.engines().iter().any(|e| e.id() == DRIVES[0])).await;
+    eventually(async || !rig.node.engines().iter().any(|e| e.id() == DRIVES[0])).await;
     let foreign = || {
         let condition = rig.agent.conditions().remove(&DRIVES[0]);
         condition.is_some_and(|condition| condition.state == DriveState::Foreign)
     };
-    until(async || foreign()).await;
+    eventually(async || foreign()).await;
     assert_eq!(rig.root.generation(DRIVES[0]), Generation::new(2));
     rig.append(1, 1).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drive_that_returned_is_read_from_and_not_written_to() {
     let rig = Rig::new().await;
     rig.append(0, 1).await.unwrap();
     rig.root.set_state(DRIVES[0], DriveState::Returned);
     let refused = async || rig.append(0, 2).await == Err(ShardError::NotOpen(VOLUME));
-    until(refused).await;
+    eventually(refused).await;
     assert_eq!(rig.stripes(0, 1).await, [(0, 3)]);
     rig.append(1, 2).await.unwrap();
 }

@@ -41,6 +41,8 @@ impl WorkerGroup {
         F: Fn(Arc<Context>) -> W + Send + 'static,
         W: Future<Output = ()> + Send + 'static,
     {
+        #[cfg(test)]
+        let run = super::tests::rounds::named(name, run);
         let context = Arc::clone(&self.context);
         self.supervisor
             .spawn(name, move || run(Arc::clone(&context)));

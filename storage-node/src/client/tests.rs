@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_core::api::root::RootView;
+use enfilade_core::testing::{pace, until};
 use enfilade_placement::{BlobId, ClusterId, EnclosureId, Incarnation, Profile};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -32,6 +33,7 @@ struct Served {
 
 impl Served {
     async fn new() -> Self {
+        pace();
         let nodes = MemoryNodes::new(ClusterId::new(9), Incarnation::new(1), 1, 1);
         let volume = nodes.volume(100, Profile::new(1, 1).unwrap());
         let at = nodes.address(&volume, 0);
@@ -53,6 +55,7 @@ impl Served {
 
 /// The client that a process in a cluster at `level` uses for the node at `address`.
 fn client_at_level(address: std::net::SocketAddr, level: u32) -> Arc<dyn ShardClient> {
+    pace();
     let (id, nodes) = (
         EnclosureId::new(1),
         MemoryNodes::new(ClusterId::new(9), Incarnation::new(1), 1, 1),
@@ -124,7 +127,7 @@ async fn rot_that_only_the_receiver_checks_is_never_returned_and_the_node_record
     assert_eq!(page.blobs[0].bad, [1]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_client_in_process_conforms() {
     let served = Served::new().await;
     let local = super::in_process::LocalNodes::default();
@@ -138,7 +141,7 @@ async fn the_client_in_process_conforms() {
     assert!(local.node(EnclosureId::new(2)).is_none());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_node_in_memory_conforms() {
     let served = Served::new().await;
     let client = Arc::clone(served.node()) as Arc<dyn ShardClient>;
@@ -149,7 +152,7 @@ async fn the_node_in_memory_conforms() {
     .await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_remote_client_conforms() {
     let served = Served::new().await;
     let subject = Subject {
@@ -169,7 +172,7 @@ async fn the_remote_client_conforms() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn another_credential_is_forbidden() {
     let served = Served::new().await;
     for credential in ["between u", "between us!", "Between us"] {
@@ -189,7 +192,7 @@ async fn another_credential_is_forbidden() {
     assert!(Transport::new("with\nnewline", &Settings::default()).is_err());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_busy_drive_refuses_at_the_header_and_the_connection_goes_on() {
     let served = Served::new().await;
     let client = served.client(CREDENTIAL);
@@ -202,7 +205,7 @@ async fn a_busy_drive_refuses_at_the_header_and_the_connection_goes_on() {
     client.append(append()).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rot_is_told_as_corrupt_over_the_wire() {
     let served = Served::new().await;
     let (client, at, blob) = (served.client(CREDENTIAL), served.at, BlobId::new(1));
@@ -264,7 +267,7 @@ async fn tamper(to: std::net::SocketAddr, all: bool) -> std::net::SocketAddr {
     address
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_bit_that_flips_on_the_wire_is_found_and_read_again() {
     let served = Served::new().await;
     let (at, blob) = (served.at, BlobId::new(1));
@@ -295,7 +298,7 @@ async fn a_bit_that_flips_on_the_wire_is_found_and_read_again() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_request_that_breaks_off_leaves_nothing_behind() {
     let served = Served::new().await;
     let (at, blob) = (served.at, BlobId::new(1));
@@ -314,15 +317,11 @@ async fn a_request_that_breaks_off_leaves_nothing_behind() {
     // The room that was leased for it comes back.
     let engine = served.node().service().engines().remove(0);
     let all = Settings::default().drive_queue.get();
-    let deadline = tokio::time::Instant::now() + Duration::from_secs(240);
-    while engine.admit(all).is_err() {
-        assert!(tokio::time::Instant::now() < deadline, "the lease is lost");
-        tokio::task::yield_now().await;
-    }
+    until("the lease is returned", async || engine.admit(all).is_ok()).await;
     assert_eq!(engine.shards(), []);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nonsense_over_http_is_refused() {
     let served = Served::new().await;
     let bodies: [Bytes; 3] = [
@@ -348,7 +347,7 @@ async fn nonsense_over_http_is_refused() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nodes_are_found_by_the_addresses_of_the_view() {
     let served = Served::new().await;
     let transport = Transport::new(CREDENTIAL, &Settings::default()).unwrap();

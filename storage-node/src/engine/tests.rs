@@ -1,6 +1,5 @@
 //! The engine over a drive in memory: what it stores, and what faults do to it.
 
-mod clock;
 mod compaction;
 mod faults;
 mod kill;
@@ -19,9 +18,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use enfilade_core::env::Env;
+use enfilade_core::testing::TestClock;
 use enfilade_placement::{BlobId, DriveId, Epoch, VolumeId};
 
-use self::clock::ManualClock;
 use super::*;
 use crate::api::append::{AppendAck, FragmentHeader};
 use crate::api::read::{FragmentFault, FragmentRange};
@@ -109,13 +108,10 @@ impl Rig {
         Self::of(Host::new(Env::seeded(7), settings))
     }
 
-    /// Returns a rig whose time passes only through the returned clock.
-    fn with_manual_clock() -> (Self, Arc<ManualClock>) {
-        let clock = Arc::new(ManualClock::default());
-        let env = Env {
-            clock: Arc::clone(&clock) as _,
-            ..Env::seeded(7)
-        };
+    /// Returns a rig and its clock.
+    fn with_clock() -> (Self, Arc<TestClock>) {
+        let clock = TestClock::at(0);
+        let env = Arc::clone(&clock).env(7);
         (Self::of(Host::new(env, Settings::default())), clock)
     }
 
@@ -200,7 +196,7 @@ impl Rig {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn deletes_fences_and_marks_survive_a_crash_with_and_without_the_index() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
@@ -240,7 +236,7 @@ async fn deletes_fences_and_marks_survive_a_crash_with_and_without_the_index() {
     rig.append(shard, 5, 9, 0..1).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_dropped_shard_is_gone_for_good() {
     let mut rig = Rig::new();
     rig.append(key(1, 0), 1, 1, 0..4).await.unwrap();
@@ -256,7 +252,7 @@ async fn a_dropped_shard_is_gone_for_good() {
     assert_eq!(rig.read(key(1, 0), 1, 3).await, Ok(fragment(1, 3)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_room_of_dropped_fragments_is_given_back_only_where_it_is_proven() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
@@ -276,7 +272,7 @@ async fn the_room_of_dropped_fragments_is_given_back_only_where_it_is_proven() {
     assert_eq!(rig.read(shard, 2, 0).await, Err(FragmentFault::Missing));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn old_blobs_without_a_mark_are_orphans_when_they_have_an_owner() {
     let rig = Rig::new();
     let shard = key(1, 0);

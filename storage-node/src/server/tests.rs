@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::env::Env;
+use enfilade_core::testing::pace;
 use enfilade_placement::{
     BlobId, BucketId, ClusterId, DriveId, EnclosureId, Epoch, Generation, Incarnation, Profile,
     VolumeId,
@@ -54,7 +55,7 @@ fn payload() -> Vec<Bytes> {
     (0..4).map(fragment).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_was_appended_is_read_after_a_restart_on_a_real_directory() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("drive");
@@ -127,8 +128,9 @@ async fn what_was_appended_is_read_after_a_restart_on_a_real_directory() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_in_memory_serves_and_rots_and_stops() {
+    pace();
     let nodes = MemoryNodes::new(ClusterId::new(5), Incarnation::new(1), 6, 2);
     let volume = nodes.volume(1, Profile::new(4, 2).unwrap());
     let at = nodes.address(&volume, 3);

@@ -190,7 +190,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn requests_behind_busy_slots_share_messages_and_get_their_own_answers() {
         let subject = Subject::default();
         let busy = subject.queue.slots.try_acquire_many(MESSAGES_MAX as u32);
@@ -207,7 +207,7 @@ mod tests {
         assert_eq!(subject.join(99).await, Ok(answer(99)));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_cancelled_request_is_not_sent_and_stops_no_other() {
         let subject = Subject::default();
         drop(subject.join(1));
@@ -215,7 +215,7 @@ mod tests {
         assert_eq!(*subject.sent.lock(), [1]);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_failed_message_fails_all_requests_and_a_short_response_drops_the_last() {
         let error = MetadataError::UnknownOutcome("lost".to_owned());
         let failed = Some(Err(error.clone()));

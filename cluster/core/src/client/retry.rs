@@ -29,6 +29,11 @@ pub trait Transport: Send + Sync + 'static {
 
     /// Passes on a root view so that the transport can update its replica addresses.
     fn learn(&self, _view: &RootView) {}
+
+    /// Whether a failed request is sent again. Test doubles pass their errors on to the caller.
+    fn is_retried(&self) -> bool {
+        true
+    }
 }
 
 /// Client timeouts and backoff.
@@ -127,7 +132,8 @@ impl<T: Transport> Client<T> {
             if matches!(error, MetadataError::UnknownOutcome(_)) {
                 effort.uncertain = Some(error.clone());
             }
-            if matches!(error, MetadataError::StaleRoute(_)) || error.retry() == Retry::Never {
+            let is_final = error.retry() == Retry::Never || !self.transport.is_retried();
+            if is_final || matches!(error, MetadataError::StaleRoute(_)) {
                 return Err(effort.uncertain.take().unwrap_or(error));
             }
             if self.follow_hint(group, replica, &error, effort) {

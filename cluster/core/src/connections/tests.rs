@@ -5,6 +5,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::env::Env;
+use crate::testing::pace;
 
 const LONG: Duration = Duration::from_secs(600);
 
@@ -31,6 +32,7 @@ struct Server {
 
 impl Server {
     async fn start(max: usize, anonymous_timeout: Duration) -> Self {
+        pace();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let clock = Env::real().clock;
@@ -60,7 +62,7 @@ async fn is_served(stream: &mut TcpStream, byte: u8) -> bool {
     stream.write_u8(byte).await.is_ok() && stream.read_u8().await.ok() == Some(byte)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn silent_connections_give_way_and_earlier_clients_keep_theirs() {
     let server = Server::start(8, LONG).await;
     let (mut idle, mut busy) = (server.client(b'a').await, server.client(b'b').await);
@@ -74,7 +76,7 @@ async fn silent_connections_give_way_and_earlier_clients_keep_theirs() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_surplus_connection_waits_for_a_busy_one() {
     let server = Server::start(1, LONG).await;
     let mut busy = server.client(b'b').await;
@@ -87,7 +89,7 @@ async fn a_surplus_connection_waits_for_a_busy_one() {
     assert!(served.await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_busy_connection_gives_way_only_while_another_waits() {
     let server = Server::start(1, LONG).await;
     let mut busy = server.client(b'b').await;
@@ -97,7 +99,7 @@ async fn a_busy_connection_gives_way_only_while_another_waits() {
     assert!(is_served(&mut surplus, b'g').await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_busy_connection_does_not_give_way_to_silent_ones() {
     let server = Server::start(8, LONG).await;
     let (mut busy, mut silent) = (server.client(b'b').await, Vec::new());
@@ -110,7 +112,7 @@ async fn a_busy_connection_does_not_give_way_to_silent_ones() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_idle_authenticated_connection_gives_way() {
     let server = Server::start(1, LONG).await;
     let mut idle = server.client(b'a').await;
@@ -118,13 +120,13 @@ async fn an_idle_authenticated_connection_gives_way() {
     assert!(!is_served(&mut idle, b'a').await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_connection_that_never_authenticates_times_out() {
     let server = Server::start(8, Duration::from_millis(50)).await;
     assert!(server.connect().await.read_u8().await.is_err());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn shutdown_closes_a_request_that_never_ends() {
     let server = Server::start(8, LONG).await;
     let mut busy = server.client(b'b').await;

@@ -1,6 +1,12 @@
 //! Support for the tests of all crates.
 
+mod clock;
+mod faults;
+mod poll;
 mod require;
 pub mod simulation;
 
+pub use clock::{TestClock, fast_forward, pace};
+pub use faults::{Faults, FaultyMetadata, Turn};
+pub use poll::{Observation, check, eventually, until};
 pub use require::require;

@@ -3,35 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::{BACKOFF_MAX, BACKOFF_MIN, PANICS, Supervisor, UP};
-use crate::env::Clock;
+use crate::testing::TestClock;
 
 const MOMENT: Duration = Duration::from_millis(10);
 
-struct PausedClock(Instant);
-
-#[async_trait]
-impl Clock for PausedClock {
-    fn now(&self) -> Duration {
-        self.0.elapsed()
-    }
-
-    fn wall_ms(&self) -> u64 {
-        0
-    }
-
-    async fn sleep(&self, time: Duration) {
-        sleep(time).await;
-    }
-}
-
 fn supervisor() -> Supervisor {
-    let clock = Arc::new(PausedClock(Instant::now()));
+    let clock = TestClock::at(0);
     Supervisor::new(clock, CancellationToken::new())
 }
 

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_core::testing::{eventually, pace, until};
 use enfilade_placement::{
     BucketId, ClusterId, EnclosureId, Epoch, Incarnation, IntentId, PartitionId,
 };
@@ -129,10 +130,13 @@ impl Process {
             assert!(group.is_young());
             let first = groups.beat(&group, word(0..3, 2)).await.unwrap();
             assert_eq!(first, AppendEntriesResponse::Success);
-            while group.is_young() {
-                groups.beat(&group, word(3..3, 2)).await.unwrap();
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
+            until("the replica has caught up", async || {
+                if group.is_young() {
+                    groups.beat(&group, word(3..3, 2)).await.unwrap();
+                }
+                !group.is_young()
+            })
+            .await;
             let last = groups.beat(&group, word(3..6, 2)).await.unwrap();
             assert_eq!(last, AppendEntriesResponse::Success);
         }
@@ -150,8 +154,9 @@ fn term(group: &Group) -> u64 {
     group.metrics().current_term
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_replica_that_lost_entries_does_not_stand_when_leases_have_run_out() {
+    pace();
     let (loser, other) = (Process::new(), Process::new());
     for process in [&loser, &other] {
         process.raise(&[ROOT]).await;
@@ -167,28 +172,28 @@ async fn a_replica_that_lost_entries_does_not_stand_when_leases_have_run_out() {
     let others = other.open().await;
     let well = others.get(ROOT).unwrap();
     well.raft.runtime_config().pre_vote(false);
-    while term(&well) < 6 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually(async || term(&well) >= 6).await;
     assert!(well.may_vote() && !lost.may_vote());
     assert_eq!(term(&lost), 1, "it stood");
     // Not even when it is asked to, as the child of a split is.
     lost.stand().await.unwrap();
     // It is given all again, and is as before.
-    while lost.is_young() {
-        let told = groups.beat(&lost, word(3..6, 5)).await.unwrap();
-        assert_eq!(told, AppendEntriesResponse::Success, "it stood");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    while term(&lost) == 1 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    until("the replica has caught up", async || {
+        if lost.is_young() {
+            let told = groups.beat(&lost, word(3..6, 5)).await.unwrap();
+            assert_eq!(told, AppendEntriesResponse::Success, "it stood");
+        }
+        !lost.is_young()
+    })
+    .await;
+    eventually(async || term(&lost) != 1).await;
     groups.shutdown().await;
     others.shutdown().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_one_group_lost_others_may_have_lost_that_no_leader_speaks_to() {
+    pace();
     let process = Process::new();
     let [led, silent] = [8, 9].map(PartitionId::new);
     process.create(led);
@@ -206,8 +211,9 @@ async fn what_one_group_lost_others_may_have_lost_that_no_leader_speaks_to() {
     groups.shutdown().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_loss_that_could_not_be_written_down_is_known_when_the_storage_is_opened_again() {
+    pace();
     let process = Process::new();
     process.raise(&[ROOT]).await;
     process.lose(ROOT);
@@ -243,8 +249,9 @@ async fn a_follower_has_no_timer_while_it_is_led_and_stands_when_its_leader_fall
     groups.shutdown().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_replica_whose_snapshot_cannot_be_installed_begins_empty_and_stops_no_other() {
+    pace();
     // A frame that has rotted; and what a crash leaves while it is given up.
     for file in [&[0, 0, 0, 1, 9, 9, 9, 9, 9][..], &[]] {
         let (process, id) = (Process::new(), PartitionId::new(8));

@@ -596,7 +596,7 @@ fn is_awaited(group: &Group) -> bool {
 mod tests {
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_restart_discards_leader_state_but_tracks_running_tasks() {
         let task = || tokio::spawn(std::future::pending());
         let mut control = ControlLoop {

@@ -4,11 +4,12 @@ use std::path::Path;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use enfilade_core::testing::{check, until};
 use enfilade_placement::{BucketId, PartitionId, RequestId};
 use tempfile::TempDir;
 
 use super::harness::{Cluster, bucket, delete, get, put};
-use super::replicas::{WAIT_MAX, tune, view};
+use super::replicas::{tune, view};
 use super::splits::split;
 use crate::api::command::KeyReply;
 use crate::api::error::MetadataError;
@@ -55,18 +56,16 @@ async fn create(client: &Remote, name: &str) -> std::result::Result<(), RootRefu
 
 /// Restores, once tasks of the replicas that were killed have let go of the folder.
 async fn restored(backup: &Path, target: &Target) -> Restored {
-    loop {
+    until("the folder is free", async || {
         match restore(backup, target) {
-            Ok(restored) => return restored,
-            Err(error) if report(&error).contains("is in use") => {
-                tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-            }
-            Err(error) => panic!("{}", report(&error)),
+            Err(error) if !report(&error).contains("is in use") => panic!("{}", report(&error)),
+            restored => restored,
         }
-    }
+    })
+    .await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_restored_cluster_is_as_its_backup_and_is_only_read_until_that_is_ended() {
     let mut cluster = Cluster::start(1).await;
     cluster.enter(1).await;
@@ -128,7 +127,7 @@ async fn a_restored_cluster_is_as_its_backup_and_is_only_read_until_that_is_ende
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_backup_of_many_replicas_is_taken_while_clients_write_and_grows_to_as_many() {
     let mut cluster = Cluster::start_tuned(3, tune).await;
     for id in 1..=3 {
@@ -165,16 +164,15 @@ async fn a_backup_of_many_replicas_is_taken_while_clients_write_and_grows_to_as_
         assert_eq!(get(&*client, bucket, &key(number)).await, None);
     }
     // The others are given replicas, also while the cluster is only read.
-    let end = tokio::time::Instant::now() + WAIT_MAX;
-    loop {
+    until("every group has three replicas", async || {
         let view = view(&client).await;
         let placed = view.groups().map(|group| view.replicas_of(group).len());
-        if placed.min() == Some(3) && view.replicas.changes.is_empty() {
-            break;
-        }
-        assert!(tokio::time::Instant::now() < end, "{:?}", view.replicas);
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    }
+        let is_complete = placed.min() == Some(3);
+        check(view.replicas, |replicas| {
+            is_complete && replicas.changes.is_empty()
+        })
+    })
+    .await;
     cluster.stop().await;
 }
 
@@ -198,7 +196,7 @@ async fn issue(client: &Remote, name: &str, to: BucketId, keys: &[u32]) -> Vec<u
     issued
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn skips_reach_every_partition_and_each_restore_of_a_backup_issues_higher_ids() {
     let mut cluster = Cluster::start(1).await;
     cluster.enter(1).await;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_core::testing::until;
 use enfilade_placement::{BucketId, EnclosureId};
 use tokio::time::Instant;
 
@@ -28,7 +29,7 @@ async fn read(service: &MetadataService, bucket: BucketId) -> Option<Bytes> {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_was_cut_off_answers_nothing_that_is_old() {
     // The lease must last until the first read after the cut, also on a busy machine.
     let cluster = Cluster::start_tuned(3, |settings| {
@@ -107,12 +108,16 @@ fn a_leader_that_was_paused_answers_nothing_that_is_old() {
         let first = put(&*client, bucket, "key", 1, old.clone()).await;
         first.unwrap().unwrap();
         let paused = cluster.service(1).clone();
-        while read(&paused, bucket).await.is_none() {
+        until("process 1 leads", async || {
+            if read(&paused, bucket).await.is_some() {
+                return true;
+            }
             let leader = cluster.service(cluster.leader(FIRST).await);
             let group = leader.groups().get(FIRST).unwrap();
             leader.give_away(&group, EnclosureId::new(1)).await;
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+            false
+        })
+        .await;
         let (stopped, stands) = tokio::sync::oneshot::channel();
         let (resume, resumed) = std::sync::mpsc::sync_channel(1);
         let answer = own.spawn(async move {

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_core::testing::{check, until};
 use enfilade_placement::{BucketId, EnclosureState};
 use futures::StreamExt as _;
 
 use super::harness::{Cluster, FIRST, bucket, delete, get, put};
 use crate::api::MetadataClient as _;
-use crate::api::device::{DeviceStatus, Room};
+use crate::api::device::Room;
 use crate::api::error::MetadataError;
 use crate::env::Env;
 use crate::server::MetadataService;
@@ -27,17 +28,7 @@ fn object(number: u128) -> Bytes {
     Bytes::from(bytes)
 }
 
-/// Waits for a condition of the device.
-async fn until(service: &MetadataService, what: &str, holds: impl Fn(&DeviceStatus) -> bool) {
-    let end = tokio::time::Instant::now() + Duration::from_secs(240);
-    while !holds(&service.0.device.get()) {
-        let now = service.0.device.get();
-        assert!(tokio::time::Instant::now() < end, "never {what}: {now:?}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn puts_are_refused_when_the_device_is_full_and_deletes_make_room() {
     let cluster = Cluster::start_tuned(1, |settings| {
         settings.storage.capacity = Some(20 << 20);
@@ -89,7 +80,8 @@ async fn puts_are_refused_when_the_device_is_full_and_deletes_make_room() {
         let deleted = delete(&*client, bucket, &number.to_string()).await;
         deleted.unwrap().unwrap();
     }
-    until(cluster.service(1), "room again", |device| {
+    until("there is room again", async || {
+        let device = cluster.service(1).0.device.get();
         device.room < Room::Full
     })
     .await;
@@ -97,15 +89,11 @@ async fn puts_are_refused_when_the_device_is_full_and_deletes_make_room() {
         .await
         .unwrap()
         .unwrap();
-    let end = tokio::time::Instant::now() + Duration::from_secs(240);
-    while is_tight().await {
-        assert!(tokio::time::Instant::now() < end, "root is not told");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    until("root is not told", async || !is_tight().await).await;
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn replicas_whose_storage_failed_come_back_by_themselves_with_all_that_was_acked() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
@@ -171,12 +159,15 @@ fn purged(service: &MetadataService) -> u64 {
     purged.map_or(0, |purged| purged.index)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn every_idle_replica_returns_the_space_of_deleted_objects() {
     let (mut cluster, bucket) = three_replicas(reclaiming).await;
     put_and_delete(&cluster, bucket).await;
-    for (id, service) in cluster.services() {
-        until(service, "small", |_| stored(&cluster, id) < 3 << 20).await;
+    for (id, _) in cluster.services() {
+        until("the folder is small", async || {
+            check(stored(&cluster, id), |bytes| *bytes < 3 << 20)
+        })
+        .await;
     }
     for id in 1..=3 {
         cluster.kill(id).await;
@@ -188,7 +179,7 @@ async fn every_idle_replica_returns_the_space_of_deleted_objects() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn logs_are_kept_for_a_replica_that_is_down_and_trimmed_once_it_has_caught_up() {
     let (mut cluster, bucket) = three_replicas(|settings| {
         reclaiming(settings);
@@ -198,13 +189,13 @@ async fn logs_are_kept_for_a_replica_that_is_down_and_trimmed_once_it_has_caught
     .await;
     // No node sends heartbeats here, so all enclosures go down.
     for (_, service) in cluster.services() {
-        let is_down = |_: &DeviceStatus| {
+        let is_down = async || {
             service.known_view().is_some_and(|view| {
                 let all = view.topology.enclosures.values();
                 all.filter(|one| one.state == EnclosureState::Down).count() == 3
             })
         };
-        until(service, "down", is_down).await;
+        until("all are down", is_down).await;
     }
     cluster.kill(3).await;
     put_and_delete(&cluster, bucket).await;
@@ -216,7 +207,7 @@ async fn logs_are_kept_for_a_replica_that_is_down_and_trimmed_once_it_has_caught
     }
     cluster.revive(3).await;
     let trimmed = |(_, service): (u32, &MetadataService)| u128::from(purged(service)) > OBJECTS;
-    let leader_has_trimmed = |_: &DeviceStatus| cluster.services().any(trimmed);
-    until(cluster.service(1), "trimmed", leader_has_trimmed).await;
+    let leader_has_trimmed = async || cluster.services().any(trimmed);
+    until("the log is trimmed", leader_has_trimmed).await;
     cluster.stop().await;
 }

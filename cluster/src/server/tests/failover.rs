@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_core::testing::{eventually, until};
 use enfilade_placement::PartitionId;
 
 use super::harness::{Cluster, FIRST, bucket, get, put};
@@ -13,7 +14,7 @@ use crate::api::error::MetadataError;
 use crate::server::MetadataService;
 use crate::server::admission::Permit;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn writes_and_reads_go_on_when_leaders_stop_and_nothing_acked_is_lost() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client();
@@ -47,7 +48,7 @@ async fn writes_and_reads_go_on_when_leaders_stop_and_nothing_acked_is_lost() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_replica_that_lags_behind_the_log_is_sent_the_rows() {
     let mut cluster = Cluster::start_tuned(3, |settings| {
         settings.raft.snapshot_entries = 50;
@@ -74,9 +75,7 @@ async fn a_replica_that_lags_behind_the_log_is_sent_the_rows() {
         group.metrics().purged.map_or(0, |purged| purged.index)
     };
     for id in (1..=3).filter(|id| *id != lagging) {
-        while purged(id) < 100 {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        eventually(async || purged(id) >= 100).await;
     }
     cluster.revive(lagging).await;
     let applied = |cluster: &Cluster, id| {
@@ -84,23 +83,18 @@ async fn a_replica_that_lags_behind_the_log_is_sent_the_rows() {
         group.map_or(0, |group| *group.applied().borrow())
     };
     let leader = cluster.leader(FIRST).await;
-    while applied(&cluster, lagging) < applied(&cluster, leader) {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    eventually(async || applied(&cluster, lagging) >= applied(&cluster, leader)).await;
     // Metrics follow what was applied; without a snapshot this never ends.
     let group = cluster.service(lagging).groups().get(FIRST).unwrap();
-    let sent = async {
-        while group.metrics().snapshot.is_none() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    let sent = tokio::time::timeout(Duration::from_secs(240), sent).await;
-    assert!(sent.is_ok(), "the rows came as a snapshot");
+    until("the rows come as a snapshot", async || {
+        group.metrics().snapshot.is_some()
+    })
+    .await;
     // It votes, and serves what it was sent when it leads.
-    loop {
+    until("it leads", async || {
         let leader = cluster.leader(FIRST).await;
         if leader == lagging {
-            break;
+            return true;
         }
         let group = cluster.service(leader).groups().get(FIRST).unwrap();
         let _ = group
@@ -108,14 +102,15 @@ async fn a_replica_that_lags_behind_the_log_is_sent_the_rows() {
             .trigger()
             .transfer_leader(u64::from(lagging))
             .await;
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+        false
+    })
+    .await;
     assert_eq!(get(&*client, bucket, "key-0").await, Some(bytes.clone()));
     assert_eq!(get(&*client, bucket, "key-399").await, Some(bytes));
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn without_a_majority_writes_have_no_certain_outcome_and_reads_fail() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client();
@@ -152,7 +147,7 @@ fn fill(service: &MetadataService) -> Permit<'_> {
     service.0.room.take(FIRST, half).unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn calls_that_a_stuck_group_keeps_hold_up_no_other() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client();
@@ -172,7 +167,7 @@ async fn calls_that_a_stuck_group_keeps_hold_up_no_other() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn another_credential_is_forbidden() {
     let cluster = Cluster::start(1).await;
     let error = cluster.stranger().groups().await.unwrap();

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_core::testing::{eventually, pace, until};
 use enfilade_placement::{
     BlobId, BucketId, ChainId, ClusterId, EnclosureId, Incarnation, PartitionId, Profile, RequestId,
 };
@@ -99,6 +100,7 @@ impl Cluster {
         replicas: u32,
         tune: fn(&mut Settings),
     ) -> Self {
+        pace();
         let dir = TempDir::new().unwrap();
         let cluster = ClusterId::new(7);
         let identity = Identity::new(cluster, Incarnation::new(1), "credential").unwrap();
@@ -158,7 +160,7 @@ impl Cluster {
         id: u32,
         address: &str,
     ) -> std::result::Result<MetadataService, StartError> {
-        loop {
+        until("the folder is free", async || {
             let folder = self.dir.path().join(id.to_string()).join("meta");
             let settings = settings(folder, self.tune);
             let peers = Peers::new(self.identity(), self.known.clone(), dial_tcp());
@@ -169,12 +171,11 @@ impl Cluster {
             let env = Env::seeded(u64::from(id));
             match MetadataService::start(settings, replica, peers, env).await {
                 // Tasks of the one before it still let go of the folder.
-                Err(error) if read::report(&error).contains("is in use") => {
-                    tokio::time::sleep(Duration::from_millis(20)).await;
-                }
-                started => return started,
+                Err(error) if read::report(&error).contains("is in use") => Err(error),
+                started => Ok(started),
             }
-        }
+        })
+        .await
     }
 
     /// The identity of a process of its own.
@@ -247,9 +248,7 @@ impl Cluster {
             let mut open = open.filter_map(|one| std::fs::read_link(one.path()).ok());
             open.any(|file| file.starts_with(&folder))
         };
-        while is_open() {
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-        }
+        eventually(async || !is_open()).await;
         folder
     }
 
@@ -316,12 +315,10 @@ impl Cluster {
     /// Starts a replica again, at its address.
     pub(super) async fn revive(&mut self, id: u32) {
         let address = &self.addresses[&EnclosureId::new(id)];
-        let listener = loop {
-            match TcpListener::bind(address).await {
-                Ok(listener) => break listener,
-                Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
-            }
-        };
+        let listener = until("the port is free", async || {
+            TcpListener::bind(address).await
+        })
+        .await;
         self.run(id, listener).await;
     }
 
@@ -383,29 +380,17 @@ impl Cluster {
 
     /// Waits until a group has a leader among the replicas that run.
     pub(super) async fn leader(&self, group: PartitionId) -> u32 {
-        let end = tokio::time::Instant::now() + Duration::from_secs(240);
-        loop {
-            let held = self.services().map(|(id, service)| {
-                let group = service.groups().get(group);
-                (id, group.map(|group| group.metrics().to_string()))
-            });
-            if tokio::time::Instant::now() >= end {
-                panic!(
-                    "group {group} has no leader: {:#?}",
-                    held.collect::<Vec<_>>()
-                );
+        let leader = async || {
+            let mut held = Vec::new();
+            for (id, service) in self.services() {
+                match service.groups().get(group) {
+                    Some(group) if group.leads() => return Ok(id),
+                    group => held.push((id, group.map(|group| group.metrics().to_string()))),
+                }
             }
-            let leads = |service: &MetadataService| {
-                service
-                    .groups()
-                    .get(group)
-                    .is_some_and(|group| group.leads())
-            };
-            if let Some((id, _)) = self.services().find(|(_, service)| leads(service)) {
-                return id;
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+            Err(held)
+        };
+        until(&format!("group {group} has a leader"), leader).await
     }
 
     pub(super) async fn stop(mut self) {
@@ -513,7 +498,7 @@ pub(super) async fn get(client: &dyn MetadataClient, bucket: BucketId, key: &str
     found.map(|found| found.inline)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn test_clusters_do_not_share_a_host() {
     let mut hosts = Vec::new();
     for _ in 0..2 {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use enfilade_core::testing::until;
 use enfilade_placement::{ClusterId, EnclosureId, PartitionId, Profile, RequestId};
 
 use super::harness::Cluster;
@@ -30,9 +31,6 @@ async fn documents(client: &Remote) -> usize {
     page.unwrap().entries.len()
 }
 
-/// The longest that a test waits for anything.
-const WAIT_MAX: Duration = Duration::from_secs(240);
-
 fn tune(settings: &mut Settings) {
     settings.keeper.silence = Duration::from_secs(3);
 }
@@ -49,19 +47,17 @@ fn names(refusal: &str, id: u32) -> bool {
 /// Asks for the next level until the leader has current reports of the `upgraded` enclosures.
 async fn finish(client: &Remote, upgraded: &[u32]) -> RootOutcome {
     let is_stale = |why: &str| why.contains("silent") || upgraded.iter().any(|id| names(why, *id));
-    let end = tokio::time::Instant::now() + WAIT_MAX;
-    loop {
-        let outcome = ask(client, RootCommand::RaiseLevel { to: SECOND })
+    until(
+        "the root group has heard of every process",
+        async || match ask(client, RootCommand::RaiseLevel { to: SECOND })
             .await
-            .unwrap();
-        match &outcome {
-            Err(RootRefusal::Unfit(why)) if is_stale(why) => {
-                assert!(tokio::time::Instant::now() < end, "{why}");
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-            _ => return outcome,
-        }
-    }
+            .unwrap()
+        {
+            Err(RootRefusal::Unfit(why)) if is_stale(&why) => Err(why),
+            outcome => Ok(outcome),
+        },
+    )
+    .await
 }
 
 async fn upgrade(cluster: &mut Cluster, id: u32) {
@@ -70,7 +66,7 @@ async fn upgrade(cluster: &mut Cluster, id: u32) {
 }
 
 /// PROTOCOLS 10.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn nothing_new_is_used_before_all_can_do_it_and_then_nobody_old_takes_part() {
     let profile = Profile::new(4, 2).unwrap();
     let mut cluster = Cluster::start_at(Level::FIRST, profile, 3, tune).await;
@@ -114,14 +110,10 @@ async fn nothing_new_is_used_before_all_can_do_it_and_then_nobody_old_takes_part
         let view = service.local_view();
         view.is_ok_and(|view| view.level == 2)
     };
-    let end = tokio::time::Instant::now() + WAIT_MAX;
-    while !cluster.services().all(knows) {
-        assert!(
-            tokio::time::Instant::now() < end,
-            "a replica never hears of the level"
-        );
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until("a replica never hears of the level", async || {
+        cluster.services().all(knows)
+    })
+    .await;
     cluster.newest = Level::FIRST;
     let refused = ask(&cluster.client(), RootCommand::PauseMoves(true)).await;
     let Err(MetadataError::Forbidden(why)) = refused else {
@@ -142,7 +134,7 @@ async fn nothing_new_is_used_before_all_can_do_it_and_then_nobody_old_takes_part
 }
 
 /// PROTOCOLS 10: `cluster init` may be repeated while replicas of the first release still run.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_repeated_bootstrap_proposes_only_a_command_of_level_1() {
     let profile = Profile::new(4, 2).unwrap();
     let mut cluster = Cluster::start_at(Level::FIRST, profile, 1, tune).await;

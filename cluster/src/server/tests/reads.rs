@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_core::testing::{check, until};
 use enfilade_placement::{BlobId, ClusterId, GatewayId, Incarnation, Profile, RequestId, VolumeId};
 
 use super::harness::{Cluster, FIRST, bucket, delete};
@@ -84,24 +85,18 @@ async fn read_until_due(cluster: &Cluster, client: &Remote, kept: &[u128], expec
         unnamed: None,
         needs: kept.iter().map(need).collect::<BTreeMap<_, _>>(),
     };
-    let wait = async {
-        loop {
-            client.report_reads(report.clone()).await.unwrap();
-            (cluster.services()).for_each(|(_, service)| service.0.reads.skip_settling());
-            let due = due(client).await;
-            assert!(kept.iter().all(|blob| !due.contains(blob)));
-            if due == expected {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    let waited = tokio::time::timeout(Duration::from_secs(240), wait).await;
-    waited.expect("the garbage never became due");
+    until("the garbage is due", async || {
+        client.report_reads(report.clone()).await.unwrap();
+        (cluster.services()).for_each(|(_, service)| service.0.reads.skip_settling());
+        let due = due(client).await;
+        assert!(kept.iter().all(|blob| !due.contains(blob)));
+        check(due, |due| *due == expected)
+    })
+    .await;
 }
 
 /// PROTOCOLS 20.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_long_read_retains_only_its_blobs_from_level_3() {
     let profile = Profile::new(4, 2).unwrap();
     for level in [Level::SECOND, Level::THIRD] {

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_core::testing::until;
 use enfilade_placement::{EnclosureId, PartitionId};
 use openraft::raft::VoteRequest;
 use tonic::Code;
 
 use super::harness::{Cluster, FIRST, bucket, get, put};
 use super::replicas::{GROUPS, started};
-use super::votes::until;
 use crate::call::Call;
 use crate::client::call_replica;
 use crate::raft::types::Vote;
@@ -39,7 +39,7 @@ async fn votes(cluster: &Cluster, id: u32) -> bool {
     service.voter(root).await.is_ok() && service.voter(first).await.is_ok()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_corrupt_replica_with_peers_is_rebuilt_from_them() {
     let (mut cluster, client, bucket) = started(3).await;
     put(&*client, bucket, "key", 1, VALUE)
@@ -57,7 +57,7 @@ async fn a_corrupt_replica_with_peers_is_rebuilt_from_them() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_lone_corrupt_replica_refuses_to_start_and_names_the_next_step() {
     let (mut cluster, client, bucket) = started(1).await;
     put(&*client, bucket, "key", 1, VALUE)
@@ -75,7 +75,7 @@ async fn a_lone_corrupt_replica_refuses_to_start_and_names_the_next_step() {
 }
 
 /// PROTOCOLS 1.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_deposed_leader_and_an_emptied_replica_are_no_quorum() {
     let mut cluster = Cluster::start(3).await;
     let bucket = bucket(&*cluster.client(), "bucket").await;
@@ -122,7 +122,7 @@ async fn a_deposed_leader_and_an_emptied_replica_are_no_quorum() {
 }
 
 /// PROTOCOLS 3.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_transfer_that_the_leader_did_not_order_overrides_no_lease() {
     let cluster = Cluster::start_tuned(3, |settings| {
         settings.raft.election_min = Duration::from_secs(300);
@@ -150,7 +150,7 @@ async fn a_transfer_that_the_leader_did_not_order_overrides_no_lease() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_nobody_can_connect_to_gives_up_its_groups() {
     let cluster = Cluster::start(3).await;
     let bucket = bucket(&*cluster.client(), "bucket").await;
@@ -172,7 +172,7 @@ async fn a_leader_that_nobody_can_connect_to_gives_up_its_groups() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_whose_addresses_all_changed_starts_from_its_configuration() {
     let (mut cluster, client, bucket) = started(3).await;
     for id in 1..=3 {
@@ -190,7 +190,7 @@ async fn a_cluster_whose_addresses_all_changed_starts_from_its_configuration() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_request_for_another_enclosure_is_refused() {
     let cluster = Cluster::start(1).await;
     let (peers, other) = (cluster.service(1).peers(), EnclosureId::new(2));
@@ -201,7 +201,7 @@ async fn a_request_for_another_enclosure_is_refused() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_wrong_token_is_refused_before_the_message_is_read_and_a_stop_waits_for_no_peer() {
     let mut cluster = Cluster::start(1).await;
     let ours = cluster.service(1).peers().identity().clone();

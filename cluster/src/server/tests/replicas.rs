@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_core::testing::{check, eventually, until};
 use enfilade_placement::{BucketId, EnclosureId, EnclosureState, PartitionId, Profile};
 use tokio::task::JoinHandle;
 
@@ -94,11 +95,8 @@ pub(super) async fn view(client: &Remote) -> RootView {
     client.watch(0, Duration::ZERO).await.unwrap()
 }
 
-/// The longest that anything is waited for: whatever goes wrong is told, and does not hang.
-pub(super) const WAIT_MAX: Duration = Duration::from_secs(240);
-
 /// Waits until both groups have these replicas, and nothing is under way.
-pub(super) async fn until(cluster: &Cluster, client: &Remote, replicas: &[u32]) {
+pub(super) async fn until_placed(cluster: &Cluster, client: &Remote, replicas: &[u32]) {
     let wanted = ids(replicas);
     until_view(cluster, client, |view| {
         let there = |group: PartitionId| view.replicas_of(group) == wanted;
@@ -119,19 +117,13 @@ async fn until_count(cluster: &Cluster, client: &Remote, count: usize) {
 
 /// Waits until something holds of the root state.
 async fn until_view(cluster: &Cluster, client: &Remote, holds: impl Fn(&RootView) -> bool) {
-    let end = tokio::time::Instant::now() + WAIT_MAX;
-    loop {
+    until("the replicas are as wanted", async || {
         let view = view(client).await;
-        if holds(&view) {
-            return;
-        }
-        assert!(
-            tokio::time::Instant::now() < end,
-            "{}",
-            told(cluster, &view)
-        );
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+        holds(&view)
+            .then_some(())
+            .ok_or_else(|| told(cluster, &view))
+    })
+    .await;
 }
 
 /// What the replicas know, for a test that failed.
@@ -161,21 +153,11 @@ async fn drain(cluster: &Cluster, id: u32, on: bool) {
 /// Waits until a process holds no replica, and root has been told.
 async fn until_cleared(cluster: &Cluster, client: &Remote, id: u32) {
     let enclosure = EnclosureId::new(id);
-    let end = tokio::time::Instant::now() + WAIT_MAX;
-    loop {
-        let view = view(client).await;
-        assert!(
-            tokio::time::Instant::now() < end,
-            "{}",
-            told(cluster, &view)
-        );
-        let left = &view.replicas.leftovers;
-        let held = cluster.service(id).groups().all().len();
-        if held == 0 && !left.keys().any(|(_, at)| *at == enclosure) {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until_view(cluster, client, |view| {
+        let mut left = view.replicas.leftovers.keys();
+        cluster.service(id).groups().all().is_empty() && !left.any(|(_, at)| *at == enclosure)
+    })
+    .await;
 }
 
 pub(super) async fn started(replicas: u32) -> (Cluster, Arc<Remote>, BucketId) {
@@ -188,7 +170,7 @@ pub(super) async fn started(replicas: u32) -> (Cluster, Arc<Remote>, BucketId) {
     (cluster, client, bucket)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_dead_replica_is_replaced_and_then_another_may_die() {
     let (mut cluster, client, bucket) = started(3).await;
     let writer = Writer::start(Arc::clone(&client), bucket);
@@ -197,7 +179,7 @@ async fn a_dead_replica_is_replaced_and_then_another_may_die() {
     cluster.kill(dead).await;
     set(&cluster, dead, EnclosureState::Out).await;
     let left: Vec<u32> = (1..=4).filter(|id| *id != dead).collect();
-    until(&cluster, &client, &left).await;
+    until_placed(&cluster, &client, &left).await;
     let another = cluster.leader(PartitionId::ROOT).await;
     cluster.kill(another).await;
     let next = put(&*client, bucket, "after", u128::MAX, Bytes::new()).await;
@@ -206,27 +188,27 @@ async fn a_dead_replica_is_replaced_and_then_another_may_die() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_of_one_grows_to_five_replicas_and_shrinks_again_under_writes() {
     let (mut cluster, client, bucket) = started(1).await;
     let writer = Writer::start(Arc::clone(&client), bucket);
     cluster.add(2).await;
     cluster.add(3).await;
-    until(&cluster, &client, &[1, 2, 3]).await;
+    until_placed(&cluster, &client, &[1, 2, 3]).await;
     cluster.add(4).await;
     cluster.add(5).await;
-    until(&cluster, &client, &[1, 2, 3, 4, 5]).await;
+    until_placed(&cluster, &client, &[1, 2, 3, 4, 5]).await;
     let leader = cluster.leader(FIRST).await;
     drain(&cluster, leader, true).await;
     until_cleared(&cluster, &client, leader).await;
     assert_eq!(view(&client).await.replicas_of(FIRST).len(), 3);
     drain(&cluster, leader, false).await;
-    until(&cluster, &client, &[1, 2, 3, 4, 5]).await;
+    until_placed(&cluster, &client, &[1, 2, 3, 4, 5]).await;
     writer.end(&client, bucket).await;
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn groups_grow_to_seven_replicas_and_shrink_to_one_under_writes() {
     let profile = Profile::new(4, 3).unwrap();
     let mut cluster = Cluster::start_with(profile, 1, tune).await;
@@ -252,7 +234,7 @@ async fn groups_grow_to_seven_replicas_and_shrink_to_one_under_writes() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn replicas_are_evened_out_over_enclosures_that_come_unless_moves_are_paused() {
     // Three replicas, however many enclosures there are.
     let profile = Profile::new(2, 1).unwrap();
@@ -303,7 +285,7 @@ async fn replicas_are_evened_out_over_enclosures_that_come_unless_moves_are_paus
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_change_is_carried_on_whatever_leader_stops_in_it() {
     let (mut cluster, client, bucket) = started(3).await;
     cluster.add(4).await;
@@ -312,8 +294,7 @@ async fn a_change_is_carried_on_whatever_leader_stops_in_it() {
     for most in [5, 3] {
         cluster.root(RootCommand::SetReplicas { most }).await;
         let mut seen = BTreeSet::new();
-        let end = tokio::time::Instant::now() + WAIT_MAX;
-        loop {
+        until("the change ends", async || {
             let leader = cluster.leader(FIRST).await;
             // Not held any longer than needed: it holds the database.
             let members = cluster.service(leader).groups().get(FIRST).map(|group| {
@@ -326,24 +307,18 @@ async fn a_change_is_carried_on_whatever_leader_stops_in_it() {
                 cluster.revive(leader).await;
             }
             let view = view(&client).await;
-            assert!(
-                tokio::time::Instant::now() < end,
-                "{}",
-                told(&cluster, &view)
-            );
-            let done = view.replicas_of(FIRST).len() == most as usize;
-            if done && view.replicas.changes.is_empty() {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+            let done =
+                view.replicas_of(FIRST).len() == most as usize && view.replicas.changes.is_empty();
+            done.then_some(()).ok_or_else(|| told(&cluster, &view))
+        })
+        .await;
         until_count(&cluster, &client, most as usize).await;
     }
     writer.end(&client, bucket).await;
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_replica_that_was_replaced_disturbs_nobody_and_may_come_back_empty() {
     let (mut cluster, client, bucket) = started(3).await;
     cluster.add(4).await;
@@ -352,7 +327,7 @@ async fn a_replica_that_was_replaced_disturbs_nobody_and_may_come_back_empty() {
     cluster.kill(old).await;
     set(&cluster, old, EnclosureState::Out).await;
     let left: Vec<u32> = (1..=4).filter(|id| *id != old).collect();
-    until(&cluster, &client, &left).await;
+    until_placed(&cluster, &client, &left).await;
     let term = |cluster: &Cluster, id: u32, group| {
         let group = cluster.service(id).groups().get(group).unwrap();
         group.metrics().current_term
@@ -366,14 +341,14 @@ async fn a_replica_that_was_replaced_disturbs_nobody_and_may_come_back_empty() {
     set(&cluster, old, EnclosureState::Up).await;
     cluster.kill(4).await;
     set(&cluster, 4, EnclosureState::Out).await;
-    until(&cluster, &client, &[1, 2, 3]).await;
+    until_placed(&cluster, &client, &[1, 2, 3]).await;
     let another = left[0];
     cluster.kill(another).await;
     writer.end(&client, bucket).await;
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn no_leader_acts_on_a_change_that_is_older_than_one_acted_on() {
     let (mut cluster, client, _) = started(1).await;
     cluster.leader(FIRST).await;
@@ -389,20 +364,18 @@ async fn no_leader_acts_on_a_change_that_is_older_than_one_acted_on() {
     group.propose(bytes).await.unwrap();
     cluster.add(2).await;
     cluster.add(3).await;
-    loop {
-        let view = view(&client).await;
-        if view.replicas_of(PartitionId::ROOT).len() == 3 {
-            assert!(view.replicas.changes.contains_key(&FIRST));
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let grown = until("the root group has grown", async || {
+        check(view(&client).await, |view| {
+            view.replicas_of(PartitionId::ROOT).len() == 3
+        })
+    });
+    assert!(grown.await.replicas.changes.contains_key(&FIRST));
     let members = group.metrics().membership_config.membership().clone();
     assert_eq!(members.nodes().count(), 1, "{members:?}");
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_replica_that_does_not_answer_gets_no_vote_however_short_the_log_is() {
     let (mut cluster, client, bucket) = started(3).await;
     cluster.add(4).await;
@@ -418,9 +391,7 @@ async fn a_replica_that_does_not_answer_gets_no_vote_however_short_the_log_is() 
     let leader = cluster.leader(FIRST).await;
     let group = cluster.service(leader).groups().get(FIRST).unwrap();
     let members = || group.metrics().membership_config.membership().clone();
-    while members().learner_ids().next().is_none() {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    eventually(async || members().learner_ids().next().is_some()).await;
     // Long enough for many steps: it learns, and that is all.
     for number in 1..=50u128 {
         let outcome = put(&*client, bucket, "key", number, Bytes::new()).await;

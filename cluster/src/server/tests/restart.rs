@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_core::testing::{eventually, until};
 use enfilade_placement::{ChainId, EnclosureState, RequestId};
 
 use super::harness::{Cluster, FIRST, bucket, get, put};
-use super::votes::until;
 use crate::api::MetadataClient;
 use crate::api::root::{Addresses, RootCommand, RootReply};
 use crate::client::in_process;
 use crate::partition;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_lone_replica_resumes_at_once_with_all_that_it_had() {
     let mut cluster = Cluster::start(1).await;
     let client = in_process::client(cluster.service(1));
@@ -42,7 +42,7 @@ async fn a_lone_replica_resumes_at_once_with_all_that_it_had() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_that_stops_as_a_whole_comes_back_with_all_that_it_acked() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client();
@@ -67,7 +67,7 @@ async fn a_cluster_that_stops_as_a_whole_comes_back_with_all_that_it_acked() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_silent_enclosure_is_found_down_and_up_again_when_it_is_heard() {
     let cluster = Cluster::start_tuned(1, |settings| {
         settings.liveness.suspect = Duration::from_millis(200);
@@ -114,20 +114,20 @@ async fn a_silent_enclosure_is_found_down_and_up_again_when_it_is_heard() {
     };
     let before = time();
     let bucket = bucket(&client, "bucket").await;
-    for number in 1u128.. {
+    let mut number = 0;
+    until("the time advances", async || {
+        number += 1;
         put(&client, bucket, "key", number, Bytes::new())
             .await
             .unwrap()
             .unwrap();
-        if time() > before {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+        time() > before
+    })
+    .await;
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_restarted_replica_votes_for_nobody_until_the_leases_it_gave_have_run_out() {
     let mut cluster = Cluster::start_tuned(3, |settings| {
         settings.raft.election_max = Duration::from_secs(2);
@@ -142,9 +142,7 @@ async fn a_restarted_replica_votes_for_nobody_until_the_leases_it_gave_have_run_
         groups.get(FIRST).unwrap().may_vote()
     };
     assert!(!may_vote());
-    while !may_vote() {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually(async || may_vote()).await;
     assert_eq!(cluster.leader(FIRST).await, leader);
     cluster.stop().await;
 }

@@ -1,8 +1,7 @@
 //! Batched requests, and reads under a lease.
 
-use std::time::Duration;
-
 use bytes::Bytes;
+use enfilade_core::testing::eventually;
 use enfilade_placement::{EnclosureId, Profile};
 use futures::future::join_all;
 
@@ -14,7 +13,7 @@ use crate::call::Call;
 use crate::wire::Lane;
 
 /// A cluster at level 1 refuses batches and reads of bare records (PROTOCOLS 10).
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn concurrent_requests_get_their_own_answers_at_every_level() {
     for level in [Level::FIRST, Level::SECOND] {
         let cluster = Cluster::start_at(level, Profile::new(4, 2).unwrap(), 3, |_| ()).await;
@@ -34,7 +33,7 @@ async fn concurrent_requests_get_their_own_answers_at_every_level() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_batch_is_refused_if_it_is_too_long_or_the_level_is_too_low() {
     for (level, len, refused) in [(1, 2, true), (2, 64, false), (2, 65, true)] {
         let profile = Profile::new(4, 2).unwrap();
@@ -50,18 +49,8 @@ async fn a_batch_is_refused_if_it_is_too_long_or_the_level_is_too_low() {
     }
 }
 
-async fn until(condition: impl Fn() -> bool) {
-    let met = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    let met = tokio::time::timeout(Duration::from_secs(240), met).await;
-    met.expect("the condition is never met");
-}
-
 /// PROTOCOLS 3.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_reads_without_its_raft_task_only_while_a_quorum_follows_it() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client();
@@ -75,7 +64,7 @@ async fn a_leader_reads_without_its_raft_task_only_while_a_quorum_follows_it() {
         })
     };
     let found = std::cell::RefCell::new(None);
-    until(|| {
+    eventually(async || {
         found.replace(current(&cluster));
         found.borrow().is_some()
     })
@@ -84,17 +73,17 @@ async fn a_leader_reads_without_its_raft_task_only_while_a_quorum_follows_it() {
     for id in (1..=3).filter(|id| *id != leader) {
         cluster.kill(id).await;
     }
-    until(|| !group.is_current()).await;
+    eventually(async || !group.is_current()).await;
     drop(group);
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_sole_replica_reads_without_its_raft_task_until_it_stops() {
     let cluster = Cluster::start(1).await;
     cluster.leader(FIRST).await;
     let group = cluster.service(1).groups().get(FIRST).unwrap();
-    until(|| group.is_current()).await;
+    eventually(async || group.is_current()).await;
     cluster.stop().await;
     assert!(!group.is_current());
 }

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_core::testing::until;
 use enfilade_placement::{BucketId, IntentId, PartitionId, RequestId};
 
 use super::harness::{Cluster, FIRST, bucket, delete, get, put};
-use super::replicas::{WAIT_MAX, Writer, started, view};
+use super::replicas::{Writer, started, view};
 use crate::api::MetadataClient;
 use crate::api::command::{KeyReply, PartitionCommand};
 use crate::api::key::RowPrefix;
@@ -40,17 +41,17 @@ async fn order(client: &Remote, bucket: BucketId, key: &str) -> Split {
 
 /// Waits until a split has ended.
 async fn until_split(cluster: &Cluster, client: &Remote, split: &Split) {
-    let end = tokio::time::Instant::now() + WAIT_MAX;
-    while !view(client).await.partitions.contains_key(&split.child) {
-        if tokio::time::Instant::now() >= end {
-            let groups = cluster.services().flat_map(|(id, service)| {
-                let all = service.groups().all().into_iter();
-                all.map(move |group| format!("{id}: {} {}", group.id, group.metrics()))
-            });
-            panic!("{split:?}: {:#?}", groups.collect::<Vec<_>>());
+    let has_ended = async || {
+        if view(client).await.partitions.contains_key(&split.child) {
+            return Ok(());
         }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+        let groups = cluster.services().flat_map(|(id, service)| {
+            let all = service.groups().all().into_iter();
+            all.map(move |group| format!("{id}: {} {}", group.id, group.metrics()))
+        });
+        Err(groups.collect::<Vec<_>>())
+    };
+    until(&format!("{split:?} ends"), has_ended).await;
 }
 
 pub(super) async fn split(
@@ -84,7 +85,7 @@ async fn listed(client: &Remote, bucket: BucketId, limit: u32) -> Vec<String> {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn partitions_are_split_while_clients_write_list_and_repeat_themselves() {
     let (cluster, client, bucket) = started(3).await;
     let first = put(&*client, bucket, "key-5", 1 << 100, Bytes::new()).await;
@@ -115,7 +116,7 @@ async fn partitions_are_split_while_clients_write_list_and_repeat_themselves() {
 }
 
 /// All replicas stop after each step, before root or the leader took the next one.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_split_goes_on_from_whatever_step_all_replicas_stopped_at() {
     for steps in 0..4 {
         let (mut cluster, client, bucket) = started(3).await;
@@ -166,7 +167,7 @@ async fn a_split_goes_on_from_whatever_step_all_replicas_stopped_at() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn whatever_leader_stops_in_a_split_another_ends_it() {
     let (mut cluster, client, bucket) = started(3).await;
     let writer = Writer::start(Arc::clone(&client), bucket);
@@ -181,7 +182,7 @@ async fn whatever_leader_stops_in_a_split_another_ends_it() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_replica_that_slept_through_a_split_is_given_parent_and_child_and_votes() {
     let (mut cluster, client, bucket) = started(3).await;
     let leader = cluster.leader(FIRST).await;
@@ -202,12 +203,11 @@ async fn a_replica_that_slept_through_a_split_is_given_parent_and_child_and_vote
     fill(2).await;
     fill(3).await;
     cluster.revive(late).await;
-    let end = tokio::time::Instant::now() + WAIT_MAX;
     for group in [FIRST, child] {
-        while cluster.service(late).voter(group).await.is_err() {
-            assert!(tokio::time::Instant::now() < end, "no voter of {group}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        until(&format!("no voter of {group}"), async || {
+            cluster.service(late).voter(group).await.is_ok()
+        })
+        .await;
     }
     // Another one dies: nothing goes without the late one now.
     let other = (1..=3).find(|id| *id != late).unwrap();
@@ -223,7 +223,7 @@ async fn a_replica_that_slept_through_a_split_is_given_parent_and_child_and_vote
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_bucket_is_deleted_across_splits_only_when_all_of_it_is_empty() {
     let (cluster, client, bucket) = started(1).await;
     put(&*client, bucket, "z", 1, Bytes::new())
@@ -265,7 +265,7 @@ async fn a_bucket_is_deleted_across_splits_only_when_all_of_it_is_empty() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn replicas_of_parent_and_child_move_apart_after_a_split() {
     let (mut cluster, client, bucket) = started(3).await;
     cluster.add(4).await;
@@ -281,16 +281,12 @@ async fn replicas_of_parent_and_child_move_apart_after_a_split() {
             placed: None,
         };
         cluster.root(change).await;
-        let end = tokio::time::Instant::now() + WAIT_MAX;
-        loop {
+        until("the group has moved", async || {
             let view = view(&client).await;
             let there = view.replicas_of(group) == ids(to) && view.replicas.leftovers.is_empty();
-            if there {
-                return;
-            }
-            assert!(tokio::time::Instant::now() < end, "{:#?}", view.replicas);
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+            there.then_some(()).ok_or(view.replicas)
+        })
+        .await;
     };
     // The parent leaves an enclosure where the child stays, and comes back: each has its own rows.
     move_to(FIRST, &[1, 2, 3], &[1, 2, 4]).await;
@@ -302,14 +298,13 @@ async fn replicas_of_parent_and_child_move_apart_after_a_split() {
 
 /// Waits until there are so many partitions.
 async fn until_partitions(client: &Remote, count: usize) {
-    let end = tokio::time::Instant::now() + WAIT_MAX;
-    while view(client).await.partitions.len() < count {
-        assert!(tokio::time::Instant::now() < end, "no {count} partitions");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until(&format!("no {count} partitions"), async || {
+        view(client).await.partitions.len() >= count
+    })
+    .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_partition_that_has_grown_large_is_split_by_itself() {
     let cluster = Cluster::start_tuned(1, |settings| {
         // Only what is in files counts.
@@ -344,7 +339,7 @@ async fn a_partition_that_has_grown_large_is_split_by_itself() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_busy_partition_is_split_until_every_process_can_lead_one() {
     let cluster = Cluster::start_tuned(3, |settings| {
         settings.keeper.splits = Duration::from_millis(200);
@@ -361,7 +356,7 @@ async fn a_busy_partition_is_split_until_every_process_can_lead_one() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_bucket_that_a_split_gives_away_as_a_whole_keeps_its_counts() {
     let (cluster, client, first) = started(1).await;
     let second = bucket(&*client, "second").await;

@@ -11,7 +11,7 @@ use crate::api::root::RootView;
 use crate::root;
 use crate::server::read;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_replica_updates_its_view_without_rebuilding_or_cloning_it() {
     let cluster = Cluster::start(1).await;
     let (service, client) = (cluster.service(1), cluster.client());

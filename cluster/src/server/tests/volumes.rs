@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_core::testing::{check, eventually, until};
 use enfilade_placement::{
     BlobId, ChainId, DriveId, DriveState, EnclosureId, Generation, PoolId, Profile, RequestId,
     Volume, VolumeState,
@@ -63,15 +64,12 @@ async fn beat(client: &InProcess, view: &RootView, enclosure: u32, state: DriveS
 }
 
 /// Waits until the view is as wanted.
-async fn until(client: &InProcess, wanted: impl Fn(&RootView) -> bool) -> RootView {
-    let mut view = client.watch(0, Duration::ZERO).await.unwrap();
-    while !wanted(&view) {
-        view = client
-            .watch(view.revision, Duration::from_secs(1))
-            .await
-            .unwrap();
-    }
-    view
+async fn until_view(client: &InProcess, wanted: impl Fn(&RootView) -> bool) -> RootView {
+    let view = async || client.watch(0, Duration::ZERO).await.unwrap();
+    until("the view is as wanted", async || {
+        check(view().await, &wanted)
+    })
+    .await
 }
 
 fn count(view: &RootView, state: VolumeState) -> usize {
@@ -81,7 +79,7 @@ fn count(view: &RootView, state: VolumeState) -> usize {
         .count()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn volumes_are_opened_and_replaced_when_a_drive_fails() {
     let cluster = Cluster::start_tuned(1, |settings| {
         settings.keeper.volumes = Duration::from_millis(50);
@@ -101,7 +99,7 @@ async fn volumes_are_opened_and_replaced_when_a_drive_fails() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
     let view = tokio::select! {
-        view = until(&client, |view| count(view, VolumeState::Open) == 2) => view,
+        view = until_view(&client, |view| count(view, VolumeState::Open) == 2) => view,
         never = beats(None) => never,
     };
     let volume = view.volumes.values().next().unwrap();
@@ -111,7 +109,7 @@ async fn volumes_are_opened_and_replaced_when_a_drive_fails() {
         .values()
         .filter(|v| v.member_of(failed).is_some())
         .collect();
-    let replaced = until(&client, |view| {
+    let replaced = until_view(&client, |view| {
         hit.iter()
             .all(|volume| view.volumes[&volume.id].state == VolumeState::Sealing)
             && count(view, VolumeState::Open) == 2
@@ -132,7 +130,7 @@ async fn volumes_are_opened_and_replaced_when_a_drive_fails() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_deletion_that_nobody_ended_is_ended_by_the_root_leader() {
     let cluster = Cluster::start_tuned(1, |settings| {
         settings.keeper.deletion_max = Duration::from_millis(100);
@@ -155,12 +153,12 @@ async fn a_deletion_that_nobody_ended_is_ended_by_the_root_leader() {
         .await
         .unwrap()
         .unwrap();
-    until(&client, |view| !view.buckets.contains_key("bucket")).await;
+    until_view(&client, |view| !view.buckets.contains_key("bucket")).await;
     cluster.stop().await;
 }
 
 /// PROTOCOLS 14.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn volumes_are_opened_for_a_new_class_and_sealed_when_it_is_removed() {
     let cluster = Cluster::start_tuned(1, |_| {}).await;
     let client = in_process::client(cluster.service(1));
@@ -190,14 +188,14 @@ async fn volumes_are_opened_for_a_new_class_and_sealed_when_it_is_removed() {
         }
     };
     let check = async {
-        let view = until(&client, |view| view.volumes.values().any(is_open)).await;
+        let view = until_view(&client, |view| view.volumes.values().any(is_open)).await;
         for volume in view.volumes.values().filter(|one| is_open(one)) {
             assert!(volume.present().all(|(_, id)| pool.drives.contains(&id)));
         }
         class.removed = true;
         edit(0xb, vec![class.put()]).await;
         let is_over = |one: &Volume| one.kind() != kind || one.state == VolumeState::Sealing;
-        until(&client, |view| view.volumes.values().all(is_over)).await;
+        until_view(&client, |view| view.volumes.values().all(is_over)).await;
     };
     tokio::select! {
         () = beats => {}
@@ -246,7 +244,7 @@ async fn put_in(client: &InProcess, volume: &Volume, key: &str) {
 }
 
 /// PROTOCOLS 19 and 20.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn dead_blobs_do_not_wait_for_a_volume_that_is_retired() {
     let cluster = Cluster::start_tuned(1, |settings| {
         settings.keeper.volumes = Duration::from_secs(3600);
@@ -298,9 +296,7 @@ async fn dead_blobs_do_not_wait_for_a_volume_that_is_retired() {
         let request = request(0x10 + u128::from(member));
         client.root(request, emptied).await.unwrap().unwrap();
     }
-    while waits().await > 0 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually(async || waits().await == 0).await;
     assert_eq!(
         client.volumes(&[id]).await.unwrap()[0].state,
         VolumeState::Retired

@@ -4,13 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_core::testing::until;
 use enfilade_placement::{
     ChainId, ClusterId, DriveId, EnclosureId, EnclosureState, Generation, Incarnation, IntentId,
     PartitionId, Profile,
 };
 
 use super::harness::{Cluster, FIRST, put};
-use super::replicas::{GROUPS, WAIT_MAX, Writer, ids, started, tune, view};
+use super::replicas::{GROUPS, Writer, ids, started, tune, view};
 use crate::api::MetadataClient as _;
 use crate::api::error::MetadataError;
 use crate::api::heartbeat::Heartbeat;
@@ -18,16 +19,7 @@ use crate::api::root::{Addresses, RootCommand};
 use crate::partition;
 use crate::server::read;
 
-/// Until something holds.
-pub(super) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let end = tokio::time::Instant::now() + WAIT_MAX;
-    while !holds().await {
-        assert!(tokio::time::Instant::now() < end, "{what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_old_view_keeps_nobody_from_being_elected() {
     let (mut cluster, client, bucket) = started(3).await;
     let leader = cluster.leader(PartitionId::ROOT).await;
@@ -50,7 +42,7 @@ async fn an_old_view_keeps_nobody_from_being_elected() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn what_only_an_old_view_calls_left_over_is_not_cleared() {
     let (cluster, client, _) = started(3).await;
     let mut old = view(&client).await;
@@ -67,7 +59,7 @@ async fn what_only_an_old_view_calls_left_over_is_not_cleared() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_change_that_has_nothing_to_do_is_noted_in_the_log_before_it_ends() {
     let (cluster, client, _) = started(1).await;
     let same = RootCommand::BeginReplicas {
@@ -92,7 +84,7 @@ async fn a_change_that_has_nothing_to_do_is_noted_in_the_log_before_it_ends() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_replica_that_was_made_empty_does_not_vote() {
     let (mut cluster, _client, _) = started(1).await;
     cluster.add(2).await;
@@ -117,7 +109,7 @@ async fn a_replica_that_was_made_empty_does_not_vote() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_replica_that_holds_nothing_does_not_create_the_cluster_again() {
     let (mut cluster, client, _) = started(1).await;
     cluster.add(2).await;
@@ -129,7 +121,7 @@ async fn a_replica_that_holds_nothing_does_not_create_the_cluster_again() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_replica_that_lost_its_folder_votes_when_it_was_given_all_again() {
     let (mut cluster, client, bucket) = started(3).await;
     let writer = Writer::start(Arc::clone(&client), bucket);
@@ -173,7 +165,7 @@ async fn a_replica_that_lost_its_folder_votes_when_it_was_given_all_again() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_replica_that_lost_what_it_acked_does_not_vote_before_it_has_it_again() {
     // Entries reach it before a heartbeat does, and it takes seconds to count again.
     let mut cluster = Cluster::start_tuned(3, |settings| {
@@ -224,7 +216,7 @@ async fn a_replica_that_lost_what_it_acked_does_not_vote_before_it_has_it_again(
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn no_process_leads_all_groups_and_writes_go_on_while_another_takes_over() {
     let cluster = Cluster::start_tuned(3, |settings| {
         tune(settings);
@@ -264,13 +256,13 @@ async fn no_process_leads_all_groups_and_writes_go_on_while_another_takes_over()
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_process_that_stops_in_order_has_others_lead_at_once() {
     // An election would take longer than the test waits for anything.
     let mut cluster = Cluster::start_tuned(3, |settings| {
         tune(settings);
-        settings.raft.election_min = WAIT_MAX * 2;
-        settings.raft.election_max = WAIT_MAX * 3;
+        settings.raft.election_min = Duration::from_secs(480);
+        settings.raft.election_max = Duration::from_secs(720);
         // The only round of votes must survive a slow sync.
         settings.raft.rpc = Duration::from_secs(30);
         settings.raft.heartbeat = Duration::from_secs(1);
@@ -323,7 +315,7 @@ async fn enclosure(cluster: &Cluster, id: u32) {
 }
 
 /// PROTOCOLS 23.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn another_leader_knows_what_went_out_by_itself() {
     let mut cluster = Cluster::start_tuned(1, tune).await;
     cluster.enter(1).await;

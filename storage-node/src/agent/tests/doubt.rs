@@ -5,9 +5,10 @@ use bytes::Bytes;
 use enfilade_core::api::moves::Reason;
 use enfilade_core::api::record::Layout;
 use enfilade_core::api::root::{LedgerRange, RootCommand};
+use enfilade_core::testing::until;
 
 use super::moves::{Written, assert_whole, begin, lose, seal_and_add, until_moved};
-use super::ward::{NODES, UNIT, Ward, profile, root, until};
+use super::ward::{NODES, UNIT, Ward, profile, root};
 use super::*;
 use crate::agent::verify::missing_logs::hear::OPEN_MAX;
 use crate::api::read::Completeness;
@@ -49,7 +50,7 @@ impl Ward {
 
 /// As in `chaos run growth --objects 60000 --seed 1`: a data member was left with no parity, and a
 /// parity member with no other.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn m_members_are_rebuilt_beside_one_that_was_killed_amid_the_first_write() {
     for (killed, rebuilt, other) in [(1u8, 2u8, 3u8), (2, 1, 3)] {
         let mut ward = Ward::new().await;
@@ -81,7 +82,7 @@ async fn m_members_are_rebuilt_beside_one_that_was_killed_amid_the_first_write()
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_a_lost_log_held_is_rebuilt_when_it_is_committed_late() {
     // Also one beyond those that are remembered.
     for count in [1, OPEN_MAX as u128 + 1] {

@@ -42,7 +42,7 @@ impl ShardClient for Dropping<Arc<dyn ShardClient>> {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_blob_that_vanishes_amid_a_move_is_entered_only_when_it_is_referenced() {
     let ward = Ward::new().await;
     let (dead, _) = ward.write(60, 8192, Layout::Full).await;

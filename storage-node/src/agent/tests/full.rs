@@ -5,6 +5,8 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use enfilade_core::testing::{eventually, pace};
+
 use super::*;
 use crate::drive::file::FileDrive;
 
@@ -50,12 +52,13 @@ struct Bay {
 impl Bay {
     /// A node with one drive, the first member of a volume.
     async fn start(folder: &Path) -> Self {
+        pace();
         let root = Arc::new(FakeRoot::default());
         let members = vec![Some(DRIVES[0]), None, None];
         let volume = volume(1, VolumeState::Open);
         root.set_volume(Volume { members, ..volume });
         drop(FileDrive::format(folder, &block(DRIVES[0])).unwrap());
-        let metadata: Arc<dyn MetadataClient> = Arc::clone(&root) as Arc<dyn MetadataClient>;
+        let metadata = root.client();
         let settings = Settings {
             compact_interval: Duration::from_millis(10),
             ..fast()
@@ -90,7 +93,7 @@ impl Bay {
     /// Appends blobs of 1 MiB behind the last one that was acked, until the drive is full. The
     /// index gives room back now and then, so that one more may fit after one was refused.
     async fn fill(&self, acked: &mut u128) {
-        until(async || {
+        eventually(async || {
             let refused = loop {
                 match self.append(*acked + 1).await {
                     Ok(()) => *acked += 1,
@@ -120,7 +123,7 @@ impl Bay {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_file_system_that_is_full_stays_readable_and_recovers_when_there_is_room() {
     if !enfilade_core::testing::require("mount") {
         return;
@@ -144,7 +147,7 @@ async fn a_file_system_that_is_full_stays_readable_and_recovers_when_there_is_ro
     std::fs::remove_file(ballast).unwrap();
     bay.fill(&mut acked).await;
     for blob in 1..=acked {
-        until(async || bay.reads(blob).await).await;
+        eventually(async || bay.reads(blob).await).await;
     }
 
     // Deletes are taken, their room is given back, and appends are taken again.
@@ -160,12 +163,12 @@ async fn a_file_system_that_is_full_stays_readable_and_recovers_when_there_is_ro
     };
     let dropped = (1..=acked).filter(|blob| blob % 8 != 0);
     bay.root.add_garbage(dropped.map(entry).collect());
-    until(async || bay.root.garbage_left() == 0).await;
-    until(async || bay.condition().state == DriveState::Healthy).await;
+    eventually(async || bay.root.garbage_left() == 0).await;
+    eventually(async || bay.condition().state == DriveState::Healthy).await;
     for blob in (1..=acked).filter(|blob| blob % 8 == 0) {
         assert!(bay.reads(blob).await, "{blob}");
     }
-    until(async || bay.append(1000).await.is_ok()).await;
+    eventually(async || bay.append(1000).await.is_ok()).await;
     assert!(bay.reads(1000).await);
     let stats = bay.node.engines()[0].shard_stats(key).unwrap();
     assert!(stats.live < 16 << 20, "{stats:?}");

@@ -8,10 +8,11 @@ use enfilade_core::api::moves::{Flip, Intent, MoveOrder, Reason};
 use enfilade_core::api::record::{Blob, Layout};
 use enfilade_core::api::restore::Recovery;
 use enfilade_core::api::root::{Addresses, LedgerRange, RootCommand, RootReply};
+use enfilade_core::testing::until;
 use enfilade_placement::ChainId;
 use tokio::sync::Barrier;
 
-use super::ward::{UNIT, Ward, open_among, root, settings, until};
+use super::ward::{UNIT, Ward, open_among, root};
 use super::*;
 use crate::api::append::{AppendAck, AppendRequest};
 use crate::api::error::ShardError;
@@ -169,7 +170,7 @@ pub(super) async fn assert_whole(
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_shard_is_copied_flipped_and_dropped_where_it_was_and_nothing_reads_as_missing() {
     for member in [1u8, 3] {
         let (ward, written) = sealed().await;
@@ -256,7 +257,7 @@ impl ShardClient for Waiting {
 }
 
 /// One after another they would wait for ever.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn small_blobs_are_copied_and_rebuilt_several_at_once() {
     for reason in [Reason::Rebalance, Reason::Repair] {
         let ward = Ward::new().await;
@@ -278,7 +279,7 @@ async fn small_blobs_are_copied_and_rebuilt_several_at_once() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lost_shard_is_rebuilt_from_exactly_k_others() {
     let (mut ward, written) = sealed().await;
     lose(&mut ward, 2).await;
@@ -301,7 +302,7 @@ async fn a_lost_shard_is_rebuilt_from_exactly_k_others() {
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_is_rotten_where_it_was_is_rebuilt_on_the_way() {
     let (ward, written) = sealed().await;
     ward.rot(2, written[0].0.id, 3);
@@ -313,7 +314,7 @@ async fn what_is_rotten_where_it_was_is_rebuilt_on_the_way() {
 }
 
 /// PROTOCOLS 18.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_is_wrong_under_right_checksums_where_it_was_is_not_carried_along() {
     let ward = Ward::new().await;
     let written = ward.write_wrong(60, 3 * 8192, Layout::Full, &[(2, 1)]);
@@ -331,7 +332,7 @@ async fn what_is_wrong_under_right_checksums_where_it_was_is_not_carried_along()
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_move_that_is_broken_off_again_and_again_ends_well() {
     let mut ward = Ward::new().await;
     let mut written = Vec::new();
@@ -361,7 +362,7 @@ async fn a_move_that_is_broken_off_again_and_again_ends_well() {
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_died_on_the_way_is_dropped_after_the_flip() {
     let (ward, written) = sealed().await;
     root(&ward.metadata, RootCommand::PauseMoves(true)).await;
@@ -401,7 +402,7 @@ async fn what_died_on_the_way_is_dropped_after_the_flip() {
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_was_made_for_a_move_that_was_cancelled_is_dropped() {
     let (ward, written) = sealed().await;
     let settled = engine_of(&ward, SPARE);
@@ -409,7 +410,8 @@ async fn what_was_made_for_a_move_that_was_cancelled_is_dropped() {
     let intent = begin(&ward, 0, Reason::Rebalance).await;
     let key = ward.key(0);
     settled.fence(key, ward.volume.epoch).await.unwrap();
-    tokio::time::sleep(settings().move_grace * 2).await;
+    // The rounds last two grace periods.
+    ward.rounds("shard_reconcile", 40).await;
     assert!(settled.shard_stats(key).is_some(), "its intent is alive");
     root(&ward.metadata, RootCommand::CancelMoves(vec![intent.id])).await;
     until("it is dropped", || async {
@@ -423,7 +425,7 @@ async fn what_was_made_for_a_move_that_was_cancelled_is_dropped() {
 }
 
 /// PROTOCOLS 20.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_reference_check_keeps_only_the_dead_blobs_that_a_long_read_needs() {
     use enfilade_core::api::reads::{DataId, Retention};
 
@@ -460,7 +462,7 @@ async fn a_reference_check_keeps_only_the_dead_blobs_that_a_long_read_needs() {
 }
 
 /// PROTOCOLS 20.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_dead_blob_whose_garbage_was_lost_is_dropped_within_the_period() {
     let (ward, written) = sealed().await;
     let engine = engine_of(&ward, 1);
@@ -488,7 +490,7 @@ async fn a_dead_blob_whose_garbage_was_lost_is_dropped_within_the_period() {
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stripe_that_cannot_be_rebuilt_holds_its_shard_up_only_while_its_drive_may_come_back() {
     let (mut ward, written) = sealed().await;
     let blob = written[0].0.id;
@@ -513,7 +515,7 @@ async fn a_stripe_that_cannot_be_rebuilt_holds_its_shard_up_only_while_its_drive
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stripe_that_is_lost_everywhere_holds_up_no_drain() {
     let (ward, written) = sealed().await;
     let blob = written[0].0.id;
@@ -530,7 +532,7 @@ async fn a_stripe_that_is_lost_everywhere_holds_up_no_drain() {
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_shard_that_was_left_behind_is_kept_while_it_holds_what_the_member_lacks() {
     let (ward, written) = sealed().await;
     // The new member's node does not come to repair it.
@@ -573,7 +575,7 @@ async fn finish_restore(ward: &Ward) {
 }
 
 /// PROTOCOLS 9.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_move_after_a_restore_frees_its_source_and_keeps_unreferenced_blobs() {
     let (ward, written) = sealed().await;
     finish_restore(&ward).await;
@@ -588,7 +590,7 @@ async fn a_move_after_a_restore_frees_its_source_and_keeps_unreferenced_blobs() 
 }
 
 /// PROTOCOLS 9.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn after_a_restore_a_source_is_kept_for_what_the_member_lacks_unless_that_was_deleted() {
     let (ward, written) = sealed().await;
     finish_restore(&ward).await;

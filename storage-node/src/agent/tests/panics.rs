@@ -6,9 +6,10 @@ use std::sync::atomic::Ordering::SeqCst;
 use enfilade_core::api::moves::Reason;
 use enfilade_core::api::record::Layout;
 use enfilade_core::api::root::{LedgerRange, RootCommand};
+use enfilade_core::testing::until;
 
 use super::moves::{assert_whole, begin, seal_and_add_among, until_moved};
-use super::ward::{Ward, open_among, root, until};
+use super::ward::{Ward, open_among, root};
 use super::*;
 use crate::api::append::{AppendAck, AppendRequest};
 use crate::api::error::ShardError;
@@ -78,17 +79,17 @@ async fn repair_despite(trigger: fn(&Triggers) -> &AtomicBool) {
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_repair_loop_that_panics_is_restarted_and_completes_the_repair() {
     repair_despite(|triggers| &triggers.lookup).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_shard_repair_that_panics_is_retried() {
     repair_despite(|triggers| &triggers.read).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_move_that_panics_releases_its_claim_and_is_retried() {
     let ward = Ward::new().await;
     let written = [ward.write(91, 2 * 8192, Layout::Full).await];
@@ -104,7 +105,7 @@ async fn a_move_that_panics_releases_its_claim_and_is_retried() {
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_restarted_drive_worker_resumes_its_attachment() {
     let ward = Ward::new().await;
     let context = &ward.stations[&1].agent.context;

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::*;
 use crate::drive::file::FileDrive;
+use enfilade_core::testing::{eventually, pace};
 use enfilade_placement::Drive as DriveRow;
 
 /// Two enclosures, each with a shelf.
@@ -40,7 +41,8 @@ impl Hall {
     }
 
     async fn start(&mut self, enclosure: u32, specs: Vec<DriveSpec>) {
-        let metadata: Arc<dyn MetadataClient> = Arc::clone(&self.root) as Arc<dyn MetadataClient>;
+        pace();
+        let metadata = self.root.client();
         let identity = Identity {
             enclosure: EnclosureId::new(enclosure),
             ..identity()
@@ -108,17 +110,17 @@ impl Hall {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drive_that_is_moved_to_another_enclosure_is_served_there_and_refused_here() {
     let mut hall = Hall::new();
     format(&hall.at("1/0"), DRIVE);
     hall.start(1, Vec::new()).await;
     hall.start(2, Vec::new()).await;
-    until(async || hall.state(0, DRIVE) == Some(DriveState::Healthy)).await;
+    eventually(async || hall.state(0, DRIVE) == Some(DriveState::Healthy)).await;
     hall.append(0, 1).await.unwrap();
     std::fs::rename(hall.at("1/0"), hall.at("2/7")).unwrap();
-    until(async || hall.row().unwrap().enclosure == EnclosureId::new(2)).await;
-    until(async || hall.state(1, DRIVE) == Some(DriveState::Healthy)).await;
+    eventually(async || hall.row().unwrap().enclosure == EnclosureId::new(2)).await;
+    eventually(async || hall.state(1, DRIVE) == Some(DriveState::Healthy)).await;
     let row = hall.row().unwrap();
     assert_eq!((row.slot, row.generation), (7, Generation::new(2)));
     // Nothing was copied, nothing is lost, and it goes on.
@@ -128,13 +130,13 @@ async fn a_drive_that_is_moved_to_another_enclosure_is_served_there_and_refused_
         hall.append(0, 3).await,
         Err(ShardError::NotHere(_))
     ));
-    until(async || hall.state(0, DRIVE).is_none()).await;
+    eventually(async || hall.state(0, DRIVE).is_none()).await;
     // And back, while the node that had it is away.
     let (_, agent) = hall.nodes.remove(1);
     agent.shutdown().await;
     std::fs::rename(hall.at("2/7"), hall.at("1/3")).unwrap();
-    until(async || hall.row().unwrap().enclosure == EnclosureId::new(1)).await;
-    until(async || hall.state(0, DRIVE) == Some(DriveState::Healthy)).await;
+    eventually(async || hall.row().unwrap().enclosure == EnclosureId::new(1)).await;
+    eventually(async || hall.state(0, DRIVE) == Some(DriveState::Healthy)).await;
     assert_eq!(hall.row().unwrap().generation, Generation::new(3));
     for blob in [1, 2] {
         assert_eq!(hall.read(0, blob).await, Ok(true));
@@ -142,7 +144,7 @@ async fn a_drive_that_is_moved_to_another_enclosure_is_served_there_and_refused_
     hall.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drive_that_is_unplugged_is_gone_and_comes_back_under_a_new_generation() {
     let mut hall = Hall::new();
     let place = hall.at("bay");
@@ -151,33 +153,33 @@ async fn a_drive_that_is_unplugged_is_gone_and_comes_back_under_a_new_generation
     hall.start(1, vec![spec]).await;
     hall.append(0, 1).await.unwrap();
     std::fs::rename(&place, hall.at("hand")).unwrap();
-    until(async || hall.state(0, DRIVE) == Some(DriveState::Gone)).await;
+    eventually(async || hall.state(0, DRIVE) == Some(DriveState::Gone)).await;
     let gone = |beat: &enfilade_core::api::heartbeat::Heartbeat| {
         let mut drives = beat.drives.iter();
         drives.any(|drive| drive.state == DriveState::Gone && drive.capacity > 0)
     };
-    until(async || hall.root.beats().iter().any(gone)).await;
+    eventually(async || hall.root.beats().iter().any(gone)).await;
     assert!(hall.append(0, 2).await.is_err());
     // An empty folder, as of a file system that is not mounted, is never initialised.
     std::fs::create_dir(&place).unwrap();
     let beats = hall.root.beats().len();
-    until(async || hall.root.beats().len() > beats + 10).await;
+    eventually(async || hall.root.beats().len() > beats + 10).await;
     assert_eq!(std::fs::read_dir(&place).unwrap().count(), 0);
     // Another drive of the cluster is not taken for it, and is left alone.
     std::fs::remove_dir(&place).unwrap();
     format(&place, DriveId::new(2));
-    until(async || hall.state(0, DRIVE) == Some(DriveState::Foreign)).await;
+    eventually(async || hall.state(0, DRIVE) == Some(DriveState::Foreign)).await;
     assert_eq!(hall.root.generation(DriveId::new(2)), Generation::new(0));
     std::fs::remove_dir_all(&place).unwrap();
     std::fs::rename(hall.at("hand"), &place).unwrap();
-    until(async || hall.state(0, DRIVE) == Some(DriveState::Healthy)).await;
+    eventually(async || hall.state(0, DRIVE) == Some(DriveState::Healthy)).await;
     assert_eq!(hall.root.generation(DRIVE), Generation::new(2));
     assert_eq!(hall.read(0, 1).await, Ok(true));
     hall.append(0, 2).await.unwrap();
     hall.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drive_in_the_place_of_one_that_was_given_up_is_served() {
     let mut hall = Hall::new();
     let place = hall.at("bay");
@@ -187,21 +189,21 @@ async fn a_drive_in_the_place_of_one_that_was_given_up_is_served() {
     std::fs::rename(&place, hall.at("bin")).unwrap();
     let new = DriveId::new(2);
     format(&place, new);
-    until(async || hall.state(0, DRIVE) == Some(DriveState::Foreign)).await;
+    eventually(async || hall.state(0, DRIVE) == Some(DriveState::Foreign)).await;
     assert_eq!(hall.state(0, new), None);
     hall.root.set_state(DRIVE, DriveState::Replaced);
-    until(async || hall.state(0, new) == Some(DriveState::Healthy)).await;
+    eventually(async || hall.state(0, new) == Some(DriveState::Healthy)).await;
     assert_eq!(hall.root.drive(new).unwrap().slot, 4);
-    until(async || hall.state(0, DRIVE).is_none()).await;
+    eventually(async || hall.state(0, DRIVE).is_none()).await;
     hall.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_of_two_copies_of_a_drive_is_served_and_the_other_refused() {
     let mut hall = Hall::new();
     format(&hall.at("1/0"), DRIVE);
     hall.start(1, Vec::new()).await;
-    until(async || hall.state(0, DRIVE) == Some(DriveState::Healthy)).await;
+    eventually(async || hall.state(0, DRIVE) == Some(DriveState::Healthy)).await;
     let generation = hall.root.generation(DRIVE);
     // As an operator might, from a running drive.
     std::fs::create_dir(hall.at("2/0")).unwrap();
@@ -211,17 +213,17 @@ async fn one_of_two_copies_of_a_drive_is_served_and_the_other_refused() {
     // The original is served on when the copy comes first, and the copy is not, or the other way
     // round: never both.
     hall.start(2, Vec::new()).await;
-    until(async || hall.root.generation(DRIVE) > generation || hall.state(1, DRIVE).is_some())
+    eventually(async || hall.root.generation(DRIVE) > generation || hall.state(1, DRIVE).is_some())
         .await;
     let beats = hall.root.beats().len();
-    until(async || hall.root.beats().len() > beats + 40).await;
+    eventually(async || hall.root.beats().len() > beats + 40).await;
     let served = |node: usize| hall.nodes[node].0.engines().len();
-    until(async || served(0) + served(1) == 1).await;
+    eventually(async || served(0) + served(1) == 1).await;
     let refused = usize::from(served(0) == 1);
-    until(async || hall.state(refused, DRIVE) == Some(DriveState::Foreign)).await;
+    eventually(async || hall.state(refused, DRIVE) == Some(DriveState::Foreign)).await;
     let generation = hall.root.generation(DRIVE);
     let beats = hall.root.beats().len();
-    until(async || hall.root.beats().len() > beats + 40).await;
+    eventually(async || hall.root.beats().len() > beats + 40).await;
     assert_eq!(hall.root.generation(DRIVE), generation, "they do not fight");
     // The one that is refused is told, with the enclosure that it is in.
     let refused = EnclosureId::new(u32::try_from(refused).unwrap() + 1);
@@ -232,25 +234,25 @@ async fn one_of_two_copies_of_a_drive_is_served_and_the_other_refused() {
     hall.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn two_folders_with_one_drive_on_a_shelf_are_told_as_long_as_there_are_two() {
     let mut hall = Hall::new();
     format(&hall.at("1/0"), DRIVE);
     hall.start(1, Vec::new()).await;
-    until(async || hall.state(0, DRIVE) == Some(DriveState::Healthy)).await;
+    eventually(async || hall.state(0, DRIVE) == Some(DriveState::Healthy)).await;
     let twin = |hall: &Hall| {
         let beat = hall.root.beats().pop().unwrap();
         beat.drives.first().map(|drive| drive.twin.clone())
     };
     let (generation, copy) = (hall.root.generation(DRIVE), hall.at("1/copy"));
-    until(async || twin(&hall).as_deref() == Some("")).await;
+    eventually(async || twin(&hall).as_deref() == Some("")).await;
     std::fs::create_dir(&copy).unwrap();
     std::fs::copy(hall.at("1/0/superblock"), copy.join("superblock")).unwrap();
     let path = copy.display().to_string();
-    until(async || twin(&hall).is_some_and(|twin| twin.contains(&path))).await;
+    eventually(async || twin(&hall).is_some_and(|twin| twin.contains(&path))).await;
     assert_eq!(hall.state(0, DRIVE), Some(DriveState::Healthy));
     assert_eq!(hall.root.generation(DRIVE), generation);
     std::fs::remove_dir_all(&copy).unwrap();
-    until(async || twin(&hall).as_deref() == Some("")).await;
+    eventually(async || twin(&hall).as_deref() == Some("")).await;
     hall.stop().await;
 }

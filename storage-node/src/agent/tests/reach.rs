@@ -1,6 +1,7 @@
 //! Nodes that probe each other's data ports over loopback connections.
 
 use enfilade_core::api::heartbeat::Heartbeat;
+use enfilade_core::testing::{eventually, pace};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -20,6 +21,7 @@ struct Peer {
 impl Peer {
     /// Starts a node without drives. Unless it `probes`, it reaches no other node.
     async fn start(root: &Arc<FakeRoot>, number: u32, probes: bool) -> Self {
+        pace();
         let settings = Settings {
             heartbeat: Duration::from_millis(100),
             ..Settings::default()
@@ -29,7 +31,7 @@ impl Peer {
             enclosure: EnclosureId::new(number),
             ..identity()
         };
-        let metadata = Arc::clone(root) as Arc<dyn MetadataClient>;
+        let metadata = root.client();
         let host = Host::new(Env::seeded(number.into()), settings);
         let node = StorageNode::new(host, identity, Arc::clone(&metadata));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -52,12 +54,13 @@ fn beats(root: &FakeRoot, number: u32) -> Vec<Heartbeat> {
 /// Waits until a node has sent ten more heartbeats: twice the time that isolation takes.
 async fn ten_beats(root: &FakeRoot, number: u32) {
     let before = beats(root, number).len();
-    until(async || beats(root, number).len() >= before + 10).await;
+    eventually(async || beats(root, number).len() >= before + 10).await;
 }
 
 /// PROTOCOLS 23.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_withholds_its_heartbeats_while_its_data_port_is_blocked() {
+    pace();
     let root = Arc::new(FakeRoot::default());
     let mut peers = Vec::new();
     for number in 1..=5 {
@@ -67,7 +70,7 @@ async fn a_node_withholds_its_heartbeats_while_its_data_port_is_blocked() {
     let blocked = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = blocked.local_addr().unwrap();
     root.set_address(1, address);
-    until(async || beats(&root, 1).last().is_some_and(|beat| beat.leaves)).await;
+    eventually(async || beats(&root, 1).last().is_some_and(|beat| beat.leaves)).await;
     let reason = peers[0].agent.context.isolation().unwrap();
     let named = format!("the data port of enclosure 1 at {address} is unreachable");
     assert!(reason.starts_with(&named), "{reason}");
@@ -77,7 +80,7 @@ async fn a_node_withholds_its_heartbeats_while_its_data_port_is_blocked() {
     assert_eq!(beats(&root, 1).len(), sent);
 
     root.set_address(1, peers[0].server.address());
-    until(async || beats(&root, 1).last().is_some_and(|beat| !beat.leaves)).await;
+    eventually(async || beats(&root, 1).last().is_some_and(|beat| !beat.leaves)).await;
     // The fifth node reached nobody, and evicted nobody.
     for number in 2..=5 {
         assert!(beats(&root, number).iter().all(|beat| !beat.leaves));
@@ -101,8 +104,9 @@ async fn answer_not_found(listener: TcpListener) {
 }
 
 /// PROTOCOLS 10.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_expects_no_probes_from_the_first_release() {
+    pace();
     let root = Arc::new(FakeRoot::default());
     let mut released = JoinSet::new();
     for number in 2..=4 {

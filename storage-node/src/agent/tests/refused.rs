@@ -2,19 +2,20 @@
 
 use enfilade_core::api::record::Layout;
 use enfilade_core::api::root::RootCommand;
+use enfilade_core::testing::until;
 
-use super::ward::{NODES, Ward, root, until};
+use super::ward::{NODES, Ward, root};
 use super::*;
 use crate::api::read::FragmentFault::Missing;
 
 /// PROTOCOLS 15 and 19.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_full_cluster_drops_uncommitted_blobs_long_before_the_orphan_age() {
     let ward = Ward::new().await;
     let (committed, fragments) = ward.write(1, 20_000, Layout::Full).await;
     ward.commit(&committed).await;
     let (refused, _) = ward.write(2, 20_000, Layout::Full).await;
-    tokio::time::sleep(fast().garbage_interval * 30).await;
+    ward.rounds("orphans_when_full", 10).await;
     assert!(ward.read(0, refused.id, 0).await.is_ok());
 
     for drive in (1..=NODES).map(|number| DriveId::new(number.into())) {

@@ -9,12 +9,13 @@ use bytes::Bytes;
 use enfilade_core::api::command::{Conditions, KeyOp};
 use enfilade_core::api::record::{Blob, Layout};
 use enfilade_core::api::root::{LedgerRange, RootCommand};
+use enfilade_core::testing::until;
 
-use super::ward::{UNIT, Ward, root, until};
+use super::ward::{UNIT, Ward, root};
 use super::*;
 use crate::api::read::FragmentFault;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_rotten_fragment_is_rebuilt_from_exactly_k_others_and_closed() {
     let ward = Ward::new().await;
     let (blob, members) = ward.write(77, 5 * 8192, Layout::Full).await;
@@ -38,7 +39,7 @@ async fn a_rotten_fragment_is_rebuilt_from_exactly_k_others_and_closed() {
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_fragment_of_a_shortened_stripe_is_rebuilt_from_one_other() {
     let ward = Ward::new().await;
     let (blob, members) = ward.write(78, 4000, Layout::Shortened).await;
@@ -62,7 +63,7 @@ async fn a_fragment_of_a_shortened_stripe_is_rebuilt_from_one_other() {
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn missing_fragments_of_a_referenced_blob_are_rebuilt() {
     let ward = Ward::new().await;
     let (blob, members) = ward.write(79, 5 * 8192, Layout::Full).await;
@@ -85,7 +86,7 @@ async fn missing_fragments_of_a_referenced_blob_are_rebuilt() {
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_entry_whose_fragment_is_whole_already_is_closed_without_reading_others() {
     let ward = Ward::new().await;
     let (blob, _) = ward.write(80, 3 * 8192, Layout::Full).await;
@@ -98,7 +99,7 @@ async fn an_entry_whose_fragment_is_whole_already_is_closed_without_reading_othe
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_nothing_references_is_no_entry_until_it_is_committed() {
     let ward = Ward::new().await;
     let (blob, members) = ward.write(81, 2 * 8192, Layout::Full).await;
@@ -121,7 +122,7 @@ async fn what_nothing_references_is_no_entry_until_it_is_committed() {
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_entry_of_a_blob_that_nobody_has_stays_until_it_is_known_to_be_dead() {
     let ward = Ward::new().await;
     let (blob, _) = ward.write(70, 2 * 8192, Layout::Full).await;
@@ -161,7 +162,7 @@ async fn an_entry_of_a_blob_that_nobody_has_stays_until_it_is_known_to_be_dead()
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_entry_stays_while_too_few_others_can_be_read() {
     let ward = Ward::new().await;
     let (blob, members) = ward.write(82, 2 * 8192, Layout::Full).await;
@@ -189,7 +190,7 @@ async fn an_entry_stays_while_too_few_others_can_be_read() {
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_damaged_log_is_made_whole_by_what_the_others_hold() {
     let mut ward = Ward::new().await;
     let mut written = Vec::new();
@@ -217,7 +218,7 @@ async fn a_damaged_log_is_made_whole_by_what_the_others_hold() {
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn traffic_is_counted_by_what_it_is_for() {
     use crate::api::Cause::{Compaction, Get, Put, Repair, Scrub};
     let ward = Ward::new().await;

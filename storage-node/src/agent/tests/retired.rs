@@ -3,9 +3,10 @@
 use enfilade_core::api::command::{Conditions, KeyOp};
 use enfilade_core::api::moves::Reason;
 use enfilade_core::api::root::RootCommand;
+use enfilade_core::testing::until;
 
 use super::moves::{begin, now, sealed, until_moved};
-use super::ward::{Ward, open, root, settings, until};
+use super::ward::{Ward, open, root};
 use super::*;
 use crate::drive::Drive as _;
 
@@ -43,7 +44,7 @@ impl Ward {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_volume_goes_with_the_last_of_its_blobs_and_not_before() {
     let (ward, written) = sealed().await;
     let ids = written.iter().map(|(blob, _)| blob.id);
@@ -59,8 +60,8 @@ async fn a_volume_goes_with_the_last_of_its_blobs_and_not_before() {
         held.iter().all(|blob| *blob == ids[3])
     })
     .await;
-    // The last one may yet be committed.
-    tokio::time::sleep(settings().move_grace * 3).await;
+    // The last one may yet be committed. The rounds last three grace periods.
+    ward.rounds("empty_shards", 60).await;
     assert_eq!(now(&ward).await.state, VolumeState::Sealed);
     ward.commit(&written[3].0).await;
     ward.delete([ids[3]]).await;
@@ -72,7 +73,7 @@ async fn a_volume_goes_with_the_last_of_its_blobs_and_not_before() {
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_old_shard_that_comes_back_after_its_volume_was_retired_is_dropped() {
     let (mut ward, written) = sealed().await;
     let station = ward.stations.remove(&2).unwrap();
@@ -94,7 +95,7 @@ async fn an_old_shard_that_comes_back_after_its_volume_was_retired_is_dropped() 
 }
 
 /// A volume that nothing was ever written to has members without logs.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_empty_volume_is_retired_after_a_while() {
     let ward = Ward::new().await;
     let (volume, epoch) = (ward.volume.id, ward.volume.epoch);

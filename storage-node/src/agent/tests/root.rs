@@ -1,34 +1,33 @@
-//! A metadata service that says what a test wants it to, and remembers what it was told.
+//! A metadata replica that answers as a test tells it to, with states that the real state machines
+//! would refuse, and remembers what it was told.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bytes::Bytes;
-use enfilade_core::api::command::{KeyOp, KeyReply, Outcome, Refusal, WriteRequest};
+use enfilade_core::api::command::{GroupTime, KeyOp, KeyReply, Outcome, PartitionCommand, Refusal};
 use enfilade_core::api::error::MetadataError;
 use enfilade_core::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
-use enfilade_core::api::heartbeat::{DriveReport, GatewayBeat, Heartbeat, HeartbeatReply};
-use enfilade_core::api::key::{ObjectKey, RowPrefix};
+use enfilade_core::api::heartbeat::{Heartbeat, HeartbeatReply};
+use enfilade_core::api::key::RowPrefix;
 use enfilade_core::api::level::Level;
-use enfilade_core::api::pending::DueGarbage;
-use enfilade_core::api::query::{
-    BlobAt, Found, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, UploadsPage,
-    UploadsQuery, Usage, VersionsPage, VersionsQuery,
-};
+use enfilade_core::api::pending::{DueGarbage, PendingAnswer, PendingCall};
 use enfilade_core::api::reads::Retention;
-use enfilade_core::api::record::{Blob, VersionId};
 use enfilade_core::api::roles::{Role, RoleReport};
 use enfilade_core::api::root::{
-    LedgerQuery, LedgerRow, Partition, RootCommand, RootOutcome, RootRefusal, RootReply, RootView,
+    LedgerRow, Partition, RootCommand, RootOutcome, RootRefusal, RootReply, RootView,
 };
+use enfilade_core::api::watch::RootUpdate;
+use enfilade_core::api::work::WorkStatus;
 use enfilade_core::api::{MetadataClient, Result};
+use enfilade_core::call::{Answer, Call, WorkAnswer, WorkCall};
+use enfilade_core::client::{Client, ClientSettings, Transport};
+use enfilade_core::env::Env;
 use enfilade_placement::{
-    BlobId, BucketId, ChainId, Drive, DriveId, DriveState, Enclosure, EnclosureId, EnclosureState,
-    Epoch, Generation, IntentId, PartitionId, RequestId, Stamp, Topology, Volume, VolumeId,
-    VolumeState,
+    BlobId, ChainId, Drive, DriveId, DriveState, Enclosure, EnclosureId, EnclosureState, Epoch,
+    Generation, IntentId, PartitionId, RequestId, Topology, Volume, VolumeId, VolumeState,
 };
 use tokio::sync::Notify;
 
@@ -56,6 +55,7 @@ struct State {
     reported: Vec<LedgerRow>,
     spare: Duration,
     spared: Duration,
+    /// With this, the cluster is at level 3.
     retention: Option<Retention>,
     enclosures: BTreeMap<EnclosureId, Enclosure>,
     /// With hints, the cluster is at level 2.
@@ -66,6 +66,15 @@ struct State {
 }
 
 impl FakeRoot {
+    pub(super) fn client(self: &Arc<Self>) -> Arc<dyn MetadataClient> {
+        let transport = Replica(Arc::clone(self));
+        Arc::new(Client::new(
+            transport,
+            Env::seeded(0),
+            ClientSettings::default(),
+        ))
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap()
     }
@@ -180,7 +189,7 @@ impl FakeRoot {
     }
 
     pub(super) fn set_retention(&self, retention: Retention) {
-        self.state().retention = Some(retention);
+        self.change(|state| state.retention = Some(retention));
     }
 
     /// What the last question for garbage was to leave.
@@ -238,7 +247,11 @@ impl FakeRoot {
             revision: state.revision,
             volumes: volumes.map(|volume| (volume.id, volume.clone())).collect(),
             partitions: ids.map(|id| (id, partition(id))).collect(),
-            level: if state.hints.is_some() { 2 } else { 0 },
+            level: match (&state.retention, &state.hints) {
+                (Some(_), _) => 3,
+                (None, Some(_)) => 2,
+                (None, None) => 1,
+            },
             topology: Topology {
                 drives: state.drives.clone(),
                 enclosures: state.enclosures.clone(),
@@ -253,18 +266,8 @@ fn unscripted<T>() -> Result<T> {
     Err(MetadataError::Invalid("not in the script".to_owned()))
 }
 
-#[async_trait]
-impl MetadataClient for FakeRoot {
-    async fn write(&self, request: WriteRequest) -> Result<Outcome> {
-        let KeyOp::Condemn { blob } = request.op else {
-            return unscripted();
-        };
-        let mut state = self.state();
-        state.condemns.push(blob);
-        Ok(state.answers.get(&blob).cloned().ok_or(Refusal::Expired))
-    }
-
-    async fn root(&self, request: RequestId, command: RootCommand) -> Result<RootOutcome> {
+impl FakeRoot {
+    fn root(&self, request: RequestId, command: RootCommand) -> Result<RootOutcome> {
         let mut state = self.state();
         Ok(match command {
             RootCommand::AttachDrive {
@@ -317,140 +320,124 @@ impl MetadataClient for FakeRoot {
         })
     }
 
-    async fn watch(&self, since: u64, wait: Duration) -> Result<RootView> {
+    async fn watch(&self, since: u64, wait: Duration) -> RootView {
         let deadline = tokio::time::Instant::now() + wait;
         loop {
             let changed = self.changed.notified();
             let view = self.view();
             if view.revision > since {
-                return Ok(view);
+                return view;
             }
             if tokio::time::timeout_at(deadline, changed).await.is_err() {
-                return Ok(view);
+                return view;
             }
         }
     }
+}
 
-    async fn volumes(&self, ids: &[VolumeId]) -> Result<Vec<Volume>> {
-        let mut state = self.state();
-        state.asked += 1;
-        Ok(ids
-            .iter()
-            .filter_map(|id| state.volumes.get(id).cloned())
-            .collect())
+impl State {
+    fn propose(&mut self, command: &PartitionCommand) -> Result<Outcome> {
+        match command {
+            PartitionCommand::Key {
+                op: KeyOp::Condemn { blob },
+                ..
+            } => {
+                self.condemns.push(*blob);
+                Ok(self.answers.get(blob).cloned().ok_or(Refusal::Expired))
+            }
+            PartitionCommand::AckGarbage(acks) => {
+                for ack in acks {
+                    self.garbage.retain(|entry| {
+                        entry.sequence != ack.sequence || !ack.members.contains(&entry.member)
+                    });
+                    self.acks.push(ack.clone());
+                }
+                Ok(Ok(KeyReply::Done))
+            }
+            _ => unscripted(),
+        }
     }
 
-    async fn roles(&self) -> Result<Vec<RoleReport>> {
-        let report = |id: &EnclosureId| RoleReport {
-            role: Role::Node(*id),
-            age: Duration::ZERO,
-            newest: Level::NEWEST,
-            device: None,
-        };
-        Ok(self.state().enclosures.keys().map(report).collect())
-    }
-
-    async fn retention(&self) -> Result<Option<Retention>> {
-        Ok(self.state().retention.clone())
-    }
-
-    async fn gateway_beat(&self, _: GatewayBeat) -> Result<()> {
-        unscripted()
-    }
-
-    async fn heartbeat(&self, beat: Heartbeat) -> Result<HeartbeatReply> {
-        let mut state = self.state();
-        state.beats.push(beat);
-        Ok(HeartbeatReply {
-            revision: state.revision,
-            spare: state.spare,
-        })
-    }
-
-    async fn due_garbage(&self) -> Result<Option<DueGarbage>> {
-        let mut state = self.state();
-        state.rounds.push(Vec::new());
-        Ok(state.hints.clone())
-    }
-
-    async fn garbage(&self, query: GarbageQuery) -> Result<Vec<GarbageEntry>> {
-        let mut state = self.state();
-        if let Some(round) = state.rounds.last_mut() {
+    fn garbage(&mut self, query: &GarbageQuery) -> Vec<GarbageEntry> {
+        if let Some(round) = self.rounds.last_mut() {
             round.push(query.partition);
         }
-        state.spared = query.spare;
+        self.spared = query.spare;
         let asked = |entry: &&GarbageEntry| query.shards.contains(&(entry.volume, entry.member));
-        Ok(state.garbage.iter().filter(asked).cloned().collect())
+        self.garbage.iter().filter(asked).cloned().collect()
     }
 
-    async fn ack_garbage(&self, _: PartitionId, acks: Vec<GarbageAck>) -> Result<()> {
-        let mut state = self.state();
-        for ack in acks {
-            state.garbage.retain(|entry| {
-                entry.sequence != ack.sequence || !ack.members.contains(&entry.member)
-            });
-            state.acks.push(ack);
+    fn answer(&mut self, call: &Call) -> Result<Answer> {
+        Ok(match call {
+            Call::Time { .. } => Answer::Time(GroupTime(0)),
+            Call::Propose { envelope, .. } => Answer::Outcome(self.propose(&envelope.command)?),
+            Call::Volumes(ids) => {
+                self.asked += 1;
+                let known = ids.iter().filter_map(|id| self.volumes.get(id));
+                Answer::Volumes(known.cloned().collect())
+            }
+            Call::Roles => {
+                let report = |id: &EnclosureId| RoleReport {
+                    role: Role::Node(*id),
+                    age: Duration::ZERO,
+                    newest: Level::NEWEST,
+                    device: None,
+                };
+                Answer::Roles(self.enclosures.keys().map(report).collect())
+            }
+            Call::Retention => Answer::Retention(self.retention.clone().unwrap_or_default()),
+            Call::Heartbeat(beat) => {
+                self.beats.push(beat.clone());
+                let (revision, spare) = (self.revision, self.spare);
+                Answer::Heartbeat(HeartbeatReply { revision, spare })
+            }
+            Call::Pending(PendingCall::Garbage) => {
+                self.rounds.push(Vec::new());
+                let hints = self.hints.clone().map_or_else(unscripted, Ok)?;
+                Answer::Pending(PendingAnswer::Garbage(hints))
+            }
+            Call::Garbage(query) => Answer::Garbage(self.garbage(query)),
+            Call::Work {
+                partition,
+                call: WorkCall::Status,
+            } => Answer::Work(WorkAnswer::Status(WorkStatus {
+                partition: *partition,
+                start: RowPrefix::default(),
+                end: None,
+                now: GroupTime(0),
+                wall_ms: 0,
+                tasks: Vec::new(),
+                queues: Vec::new(),
+                remotes: Vec::new(),
+            })),
+            _ => return unscripted(),
+        })
+    }
+}
+
+struct Replica(Arc<FakeRoot>);
+
+#[async_trait]
+impl Transport for Replica {
+    fn replicas(&self) -> Vec<EnclosureId> {
+        vec![EnclosureId::new(1)]
+    }
+
+    fn is_retried(&self) -> bool {
+        false
+    }
+
+    async fn call(&self, _: EnclosureId, call: &Call, _: Duration) -> Result<Answer> {
+        match call {
+            Call::Watch(query) => {
+                let view = self.0.watch(query.since, query.wait).await;
+                Ok(Answer::News(RootUpdate::Whole(view)))
+            }
+            Call::Root(envelope) => {
+                let outcome = self.0.root(envelope.request, envelope.command.clone());
+                outcome.map(Answer::Root)
+            }
+            _ => self.0.state().answer(call),
         }
-        Ok(())
-    }
-
-    async fn object(&self, _: &ObjectKey, _: Option<VersionId>) -> Result<Option<Found>> {
-        unscripted()
-    }
-
-    async fn blobs(&self, _: &ObjectKey, _: Stamp, _: u64, _: usize) -> Result<Vec<BlobAt>> {
-        unscripted()
-    }
-
-    async fn inline(&self, _: &ObjectKey, _: BlobId) -> Result<Option<Bytes>> {
-        unscripted()
-    }
-
-    async fn blob(&self, _: &ObjectKey, _: BlobId) -> Result<Option<Blob>> {
-        unscripted()
-    }
-
-    async fn list(&self, _: BucketId, _: ListQuery) -> Result<ListPage> {
-        unscripted()
-    }
-
-    async fn versions(&self, _: BucketId, _: VersionsQuery) -> Result<VersionsPage> {
-        unscripted()
-    }
-
-    async fn usage(&self, _: BucketId) -> Result<Usage> {
-        unscripted()
-    }
-
-    async fn uploads(&self, _: BucketId, _: UploadsQuery) -> Result<UploadsPage> {
-        unscripted()
-    }
-
-    async fn parts(&self, _: &ObjectKey, _: PartsQuery) -> Result<Option<PartsPage>> {
-        unscripted()
-    }
-
-    async fn is_empty(&self, _: BucketId) -> Result<bool> {
-        unscripted()
-    }
-
-    async fn all_volumes(&self, _: Option<VolumeId>, _: usize) -> Result<Vec<Volume>> {
-        unscripted()
-    }
-
-    async fn ledger(&self, _: usize) -> Result<Vec<LedgerRow>> {
-        unscripted()
-    }
-
-    async fn ledger_of(&self, _: LedgerQuery) -> Result<Vec<LedgerRow>> {
-        unscripted()
-    }
-
-    async fn drive_reports(&self) -> Result<Vec<DriveReport>> {
-        unscripted()
-    }
-
-    async fn groups(&self) -> Result<Vec<GroupStatus>> {
-        unscripted()
     }
 }

@@ -1,5 +1,7 @@
 //! Shards of sealed volumes tell nothing that may yet change (PROTOCOLS 12).
 
+use enfilade_core::testing::eventually;
+
 use super::*;
 use crate::api::read::{Completeness, InventoryPage, InventoryRequest};
 
@@ -24,7 +26,7 @@ impl Rig {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_has_not_heard_of_the_sealing_takes_nothing_after_it_told_what_it_holds() {
     let rig = Rig::new().await;
     rig.append(0, 1).await.unwrap();
@@ -49,7 +51,7 @@ async fn a_member_that_has_not_heard_of_the_sealing_takes_nothing_after_it_told_
     assert_eq!(rig.fence_of(1), Some(Epoch::new(2)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_is_asked_of_an_open_volume_fences_nothing() {
     let rig = Rig::new().await;
     rig.append(0, 1).await.unwrap();
@@ -61,7 +63,7 @@ async fn what_is_asked_of_an_open_volume_fences_nothing() {
 }
 
 /// PROTOCOLS 15.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_reported_size_of_a_sealed_shard_falls_with_its_deletes() {
     let rig = Rig::new().await;
     for blob in 1..=4 {
@@ -83,7 +85,7 @@ async fn the_reported_size_of_a_sealed_shard_falls_with_its_deletes() {
         };
         size.is_live_size().then_some(size.bytes / (4 * 4096))
     };
-    until(async || reported_blobs() == Some(4)).await;
+    eventually(async || reported_blobs() == Some(4)).await;
     let entry = |sequence: u64| GarbageEntry {
         sequence,
         volume: VOLUME,
@@ -91,5 +93,5 @@ async fn the_reported_size_of_a_sealed_shard_falls_with_its_deletes() {
         blob: BlobId::new(sequence.into()),
     };
     rig.root.add_garbage((1..=3).map(entry).collect());
-    until(async || reported_blobs() == Some(1)).await;
+    eventually(async || reported_blobs() == Some(1)).await;
 }

@@ -12,6 +12,7 @@ use enfilade_core::api::record::{Attributes, Blob, Extent, Layout, Place};
 use enfilade_core::api::root::{
     Addresses, Birth, Bucket, LedgerRange, LedgerRow, RootCommand, RootReply,
 };
+use enfilade_core::testing::{pace, until};
 use enfilade_placement::ChainId;
 
 use super::*;
@@ -55,16 +56,6 @@ pub(super) fn settings() -> Settings {
         orphan_age: Duration::from_secs(24 * 3600),
         ..fast()
     }
-}
-
-pub(super) async fn until<F: Future<Output = bool>>(what: &str, mut holds: impl FnMut() -> F) {
-    let wait = async {
-        while !holds().await {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    let waited = tokio::time::timeout(Duration::from_secs(240), wait).await;
-    assert!(waited.is_ok(), "{what}");
 }
 
 impl Ward {
@@ -377,6 +368,7 @@ pub(super) async fn open_among(
     number: u32,
     drive: MemoryDrive,
 ) -> Station {
+    pace();
     let host = Host::new(Env::seeded(u64::from(number)), settings());
     let identity = Identity {
         enclosure: EnclosureId::new(number),

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
+use enfilade_core::testing::pace;
 use enfilade_crypto::tls::peer::{Mode, PeerTls};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
@@ -26,6 +27,7 @@ struct Relay {
 
 impl Relay {
     async fn start(to: SocketAddr, level: u32) -> (Arc<Self>, Arc<dyn ShardClient>) {
+        pace();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let relay = Arc::new(Self::default());
@@ -81,7 +83,7 @@ pub(super) fn listing(at: ShardAddress) -> InventoryRequest {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn both_ends_conform_with_peers_of_level_1_and_errors_keep_the_connection() {
     let served = Served::new().await;
     let (relay, client) = Relay::start(served.server.address(), 1).await;
@@ -90,7 +92,7 @@ async fn both_ends_conform_with_peers_of_level_1_and_errors_keep_the_connection(
     assert_eq!(relay.connections.load(SeqCst), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_call_is_repeated_a_few_times_when_its_connection_is_closed() {
     let served = Served::new().await;
     let (relay, client) = Relay::start(served.server.address(), 1).await;
@@ -110,7 +112,7 @@ async fn a_call_is_repeated_a_few_times_when_its_connection_is_closed() {
 }
 
 /// PROTOCOLS 18.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_node_verifies_reads_for_repair_after_a_mismatch_and_at_level_1() {
     let served = Served::new().await;
     let (at, blob, bytes) = (served.at, BlobId::new(1), sample(0..1, 65536));
@@ -134,9 +136,10 @@ async fn the_node_verifies_reads_for_repair_after_a_mismatch_and_at_level_1() {
 }
 
 /// No connection is ever idle for long, so the port finds none to evict.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn busy_gateways_cannot_lock_others_out_of_a_full_port() {
     const GATEWAYS: usize = 24;
+    pace();
     let served = Served::new().await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let node = Arc::clone(served.node().service());
@@ -157,8 +160,9 @@ async fn busy_gateways_cannot_lock_others_out_of_a_full_port() {
     futures::future::join_all(gateways).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_remote_client_conforms_over_tls_and_follows_a_change_of_mode() {
+    pace();
     let served = Served::new().await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let [ours, theirs] = [(); 2].map(|()| PeerTls::new(CREDENTIAL, Mode::Off).unwrap());
@@ -185,7 +189,7 @@ async fn the_remote_client_conforms_over_tls_and_follows_a_change_of_mode() {
     conformance::all(&Subject { client, at }).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_own_node_is_called_directly_with_the_same_checks() {
     let served = Served::new().await;
     let (id, other, at) = (EnclosureId::new(1), EnclosureId::new(2), served.at);

@@ -183,7 +183,7 @@ mod tests {
         (0..count).map(write).collect()
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn only_several_large_writes_that_need_little_staging_leave_the_committer() {
         let (rig, mut queue) = (Rig::new(), WriteQueue::default());
         let aligned = Buffer::for_overwrite(1 << 20).freeze();
@@ -205,7 +205,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_write_whose_helper_dies_fails_the_drive() {
         let rig = Rig::new();
         let data = Buffer::for_overwrite(1 << 20).freeze();

@@ -84,7 +84,7 @@ fn commit(
     (answered(answers), again)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_group_is_padded_once_and_shares_its_blocks() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
@@ -114,7 +114,7 @@ async fn a_group_is_padded_once_and_shares_its_blocks() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn without_room_appends_are_refused_and_deletes_are_done() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
@@ -147,7 +147,7 @@ async fn without_room_appends_are_refused_and_deletes_are_done() {
     assert_eq!(rig.read(shard, 9, 3).await, Ok(fragment(9, 3)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_write_that_fails_acks_nothing_of_its_drive() {
     let mut rig = Rig::new();
     rig.append(key(1, 0), 1, 2, 0..4).await.unwrap();
@@ -171,7 +171,7 @@ async fn a_write_that_fails_acks_nothing_of_its_drive() {
     rig.append(key(2, 0), 1, 5, 0..2).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_part_without_room_takes_nothing_from_the_parts_before_it() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
@@ -222,7 +222,7 @@ fn overlap(
     [answered(before), answered(after)]
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_group_that_is_written_while_one_is_synced_goes_on_where_that_one_ends() {
     let mut rig = Rig::new();
     let (old, new) = (key(1, 0), key(2, 0));
@@ -253,7 +253,7 @@ async fn a_group_that_is_written_while_one_is_synced_goes_on_where_that_one_ends
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_is_written_while_a_sync_fails_is_not_acked() {
     for (alone, shards) in [(false, 1), (true, 2)] {
         let mut rig = Rig::new();
@@ -275,7 +275,7 @@ async fn what_is_written_while_a_sync_fails_is_not_acked() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_the_index_does_not_know_yet_is_waited_for() {
     let rig = Rig::new();
     let shard = key(1, 0);
@@ -294,7 +294,7 @@ async fn what_the_index_does_not_know_yet_is_waited_for() {
     assert!(!concerns(delete(&rig, shard, 6)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_file_system_sync_is_not_trusted_when_the_log_sync_fails() {
     let rig = Rig::new();
     let read_only = DriveError::Io("Read-only file system".to_owned());
@@ -318,7 +318,7 @@ fn commit_queued(rig: &Rig, blob: u128) -> Vec<Result<CommitAck, EngineError>> {
     answers
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn concurrent_writes_are_durable_or_rolled_back_one_by_one() {
     let mut rig = Rig::new();
     assert!(commit_queued(&rig, 5).iter().all(Result::is_ok));
@@ -338,7 +338,7 @@ async fn concurrent_writes_are_durable_or_rolled_back_one_by_one() {
     assert_eq!(missing, 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_concurrent_write_that_fails_acks_nothing_of_its_drive() {
     for before in 0..6 {
         let rig = Rig::new();

@@ -31,7 +31,7 @@ async fn switch(rig: &Rig, mut compaction: Compaction) -> Result<CompactionStats
     outcome.unwrap()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_is_live_stays_and_what_is_dead_goes() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
@@ -112,7 +112,7 @@ async fn meddle(rig: &Rig, shard: ShardKey, step: u32) {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn requests_go_on_while_a_log_is_compacted() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
@@ -165,7 +165,7 @@ async fn requests_go_on_while_a_log_is_compacted() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rot_that_compaction_comes_across_is_entered_and_stays_known() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
@@ -200,7 +200,7 @@ async fn rot_that_compaction_comes_across_is_entered_and_stays_known() {
     assert_eq!(rig.read(shard, 4, 1).await, Ok(fragment(4, 1)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_shard_that_is_dropped_amid_compaction_stays_dropped() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
@@ -222,7 +222,7 @@ async fn a_shard_that_is_dropped_amid_compaction_stays_dropped() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_shard_that_is_dropped_gives_its_room_back_though_it_is_read() {
     let rig = Rig::new();
     let shard = key(1, 0);
@@ -239,7 +239,7 @@ async fn a_shard_that_is_dropped_gives_its_room_back_though_it_is_read() {
     assert_eq!(rig.read(shard, 2, 0).await, Err(FragmentFault::Missing));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_damaged_log_is_not_compacted() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
@@ -300,7 +300,7 @@ async fn check_after_the_crash(rig: &Rig, dropped: bool, at: &str) {
     assert_eq!((found.corrupt, found.damaged), (0, 0), "{at}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn wherever_compaction_or_a_drop_is_cut_off_nothing_is_lost_and_nothing_comes_back() {
     for action in [
         Action::Open,

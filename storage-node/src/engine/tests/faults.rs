@@ -7,7 +7,7 @@ fn io(what: &str) -> DriveError {
     DriveError::Io(what.to_owned())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_failed_sync_acks_nothing_and_closes_the_drive() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
@@ -33,7 +33,7 @@ async fn a_failed_sync_acks_nothing_and_closes_the_drive() {
     rig.append(shard, 1, 2, 0..2).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_failed_write_or_folder_sync_closes_the_drive() {
     for action in [Action::Write, Action::SyncFolder, Action::Open] {
         let mut rig = Rig::new();
@@ -49,7 +49,7 @@ async fn a_failed_write_or_folder_sync_closes_the_drive() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_full_device_refuses_and_goes_on_when_there_is_room() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
@@ -72,7 +72,7 @@ async fn a_full_device_refuses_and_goes_on_when_there_is_room() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drive_at_its_fill_limit_refuses_appends_but_not_deletes() {
     let rig = Rig::new();
     let shard = key(1, 0);
@@ -88,7 +88,7 @@ async fn a_drive_at_its_fill_limit_refuses_appends_but_not_deletes() {
         .unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rot_is_entered_in_the_log_before_it_is_told() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
@@ -114,7 +114,7 @@ async fn rot_is_entered_in_the_log_before_it_is_told() {
     assert_eq!(rig.engine.faults(10).unwrap(), []);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rot_that_cannot_be_entered_is_a_fault_of_the_drive() {
     let rig = Rig::new();
     let shard = key(1, 0);
@@ -128,7 +128,7 @@ async fn rot_that_cannot_be_entered_is_a_fault_of_the_drive() {
     ));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_rotten_header_is_found_by_its_readers() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
@@ -160,7 +160,7 @@ async fn a_rotten_header_is_found_by_its_readers() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_rotten_head_is_restored() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
@@ -176,7 +176,7 @@ async fn a_rotten_head_is_restored() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_log_whose_head_is_destroyed_is_kept_if_the_index_knows_it_and_else_told_as_lost() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
@@ -220,7 +220,7 @@ async fn a_log_whose_head_is_destroyed_is_kept_if_the_index_knows_it_and_else_to
     assert_eq!(rig.engine.faults(10).unwrap(), []);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_a_dropped_log_left_in_recycled_space_is_not_taken_for_a_new_one() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
@@ -242,7 +242,7 @@ async fn what_a_dropped_log_left_in_recycled_space_is_not_taken_for_a_new_one() 
     assert_eq!(rig.drive.content(&shard.file()), None);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_log_that_was_dropped_is_not_told_as_lost() {
     for seed in 0..20 {
         let mut rig = Rig::new();
@@ -255,7 +255,7 @@ async fn a_log_that_was_dropped_is_not_told_as_lost() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_payload_that_looks_like_a_record_is_none() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
@@ -305,7 +305,7 @@ async fn a_payload_that_looks_like_a_record_is_none() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_queue_of_a_drive_is_bounded() {
     use enfilade_placement::units::ByteSize;
     let settings = Settings {
@@ -319,7 +319,7 @@ async fn the_queue_of_a_drive_is_bounded() {
     rig.engine.admit(2 << 20).unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_log_of_a_newer_program_stops_the_drive() {
     let rig = Rig::new();
     rig.append(key(1, 0), 1, 2, 0..4).await.unwrap();
@@ -338,7 +338,7 @@ async fn a_log_of_a_newer_program_stops_the_drive() {
     assert!(matches!(opened, Err(EngineOpenError::Newer(_))));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_place_that_cannot_be_read_takes_nothing_of_what_is_read_with_it() {
     let rig = Rig::new();
     let shard = key(1, 0);
@@ -360,7 +360,7 @@ async fn a_place_that_cannot_be_read_takes_nothing_of_what_is_read_with_it() {
     assert_eq!(rig.engine.read_errors(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lack_of_descriptors_refuses_requests_and_does_not_fail_the_drive() {
     for code in [libc::EMFILE, libc::ENFILE] {
         let rig = Rig::new();

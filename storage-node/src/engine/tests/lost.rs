@@ -7,7 +7,7 @@ fn is_doubtful(rig: &Rig, shard: ShardKey) -> bool {
     rig.engine.shard_stats(shard).unwrap().doubtful
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_log_that_is_made_where_one_may_be_gone_says_so_until_others_know_better() {
     let mut rig = Rig::new();
     let (shard, other) = (key(1, 0), key(2, 0));
@@ -39,7 +39,7 @@ async fn a_log_that_is_made_where_one_may_be_gone_says_so_until_others_know_bett
     assert_eq!(rig.engine.faults(10).unwrap(), []);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_loss_behind_a_new_log_is_entered_in_it_and_takes_nothing_of_it() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
@@ -77,7 +77,7 @@ async fn a_loss_behind_a_new_log_is_entered_in_it_and_takes_nothing_of_it() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_log_that_a_crash_left_without_a_record_hides_no_loss() {
     let mut rig = Rig::new();
     let shard = key(1, 0);

@@ -211,7 +211,7 @@ impl Folder {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_index_on_rocksdb_is_rebuilt_whole_and_says_what_it_found() {
     let folder = Folder::new();
     folder.append(2, 0..5).await;
@@ -251,7 +251,7 @@ async fn an_index_on_rocksdb_is_rebuilt_whole_and_says_what_it_found() {
     assert!(!rows(&index).is_empty());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_index_of_a_newer_program_is_refused_and_left_as_it_is() {
     let folder = Folder::new();
     folder.append(2, 0..5).await;
@@ -279,7 +279,7 @@ async fn an_index_of_a_newer_program_is_refused_and_left_as_it_is() {
     assert_eq!(files(), before);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_record_of_a_newer_program_stops_the_drive_and_stays() {
     let rig = Rig::new();
     rig.append(key(1, 0), 1, 2, 0..4).await.unwrap();

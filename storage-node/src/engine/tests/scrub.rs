@@ -15,9 +15,9 @@ fn bad(shard: ShardKey, blob: u128, stripe: u32) -> Fault {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_whole_shard_passes_whatever_was_dropped_or_replaced_in_it() {
-    let (mut rig, clock) = Rig::with_manual_clock();
+    let (mut rig, clock) = Rig::with_clock();
     let shard = key(1, 0);
     for blob in 1..6u128 {
         rig.append(shard, 1, blob, 0..8).await.unwrap();
@@ -47,7 +47,7 @@ async fn a_whole_shard_passes_whatever_was_dropped_or_replaced_in_it() {
     assert_eq!(rig.engine.scrub(key(9, 0)).await.unwrap().bytes, 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rot_in_bytes_and_headers_is_found_and_entered_once() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
@@ -73,7 +73,7 @@ async fn rot_in_bytes_and_headers_is_found_and_entered_once() {
     assert_eq!(rig.read(shard, 8, 3).await, Ok(fragment(8, 3)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_delete_that_rots_does_not_bring_its_blob_back() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
@@ -93,7 +93,7 @@ async fn a_delete_that_rots_does_not_bring_its_blob_back() {
     assert_eq!(rig.read(shard, 3, 0).await, Ok(fragment(3, 0)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_index_that_lost_a_fragment_fails_and_is_built_anew() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
@@ -118,7 +118,7 @@ async fn an_index_that_lost_a_fragment_fails_and_is_built_anew() {
     assert_eq!(rig.read(shard, 2, 0).await, Ok(fragment(2, 0)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drive_that_does_not_answer_is_no_rot() {
     let rig = Rig::new();
     let shard = key(1, 0);
@@ -134,7 +134,7 @@ async fn a_drive_that_does_not_answer_is_no_rot() {
     assert_eq!(rig.engine.scrub(shard).await.unwrap().corrupt, 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn scrub_goes_on_where_it_was_left() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
@@ -156,9 +156,9 @@ async fn scrub_goes_on_where_it_was_left() {
     assert_eq!(rig.engine.scrub(shard).await.unwrap().bytes, whole);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_was_scrubbed_lately_and_what_was_not_is_told_by_bytes() {
-    let (rig, clock) = Rig::with_manual_clock();
+    let (rig, clock) = Rig::with_clock();
     let (all, none) = (Duration::from_secs(3600), Duration::ZERO);
     let empty = rig.engine.scrub_coverage(none).unwrap();
     assert_eq!((empty.percent, empty.complete), (100, None));
@@ -191,7 +191,7 @@ fn bytes_read_from_devices() -> u64 {
     line.unwrap().parse().unwrap()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn small_records_in_the_page_cache_are_read_from_the_device() {
     if !enfilade_core::testing::require("io_counters") {
         return;

@@ -116,7 +116,7 @@ async fn amplification(len: usize, blobs: u64, writes: u64) -> f64 {
     worst
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_steady_overwrite_load_takes_less_than_1_3_times_what_is_live() {
     let soak = if std::env::var_os("ENFILADE_SOAK").is_some() {
         10
@@ -134,7 +134,7 @@ async fn a_steady_overwrite_load_takes_less_than_1_3_times_what_is_live() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_capacity_never_exceeds_the_file_system() {
     const GIB: u64 = 1 << 30;
     let host = Host::new(Env::seeded(7), Settings::default());
@@ -221,7 +221,7 @@ impl FullDrive {
 }
 
 /// PROTOCOLS 15.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_full_drive_takes_deletes_fences_and_compaction_and_then_appends() {
     let drive = FullDrive::new().await;
     let engine = &drive.engine;
@@ -238,7 +238,7 @@ async fn a_full_drive_takes_deletes_fences_and_compaction_and_then_appends() {
 }
 
 /// PROTOCOLS 15. Each delete takes a block, and all of them together exceed the reserve.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn compaction_restores_the_reserve_that_single_deletes_take_on_a_full_drive() {
     let drive = FullDrive::new().await;
     let engine = &drive.engine;
@@ -301,7 +301,7 @@ async fn delete_singly(rig: &Rig, logs: u64, blobs: &[u64]) {
 }
 
 /// PROTOCOLS 15. With 2 logs, neither fits into the reserve until most of it is deleted.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn small_deletes_leave_half_of_the_reserve_and_their_space_comes_back() {
     for logs in [2, 24] {
         let (mut rig, held) = full_device(logs, 900).await;
@@ -324,7 +324,7 @@ async fn small_deletes_leave_half_of_the_reserve_and_their_space_comes_back() {
 }
 
 /// PROTOCOLS 15.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_device_whose_reserve_is_used_up_takes_deletes_and_recovers() {
     for (len, left) in [(900, 16 * 1024), (20_000, 0)] {
         let (rig, held) = full_device(4, len).await;
@@ -343,7 +343,7 @@ async fn a_device_whose_reserve_is_used_up_takes_deletes_and_recovers() {
 }
 
 /// PROTOCOLS 15.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_compaction_may_exceed_a_configured_capacity_that_records_have_used_up() {
     let drive = FullDrive::new().await;
     let engine = &drive.engine;
@@ -356,7 +356,7 @@ async fn a_compaction_may_exceed_a_configured_capacity_that_records_have_used_up
     assert!(drive.used() < 8 << 20);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn unlogged_changes_during_a_compaction_reach_the_new_log() {
     let (mut rig, shard) = (Rig::new(), key(1, 0));
     for blob in 1..=4 {
@@ -386,7 +386,7 @@ async fn unlogged_changes_during_a_compaction_reach_the_new_log() {
 }
 
 /// PROTOCOLS 15.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn compaction_of_a_full_drive_ends_and_frees_a_twentieth_of_what_it_copies() {
     for (logs, len) in [(24, 900), (24, 2000)] {
         let (rig, held) = full_device(logs, len).await;

@@ -48,7 +48,7 @@ async fn twenty_four_drives_share_a_process() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_damaged_index_is_built_anew_from_the_logs() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("drive");

@@ -62,7 +62,7 @@ async fn check(rig: &Rig, shard: ShardKey, lost: &[(u128, u32)]) {
     assert_eq!(rig.engine.failure(), None);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn scrub_goes_past_unreadable_sectors_and_enters_what_they_held() {
     let (mut rig, shard) = spoilt().await;
     let found = rig.engine.scrub(shard).await.unwrap();
@@ -91,7 +91,7 @@ async fn scrub_goes_past_unreadable_sectors_and_enters_what_they_held() {
     check(&rig, shard, &[]).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn compaction_goes_past_unreadable_sectors_and_enters_what_they_held() {
     let (mut rig, shard) = spoilt().await;
     let lost = [(2, 2), (4, 1)];
@@ -105,7 +105,7 @@ async fn compaction_goes_past_unreadable_sectors_and_enters_what_they_held() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_is_appended_again_replaces_what_cannot_be_read_even_its_header() {
     let (rig, shard) = spoilt().await;
     rig.append(shard, 1, 4, 0..4).await.unwrap();
@@ -115,7 +115,7 @@ async fn what_is_appended_again_replaces_what_cannot_be_read_even_its_header() {
     check(&rig, shard, &[]).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drive_that_cannot_be_read_in_several_places_fails_and_is_not_taken_for_rotten() {
     let (mut rig, shard) = (Rig::new(), key(1, 0));
     let block = Superblock {
@@ -159,7 +159,7 @@ async fn a_drive_that_cannot_be_read_in_several_places_fails_and_is_not_taken_fo
     assert_eq!(rig.engine.faults(99).unwrap(), entered);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_log_opens_past_unreadable_sectors_of_what_is_proven_and_not_above() {
     let (mut rig, shard) = spoilt().await;
     rig.reopen_without_index().await;

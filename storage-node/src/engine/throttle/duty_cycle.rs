@@ -349,6 +349,8 @@ impl PhaseStats {
 
 #[cfg(test)]
 mod tests {
+    use enfilade_core::testing::TestClock;
+
     use super::*;
 
     /// What clients keep of their throughput, and the part of the time in which moves go, when
@@ -438,30 +440,9 @@ mod tests {
         assert!(last(25));
     }
 
-    /// The time of a runtime that goes on when nobody has anything to do.
-    struct Idle(tokio::time::Instant);
-
-    #[async_trait::async_trait]
-    impl enfilade_core::env::Clock for Idle {
-        fn now(&self) -> Duration {
-            self.0.elapsed()
-        }
-
-        fn wall_ms(&self) -> u64 {
-            u64::try_from(self.now().as_millis()).unwrap()
-        }
-
-        async fn sleep(&self, time: Duration) {
-            tokio::time::sleep(time).await;
-        }
-    }
-
     #[tokio::test(start_paused = true)]
     async fn requests_take_the_lock_a_few_times_a_second_unless_data_moves() {
-        let share = DutyCycle::new(Env {
-            clock: Arc::new(Idle(tokio::time::Instant::now())),
-            ..Env::seeded(1)
-        });
+        let share = DutyCycle::new(TestClock::at(0).env(1));
         let recorded = async || {
             tokio::time::sleep(PERIOD).await;
             (0..1000).for_each(|_| share.observe(share.env.clock.now(), 0));
@@ -478,12 +459,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_drive_that_hangs_holds_up_the_steps_of_others_once() {
-        let clock = Arc::new(Idle(tokio::time::Instant::now()));
-        let env = Env {
-            clock: Arc::clone(&clock) as Arc<dyn enfilade_core::env::Clock>,
-            ..Env::seeded(1)
-        };
-        let share = DutyCycle::new(env);
+        let share = DutyCycle::new(TestClock::at(0).env(1));
         for _ in 0..3 {
             for _ in 0..20 {
                 share.observe(share.env.clock.now(), 0);

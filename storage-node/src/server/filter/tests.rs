@@ -1,3 +1,4 @@
+use enfilade_core::testing::{eventually, fast_forward, pace};
 use enfilade_placement::{BlobId, ClusterId, Incarnation, Profile};
 use enfilade_query::select::{CsvInput, CsvOutput, Input, Output};
 use futures::FutureExt as _;
@@ -24,6 +25,7 @@ struct Stored {
 
 impl Stored {
     async fn new(text: &str, stripes: u32) -> Self {
+        pace();
         let nodes = MemoryNodes::new(ClusterId::new(9), Incarnation::new(1), 1, 1);
         let at = nodes.address(&nodes.volume(100, Profile::new(1, 1).unwrap()), 0);
         let unit: Bytes = text.bytes().cycle().take(UNIT as usize).collect();
@@ -79,16 +81,7 @@ impl Stored {
     }
 }
 
-/// Waits in real time, also while the runtime's clock is paused.
-async fn until(mut condition: impl FnMut() -> bool) {
-    let began = std::time::Instant::now();
-    while !condition() {
-        assert!(began.elapsed() < Duration::from_secs(30), "timed out");
-        tokio::task::yield_now().await;
-    }
-}
-
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn both_clients_return_results_for_intact_ranges_and_decline_the_others() {
     let stored = Stored::new("1,a\n2,b\n3,c\n", 3).await;
     let at = stored.at;
@@ -145,25 +138,25 @@ async fn both_clients_return_results_for_intact_ranges_and_decline_the_others() 
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_result_that_would_be_larger_than_its_range_is_declined() {
     let stored = Stored::new("1,a\n", 1).await;
-    tokio::time::pause();
+    fast_forward();
     let request = stored.request("SELECT _1, _2, _1 FROM S3Object");
     assert_eq!(stored.node().filter(request).await.unwrap().0, [None]);
     let request = stored.request("SELECT _1 FROM S3Object");
     assert!(stored.node().filter(request).await.unwrap().0[0].is_some());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_expensive_query_stops_when_its_caller_leaves_or_its_time_is_up() {
     let stored = Stored::new("1\n", 64).await;
     let (cores, host) = (stored.free_cores(), &stored.node().host);
-    tokio::time::pause();
+    fast_forward();
     for leaves in [true, false] {
         {
             let mut call = pin!(stored.node().filter(stored.expensive()));
-            until(|| {
+            eventually(async || {
                 assert!((&mut call).now_or_never().is_none());
                 stored.free_cores() < cores
             })
@@ -175,17 +168,17 @@ async fn an_expensive_query_stops_when_its_caller_leaves_or_its_time_is_up() {
                 assert_eq!(call.await.unwrap().0.last(), Some(&None));
             }
         }
-        until(|| stored.free_cores() == cores && host.reads.leased() == 0).await;
+        eventually(async || stored.free_cores() == cores && host.reads.leased() == 0).await;
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn waiting_queries_leave_most_memory_to_reads_and_are_refused_in_time() {
     let stored = Stored::new("1\n", 64).await;
     let (node, request) = (stored.node(), stored.request("SELECT * FROM S3Object"));
     let cores = u32::try_from(stored.free_cores()).unwrap();
     let _occupied = node.host.filters.cores.acquire_many(cores).await.unwrap();
-    tokio::time::pause();
+    fast_forward();
     let calls = (0..100).map(|_| node.filter(request.clone()));
     let observe = async {
         tokio::time::sleep(TIME_MAX / 2).await;

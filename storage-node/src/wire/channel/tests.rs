@@ -85,7 +85,7 @@ async fn sent(payload: &Bytes, piece: usize) -> Vec<Vec<u8>> {
     sender.stream.into_inner().writes
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn messages_survive_any_segmentation() {
     let payload = payload(40_000);
     for piece in [1, 7, 4096, READ_AHEAD + 1, usize::MAX] {
@@ -110,7 +110,7 @@ async fn messages_survive_any_segmentation() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_payload_takes_one_write_and_is_read_into_its_final_buffer() {
     let payload = payload(1 << 20);
     let writes = sent(&payload, usize::MAX).await;
@@ -127,7 +127,7 @@ async fn a_payload_takes_one_write_and_is_read_into_its_final_buffer() {
     assert_eq!(address + len, received.as_ptr_range().end.addr());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_message_that_is_cut_short_is_an_error_and_never_a_clean_close() {
     let message = sent(&payload(POOLED_MIN), usize::MAX).await.concat();
     for len in (1..200).chain([message.len() - 1]) {
@@ -141,7 +141,7 @@ async fn a_message_that_is_cut_short_is_an_error_and_never_a_clean_close() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_head_that_claims_too_much_is_refused() {
     let message = b"HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\n\xff\xff\xff\xff0000";
     let mut receiver = channel(&message[..], usize::MAX);
@@ -150,7 +150,7 @@ async fn a_head_that_claims_too_much_is_refused() {
     assert_eq!(error.to_string(), "header of 4294967295 bytes exceeds 16");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn ambiguous_framing_and_other_protocols_are_refused() {
     let fields = [
         "transfer-encoding: chunked",
@@ -171,7 +171,7 @@ async fn ambiguous_framing_and_other_protocols_are_refused() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_endless_header_costs_bounded_memory() {
     for filler in ["a", "a: b\r\n"] {
         let message = format!("POST / HTTP/1.1\r\n{}", filler.repeat(4 * PREAMBLE_MAX));
@@ -181,7 +181,7 @@ async fn an_endless_header_costs_bounded_memory() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn work_is_abandoned_only_when_the_peer_closes() {
     let (mut closed, mut pipelining) = (channel("", 1), channel("POST", 1));
     let never = std::future::pending::<()>();
@@ -206,7 +206,7 @@ proptest! {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_checked_body_is_rejected_if_any_bit_changes_or_if_it_is_too_large() {
     let body = crate::wire::checked(&"1,a\n".to_owned()).concat();
     let receive = async |body: Vec<u8>, most| {

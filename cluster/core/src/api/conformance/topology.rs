@@ -19,6 +19,7 @@ use crate::api::record::{Extent, Layout, Place};
 use crate::api::root::{
     Addresses, LedgerQuery, LedgerRange, LedgerRow, RootCommand, RootRefusal, RootReply, RootView,
 };
+use crate::testing::{check, until};
 
 /// An enclosure with drives of its own.
 async fn enter(subject: &Subject, drives: u32) -> (EnclosureId, Vec<DriveId>) {
@@ -108,7 +109,7 @@ pub(super) async fn an_enclosure_and_its_drives_are_entered(subject: &Subject) {
         leaves: false,
     };
     // A leader that has just become one forgets what it heard before.
-    for _ in 0..100 {
+    until("drives are reported", async || {
         let reply = subject.client.heartbeat(beat.clone()).await.unwrap();
         assert!(reply.revision >= view.revision);
         let reports = subject.client.drive_reports().await.unwrap();
@@ -116,13 +117,10 @@ pub(super) async fn an_enclosure_and_its_drives_are_entered(subject: &Subject) {
             .iter()
             .filter(|report| report.enclosure == enclosure);
         let told: Vec<&DriveHeartbeat> = told.map(|report| &report.beat).collect();
-        if told == [&said] {
-            return;
-        }
-        assert!(told.is_empty(), "{told:?}");
-        subject.env.clock.sleep(Duration::from_millis(20)).await;
-    }
-    panic!("what nodes say of their drives is not told");
+        assert!(told.is_empty() || told == [&said], "{told:?}");
+        !told.is_empty()
+    })
+    .await;
 }
 
 pub(super) async fn an_open_volume_is_as_long_as_nodes_say(subject: &Subject) {
@@ -144,17 +142,14 @@ pub(super) async fn an_open_volume_is_as_long_as_nodes_say(subject: &Subject) {
         leaves: false,
     };
     // A leader that has just become one forgets what it heard before.
-    for _ in 0..100 {
+    until("open volumes are reported", async || {
         subject.client.heartbeat(beat.clone()).await.unwrap();
         let all = subject.client.all_volumes(None, 1000).await.unwrap();
         let told = all.iter().find(|one| one.id == volume.id).unwrap().bytes;
-        if told == 4321 {
-            return;
-        }
-        assert_eq!(told, 0);
-        subject.env.clock.sleep(Duration::from_millis(20)).await;
-    }
-    panic!("what nodes say of open volumes is not told");
+        assert!(told == 0 || told == 4321, "{told}");
+        told == 4321
+    })
+    .await;
 }
 
 pub(super) async fn a_volume_is_opened_suspended_and_sealed(subject: &Subject) {
@@ -306,14 +301,11 @@ pub(super) async fn dead_blobs_are_garbage_until_all_members_acked(subject: &Sub
 
 /// Waits until the root leader names exactly this garbage. Level 1 has no hints.
 async fn await_hint(subject: &Subject, expected: DueGarbage) {
-    let end = subject.env.clock.now() + Duration::from_secs(240);
-    while let Some(due) = subject.client.due_garbage().await.unwrap() {
-        if due == expected {
-            return;
-        }
-        assert!(subject.env.clock.now() < end, "{due:?}, not {expected:?}");
-        subject.env.clock.sleep(Duration::from_millis(20)).await;
-    }
+    let due = async || {
+        let due = subject.client.due_garbage().await.unwrap();
+        check(due, |due| due.as_ref().is_none_or(|due| *due == expected))
+    };
+    until(&format!("the hint is {expected:?}"), due).await;
 }
 
 pub(super) async fn every_group_has_a_leader(subject: &Subject) {

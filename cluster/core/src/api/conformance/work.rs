@@ -1,7 +1,5 @@
 //! Claims about tasks, queues and scans.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 
 use super::{Subject, splits};
@@ -14,6 +12,7 @@ use crate::api::root::Bucket;
 use crate::api::work::{
     ClassAndRestore, JobId, Message, Queue, ScanQuery, TASK_STATE_MAX, TaskOp, WorkStatus,
 };
+use crate::testing::{check, until};
 
 /// The status of the partition that holds a key.
 async fn holder(subject: &Subject, bucket: &Bucket, key: &str) -> WorkStatus {
@@ -24,15 +23,11 @@ async fn holder(subject: &Subject, bucket: &Bucket, key: &str) -> WorkStatus {
 
 /// Waits until the hash of all queues is known and differs from `old`.
 async fn new_hash(subject: &Subject, old: Option<u64>) -> Option<u64> {
-    let end = subject.env.clock.now() + Duration::from_secs(240);
-    loop {
+    until("the hash changes", async || {
         let hash = subject.client.work().queues_hash().await.unwrap();
-        if hash.is_some() && hash != old {
-            return hash;
-        }
-        assert!(subject.env.clock.now() < end, "the hash stays {hash:?}");
-        subject.env.clock.sleep(Duration::from_millis(20)).await;
-    }
+        check(hash, |hash| hash.is_some() && *hash != old)
+    })
+    .await
 }
 
 pub(super) async fn a_job_continues_in_both_halves_of_a_split(subject: &Subject) {

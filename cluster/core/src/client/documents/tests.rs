@@ -53,7 +53,7 @@ fn key(n: u32) -> DocumentKey {
     DocumentKey::cluster("user", &format!("{n:02}"))
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn level_1_has_no_documents_and_refuses_edits_until_it_is_raised() {
     let env = Env::seeded(1);
     let service = service(Level::FIRST, &env);
@@ -69,7 +69,7 @@ async fn level_1_has_no_documents_and_refuses_edits_until_it_is_raised() {
     assert_eq!(documents.get(&key(0)).unwrap().body, "body");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_cache_older_than_the_history_reloads_a_consistent_snapshot() {
     let env = Env::seeded(2);
     let service = service(Level::SECOND, &env);
@@ -100,7 +100,7 @@ async fn a_cache_older_than_the_history_reloads_a_consistent_snapshot() {
     assert!(Arc::ptr_eq(&reloaded, &reader.refresh().await.unwrap()));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn edits_do_not_clone_the_snapshot_and_are_listed_while_they_are_recent() {
     let env = Env::seeded(3);
     let cache = DocumentCache::new(service(Level::SECOND, &env));

@@ -33,7 +33,7 @@ async fn create(client: &MemoryMetadata, number: u128) {
     created.unwrap().unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn neither_a_change_nor_an_idle_poll_clones_the_view() {
     let client = service();
     let mut held = client.watch_shared(0, Duration::ZERO).await.unwrap();
@@ -47,7 +47,7 @@ async fn neither_a_change_nor_an_idle_poll_clones_the_view() {
     assert_eq!(client.views.snapshots.lock().clones(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_long_poll_that_another_call_overtook_returns_the_newest_view() {
     let client = service();
     let first = client.watch(0, Duration::ZERO).await.unwrap().revision;
@@ -61,7 +61,7 @@ async fn a_long_poll_that_another_call_overtook_returns_the_newest_view() {
     assert_eq!(view.unwrap().buckets.len(), 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_unchanged_view_is_returned_with_the_current_time() {
     let client = service();
     let before = client.watch(0, Duration::ZERO).await.unwrap();

@@ -1,6 +1,7 @@
 //! Moves as the root leader begins them, against a root state machine in memory; its nodes make
 //! every shard at once.
 
+use enfilade_core::testing::eventually;
 use enfilade_placement::{
     ChainId, ClusterId, EnclosureId, Epoch, Generation, Profile, RequestId, VolumeState,
 };
@@ -173,9 +174,7 @@ impl Leader {
         let find = |id| Ok::<_, ()>(all.iter().find(|volume| volume.id == id).cloned());
         let commands = self.keeper.keep(&scene, find, &pages(&all)).await.unwrap();
         if let Some((_, plan)) = &self.keeper.planning {
-            while !plan.is_finished() {
-                tokio::task::yield_now().await;
-            }
+            eventually(async || plan.is_finished()).await;
         }
         for command in commands {
             self.command(command).await.unwrap();
@@ -283,7 +282,7 @@ impl Leader {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_added_enclosure_gets_its_share_and_then_nothing_moves() {
     let mut leader = Leader::new(6, 60).await;
     leader.settle().await;
@@ -318,7 +317,7 @@ async fn an_added_enclosure_gets_its_share_and_then_nothing_moves() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_a_lost_drive_held_is_rebuilt_once_it_was_waited_for() {
     let mut leader = Leader::new(7, 40).await;
     leader.settle().await;
@@ -337,7 +336,7 @@ async fn what_a_lost_drive_held_is_rebuilt_once_it_was_waited_for() {
 }
 
 /// PROTOCOLS 1: replicas leave first, but what is lost does not wait for them.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_is_lost_is_rebuilt_while_replicas_have_yet_to_leave_what_is_drained() {
     let mut leader = Leader::new(8, 40).await;
     leader.settle().await;
@@ -365,7 +364,7 @@ async fn what_is_lost_is_rebuilt_while_replicas_have_yet_to_leave_what_is_draine
     assert_eq!(drained(leader.shards().await), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn drives_beyond_one_enclosures_worth_are_waited_for_until_an_operator_decides() {
     let mut leader = Leader::new(7, 40).await;
     leader.settle().await;
@@ -391,7 +390,7 @@ async fn drives_beyond_one_enclosures_worth_are_waited_for_until_an_operator_dec
     assert_eq!(leader.shards().await.get(&DriveId::new(200)), None);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn drives_that_were_rebuilt_long_ago_do_not_keep_others_from_it() {
     let mut leader = Leader::new(7, 40).await;
     leader.settle().await;
@@ -413,7 +412,7 @@ async fn drives_that_were_rebuilt_long_ago_do_not_keep_others_from_it() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drain_empties_and_a_pause_holds_it_but_not_a_repair() {
     let mut leader = Leader::new(8, 40).await;
     leader.settle().await;
@@ -444,7 +443,7 @@ async fn a_drain_empties_and_a_pause_holds_it_but_not_a_repair() {
     assert!(!of_two(&leader.shards().await));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_repair_of_what_came_back_is_cancelled() {
     let mut leader = Leader::new(7, 40).await;
     leader.settle().await;
@@ -466,7 +465,7 @@ async fn a_repair_of_what_came_back_is_cancelled() {
     assert_eq!(leader.shards().await, before);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn moves_to_a_drive_that_is_lost_are_cancelled_and_planned_anew() {
     let mut leader = Leader::new(6, 40).await;
     leader.settle().await;
@@ -485,7 +484,7 @@ async fn moves_to_a_drive_that_is_lost_are_cancelled_and_planned_anew() {
     assert!(leader.shards().await.keys().all(|id| id.get() < 700));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drive_that_dies_before_its_shards_were_looked_through_is_rebuilt() {
     let mut leader = Leader::new(6, 60).await;
     leader.settle().await;
@@ -516,7 +515,7 @@ async fn a_drive_that_dies_before_its_shards_were_looked_through_is_rebuilt() {
     assert_eq!(leader.view().await.moves.intents, []);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn repairs_do_not_wait_for_other_moves() {
     let mut leader = Leader::new(6, 60).await;
     leader.settle().await;
@@ -539,7 +538,7 @@ async fn repairs_do_not_wait_for_other_moves() {
 }
 
 /// PROTOCOLS 23.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_brake_does_not_hold_volumes_with_no_redundant_shard_left() {
     let mut leader = Leader::new(8, 60).await;
     leader.settle().await;
@@ -568,7 +567,7 @@ async fn the_brake_does_not_hold_volumes_with_no_redundant_shard_left() {
 }
 
 /// PROTOCOLS 23.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_is_under_maintenance_is_not_rebuilt_until_that_ends() {
     let mut leader = Leader::new(7, 40).await;
     leader.settle().await;
@@ -591,7 +590,7 @@ async fn what_is_under_maintenance_is_not_rebuilt_until_that_ends() {
     assert_eq!(leader.shards().await.get(&DriveId::new(100)), None);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_is_sealed_after_the_plan_is_rebuilt_although_moves_are_paused() {
     let mut leader = Leader::new(7, 40).await;
     leader.settle().await;
@@ -628,7 +627,7 @@ async fn what_is_sealed_after_the_plan_is_rebuilt_although_moves_are_paused() {
     assert_eq!(leader.shards().await.get(&DriveId::new(100)), None);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_plan_that_moves_nothing_still_tells_of_what_cannot_be_rebuilt() {
     let mut leader = Leader::new(6, 10).await;
     leader.settle().await;

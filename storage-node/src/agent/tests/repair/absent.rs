@@ -1,5 +1,7 @@
 //! Logs that are gone are noticed, entered and made whole.
 
+use enfilade_core::testing::until;
+
 use super::*;
 use crate::agent::tests::ward::{UNIT, open, profile};
 use crate::api::read::{Completeness, InventoryRequest};
@@ -38,7 +40,7 @@ impl Ward {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_log_that_vanishes_under_a_running_node_is_entered_and_rebuilt() {
     let ward = Ward::new().await;
     let written = ward.fill().await;
@@ -66,7 +68,7 @@ async fn a_log_that_vanishes_under_a_running_node_is_entered_and_rebuilt() {
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_log_that_is_gone_with_its_index_is_missed_by_what_the_root_group_says() {
     let mut ward = Ward::new().await;
     let written = ward.fill().await;
@@ -81,7 +83,7 @@ async fn a_log_that_is_gone_with_its_index_is_missed_by_what_the_root_group_says
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_log_that_was_made_by_a_fence_after_the_earlier_one_was_lost_hides_nothing() {
     let mut ward = Ward::new().await;
     let written = ward.fill().await;
@@ -98,7 +100,7 @@ async fn a_log_that_was_made_by_a_fence_after_the_earlier_one_was_lost_hides_not
 }
 
 /// PROTOCOLS 22.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn more_than_m_members_that_lost_their_logs_do_not_wait_for_each_other() {
     let ward = Ward::new().await;
     let mut small = Vec::new();
@@ -143,7 +145,7 @@ async fn more_than_m_members_that_lost_their_logs_do_not_wait_for_each_other() {
 }
 
 /// PROTOCOLS 22.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_lost_members_can_know_comes_back_and_what_nobody_can_stays_entered() {
     let ward = Ward::new().await;
     let mut known = Vec::new();
@@ -184,7 +186,7 @@ async fn what_lost_members_can_know_comes_back_and_what_nobody_can_stays_entered
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_shard_without_a_log_in_an_empty_volume_is_not_missed() {
     let mut ward = Ward::new().await;
     ward.restart(0).await;
@@ -194,14 +196,14 @@ async fn a_shard_without_a_log_in_an_empty_volume_is_not_missed() {
         .await
         .unwrap()
         .revision;
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    ward.rounds("missing_logs", 20).await;
     let view = ward.metadata.watch(0, Duration::ZERO).await.unwrap();
     assert_eq!((view.revision, view.ledger_rows), (asked, 0));
     assert!(ward.engine(0).shards().is_empty());
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_shard_in_which_no_committed_blob_stores_anything_is_not_missed() {
     let mut ward = Ward::new().await;
     // Small ones with an even id store nothing in member 1.
@@ -227,14 +229,14 @@ async fn a_shard_in_which_no_committed_blob_stores_anything_is_not_missed() {
         (view.revision, view.ledger_rows)
     };
     let before = revision().await;
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    ward.rounds("missing_logs", 30).await;
     assert_eq!((before.1, revision().await), (0, before));
     assert!(ward.engine(1).shards().is_empty());
     ward.stop().await;
 }
 
 /// PROTOCOLS 22.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lost_log_behind_a_new_one_is_missed() {
     let mut ward = Ward::new().await;
     let mut written = ward.fill().await;
@@ -269,7 +271,7 @@ async fn a_lost_log_behind_a_new_one_is_missed() {
 }
 
 /// PROTOCOLS 22.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn new_logs_of_members_that_all_had_none_are_not_in_doubt_for_long() {
     let ward = Ward::new().await;
     for number in 1..=4 {

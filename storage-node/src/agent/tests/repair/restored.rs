@@ -3,6 +3,7 @@
 use enfilade_core::api::command::{GroupTime, NewObject, Refusal, WriteRequest};
 use enfilade_core::api::record::Attributes;
 use enfilade_core::api::restore::Recovery;
+use enfilade_core::testing::until;
 
 use super::returned::seal;
 use super::*;
@@ -54,7 +55,7 @@ async fn refusal(ward: &Ward, blob: &Blob) -> Option<Refusal> {
     ward.metadata.write(request).await.unwrap().err()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn remains_of_deleted_blobs_leave_the_ledger_and_other_blobs_are_rebuilt() {
     for whole in [true, false] {
         let ward = Ward::new().await;
@@ -97,7 +98,7 @@ async fn remains_of_deleted_blobs_leave_the_ledger_and_other_blobs_are_rebuilt()
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_upload_is_not_condemned_while_a_member_is_absent() {
     let ward = Ward::new().await;
     let blob = leave(&ward, 50, &[1, 2, 3]).await;

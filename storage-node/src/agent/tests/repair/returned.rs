@@ -2,10 +2,11 @@
 
 use enfilade_core::api::record::{Blob, Layout, Place};
 use enfilade_core::api::root::{LedgerRange, RootCommand};
+use enfilade_core::testing::until;
 use enfilade_placement::EnclosureState;
 
 use super::*;
-use crate::agent::tests::ward::{Ward, open, root, until};
+use crate::agent::tests::ward::{Ward, open, root};
 
 /// A drive as the root group has it.
 async fn state_of(ward: &Ward, drive: u128) -> (DriveState, Generation) {
@@ -29,7 +30,7 @@ pub(super) async fn seal(ward: &Ward) {
     .await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drive_that_came_back_counts_when_it_holds_what_it_should_and_not_before() {
     let mut ward = Ward::new().await;
     let (whole, _) = ward.write(21, 3 * 8192, Layout::Full).await;
@@ -101,7 +102,7 @@ async fn a_drive_that_came_back_counts_when_it_holds_what_it_should_and_not_befo
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_enclosure_that_was_given_up_and_answers_again_is_reconciled_without_a_restart() {
     let ward = Ward::new().await;
     let (blob, _) = ward.write(31, 2 * 8192, Layout::Full).await;

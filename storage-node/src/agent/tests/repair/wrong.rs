@@ -1,5 +1,7 @@
 //! Wrong bytes under right checksums are found by decoding, and rebuilt (PROTOCOLS 18).
 
+use enfilade_core::testing::until;
+
 use super::*;
 use crate::agent::verify::history::look_up;
 use crate::agent::verify::sample::sample_once;
@@ -24,7 +26,7 @@ async fn assert_right(ward: &Ward, blob: &Blob, members: &[Vec<Bytes>]) {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_wrong_fragment_under_right_checksums_is_found_by_decoding_and_rebuilt() {
     for (layout, wrong) in [
         (Layout::Full, (0, 1)),
@@ -59,7 +61,7 @@ async fn a_wrong_fragment_under_right_checksums_is_found_by_decoding_and_rebuilt
 }
 
 /// PROTOCOLS 22. Each is the first source of the other.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn two_wrong_fragments_are_not_rebuilt_out_of_each_other() {
     let ward = Ward::new().await;
     let wrong = [(0, 1), (1, 1)];
@@ -92,7 +94,7 @@ async fn two_wrong_fragments_are_not_rebuilt_out_of_each_other() {
 }
 
 /// An entry that a crash left open, in a stripe of which there is no more than the code needs.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_entry_of_a_right_fragment_does_not_keep_others_from_being_rebuilt() {
     let ward = Ward::new().await;
     let (blob, members) = ward.write(60, 2 * 8192, Layout::Full).await;
@@ -112,7 +114,7 @@ async fn an_entry_of_a_right_fragment_does_not_keep_others_from_being_rebuilt() 
     ward.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_blob_of_which_nobody_can_tell_what_is_wrong_is_told_and_left_alone() {
     // Its record does not fit to it, or more fragments are wrong than it can do without.
     let three = [(0, 0), (1, 0), (2, 0)];

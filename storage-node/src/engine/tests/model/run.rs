@@ -48,7 +48,7 @@ fn id(blob: u8) -> BlobId {
 
 struct World {
     rig: Rig,
-    clock: Arc<ManualClock>,
+    clock: Arc<TestClock>,
     shards: Vec<Reference>,
     /// Fragments whose bytes do not follow from their names.
     odd: BTreeMap<(u8, u8, u32), Bytes>,
@@ -60,7 +60,7 @@ struct World {
 const SPOILT_MAX: u32 = 2;
 
 pub(super) async fn run(sequence: Arc<Sequence>) {
-    let (rig, clock) = Rig::with_manual_clock();
+    let (rig, clock) = Rig::with_clock();
     rig.drive.set_alone(sequence.alone);
     let mut world = World {
         rig,

@@ -6,7 +6,7 @@ use super::*;
 use crate::api::heartbeat::{DriveBeat, Heartbeat};
 
 /// As long as an intent goes on, nothing else is planned for its shard.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn moves_to_an_enclosure_that_is_down_are_cancelled_and_planned_anew() {
     let mut leader = Leader::new(8, 40).await;
     leader.settle().await;
@@ -28,7 +28,7 @@ async fn moves_to_an_enclosure_that_is_down_are_cancelled_and_planned_anew() {
 }
 
 /// PROTOCOLS 23.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_flapping_enclosure_does_not_keep_repairs_from_being_begun() {
     let mut leader = Leader::new(8, 60).await;
     leader.settle().await;
@@ -48,7 +48,7 @@ async fn a_flapping_enclosure_does_not_keep_repairs_from_being_begun() {
 }
 
 /// PROTOCOLS 23: what only restarts is attached anew, under another generation.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_rest_of_a_plan_is_kept_while_drives_are_away_for_a_moment() {
     let mut leader = Leader::new(6, 60).await;
     leader.settle().await;
@@ -71,7 +71,7 @@ async fn the_rest_of_a_plan_is_kept_while_drives_are_away_for_a_moment() {
     assert!(leader.keeper.queue.is_empty(), "it is for another cluster");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nothing_is_left_of_a_plan_whose_shards_were_smaller_when_they_were_moved() {
     let mut leader = Leader::new(6, 60).await;
     leader.settle().await;
@@ -84,7 +84,7 @@ async fn nothing_is_left_of_a_plan_whose_shards_were_smaller_when_they_were_move
     assert_eq!(moves.backlog_bytes(), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_is_dead_in_logs_or_waits_to_be_dropped_moves_nothing() {
     let mut leader = Leader::new(6, 60).await;
     leader.settle().await;
@@ -97,7 +97,7 @@ async fn what_is_dead_in_logs_or_waits_to_be_dropped_moves_nothing() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn drives_are_made_evenly_full_only_now_and_then_while_others_are_written_to() {
     let mut leader = Leader::new(6, 60).await;
     leader.settle().await;
@@ -138,7 +138,7 @@ fn hear(leader: &mut Leader, enclosure: u32, used: u64, logs: u64) {
 }
 
 /// PROTOCOLS 15.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn moves_wait_while_they_would_fill_their_target_over_the_limit() {
     let mut leader = Leader::new(6, 60).await;
     leader.settle().await;
@@ -159,7 +159,7 @@ async fn moves_wait_while_they_would_fill_their_target_over_the_limit() {
     assert!(leader.shards().await[&DriveId::new(700)] > 8);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn no_rebuild_is_planned_onto_a_drive_that_dead_bytes_fill() {
     let mut leader = Leader::new(6, 60).await;
     leader.settle().await;

@@ -147,7 +147,7 @@ async fn plan_of(leader: &Leader) -> Plan {
 }
 
 /// Promise P6, and PROTOCOLS 21.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn growth_in_any_order_with_any_crash_keeps_all_redundancy_and_moves_what_it_must() {
     for seed in 0..12 {
         let mut random = SplitMix64::new(seed);
@@ -177,7 +177,7 @@ async fn growth_in_any_order_with_any_crash_keeps_all_redundancy_and_moves_what_
 }
 
 /// Promise P6, and PROTOCOLS 21.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn repair_in_any_order_with_any_crash_loses_no_more_and_ends_whole() {
     for seed in 0..6 {
         let mut random = SplitMix64::new(seed);

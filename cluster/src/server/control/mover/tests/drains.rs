@@ -29,7 +29,7 @@ impl Leader {
 }
 
 /// Promise P6.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn enclosures_that_are_drained_together_are_emptied_with_no_shard_moved_twice() {
     let mut leader = Leader::new(10, 60).await;
     leader.settle().await;
@@ -43,7 +43,7 @@ async fn enclosures_that_are_drained_together_are_emptied_with_no_shard_moved_tw
 
 /// Promise P6: what was on its way there when the order came goes elsewhere, and the rest of the
 /// plan before is thrown away.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_later_drain_makes_the_plan_of_an_earlier_one_anew() {
     let mut leader = Leader::new(10, 60).await;
     leader.settle().await;

@@ -27,7 +27,7 @@ impl Leader {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn shards_follow_their_label_and_are_rebuilt_outside_a_pool_that_has_no_drive_left() {
     let mut leader = Leader::new(7, 10).await;
     let first = [100, 200, 300, 400, 500, 600];

@@ -98,7 +98,7 @@ impl Leader {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drive_that_died_before_the_deletes_is_rebuilt_at_the_size_of_the_other_members() {
     for new_leader in [false, true] {
         let mut leader = Leader::aged().await;
@@ -119,7 +119,7 @@ async fn a_drive_that_died_before_the_deletes_is_rebuilt_at_the_size_of_the_othe
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nodes_that_report_no_sizes_are_planned_for_by_their_usage() {
     let mut leader = Leader::aged().await;
     leader.set_drive(LOST.get(), DriveState::Replaced).await;
@@ -127,7 +127,7 @@ async fn nodes_that_report_no_sizes_are_planned_for_by_their_usage() {
     assert!(leader.is_rebuilt().await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_repair_resumes_when_compaction_has_freed_space() {
     let mut leader = Leader::aged().await;
     leader.hear_sizes(|_, _| SHARD).await;
@@ -139,7 +139,7 @@ async fn a_repair_resumes_when_compaction_has_freed_space() {
     assert!(leader.is_rebuilt().await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_shard_that_is_larger_than_the_mean_does_not_overfill_its_target() {
     let mut leader = Leader::new(7, 0).await;
     let members = (1..=6).rev().map(|id| Some(DriveId::new(id * 100)));
@@ -156,7 +156,7 @@ async fn a_shard_that_is_larger_than_the_mean_does_not_overfill_its_target() {
     assert_eq!(leader.view().await.moves.plan.unplaced, 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_added_enclosure_gets_its_share_of_the_live_data() {
     let mut leader = Leader::aged().await;
     leader.hear_sizes(|_, _| SHARD).await;
@@ -168,7 +168,7 @@ async fn an_added_enclosure_gets_its_share_of_the_live_data() {
     assert!((24 * SHARD..=36 * SHARD).contains(&planned), "{planned}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_leader_does_not_rebalance_until_it_has_heard_the_sizes() {
     let mut leader = Leader::new(6, 40).await;
     leader.add_enclosure().await;
